@@ -28,7 +28,7 @@ class Worker:
     """Each order calls the method of the same name. Orders that repeat their work end with `stop`."""
 
     def __init__(self) -> None:
-        self._smb: smb.Connection | None = None
+        self._smb: smb.SmbConnection | None = None
         self._handle = b""
 
     def append(self, name: str, tag: str, count: int, limit_s: float, pause_s: float = 0.0) -> dict[str, Any]:
@@ -97,15 +97,15 @@ class Worker:
     def log_in(self, address: str, login: Sequence[str]) -> dict[str, Any]:
         """Try once to log in to smbd."""
         try:
-            smb.Connection(address, "share", *login).close()
+            smb.SmbConnection(address, "share", *login).close()
         except LabError:
             return {"works": False}
         return {"works": True}
 
     def open(self, address: str, login: Sequence[str]) -> dict[str, Any]:
         """Open the file for `lock`."""
-        self._smb = smb.Connection(address, "share", *login)
-        self._handle = self._smb.ask(smb.create("both", smb.READ_AND_WRITE, smb.OPEN_IF)).handle
+        self._smb = smb.SmbConnection(address, "share", *login)
+        self._handle = self._smb.call(smb.create("both", smb.READ_AND_WRITE, smb.OPEN_IF)).handle
         return {}
 
     def lock(self, flags: int) -> dict[str, Any]:

@@ -19,7 +19,7 @@ from typing import Any
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab.clients import smb
-from ctdbpy.lab.clients.smb import Answer, Connection, Request
+from ctdbpy.lab.clients.smb import Request, SmbConnection, SmbResponse
 
 SHARE = "share"
 #: What the directories of this work have in them, made by `prepare`.
@@ -27,7 +27,7 @@ FILES = 1000
 LISTED = 100
 _LOCK_BYTES = 16
 
-Work = Generator[Request, Answer, None]
+Work = Generator[Request, SmbResponse, None]
 
 
 class Client:
@@ -35,7 +35,7 @@ class Client:
 
     def __init__(self, number: int, address: str, login: Sequence[str]) -> None:
         self.number = number
-        self.connection = Connection(address, SHARE, *login)
+        self.connection = SmbConnection(address, SHARE, *login)
         self.random = random.Random(number)
         #: Of the file or directory that stays open.
         self.handle = b""
@@ -49,7 +49,7 @@ class Client:
     def open(self, name: str, options: int = 0) -> None:
         """Open the file or directory that stays open."""
         request = smb.create(name, smb.READ_AND_WRITE, smb.OPEN, options)
-        self.handle = self.connection.ask(request).handle
+        self.handle = self.connection.call(request).handle
 
     def watch(self) -> None:
         """Ask for the next change in the directory that stays open."""
@@ -69,7 +69,7 @@ class Client:
         self._work = kind(self)
         self._awaited = self.connection.send(next(self._work))
 
-    def take(self, answer: Answer) -> float | None:
+    def take(self, answer: SmbResponse) -> float | None:
         """Go on after an answer. Returns how long this piece of work took if it is done now."""
         if answer.message_id == self._watching:
             self.notified += 1
@@ -129,11 +129,11 @@ class Load:
 
     def __init__(self) -> None:
         self._clients: list[Client] = []
-        self._idle: list[Connection] = []
+        self._idle: list[SmbConnection] = []
 
     def prepare(self, address: str, login: Sequence[str]) -> dict[str, Any]:
         """Make the files and directories that the work needs."""
-        connection = Connection(address, SHARE, *login)
+        connection = SmbConnection(address, SHARE, *login)
         for directory, count in (("many", FILES), ("new", 0), ("listed", LISTED)):
             self._make(connection, directory, smb.DIRECTORY)
             for number in range(count):
@@ -143,9 +143,9 @@ class Load:
         return {}
 
     @staticmethod
-    def _make(connection: Connection, name: str, options: int = 0) -> None:
-        made = connection.ask(smb.create(name, smb.READ_AND_WRITE, smb.OPEN_IF, options))
-        connection.ask(smb.close(made.handle))
+    def _make(connection: SmbConnection, name: str, options: int = 0) -> None:
+        made = connection.call(smb.create(name, smb.READ_AND_WRITE, smb.OPEN_IF, options))
+        connection.call(smb.close(made.handle))
 
     def connect(self, addresses: Sequence[str], clients: int, login: Sequence[str]) -> dict[str, Any]:
         """Connect this many clients to each server."""
@@ -158,7 +158,7 @@ class Load:
         for connection in self._idle:
             connection.close()
         self._idle = [
-            Connection(addresses[number % len(addresses)], SHARE, *login) for number in range(sessions)
+            SmbConnection(addresses[number % len(addresses)], SHARE, *login) for number in range(sessions)
         ]
         return {}
 

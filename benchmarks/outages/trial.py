@@ -71,7 +71,7 @@ def measure(stack: Stack, fault: Fault) -> Result:
             clients.work_for(fault.seconds)
             fault.end(stack, node)
             # Clients may lose their sessions once more when the addresses return to their nodes.
-            clients.wait_calm(CALM_S, stack.is_spread)
+            clients.wait_calm(CALM_S, stack.is_balanced)
         records = clients.finish()
     reader = next(each for each in stack.lab.nodes if each != node)
     stored = {path.name: path.read_bytes() for path in stack.copy_out(reader).iterdir()}

@@ -68,7 +68,7 @@ class Client:
 
     def __init__(self, file: str, address: str, share: str, user: str, password: str) -> None:
         self._login = (address, share, user, password)
-        self._connection: smb.Connection | None = None
+        self._connection: smb.SmbConnection | None = None
         self._previous_session = 0
         self._handle = b""
         self.record = Record(file, 0, time.monotonic())
@@ -88,7 +88,7 @@ class Client:
     def _try_to_write(self) -> bool:
         try:
             self._write()
-        except smb.Refused as refusal:
+        except smb.SmbError as refusal:
             if refusal.status in _SESSION_GONE:
                 self._lose_session()
             elif str(refusal) not in self.record.errors:
@@ -101,10 +101,10 @@ class Client:
 
     def _write(self) -> None:
         if self._connection is None:
-            self._connection = smb.Connection(
+            self._connection = smb.SmbConnection(
                 *self._login, connect_timeout_s=_RECONNECT_S, previous=self._previous_session
             )
-        ask, record = self._connection.ask, self.record
+        ask, record = self._connection.call, self.record
         if not self._handle:
             opening = smb.create(record.file, smb.READ_AND_WRITE, smb.OPEN_IF, sharing=smb.SHARE_READ)
             self._handle = ask(opening).handle
@@ -125,8 +125,8 @@ class Client:
 
 def _report(record: Record) -> None:
     record.ended_s = time.monotonic()
-    if record.wait_s >= smb.ANSWER_LIMIT_S:
-        record.errors.append(f"no success within {smb.ANSWER_LIMIT_S:g} s")
+    if record.wait_s >= smb.RESPONSE_TIMEOUT_S:
+        record.errors.append(f"no success within {smb.RESPONSE_TIMEOUT_S:g} s")
     print(json.dumps(asdict(record)), flush=True)
 
 

@@ -40,17 +40,17 @@ from ctdbpy.wire.structures import (
 )
 
 #: How long clients have to leave, by default.
-CLIENTS_LIMIT_S: Final = 60.0
+CLIENTS_TIMEOUT_S: Final = 60.0
 #: Timeout for moving the addresses, and for stopping the node. Both take less than a second unless the
 #: cluster is busy.
-STEP_LIMIT_S: Final = 30.0
+STEP_TIMEOUT_S: Final = 30.0
 #: Interval for repeating a request. A daemon loses requests that it forwards before it has links to others.
-_REPEAT_S: Final = 3.0
+_RETRY_S: Final = 3.0
 #: A client that has moved ends its registration. Samba ends it 5 s after the notice in any case.
-_WITNESS_LIMIT_S: Final = 10.0
+_WITNESS_TIMEOUT_S: Final = 10.0
 _NAMES_MAX: Final = 5
 #: GET_CONNECTIONS blocks while the count equals its argument. This impossible count returns at once.
-_UNKNOWN: Final = 0xFFFFFFFF
+_UNKNOWN_COUNT: Final = 0xFFFFFFFF
 
 _serial = count(1)
 
@@ -82,7 +82,7 @@ def drain(
     connection: Connection,
     pnn: int,
     *,
-    clients_limit_s: float = CLIENTS_LIMIT_S,
+    clients_limit_s: float = CLIENTS_TIMEOUT_S,
     force: bool = False,
     on_progress: _OnProgress = lambda _progress: None,
 ) -> None:
@@ -121,29 +121,29 @@ class Drain:
         """Drain the node: all steps in order."""
         node = self._node()
         if node.flags & NodeFlag.INACTIVE:
-            self._say(Step.DONE, f"node {self._pnn} is out of service already")
+            self._report(Step.DONE, f"node {self._pnn} is out of service already")
             return
-        self._check_others(force=force)
+        self._check_takeover_possible(force=force)
         self._move_witness_clients()
         was_disabled = bool(node.flags & NodeFlag.PERMANENTLY_DISABLED)
         if not was_disabled:
-            self._ask(Control.DISABLE_NODE)
+            self._send_control(Control.DISABLE_NODE)
         self._wait_flags(NodeFlag.PERMANENTLY_DISABLED, NodeFlag.PERMANENTLY_DISABLED)
         self._move_addresses(force=force)
         self._wait_clients(clients_limit_s, force=force)
-        self._say(Step.STOPPING, f"node {self._pnn} is being stopped")
-        self._share_records(force=force)
-        self._ask(Control.STOP_NODE)
+        self._report(Step.STOPPING, f"node {self._pnn} is being stopped")
+        self._replicate_records(force=force)
+        self._send_control(Control.STOP_NODE)
         self._wait_flags(NodeFlag.STOPPED, NodeFlag.STOPPED)
         if not was_disabled:
             # `ctdb continue` does not enable the node, so do that now. It stays stopped.
-            self._ask(Control.ENABLE_NODE)
+            self._send_control(Control.ENABLE_NODE)
         self._reallocate()
-        self._say(Step.DONE, f"node {self._pnn} is stopped, out of service")
+        self._report(Step.DONE, f"node {self._pnn} is stopped, out of service")
 
-    def _check_others(self, *, force: bool) -> None:
+    def _check_takeover_possible(self, *, force: bool) -> None:
         """Check that other nodes can serve every address of this node."""
-        here = self._addresses()
+        own_addresses = self._addresses()
         others = [
             node.pnn
             for node in self._connection.ask(Control.GET_NODEMAP).nodes
@@ -160,68 +160,80 @@ class Drain:
                 Control.GET_PUBLIC_IPS, destnode=other, flags=ControlFlag.PUBLIC_IP_ONLY_AVAILABLE
             )
             elsewhere |= {ip.address.host for ip in self._ips(reply)}
-        stranded = sorted(here - elsewhere)
+        stranded = sorted(own_addresses - elsewhere)
         if stranded and not force:
             raise ClientError(
-                f"cannot drain node {self._pnn}: no other node can serve {_some(stranded)}; "
+                f"cannot drain node {self._pnn}: no other node can serve {_format_list(stranded)}; "
                 "use --force to drain it anyway"
             )
-        self._say(Step.CHECKED, f"node {self._pnn} serves {len(here)} addresses", len(here))
+        self._report(
+            Step.CHECKED, f"node {self._pnn} serves {len(own_addresses)} addresses", len(own_addresses)
+        )
 
     def _move_witness_clients(self) -> None:
         """Let the clients of Samba's witness service change to other nodes, while their connections work."""
         if not witness.is_in_use(self._connection):
             return
-        here = self._addresses()
-        others = [ip_address(each) for each in self._served() - here]
-        told: set[str] = set()
+        own_addresses = self._addresses()
+        others = [ip_address(each) for each in self._served_addresses() - own_addresses]
+        notified: set[str] = set()
         try:
-            for address in sorted(here):
+            for address in sorted(own_addresses):
                 if (target := _nearest(ip_address(address), others)) is not None:
-                    told |= witness.move_clients(address, str(target))
-            if told:
-                self._say(Step.CLIENTS, f"{len(told)} witness clients are told to use other nodes", len(told))
-            until_s, known = time.monotonic() + _WITNESS_LIMIT_S, _UNKNOWN
-            while told and told & witness.registrations(here) and time.monotonic() < until_s:
+                    notified |= witness.move_clients(address, str(target))
+            if notified:
+                self._report(
+                    Step.CLIENTS,
+                    f"{len(notified)} witness clients are told to use other nodes",
+                    len(notified),
+                )
+            deadline_s, last_count = time.monotonic() + _WITNESS_TIMEOUT_S, _UNKNOWN_COUNT
+            while (
+                notified and notified & witness.registrations(own_addresses) and time.monotonic() < deadline_s
+            ):
                 # The node answers when a client has left, or after a second.
-                if (served := self._connections(known)) is None or not (known := served.count):
+                if (served := self._connections(last_count)) is None or not (last_count := served.count):
                     break
         except ClientError as error:
-            self._say(Step.CLIENTS, f"witness clients are not moved first: {error}")
+            self._report(Step.CLIENTS, f"witness clients are not moved first: {error}")
 
     def _move_addresses(self, *, force: bool) -> None:
         """Ask for takeover runs until the node has no addresses. A run that fails is repeated."""
         moved = self._addresses()
-        until_s = time.monotonic() + STEP_LIMIT_S
+        deadline_s = time.monotonic() + STEP_TIMEOUT_S
         while left := self._addresses():
-            if time.monotonic() >= until_s:
+            if time.monotonic() >= deadline_s:
                 raise ClientError(
-                    f"cannot drain node {self._pnn}: it still serves {_some(sorted(left))} after "
-                    f"{STEP_LIMIT_S:g} s; it stays disabled. The leader's log says why"
+                    f"cannot drain node {self._pnn}: it still serves {_format_list(sorted(left))} after "
+                    f"{STEP_TIMEOUT_S:g} s; it stays disabled. The leader's log says why"
                 )
-            self._say(Step.ADDRESSES, f"{len(left)} addresses are leaving node {self._pnn}", len(left))
+            self._report(Step.ADDRESSES, f"{len(left)} addresses are leaving node {self._pnn}", len(left))
             self._reallocate()
-        nowhere = sorted(moved - self._served()) if not force else []
-        if nowhere:
+        unserved = sorted(moved - self._served_addresses()) if not force else []
+        if unserved:
             raise ClientError(
-                f"cannot drain node {self._pnn}: no node serves {_some(nowhere)} now; the node stays disabled"
+                f"cannot drain node {self._pnn}: no node serves {_format_list(unserved)} now; the node stays disabled"
             )
-        self._say(Step.ADDRESSES, f"node {self._pnn} serves no addresses any more")
+        self._report(Step.ADDRESSES, f"node {self._pnn} serves no addresses any more")
 
     def _wait_clients(self, limit_s: float, *, force: bool) -> None:
         """Wait until no clients are connected. They take a moment to notice that their address has moved."""
-        until_s = time.monotonic() + limit_s
-        told = _UNKNOWN
+        deadline_s = time.monotonic() + limit_s
+        last_count = _UNKNOWN_COUNT
         # The node answers when the number changes, or after a second.
-        while (served := self._connections(told)) is not None and served.count:
-            if served.count != told:
-                told = served.count
-                self._say(Step.CLIENTS, f"{told} clients' connections are left on node {self._pnn}", told)
-            if time.monotonic() >= until_s:
-                names = _some([f"{each.src.host} to {each.dst.host}" for each in served.first])
+        while (served := self._connections(last_count)) is not None and served.count:
+            if served.count != last_count:
+                last_count = served.count
+                self._report(
+                    Step.CLIENTS,
+                    f"{last_count} clients' connections are left on node {self._pnn}",
+                    last_count,
+                )
+            if time.monotonic() >= deadline_s:
+                names = _format_list([f"{each.src.host} to {each.dst.host}" for each in served.first])
                 text = f"{served.count} clients' connections ({names}) are left after {limit_s:g} s"
                 if force:
-                    self._say(Step.CLIENTS, f"{text}; they are cut off now", served.count)
+                    self._report(Step.CLIENTS, f"{text}; they are cut off now", served.count)
                     return
                 raise ClientError(
                     f"cannot drain node {self._pnn}: {text}; it stays disabled, without addresses; "
@@ -229,14 +241,14 @@ class Drain:
                 )
         if served is None:
             text = f"node {self._pnn} does not report its clients: it does not run ctdbpyd"
-            self._say(Step.CLIENTS, text)
+            self._report(Step.CLIENTS, text)
         else:
-            self._say(Step.CLIENTS, f"node {self._pnn} has no clients any more")
+            self._report(Step.CLIENTS, f"node {self._pnn} has no clients any more")
 
-    def _share_records(self, *, force: bool) -> None:
+    def _replicate_records(self, *, force: bool) -> None:
         """Start a recovery: it copies records whose newest version only this node has to all other nodes."""
         try:
-            Cluster(self._connection, limit_s=STEP_LIMIT_S).recover(self._pnn)
+            Cluster(self._connection, limit_s=STEP_TIMEOUT_S).recover(self._pnn)
         except ClientError as error:
             if not force:
                 raise ClientError(
@@ -252,14 +264,14 @@ class Drain:
         if node.flags & NodeFlag.BANNED:
             self._connection.ask(Control.SET_BAN_STATE, BanState(self._pnn, 0), destnode=self._pnn)
         if node.flags & NodeFlag.STOPPED:
-            self._ask(Control.CONTINUE_NODE)
+            self._send_control(Control.CONTINUE_NODE)
         if node.flags & NodeFlag.PERMANENTLY_DISABLED:
-            self._ask(Control.ENABLE_NODE)
+            self._send_control(Control.ENABLE_NODE)
         out = NodeFlag.BANNED | NodeFlag.STOPPED | NodeFlag.PERMANENTLY_DISABLED
         self._wait_flags(out, NodeFlag(0))
-        self._say(Step.STOPPING, f"node {self._pnn} is in service again")
+        self._report(Step.STOPPING, f"node {self._pnn} is in service again")
         self._reallocate()
-        self._say(Step.DONE, f"node {self._pnn} serves {len(self._addresses())} addresses")
+        self._report(Step.DONE, f"node {self._pnn} serves {len(self._addresses())} addresses")
 
     # -- controls ---------------------------------------------------------------------------------------
 
@@ -271,14 +283,14 @@ class Drain:
                 return NodeEntry(node.pnn, node.flags, node.address)
         raise ClientError(f"there is no node {self._pnn}")
 
-    def _ask(self, opcode: Control) -> None:
+    def _send_control(self, opcode: Control) -> None:
         self._connection.ask(opcode, destnode=self._pnn)
 
-    def _wait_flags(self, mask: NodeFlag, wanted: NodeFlag) -> None:
+    def _wait_flags(self, mask: NodeFlag, expected: NodeFlag) -> None:
         """Wait until the connected daemon sees these flags on the node."""
-        until_s = time.monotonic() + STEP_LIMIT_S
-        while (flags := NodeFlag(self._node().flags) & mask) != wanted:
-            if time.monotonic() >= until_s:
+        deadline_s = time.monotonic() + STEP_TIMEOUT_S
+        while (flags := NodeFlag(self._node().flags) & mask) != expected:
+            if time.monotonic() >= deadline_s:
                 raise ClientError(f"cannot wait longer for node {self._pnn}: its flags are {flags!r}")
             # A flag change reaches the other daemons by a message. They have it by the end of a takeover run.
             self._reallocate()
@@ -294,7 +306,7 @@ class Drain:
         ips = self._ips(self._connection.control(Control.GET_PUBLIC_IPS, destnode=self._pnn))
         return {ip.address.host for ip in ips if ip.pnn == self._pnn}
 
-    def _served(self) -> set[str]:
+    def _served_addresses(self) -> set[str]:
         """The addresses that healthy nodes report as served."""
         served: set[str] = set()
         for node in self._connection.ask(Control.GET_NODEMAP).nodes:
@@ -303,8 +315,8 @@ class Drain:
                 served |= {ip.address.host for ip in ips if ip.pnn == node.pnn}
         return served
 
-    def _connections(self, known: int) -> ServedConnections | None:
-        reply = self._connection.control(Control.GET_CONNECTIONS, known, destnode=self._pnn)
+    def _connections(self, last_count: int) -> ServedConnections | None:
+        reply = self._connection.control(Control.GET_CONNECTIONS, last_count, destnode=self._pnn)
         if reply.status != 0:
             return None
         served: ServedConnections = decode_reply(Control.GET_CONNECTIONS, reply.data)
@@ -316,30 +328,30 @@ class Drain:
         connection = self._connection
         connection.ask(Control.REGISTER_SRVID, srvid=srvid)
         try:
-            until_s = time.monotonic() + STEP_LIMIT_S
+            deadline_s = time.monotonic() + STEP_TIMEOUT_S
             request = SrvidMessage(connection.pnn, srvid).pack()
-            while (left_s := until_s - time.monotonic()) > 0:
+            while (left_s := deadline_s - time.monotonic()) > 0:
                 connection.message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, request)
                 # The status in the answer does not matter: callers check the result.
-                if connection.message_to(srvid, timeout_s=min(left_s, _REPEAT_S)) is not None:
+                if connection.message_to(srvid, timeout_s=min(left_s, _RETRY_S)) is not None:
                     return
             raise ClientError(
-                f"cannot wait longer for a takeover run: none has ended within {STEP_LIMIT_S:g} s; node "
+                f"cannot wait longer for a takeover run: none has ended within {STEP_TIMEOUT_S:g} s; node "
                 f"{self._pnn} stays as it is now. The leader's log says why"
             )
         finally:
             connection.ask(Control.DEREGISTER_SRVID, srvid=srvid)
 
-    def _say(self, step: Step, text: str, left: int = 0) -> None:
+    def _report(self, step: Step, text: str, left: int = 0) -> None:
         self._on_progress(Progress(step, text, left))
 
 
 def _nearest(address: _Address, others: list[_Address]) -> _Address | None:
     """The address with the longest common prefix, which the same clients most likely reach."""
-    alike = [each for each in others if each.version == address.version]
-    return min(alike, key=lambda each: int(each) ^ int(address), default=None)
+    same_family = [each for each in others if each.version == address.version]
+    return min(same_family, key=lambda each: int(each) ^ int(address), default=None)
 
 
-def _some(names: list[str]) -> str:
+def _format_list(names: list[str]) -> str:
     more = f" and {len(names) - _NAMES_MAX} more" if len(names) > _NAMES_MAX else ""
     return ", ".join(names[:_NAMES_MAX]) + more

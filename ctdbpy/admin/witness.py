@@ -25,22 +25,22 @@ def is_in_use(connection: Connection) -> bool:
 
 def move_clients(address: str, target: str) -> set[str]:
     """Tell the clients of an address to use another. Returns their registrations. Raises ClientError."""
-    return _net("client-move", [address], f"--witness-new-ip={target}")
+    return _run_net_witness("client-move", [address], f"--witness-new-ip={target}")
 
 
 def registrations(addresses: Collection[str]) -> set[str]:
     """The registrations of the clients of these public addresses. Raises ClientError."""
-    return _net("list", addresses)
+    return _run_net_witness("list", addresses)
 
 
-def _net(verb: str, addresses: Collection[str], *options: str) -> set[str]:
+def _run_net_witness(verb: str, addresses: Collection[str], *options: str) -> set[str]:
     pattern = "|".join(map(re.escape, addresses))
     argv = ["net", "witness", verb, "--json", f"--witness-ip-address=^({pattern})$", *options]
     try:
-        done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=_TIMEOUT_S)
-        if done.returncode == 0:
-            return set(json.loads(done.stdout)["registrations"])
-        reason = " ".join((done.stderr or done.stdout).decode(errors="replace").split())
+        result = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=_TIMEOUT_S)
+        if result.returncode == 0:
+            return set(json.loads(result.stdout)["registrations"])
+        reason = " ".join((result.stderr or result.stdout).decode(errors="replace").split())
     except (OSError, subprocess.TimeoutExpired, ValueError, KeyError) as error:
         reason = str(error)
     raise ClientError(f"cannot run 'net witness {verb}': {reason}")

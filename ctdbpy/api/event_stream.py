@@ -18,7 +18,7 @@ from typing import Final
 
 from ctdbpy.admin.commands.answers import with_names
 from ctdbpy.admin.commands.reasons import Event, event_of
-from ctdbpy.api.event_positions import parse_position, position_text
+from ctdbpy.api.event_positions import format_position, parse_position
 from ctdbpy.client.aio import Connection
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.tasks import until_one_ends
@@ -34,16 +34,16 @@ log = logging.getLogger("ctdbpy.api")
 #: The log keeps this many events of all nodes together, some 5 MB.
 EVENTS_MAX: Final = 10_000
 #: How long a daemon may wait for a new event, and how much longer its answer may take.
-_WAIT_MS: Final = 5_000
-_ANSWER_S: Final = 5.0
+_LONG_POLL_MS: Final = 5_000
+_REPLY_TIMEOUT_S: Final = 5.0
 #: Interval for trying again after an error, and for looking for new nodes.
 _RETRY_S: Final = 0.5
 #: How many times to sync with peers after a node leaves or joins. They may lack events at first.
-_ASKS: Final = 3
-_LOOK_S: Final = 5.0
+_SYNC_ROUNDS: Final = 3
+_NODE_POLL_S: Final = 5.0
 #: A sync is complete when no peer has sent anything for this long.
 _QUIET_S: Final = 0.2
-_ANSWERS_S: Final = 2.0
+_SYNC_TIMEOUT_S: Final = 2.0
 _MESSAGE_EVENTS_MAX: Final = 200
 
 
@@ -51,7 +51,7 @@ class EventsLost(ClientError):
     """Events after the given position are no longer kept."""
 
 
-class History:
+class EventLog:
     """The events of all nodes. `run` has to run while they are read."""
 
     def __init__(self, socket: str) -> None:
@@ -63,33 +63,33 @@ class History:
         self._seen: dict[int, int] = {}
         self._lost: dict[int, int] = {}
         self._names: Mapping[int, str] = {}
-        self._news = asyncio.Event()
-        self._is_complete = asyncio.Event()
+        self._appended = asyncio.Event()
+        self._synced = asyncio.Event()
         #: Events received from peers during the current sync.
-        self._told: list[NodeEvent] = []
+        self._peer_events: list[NodeEvent] = []
         #: The peers that have replied during the current sync.
         self._answered: set[int] = set()
-        self._asking = asyncio.Lock()
+        self._sync_lock = asyncio.Lock()
 
     # -- for readers ----------------------------------------------------------------------------------
 
     @property
     def position(self) -> str:
         """The position after the last event that is known now."""
-        return position_text(self._seen)
+        return format_position(self._seen)
 
-    async def begin(self, after: str = "", *, only_new: bool = False) -> str:
+    async def start_position(self, after: str = "", *, only_new: bool = False) -> str:
         """The position at which a new stream begins. Raises ClientError if `after` is invalid.
 
         only_new: Without `after`, begin with the next event, not with the oldest one.
         """
         parse_position(after)
-        await self._is_complete.wait()
+        await self._synced.wait()
         if after:
             return after
-        return self.position if only_new else position_text(self._floor())
+        return self.position if only_new else format_position(self._oldest_position())
 
-    def _floor(self) -> dict[int, int]:
+    def _oldest_position(self) -> dict[int, int]:
         """The position before the oldest event that is kept. It names all nodes, to detect later gaps."""
         return {node: self._lost.get(node, 0) for node in self._seen}
 
@@ -102,31 +102,33 @@ class History:
         Raises EventsLost if events after that position are no longer kept, ClientError if it is invalid.
         """
         seen = dict(parse_position(after or ""))
-        await self._is_complete.wait()
-        seen = seen or self._floor()
+        await self._synced.wait()
+        seen = seen or self._oldest_position()
         for node, number in seen.items():
             if number < self._lost.get(node, 0):
-                raise self._gone()
-        at = self._dropped
+                raise self._lost_error()
+        index = self._dropped
         while True:
-            news = self._news
-            while at < self._dropped + len(self._events):
-                if at < self._dropped:
-                    raise self._gone()
-                told = self._events[at - self._dropped]
-                at += 1
-                source = told.event.source
-                if told.number > seen.get(source, 0):
+            appended = self._appended
+            while index < self._dropped + len(self._events):
+                if index < self._dropped:
+                    raise self._lost_error()
+                entry = self._events[index - self._dropped]
+                index += 1
+                source = entry.event.source
+                if entry.number > seen.get(source, 0):
                     if 0 < seen.get(source, 0) < self._lost.get(source, 0):
                         # This node was cut off from that one for so long that events are lost.
-                        raise self._gone()
-                    seen[source] = told.number
-                    event = replace(event_of(told.event), number=told.number, position=position_text(seen))
+                        raise self._lost_error()
+                    seen[source] = entry.number
+                    event = replace(
+                        event_of(entry.event), number=entry.number, position=format_position(seen)
+                    )
                     yield with_names(event, self._names)
-            await news.wait()
+            await appended.wait()
 
     @staticmethod
-    def _gone() -> EventsLost:
+    def _lost_error() -> EventsLost:
         return EventsLost(
             f"cannot go on after this event: only the last {EVENTS_MAX} are kept; begin without a position"
         )
@@ -151,14 +153,14 @@ class History:
         """Collect until the node list changes, or the daemon is gone."""
         nodes = await self._nodes(daemon)
         async with (
-            daemon.messages(SRVID_EVENTS_ASKED) as questions,
-            daemon.messages(SRVID_EVENTS_TOLD) as answers,
+            daemon.messages(SRVID_EVENTS_ASKED) as requests,
+            daemon.messages(SRVID_EVENTS_TOLD) as replies,
         ):
             await until_one_ends(
-                self._answer(daemon, questions),
-                self._listen(answers),
-                self._other_nodes(daemon, nodes),
-                self._read_all(daemon, nodes),
+                self._serve_sync_requests(daemon, requests),
+                self._receive_sync_replies(replies),
+                self._wait_for_node_change(daemon, nodes),
+                self._poll_all(daemon, nodes),
             )
 
     async def _nodes(self, daemon: Connection) -> set[int]:
@@ -169,48 +171,51 @@ class History:
             self._names = {each.pnn: each.get("name") for each in named.entries if each.get("name")}
         return {node.pnn for node in nodemap.nodes if not node.flags & NodeFlag.DELETED}
 
-    async def _other_nodes(self, daemon: Connection, nodes: set[int]) -> None:
+    async def _wait_for_node_change(self, daemon: Connection, nodes: set[int]) -> None:
         while await self._nodes(daemon) == nodes:  # noqa: ASYNC110 (the daemon sends no message about it)
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_NODE_POLL_S)
 
-    async def _read_all(self, daemon: Connection, nodes: Iterable[int]) -> None:
+    async def _poll_all(self, daemon: Connection, nodes: Iterable[int]) -> None:
         # First the older events, which only peers may still have.
-        await self._ask_others(daemon)
-        self._is_complete.set()
-        await until_one_ends(*(self._read(daemon, pnn) for pnn in nodes))
+        await self._sync_with_peers(daemon)
+        self._synced.set()
+        await until_one_ends(*(self._poll_node(daemon, pnn) for pnn in nodes))
 
-    async def _read(self, daemon: Connection, pnn: int) -> None:
+    async def _poll_node(self, daemon: Connection, pnn: int) -> None:
         """Long-poll one node for new events."""
-        is_there, asks = True, 0
+        is_up, syncs_left = True, 0
         while True:
-            wanted = EventsWanted(self._seen.get(pnn, 0), _WAIT_MS)
+            request = EventsWanted(self._seen.get(pnn, 0), _LONG_POLL_MS)
             try:
                 reply = await daemon.control(
-                    Control.GET_EVENTS, wanted, destnode=pnn, timeout_s=_WAIT_MS / 1000 + _ANSWER_S
+                    Control.GET_EVENTS,
+                    request,
+                    destnode=pnn,
+                    timeout_s=_LONG_POLL_MS / 1000 + _REPLY_TIMEOUT_S,
                 )
             except TimeUp:
                 reply = None
-            if was_there := is_there:
-                is_there = reply is not None and reply.status == 0
+            if was_up := is_up:
+                is_up = reply is not None and reply.status == 0
             elif reply is not None and reply.status == 0:
-                is_there = True
-            if is_there is not was_there:
-                asks = _ASKS
-            if asks:
+                is_up = True
+            if is_up is not was_up:
+                syncs_left = _SYNC_ROUNDS
+            if syncs_left:
                 # The node has left or joined. Peers may have more of its events.
-                asks -= 1
-                await self._ask_others(daemon)
+                syncs_left -= 1
+                await self._sync_with_peers(daemon)
             if reply is None or reply.status != 0:
                 await asyncio.sleep(_RETRY_S)
                 continue
-            found: NodeEvents = decode_reply(Control.GET_EVENTS, reply.data)
-            if found.forgotten > self._seen.get(pnn, 0):
-                self._lost[pnn] = found.forgotten
-            if pnn != daemon.pnn and found.entries and 0 < wanted.after < found.entries[0].number - 1:
-                await self._ask_for_last_run(daemon, pnn)
-            self._take(each for each in found.entries if each.event.source == pnn)
+            batch: NodeEvents = decode_reply(Control.GET_EVENTS, reply.data)
+            if batch.forgotten > self._seen.get(pnn, 0):
+                self._lost[pnn] = batch.forgotten
+            if pnn != daemon.pnn and batch.entries and 0 < request.after < batch.entries[0].number - 1:
+                await self._sync_after_restart(daemon, pnn)
+            self._append(each for each in batch.entries if each.event.source == pnn)
 
-    def _take(self, events: Iterable[NodeEvent]) -> None:
+    def _append(self, events: Iterable[NodeEvent]) -> None:
         """Add events that are new. Those of each node come in the order of their numbers."""
         before = len(self._events)
         for each in events:
@@ -225,48 +230,50 @@ class History:
                 self._lost[each.event.source] = each.number
             self._dropped += len(self._events) - EVENTS_MAX
             del self._events[:-EVENTS_MAX]
-        self._news.set()
-        self._news = asyncio.Event()
+        self._appended.set()
+        self._appended = asyncio.Event()
 
     # -- sync with the peers -- ------------------------------------------------------------------------
 
-    async def _ask_for_last_run(self, daemon: Connection, pnn: int) -> None:
+    async def _sync_after_restart(self, daemon: Connection, pnn: int) -> None:
         """Fetch the events from before a daemon's restart, ahead of its new ones.
 
         Perhaps only that node's API server has them, and it has not reconnected to its daemon yet. A node
         without an API server never replies.
         """
-        until_s = asyncio.get_running_loop().time() + _ANSWERS_S
-        while pnn not in await self._ask_others(daemon) and asyncio.get_running_loop().time() < until_s:
+        deadline_s = asyncio.get_running_loop().time() + _SYNC_TIMEOUT_S
+        while (
+            pnn not in await self._sync_with_peers(daemon) and asyncio.get_running_loop().time() < deadline_s
+        ):
             pass
 
-    async def _ask_others(self, daemon: Connection) -> set[int]:
+    async def _sync_with_peers(self, daemon: Connection) -> set[int]:
         """Fetch missing events from the other nodes' API servers. Returns the nodes that replied."""
-        async with self._asking:
-            self._told, self._answered = [], set()
-            until_s = asyncio.get_running_loop().time() + _ANSWERS_S
+        async with self._sync_lock:
+            self._peer_events, self._answered = [], set()
+            deadline_s = asyncio.get_running_loop().time() + _SYNC_TIMEOUT_S
             await daemon.message(BROADCAST_CONNECTED, SRVID_EVENTS_ASKED, self.position.encode())
             count = -1
-            while count != len(self._told) and asyncio.get_running_loop().time() < until_s:
-                count = len(self._told)
+            while count != len(self._peer_events) and asyncio.get_running_loop().time() < deadline_s:
+                count = len(self._peer_events)
                 await asyncio.sleep(_QUIET_S)
-            self._take(sorted(self._told, key=lambda each: each.number))
-            self._told = []
+            self._append(sorted(self._peer_events, key=lambda each: each.number))
+            self._peer_events = []
             return self._answered
 
-    async def _listen(self, answers: AsyncIterator[ReqMessage]) -> None:
-        async for message in answers:
+    async def _receive_sync_replies(self, replies: AsyncIterator[ReqMessage]) -> None:
+        async for message in replies:
             entries = NodeEvents.unpack(message.data).entries
-            if self._asking.locked():
-                self._told += entries
+            if self._sync_lock.locked():
+                self._peer_events += entries
                 self._answered.add(message.srcnode)
             else:
                 # A busy node has answered late.
-                self._take(sorted(entries, key=lambda each: each.number))
+                self._append(sorted(entries, key=lambda each: each.number))
 
-    async def _answer(self, daemon: Connection, questions: AsyncIterator[ReqMessage]) -> None:
+    async def _serve_sync_requests(self, daemon: Connection, requests: AsyncIterator[ReqMessage]) -> None:
         """Send each requesting peer the events that it lacks, or an empty reply."""
-        async for message in questions:
+        async for message in requests:
             if message.srcnode == daemon.pnn:
                 continue
             after = parse_position(message.data.decode("ascii", "replace"))

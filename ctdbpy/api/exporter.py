@@ -26,8 +26,8 @@ from typing import Final
 from prometheus_client import CollectorRegistry
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
-from ctdbpy.admin.health.snapshot import look
-from ctdbpy.admin.qualify.drift import last_pass
+from ctdbpy.admin.health.snapshot import collect
+from ctdbpy.admin.qualify.drift import last_qualification
 from ctdbpy.api.metrics import DaemonCollector, is_alive, is_ready
 from ctdbpy.api.page import status_page
 from ctdbpy.client.connection import Connection
@@ -38,13 +38,13 @@ from ctdbpy.errors import CtdbpyError, HostError
 PORT: Final = 9385
 _TIMEOUT_S: Final = 5.0
 #: A connection that sends nothing for this long is closed.
-_REQUEST_LIMIT_S: Final = 10.0
+_REQUEST_TIMEOUT_S: Final = 10.0
 #: Above this many connections without a request, the oldest is closed. The service is limited to 64 threads,
 #: and Prometheus needs one.
-SILENT_MAX: Final = 32
+IDLE_MAX: Final = 32
 
 
-class Server(ThreadingHTTPServer):
+class ExporterServer(ThreadingHTTPServer):
     """One node's exporter."""
 
     daemon_threads = True
@@ -56,7 +56,7 @@ class Server(ThreadingHTTPServer):
         self.registry.register(DaemonCollector(daemon_socket, event_socket, timeout_s=_TIMEOUT_S))
         self._lock = threading.Lock()
         #: Connections that have not sent a request yet, the oldest first.
-        self._silent: dict[object, None] = {}
+        self._idle: dict[object, None] = {}
         # The page quotes the output of event scripts, which is only for users of this host.
         self.has_page = ipaddress.ip_address(address).is_loopback
         if ipaddress.ip_address(address).version == 6:
@@ -71,9 +71,9 @@ class Server(ThreadingHTTPServer):
     def process_request(self, request: socket.socket | tuple[bytes, socket.socket], address: object) -> None:
         """Serve a connection in a thread of its own."""
         with self._lock:
-            self._silent[request] = None
-            oldest = next(iter(self._silent)) if len(self._silent) > SILENT_MAX else None
-            self._silent.pop(oldest, None)
+            self._idle[request] = None
+            oldest = next(iter(self._idle)) if len(self._idle) > IDLE_MAX else None
+            self._idle.pop(oldest, None)
         if isinstance(oldest, socket.socket):
             with suppress(OSError):
                 # Its thread closes it.
@@ -82,53 +82,53 @@ class Server(ThreadingHTTPServer):
 
     def shutdown_request(self, request: socket.socket | tuple[bytes, socket.socket]) -> None:
         """Close a connection."""
-        self.heard(request)
+        self.clear_idle(request)
         super().shutdown_request(request)
 
-    def heard(self, request: object) -> None:
+    def clear_idle(self, request: object) -> None:
         """Note that a connection has sent a request, or is closed."""
         with self._lock:
-            self._silent.pop(request, None)
+            self._idle.pop(request, None)
 
 
 class _Handler(BaseHTTPRequestHandler):
-    server: Server
+    server: ExporterServer
     server_version = "ctdbpy-exporter"
     sys_version = ""
-    timeout = _REQUEST_LIMIT_S
+    timeout = _REQUEST_TIMEOUT_S
 
     def do_GET(self) -> None:
         """Answer one request."""
-        self.server.heard(self.connection)
+        self.server.clear_idle(self.connection)
         path = self.path.partition("?")[0]
         if path == "/" and self.server.has_page:
             self._show()
         elif path == "/metrics":
-            self._say(200, generate_latest(self.server.registry), CONTENT_TYPE_LATEST)
+            self._respond(200, generate_latest(self.server.registry), CONTENT_TYPE_LATEST)
         elif path == "/live":
-            self._judge(is_alive(self.server.daemon_socket, _TIMEOUT_S))
+            self._respond_to_probe(is_alive(self.server.daemon_socket, _TIMEOUT_S))
         elif path == "/ready":
-            self._judge(is_ready(self.server.daemon_socket, _TIMEOUT_S))
+            self._respond_to_probe(is_ready(self.server.daemon_socket, _TIMEOUT_S))
         else:
-            self._say(404, b"there are /metrics, /live and /ready\n")
+            self._respond(404, b"there are /metrics, /live and /ready\n")
 
     def _show(self) -> None:
         try:
             with Connection(self.server.daemon_socket, timeout_s=_TIMEOUT_S) as connection:
-                sight, names = look(connection), node_names(connection)
+                sight, names = collect(connection), node_names(connection)
         except CtdbpyError as error:
-            self._say(503, f"{error}\n".encode())
+            self._respond(503, f"{error}\n".encode())
             return
-        passed = last_pass(sight.pnn, {node.pnn: {} for node in sight.nodes})
+        passed = last_qualification(sight.pnn, {node.pnn: {} for node in sight.nodes})
         page = status_page(sight, names, time.time(), "" if passed is None else passed.text)
-        self._say(200, page.encode(), "text/html; charset=utf-8")
+        self._respond(200, page.encode(), "text/html; charset=utf-8")
 
-    def _judge(self, is_well: bool) -> None:
-        self._say(200 if is_well else 503, b"yes\n" if is_well else b"no\n")
+    def _respond_to_probe(self, is_ok: bool) -> None:
+        self._respond(200 if is_ok else 503, b"yes\n" if is_ok else b"no\n")
 
-    def _say(self, status: int, body: bytes, kind: str = "text/plain; charset=utf-8") -> None:
+    def _respond(self, status: int, body: bytes, content_type: str = "text/plain; charset=utf-8") -> None:
         self.send_response(status)
-        self.send_header("Content-Type", kind)
+        self.send_header("Content-Type", content_type)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
@@ -139,10 +139,12 @@ class _Handler(BaseHTTPRequestHandler):
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Serve until the process is terminated."""
-    given = _parser().parse_args(argv)
+    args = _parser().parse_args(argv)
     paths = Paths.from_environment(os.environ)
     try:
-        server = Server(given.address, given.port, str(given.socket or paths.socket), str(paths.event_socket))
+        server = ExporterServer(
+            args.address, args.port, str(args.socket or paths.socket), str(paths.event_socket)
+        )
     except HostError as error:
         sys.stderr.write(f"ctdbpy-exporter: {error}\n")
         return 1

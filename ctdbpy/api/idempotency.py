@@ -25,28 +25,28 @@ from ctdbpy.host.files.atomic import replace_file
 log = logging.getLogger("ctdbpy.api")
 
 #: This many finished requests are remembered. Clients stop retrying long before the oldest is evicted.
-ORDERS_MAX: Final = 10_000
+REQUESTS_MAX: Final = 10_000
 #: The journal is compacted when it has this many lines.
-_LINES_MAX: Final = 4 * ORDERS_MAX
+_LINES_MAX: Final = 4 * REQUESTS_MAX
 
 
-class IdUsed(ClientError):
+class RequestIdReused(ClientError):
     """A different request has already used this id."""
 
 
-class NotBegun(ClientError):
+class NotStarted(ClientError):
     """Nothing has been done, so the same request may be sent again."""
 
 
-class Unsure(ClientError):
+class OutcomeUnknown(ClientError):
     """The request may or may not have taken effect."""
 
 
 @dataclass(slots=True)
-class _Order:
+class _Request:
     """The state of one request. `running` resolves to its answer, and is None once it has finished."""
 
-    content: str
+    digest: str
     running: asyncio.Future[bytes] | None = None
     answer: bytes = b""
     error: Exception | None = None
@@ -55,24 +55,24 @@ class _Order:
 _Key = tuple[str, str]
 
 
-class Once:
+class Deduplicator:
     """Deduplicates requests by sender and id. `journal` is a file that survives a restart."""
 
-    def __init__(self, notes: Path | None = None) -> None:
+    def __init__(self, journal: Path | None = None) -> None:
         #: The oldest first.
-        self._orders: dict[_Key, _Order] = {}
+        self._requests: dict[_Key, _Request] = {}
         #: All running requests, including those without an id.
         self._running: set[asyncio.Future[bytes]] = set()
-        self._notes = None if notes is None else _Notes(notes)
-        if self._notes is not None:
-            for key, order in self._notes.read():
-                self._orders.pop(key, None)
-                if order is not None:
-                    self._orders[key] = order
-            self._write_anew()
+        self._journal = None if journal is None else _Journal(journal)
+        if self._journal is not None:
+            for key, request in self._journal.read():
+                self._requests.pop(key, None)
+                if request is not None:
+                    self._requests[key] = request
+            self._compact()
 
-    async def act(
-        self, sender: str, request_id: str, content: bytes, deed: Callable[[], Awaitable[bytes]]
+    async def run_once(
+        self, sender: str, request_id: str, content: bytes, action: Callable[[], Awaitable[bytes]]
     ) -> bytes:
         """Run `action`. A retry gets the answer or error of the first attempt.
 
@@ -80,74 +80,78 @@ class Once:
         the serialized request. Raises RequestIdReused if the id was used with different content.
         """
         key = (sender, request_id)
-        mark = hashlib.sha256(content).hexdigest()
-        order = self._orders.get(key) if request_id else None
-        if order is None:
-            order = _Order(mark, asyncio.get_running_loop().create_future())
+        digest = hashlib.sha256(content).hexdigest()
+        request = self._requests.get(key) if request_id else None
+        if request is None:
+            request = _Request(digest, asyncio.get_running_loop().create_future())
             if request_id:
-                self._orders[key] = order
-                self._note(key, order)
-            self._begin(key, order, deed)
-        elif order.content != mark:
-            raise IdUsed(f"cannot use the request id '{request_id[:80]}': another request had it")
-        if order.running is not None:
-            return await asyncio.shield(order.running)
-        if order.error is not None:
-            raise order.error.with_traceback(None)
-        return order.answer
+                self._requests[key] = request
+                self._record(key, request)
+            self._start(key, request, action)
+        elif request.digest != digest:
+            raise RequestIdReused(f"cannot use the request id '{request_id[:80]}': another request had it")
+        if request.running is not None:
+            return await asyncio.shield(request.running)
+        if request.error is not None:
+            raise request.error.with_traceback(None)
+        return request.answer
 
-    async def finish(self, limit_s: float) -> None:
+    async def finish(self, timeout_s: float) -> None:
         """Wait until all running requests have finished, or the timeout expires."""
         if self._running:
             log.info("waiting for the end of %d changes", len(self._running))
-            await asyncio.wait(self._running, timeout=limit_s)
+            await asyncio.wait(self._running, timeout=timeout_s)
 
     # -- private --------------------------------------------------------------------------------------
 
-    def _begin(self, key: _Key, order: _Order, deed: Callable[[], Awaitable[bytes]]) -> None:
-        running = order.running
+    def _start(self, key: _Key, request: _Request, action: Callable[[], Awaitable[bytes]]) -> None:
+        running = request.running
         assert running is not None
         self._running.add(running)
         # Retrieve the exception, or asyncio warns about it if the client has disconnected.
         running.add_done_callback(lambda done: done.cancelled() or done.exception())
-        spawn(f"order {key[1][:80]}", self._carry_out(key, order, running, deed), _nothing)
+        spawn(f"order {key[1][:80]}", self._execute(key, request, running, action), _ignore_result)
 
-    async def _carry_out(
-        self, key: _Key, order: _Order, running: asyncio.Future[bytes], deed: Callable[[], Awaitable[bytes]]
+    async def _execute(
+        self,
+        key: _Key,
+        request: _Request,
+        running: asyncio.Future[bytes],
+        action: Callable[[], Awaitable[bytes]],
     ) -> None:
         try:
-            order.answer = await deed()
-            running.set_result(order.answer)
+            request.answer = await action()
+            running.set_result(request.answer)
         except Exception as error:
-            order.error = error
+            request.error = error
             running.set_exception(error)
-        order.running = None
+        request.running = None
         self._running.discard(running)
-        if self._orders.get(key) is order:
-            if isinstance(order.error, NotBegun):
-                del self._orders[key]
-            self._note(key, order)
-            self._forget_old()
+        if self._requests.get(key) is request:
+            if isinstance(request.error, NotStarted):
+                del self._requests[key]
+            self._record(key, request)
+            self._evict_old()
 
-    def _forget_old(self) -> None:
+    def _evict_old(self) -> None:
         """Evict the oldest finished requests. Running ones stay, so that they cannot start twice."""
-        ended = len(self._orders) - ORDERS_MAX
-        if ended > 0:
-            for key in [key for key, order in self._orders.items() if order.running is None][:ended]:
-                del self._orders[key]
+        excess = len(self._requests) - REQUESTS_MAX
+        if excess > 0:
+            for key in [key for key, request in self._requests.items() if request.running is None][:excess]:
+                del self._requests[key]
 
-    def _note(self, key: _Key, order: _Order) -> None:
-        if self._notes is not None:
-            self._notes.add(key, order)
-            if self._notes.lines > _LINES_MAX:
-                self._write_anew()
+    def _record(self, key: _Key, request: _Request) -> None:
+        if self._journal is not None:
+            self._journal.add(key, request)
+            if self._journal.lines > _LINES_MAX:
+                self._compact()
 
-    def _write_anew(self) -> None:
-        if self._notes is not None:
-            self._notes.replace(self._orders)
+    def _compact(self) -> None:
+        if self._journal is not None:
+            self._journal.replace(self._requests)
 
 
-class _Notes:
+class _Journal:
     """An append-only file with a JSON line for the start and for the result of each request."""
 
     def __init__(self, path: Path) -> None:
@@ -155,23 +159,23 @@ class _Notes:
         self._path = path
         self._is_writable = True
 
-    def read(self) -> Iterator[tuple[_Key, _Order | None]]:
+    def read(self) -> Iterator[tuple[_Key, _Request | None]]:
         """Replay the journal, oldest first. None marks a request that was rejected before it started."""
         with suppress(FileNotFoundError), self._path.open(encoding="utf-8", errors="replace") as file:
             for line in file:
                 # The last line may be incomplete.
                 with suppress(ValueError, TypeError):
                     sender, request_id, content, state, text = json.loads(line)
-                    yield (sender, request_id), _noted(content, state, text)
+                    yield (sender, request_id), _parse_entry(content, state, text)
 
-    def add(self, key: _Key, order: _Order) -> None:
+    def add(self, key: _Key, request: _Request) -> None:
         """Append the current state of a request."""
-        self._write(lambda: self._append(_line(key, order)))
+        self._write(lambda: self._append(_format_entry(key, request)))
         self.lines += 1
 
-    def replace(self, orders: dict[_Key, _Order]) -> None:
+    def replace(self, requests: dict[_Key, _Request]) -> None:
         """Rewrite the journal with only these requests."""
-        lines = [_line(key, order) for key, order in orders.items()]
+        lines = [_format_entry(key, request) for key, request in requests.items()]
         self.lines = len(lines)
         self._write(lambda: replace_file(self._path, "".join(lines).encode(), 0o600))
 
@@ -195,27 +199,27 @@ class _Notes:
             self._is_writable = True
 
 
-def _line(key: _Key, order: _Order) -> str:
-    state, text = "done", order.answer.hex()
-    if order.running is not None:
+def _format_entry(key: _Key, request: _Request) -> str:
+    state, text = "done", request.answer.hex()
+    if request.running is not None:
         state, text = "begun", ""
-    elif order.error is not None:
-        state, text = "free" if isinstance(order.error, NotBegun) else "failed", str(order.error)
-    return json.dumps([*key, order.content, state, text]) + "\n"
+    elif request.error is not None:
+        state, text = "free" if isinstance(request.error, NotStarted) else "failed", str(request.error)
+    return json.dumps([*key, request.digest, state, text]) + "\n"
 
 
-def _noted(content: str, state: str, text: str) -> _Order | None:
+def _parse_entry(content: str, state: str, text: str) -> _Request | None:
     match state:
         case "done":
-            return _Order(content, answer=bytes.fromhex(text))
+            return _Request(content, answer=bytes.fromhex(text))
         case "failed":
-            return _Order(content, error=ClientError(text))
+            return _Request(content, error=ClientError(text))
         case "begun":
             why = "ctdbpy-api has ended meanwhile; look at the cluster, then send a new request if needed"
-            return _Order(content, error=Unsure(f"cannot tell whether this was carried out: {why}"))
+            return _Request(content, error=OutcomeUnknown(f"cannot tell whether this was carried out: {why}"))
         case _:
             return None
 
 
-def _nothing(_task: asyncio.Task[None]) -> None:
+def _ignore_result(_task: asyncio.Task[None]) -> None:
     """The request's future carries the result."""

@@ -18,8 +18,8 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from ctdbpy.admin.health.link_security import link_of, link_states
-from ctdbpy.admin.health.snapshot import look
-from ctdbpy.admin.health.verdict import Level, judge
+from ctdbpy.admin.health.snapshot import collect
+from ctdbpy.admin.health.verdict import Level, evaluate
 from ctdbpy.client import databases, event_socket
 from ctdbpy.client.addresses import addresses_of
 from ctdbpy.client.connection import Connection
@@ -58,26 +58,26 @@ class DaemonCollector(Collector):
         """All metrics. If the daemon does not answer, only `ctdbpy_up` and the time that the scrape took."""
         began_s = time.monotonic()
         up = GaugeMetricFamily("ctdbpy_up", "Whether the daemon of this node answers.")
-        found: list[Metric] = []
+        metrics: list[Metric] = []
         try:
             with Connection(self._socket, timeout_s=self._timeout_s) as connection:
-                found += _verdict(connection)
-                found += _nodes(connection)
-                found += _heartbeats(connection)
-                found += _statistics(connection)
-                found += _databases(connection)
-                found += _addresses(connection)
-            found += _scripts(self._events, self._timeout_s)
+                metrics += _verdict(connection)
+                metrics += _nodes(connection)
+                metrics += _heartbeats(connection)
+                metrics += _statistics(connection)
+                metrics += _databases(connection)
+                metrics += _addresses(connection)
+            metrics += _scripts(self._events, self._timeout_s)
             up.add_metric([], 1)
         except CtdbpyError:
             # An incomplete answer would look like a change of the cluster.
-            found.clear()
+            metrics.clear()
             up.add_metric([], 0)
         yield up
-        yield from found
-        took = GaugeMetricFamily("ctdbpy_scrape_seconds", "How long it took to ask the daemon.")
-        took.add_metric([], time.monotonic() - began_s)
-        yield took
+        yield from metrics
+        duration = GaugeMetricFamily("ctdbpy_scrape_seconds", "How long it took to ask the daemon.")
+        duration.add_metric([], time.monotonic() - began_s)
+        yield duration
 
 
 def is_alive(socket: str, timeout_s: float) -> bool:
@@ -107,7 +107,7 @@ def is_ready(socket: str, timeout_s: float) -> bool:
 
 def _verdict(connection: Connection) -> Iterator[Metric]:
     """The verdict of `ctdbctl status`, from what this node alone knows."""
-    verdict = judge(look(connection, patience_s=0.0))
+    verdict = evaluate(collect(connection, patience_s=0.0))
     level = GaugeMetricFamily(
         "ctdbpy_health", "0: the cluster serves, 1: an administrator has to look (WARNING), 2: ERROR."
     )
@@ -143,7 +143,7 @@ def _nodes(connection: Connection) -> Iterator[Metric]:
             for flag, name in FLAG_NAMES.items():
                 flags.add_metric([str(node.pnn), name], int(bool(node.flags & flag)))
     yield flags
-    about = GaugeMetricFamily(
+    info = GaugeMetricFamily(
         "ctdbpy_node_info",
         "Always 1. The labels have the name and address of each node.",
         labels=["node", "name", "address"],
@@ -151,16 +151,16 @@ def _nodes(connection: Connection) -> Iterator[Metric]:
     names = node_names(connection)
     for node in nodemap.nodes:
         if not node.flags & NodeFlag.DELETED:
-            about.add_metric([str(node.pnn), names.get(node.pnn, ""), node.address.host], 1)
-    yield about
+            info.add_metric([str(node.pnn), names.get(node.pnn, ""), node.address.host], 1)
+    yield info
     yield from _links(connection, [node.pnn for node in nodemap.nodes if not node.flags & NodeFlag.DELETED])
     leader: int = connection.ask(Control.GET_LEADER)
-    led = GaugeMetricFamily("ctdbpy_leader", "The leader that this node follows, -1 for none.")
-    led.add_metric([], -1 if leader == UNKNOWN_PNN else leader)
-    yield led
-    leads = GaugeMetricFamily("ctdbpy_is_leader", "Whether this node leads.")
-    leads.add_metric([], int(leader == connection.pnn))
-    yield leads
+    leader_gauge = GaugeMetricFamily("ctdbpy_leader", "The leader that this node follows, -1 for none.")
+    leader_gauge.add_metric([], -1 if leader == UNKNOWN_PNN else leader)
+    yield leader_gauge
+    is_leader_gauge = GaugeMetricFamily("ctdbpy_is_leader", "Whether this node leads.")
+    is_leader_gauge.add_metric([], int(leader == connection.pnn))
+    yield is_leader_gauge
     mode = connection.control(Control.GET_RECMODE).status
     recovering = GaugeMetricFamily("ctdbpy_recovery_mode", "1 while the databases wait for a recovery.")
     recovering.add_metric([], int(mode != RecoveryMode.NORMAL))
@@ -206,55 +206,55 @@ def _links(connection: Connection, nodes: list[int]) -> Iterator[Metric]:
 
 
 def _statistics(connection: Connection) -> Iterator[Metric]:
-    found: Statistics = connection.ask(Control.STATISTICS)
+    stats: Statistics = connection.ask(Control.STATISTICS)
     gauges = {
-        "clients": (found.num_clients, "Programs connected to this node's daemon."),
-        "pending_calls": (found.pending_calls, "Calls that wait for a record."),
-        "waiting_locks": (found.locks.num_pending, "Requests that wait for a lock."),
-        "max_hops": (found.max_hop_count, "The most hops a call has made."),
+        "clients": (stats.num_clients, "Programs connected to this node's daemon."),
+        "pending_calls": (stats.pending_calls, "Calls that wait for a record."),
+        "waiting_locks": (stats.locks.num_pending, "Requests that wait for a lock."),
+        "max_hops": (stats.max_hop_count, "The most hops a call has made."),
     }
-    for name, (value, about) in gauges.items():
-        gauge = GaugeMetricFamily(f"ctdbpy_{name}", about)
+    for name, (value, help_text) in gauges.items():
+        gauge = GaugeMetricFamily(f"ctdbpy_{name}", help_text)
         gauge.add_metric([], value)
         yield gauge
     counters = {
-        "calls": (found.total_calls, "Calls for records."),
-        "migrations": (found.node.reply_dmaster, "Records that came to this node."),
-        "recoveries": (found.num_recoveries, "Recoveries that this node was part of."),
-        "readonly_delegations": (found.total_ro_delegations, "Read-only copies given."),
-        "readonly_revokes": (found.total_ro_revokes, "Read-only copies taken back."),
+        "calls": (stats.total_calls, "Calls for records."),
+        "migrations": (stats.node.reply_dmaster, "Records that came to this node."),
+        "recoveries": (stats.num_recoveries, "Recoveries that this node was part of."),
+        "readonly_delegations": (stats.total_ro_delegations, "Read-only copies given."),
+        "readonly_revokes": (stats.total_ro_revokes, "Read-only copies taken back."),
     }
-    for name, (value, about) in counters.items():
-        yield _counter(name, about, value)
-    yield from _packets(found)
+    for name, (value, help_text) in counters.items():
+        yield _counter(name, help_text, value)
+    yield from _packets(stats)
     timeouts = CounterMetricFamily(
         "ctdbpy_timeouts", "Requests that were not answered in time.", labels=["what"]
     )
-    for each in fields(found.timeouts):
-        timeouts.add_metric([each.name], getattr(found.timeouts, each.name))
+    for each in fields(stats.timeouts):
+        timeouts.add_metric([each.name], getattr(stats.timeouts, each.name))
     yield timeouts
-    yield from _latency("call", "Calls, from question to answer", found.call_latency)
-    yield lock_waits([((), found.locks)], [], "lock_wait_seconds")
+    yield from _latency("call", "Calls, from question to answer", stats.call_latency)
+    yield lock_wait_histogram([((), stats.locks)], [], "lock_wait_seconds")
     started = GaugeMetricFamily(
         "ctdbpy_statistics_start_seconds", "When the counters began at 0, as Unix time."
     )
-    started.add_metric([], found.start.sec + found.start.usec / 1e6)
+    started.add_metric([], stats.start.sec + stats.start.usec / 1e6)
     yield started
 
 
-def _packets(found: Statistics) -> Iterator[Metric]:
+def _packets(stats: Statistics) -> Iterator[Metric]:
     totals = CounterMetricFamily(
         "ctdbpy_packets", "Packets, by kind of peer and direction.", labels=["peer", "way"]
     )
-    totals.add_metric(["client", "sent"], found.client_packets_sent)
-    totals.add_metric(["client", "received"], found.client_packets_recv)
-    totals.add_metric(["node", "sent"], found.node_packets_sent)
-    totals.add_metric(["node", "received"], found.node_packets_recv)
-    totals.add_metric(["keepalive", "sent"], found.keepalive_packets_sent)
-    totals.add_metric(["keepalive", "received"], found.keepalive_packets_recv)
+    totals.add_metric(["client", "sent"], stats.client_packets_sent)
+    totals.add_metric(["client", "received"], stats.client_packets_recv)
+    totals.add_metric(["node", "sent"], stats.node_packets_sent)
+    totals.add_metric(["node", "received"], stats.node_packets_recv)
+    totals.add_metric(["keepalive", "sent"], stats.keepalive_packets_sent)
+    totals.add_metric(["keepalive", "received"], stats.keepalive_packets_recv)
     yield totals
     kinds = CounterMetricFamily("ctdbpy_packets_by_kind", "Packets by kind.", labels=["peer", "kind"])
-    for peer, group in (("node", found.node), ("client", found.client)):
+    for peer, group in (("node", stats.node), ("client", stats.client)):
         for each in fields(group):
             kinds.add_metric([peer, each.name], getattr(group, each.name))
     yield kinds
@@ -270,17 +270,17 @@ def _databases(connection: Connection) -> Iterator[Metric]:
     vacuums = CounterMetricFamily("ctdbpy_vacuum_runs", "Vacuuming runs.", labels=["database"])
     vacuumed = CounterMetricFamily("ctdbpy_vacuum_seconds", "Time spent vacuuming.", labels=["database"])
     for database in databases.list_databases(connection, connection.pnn):
-        found: DbStatistics = connection.ask(Control.GET_DB_STATISTICS, database.db_id)
-        waits.append(((database.name,), found.locks))
-        vacuums.add_metric([database.name], found.vacuum.num)
-        vacuumed.add_metric([database.name], found.vacuum.total)
-        for hot in found.hot_keys:
+        stats: DbStatistics = connection.ask(Control.GET_DB_STATISTICS, database.db_id)
+        waits.append(((database.name,), stats.locks))
+        vacuums.add_metric([database.name], stats.vacuum.num)
+        vacuumed.add_metric([database.name], stats.vacuum.total)
+        for hot in stats.hot_keys:
             if hot.count:
                 hops.add_metric([database.name, hot.key.hex()], hot.count)
     yield hops
     yield vacuums
     yield vacuumed
-    yield lock_waits(waits, ["database"], "database_lock_wait_seconds")
+    yield lock_wait_histogram(waits, ["database"], "database_lock_wait_seconds")
 
 
 def _addresses(connection: Connection) -> Iterator[Metric]:
@@ -318,31 +318,31 @@ def _scripts(path: str, timeout_s: float) -> Iterator[Metric]:
 # -- metric builders --------------------------------------------------------------------------------
 
 
-def _counter(name: str, about: str, value: float) -> CounterMetricFamily:
-    counter = CounterMetricFamily(f"ctdbpy_{name}", about)
+def _counter(name: str, help_text: str, value: float) -> CounterMetricFamily:
+    counter = CounterMetricFamily(f"ctdbpy_{name}", help_text)
     counter.add_metric([], value)
     return counter
 
 
-def _latency(name: str, about: str, latency: LatencyCounter) -> Iterator[Metric]:
-    yield _counter(f"{name}_latency_count", f"{about}: number.", latency.num)
-    yield _counter(f"{name}_latency_seconds", f"{about}: total time.", latency.total)
-    longest = GaugeMetricFamily(f"ctdbpy_{name}_latency_max_seconds", f"{about}: the longest.")
+def _latency(name: str, help_text: str, latency: LatencyCounter) -> Iterator[Metric]:
+    yield _counter(f"{name}_latency_count", f"{help_text}: number.", latency.num)
+    yield _counter(f"{name}_latency_seconds", f"{help_text}: total time.", latency.total)
+    longest = GaugeMetricFamily(f"ctdbpy_{name}_latency_max_seconds", f"{help_text}: the longest.")
     longest.add_metric([], latency.max)
     yield longest
 
 
-def lock_waits(
+def lock_wait_histogram(
     found: list[tuple[tuple[str, ...], LockStatistics]], labels: list[str], name: str
 ) -> HistogramMetricFamily:
     """A histogram of waits for locks. `found` has pairs of label values and counts."""
     waits = HistogramMetricFamily(f"ctdbpy_{name}", "Waits for locks of records.", labels=labels)
     for values, locks in found:
         buckets: list[tuple[str, float]] = []
-        below = 0
+        cumulative = 0
         for bound_s, number in zip(_LOCK_BOUNDS_S, locks.buckets, strict=False):
-            below += number
-            buckets.append((str(bound_s), below))
+            cumulative += number
+            buckets.append((str(bound_s), cumulative))
         buckets.append(("+Inf", sum(locks.buckets)))
         waits.add_metric(list(values), buckets, sum_value=locks.latency.total)
     return waits

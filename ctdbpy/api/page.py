@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from html import escape
 from typing import Final
 
-from ctdbpy.admin.health.verdict import Sight, judge
+from ctdbpy.admin.health.verdict import Snapshot, evaluate
 from ctdbpy.wire.constants import NodeFlag, flag_names
 from ctdbpy.wire.names import with_node_names
 
@@ -23,12 +23,12 @@ th, td {{ text-align: left; padding: .2em 1.2em .2em 0; vertical-align: top }}
 """
 
 
-def status_page(sight: Sight, names: Mapping[int, str], now_s: float, qualified: str = "") -> str:
+def status_page(sight: Snapshot, names: Mapping[int, str], now_s: float, qualified: str = "") -> str:
     """The page as HTML. The browser loads it again every five seconds.
 
     qualified: what the last run of `ctdbctl qualify` has found.
     """
-    verdict = judge(sight)
+    verdict = evaluate(sight)
     level = verdict.level.name
     told = [f'<h1 class="{level}">{_text(verdict.text, names)}</h1>']
     told += [

@@ -22,18 +22,18 @@ from typing import Final
 
 import grpc
 
-from ctdbpy.admin.access.grants import Authority, authority, mark_of
+from ctdbpy.admin.access.grants import CertificateAuthority, get_or_create_ca, hash_token
 from ctdbpy.admin.access.login_links import PAGE_SOCKET
 from ctdbpy.admin.commands import daemons
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.remote.targets import PORT
-from ctdbpy.api.authorization import Callers
+from ctdbpy.api.authorization import Authenticator
 from ctdbpy.api.grpc.methods import Methods
 from ctdbpy.api.grpc.standard_services import standard_handlers
-from ctdbpy.api.operations import Operations
-from ctdbpy.api.tls_proxy import Door, host_names
-from ctdbpy.api.web.server import Check, PageServer, link_check
-from ctdbpy.api.web.sessions import Grant
+from ctdbpy.api.operations import CommandRunner
+from ctdbpy.api.tls_proxy import TlsProxy, host_names
+from ctdbpy.api.web.server import TokenValidator, WebServer, link_validator
+from ctdbpy.api.web.sessions import WebUser
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.config.paths import Paths
@@ -46,12 +46,12 @@ log = logging.getLogger("ctdbpy.api")
 #: The Unix socket, beside the daemon's.
 SOCKET: Final = "api.socket"
 #: The journal of request ids.
-ORDERS: Final = "api-orders"
+REQUEST_JOURNAL: Final = "api-orders"
 AUDIT_LOG: Final = "/var/log/ctdb/api-audit.log"
 #: Grace period for running calls at shutdown.
 _GRACE_S: Final = 2.0
 #: Grace period for running changes, such as a drain. systemd kills the process after 90 s.
-_CHANGES_S: Final = 75.0
+_CHANGES_GRACE_S: Final = 75.0
 _RETRY_S: Final = 1.0
 
 _OPTIONS: Final = (
@@ -68,24 +68,24 @@ _OPTIONS: Final = (
 )
 
 
-class Server:
+class ApiServer:
     """The API in this process. Serves during its `async with` block."""
 
-    def __init__(self, operations: Operations, daemon_socket: str, path: Path) -> None:
+    def __init__(self, runner: CommandRunner, daemon_socket: str, path: Path) -> None:
         self._path = path
-        self.callers = Callers(operations)
-        self._operations = operations
-        self._methods = Methods(daemon_socket, operations, self.callers, path.with_name(ORDERS))
+        self.authenticator = Authenticator(runner)
+        self._runner = runner
+        self._methods = Methods(daemon_socket, runner, self.authenticator, path.with_name(REQUEST_JOURNAL))
         self._server: grpc.aio.Server | None = None
-        self._doors: list[Door] = []
+        self._proxies: list[TlsProxy] = []
 
-    async def __aenter__(self) -> Server:
+    async def __aenter__(self) -> ApiServer:
         self._server = grpc.aio.server(options=_OPTIONS)
         self._server.add_generic_rpc_handlers(
             (*self._methods.handlers(), *standard_handlers(self._has_daemon))
         )
         # Create the socket with mode 0600, so that it is never open to other users.
-        before = os.umask(0o177)
+        old_umask = os.umask(0o177)
         try:
             with suppress(FileNotFoundError):
                 self._path.unlink()
@@ -95,15 +95,15 @@ class Server:
         except (OSError, RuntimeError) as error:
             raise HostError(f"cannot listen on '{self._path}': {error}") from error
         finally:
-            os.umask(before)
+            os.umask(old_umask)
         return self
 
     async def __aexit__(self, *_error: object) -> None:
-        for door in self._doors:
-            door.close()
+        for proxy in self._proxies:
+            proxy.close()
         assert self._server is not None
         await self._server.stop(_GRACE_S)
-        await self._methods.finish(_CHANGES_S)
+        await self._methods.finish(_CHANGES_GRACE_S)
         with suppress(FileNotFoundError):
             self._path.unlink()
 
@@ -112,44 +112,44 @@ class Server:
 
         page: The Unix socket of the web UI, for browsers.
         """
-        signer = await self._authority()
+        ca = await self._wait_for_ca()
         backends = {b"h2": str(self._path), b"http/1.1": str(page)}
-        door = Door(signer, backends, self.callers.visitors, await asyncio.to_thread(host_names))
-        await door.listen(host, port)
-        self._doors.append(door)
+        proxy = TlsProxy(ca, backends, self.authenticator.peers, await asyncio.to_thread(host_names))
+        await proxy.listen(host, port)
+        self._proxies.append(proxy)
         log.info("listening on %s port %d, with TLS 1.3", host, port)
 
     async def _has_daemon(self) -> bool:
         try:
-            await self._operations.run(daemons.pid)
+            await self._runner.run(daemons.pid)
         except ClientError:
             return False
         return True
 
-    async def _authority(self) -> Authority:
-        told = ""
+    async def _wait_for_ca(self) -> CertificateAuthority:
+        last_logged = ""
         while True:
             try:
-                return (await self._operations.run(_read_authority)).authority
+                return (await self._runner.run(_read_ca)).authority
             except ClientError as error:
-                if str(error) != told:
-                    told = str(error)
-                    log.warning("not listening on the network yet: %s", told)
+                if str(error) != last_logged:
+                    last_logged = str(error)
+                    log.warning("not listening on the network yet: %s", last_logged)
             await asyncio.sleep(_RETRY_S)
 
 
 @dataclass(frozen=True, slots=True)
-class _Signer(Answer):
+class _CaAnswer(Answer):
     """Wraps the CA as an answer, for `CommandRunner.run`."""
 
-    authority: Authority
+    authority: CertificateAuthority
 
 
-def _read_authority(cluster: Cluster) -> _Signer:
-    return _Signer(authority(cluster))
+def _read_ca(cluster: Cluster) -> _CaAnswer:
+    return _CaAnswer(get_or_create_ca(cluster))
 
 
-def address_and_port(text: str) -> tuple[str, int]:
+def parse_listen_address(text: str) -> tuple[str, int]:
     """`ADDRESS`, `ADDRESS:PORT` or `[ADDRESS]:PORT`. Raises ArgumentTypeError."""
     if text.startswith("["):
         host, _, rest = text[1:].partition("]")
@@ -165,66 +165,68 @@ def address_and_port(text: str) -> tuple[str, int]:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Serve until SIGINT or SIGTERM."""
-    given = _parser().parse_args(argv)
+    args = _parser().parse_args(argv)
     paths = Paths.from_environment(os.environ)
     # This process starts others only to run programs, so gRPC need not prepare for a fork.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     # libtdb forks once, to test its mutexes. Debian's gRPC 1.51 can hang in a fork once it has threads.
     robust_mutexes_supported()
-    _begin_logs(Path(given.audit_log) if given.audit_log else None)
+    _configure_logging(Path(args.audit_log) if args.audit_log else None)
     with suppress(OSError):  # Binding the socket reports the error.
         paths.run.mkdir(mode=0o755, parents=True, exist_ok=True)
     try:
-        asyncio.run(_serve(given, str(given.socket or paths.socket), paths.run))
+        asyncio.run(_serve(args, str(args.socket or paths.socket), paths.run))
     except CtdbpyError as error:
         sys.stderr.write(f"ctdbpy-api: {error}\n")
         return 1
     return 0
 
 
-async def _serve(given: argparse.Namespace, daemon_socket: str, run: Path) -> None:
-    end = asyncio.Event()
+async def _serve(args: argparse.Namespace, daemon_socket: str, run_dir: Path) -> None:
+    stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, end.set)
+        asyncio.get_running_loop().add_signal_handler(number, stop.set)
     async with AsyncExitStack() as stack:
         # This comes first: it fails if another API runs here, whose gRPC socket would otherwise be replaced.
-        listener = ListeningSocket.listen(run / PAGE_SOCKET)
+        listener = ListeningSocket.listen(run_dir / PAGE_SOCKET)
         stack.callback(listener.close)
-        operations = await stack.enter_async_context(Operations(daemon_socket))
-        server = await stack.enter_async_context(Server(operations, daemon_socket, run / SOCKET))
-        page = await stack.enter_async_context(PageServer(operations, _browsers(run, server.callers)))
+        runner = await stack.enter_async_context(CommandRunner(daemon_socket))
+        server = await stack.enter_async_context(ApiServer(runner, daemon_socket, run_dir / SOCKET))
+        page = await stack.enter_async_context(
+            WebServer(runner, _login_validator(run_dir, server.authenticator))
+        )
         await page.listen(listener.socket)
-        await until_one_ends(_listen(server, given.listen or (), run / PAGE_SOCKET), _ended(end))
+        await until_one_ends(_listen(server, args.listen or (), run_dir / PAGE_SOCKET), _wait_for(stop))
 
 
-async def _listen(server: Server, places: Iterable[tuple[str, int]], page: Path) -> None:
-    for host, port in places:
+async def _listen(server: ApiServer, endpoints: Iterable[tuple[str, int]], page: Path) -> None:
+    for host, port in endpoints:
         await server.listen(host, port, page)
     await asyncio.Event().wait()
 
 
-async def _ended(end: asyncio.Event) -> None:
-    await end.wait()
+async def _wait_for(stop: asyncio.Event) -> None:
+    await stop.wait()
 
 
-def _browsers(run: Path, callers: Callers) -> Check:
+def _login_validator(run_dir: Path, authenticator: Authenticator) -> TokenValidator:
     """Accept login links from `ctdbctl page`, and tokens from `ctdbctl api grant`."""
-    by_link = link_check(run)
+    by_link = link_validator(run_dir)
 
-    async def check(token: str) -> tuple[Grant, Callable[[], bool]] | None:
+    async def check(token: str) -> tuple[WebUser, Callable[[], bool]] | None:
         if (found := await by_link(token)) is not None:
             return found
-        mark = mark_of(token)
+        token_hash = hash_token(token)
         try:
-            caller = await callers.admit(mark, "token", "a browser")
+            caller = await authenticator.authenticate(token_hash, "token", "a browser")
         except ClientError:
             return None
-        return Grant(caller.name, caller.role), lambda: callers.stands(mark)
+        return WebUser(caller.name, caller.role), lambda: authenticator.is_valid(token_hash)
 
     return check
 
 
-def _begin_logs(audit_log: Path | None) -> None:
+def _configure_logging(audit_log: Path | None) -> None:
     logging.basicConfig(level=logging.INFO, format="%(message)s")
     if audit_log is None:
         return
@@ -245,7 +247,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--listen",
         action="append",
-        type=address_and_port,
+        type=parse_listen_address,
         metavar="ADDRESS[:PORT]",
         help=f"also serve on the network, with TLS 1.3 for callers with credentials (port: {PORT})",
     )

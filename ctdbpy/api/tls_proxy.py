@@ -23,8 +23,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 from OpenSSL import SSL, crypto
 
-from ctdbpy.admin.access.grants import Authority, sign
-from ctdbpy.api.authorization import Visitor
+from ctdbpy.admin.access.grants import CertificateAuthority, issue_certificate
+from ctdbpy.api.authorization import PeerIdentity
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import HostError
 
@@ -35,11 +35,11 @@ CERTIFICATE_DAYS: Final = 30
 RENEW_S: Final = 86_400.0
 #: The limit of concurrent connections, and the timeout of the TLS handshake.
 CONNECTIONS_MAX: Final = 256
-HELLO_S: Final = 10.0
-_BYTES: Final = 1 << 16
+HANDSHAKE_TIMEOUT_S: Final = 10.0
+_CHUNK_BYTES: Final = 1 << 16
 
 #: Messages for OpenSSL's certificate verification errors.
-_FAULTS: Final = {
+_VERIFY_ERRORS: Final = {
     ssl_code: text
     for text, codes in {
         "it has expired": (10,),
@@ -50,7 +50,7 @@ _FAULTS: Final = {
 }
 
 
-class Door:
+class TlsProxy:
     """A TLS listener.
 
     Args:
@@ -61,14 +61,14 @@ class Door:
 
     def __init__(
         self,
-        authority: Authority,
+        ca: CertificateAuthority,
         backends: Mapping[bytes, str],
-        visitors: dict[str, Visitor],
+        peers: dict[str, PeerIdentity],
         names: Sequence[str],
     ) -> None:
-        self._authority = authority
+        self._ca = ca
         self._backends = backends
-        self._visitors = visitors
+        self._peers = peers
         self._names = names
         #: By local address. Browsers require it in the certificate, and public addresses move.
         self._contexts: dict[str, SSL.Context] = {}
@@ -96,9 +96,9 @@ class Door:
             asyncio.get_running_loop().call_later(RENEW_S, self._renew)
 
     def _new_context(self, address: str) -> SSL.Context:
-        ends = datetime.now(UTC) + timedelta(days=CERTIFICATE_DAYS)
-        certificate, key = sign(
-            self._authority, socket.gethostname(), ends, for_server=True, hosts=(*self._names, address)
+        expires = datetime.now(UTC) + timedelta(days=CERTIFICATE_DAYS)
+        certificate, key = issue_certificate(
+            self._ca, socket.gethostname(), expires, for_server=True, hosts=(*self._names, address)
         )
         context = SSL.Context(SSL.TLS_SERVER_METHOD)
         context.set_min_proto_version(SSL.TLS1_3_VERSION)
@@ -109,20 +109,20 @@ class Door:
         context.use_privatekey(crypto.PKey.from_cryptography_key(private))  # type: ignore[arg-type]
         store = context.get_cert_store()
         assert store is not None
-        signer = x509.load_pem_x509_certificate(self._authority.certificate.encode())
+        signer = x509.load_pem_x509_certificate(self._ca.certificate.encode())
         store.add_cert(crypto.X509.from_cryptography(signer))
         # Accept every certificate here; the callback records any verification error.
-        context.set_verify(SSL.VERIFY_PEER, _note_fault)
+        context.set_verify(SSL.VERIFY_PEER, _record_verify_error)
         # A resumed session would not present its certificate again.
         context.set_session_cache_mode(SSL.SESS_CACHE_OFF)
         context.set_options(SSL.OP_NO_TICKET)
-        context.set_alpn_select_callback(self._choose)
+        context.set_alpn_select_callback(self._select_protocol)
         return context
 
-    def _choose(self, _connection: SSL.Connection, offered: list[bytes]) -> Any:
+    def _select_protocol(self, _connection: SSL.Connection, offered: list[bytes]) -> Any:
         # Prefer HTTP/1.1: browsers offer both protocols, while gRPC clients offer only h2.
-        fitting = (each for each in (b"http/1.1", b"h2") if each in offered and each in self._backends)
-        return next(fitting, SSL.NO_OVERLAPPING_PROTOCOLS)
+        supported = (each for each in (b"http/1.1", b"h2") if each in offered and each in self._backends)
+        return next(supported, SSL.NO_OVERLAPPING_PROTOCOLS)
 
     # -- one connection -------------------------------------------------------------------------------
 
@@ -130,11 +130,11 @@ class Door:
         address = str((writer.get_extra_info("peername") or ("?",))[0])
         if len(self._open) >= CONNECTIONS_MAX:
             # Leaked connections must not lock others out. An evicted client can reconnect.
-            silent, _ = self._open.popitem(last=False)
-            silent.transport.abort()
+            idlest, _ = self._open.popitem(last=False)
+            idlest.transport.abort()
         self._open[writer] = None
         try:
-            await self._introduce(reader, writer, address)
+            await self._proxy_connection(reader, writer, address)
         except (OSError, SSL.Error, TimeoutError) as error:
             log.debug("connection from %s ended: %r", address, error)
         finally:
@@ -143,38 +143,38 @@ class Door:
             with suppress(OSError):
                 await writer.wait_closed()
 
-    async def _introduce(
+    async def _proxy_connection(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, address: str
     ) -> None:
-        own = writer.get_extra_info("sockname")[0].partition("%")[0]
-        if own not in self._contexts:
+        local_address = writer.get_extra_info("sockname")[0].partition("%")[0]
+        if local_address not in self._contexts:
             if len(self._contexts) >= CONNECTIONS_MAX:
                 self._contexts.clear()
-            self._contexts[own] = self._new_context(own)
-        tls = _Tls(self._contexts[own], reader, writer, lambda: self._heard(writer))
-        async with asyncio.timeout(HELLO_S):
-            await tls.shake_hands()
+            self._contexts[local_address] = self._new_context(local_address)
+        tls = _TlsStream(self._contexts[local_address], reader, writer, lambda: self._mark_active(writer))
+        async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
+            await tls.handshake()
         backend = self._backends.get(tls.protocol or b"http/1.1")
         if backend is None:
             return
-        behind = socket.socket(socket.AF_UNIX)
-        behind.setblocking(False)
+        backend_socket = socket.socket(socket.AF_UNIX)
+        backend_socket.setblocking(False)
         # Autobind to a unique abstract name, which the backend sees as the peer address.
-        behind.bind("")
-        name = behind.getsockname()[1:].decode()
-        self._visitors[name] = tls.visitor(address)
+        backend_socket.bind("")
+        name = backend_socket.getsockname()[1:].decode()
+        self._peers[name] = tls.peer_identity(address)
         try:
-            await asyncio.get_running_loop().sock_connect(behind, backend)
-            inner_reader, inner_writer = await asyncio.open_unix_connection(sock=behind)
+            await asyncio.get_running_loop().sock_connect(backend_socket, backend)
+            inner_reader, inner_writer = await asyncio.open_unix_connection(sock=backend_socket)
             try:
-                await until_one_ends(tls.pass_in(inner_writer), tls.pass_out(inner_reader))
+                await until_one_ends(tls.forward_to(inner_writer), tls.forward_from(inner_reader))
             finally:
                 inner_writer.close()
         finally:
-            behind.close()
-            del self._visitors[name]
+            backend_socket.close()
+            del self._peers[name]
 
-    def _heard(self, writer: asyncio.StreamWriter) -> None:
+    def _mark_active(self, writer: asyncio.StreamWriter) -> None:
         if writer in self._open:
             self._open.move_to_end(writer)
 
@@ -187,17 +187,17 @@ def host_names() -> list[str]:
     ]
 
 
-def _note_fault(
+def _record_verify_error(
     connection: SSL.Connection, _certificate: object, code: int, depth: int, is_good: int
 ) -> bool:
     if not is_good:
         connection.get_app_data().setdefault(
-            "fault", _FAULTS.get(code, f"it is not valid (OpenSSL's error {code})")
+            "fault", _VERIFY_ERRORS.get(code, f"it is not valid (OpenSSL's error {code})")
         )
     return True
 
 
-class _Tls:
+class _TlsStream:
     """TLS over a stream. Nothing is read ahead: a client that does not read gets no more answers."""
 
     def __init__(
@@ -205,9 +205,9 @@ class _Tls:
         context: SSL.Context,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
-        heard: Callable[[], None],
+        on_data: Callable[[], None],
     ) -> None:
-        self._heard = heard
+        self._on_data = on_data
         self._reader = reader
         self._writer = writer
         self._faults: dict[str, str] = {}
@@ -220,51 +220,51 @@ class _Tls:
         """The negotiated ALPN protocol. A client without ALPN gets the web UI."""
         return self._tls.get_alpn_proto_negotiated() or b"http/1.1"
 
-    def visitor(self, address: str) -> Visitor:
+    def peer_identity(self, address: str) -> PeerIdentity:
         """The identity that the client has presented."""
         certificate = self._tls.get_peer_certificate()
         if certificate is None:
-            return Visitor(address)
-        return Visitor(address, f"{certificate.get_serial_number():x}", self._faults.get("fault", ""))
+            return PeerIdentity(address)
+        return PeerIdentity(address, f"{certificate.get_serial_number():x}", self._faults.get("fault", ""))
 
-    async def shake_hands(self) -> None:
+    async def handshake(self) -> None:
         """Perform the handshake. Raises SSL.Error, OSError."""
         while True:
             try:
                 self._tls.do_handshake()
             except SSL.WantReadError:
-                await self._send()
-                self._take(await self._reader.read(_BYTES))
+                await self._flush()
+                self._feed(await self._reader.read(_CHUNK_BYTES))
             else:
-                await self._send()
+                await self._flush()
                 return
 
-    async def pass_in(self, to: asyncio.StreamWriter) -> None:
+    async def forward_to(self, to: asyncio.StreamWriter) -> None:
         """Decrypt the client's data and forward it, until EOF."""
         while True:
             try:
-                to.write(self._tls.recv(_BYTES))
+                to.write(self._tls.recv(_CHUNK_BYTES))
                 await to.drain()
             except SSL.WantReadError:
-                await self._send()
-                self._take(await self._reader.read(_BYTES))
+                await self._flush()
+                self._feed(await self._reader.read(_CHUNK_BYTES))
             except SSL.ZeroReturnError:
                 return
 
-    async def pass_out(self, source: asyncio.StreamReader) -> None:
+    async def forward_from(self, source: asyncio.StreamReader) -> None:
         """Encrypt the backend's data and forward it, until EOF."""
-        while data := await source.read(_BYTES):
+        while data := await source.read(_CHUNK_BYTES):
             self._tls.sendall(data)
-            await self._send()
+            await self._flush()
 
-    def _take(self, data: bytes) -> None:
+    def _feed(self, data: bytes) -> None:
         if not data:
             raise ConnectionError("the client has gone")
-        self._heard()
+        self._on_data()
         self._tls.bio_write(data)
 
-    async def _send(self) -> None:
+    async def _flush(self) -> None:
         with suppress(SSL.WantReadError):
             while True:
-                self._writer.write(self._tls.bio_read(_BYTES))
+                self._writer.write(self._tls.bio_read(_CHUNK_BYTES))
         await self._writer.drain()

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.cache import control, fstab, mount_process, reports
-from ctdbpy.cache.mount_process import Order
+from ctdbpy.cache.mount_process import MountOptions
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.process.sd_notify import Notifier
 
@@ -33,11 +33,11 @@ def main(argv: Sequence[str] | None = None) -> int:
     words = list(sys.argv[1:] if argv is None else argv)
     if words and "/" in words[0]:  # mount(8) gives a source where people give a command
         words = fstab.translate(words)
-    given = _parser().parse_args(words)
+    args = _parser().parse_args(words)
     try:
-        code: int = given.run(given)
+        code: int = args.run(args)
     except ServiceError as error:
-        _complain(str(error))
+        _print_error(str(error))
         return 1
     except KeyboardInterrupt:
         return 128 + signal.SIGINT
@@ -84,33 +84,33 @@ def amount(text: str) -> float:
     return float(text)
 
 
-def _mount(given: argparse.Namespace) -> int:
-    host, path = given.source
-    order = Order(
+def _mount(args: argparse.Namespace) -> int:
+    host, path = args.source
+    options = MountOptions(
         host=host,
         path=path,
-        place=os.path.realpath(given.place),
-        directory=os.path.realpath(given.cache),
-        port=given.port,
-        mount_port=given.mount_port,
-        limit_bytes=given.size,
-        keep_free_percent=given.keep_free,
-        max_age_s=given.max_age,
-        fails_when_cut=given.when_cut == "fail",
-        writes_back=given.write_back,
-        sends_copies=not given.no_packet_copies,
-        api_hosts=tuple(given.api),
-        api_path=given.api_path or path,
-        credentials=given.credentials and os.path.abspath(given.credentials),
-        metrics=given.metrics,
-        flags=tuple(given.flag),
+        mount_point=os.path.realpath(args.place),
+        directory=os.path.realpath(args.cache),
+        port=args.port,
+        mount_port=args.mount_port,
+        limit_bytes=args.size,
+        keep_free_percent=args.keep_free,
+        max_age_s=args.max_age,
+        fails_when_cut=args.when_cut == "fail",
+        writes_back=args.write_back,
+        sends_copies=not args.no_packet_copies,
+        api_hosts=tuple(args.api),
+        api_path=args.api_path or path,
+        credentials=args.credentials and os.path.abspath(args.credentials),
+        metrics=args.metrics,
+        flags=tuple(args.flag),
     )
-    _check(order)
+    _check(options)
     logging.basicConfig(level=logging.INFO, format=_LOG_FORMAT)
     os.chdir("/")
-    if given.foreground:
-        notifier = Notifier.take(os.environ)
-        return mount_process.serve(order, lambda: notifier.ready(f"mounted {order.source}"))
+    if args.foreground:
+        notifier = Notifier.from_environment(os.environ)
+        return mount_process.serve(options, lambda: notifier.ready(f"mounted {options.source}"))
     ready, mounted = os.pipe()
     if os.fork():
         os.close(mounted)
@@ -118,20 +118,20 @@ def _mount(given: argparse.Namespace) -> int:
         return 0 if os.read(ready, 1) else 1
     os.close(ready)
     os.setsid()
-    return mount_process.serve(order, lambda: _detach(mounted))
+    return mount_process.serve(options, lambda: _detach(mounted))
 
 
-def _check(order: Order) -> None:
-    if Path(order.directory).is_relative_to(order.place):
-        raise ServiceError(f"cannot keep the cache in '{order.directory}': that is below the mount point")
-    if order.credentials and not order.api_hosts:
+def _check(options: MountOptions) -> None:
+    if Path(options.directory).is_relative_to(options.mount_point):
+        raise ServiceError(f"cannot keep the cache in '{options.directory}': that is below the mount point")
+    if options.credentials and not options.api_hosts:
         raise ServiceError("cannot use --credentials without --api")
-    if order.host:
+    if options.host:
         return
-    if order.writes_back:
+    if options.writes_back:
         raise ServiceError("cannot use --write-back for a directory: mount the export as HOST:/PATH")
-    if Path(order.place).is_relative_to(order.path):
-        raise ServiceError(f"cannot mount at '{order.place}': that is inside the source")
+    if Path(options.mount_point).is_relative_to(options.path):
+        raise ServiceError(f"cannot mount at '{options.mount_point}': that is inside the source")
 
 
 def _detach(mounted: int) -> None:
@@ -139,71 +139,75 @@ def _detach(mounted: int) -> None:
     with suppress(OSError):
         handler = logging.handlers.SysLogHandler("/dev/log", logging.handlers.SysLogHandler.LOG_DAEMON)
         logging.basicConfig(level=logging.INFO, format=_LOG_FORMAT, handlers=[handler], force=True)
-    with open(os.devnull, "r+b") as nothing:
+    with open(os.devnull, "r+b") as devnull:
         for stream in range(3):
-            os.dup2(nothing.fileno(), stream)
+            os.dup2(devnull.fileno(), stream)
     with suppress(BrokenPipeError):
         os.write(mounted, b"+")
     os.close(mounted)
 
 
-def _status(given: argparse.Namespace) -> int:
-    place, _rest = control.locate(given.place)
-    status = next(control.ask(place))
-    _show(json.dumps(status, indent=2).splitlines() if given.json else reports.status_lines(status, place))
+def _status(args: argparse.Namespace) -> int:
+    mount_point, _rest = control.locate(args.place)
+    status = next(control.send_request(mount_point))
+    _print_lines(
+        json.dumps(status, indent=2).splitlines() if args.json else reports.status_lines(status, mount_point)
+    )
     return 0
 
 
-def _top(given: argparse.Namespace) -> int:
-    place, _rest = control.locate(given.place)
-    interval_s = max(given.interval, 0.1)
-    before = next(control.ask(place, command="top", for_s=interval_s + 5))
+def _top(args: argparse.Namespace) -> int:
+    mount_point, _rest = control.locate(args.place)
+    interval_s = max(args.interval, 0.1)
+    before = next(control.send_request(mount_point, command="top", for_s=interval_s + 5))
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
-    for _ in range(given.count) if given.count else itertools.count():
+    for _ in range(args.count) if args.count else itertools.count():
         if signal.sigtimedwait([signal.SIGINT], interval_s):
             break
-        now = next(control.ask(place, command="top", for_s=interval_s + 5))
+        now = next(control.send_request(mount_point, command="top", for_s=interval_s + 5))
         if sys.stdout.isatty():
             print("\033[H\033[2J", end="")
-        _show([*reports.top_lines(before, now, place), ""])
+        _print_lines([*reports.top_lines(before, now, mount_point), ""])
         before = now
     return 0
 
 
-def _walk(given: argparse.Namespace) -> int:
+def _walk(args: argparse.Namespace) -> int:
     code = 0
-    for path in given.paths:
-        place, rest = control.locate(path)
+    for path in args.paths:
+        mount_point, rest = control.locate(path)
         progress = None
-        for progress in control.ask(place, command=given.command, path=rest):
+        for progress in control.send_request(mount_point, command=args.command, path=rest):
             if sys.stderr.isatty():
                 print(f"\033[K{reports.progress_line(progress)}", end="\r", file=sys.stderr, flush=True)
-        _show([f"{path}: {reports.progress_line(progress) if progress else 'not pinned'}"])
+        _print_lines([f"{path}: {reports.progress_line(progress) if progress else 'not pinned'}"])
         if progress and progress["failures"]:
             others = f" (and {progress['failures'] - 1} more)" if progress["failures"] > 1 else ""
-            _complain(f"cannot {given.command} {progress['failure']}{others}")
+            _print_error(f"cannot {args.command} {progress['failure']}{others}")
             code = 1
     return code
 
 
-def _conflicts(given: argparse.Namespace) -> int:
-    place, _rest = control.locate(given.place)
+def _conflicts(args: argparse.Namespace) -> int:
+    mount_point, _rest = control.locate(args.place)
     conflicts = [
-        each | {name: os.path.join(place, each[name]) for name in ("path", "copy") if each[name]}
-        for each in control.ask(place, command="conflicts", clears=given.clear)
+        each | {name: os.path.join(mount_point, each[name]) for name in ("path", "copy") if each[name]}
+        for each in control.send_request(mount_point, command="conflicts", clears=args.clear)
     ]
-    if given.json:
+    if args.json:
         print(json.dumps(conflicts, indent=2))
     else:
-        _show([line for each in conflicts for line in reports.conflict_lines(each)] or ["no conflicts"])
+        _print_lines(
+            [line for each in conflicts for line in reports.conflict_lines(each)] or ["no conflicts"]
+        )
     return 0
 
 
-def _show(lines: Iterable[str]) -> None:
+def _print_lines(lines: Iterable[str]) -> None:
     print("\n".join(map(reports.plain, lines)), flush=True)
 
 
-def _complain(text: str) -> None:
+def _print_error(text: str) -> None:
     print(f"ctdbpy-cache: {reports.plain(text)}", file=sys.stderr)
 
 

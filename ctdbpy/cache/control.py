@@ -17,62 +17,62 @@ from urllib.parse import quote
 from ctdbpy.errors import ServiceError
 
 Message = dict[str, Any]
-Answers = Generator[Message, None, None]
+Replies = Generator[Message, None, None]
 
-_SILENCE_LIMIT_S: Final = 30.0
+_IDLE_TIMEOUT_S: Final = 30.0
 _LINE_BYTES_MAX: Final = 1 << 22
 _SOCKET_PATH_MAX: Final = 107
-_CALLERS_MAX: Final = 32
+_CLIENTS_MAX: Final = 32
 
 
-def socket_of(place: str) -> Path:
+def socket_path(mount_point: str) -> Path:
     """The control socket of a mount."""
     directory = Path(os.environ.get("CTDBPY_CACHE_RUN", "/run/ctdbpy-cache"))
-    path = directory / f"{quote(os.fsencode(place), safe='')}.socket"
+    path = directory / f"{quote(os.fsencode(mount_point), safe='')}.socket"
     if len(bytes(path)) <= _SOCKET_PATH_MAX:
         return path
-    return directory / f"{hashlib.sha256(os.fsencode(place)).hexdigest()[:32]}.socket"
+    return directory / f"{hashlib.sha256(os.fsencode(mount_point)).hexdigest()[:32]}.socket"
 
 
 def locate(path: str) -> tuple[str, str]:
     """The mount point that holds `path`, and the rest of the path. Raises ServiceError."""
-    whole = Path(os.path.realpath(path))
-    for place in (whole, *whole.parents):
-        if os.path.exists(socket_of(str(place))):
-            return str(place), "/".join(whole.relative_to(place).parts)
+    resolved = Path(os.path.realpath(path))
+    for mount_point in (resolved, *resolved.parents):
+        if os.path.exists(socket_path(str(mount_point))):
+            return str(mount_point), "/".join(resolved.relative_to(mount_point).parts)
     raise ServiceError(f"cannot ask the cache at '{path}': is it mounted by ctdbpy-cache, and are you root?")
 
 
-def ask(place: str, **request: object) -> Iterator[Message]:
+def send_request(mount_point: str, **request: object) -> Iterator[Message]:
     """Yield a mount's replies to a request. An empty request asks for its status. Raises ServiceError."""
     try:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as asking:
-            asking.settimeout(_SILENCE_LIMIT_S)
-            asking.connect(str(socket_of(place)))
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
+            connection.settimeout(_IDLE_TIMEOUT_S)
+            connection.connect(str(socket_path(mount_point)))
             if request:
-                asking.sendall(json.dumps(request).encode() + b"\n")
-            asking.shutdown(socket.SHUT_WR)
-            with asking.makefile("rb") as lines:
+                connection.sendall(json.dumps(request).encode() + b"\n")
+            connection.shutdown(socket.SHUT_WR)
+            with connection.makefile("rb") as lines:
                 while (line := lines.readline(_LINE_BYTES_MAX)) != b"\n":
                     if not line:
-                        raise ServiceError(f"cannot ask the cache at '{place}': it has ended")
+                        raise ServiceError(f"cannot ask the cache at '{mount_point}': it has ended")
                     answer = json.loads(line)
                     if "error" in answer:
                         raise ServiceError(answer["error"])
                     yield answer
     except (OSError, ValueError) as error:
-        raise ServiceError(f"cannot ask the cache at '{place}': {error} (does it still run?)") from None
+        raise ServiceError(f"cannot ask the cache at '{mount_point}': {error} (does it still run?)") from None
 
 
 class Listener:
     """Serves each client in a thread of its own. Only root can connect. Raises ServiceError."""
 
-    def __init__(self, place: str, answer: Callable[[Message], Answers]) -> None:
-        self._path = socket_of(place)
-        self._answer = answer
-        self._room = threading.Semaphore(_CALLERS_MAX)
+    def __init__(self, mount_point: str, handler: Callable[[Message], Replies]) -> None:
+        self._path = socket_path(mount_point)
+        self._handler = handler
+        self._slots = threading.Semaphore(_CLIENTS_MAX)
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        before = os.umask(0o077)
+        old_umask = os.umask(0o077)
         try:
             self._path.parent.mkdir(parents=True, exist_ok=True)
             self._path.unlink(missing_ok=True)
@@ -82,7 +82,7 @@ class Listener:
             self._socket.close()
             raise ServiceError(f"cannot listen on '{self._path}': {error}") from None
         finally:
-            os.umask(before)
+            os.umask(old_umask)
 
     def fileno(self) -> int:
         """Readable when a client is waiting for `accept`."""
@@ -91,31 +91,31 @@ class Listener:
     def accept(self) -> None:
         """Accept one client."""
         with suppress(OSError):
-            caller, _address = self._socket.accept()
-            if self._room.acquire(blocking=False):
-                threading.Thread(target=self._talk, args=(caller,), daemon=True).start()
+            client, _address = self._socket.accept()
+            if self._slots.acquire(blocking=False):
+                threading.Thread(target=self._serve_client, args=(client,), daemon=True).start()
                 return
-            with caller:
-                _send(caller, {"error": f"cannot take more than {_CALLERS_MAX} commands at a time"})
+            with client:
+                _send(client, {"error": f"cannot take more than {_CLIENTS_MAX} commands at a time"})
 
     def close(self) -> None:
         """Stop accepting clients."""
         self._path.unlink(missing_ok=True)
         self._socket.close()
 
-    def _talk(self, caller: socket.socket) -> None:
-        with suppress(OSError), caller, caller.makefile("rb") as lines:
+    def _serve_client(self, client: socket.socket) -> None:
+        with suppress(OSError), client, client.makefile("rb") as lines:
             try:
-                caller.settimeout(_SILENCE_LIMIT_S)
-                with closing(self._answer(json.loads(lines.readline(_LINE_BYTES_MAX) or "{}"))) as answers:
+                client.settimeout(_IDLE_TIMEOUT_S)
+                with closing(self._handler(json.loads(lines.readline(_LINE_BYTES_MAX) or "{}"))) as answers:
                     for answer in answers:
-                        _send(caller, answer)
-                caller.sendall(b"\n")
+                        _send(client, answer)
+                client.sendall(b"\n")
             except (ServiceError, ValueError) as error:
-                _send(caller, {"error": str(error)})
+                _send(client, {"error": str(error)})
             finally:
-                self._room.release()
+                self._slots.release()
 
 
-def _send(caller: socket.socket, message: Message) -> None:
-    caller.sendall(json.dumps(message).encode() + b"\n")
+def _send(client: socket.socket, message: Message) -> None:
+    client.sendall(json.dumps(message).encode() + b"\n")

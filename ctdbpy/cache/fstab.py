@@ -10,7 +10,7 @@ from typing import Final
 #: The kernel acts on these.
 FLAGS: Final = frozenset(("ro", "rw", "exec", "noexec", "suid", "nosuid", "dev", "nodev", "noatime"))
 #: mount(8) or systemd acts on these, or they are the default anyway.
-_OTHERS: Final = frozenset(
+_IGNORED: Final = frozenset(
     ("", "defaults", "auto", "noauto", "nofail", "_netdev", "nouser", "comment", "relatime", "allow_other")
 )
 
@@ -24,14 +24,14 @@ def translate(argv: Sequence[str]) -> list[str]:
     parser.add_argument("-t")
     parser.add_argument("-n", "-s", "-v", action="store_true")
     parser.add_argument("-f", action="store_true")
-    given = parser.parse_args(argv)
-    if given.f:  # mount --fake
+    args = parser.parse_args(argv)
+    if args.f:  # mount --fake
         parser.exit()
-    words = ["mount", given.source, given.place]
-    for option in ",".join(given.o).split(","):
+    words = ["mount", args.source, args.place]
+    for option in ",".join(args.o).split(","):
         name, equals, value = option.partition("=")
         if name in FLAGS:
             words.append(f"--flag={name}")
-        elif name not in _OTHERS and not name.lower().startswith("x-"):
+        elif name not in _IGNORED and not name.lower().startswith("x-"):
             words.append(f"--{name.replace('_', '-')}{equals}{value}")
     return words

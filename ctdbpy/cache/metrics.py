@@ -39,19 +39,19 @@ _METRICS: Final = {
 }
 
 
-def offer(address: tuple[str, int], place: str, status: Callable[[], Message]) -> None:
+def serve(address: tuple[str, int], mount_point: str, status: Callable[[], Message]) -> None:
     """Serve the metrics over HTTP until the process exits. Raises ServiceError."""
     registry = CollectorRegistry()
-    registry.register(_Figures(place, status))
+    registry.register(_MountCollector(mount_point, status))
     try:
         start_http_server(address[1], address[0], registry)
     except OSError as error:
         raise ServiceError(f"cannot offer metrics at '{address[0]}:{address[1]}': {error.strerror}") from None
 
 
-class _Figures(Collector):
-    def __init__(self, place: str, status: Callable[[], Message]) -> None:
-        self._place = place.encode(errors="replace").decode()
+class _MountCollector(Collector):
+    def __init__(self, mount_point: str, status: Callable[[], Message]) -> None:
+        self._mount_point = mount_point.encode(errors="replace").decode()
         self._status = status
 
     def collect(self) -> Iterator[Metric]:
@@ -59,5 +59,5 @@ class _Figures(Collector):
         for field, (name, text) in _METRICS.items():
             kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
             family = kind(f"ctdbpy_cache_{name}", text, labels=["mount"])
-            family.add_metric([self._place], status[field])
+            family.add_metric([self._mount_point], status[field])
             yield family

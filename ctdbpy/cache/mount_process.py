@@ -19,32 +19,32 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from ctdbpy.cache import reports
-from ctdbpy.cache.control import Answers, Listener, Message, socket_of
+from ctdbpy.cache.control import Listener, Message, Replies, socket_path
 from ctdbpy.cache.engine import CacheMount
-from ctdbpy.cache.trees import Trees
+from ctdbpy.cache.trees import TreeWalker
 from ctdbpy.errors import ServiceError
 
 if TYPE_CHECKING:
-    from ctdbpy.cache.subscriber import Hearing
+    from ctdbpy.cache.subscriber import ChangeSubscriber
 
 log = logging.getLogger("ctdbpy.cache")
 
 #: How long to wait for unsent writes at shutdown.
-_FINISH_S: Final = 60.0
-_UNMOUNT_LIMIT_S: Final = 20.0
+_FLUSH_TIMEOUT_S: Final = 60.0
+_UNMOUNT_TIMEOUT_S: Final = 20.0
 #: The first change notification invalidates all cached metadata, so programs should start after it.
 _FIRST_NOTICE_S: Final = 3.0
-_LOOK_S: Final = 1.0
+_POLL_INTERVAL_S: Final = 1.0
 _TOP_FILES: Final = 15
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
+class MountOptions:
     """What to mount, where, and with which limits. Without a host, `path` is a local directory."""
 
     host: str
     path: str
-    place: str
+    mount_point: str
     directory: str
     port: int
     mount_port: int
@@ -66,100 +66,110 @@ class Order:
         return f"{self.host}:{self.path}" if self.host else self.path
 
 
-def serve(order: Order, mounted: Callable[[], object]) -> int:
+def serve(options: MountOptions, on_mounted: Callable[[], object]) -> int:
     """Mount and serve until unmounted. Returns an exit code.
 
     on_mounted: Called when programs can use the mount. Raises ServiceError if mounting fails.
     """
-    is_abandoned = _check_place(order.place)
+    is_abandoned = _check_mount_point(options.mount_point)
     # Each file that a program has open takes a descriptor here, too.
-    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    service = _Service(order)
+    hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+    service = _Service(options)
     with ExitStack() as stack:
-        woken = _catch_signals(stack)
-        listener = stack.enter_context(closing(Listener(order.place, service.answer)))
+        wakeup_read = _catch_signals(stack)
+        listener = stack.enter_context(closing(Listener(options.mount_point, service.handle_request)))
         service.start(stack, is_abandoned=is_abandoned)
         before = service.status()
-        log.info("mounted '%s' at '%s'. %s", order.source, order.place, reports.promise(before))
-        mounted()
+        log.info(
+            "mounted '%s' at '%s'. %s",
+            options.source,
+            options.mount_point,
+            reports.describe_freshness(before),
+        )
+        on_mounted()
         selector = stack.enter_context(selectors.DefaultSelector())
-        for each in (woken, service.mount, listener):
+        for each in (wakeup_read, service.mount, listener):
             selector.register(each, selectors.EVENT_READ)
-        while (ready := [key.fileobj for key, _events in selector.select(_LOOK_S)]) in ([], [listener]):
+        while (ready := [key.fileobj for key, _events in selector.select(_POLL_INTERVAL_S)]) in (
+            [],
+            [listener],
+        ):
             if ready:
                 listener.accept()
             now = service.status()
             for level, text in reports.log_lines(before, now):
-                log.log(level, "'%s': %s", order.place, text)
+                log.log(level, "'%s': %s", options.mount_point, text)
             before = now
-    if not service.mount.stop(_FINISH_S):
-        log.error("unmounted '%s', and some writes have not reached the main site", order.place)
+    if not service.mount.stop(_FLUSH_TIMEOUT_S):
+        log.error("unmounted '%s', and some writes have not reached the main site", options.mount_point)
         return 1
     if left := service.status()["journal_names"]:
-        log.warning("the journal in '%s' keeps %d changes for the next mount", order.directory, left)
-    log.info("unmounted '%s'", order.place)
+        log.warning("the journal in '%s' keeps %d changes for the next mount", options.directory, left)
+    log.info("unmounted '%s'", options.mount_point)
     return 0
 
 
 class _Service:
     """A mount, and the threads around it."""
 
-    def __init__(self, order: Order) -> None:
-        self._order = order
-        self._hearing: Hearing | None = None
-        if order.api_hosts:
+    def __init__(self, options: MountOptions) -> None:
+        self._options = options
+        self._subscriber: ChangeSubscriber | None = None
+        if options.api_hosts:
             from ctdbpy.cache import subscriber  # gRPC must be loaded after the fork
 
-            self._hearing = subscriber.Hearing(order.api_hosts, order.api_path, order.credentials)
+            self._subscriber = subscriber.ChangeSubscriber(
+                options.api_hosts, options.api_path, options.credentials
+            )
         self.mount = CacheMount(
-            host=order.host,
-            path=order.path,
-            directory=order.directory,
-            port=order.port,
-            mount_port=order.mount_port,
-            limit_bytes=order.limit_bytes,
-            keep_free_percent=order.keep_free_percent,
-            max_age_s=order.max_age_s,
-            fails_when_cut=order.fails_when_cut,
-            writes_back=order.writes_back,
-            sends_copies=order.sends_copies,
-            has_change_stream=bool(order.api_hosts),
+            host=options.host,
+            path=options.path,
+            directory=options.directory,
+            port=options.port,
+            mount_port=options.mount_port,
+            limit_bytes=options.limit_bytes,
+            keep_free_percent=options.keep_free_percent,
+            max_age_s=options.max_age_s,
+            fails_when_cut=options.fails_when_cut,
+            writes_back=options.writes_back,
+            sends_copies=options.sends_copies,
+            has_change_stream=bool(options.api_hosts),
         )
-        self._trees = Trees(self.mount, order.directory)
+        self._trees = TreeWalker(self.mount, options.directory)
 
     def start(self, stack: ExitStack, *, is_abandoned: bool) -> None:
-        order = self._order
-        if order.metrics:
+        options = self._options
+        if options.metrics:
             from ctdbpy.cache import metrics  # slow to load
 
-            metrics.offer(order.metrics, order.place, self.status)
-        if self._hearing:
-            stack.enter_context(closing(self._hearing)).start(self.mount)
-            self._hearing.has_answer.wait(_FIRST_NOTICE_S)
-        source = re.sub(r"[,\\]", r"\\\g<0>", order.source)
+            metrics.serve(options.metrics, options.mount_point, self.status)
+        if self._subscriber:
+            stack.enter_context(closing(self._subscriber)).start(self.mount)
+            self._subscriber.has_answer.wait(_FIRST_NOTICE_S)
+        source = re.sub(r"[,\\]", r"\\\g<0>", options.source)
         if is_abandoned:  # not earlier: programs would write into the bare directory meanwhile
-            subprocess.run(["umount", "--lazy", order.place], check=False, timeout=_UNMOUNT_LIMIT_S)
-        self.mount.start(order.place, ",".join((f"fsname={source}", *order.flags)))
-        stack.enter_context(closing(self._trees)).start(order.max_age_s)
+            subprocess.run(["umount", "--lazy", options.mount_point], check=False, timeout=_UNMOUNT_TIMEOUT_S)
+        self.mount.start(options.mount_point, ",".join((f"fsname={source}", *options.flags)))
+        stack.enter_context(closing(self._trees)).start(options.max_age_s)
 
     def status(self) -> Message:
-        figures = self.mount.statistics()
-        trouble = ""
-        if self._hearing:
-            trouble = self._hearing.trouble or ("" if figures["is_told"] else "the reports are late")
+        statistics = self.mount.statistics()
+        stream_error = ""
+        if self._subscriber:
+            stream_error = self._subscriber.error or ("" if statistics["is_told"] else "the reports are late")
         return {
-            "source": self._order.source,
+            "source": self._options.source,
             "pid": os.getpid(),
-            "max_age_s": self._order.max_age_s,
-            "writes_back": float(self._order.writes_back),
-            "news_trouble": trouble,
+            "max_age_s": self._options.max_age_s,
+            "writes_back": float(self._options.writes_back),
+            "news_trouble": stream_error,
             "pinned": self._trees.pinned,
-            **figures,
-            "is_told": 0.0 if trouble else figures["is_told"],
+            **statistics,
+            "is_told": 0.0 if stream_error else statistics["is_told"],
         }
 
-    def answer(self, request: Message) -> Answers:
+    def handle_request(self, request: Message) -> Replies:
         match request:
             case {"command": "warm", "path": str(path)}:
                 yield from self._trees.warm(path)
@@ -182,23 +192,23 @@ class _Service:
 
 def _catch_signals(stack: ExitStack) -> socket.socket:
     """A socket that becomes readable on SIGTERM or SIGINT."""
-    woken, wakes = map(stack.enter_context, socket.socketpair())
-    wakes.setblocking(False)
-    signal.set_wakeup_fd(wakes.fileno(), warn_on_full_buffer=False)
+    wakeup_read, wakeup_write = map(stack.enter_context, socket.socketpair())
+    wakeup_write.setblocking(False)
+    signal.set_wakeup_fd(wakeup_write.fileno(), warn_on_full_buffer=False)
     stack.callback(signal.set_wakeup_fd, -1)
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda _number, _frame: None)
-    return woken
+    return wakeup_read
 
 
-def _check_place(place: str) -> bool:
+def _check_mount_point(mount_point: str) -> bool:
     """Whether a killed cache has left its mount there. Raises ServiceError if the path cannot be used."""
     try:
-        os.statvfs(place)  # the kernel could answer a stat from its memory
+        os.statvfs(mount_point)  # the kernel could answer a stat from its memory
     except OSError as error:
         if error.errno not in (errno.ENOTCONN, errno.ECONNABORTED):
-            raise ServiceError(f"cannot mount at '{place}': {error.strerror}") from None
+            raise ServiceError(f"cannot mount at '{mount_point}': {error.strerror}") from None
         return True
-    if os.path.ismount(place) and os.path.exists(socket_of(place)):
-        raise ServiceError(f"cannot mount at '{place}': a cache is mounted there already")
+    if os.path.ismount(mount_point) and os.path.exists(socket_path(mount_point)):
+        raise ServiceError(f"cannot mount at '{mount_point}': a cache is mounted there already")
     return False

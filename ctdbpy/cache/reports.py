@@ -19,21 +19,21 @@ def plain(text: str) -> str:
     return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
 
 
-def promise(status: Message) -> str:
+def describe_freshness(status: Message) -> str:
     """A sentence on how stale the cached data may be now."""
     if status["is_cut"]:
         return f"The main site is silent for {status['cut_s']:.0f} s: what is read may be older than that."
     if status.get("is_told"):
         return "The main site reports its changes: what is read is current."
-    trouble = status.get("news_trouble")
-    why = f" The main site does not report its changes: {trouble}" if trouble else ""
+    stream_error = status.get("news_trouble")
+    why = f" The main site does not report its changes: {stream_error}" if stream_error else ""
     return f"What is read is at most {status['max_age_s']:g} s old.{why}"
 
 
-def status_lines(status: Message, place: str) -> Iterator[str]:
+def status_lines(status: Message, mount_point: str) -> Iterator[str]:
     """The output of `status`. A mount of the last release has fewer fields."""
-    yield f"{status['source']} at {place}"
-    yield promise(status)
+    yield f"{status['source']} at {mount_point}"
+    yield describe_freshness(status)
     cached, limit, unsent, read, fetched = (
         status[f"{name}_bytes"] / _MB for name in ("cached", "limit", "unsent", "read", "fetched")
     )
@@ -41,7 +41,7 @@ def status_lines(status: Message, place: str) -> Iterator[str]:
     yield f"unsent   {unsent:,.1f} MB"
     yield f"read     {read:,.0f} MB, of them fetched from the main site {fetched:,.0f} MB"
     for path in status.get("pinned", ()):
-        yield f"pinned   {os.path.join(place, path)}"
+        yield f"pinned   {os.path.join(mount_point, path)}"
     if status.get("journal_names"):
         yield (
             f"journal  {status['journal_names']:,.0f} to deliver, {status['journal_bytes'] / _MB:,.1f} MB, "
@@ -52,14 +52,14 @@ def status_lines(status: Message, place: str) -> Iterator[str]:
     yield from (f"warning  {text}" for text in _warnings(status).values())
 
 
-def top_lines(before: Message, now: Message, place: str) -> Iterator[str]:
+def top_lines(before: Message, now: Message, mount_point: str) -> Iterator[str]:
     """One screen of `top`."""
     seconds = now["at_s"] - before["at_s"]
 
     def row(counts: list[float], name: str) -> str:
         return "".join(f"{count / 1024 / seconds:13,.0f}" for count in counts) + f"  {name}"
 
-    yield from status_lines(now, place)
+    yield from status_lines(now, mount_point)
     yield f"calls    {(now['calls'] - before['calls']) / seconds:,.0f} a second"
     yield ""
     yield "".join(f"{name + ' KB/s':>13}" for name in ("read", "fetched", "written")) + "  file"
@@ -86,7 +86,10 @@ def conflict_lines(conflict: Message) -> Iterator[str]:
 def log_lines(before: Message, now: Message) -> Iterator[tuple[int, str]]:
     """Level and text for what has changed between two polls of the status."""
     if any(before[name] != now[name] for name in ("is_cut", "is_told")):
-        yield logging.WARNING if now["is_cut"] or now["news_trouble"] else logging.INFO, promise(now)
+        yield (
+            logging.WARNING if now["is_cut"] or now["news_trouble"] else logging.INFO,
+            describe_freshness(now),
+        )
     for name, text in _warnings(now).items():
         if now[name] > before[name] and (name in ("conflicts", "lost_locks") or not before[name]):
             yield logging.WARNING, text

@@ -12,10 +12,10 @@ from ctdbpy.admin.remote.watch import Follower
 from ctdbpy.cache.engine import CacheMount
 from ctdbpy.errors import ClientError, ServiceError
 
-_END_LIMIT_S: Final = 5.0
+_JOIN_TIMEOUT_S: Final = 5.0
 
 
-class Hearing:
+class ChangeSubscriber:
     """A thread that follows the stream. Raises ServiceError if the credentials cannot be read."""
 
     def __init__(self, hosts: Sequence[str], path: str, credentials: str | None) -> None:
@@ -26,7 +26,7 @@ class Hearing:
         self._path = path
         self._thread: threading.Thread | None = None
         #: Why the mount cannot rely on the stream. Empty if it can.
-        self.trouble = "the API has not answered yet"
+        self.error = "the API has not answered yet"
         self.has_answer = threading.Event()
 
     def start(self, mount: CacheMount) -> None:
@@ -38,17 +38,17 @@ class Hearing:
         """Stop the thread."""
         self._follower.close()
         if self._thread:
-            self._thread.join(_END_LIMIT_S)
+            self._thread.join(_JOIN_TIMEOUT_S)
 
     def _follow(self, mount: CacheMount) -> None:
         for notice in self._follower:
             mount.changed(notice.inodes)
             if not notice.is_complete:
-                self.trouble = notice.reason
+                self.error = notice.reason
             elif notice.root != mount.root_fileid():
-                self.trouble = f"'{self._path}' on the nodes is not the mounted directory; see --api-path"
+                self.error = f"'{self._path}' on the nodes is not the mounted directory; see --api-path"
             else:
                 age_s = max(0.0, time.monotonic() - notice.as_of_s)
-                mount.confirm(age_s, has_gap=notice.has_gap or bool(self.trouble))
-                self.trouble = ""
+                mount.confirm(age_s, has_gap=notice.has_gap or bool(self.error))
+                self.error = ""
             self.has_answer.set()

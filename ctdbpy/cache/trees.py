@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.cache.control import Answers
+from ctdbpy.cache.control import Replies
 from ctdbpy.cache.engine import CacheMount
 from ctdbpy.errors import ServiceError
 
@@ -29,7 +29,7 @@ _PART_BYTES: Final = 16 << 20
 _REPORT_S: Final = 0.25
 _REFRESH_S_MIN: Final = 5.0
 #: The pause between two walks over the pinned paths is at least this many times as long as a walk.
-_REFRESH_PAUSE: Final = 4
+_REFRESH_PAUSE_FACTOR: Final = 4
 _REASONS: Final = {
     errno.ENOSPC: "the cache is full; see --size and --keep-free",
     errno.EAGAIN: "it changed while it was read",
@@ -38,7 +38,7 @@ _REASONS: Final = {
 
 
 @dataclass(slots=True)
-class Progress:
+class WalkProgress:
     """The progress of a walk. `failure` is the first one. `is_whole`: no readable file was missed."""
 
     files: int = 0
@@ -63,7 +63,7 @@ class _Step:
         return min(_PART_BYTES, (self.size or 0) - self.offset)
 
 
-class Trees:
+class TreeWalker:
     """Walks trees for commands, and keeps the pinned ones up to date. Raises ServiceError."""
 
     def __init__(self, mount: CacheMount, directory: str) -> None:
@@ -71,7 +71,7 @@ class Trees:
         self._file = Path(directory, "pins.json")
         self._round = time.time_ns()
         self._lock = threading.Lock()
-        self._woken = threading.Event()
+        self._wakeup = threading.Event()
         self._is_closed = False
         self.pinned: list[str] = []
         try:
@@ -87,9 +87,9 @@ class Trees:
     def close(self) -> None:
         """Cancel all walks."""
         self._is_closed = True
-        self._woken.set()
+        self._wakeup.set()
 
-    def warm(self, path: str) -> Answers:
+    def warm(self, path: str) -> Replies:
         """Fetch a tree. Yields its progress, as `pin` and `drop` do."""
         self._check(path)
         limit_bytes = self._mount.statistics()["limit_bytes"]
@@ -98,7 +98,7 @@ class Trees:
                 raise ServiceError(f"cannot keep all of '/{path}': it is larger than the cache; see --size")
             yield progress
 
-    def pin(self, path: str) -> Answers:
+    def pin(self, path: str) -> Replies:
         """Fetch a tree, and keep it."""
         self._check(path)
         with self._lock:
@@ -112,9 +112,9 @@ class Trees:
                 if each != path and Path(path).is_relative_to(each):
                     raise ServiceError(f"cannot release '/{path}' alone: all of '/{each}' is pinned")
             self._save(each for each in self.pinned if not Path(each).is_relative_to(path))
-        self._woken.set()
+        self._wakeup.set()
 
-    def drop(self, path: str) -> Answers:
+    def drop(self, path: str) -> Replies:
         """Unpin a tree, and remove it from the cache."""
         self._check(path)
         self.unpin(path)
@@ -154,7 +154,7 @@ class Trees:
         self.pinned = pinned
 
     def _refresh(self, max_age_s: float) -> None:
-        said = ""
+        logged_failure = ""
         while not self._is_closed:
             began_s = time.monotonic()
             self._round += 1
@@ -162,27 +162,29 @@ class Trees:
             # A file that the walk has missed must stay pinned.
             if last["is_whole"]:
                 self._mount.unpin_others(self._round)
-            if last["failure"] and not said:
+            if last["failure"] and not logged_failure:
                 log.warning("cannot keep a pinned file up to date: %s", last["failure"])
-            said = last["failure"]
-            self._woken.wait(max(max_age_s, _REFRESH_S_MIN, _REFRESH_PAUSE * (time.monotonic() - began_s)))
-            self._woken.clear()
+            logged_failure = last["failure"]
+            self._wakeup.wait(
+                max(max_age_s, _REFRESH_S_MIN, _REFRESH_PAUSE_FACTOR * (time.monotonic() - began_s))
+            )
+            self._wakeup.clear()
 
     def _walk(
         self, paths: Iterable[str], visit: Callable[[_Step], None], directories: list[str] | None = None
-    ) -> Answers:
+    ) -> Replies:
         """Visit all parts of all files, many files at a time. `directories` gets the listed paths."""
-        progress, report_s = Progress(), 0.0
+        progress, report_s = WalkProgress(), 0.0
         steps = [_Step(path) for path in paths]
         running: dict[Future[list[_Step]], _Step] = {}
         with ThreadPoolExecutor(_THREADS) as pool:
             while (steps or running) and not self._is_closed:
                 while steps and len(running) < _THREADS:
                     step = steps.pop()
-                    running[pool.submit(self._take, step, visit)] = step
+                    running[pool.submit(self._run_step, step, visit)] = step
                 for future in wait(running, _REPORT_S, FIRST_COMPLETED).done:
                     step = running.pop(future)
-                    steps += _count(progress, step, future)
+                    steps += _update_progress(progress, step, future)
                     if directories is not None and step.size is None:
                         directories.append(step.path)
                 if time.monotonic() > report_s:
@@ -194,7 +196,7 @@ class Trees:
             )
         yield asdict(progress)
 
-    def _take(self, step: _Step, visit: Callable[[_Step], None]) -> list[_Step]:
+    def _run_step(self, step: _Step, visit: Callable[[_Step], None]) -> list[_Step]:
         """Do one step. Returns the steps that follow from it."""
         if step.size is None:
             return [
@@ -206,9 +208,9 @@ class Trees:
         return [replace(step, offset=end)] if end < step.size else []
 
 
-def _count(progress: Progress, step: _Step, done: Future[list[_Step]]) -> list[_Step]:
+def _update_progress(progress: WalkProgress, step: _Step, done: Future[list[_Step]]) -> list[_Step]:
     try:
-        following = done.result()
+        next_steps = done.result()
     except OSError as error:
         if error.errno not in (errno.ENOENT, errno.ESTALE):  # removed meanwhile
             progress.failures += 1
@@ -216,13 +218,13 @@ def _count(progress: Progress, step: _Step, done: Future[list[_Step]]) -> list[_
             progress.is_whole &= error.errno in (errno.ENOSPC, errno.EAGAIN, errno.EACCES)
         return []
     if step.size is None:
-        sizes = [each.size for each in following if each.size is not None]
+        sizes = [each.size for each in next_steps if each.size is not None]
         progress.found_files += len(sizes)
         progress.found_bytes += sum(sizes)
     else:
-        progress.files += not following
+        progress.files += not next_steps
         progress.bytes += step.count
-    return following
+    return next_steps
 
 
 def _describe(error: OSError) -> str:

@@ -42,7 +42,7 @@ same text goes to standard error.
 and why the link to it broke. Nodes that run upstream's daemon report no reasons.
 """
 #: Options of every command.
-_COMMON = ("--json", "--only FIELD", "--help", "-h, --help")
+_COMMON_OPTIONS = ("--json", "--only FIELD", "--help", "-h, --help")
 _EXIT = """
 0: Success.
 1: Failure, and one line on standard error says why; or the answer to a question is no.
@@ -55,7 +55,7 @@ CTDB_TEST_MODE, CTDB_BASE: For tests: with both set, everything is below the dir
 ONNODE_SSH: The program that runs commands on other nodes, in place of ssh.
 NO_COLOR: If it is set, the output has no colours.
 """
-_CTDB = """
+_CTDB_DESCRIPTION = """
 has the arguments, texts and exit codes that scripts written for upstream's program expect. For people there
 is ctdbctl(8).
 
@@ -94,12 +94,12 @@ def ctdbctl_page() -> str:
         ".SH COMMANDS",
         *_commands(ctdbctl, ()),
         '.SH "EXIT STATUS"',
-        *_entries(_listed(_EXIT)),
+        *_entries(_parse_definitions(_EXIT)),
         ".SH ENVIRONMENT",
-        *_entries(_listed(_ENVIRONMENT)),
+        *_entries(_parse_definitions(_ENVIRONMENT)),
         ".SH EXAMPLE",
         ".nf",
-        *(_troff(line) for line in _EXAMPLE.splitlines()),
+        *(_escape_troff(line) for line in _EXAMPLE.splitlines()),
         ".fi",
         '.SH "SEE ALSO"',
         ".BR ctdbpyd (8),",
@@ -120,7 +120,7 @@ def ctdb_page() -> str:
         "[OPTIONS] COMMAND [ARGUMENTS]",
         ".SH DESCRIPTION",
         ".B ctdb",
-        *_paragraphs(_CTDB),
+        *_paragraphs(_CTDB_DESCRIPTION),
         ".SH OPTIONS",
         *_entries((name.strip(), f"{words.capitalize()}.") for name, words in OPTION_LINES),
         ".SH COMMANDS",
@@ -128,7 +128,7 @@ def ctdb_page() -> str:
             (f"{row.name} {row.arguments}".strip(), f"{row.text.capitalize()}.") for row in COMMANDS.values()
         ),
         ".SH ENVIRONMENT",
-        *_entries(_listed(_CTDB_ENVIRONMENT)),
+        *_entries(_parse_definitions(_CTDB_ENVIRONMENT)),
         '.SH "SEE ALSO"',
         ".BR ctdbctl (8),",
         ".BR ctdbpyd (8)",
@@ -153,7 +153,7 @@ def _commands(group: click.Group, words: tuple[str, ...]) -> Iterator[str]:
         yield from _command(command, (*words, name))
     for name, each in groups:
         yield f".SS {name}"
-        yield from _prose(each.help or "")
+        yield from _help_paragraphs(each.help or "")
         yield from _commands(each, (*words, name))
 
 
@@ -166,17 +166,19 @@ def _command(command: click.Command, words: tuple[str, ...]) -> Iterator[str]:
         for piece in param.get_usage_pieces(context)
     ]
     yield ".TP"
-    yield f".B {_troff(' '.join(words))}" + (f" {_troff(' '.join(arguments))}" if arguments else "")
-    yield from _prose(command.help or "")
+    yield f".B {_escape_troff(' '.join(words))}" + (
+        f" {_escape_troff(' '.join(arguments))}" if arguments else ""
+    )
+    yield from _help_paragraphs(command.help or "")
     # DESCRIPTION explains the options that all commands have.
-    named = [(name, text) for name, text in _named(command) if name not in _COMMON]
+    named = [(name, text) for name, text in _option_help(command) if name not in _COMMON_OPTIONS]
     if named:
         yield ".RS"
         yield from _entries(named)
         yield ".RE"
 
 
-def _named(command: click.Command) -> Iterator[tuple[str, str]]:
+def _option_help(command: click.Command) -> Iterator[tuple[str, str]]:
     context = click.Context(command)
     for param in command.params:
         record = param.get_help_record(context) if isinstance(param, click.Option) else None
@@ -185,18 +187,18 @@ def _named(command: click.Command) -> Iterator[tuple[str, str]]:
 
 
 def _options(command: click.Command) -> Iterator[str]:
-    yield from _entries(_named(command))
+    yield from _entries(_option_help(command))
     yield from _entries([("-h, --help", "Show this help; after a command, the help of that command.")])
 
 
 def _entries(entries: Iterable[tuple[str, str]]) -> Iterator[str]:
     for name, text in entries:
         yield ".TP"
-        yield f".B {_troff(name)}"
-        yield _troff(text)
+        yield f".B {_escape_troff(name)}"
+        yield _escape_troff(text)
 
 
-def _prose(text: str) -> Iterator[str]:
+def _help_paragraphs(text: str) -> Iterator[str]:
     """The paragraphs of a docstring; one that begins with \\b keeps its lines."""
     paragraphs = inspect.cleandoc(text).split("\n\n")
     for number, paragraph in enumerate(paragraphs):
@@ -204,27 +206,27 @@ def _prose(text: str) -> Iterator[str]:
             yield ".IP"
         if paragraph.startswith("\b"):
             yield ".nf"
-            yield from (_troff(line) for line in paragraph.splitlines()[1:])
+            yield from (_escape_troff(line) for line in paragraph.splitlines()[1:])
             yield ".fi"
         else:
-            yield _troff(" ".join(paragraph.split()))
+            yield _escape_troff(" ".join(paragraph.split()))
 
 
 def _paragraphs(text: str) -> Iterator[str]:
     for number, paragraph in enumerate(text.strip().split("\n\n")):
         if number:
             yield ".PP"
-        yield _troff(" ".join(paragraph.split()))
+        yield _escape_troff(" ".join(paragraph.split()))
 
 
-def _listed(text: str) -> Iterator[tuple[str, str]]:
+def _parse_definitions(text: str) -> Iterator[tuple[str, str]]:
     """The lines of a list, each a name and what it means."""
     for line in text.strip().splitlines():
         name, _colon, meaning = line.partition(": ")
         yield name, meaning
 
 
-def _troff(text: str) -> str:
+def _escape_troff(text: str) -> str:
     """Escape a text, so that troff prints it as it is."""
     escaped = text.replace("\\", "\\e").replace("-", "\\-")
     return f"\\&{escaped}" if escaped.startswith((".", "'")) else escaped

@@ -89,16 +89,16 @@ def in_order(ips: Collection[PublicIp]) -> list[PublicIp]:
 def move(cluster: Cluster, address: SockAddr, pnn: int) -> None:
     """Move an address to a node. Raises ClientError, for example if the node cannot host the address."""
     connection = cluster.connection
-    until = (2 * int(connection.timeout_s)).to_bytes(4, "little")
-    connection.message(BROADCAST_CONNECTED, SRVID_DISABLE_IP_CHECK, until)
+    duration = (2 * int(connection.timeout_s)).to_bytes(4, "little")
+    connection.message(BROADCAST_CONNECTED, SRVID_DISABLE_IP_CHECK, duration)
     hosts = [each.address for each in addresses_of(connection, pnn)]
     if address not in hosts:
         raise ClientError(
             f"cannot move {address} to node {pnn}: it is not in this node's list of public addresses"
         )
-    wanted = PublicIp(pnn, address)
-    cluster.everywhere(Control.RELEASE_IP, wanted, active(cluster.nodes(), without=pnn))
-    connection.ask(Control.TAKEOVER_IP, wanted, destnode=pnn)
+    request = PublicIp(pnn, address)
+    cluster.everywhere(Control.RELEASE_IP, request, active(cluster.nodes(), without=pnn))
+    connection.ask(Control.TAKEOVER_IP, request, destnode=pnn)
     # As after a takeover run, so that clients of the witness service are told. A failing script is logged.
     connection.controls(Control.IPREALLOCATED, nodes=active(cluster.nodes()))
 
@@ -107,10 +107,10 @@ def add(connection: Connection, pnn: int, address: SockAddr, bits: int, iface: s
     """Add an address to a node. Returns False if the node has it already. Raises ClientError."""
     if any(each.address == address for each in addresses_of(connection, pnn)):
         return False
-    wanted = AddrInfo(address, bits, iface)
+    request = AddrInfo(address, bits, iface)
     try:
         # Only one try: the reasons for a refusal, such as a missing interface, do not go away by themselves.
-        connection.ask(Control.ADD_PUBLIC_IP, wanted, destnode=pnn)
+        connection.ask(Control.ADD_PUBLIC_IP, request, destnode=pnn)
     except Refused as error:
         raise Refused(f"cannot add {address} to node {pnn}: {error.reason}", error.status) from None
     connection.message(BROADCAST_CONNECTED, SRVID_REBALANCE_NODE, pnn.to_bytes(4, "little"))

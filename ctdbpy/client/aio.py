@@ -64,11 +64,11 @@ class Connection:
         self._reader = reader
         self._writer = writer
         self._protocol = Protocol()
-        self._answers: dict[int, asyncio.Future[packets.Packet]] = {}
+        self._pending: dict[int, asyncio.Future[packets.Packet]] = {}
         self._queues: dict[int, _Inbox] = {}
         self._traverses = 0
-        self._lost: NoDaemon | None = None
-        self._reading = self.spawn(f"answers from '{path}'", self._read())
+        self._error: NoDaemon | None = None
+        self._reader_task = self.spawn(f"answers from '{path}'", self._read())
 
     @classmethod
     async def open(cls, path: str | os.PathLike[str] = DEFAULT_SOCKET, *, timeout_s: float = 30.0) -> Self:
@@ -97,10 +97,10 @@ class Connection:
 
     async def close(self) -> None:
         """Close the connection. Requests that still wait for an answer raise NoDaemon."""
-        self._reading.cancel()
-        self._end("it is closed")
+        self._reader_task.cancel()
+        self._fail_pending("it is closed")
         self._writer.close()
-        await asyncio.gather(self._reading, self._writer.wait_closed(), return_exceptions=True)
+        await asyncio.gather(self._reader_task, self._writer.wait_closed(), return_exceptions=True)
 
     async def __aenter__(self) -> Self:
         return self
@@ -124,7 +124,7 @@ class Connection:
     ) -> packets.ReplyControl:
         """Send a control and wait for its reply, whatever its status. Raises NoDaemon, TimeUp."""
         reqid, data = self._protocol.control(opcode, value, destnode=destnode, srvid=srvid, flags=flags)
-        return reply_to(opcode, await self._answer(reqid, data, timeout_s))
+        return reply_to(opcode, await self._request(reqid, data, timeout_s))
 
     async def controls(
         self,
@@ -142,9 +142,9 @@ class Connection:
             except TimeUp:
                 return None
 
-        asked = list(nodes)
-        replies = await asyncio.gather(*(one(pnn) for pnn in asked))
-        return {pnn: reply for pnn, reply in zip(asked, replies, strict=True) if reply is not None}
+        pnns = list(nodes)
+        replies = await asyncio.gather(*(one(pnn) for pnn in pnns))
+        return {pnn: reply for pnn, reply in zip(pnns, replies, strict=True) if reply is not None}
 
     async def ask(
         self,
@@ -181,30 +181,30 @@ class Connection:
         queue = self._queues[srvid] = _Inbox()
         try:
             await self.ask(Control.REGISTER_SRVID, srvid=srvid)
-            yield self._taken_from(queue)
+            yield self._iterate_queue(queue)
         finally:
             del self._queues[srvid]
             # `_read` may be waiting for room in this queue.
             while not queue.empty():
                 queue.get_nowait()
-            if self._lost is None:
+            if self._error is None:
                 # If the connection ends just now, its error must not replace a cancellation of the caller.
                 with suppress(ClientError):
                     await self.control(Control.DEREGISTER_SRVID, srvid=srvid)
 
-    async def _taken_from(self, queue: _Inbox) -> AsyncIterator[packets.ReqMessage]:
+    async def _iterate_queue(self, queue: _Inbox) -> AsyncIterator[packets.ReqMessage]:
         while (message := await queue.get()) is not None:
             yield message
-        assert self._lost is not None
-        raise self._lost
+        assert self._error is not None
+        raise self._error
 
     async def traverse(self, db_id: int, *, with_empty: bool = False) -> AsyncIterator[RecData]:
         """Iterate over all records of a database in the whole cluster, headers included."""
         self._traverses += 1
         srvid = _TRAVERSE_SRVID | self._traverses << 32 | os.getpid()
-        wanted = TraverseStartExt(db_id, self._protocol.new_id(), srvid, with_empty)
+        request = TraverseStartExt(db_id, self._protocol.new_id(), srvid, with_empty)
         async with self.messages(srvid) as arriving:
-            await self.ask(Control.TRAVERSE_START_EXT, wanted)
+            await self.ask(Control.TRAVERSE_START_EXT, request)
             async for message in arriving:
                 record = RecData.unpack(message.data)
                 if not record.key and not record.data:
@@ -213,10 +213,10 @@ class Connection:
 
     # -- bytes -------------------------------------------------------------------------------------------
 
-    async def _answer(self, reqid: int, data: bytes, timeout_s: float | None) -> packets.Packet:
+    async def _request(self, reqid: int, data: bytes, timeout_s: float | None) -> packets.Packet:
         limit_s = self.timeout_s if timeout_s is None else timeout_s
         answer: asyncio.Future[packets.Packet] = asyncio.get_running_loop().create_future()
-        self._answers[reqid] = answer
+        self._pending[reqid] = answer
         try:
             async with asyncio.timeout(limit_s):
                 await self._send(data, limit_s)
@@ -224,11 +224,11 @@ class Connection:
         except TimeoutError:
             raise TimeUp(f"cannot get an answer from the daemon at '{self._path}': time is up") from None
         finally:
-            self._answers.pop(reqid, None)
+            self._pending.pop(reqid, None)
 
     async def _send(self, data: bytes, limit_s: float) -> None:
-        if self._lost is not None:
-            raise self._lost
+        if self._error is not None:
+            raise self._error
         self._writer.write(data)
         try:
             async with asyncio.timeout(limit_s):
@@ -242,7 +242,7 @@ class Connection:
 
     def spawn(self, name: str, coro: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Start the reader task. When it exits for any reason, pending requests fail."""
-        return spawn(name, coro, lambda _: self._end("its reader has ended"))
+        return spawn(name, coro, lambda _: self._fail_pending("its reader has ended"))
 
     async def _read(self) -> None:
         reason = "it closed the connection"
@@ -250,27 +250,27 @@ class Connection:
             while data := await self._reader.read(_READ_BYTES):
                 self._protocol.feed(data)
                 while (packet := self._protocol.next_packet()) is not None:
-                    await self._take(packet)
+                    await self._dispatch(packet)
         except (ConnectionError, ProtocolError) as error:
             reason = str(error)
-        self._end(reason)
+        self._fail_pending(reason)
 
-    async def _take(self, packet: packets.Packet) -> None:
+    async def _dispatch(self, packet: packets.Packet) -> None:
         if isinstance(packet, packets.ReqMessage):
             if (queue := self._queues.get(packet.srvid)) is not None:
                 await queue.put(packet)
             return
-        answer = self._answers.get(packet.reqid)
+        answer = self._pending.get(packet.reqid)
         if answer is not None and not answer.done():
             answer.set_result(packet)
 
-    def _end(self, reason: str) -> None:
-        if self._lost is not None:
+    def _fail_pending(self, reason: str) -> None:
+        if self._error is not None:
             return
-        self._lost = NoDaemon(f"cannot get an answer from the daemon at '{self._path}': {reason}")
-        for answer in self._answers.values():
+        self._error = NoDaemon(f"cannot get an answer from the daemon at '{self._path}': {reason}")
+        for answer in self._pending.values():
             if not answer.done():
-                answer.set_exception(self._lost)
+                answer.set_exception(self._error)
         for queue in self._queues.values():
             while queue.full():
                 queue.get_nowait()

@@ -60,7 +60,120 @@ MOVED_MODULES: Final = {
 }
 
 #: By old module and old name: the name in the moved module, or `MODULE:NAME` if it is in another module.
-RENAMED: Final[dict[str, dict[str, str]]] = {}
+RENAMED: Final[dict[str, dict[str, str]]] = {
+    "grants": {
+        "Authority": "CertificateAuthority",
+        "authority": "get_or_create_ca",
+        "mark_of": "hash_token",
+        "sign": "issue_certificate",
+    },
+    "page_links": {"LINK_LIMIT_S": "LINK_LIFETIME_S", "use_link": "redeem_link"},
+    "cluster_backups.archive": {
+        "Archive": "ArchiveReader",
+        "Draft": "ArchiveWriter",
+        "FAST": "COMPRESS_FAST",
+        "SMALL": "COMPRESS_SMALL",
+    },
+    "cluster_backups.belongings": {"Belonging": "HostFile", "belongings": "collect_files"},
+    "cluster_backups.making": {
+        "SAMBAS_SECRETS": "SAMBA_SECRET_DATABASES",
+        "SEALED": "SECRETS_MEMBER",
+        "belonging": "to_host_file",
+        "forget_old": "prune_backups",
+    },
+    "cluster_backups.sealing": {"opened": "decrypt", "seal": "encrypt"},
+    "cluster_backups.opening": {"Unpacked": "UnpackedBackup"},
+    "cluster_backups.installing": {
+        "Installed": "InstallResult",
+        "scratch_in": "scratch_directory",
+        "why_not_free": "find_restore_obstacle",
+    },
+    "cluster_backups.manifest": {
+        "BackedDatabase": "DatabaseEntry",
+        "BackedFile": "FileEntry",
+        "BackedNode": "NodeEntry",
+        "Damaged": "DamagedBackup",
+        "Member": "ArchiveMember",
+        "is_foreign": "is_system_path",
+    },
+    "cluster_backups.renewal": {
+        "Renewal": "Remapping",
+        "Words": "Replacements",
+        "files_with": "files_containing",
+        "read_words": "parse_replacements",
+        "renewal": "plan_remapping",
+        "renewed_part": "remap_part",
+    },
+    "commands.answers": {"known": "pnn_or_none", "moment": "format_timestamp", "record_of": "to_json_data"},
+    "commands.cluster": {
+        "BROADCAST_S": "LEADER_WAIT_S",
+        "mixed_releases": "mixed_release_notes",
+        "unsafe_handles": "unsafe_handle_notes",
+    },
+    "commands.configuration": {"known_tunable": "resolve_tunable"},
+    "commands.counters": {"counters_of": "flatten_counters", "hot_of": "to_hot_records"},
+    "commands.fences": {"TEST_LIMIT_S": "TEST_TIMEOUT_S"},
+    "commands.scripts": {
+        "LIMIT_S": "DEFAULT_TIMEOUT_S",
+        "need_event": "require_event",
+        "runs_of": "to_script_runs",
+        "state_of": "format_script_status",
+    },
+    "commands.states": {"seconds_left": "ban_seconds_left"},
+    "commands.targets": {
+        "PATIENCE_S": "SHORT_TIMEOUT_S",
+        "need_active": "require_active",
+        "target": "resolve_node",
+        "unknown_node": "unknown_node_error",
+    },
+    "configurations": {
+        "CHANGES_TOLD": "CHANGES_LISTED_MAX",
+        "SKEW_S": "CLOCK_SKEW_MAX_S",
+        "ask_nodes": "request_reports",
+        "mistakes": "reported_errors",
+        "troubles": "reported_warnings",
+        "with_name": "with_file_name",
+    },
+    "rollback": {"CALM_S": "STABLE_S", "Trial": "UnconfirmedChange", "harm_between": "find_regression"},
+    "applying": {
+        "KEEP_THERE_S": "STORE_ON_HOST_TIMEOUT_S",
+        "KeepThere": "StoreOnHost",
+        "Outcome": "RolloutResult",
+        "Plan": "RolloutPlan",
+        "TOGETHER": "NEED_FULL_RESTART",
+        "carry_out": "apply_plan",
+    },
+    "drain": {"CLIENTS_LIMIT_S": "CLIENTS_TIMEOUT_S", "STEP_LIMIT_S": "STEP_TIMEOUT_S"},
+    "sight": {"LOST_MAX": "UNSERVED_MAX", "PATIENCE_S": "PEER_TIMEOUT_S", "look": "collect"},
+    "verdict": {
+        "Sight": "Snapshot",
+        "Verdict": "HealthVerdict",
+        "judge": "evaluate",
+        "why_nowhere": "why_unserved",
+    },
+    "remote.clocks": {"DRIFT": "MAX_DRIFT", "OtherClock": "RemoteClock"},
+    "remote.credentials": {"VARIABLE": "PATH_VARIABLE"},
+    "remote.messages": {
+        "answer_of": "decode_answer",
+        "facts_of": "decode_arguments",
+        "message_of": "encode_answer",
+        "request_of": "encode_request",
+    },
+    "remote.targets": {
+        "KEEPALIVE_WAIT_MS": "KEEPALIVE_TIMEOUT_MS",
+        "OPTIONS": "CHANNEL_OPTIONS",
+        "ORDER_TRIES": "CHANGE_ATTEMPTS",
+        "POSITION": "POSITION_KEY",
+        "PROBLEM": "PROBLEM_KEY",
+        "READY_S": "READY_TIMEOUT_S",
+        "address_of": "grpc_target",
+        "begin_of": "start_position",
+        "error_of": "to_api_error",
+        "metadata": "auth_metadata",
+        "security": "tls_settings",
+        "unreachable": "unreachable_error",
+    },
+}
 
 
 class AliasImporter:

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from ctdbpy.errors import ClientError, ProtocolError
-from ctdbpy.host.files.atomic import put_in_place
+from ctdbpy.host.files.atomic import rename_durably
 from ctdbpy.store import bulk
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag
@@ -78,7 +78,7 @@ def write_backup(
         descriptor = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         with open(descriptor, "wb") as file:
             backup = write_backup_to(file, path, name, flags, db_id, tdb, on_progress)
-        put_in_place(part, Path(path))
+        rename_durably(part, Path(path))
     finally:
         part.unlink(missing_ok=True)
     return backup
@@ -112,7 +112,7 @@ def _write_records(
     walk = bulk.pull(tdb, db_id=db_id, limit=BUFFER_SIZE)
     if flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED):
         # Read all records at once, so that no commit comes between. Commits do not wait for writes to `file`.
-        walk.at_once()
+        walk.read_all()
     buffers = total = 0
     for buffer in walk:
         (count,) = _COUNT.unpack_from(buffer, 4)
@@ -138,11 +138,11 @@ def read_buffers(backup: Backup) -> Iterator[RecBuffer]:
         for _ in range(backup.buffers):
             head = file.read(_BUFFER.size)
             if len(head) < _BUFFER.size:
-                raise _cut_off(backup.path)
+                raise _truncated_error(backup.path)
             db_id, count, length = _BUFFER.unpack(head)
             left -= _BUFFER.size
             if length > left:
-                raise _cut_off(backup.path)
+                raise _truncated_error(backup.path)
             left -= length
             try:
                 yield RecBuffer.unpack(struct.pack("=II", db_id, count) + file.read(length))
@@ -171,5 +171,5 @@ def _read_header(path: str, file: IO[bytes]) -> Backup:
     return Backup(path, text, DbFlag(flags & 0xFF), time_s, buffers, records)
 
 
-def _cut_off(path: str) -> ClientError:
+def _truncated_error(path: str) -> ClientError:
     return ClientError(f"cannot read backup '{path}': it ends in the middle of its records")

@@ -142,10 +142,10 @@ class Connection:
 
     def message_to(self, *srvids: int, timeout_s: float) -> packets.ReqMessage | None:
         """The next message to one of these srvids, None if none arrives in time. Other ones are queued."""
-        for kept in self.messages:
-            if kept.srvid in srvids:
-                self.messages.remove(kept)
-                return kept
+        for queued in self.messages:
+            if queued.srvid in srvids:
+                self.messages.remove(queued)
+                return queued
         deadline = time.monotonic() + timeout_s
         while True:
             try:
@@ -158,7 +158,7 @@ class Connection:
                 return packet
             self.messages.append(packet)
 
-    def _answer(self, reqid: int, timeout_s: float | None = None) -> packets.Packet:
+    def _wait_for_reply(self, reqid: int, timeout_s: float | None = None) -> packets.Packet:
         # One deadline for all packets: messages, such as the leader's each second, do not extend the wait.
         deadline = time.monotonic() + (self.timeout_s if timeout_s is None else timeout_s)
         while True:
@@ -183,7 +183,7 @@ class Connection:
         """Send a control and wait for its reply, whatever its status. Raises NoDaemon, TimeUp."""
         reqid, data = self._protocol.control(opcode, value, destnode=destnode, srvid=srvid, flags=flags)
         self._send(data)
-        return reply_to(opcode, self._answer(reqid, timeout_s))
+        return reply_to(opcode, self._wait_for_reply(reqid, timeout_s))
 
     def controls(
         self,
@@ -194,22 +194,22 @@ class Connection:
         timeout_s: float | None = None,
     ) -> dict[int, packets.ReplyControl]:
         """Send a control to several nodes at once. Returns by pnn the replies that arrive in time."""
-        asked = {}
+        pending = {}
         for pnn in nodes:
             reqid, data = self._protocol.control(opcode, value, destnode=pnn)
             self._send(data)
-            asked[reqid] = pnn
+            pending[reqid] = pnn
         replies: dict[int, packets.ReplyControl] = {}
         deadline = time.monotonic() + (self.timeout_s if timeout_s is None else timeout_s)
-        while asked:
+        while pending:
             try:
                 packet = self.receive(max(0.0, deadline - time.monotonic()))
             except TimeUp:
                 break
             if isinstance(packet, packets.ReqMessage):
                 self.messages.append(packet)
-            elif packet.reqid in asked:
-                pnn = asked.pop(packet.reqid)
+            elif packet.reqid in pending:
+                pnn = pending.pop(packet.reqid)
                 if isinstance(packet, packets.ReplyControl):
                     replies[pnn] = packet
         return replies
@@ -242,7 +242,7 @@ class Connection:
         """Make this node the owner (dmaster) of a record (NULL), or return the record's value (FETCH)."""
         reqid, data = self._protocol.call(db_id, key, callid, flags)
         self._send(data)
-        reply = self._answer(reqid)
+        reply = self._wait_for_reply(reqid)
         if not isinstance(reply, packets.ReplyCall):
             raise ClientError(f"cannot use the answer to a call: it is a {type(reply).__name__}")
         return reply.data
@@ -265,8 +265,8 @@ class Connection:
     def start_traverse(self, db_id: int, srvid: int, *, with_empty: bool = False) -> None:
         """Have all records sent to `srvid`, one message each. A message with an empty record ends them."""
         self.ask(Control.REGISTER_SRVID, srvid=srvid)
-        wanted = TraverseStartExt(db_id, self._protocol.new_id(), srvid, with_empty)
-        self.ask(Control.TRAVERSE_START_EXT, wanted)
+        request = TraverseStartExt(db_id, self._protocol.new_id(), srvid, with_empty)
+        self.ask(Control.TRAVERSE_START_EXT, request)
 
     def traverse(self, db_id: int, *, with_empty: bool = False) -> Iterator[RecData]:
         """Iterate over all records of a database in the whole cluster, headers included."""

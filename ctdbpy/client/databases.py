@@ -76,12 +76,12 @@ def list_databases(connection: Connection, destnode: int) -> list[Database]:
 def find_database(connection: Connection, name: str) -> Database:
     """Find a database of this node by its name, or by its id if `name` begins with 0x. Raises Unknown."""
     dbmap: DbIdMap = connection.ask(Control.GET_DBMAP)
-    number = _number(name) if name.startswith("0x") else None
+    db_id = _parse_db_id(name) if name.startswith("0x") else None
     for each in dbmap.entries:
-        if number is not None and each.db_id != number:
+        if db_id is not None and each.db_id != db_id:
             continue
         found = connection.ask(Control.GET_DBNAME, each.db_id)
-        if number is not None or found == name:
+        if db_id is not None or found == name:
             return Database(each.db_id, found, DbFlag(each.flags))
     raise Unknown(f"cannot find database '{name}': no such database is attached on this node")
 
@@ -127,7 +127,7 @@ def read_all(database: Database, tdb: Tdb) -> Iterator[RecData]:
     """
     walk = bulk.pull(tdb, db_id=database.db_id)
     if not database.is_volatile:
-        walk.at_once()
+        walk.read_all()
     for buffer in walk:
         yield from RecBuffer.unpack(buffer).records
 
@@ -186,14 +186,14 @@ def replace_records(
     try:
         cluster.everywhere(Control.DB_FREEZE, database.db_id, nodes)
         cluster.everywhere(Control.DB_TRANSACTION_START, transaction, nodes)
-        number = 0
+        min_seqnum = 0
         if renumber and not database.is_volatile:
-            numbers = [connection.ask(Control.GET_DB_SEQNUM, database.db_id, destnode=pnn) for pnn in nodes]
+            seqnums = [connection.ask(Control.GET_DB_SEQNUM, database.db_id, destnode=pnn) for pnn in nodes]
             # A node that died during a commit may be one ahead.
-            number = max(numbers) + 2
+            min_seqnum = max(seqnums) + 2
         cluster.everywhere(Control.WIPE_DATABASE, transaction, nodes)
-        if count or number:
-            _push(cluster, database, buffers, count, nodes, number)
+        if count or min_seqnum:
+            _push(cluster, database, buffers, count, nodes, min_seqnum)
         cluster.everywhere(Control.DB_SET_HEALTHY, database.db_id, nodes)
         cluster.everywhere(Control.DB_TRANSACTION_COMMIT, transaction, nodes)
         cluster.everywhere(Control.DB_THAW, database.db_id, nodes)
@@ -209,7 +209,7 @@ def _push(
     buffers: Iterable[RecBuffer],
     count: int,
     nodes: list[int],
-    number: int,
+    min_seqnum: int,
 ) -> None:
     """Push the records to the nodes. Unless `min_seqnum` is 0, raise the sequence number to at least that."""
     push = PullDbExt(database.db_id, 0, _SRVID_PUSH)
@@ -220,16 +220,18 @@ def _push(
         for pnn in nodes:
             cluster.connection.message(pnn, _SRVID_PUSH, data)
 
-    sent, old = 0, []
+    sent, seqnum_records = 0, []
     for buffer in buffers:
-        old += [each for each in buffer.records if number and each.key == SEQNUM_KEY]
-        send(tuple(each for each in buffer.records if not (number and each.key == SEQNUM_KEY)))
+        seqnum_records += [each for each in buffer.records if min_seqnum and each.key == SEQNUM_KEY]
+        send(tuple(each for each in buffer.records if not (min_seqnum and each.key == SEQNUM_KEY)))
         sent += len(buffer.records)
         cluster.progress(f"all nodes have the records ({sent} of {count} sent)")
-    if number:
-        number = max([number, *(U64.unpack(each.value) for each in old if len(each.value) == U64.size)])
-        send((RecData.of(SEQNUM_KEY, RecordHeader(1, cluster.connection.pnn), U64.pack(number)),))
-        count += 1 - len(old)
+    if min_seqnum:
+        min_seqnum = max(
+            [min_seqnum, *(U64.unpack(each.value) for each in seqnum_records if len(each.value) == U64.size)]
+        )
+        send((RecData.of(SEQNUM_KEY, RecordHeader(1, cluster.connection.pnn), U64.pack(min_seqnum)),))
+        count += 1 - len(seqnum_records)
     for pnn, arrived in cluster.everywhere(Control.DB_PUSH_CONFIRM, database.db_id, nodes).items():
         if arrived != count:
             raise ClientError(
@@ -237,7 +239,7 @@ def _push(
             )
 
 
-def _number(text: str) -> int:
+def _parse_db_id(text: str) -> int:
     try:
         return int(text, 16)
     except ValueError:

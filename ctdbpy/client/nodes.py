@@ -66,9 +66,9 @@ class Cluster:
         self.limit_s = limit_s
         self.progress = progress
         self._leader: int | None = None
-        self._hears_leader = False
+        self._is_subscribed_to_leader = False
         self._srvid = SRVID_TOOL_RANGE | 1 << 48 | (os.getpid() & 0xFFFF) << 16
-        self._has_flags = False
+        self._is_subscribed_to_changes = False
 
     # -- queries -------------------------------------------------------------------
 
@@ -87,9 +87,9 @@ class Cluster:
 
     def listen_for_leader(self) -> None:
         """Subscribe to the leader's broadcasts. It sends one each second."""
-        if not self._hears_leader:
+        if not self._is_subscribed_to_leader:
             self.connection.listen(SRVID_LEADER)
-            self._hears_leader = True
+            self._is_subscribed_to_leader = True
 
     def leader(self, wait_s: float) -> int | None:
         """The leader's pnn, None if no node announces itself as leader within `wait_s`."""
@@ -101,11 +101,11 @@ class Cluster:
         while True:
             # Read all messages that have arrived already: the last one is valid.
             left = deadline - time.monotonic() if self._leader is None else 0.0
-            said = self.connection.message_to(SRVID_LEADER, timeout_s=max(0.0, left))
-            if said is None:
+            message = self.connection.message_to(SRVID_LEADER, timeout_s=max(0.0, left))
+            if message is None:
                 return self._leader
-            if len(said.data) >= _U32.size:
-                (pnn,) = _U32.unpack_from(said.data)
+            if len(message.data) >= _U32.size:
+                (pnn,) = _U32.unpack_from(message.data)
                 self._leader = None if pnn == UNKNOWN_PNN else pnn
 
     def _known_leader(self) -> int | None:
@@ -118,9 +118,9 @@ class Cluster:
 
     def generation(self) -> int:
         """The current generation. Waits for the end of a recovery. Raises TimeUp."""
-        return self.until("recovery is over", self._settled_generation)
+        return self.until("recovery is over", self._stable_generation)
 
-    def _settled_generation(self) -> int | None:
+    def _stable_generation(self) -> int | None:
         leader = self.leader(LOOK_S)
         if leader is None:
             return None
@@ -136,7 +136,7 @@ class Cluster:
         def all_healthy() -> int | None:
             if any(node.flags & ~NodeFlag.DELETED for node in self.nodes()):
                 return None
-            return self._settled_generation()
+            return self._stable_generation()
 
         self.until("all nodes are healthy", all_healthy)
 
@@ -148,7 +148,7 @@ class Cluster:
         def flags_match() -> bool | None:
             return bool(self.node(pnn).flags & flags) is are_set or None
 
-        what = f"node {pnn} is {'' if are_set else 'no longer '}{_spoken(flags)}"
+        what = f"node {pnn} is {'' if are_set else 'no longer '}{_format_flags(flags)}"
         self.until(what, flags_match)
 
     def recover(self, destnode: int) -> None:
@@ -157,7 +157,7 @@ class Cluster:
         self.connection.ask(Control.SET_RECMODE, RecoveryMode.ACTIVE, destnode=destnode)
 
         def is_over() -> bool | None:
-            after = self._settled_generation()
+            after = self._stable_generation()
             return None if after is None or after == before else True
 
         self.until("the recovery is over", is_over)
@@ -166,15 +166,15 @@ class Cluster:
         """Have the leader distribute the public addresses, and wait for the result. Raises ClientError."""
         srvid = self.next_srvid()
         self.connection.listen(srvid)
-        asked = SrvidMessage(self.connection.pnn, srvid).pack()
+        request = SrvidMessage(self.connection.pnn, srvid).pack()
         deadline = time.monotonic() + self.limit_s
         self.progress("the addresses are distributed")
         while True:
-            self.connection.message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, asked)
+            self.connection.message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, request)
             left = deadline - time.monotonic()
-            done = self.connection.message_to(srvid, timeout_s=min(left, ROUND_S))
-            if done is not None and len(done.data) == _I32.size:
-                (status,) = _I32.unpack(done.data)
+            reply = self.connection.message_to(srvid, timeout_s=min(left, ROUND_S))
+            if reply is not None and len(reply.data) == _I32.size:
+                (status,) = _I32.unpack(reply.data)
                 if status < 0:
                     raise ClientError("cannot distribute the addresses: the takeover run failed")
                 return
@@ -192,7 +192,7 @@ class Cluster:
         verb = "disable" if seconds else "enable"
         srvid = self.next_srvid()
         self.connection.listen(srvid)
-        wish = DisableMessage(self.connection.pnn, srvid, seconds).pack()
+        request = DisableMessage(self.connection.pnn, srvid, seconds).pack()
         waiting = set(nodes)
         deadline = time.monotonic() + self.connection.timeout_s
         refusal = 0
@@ -200,19 +200,19 @@ class Cluster:
             # A refusal does not say which node sent it, so ask all remaining nodes again. They may agree
             # soon, because recoveries are short.
             for pnn in waiting:
-                self.connection.message(pnn, kind, wish)
+                self.connection.message(pnn, kind, request)
             answers = len(waiting)
             while answers and waiting:
                 left = deadline - time.monotonic()
-                done = self.connection.message_to(srvid, timeout_s=max(0.0, left))
-                if done is None:
+                reply = self.connection.message_to(srvid, timeout_s=max(0.0, left))
+                if reply is None:
                     if refusal:
                         break
-                    raise TimeUp(f"cannot {verb} {what}: no answer from node {_listed(waiting)}")
-                if len(done.data) != _I32.size:
+                    raise TimeUp(f"cannot {verb} {what}: no answer from node {_format_pnns(waiting)}")
+                if len(reply.data) != _I32.size:
                     continue
                 answers -= 1
-                (pnn,) = _I32.unpack(done.data)
+                (pnn,) = _I32.unpack(reply.data)
                 if pnn >= 0:
                     waiting.discard(pnn)
                 elif pnn != -errno.EAGAIN:
@@ -222,7 +222,7 @@ class Cluster:
             if waiting and time.monotonic() + REFUSED_S >= deadline:
                 raise TimeUp(f"cannot {verb} {what}: a recovery is under way and does not end; try again")
             if waiting:
-                self._hear_changes()
+                self._subscribe_to_changes()
                 self.connection.message_to(SRVID_RECONFIGURE, timeout_s=REFUSED_S)
 
     def everywhere(self, opcode: Control, value: object, nodes: Collection[int]) -> dict[int, object]:
@@ -233,7 +233,7 @@ class Cluster:
         replies = self.connection.controls(opcode, value, nodes=nodes)
         silent_nodes = set(nodes) - set(replies)
         if silent_nodes:
-            raise TimeUp(f"cannot do {opcode.name} on node {_listed(silent_nodes)}: no answer in time")
+            raise TimeUp(f"cannot do {opcode.name} on node {_format_pnns(silent_nodes)}: no answer in time")
         answers: dict[int, object] = {}
         refusals: dict[str, list[int]] = {}
         status = 0
@@ -244,8 +244,8 @@ class Cluster:
                 refusals.setdefault(reply.error or f"status {reply.status}", []).append(pnn)
                 status = error.status
         if refusals:
-            said = "; ".join(f"node {_listed(pnns)}: {reason}" for reason, pnns in refusals.items())
-            raise Refused(f"cannot do {opcode.name}: {said}", status)
+            details = "; ".join(f"node {_format_pnns(pnns)}: {reason}" for reason, pnns in refusals.items())
+            raise Refused(f"cannot do {opcode.name}: {details}", status)
         return answers
 
     def next_srvid(self) -> int:
@@ -253,15 +253,15 @@ class Cluster:
         self._srvid += 1
         return self._srvid
 
-    def _hear_changes(self) -> None:
-        if not self._has_flags:
+    def _subscribe_to_changes(self) -> None:
+        if not self._is_subscribed_to_changes:
             for srvid in (SRVID_SET_NODE_FLAGS, SRVID_RECONFIGURE):
                 self.connection.listen(srvid)
-            self._has_flags = True
+            self._is_subscribed_to_changes = True
 
     def until(self, what: str, look: Callable[[], _T | None]) -> _T:
         """Poll `look` until it returns a value: after each change notification, and every LOOK_S."""
-        self._hear_changes()
+        self._subscribe_to_changes()
         deadline = time.monotonic() + self.limit_s
         self.progress(what)
         while (found := look()) is None:
@@ -282,7 +282,7 @@ def active(nodes: Iterable[NodeEntry], *, without: int = UNKNOWN_PNN) -> list[in
     return [each.pnn for each in nodes if not each.flags & NodeFlag.INACTIVE and each.pnn != without]
 
 
-def _spoken(flags: NodeFlag) -> str:
+def _format_flags(flags: NodeFlag) -> str:
     words = {
         NodeFlag.PERMANENTLY_DISABLED: "disabled",
         NodeFlag.STOPPED: "stopped",
@@ -291,5 +291,5 @@ def _spoken(flags: NodeFlag) -> str:
     return " or ".join(word for flag, word in words.items() if flags & flag)
 
 
-def _listed(nodes: Iterable[int]) -> str:
+def _format_pnns(nodes: Iterable[int]) -> str:
     return ", ".join(str(pnn) for pnn in sorted(nodes))

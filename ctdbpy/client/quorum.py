@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from ctdbpy.client.connection import Connection
-from ctdbpy.core.quorum import AGREES, Agreement, Rule, parse_agreement
+from ctdbpy.core.quorum import QUORUM_CONFIGS, QuorumConfig, QuorumRule, parse_quorum_config
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.structures import NodeEntry, Profile, Profiles
@@ -23,9 +23,9 @@ class QuorumState:
         differing: The configured quorum of each node on which it differs from the active one.
     """
 
-    agreement: Agreement
+    agreement: QuorumConfig
     waits: str
-    differing: Mapping[int, Rule]
+    differing: Mapping[int, QuorumRule]
 
 
 def profiles_of(connection: Connection) -> dict[int, Profile]:
@@ -40,14 +40,14 @@ def profiles_of(connection: Connection) -> dict[int, Profile]:
 def quorum_of(profiles: Mapping[int, Profile], pnn: int) -> QuorumState | None:
     """The quorum as seen by node `pnn`, None if the nodes have not agreed on one."""
     own = profiles.get(pnn)
-    agreement = parse_agreement(own.get("agreement")) if own is not None else None
-    if agreement is None or not agreement.number:
+    agreement = parse_quorum_config(own.get("agreement")) if own is not None else None
+    if agreement is None or not agreement.version:
         return None
     differing = {}
     for each in profiles.values():
-        wanted = _rule(each.get("wanted"))
-        if wanted is not None and wanted != agreement.rule:
-            differing[each.pnn] = wanted
+        configured = _parse_rule(each.get("wanted"))
+        if configured is not None and configured != agreement.rule:
+            differing[each.pnn] = configured
     waits = next((text for each in profiles.values() if (text := each.get("waits"))), "")
     return QuorumState(agreement, waits, differing)
 
@@ -63,24 +63,24 @@ def why_not_reload(connection: Connection, nodes: Collection[NodeEntry], members
     found = quorum_of(profiles, connection.pnn)
     if found is not None and not found.agreement.is_met_by(connected):
         return (
-            f"nodes need {found.agreement} in order to serve, and only node {_names(connected)} can be "
+            f"nodes need {found.agreement} in order to serve, and only node {_format_pnns(connected)} can be "
             "reached: start more of them first"
         )
-    old = [pnn for pnn in connected if pnn not in profiles or AGREES not in profiles[pnn].features]
+    old = [pnn for pnn in connected if pnn not in profiles or QUORUM_CONFIGS not in profiles[pnn].features]
     if len(old) < len(connected) and old and (len(before) > 2) != (len(members) > 2):
         return (
-            f"the quorum may change with the number of nodes, and node {_names(old)} runs a release that "
+            f"the quorum may change with the number of nodes, and node {_format_pnns(old)} runs a release that "
             "cannot change it together with the others: upgrade it first"
         )
     return ""
 
 
-def _rule(text: str) -> Rule | None:
+def _parse_rule(text: str) -> QuorumRule | None:
     try:
-        return Rule.parse(text)
+        return QuorumRule.parse(text)
     except ValueError:
         return None
 
 
-def _names(pnns: Collection[int]) -> str:
+def _format_pnns(pnns: Collection[int]) -> str:
     return ", ".join(map(str, sorted(pnns)))

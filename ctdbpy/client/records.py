@@ -20,7 +20,7 @@ from ctdbpy.wire.databases import KeyData, PushRecord
 from ctdbpy.wire.nodes import VnnMap
 from ctdbpy.wire.records import RecordHeader
 
-_COPIES = RecordFlag.RO_HAVE_READONLY | RecordFlag.RO_HAVE_DELEGATIONS
+_READONLY_FLAGS = RecordFlag.RO_HAVE_READONLY | RecordFlag.RO_HAVE_DELEGATIONS
 #: Give up if other nodes have taken the record away this many times before it could be locked.
 TRIES_MAX = 10000
 
@@ -55,7 +55,7 @@ class Locked:
         )
 
     def _check_writable(self) -> None:
-        if self.header.flags & _COPIES:
+        if self.header.flags & _READONLY_FLAGS:
             raise ClientError(f"cannot change a record of '{self.database.name}': this is a read-only copy")
 
 
@@ -86,7 +86,7 @@ def locked(
 
 def _is_usable(header: RecordHeader, pnn: int, *, readonly: bool) -> bool:
     if readonly:
-        return header.dmaster == pnn or bool(header.flags & _COPIES)
+        return header.dmaster == pnn or bool(header.flags & _READONLY_FLAGS)
     return header.dmaster == pnn and not header.flags & RecordFlag.RO_HAVE_DELEGATIONS
 
 

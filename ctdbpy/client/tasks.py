@@ -24,7 +24,7 @@ def spawn(
 
 async def until_one_ends(*coros: Coroutine[Any, Any, None]) -> None:
     """Run coroutines concurrently until one finishes, then cancel the rest. Propagates its exception."""
-    tasks = [spawn(str(coro), coro, _nothing) for coro in coros]
+    tasks = [spawn(str(coro), coro, _ignore_result) for coro in coros]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
@@ -35,5 +35,5 @@ async def until_one_ends(*coros: Coroutine[Any, Any, None]) -> None:
         task.result()
 
 
-def _nothing(_task: asyncio.Task[None]) -> None:
+def _ignore_result(_task: asyncio.Task[None]) -> None:
     """The caller inspects the task itself."""

@@ -28,7 +28,7 @@ from ctdbpy.wire.records import SEQNUM_KEY, RecData, RecordHeader
 
 LOCK_DATABASE: Final = "g_lock.tdb"
 #: Polling interval for a lock that another process holds.
-_PAUSE_S: Final = 0.02
+_LOCK_POLL_S: Final = 0.02
 _SEQNUM: Final = struct.Struct("=Q")
 _COMMIT_TRIES: Final = 100
 #: Samba's record: number of watchers, watchers, exclusive holder, two epochs, shared holders, data.
@@ -58,7 +58,7 @@ class Transaction:
         self._locks: Tdb | None = None
         self._lock_name = f"transaction_db_0x{database.db_id:08x}".encode() + b"\0"
         pid, db_id = os.getpid(), database.db_id
-        self._mine = GLock(not readonly, ServerId(pid, db_id, connection.pnn, db_id << 32 | pid))
+        self._own_lock = GLock(not readonly, ServerId(pid, db_id, connection.pnn, db_id << 32 | pid))
         try:
             lock_database = attach(connection, LOCK_DATABASE, DbFlag(0))
             self._lock_database = lock_database
@@ -146,7 +146,7 @@ class Transaction:
                     f"of node {holder.vnn} has held the lock for {self._limit_s:g} s"
                 )
             # There is no message when a lock is released. Messages that arrive meanwhile are kept.
-            self._connection.message_to(timeout_s=_PAUSE_S)
+            self._connection.message_to(timeout_s=_LOCK_POLL_S)
 
     def _try_lock(self) -> ServerId | None:
         """Take the lock. Returns None, or the process that holds it. Locks of dead processes are ignored."""
@@ -158,12 +158,12 @@ class Transaction:
                     return holder
             holders = [] if foreign is not None else _holders(record.value)
             for each in list(holders):
-                if not (each.is_write or self._mine.is_write):
+                if not (each.is_write or self._own_lock.is_write):
                     continue
                 if self._exists(each.server_id):
                     return each.server_id
                 holders.remove(each)
-            record.store(GLockRecord((*holders, self._mine)).pack())
+            record.store(GLockRecord((*holders, self._own_lock)).pack())
         return None
 
     def _unlock(self) -> None:
@@ -171,7 +171,7 @@ class Transaction:
         with locked(self._connection, self._locks, self._lock_database, self._lock_name) as record:
             if _samba_holders(record.value) is not None:
                 return
-            holders = [each for each in _holders(record.value) if each != self._mine]
+            holders = [each for each in _holders(record.value) if each != self._own_lock]
             if holders:
                 record.store(GLockRecord(tuple(holders)).pack())
             else:

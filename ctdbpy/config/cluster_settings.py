@@ -8,20 +8,20 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.parsing.values import (
-    Context,
-    Invalid,
-    Quorum,
+    InvalidValue,
+    ParseContext,
+    QuorumSetting,
     Value,
     read_command,
     read_directory,
     read_log_location,
     read_script,
 )
-from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode, Given
-from ctdbpy.config.schema.public_addresses import PublicAddress
+from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode, RawSetting
+from ctdbpy.config.schema.public_addresses import ConfiguredAddress
 from ctdbpy.config.schema.settings import Settings
 from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.errors import ConfigError
@@ -29,7 +29,7 @@ from ctdbpy.wire.tunables import Tunables
 
 _BY_NAME: Final = {(row.section, row.option): row for row in SETTINGS}
 #: Values of these kinds can only be checked on the host that they are for.
-_OF_THE_HOST: Final = (read_command, read_directory, read_script, read_log_location)
+_HOST_DEPENDENT: Final = (read_command, read_directory, read_script, read_log_location)
 
 
 def settings_for(file: ClusterFile, node: ClusterNode, etc: Path) -> Settings:
@@ -38,12 +38,12 @@ def settings_for(file: ClusterFile, node: ClusterNode, etc: Path) -> Settings:
         problem
         for other in file.nodes
         if other.number != node.number and not other.deleted
-        for problem in _read(file.source, (*file.settings, *other.settings), etc, is_here=False)[1]
+        for problem in _parse_settings(file.source, (*file.settings, *other.settings), etc, is_local=False)[1]
     ]
-    values, own_problems = _read(file.source, (*file.settings, *node.settings), etc, is_here=True)
+    values, own_problems = _parse_settings(file.source, (*file.settings, *node.settings), etc, is_local=True)
     problems = list(dict.fromkeys((*own_problems, *problems)))
     settings = replace(Settings(), **values, node_address=node.address)  # type: ignore[arg-type]
-    if settings.quorum is Quorum.LOCK and settings.lock is None:
+    if settings.quorum is QuorumSetting.LOCK and settings.lock is None:
         line = next((each.line for each in file.settings if each.option == "quorum"), 1)
         problems.append(f"{file.source}:{line}: quorum: 'lock' needs a lock; set 'cluster lock' too")
     if problems:
@@ -59,33 +59,33 @@ def tunables_for(file: ClusterFile, node: ClusterNode) -> Tunables:
     return tunables
 
 
-def public_addresses_for(file: ClusterFile, number: int) -> tuple[PublicAddress, ...]:
+def public_addresses_for(file: ClusterFile, number: int) -> tuple[ConfiguredAddress, ...]:
     """The public addresses that the node may host."""
     return tuple(
-        PublicAddress(each.address, each.prefix, each.interfaces, each.line)
+        ConfiguredAddress(each.address, each.prefix, each.interfaces, each.line)
         for each in file.addresses
         if each.is_for(number)
     )
 
 
-def own_node(file: ClusterFile, own: Path, is_ours: Callable[[str], bool] | None = None) -> ClusterNode:
+def own_node(file: ClusterFile, node_file: Path, is_ours: Callable[[str], bool] | None = None) -> ClusterNode:
     """Find out which node this host is.
 
-    It is the node that the file `own` names. Without that file, it is the first node with an address of this
-    host. Raises ConfigError if `own` names no node of the file, or if this host has none of the addresses.
+    It is the node that the file `node_file` names. Without that file, it is the first node with an address of this
+    host. Raises ConfigError if `node_file` names no node of the file, or if this host has none of the addresses.
     """
     nodes = [node for node in file.nodes if not node.deleted]
-    named = read_text(own)
+    named = read_text(node_file)
     if named is not None:
         for node in nodes:
             if named.strip() in (str(node.number), node.name or None):
                 return node
         known = ", ".join(node.name or str(node.number) for node in nodes)
         raise ConfigError(
-            f"cannot use '{own}:1': '{named.strip()}' is not a node of '{file.source}'; write one of {known}"
+            f"cannot use '{node_file}:1': '{named.strip()}' is not a node of '{file.source}'; write one of {known}"
         )
     for node in nodes:
-        if (is_ours or host_has)(node.address):
+        if (is_ours or is_local_address)(node.address):
             return node
     addresses = ", ".join(f"{node.address} (line {node.line})" for node in nodes)
     raise ConfigError(
@@ -94,26 +94,26 @@ def own_node(file: ClusterFile, own: Path, is_ours: Callable[[str], bool] | None
     )
 
 
-def _read(
-    source: str, given: Iterable[Given], etc: Path, *, is_here: bool
+def _parse_settings(
+    source: str, entries: Iterable[RawSetting], etc: Path, *, is_local: bool
 ) -> tuple[dict[str, Value], list[str]]:
     """The values by field of `Settings`, and the problems. Later entries win."""
     values: dict[str, Value] = {}
     problems: list[str] = []
-    for each in _last(given):
+    for each in _effective_entries(entries):
         row = _BY_NAME[each.section, each.option]
-        if not is_here and row.read in _OF_THE_HOST:
+        if not is_local and row.read in _HOST_DEPENDENT:
             continue
         where = f"{source}:{each.line}: [{row.section}] {row.option}"
         notes: list[str] = []
         try:
-            values[row.field] = row.read(row.plain(each.text), Context(etc, notes.append))
-        except Invalid as error:
+            values[row.field] = row.read(row.normalize(each.text), ParseContext(etc, notes.append))
+        except InvalidValue as error:
             notes.append(f"'{each.text}' is not valid: {error}")
         problems += [f"{where}: {note}" for note in notes]
     return values, problems
 
 
-def _last(given: Iterable[Given]) -> Iterator[Given]:
+def _effective_entries(entries: Iterable[RawSetting]) -> Iterator[RawSetting]:
     """Keep the last entry of each setting. Those of the node itself come last."""
-    return iter({(each.section, each.option): each for each in given}.values())
+    return iter({(each.section, each.option): each for each in entries}.values())

@@ -18,14 +18,14 @@ from ctdbpy.config.fences import (
 )
 from ctdbpy.config.legacy.upstream_files import UpstreamFiles
 from ctdbpy.config.parsing.files import read_text
-from ctdbpy.config.parsing.values import Quorum
+from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode, ScriptOption
-from ctdbpy.config.schema.cluster_lock import lock_problem, own_disk
-from ctdbpy.config.schema.fence_devices import Levels
-from ctdbpy.config.schema.nodes import NodeAddress, node_port
-from ctdbpy.config.schema.public_addresses import PublicAddress, labels
-from ctdbpy.config.schema.settings import Settings, place_of
+from ctdbpy.config.schema.cluster_lock import local_mount_of, lock_problem
+from ctdbpy.config.schema.fence_devices import FenceLevels
+from ctdbpy.config.schema.nodes import ConfiguredNode, node_port
+from ctdbpy.config.schema.public_addresses import ConfiguredAddress, label_warnings
+from ctdbpy.config.schema.settings import Settings, option_location
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.tunables import Tunables
 
@@ -41,16 +41,16 @@ class Configuration:
     """
 
     settings: Settings
-    nodes: tuple[NodeAddress, ...]
-    public_addresses: tuple[PublicAddress, ...]
+    nodes: tuple[ConfiguredNode, ...]
+    public_addresses: tuple[ConfiguredAddress, ...]
     tunables: Tunables
     paths: Paths
     port: int
-    quorum: Quorum
+    quorum: QuorumSetting
     warnings: tuple[str, ...]
     script_options: tuple[ScriptOption, ...] | None = None
     home_nodes: tuple[tuple[str, int], ...] = ()
-    fences: tuple[tuple[int, Levels], ...] = ()
+    fences: tuple[tuple[int, FenceLevels], ...] = ()
     cluster: ClusterFile | None = field(default=None, compare=False)
 
     @property
@@ -91,13 +91,13 @@ def load_cluster(text: str, source: str, paths: Paths, *, number: int | None = N
 
 def cluster_problems(text: str, source: str, paths: Paths) -> list[str]:
     """All errors in a cluster file as seen from this host, even if some of them hide others."""
-    from ctdbpy.config.yaml.reader import read_what_is_right
+    from ctdbpy.config.yaml.reader import read_cluster_leniently
 
     try:
-        file, problems = read_what_is_right(text, source)
+        file, problems = read_cluster_leniently(text, source)
     except ConfigError as error:
         return str(error).split("\n")
-    addresses: Iterable[PublicAddress] = ()
+    addresses: Iterable[ConfiguredAddress] = ()
     # If this host is not found among the nodes, check the settings as if it was the first one.
     node = file.nodes[0] if file.nodes else ClusterNode(0, "")
     try:
@@ -119,7 +119,7 @@ def configure(file: ClusterFile, node: ClusterNode, paths: Paths) -> Configurati
     nodes = file.node_addresses()
     remote = sum(each.is_remote for each in nodes)
     quorum = settings.quorum_for(sum(not each.deleted for each in nodes), remote)
-    if remote and quorum is Quorum.NONE:
+    if remote and quorum is QuorumSetting.NONE:
         raise ConfigError(
             f"cannot load the settings: {file.source}: with 'quorum: none' both sites would serve when the "
             "WAN link fails; remove it"
@@ -136,9 +136,9 @@ def configure(file: ClusterFile, node: ClusterNode, paths: Paths) -> Configurati
         port=node_port(settings.port),
         quorum=quorum,
         warnings=(
-            *_unread(paths, file.source),
-            *labels(addresses, file.source),
-            *_unprotected(nodes, quorum),
+            *_unused_file_warnings(paths, file.source),
+            *label_warnings(addresses, file.source),
+            *_split_brain_warnings(nodes, quorum),
             *_site_warnings(file, quorum),
         ),
         script_options=file.services,
@@ -148,7 +148,7 @@ def configure(file: ClusterFile, node: ClusterNode, paths: Paths) -> Configurati
     )
 
 
-def load_cluster_nodes(paths: Paths) -> tuple[NodeAddress, ...]:
+def load_cluster_nodes(paths: Paths) -> tuple[ConfiguredNode, ...]:
     """The nodes in the cluster file. This host need not be one of them. Raises ConfigError."""
     text = read_text(paths.cluster)
     if text is None:
@@ -166,12 +166,12 @@ def _read_cluster(text: str, source: str) -> ClusterFile:
 def load_files(paths: Paths) -> Configuration:
     """Read upstream's files. Raises ConfigError that lists all errors in all of them."""
     files = UpstreamFiles(paths)
-    if files.mistakes:
-        raise ConfigError("\n".join((*files.mistakes, *files.tunable_warnings)))
+    if files.errors:
+        raise ConfigError("\n".join((*files.errors, *files.tunable_warnings)))
     settings, nodes = files.settings, files.nodes
     quorum = settings.quorum_for(sum(not node.deleted for node in nodes))
     if option := unusable_fencing(settings, nodes, quorum):
-        where = place_of(paths.conf, "cluster", option)
+        where = option_location(paths.conf, "cluster", option)
         raise ConfigError(f"cannot load the settings: {where}: {why_unusable(option)}")
     return Configuration(
         settings=settings,
@@ -181,7 +181,7 @@ def load_files(paths: Paths) -> Configuration:
         paths=files.paths,
         port=node_port(settings.port),
         quorum=quorum,
-        warnings=(*files.warnings, *_unprotected(nodes, quorum)),
+        warnings=(*files.warnings, *_split_brain_warnings(nodes, quorum)),
         home_nodes=tuple(files.homes.items()),
         fences=command_fences(settings, nodes),
     )
@@ -191,7 +191,7 @@ def host_problems_of_files(files: UpstreamFiles) -> Iterator[str]:
     """`host_problems` for the valid lines of upstream's files that have errors."""
     if problem := lock_problem(files.settings.lock or ""):
         option = "recovery lock" if files.settings.cluster_lock is None else "cluster lock"
-        yield f"{place_of(files.paths.conf, 'cluster', option)}: {problem}"
+        yield f"{option_location(files.paths.conf, 'cluster', option)}: {problem}"
     yield from _interface_problems(files.public_addresses, str(files.paths.public_addresses))
 
 
@@ -204,32 +204,32 @@ def host_problems(configuration: Configuration) -> tuple[str, ...]:
 def host_warnings(configuration: Configuration) -> tuple[str, ...]:
     """Possible errors that only this host can detect: a lock file on a disk that other hosts cannot see."""
     lock = configuration.settings.lock or ""
-    mount = own_disk(lock)
+    mount = local_mount_of(lock)
     if mount is None or sum(not node.deleted for node in configuration.nodes) < 2:
         return ()
     text = f"'{lock}' lies on a disk of this host ({mount}), where other nodes cannot see it"
-    return (f"{_place_of_lock(configuration)}: {text}; mount the cluster file system, or name a file on it",)
+    return (f"{_lock_location(configuration)}: {text}; mount the cluster file system, or name a file on it",)
 
 
 def _lock_problems(configuration: Configuration) -> tuple[str, ...]:
     problem = lock_problem(configuration.settings.lock or "")
-    return (f"{_place_of_lock(configuration)}: {problem}",) if problem else ()
+    return (f"{_lock_location(configuration)}: {problem}",) if problem else ()
 
 
-def _place_of_lock(configuration: Configuration) -> str:
+def _lock_location(configuration: Configuration) -> str:
     is_new = configuration.cluster is not None or configuration.settings.cluster_lock is not None
-    return place_of_setting(configuration, "cluster lock" if is_new else "recovery lock")
+    return setting_location(configuration, "cluster lock" if is_new else "recovery lock")
 
 
-def place_of_setting(configuration: Configuration, option: str) -> str:
+def setting_location(configuration: Configuration, option: str) -> str:
     """File, line and name of a setting of the section `cluster`, for messages."""
     if configuration.cluster is None:
-        return place_of(configuration.paths.conf, "cluster", option)
+        return option_location(configuration.paths.conf, "cluster", option)
     line = next((each.line for each in configuration.cluster.settings if each.option == option), 1)
     return f"{configuration.cluster.source}:{line}: {option}"
 
 
-def _interface_problems(addresses: Iterable[PublicAddress], source: str) -> tuple[str, ...]:
+def _interface_problems(addresses: Iterable[ConfiguredAddress], source: str) -> tuple[str, ...]:
     known = {name for _index, name in socket.if_nameindex()}
     # An interface may also have alternative names (ip-link(8), altname).
     return tuple(
@@ -248,7 +248,7 @@ def _is_interface(name: str) -> bool:
         return False
 
 
-def _unread(paths: Paths, source: str) -> Iterator[str]:
+def _unused_file_warnings(paths: Paths, source: str) -> Iterator[str]:
     """Warnings about upstream's files that have no effect, because there is a cluster file."""
     files = (paths.conf, Path(paths.nodes), paths.public_addresses, paths.home_nodes, paths.tunables)
     found = [str(path) for path in files if path.exists()]
@@ -264,22 +264,22 @@ def _unread(paths: Paths, source: str) -> Iterator[str]:
         )
 
 
-def _site_warnings(file: ClusterFile, quorum: Quorum) -> Iterator[str]:
+def _site_warnings(file: ClusterFile, quorum: QuorumSetting) -> Iterator[str]:
     """Warnings for multi-site clusters: risks if the WAN link fails, and addresses that change site."""
-    main = file.at_site(file.home_site)
+    main = file.at_site(file.effective_main_site)
     nodes = [node for node in file.nodes if not node.deleted]
-    if not file.home_site or len(main) == len(nodes):
+    if not file.effective_main_site or len(main) == len(nodes):
         return
-    spelled = {file.home_site.lower(): file.home_site}
+    spellings = {file.effective_main_site.lower(): file.effective_main_site}
     for node in nodes:
-        if (first := spelled.setdefault(node.site.lower(), node.site)) != node.site:
+        if (first := spellings.setdefault(node.site.lower(), node.site)) != node.site:
             yield (
                 f"{file.source}:{node.line}: '{node.site}' and '{first}' count as two sites, so {node.title} "
                 "is remote; if they are one, spell them alike"
             )
-    if quorum is Quorum.MAJORITY and len(main) == 2:
+    if quorum is QuorumSetting.MAJORITY and len(main) == 2:
         yield (
-            f"{file.source}: the main site '{file.home_site}' stops if one of its two nodes fails, because "
+            f"{file.source}: the main site '{file.effective_main_site}' stops if one of its two nodes fails, because "
             "remote nodes count for no majority; give it a third node, or let a 'cluster lock' decide"
         )
     for address in file.addresses:
@@ -291,8 +291,8 @@ def _site_warnings(file: ClusterFile, quorum: Quorum) -> Iterator[str]:
             )
 
 
-def _unprotected(nodes: tuple[NodeAddress, ...], quorum: Quorum) -> list[str]:
-    if quorum is not Quorum.NONE or sum(not node.deleted for node in nodes) < 2:
+def _split_brain_warnings(nodes: tuple[ConfiguredNode, ...], quorum: QuorumSetting) -> list[str]:
+    if quorum is not QuorumSetting.NONE or sum(not node.deleted for node in nodes) < 2:
         return []
     return [
         (

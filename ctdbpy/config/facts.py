@@ -9,10 +9,10 @@ from typing import Final
 
 from ctdbpy.config.configuration import Configuration
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS
-from ctdbpy.config.parsing.values import Quorum
+from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.schema.cluster_file import ClusterFile
-from ctdbpy.config.schema.fence_devices import levels_text
-from ctdbpy.config.schema.nodes import NodeAddress
+from ctdbpy.config.schema.fence_devices import format_levels
+from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.schema.settings import Settings
 from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.wire.link_security import LinkSecurity
@@ -31,8 +31,8 @@ _LOCK: Final = "[cluster] cluster lock"
 QUORUM: Final = "[cluster] quorum"
 _PORT: Final = "[cluster] port"
 #: Settings without a fact of their own, because another fact includes them.
-_TOGETHER: Final = ("cluster_lock", "recovery_lock", "quorum", "port", "nodes_list", "node_address")
-_SHARED: Final = frozenset(f"[{row.section}] {row.option}" for row in SETTINGS if row.shared)
+_COVERED_ELSEWHERE: Final = ("cluster_lock", "recovery_lock", "quorum", "port", "nodes_list", "node_address")
+_SHARED: Final = frozenset(f"[{row.section}] {row.option}" for row in SETTINGS if row.must_match)
 _LEVELS: Final = {number: name for name, number in LOG_LEVELS.items()}
 
 Facts = Mapping[str, str]
@@ -47,10 +47,10 @@ def facts_of(configuration: Configuration) -> dict[str, str]:
         _PORT: str(configuration.port),
     }
     for row in SETTINGS:
-        if row.field not in _TOGETHER:
-            facts[f"[{row.section}] {row.option}"] = setting_text(settings, row.field)
+        if row.field not in _COVERED_ELSEWHERE:
+            facts[f"[{row.section}] {row.option}"] = format_setting(settings, row.field)
     for node in configuration.nodes:
-        facts[f"{NODE}{node.pnn}"] = "deleted" if node.deleted else _place_of(node)
+        facts[f"{NODE}{node.pnn}"] = "deleted" if node.deleted else _format_node(node)
     for each in configuration.public_addresses:
         facts[f"{ADDRESS}{each.address}"] = f"/{each.prefix} on {','.join(each.interfaces)}"
     for address, pnn in configuration.home_nodes:
@@ -60,26 +60,26 @@ def facts_of(configuration: Configuration) -> dict[str, str]:
             facts[f"{TUNABLE}{spec.name}"] = str(configuration.tunables.get(spec.name))
     for one in configuration.cluster.nodes if configuration.cluster else ():
         if one.fences and not one.deleted:
-            facts[f"{FENCE}{one.number}"] = levels_text(one.fences)
+            facts[f"{FENCE}{one.number}"] = format_levels(one.fences)
     for option in configuration.script_options or ():
         facts[f"{SERVICE}{option.script} {option.name}"] = option.value
     cluster = configuration.cluster
-    facts[FILES] = "upstream's files" if cluster is None else identity_of(cluster)
+    facts[FILES] = "upstream's files" if cluster is None else file_identity(cluster)
     return facts
 
 
-def identity_of(file: ClusterFile) -> str:
+def file_identity(file: ClusterFile) -> str:
     """The value of the fact FILES on a node with this cluster file."""
     return f"cluster.yaml {file.digest}"
 
 
-def _place_of(node: NodeAddress) -> str:
+def _format_node(node: ConfiguredNode) -> str:
     return node.address + (
         f" at {'site' if node.is_remote else 'main site'} {node.site}" if node.site else ""
     )
 
 
-def setting_text(settings: Settings, field: str) -> str:
+def format_setting(settings: Settings, field: str) -> str:
     """A setting's value as written in a file, "default" if it is not set."""
     value = getattr(settings, field)
     match value:
@@ -87,7 +87,7 @@ def setting_text(settings: Settings, field: str) -> str:
             return "default"
         case bool():
             return "true" if value else "false"
-        case Quorum() | LinkSecurity():
+        case QuorumSetting() | LinkSecurity():
             return str(value.value)
         case int() if field.endswith("log_level"):
             return _LEVELS.get(value, str(value))
@@ -102,13 +102,13 @@ def is_shared(name: str) -> bool:
     return name in _SHARED or name == FILES or name.startswith((NODE, HOME, TUNABLE, FENCE))
 
 
-def facts_text(facts: Facts) -> str:
+def format_facts(facts: Facts) -> str:
     """The facts as text, one on each line, in their order."""
     return "".join(f"{name} = {value}\n" for name, value in facts.items())
 
 
 def parse_facts(text: str) -> dict[str, str]:
-    """Parse the output of `facts_text`."""
+    """Parse the output of `format_facts`."""
     pairs = (line.partition(" = ") for line in text.split("\n") if line)
     return {name: value for name, _equals, value in pairs}
 

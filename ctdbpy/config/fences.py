@@ -6,10 +6,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from ctdbpy.config.parsing.values import Quorum
+from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
-from ctdbpy.config.schema.fence_devices import FenceDevice, Kind, Levels
-from ctdbpy.config.schema.nodes import NodeAddress
+from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind, FenceLevels
+from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.schema.settings import Settings
 from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS, driver_of
 
@@ -21,39 +21,43 @@ _NEEDS_MAJORITY: Final = (
 )
 
 
-def command_fences(settings: Settings, nodes: Iterable[NodeAddress]) -> tuple[tuple[int, Levels], ...]:
+def command_fences(
+    settings: Settings, nodes: Iterable[ConfiguredNode]
+) -> tuple[tuple[int, FenceLevels], ...]:
     """The fence command, or else the storage, as the only device of each node."""
     levels = _default_levels(settings)
     return tuple((node.pnn, levels) for node in nodes if levels and not node.deleted)
 
 
-def cluster_fences(file: ClusterFile, settings: Settings) -> tuple[tuple[int, Levels], ...]:
+def cluster_fences(file: ClusterFile, settings: Settings) -> tuple[tuple[int, FenceLevels], ...]:
     """The devices of each node."""
-    others = _default_levels(settings)
-    found = ((node.number, node.fences or others) for node in file.nodes if not node.deleted)
+    default = _default_levels(settings)
+    found = ((node.number, node.fences or default) for node in file.nodes if not node.deleted)
     return tuple((number, levels) for number, levels in found if levels)
 
 
-def unusable_fencing(settings: Settings, nodes: Iterable[NodeAddress], quorum: Quorum) -> str:
+def unusable_fencing(settings: Settings, nodes: Iterable[ConfiguredNode], quorum: QuorumSetting) -> str:
     """The option that needs another quorum, "" if all can be used."""
     if sum(not each.deleted for each in nodes) < 2:
         return ""
-    if settings.watchdog is not None and quorum is not Quorum.MAJORITY:
+    if settings.watchdog is not None and quorum is not QuorumSetting.MAJORITY:
         return "watchdog"
-    if driver_of(settings.storage_driver) and quorum is Quorum.NONE:
+    if driver_of(settings.storage_driver) and quorum is QuorumSetting.NONE:
         return "storage driver"
-    return "fence command" if settings.fence_command is not None and quorum is Quorum.NONE else ""
+    return "fence command" if settings.fence_command is not None and quorum is QuorumSetting.NONE else ""
 
 
-def cluster_fence_problem(file: ClusterFile, node: ClusterNode, settings: Settings, quorum: Quorum) -> str:
+def cluster_fence_problem(
+    file: ClusterFile, node: ClusterNode, settings: Settings, quorum: QuorumSetting
+) -> str:
     """Line and text if fencing cannot work as configured, "" if it can."""
     present = [each for each in file.nodes if not each.deleted]
     if option := unusable_fencing(settings, file.node_addresses(), quorum):
-        given = (*node.settings, *file.settings)
-        line = next((each.line for each in given if each.option == option), 1)
+        entries = (*node.settings, *file.settings)
+        line = next((each.line for each in entries if each.option == option), 1)
         return f"{line}: {why_unusable(option)}"
     with_devices = [each for each in present if each.fences]
-    if with_devices and quorum is Quorum.NONE and len(present) > 1:
+    if with_devices and quorum is QuorumSetting.NONE and len(present) > 1:
         return f"{with_devices[0].fences[0][0].line}: fence: {NEEDS_QUORUM}"
     by_disk = [each for each in present if _uses_disk(each.fences)]
     if by_disk and settings.disk_heartbeat is None:
@@ -72,15 +76,15 @@ def why_unusable(option: str) -> str:
     return _NEEDS_MAJORITY if option == "watchdog" else NEEDS_QUORUM
 
 
-def _uses_disk(levels: Levels) -> bool:
-    return any(device.kind is Kind.DISK for level in levels for device in level)
+def _uses_disk(levels: FenceLevels) -> bool:
+    return any(device.kind is FenceKind.DISK for level in levels for device in level)
 
 
-def _default_levels(settings: Settings) -> Levels:
+def _default_levels(settings: Settings) -> FenceLevels:
     """What fences a node that has no devices of its own."""
     timeout_s = settings.fence_timeout_s
     if command := settings.fence_command:
-        return ((FenceDevice(Kind.COMMAND, command, timeout_s=timeout_s, name="the fence command"),),)
+        return ((FenceDevice(FenceKind.COMMAND, command, timeout_s=timeout_s, name="the fence command"),),)
     if driver_of(settings.storage_driver) == CEPHFS:
-        return ((FenceDevice(Kind.STORAGE, FILE_SYSTEMS[CEPHFS].title, timeout_s=timeout_s),),)
+        return ((FenceDevice(FenceKind.STORAGE, FILE_SYSTEMS[CEPHFS].title, timeout_s=timeout_s),),)
     return ()

@@ -20,57 +20,61 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ConfigError
 
 #: In bytes. Parsing a smaller file takes less time than starting a process.
-SMALL_BYTES: Final = 32 * 1024
-_LIMIT_S: Final = 60.0
+IN_PROCESS_BYTES_MAX: Final = 32 * 1024
+_TIMEOUT_S: Final = 60.0
 
 
-def load_kept(paths: Paths, number: int) -> Configuration:
+def load_stored(paths: Paths, number: int) -> Configuration:
     """Like `configuration.load`. Raises ConfigError."""
     try:
         size = paths.cluster.stat().st_size
     except OSError:
         size = 0
-    return load(paths, number=number) if size <= SMALL_BYTES else _elsewhere(None, "", paths, number)
+    return (
+        load(paths, number=number)
+        if size <= IN_PROCESS_BYTES_MAX
+        else _load_in_subprocess(None, "", paths, number)
+    )
 
 
-def load_given(text: str, source: str, paths: Paths, number: int) -> Configuration:
+def load_text(text: str, source: str, paths: Paths, number: int) -> Configuration:
     """Like `configuration.load_cluster`. Raises ConfigError."""
-    if len(text) <= SMALL_BYTES:
+    if len(text) <= IN_PROCESS_BYTES_MAX:
         return load_cluster(text, source, paths, number=number)
-    return _elsewhere(text, source, paths, number)
+    return _load_in_subprocess(text, source, paths, number)
 
 
-def _elsewhere(text: str | None, source: str, paths: Paths, number: int) -> Configuration:
+def _load_in_subprocess(text: str | None, source: str, paths: Paths, number: int) -> Configuration:
     # Not `__file__`: the daemon runs from its own copy of the package, which upgrades do not replace.
     environ = {**os.environ, "PYTHONPATH": str(Path(ctdbpy.__path__[0]).parent)}
     try:
-        done = subprocess.run(
+        process = subprocess.run(
             [sys.executable, "-P", "-m", "ctdbpy.config.parse_subprocess"],
             input=pickle.dumps((text, source, paths, number)),
             stdout=subprocess.PIPE,
             env=environ,
-            timeout=_LIMIT_S,
+            timeout=_TIMEOUT_S,
             check=True,
         )
     except (OSError, subprocess.SubprocessError) as error:
         raise ConfigError(f"cannot read the cluster file in a separate process: {error}") from error
-    found: Configuration | str = pickle.loads(done.stdout)
-    if isinstance(found, str):
-        raise ConfigError(found)
-    return found
+    result: Configuration | str = pickle.loads(process.stdout)
+    if isinstance(result, str):
+        raise ConfigError(result)
+    return result
 
 
 def main() -> None:
     """Read the request from standard input, and write the configuration or the error to standard output."""
     text, source, paths, number = pickle.load(sys.stdin.buffer)
-    found: Configuration | str
+    result: Configuration | str
     try:
-        found = (
+        result = (
             load(paths, number=number) if text is None else load_cluster(text, source, paths, number=number)
         )
     except ConfigError as error:
-        found = str(error)
-    sys.stdout.buffer.write(pickle.dumps(found))
+        result = str(error)
+    sys.stdout.buffer.write(pickle.dumps(result))
 
 
 if __name__ == "__main__":

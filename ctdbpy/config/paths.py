@@ -48,7 +48,7 @@ class Paths:
         set without CTDB_BASE.
         """
         if "CTDB_TEST_MODE" not in environ:
-            return cls._below(
+            return cls._from_directories(
                 Path("/etc/ctdb"),
                 Path("/run/ctdb"),
                 Path("/var/lib/ctdb"),
@@ -62,10 +62,10 @@ class Paths:
                 "of the test, or unset CTDB_TEST_MODE"
             )
         base = Path(environ["CTDB_BASE"])
-        return cls._below(base, base / "run", base / "var", base / "share", environ, True)
+        return cls._from_directories(base, base / "run", base / "var", base / "share", environ, True)
 
     @classmethod
-    def _below(
+    def _from_directories(
         cls, etc: Path, run: Path, var: Path, data: Path, environ: Mapping[str, str], test_mode: bool
     ) -> Paths:
         return cls(

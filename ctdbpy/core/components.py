@@ -6,72 +6,72 @@ from __future__ import annotations
 from collections.abc import Sized
 from typing import Protocol
 
-from ctdbpy.core.configuration.cluster_keys import Keys
-from ctdbpy.core.configuration.drift import Configuration
-from ctdbpy.core.configuration.rollback import Trials
+from ctdbpy.core.configuration.cluster_keys import ClusterKeys
+from ctdbpy.core.configuration.drift import ConfigurationDrift
+from ctdbpy.core.configuration.rollback import CommitConfirm
 from ctdbpy.core.diagnostics.memory import MemoryReport, report
 from ctdbpy.core.diagnostics.statistics import StatisticsCollector
 from ctdbpy.core.effects import Exit, LogLevel, NotifyServiceManager
 from ctdbpy.core.events.events import Events
-from ctdbpy.core.events.health import Health
+from ctdbpy.core.events.health import HealthMonitor
 from ctdbpy.core.failover.address_repair import AddressRepair
-from ctdbpy.core.failover.addresses import Addresses
-from ctdbpy.core.failover.connections import Connections
-from ctdbpy.core.failover.home_nodes import Homes
+from ctdbpy.core.failover.addresses import LocalAddresses
+from ctdbpy.core.failover.connections import TickleLists
+from ctdbpy.core.failover.home_nodes import HomeNodes
 from ctdbpy.core.failover.placements import PlacementReasons
 from ctdbpy.core.failover.takeovers import Takeovers
-from ctdbpy.core.failover.witness import Witness
-from ctdbpy.core.fencing.device_monitor import FenceChecks
+from ctdbpy.core.failover.witness import WitnessNotifier
+from ctdbpy.core.fencing.device_monitor import FenceDeviceMonitor
 from ctdbpy.core.fencing.fencing import Fencing
-from ctdbpy.core.fencing.indirect_isolation import ThirdNodes
+from ctdbpy.core.fencing.indirect_isolation import IndirectIsolation
 from ctdbpy.core.fencing.shared_disk import SharedDisk
-from ctdbpy.core.fencing.storage import Storage
+from ctdbpy.core.fencing.storage import StorageRelease
 from ctdbpy.core.fencing.watchdogs import Watchdogs
-from ctdbpy.core.inputs import PublicAddress
+from ctdbpy.core.inputs import PublicAddressEntry
 from ctdbpy.core.jobs import Jobs
-from ctdbpy.core.leader.monitor import LeaderLoop
+from ctdbpy.core.leader.monitor import ClusterMonitor
 from ctdbpy.core.leader.reachability import Reachability
 from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.membership.election.cluster_lock import ClusterLock
 from ctdbpy.core.membership.election.lock_consistency import LockConsistency
 from ctdbpy.core.membership.election.state_machine import Election
-from ctdbpy.core.membership.flag_reasons import SelfReports
+from ctdbpy.core.membership.flag_reasons import FlagReasons
 from ctdbpy.core.membership.flags import Flags
-from ctdbpy.core.membership.flap_damping import Returns
-from ctdbpy.core.membership.graceful_leave import Farewell
-from ctdbpy.core.membership.lease import ServeLease
-from ctdbpy.core.membership.links import Links
-from ctdbpy.core.membership.notifications import Decisions
+from ctdbpy.core.membership.flap_damping import FlapDamping
+from ctdbpy.core.membership.graceful_leave import GracefulLeave
+from ctdbpy.core.membership.lease import NodeLease
+from ctdbpy.core.membership.links import PeerLinks
+from ctdbpy.core.membership.notifications import MembershipNotifier
 from ctdbpy.core.membership.profiles import EARLY_COMMITS, HEALTH_CHECKS, NodeProfiles
-from ctdbpy.core.membership.quorum_config import Agreements
-from ctdbpy.core.membership.rejected_heartbeats import Refusals
-from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.membership.quorum_config import QuorumStore
+from ctdbpy.core.membership.rejected_heartbeats import RejectedHeartbeats
+from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.records.attaches import Attaches
 from ctdbpy.core.records.commits import Commits
 from ctdbpy.core.records.freezes import Freezes
 from ctdbpy.core.records.histories import Histories
-from ctdbpy.core.records.lock_holders import Holders
-from ctdbpy.core.records.pushes import Pushes
+from ctdbpy.core.records.lock_holders import FreezeBlockers
+from ctdbpy.core.records.pushes import PushPolicy
 from ctdbpy.core.records.remote_commits import RemoteCommits
 from ctdbpy.core.records.seqnums import Seqnums
-from ctdbpy.core.records.serving import Serving
+from ctdbpy.core.records.serving import EarlyServing
 from ctdbpy.core.records.traverses import Traverses
 from ctdbpy.core.records.vacuum import Vacuum
 from ctdbpy.core.recovery.continuity import Continuity
-from ctdbpy.core.recovery.joint_quorum import Agreeing
+from ctdbpy.core.recovery.joint_quorum import JointQuorum
 from ctdbpy.core.recovery.run import Recovery
 from ctdbpy.core.recovery.stale_copies import StaleCopies
-from ctdbpy.core.recovery.step_down import Fitness
-from ctdbpy.core.sites.main_site import Sites
-from ctdbpy.core.sites.reclaims import Reclaims
+from ctdbpy.core.recovery.step_down import StepDown
+from ctdbpy.core.sites.main_site import MainSite
+from ctdbpy.core.sites.reclaims import RecordReclaimer
 from ctdbpy.core.sites.remote_nodes import RemoteNodes
-from ctdbpy.core.sites.rtt import Distances
+from ctdbpy.core.sites.rtt import RttMonitor
 from ctdbpy.core.state import State
 from ctdbpy.wire.constants import INVALID_GENERATION, RunState
 
 
-class _Machine(Protocol):
+class _Timed(Protocol):
     """A component with a timer."""
 
     @property
@@ -90,36 +90,36 @@ class Components:
     def __init__(self, state: State) -> None:
         self.state = state
         self.runner = Runner()
-        self.routing = Routing(state)
+        self.routing = ControlRouter(state)
         self.jobs = Jobs(state)
         self.events = Events(state)
-        self.configuration = Configuration(state)
+        self.configuration = ConfigurationDrift(state)
         self.flags = Flags(state, self.routing)
-        self.farewell = Farewell(state, self.runner, self.routing, self.flags)
-        self.health = Health(
+        self.graceful_leave = GracefulLeave(state, self.runner, self.routing, self.flags)
+        self.health = HealthMonitor(
             state, self.runner, self.routing, self.events, self.flags.change_own, self._is_releasing
         )
         self.profiles = NodeProfiles(state)
-        self.keys = Keys(state, self.runner, self.routing)
-        self.refusals = Refusals(state)
-        self.agreements = Agreements(state)
-        self.self_reports = SelfReports(state)
-        self.bans = Bans(state, self.routing, self.self_reports)
-        self.returns = Returns(state, self.runner, self.bans)
-        self.links = Links(state, self.routing, self.returns)
-        self.serve_lease = ServeLease(state)
-        self.serving = Serving(state, self.runner, self.serve_lease.obstacle)
-        self.holders = Holders(state)
+        self.keys = ClusterKeys(state, self.runner, self.routing)
+        self.rejected_heartbeats = RejectedHeartbeats(state)
+        self.quorum_store = QuorumStore(state)
+        self.flag_reasons = FlagReasons(state)
+        self.bans = Bans(state, self.routing, self.flag_reasons)
+        self.flap_damping = FlapDamping(state, self.runner, self.bans)
+        self.links = PeerLinks(state, self.routing, self.flap_damping)
+        self.lease = NodeLease(state)
+        self.early_serving = EarlyServing(state, self.runner, self.lease.obstacle_to_serving)
+        self.freeze_blockers = FreezeBlockers(state)
         self.histories = Histories(state, self.runner, self.jobs)
         self.stale_copies = StaleCopies(state)
-        self.freezes = Freezes(state, self.runner, self.jobs, self.holders, self.histories)
-        self.attaches = Attaches(state, self.serving)
-        self.pushes = Pushes(state)
+        self.freezes = Freezes(state, self.runner, self.jobs, self.freeze_blockers, self.histories)
+        self.attaches = Attaches(state, self.early_serving)
+        self.pushes = PushPolicy(state)
         self.remote_commits = RemoteCommits(
             state,
             self.runner,
-            self.serving,
-            lambda database, buffer: self.remote_nodes.stored(database, buffer),
+            self.early_serving,
+            lambda database, buffer: self.remote_nodes.on_commit_stored(database, buffer),
         )
         self.commits = Commits(
             state,
@@ -129,50 +129,54 @@ class Components:
             self.pushes,
             self.histories,
             self.remote_commits,
-            self.serving,
+            self.early_serving,
             lambda pnn: self.profiles.has_feature(pnn, EARLY_COMMITS),
         )
-        self.reclaims = Reclaims(state, self.runner, self.jobs)
+        self.reclaims = RecordReclaimer(state, self.runner, self.jobs)
         self.seqnums = Seqnums(state, self.routing)
         self.traverses = Traverses(state, self.routing, self.jobs)
         self.vacuum = Vacuum(state, self.runner, self.routing, self.jobs)
-        self.addresses = Addresses(state, self.runner, self.events.run)
+        self.addresses = LocalAddresses(state, self.runner, self.events.run)
         self.address_repair = AddressRepair(state, self.runner, self.addresses)
-        self.connections = Connections(state, self.routing, self.addresses.table)
+        self.connections = TickleLists(state, self.routing, self.addresses.table)
         self.placement_reasons = PlacementReasons(state)
-        self.trials = Trials(state, self.runner, self.configuration, self.reload_nodes, self._put_back)
-        self.witness = Witness(state, self.runner, self.routing)
-        self.homes = Homes(state, self.runner)
+        self.rollback = CommitConfirm(
+            state, self.runner, self.configuration, self.reload_nodes, self._restore_addresses
+        )
+        self.witness = WitnessNotifier(state, self.runner, self.routing)
+        self.home_nodes = HomeNodes(state, self.runner)
         self.takeovers = Takeovers(
             state,
             self.runner,
             self.routing,
-            lambda pnn, why: self.bans.blame(pnn, self.bans.many, why),
+            lambda pnn, why: self.bans.add_credits(pnn, self.bans.severe_credits, why),
             self.placement_reasons,
-            self.homes.read,
+            self.home_nodes.read,
             lambda pnn: self.profiles.has_feature(pnn, HEALTH_CHECKS),
         )
-        self.decisions = Decisions(state)
+        self.notifications = MembershipNotifier(state)
         self.statistics_collector = StatisticsCollector(state)
         self.cluster_lock = ClusterLock(
             state,
-            on_free=lambda leader, hold: self.lock_consistency.found_free(leader, hold),
-            on_latency=self.statistics_collector.note_reclock,
-            on_check_latency=self.statistics_collector.note_reclock_check,
+            on_free=lambda leader, hold: self.lock_consistency.on_found_free(leader, hold),
+            on_latency=self.statistics_collector.record_reclock_latency,
+            on_check_latency=self.statistics_collector.record_reclock_check_latency,
         )
         self.lock_consistency: LockConsistency = LockConsistency(state, self.cluster_lock, self.flags)
         self.continuity = Continuity(state, self.cluster_lock)
-        self.election = Election(state, self.cluster_lock, self.profiles.settle)
+        self.election = Election(state, self.cluster_lock, self.profiles.reconcile)
         self.watchdogs = Watchdogs(state, self.routing)
-        self.third_nodes = ThirdNodes(state, self.routing)
-        self.fence_checks = FenceChecks(state, self.runner)
-        self.fencing = Fencing(state, self.runner, self.watchdogs, self.third_nodes, self.fence_checks)
+        self.indirect_isolation = IndirectIsolation(state, self.routing)
+        self.fence_monitor = FenceDeviceMonitor(state, self.runner)
+        self.fencing = Fencing(
+            state, self.runner, self.watchdogs, self.indirect_isolation, self.fence_monitor
+        )
         self.shared_disk = SharedDisk(state)
-        self.storage = Storage(state, self.runner, self.routing, self.third_nodes)
-        self.agreeing = Agreeing(state, self.cluster_lock)
-        self.fitness = Fitness(state, self.bans)
-        self.sites = Sites(state, self.agreements, self.serve_lease)
-        self.distances = Distances(state, self.runner, self.routing, self.flags)
+        self.storage = StorageRelease(state, self.runner, self.routing, self.indirect_isolation)
+        self.joint_quorum = JointQuorum(state, self.cluster_lock)
+        self.step_down = StepDown(state, self.bans)
+        self.sites = MainSite(state, self.quorum_store, self.lease)
+        self.rtt = RttMonitor(state, self.runner, self.routing, self.flags)
         self.remote_nodes: RemoteNodes = RemoteNodes(
             state,
             self.runner,
@@ -180,7 +184,7 @@ class Components:
             self.jobs,
             self.remote_commits,
             self.histories,
-            self.takeovers.want,
+            self.takeovers.schedule,
         )
         #: The cluster has remote nodes, or had some since this node started.
         self._has_sites = False
@@ -190,10 +194,10 @@ class Components:
             self.routing,
             self.jobs,
             self.bans,
-            self.returns,
+            self.flap_damping,
             self.fencing,
-            self.agreeing,
-            self.fitness,
+            self.joint_quorum,
+            self.step_down,
             self.remote_nodes,
             self.histories,
             self.stale_copies,
@@ -201,29 +205,29 @@ class Components:
             self.storage,
         )
         self.reachability = Reachability(state, self.bans)
-        self.leader_loop = LeaderLoop(
+        self.monitor = ClusterMonitor(
             state,
             self.runner,
             self.routing,
             self.recovery,
-            self.returns,
+            self.flap_damping,
             self.reachability,
             self.fencing,
-            self.agreeing,
+            self.joint_quorum,
         )
-        self._machines: tuple[_Machine, ...] = (
+        self._timed: tuple[_Timed, ...] = (
             self.routing,
             self.links,
-            self.agreements,
-            self.trials,
+            self.quorum_store,
+            self.rollback,
             self.flags,
             self.health,
-            self.serve_lease,
+            self.lease,
             self.cluster_lock,
             self.lock_consistency,
-            self.fitness,
+            self.step_down,
             self.election,
-            self.leader_loop,
+            self.monitor,
             self.addresses,
             self.address_repair,
             self.connections,
@@ -242,19 +246,19 @@ class Components:
         read = await self.links.read_file()
         reason = read.error or self.links.reload(read)
         if not reason:
-            self.fence_checks.begin()
+            self.fence_monitor.begin()
         return reason
 
-    def _put_back(self, addresses: tuple[PublicAddress, ...]) -> str:
+    def _restore_addresses(self, addresses: tuple[PublicAddressEntry, ...]) -> str:
         self.addresses.run_reason = "a change of the configuration was rolled back"
-        return self.addresses.use(addresses)
+        return self.addresses.configure(addresses)
 
     @property
     def deadline_s(self) -> float | None:
         """When the first timer or sleeping procedure is due."""
         first_s = self.runner.deadline_s
-        for machine in self._machines:
-            due_s = machine.deadline_s
+        for component in self._timed:
+            due_s = component.deadline_s
             if due_s is not None and (first_s is None or due_s < first_s):
                 first_s = due_s
         return first_s
@@ -263,67 +267,67 @@ class Components:
         """Run all timers that are due. Returns True if there were any."""
         self.runner.wake(now_s)
         woke = self.runner.has_ready
-        for machine in self._machines:
-            due_s = machine.deadline_s
+        for component in self._timed:
+            due_s = component.deadline_s
             if due_s is not None and due_s <= now_s:
-                machine.wake(now_s)
+                component.wake(now_s)
                 woke = True
         return woke
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Let each component react to changed facts. The caller repeats this until nothing changes."""
         # First, because the node that takes over these addresses waits only briefly until they are dropped
         # here.
-        self.addresses.settle()
+        self.addresses.reconcile()
         if self._has_sites or self.state.sites.remote:
-            self._settle_sites()
-        self.histories.settle()
-        self.stale_copies.settle()
-        self.profiles.settle()
-        self.keys.settle()
-        self.freezes.settle()
-        self.cluster_lock.settle()
-        self.lock_consistency.settle()
-        self.fitness.settle()
-        self.election.settle()
-        self.serve_lease.settle()
-        self.decisions.settle()
-        self.flags.settle()
-        self.returns.settle()
-        self.fencing.settle()
-        self.shared_disk.settle()
-        self.storage.settle()
-        self.leader_loop.settle()
+            self._reconcile_sites()
+        self.histories.reconcile()
+        self.stale_copies.reconcile()
+        self.profiles.reconcile()
+        self.keys.reconcile()
+        self.freezes.reconcile()
+        self.cluster_lock.reconcile()
+        self.lock_consistency.reconcile()
+        self.step_down.reconcile()
+        self.election.reconcile()
+        self.lease.reconcile()
+        self.notifications.reconcile()
+        self.flags.reconcile()
+        self.flap_damping.reconcile()
+        self.fencing.reconcile()
+        self.shared_disk.reconcile()
+        self.storage.reconcile()
+        self.monitor.reconcile()
         if self._has_sites:
             # The leader may just have ended the leases of a remote node.
-            self.serve_lease.settle()
-        self.pushes.settle()
-        self.serving.settle()
-        self.commits.settle()
-        self.health.settle()
-        self.address_repair.settle()
-        self.takeovers.settle()
-        self.placement_reasons.settle()
-        self.connections.settle()
-        self.vacuum.settle()
-        self.bans.settle()
-        self.self_reports.settle()
-        self.statistics_collector.note_timeouts(self.routing.timeouts, self.traverses.timeouts)
+            self.lease.reconcile()
+        self.pushes.reconcile()
+        self.early_serving.reconcile()
+        self.commits.reconcile()
+        self.health.reconcile()
+        self.address_repair.reconcile()
+        self.takeovers.reconcile()
+        self.placement_reasons.reconcile()
+        self.connections.reconcile()
+        self.vacuum.reconcile()
+        self.bans.reconcile()
+        self.flag_reasons.reconcile()
+        self.statistics_collector.record_timeouts(self.routing.timeouts, self.traverses.timeouts)
 
-    def _settle_sites(self) -> None:
+    def _reconcile_sites(self) -> None:
         self._has_sites = True
-        self.sites.settle()
+        self.sites.reconcile()
         if self.sites.is_outdated:
             self.sites.is_outdated = False
             self.freezes.invalidate()
             for database in self.state.databases.values():
-                database.left_generation = INVALID_GENERATION
-        self.distances.settle()
+                database.inactive_generation = INVALID_GENERATION
+        self.rtt.reconcile()
 
     def validate_membership(self) -> None:
         """Assert the invariants of docs/membership.md that one node can check."""
         self.election.validate()
-        self.serve_lease.validate()
+        self.lease.validate()
         self.cluster_lock.validate()
         self.lock_consistency.validate()
 
@@ -332,7 +336,7 @@ class Components:
         tables: dict[str, Sized | int] = {
             "controls waiting for other nodes": self.routing.outstanding,
             "jobs of workers": self.jobs.running,
-            "clients waiting to attach": self.attaches.parked,
+            "clients waiting to attach": self.attaches.waiting,
             "events that run or wait": self.events.running,
             "public addresses": self.addresses.table.entries,
         }
@@ -346,7 +350,7 @@ class Components:
         state.log(LogLevel.NOTICE, f"shutting down: {reason}")
         state.runstate = RunState.SHUTDOWN
         state.emit(NotifyServiceManager("shutting down", False))
-        self.self_reports.leave(reason)
+        self.flag_reasons.announce_shutdown(reason)
         self.election.step_down("it shuts down")
         for name in ("init", "setup", "startup"):
             # These events only bring the node up. Shutting down must not wait for them.
@@ -354,16 +358,16 @@ class Components:
         self.runner.spawn("shut down", self._shut_down(reason))
 
     async def _shut_down(self, reason: str) -> None:
-        handing = None
-        if self.addresses.table.here and self.state.config.moves_addresses:
+        handover = None
+        if self.addresses.table.local and self.state.config.moves_addresses:
             self.addresses.drop_all("this node is shutting down")
-            handing = self.runner.spawn("hand over", self.takeovers.hand_over())
+            handover = self.runner.spawn("hand over", self.takeovers.hand_over())
         result = await self.events.run("shutdown")
         if not result.is_good:
             self.state.log(LogLevel.ERROR, result.text)
-        if handing is not None:
-            await handing
-        await self.addresses.operations.finish()
-        await self.farewell.say()
+        if handover is not None:
+            await handover
+        await self.addresses.operations.wait_for_pending()
+        await self.graceful_leave.leave()
         await self.freezes.finish_histories()
         self.state.emit(Exit(0, reason))

@@ -4,11 +4,11 @@
 from __future__ import annotations
 
 
-def earliest(*moments_s: float | None) -> float | None:
+def earliest(*deadlines_s: float | None) -> float | None:
     """The earliest of these deadlines, None if no timer is set."""
     # Each step of the core asks this many times. A loop is quicker than `min` over a generator.
     first_s = None
-    for each_s in moments_s:
-        if each_s is not None and (first_s is None or each_s < first_s):
-            first_s = each_s
+    for deadline_s in deadlines_s:
+        if deadline_s is not None and (first_s is None or deadline_s < first_s):
+            first_s = deadline_s
     return first_s

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """How the effects of a step are executed, in the daemon and in the simulator alike.
 
-`carry_out` takes one effect and calls the record engine or the host. The daemon and the simulator each
-implement a `Host`. mypy reports a host that lacks a method, and an effect that has no branch here.
+`execute_effect` takes one effect and calls the record engine or the host. The daemon and the simulator each
+implement a `HostPort`. mypy reports a host that lacks a method, and an effect that has no branch here.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Protocol
 from ctdbpy.core import effects
 
 
-class Engine(Protocol):
+class EnginePort(Protocol):
     """The part of the record engine that sends packets and disconnects clients."""
 
     def reply_client(self, client_id: int, reqid: int, status: int, data: bytes, error: str) -> None: ...
@@ -34,7 +34,7 @@ class Engine(Protocol):
     def close_client(self, client_id: int, reason: str) -> None: ...
 
 
-class Host(Protocol):
+class HostPort(Protocol):
     """Everything else that a node uses. Answers come back to the core as inputs."""
 
     @property
@@ -43,7 +43,7 @@ class Host(Protocol):
 
     def log(self, level: int, text: str) -> None: ...
 
-    def defect(self, what: str, error: Exception) -> None: ...
+    def report_internal_error(self, what: str, error: Exception) -> None: ...
 
     def connect(self, pnn: int, address: str) -> None: ...
 
@@ -63,31 +63,31 @@ class Host(Protocol):
         self, effect: effects.ReadNodes | effects.ReadPublicAddresses | effects.ReadHomeNodes
     ) -> None: ...
 
-    def keep_agreement(self, keep_id: int, text: str) -> None: ...
+    def store_quorum_config(self, request_id: int, text: str) -> None: ...
 
-    def keep_history(self, effect: effects.KeepHistory) -> None: ...
+    def store_history(self, effect: effects.StoreHistory) -> None: ...
 
     def list_kept_copies(self, effect: effects.ListKeptCopies) -> None: ...
 
-    def give_keys(self, effect: effects.GiveKeys) -> None: ...
+    def export_keys(self, effect: effects.ExportKeys) -> None: ...
 
     def change_keys(self, effect: effects.ChangeKeys) -> None: ...
 
     def renew_link(self, effect: effects.RenewLink) -> None: ...
 
-    def look_at_configuration(self, effect: effects.LookAtConfiguration) -> None: ...
+    def inspect_configuration(self, effect: effects.InspectConfiguration) -> None: ...
 
-    def look_at_scripts(self, look_id: int, event: str) -> None: ...
+    def get_script_status(self, request_id: int, event: str) -> None: ...
 
     def set_log_level(self, level: int) -> None: ...
 
     def update_guard(self, effect: effects.UpdateGuard) -> None: ...
 
-    def take_lock(self, effect: effects.TakeLock) -> None: ...
+    def acquire_lock(self, effect: effects.AcquireLock) -> None: ...
 
     def write_lock_value(self, effect: effects.WriteLockValue) -> None: ...
 
-    def drop_lock(self, attempt: int) -> None: ...
+    def release_lock(self, attempt: int) -> None: ...
 
     def fence(self, effect: effects.Fence) -> None: ...
 
@@ -105,22 +105,22 @@ class Host(Protocol):
 
     def stop_event(self, event_id: int) -> None: ...
 
-    def tell_administrator(self, event: str, facts: tuple[tuple[str, str], ...]) -> None: ...
+    def run_notify_script(self, event: str, environment: tuple[tuple[str, str], ...]) -> None: ...
 
     def change_addresses(self, effect: effects.AddressEffect) -> None: ...
 
-    def tell_service_manager(self, text: str, *, ready: bool) -> None: ...
+    def notify_service_manager(self, text: str, *, ready: bool) -> None: ...
 
     def exit(self, effect: effects.Exit) -> None: ...
 
 
-def carry_out(effect: effects.Effect, engine: Engine, host: Host) -> None:
+def execute_effect(effect: effects.Effect, engine: EnginePort, host: HostPort) -> None:
     """Execute one effect."""
     match effect:
         case effects.ReplyToClient(client_id, reqid, status, data, error):
-            engine.reply_client(client_id, reqid, status, data, _sendable(error))
+            engine.reply_client(client_id, reqid, status, data, _escape_non_utf8(error))
         case effects.ReplyToNode(pnn, reqid, status, data, error):
-            engine.reply_node(pnn, reqid, status, data, _sendable(error))
+            engine.reply_node(pnn, reqid, status, data, _escape_non_utf8(error))
         case effects.SendControl(pnn, reqid, opcode, srvid, client_id, flags, data):
             engine.send_control(pnn, reqid, opcode, srvid, client_id, flags, data)
         case effects.StartJob():
@@ -137,8 +137,8 @@ def carry_out(effect: effects.Effect, engine: Engine, host: Host) -> None:
             engine.close_client(client_id, reason)
         case effects.Log(level, text):
             host.log(level, text)
-        case effects.Defect(what, error):
-            host.defect(what, error)
+        case effects.ReportInternalError(what, error):
+            host.report_internal_error(what, error)
         case effects.Connect(pnn, address):
             host.connect(pnn, address)
         case effects.Disconnect():
@@ -153,32 +153,32 @@ def carry_out(effect: effects.Effect, engine: Engine, host: Host) -> None:
             host.set_health(name, reason)
         case effects.ReadNodes() | effects.ReadPublicAddresses() | effects.ReadHomeNodes():
             host.read_file(effect)
-        case effects.KeepAgreement(keep_id, text):
-            host.keep_agreement(keep_id, text)
-        case effects.KeepHistory():
-            host.keep_history(effect)
+        case effects.StoreQuorumConfig(write_id, text):
+            host.store_quorum_config(write_id, text)
+        case effects.StoreHistory():
+            host.store_history(effect)
         case effects.ListKeptCopies():
             host.list_kept_copies(effect)
-        case effects.GiveKeys():
-            host.give_keys(effect)
+        case effects.ExportKeys():
+            host.export_keys(effect)
         case effects.ChangeKeys():
             host.change_keys(effect)
         case effects.RenewLink():
             host.renew_link(effect)
-        case effects.LookAtConfiguration():
-            host.look_at_configuration(effect)
-        case effects.LookAtScripts(look_id, event):
-            host.look_at_scripts(look_id, event)
+        case effects.InspectConfiguration():
+            host.inspect_configuration(effect)
+        case effects.GetScriptStatus(request_id, event):
+            host.get_script_status(request_id, event)
         case effects.SetLogLevel(level):
             host.set_log_level(level)
         case effects.UpdateGuard():
             host.update_guard(effect)
-        case effects.TakeLock():
-            host.take_lock(effect)
+        case effects.AcquireLock():
+            host.acquire_lock(effect)
         case effects.WriteLockValue():
             host.write_lock_value(effect)
-        case effects.DropLock(attempt):
-            host.drop_lock(attempt)
+        case effects.ReleaseLock(attempt):
+            host.release_lock(attempt)
         case effects.Fence():
             host.fence(effect)
         case effects.StopFence(pnn):
@@ -195,22 +195,22 @@ def carry_out(effect: effects.Effect, engine: Engine, host: Host) -> None:
             host.run_event(effect)
         case effects.StopEvent(event_id):
             host.stop_event(event_id)
-        case effects.TellAdministrator(event, facts):
-            host.tell_administrator(event, facts)
-        case effects.PutAddress() | effects.RemoveAddress():
+        case effects.RunNotifyScript(event, environment):
+            host.run_notify_script(event, environment)
+        case effects.AddAddress() | effects.RemoveAddress():
             host.change_addresses(effect)
-        case effects.HoldAnswers() | effects.PartFromClients() | effects.SendTickles():
+        case effects.HoldReplies() | effects.DrainConnections() | effects.SendTickles():
             host.change_addresses(effect)
         case effects.AnnounceAddress() | effects.StopAnnouncing():
             host.change_addresses(effect)
-        case effects.SilenceAddresses() | effects.ResumeAddresses() | effects.PausePrograms():
+        case effects.SilenceAddresses() | effects.ResumeAddresses() | effects.PauseProcesses():
             host.change_addresses(effect)
         case effects.NotifyServiceManager(text, ready):
-            host.tell_service_manager(text, ready=ready)
+            host.notify_service_manager(text, ready=ready)
         case effects.Exit():
             host.exit(effect)
 
 
-def _sendable(text: str) -> str:
+def _escape_non_utf8(text: str) -> str:
     """An error's text may quote a name that is not UTF-8."""
     return text.encode("utf-8", "backslashreplace").decode()

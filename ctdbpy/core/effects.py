@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import Enum, IntEnum
 
-from ctdbpy.core.inputs import NodeAddress, PublicAddress
+from ctdbpy.core.inputs import NodesFileEntry, PublicAddressEntry
 from ctdbpy.core.quorum import Quorum
 from ctdbpy.wire.addresses import Connection
 from ctdbpy.wire.extensions import ConfigurationAction, TrialStep
@@ -36,7 +36,7 @@ class Log:
 
 
 @dataclass(frozen=True, slots=True)
-class Defect:
+class ReportInternalError:
     """A control or message triggered a bug. It was refused, and the node keeps running.
 
     what: says what was sent. The daemon logs it with the traceback; tests and the simulator raise `error`.
@@ -234,10 +234,10 @@ class SetHealth:
 
 
 @dataclass(frozen=True, slots=True)
-class KeepHistory:
-    """Replace the history file by this text. `inputs.HistoryKept` with this id answers when it is on disk."""
+class StoreHistory:
+    """Replace the history file by this text. `inputs.HistoryStored` with this id answers when it is on disk."""
 
-    keep_id: int
+    request_id: int
     text: str
 
 
@@ -261,24 +261,24 @@ class ReadNodes:
 
 
 @dataclass(frozen=True, slots=True)
-class KeepAgreement:
+class StoreQuorumConfig:
     """Write the quorum configuration to disk for the next start.
 
-    `inputs.AgreementKept` with this id answers when it is there.
+    `inputs.QuorumConfigStored` with this id answers when it is there.
     """
 
-    keep_id: int
+    request_id: int
     text: str
 
 
 @dataclass(frozen=True, slots=True)
-class GiveKeys:
-    """Another node asks for the cluster keys; `inputs.KeysGiven` answers.
+class ExportKeys:
+    """Another node asks for the cluster keys; `inputs.KeysExported` answers.
 
     The pump refuses unless the links with that node are secure.
     """
 
-    give_id: int
+    request_id: int
     pnn: int
 
 
@@ -317,8 +317,8 @@ class ReadHomeNodes:
 
 
 @dataclass(frozen=True, slots=True)
-class LookAtConfiguration:
-    """Compare how the node runs with its files, or with a cluster file. `inputs.ConfigurationSeen` answers.
+class InspectConfiguration:
+    """Compare how the node runs with its files, or with a cluster file. `inputs.ConfigurationInspected` answers.
 
     action, text, replaces: as in the request (`wire.extensions.ConfigurationRequest`).
     is_trusted: a client on this host asks, or a node over a secure link. Others may not change which
@@ -328,14 +328,14 @@ class LookAtConfiguration:
     The other fields say how the node runs now, which may have changed since its start.
     """
 
-    look_id: int
+    request_id: int
     action: ConfigurationAction
     text: str
-    nodes: tuple[NodeAddress, ...]
-    public_addresses: tuple[PublicAddress, ...]
+    nodes: tuple[NodesFileEntry, ...]
+    public_addresses: tuple[PublicAddressEntry, ...]
     tunables: Tunables
     log_level: int
-    unheard: tuple[int, ...] = ()
+    without_heartbeats: tuple[int, ...] = ()
     replaces: str = ""
     is_trusted: bool = True
     quorum: Quorum = Quorum.NONE
@@ -343,10 +343,10 @@ class LookAtConfiguration:
 
 
 @dataclass(frozen=True, slots=True)
-class LookAtScripts:
-    """Get the script results of an event's last run. `inputs.ScriptsSeen` answers."""
+class GetScriptStatus:
+    """Get the script results of an event's last run. `inputs.ScriptStatusRead` answers."""
 
-    look_id: int
+    request_id: int
     event: str
 
 
@@ -381,14 +381,14 @@ class UpdateGuard:
     needed: int
     leader: int
     linked: tuple[int, ...]
-    still: bool
+    quiesced: bool
     generation: int
-    keeps: bool = False
-    far: tuple[tuple[int, int, bool], ...] = ()
+    keeps_addresses: bool = False
+    remote_peers: tuple[tuple[int, int, bool], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class TakeLock:
+class AcquireLock:
     """Try to take the cluster lock. `inputs.LockAnswered` with this number answers; `LockLost` may follow.
 
     probe_only: Only check whether another node holds the lock. HELD then means that it was free, and it is
@@ -396,7 +396,7 @@ class TakeLock:
     """
 
     attempt: int
-    only_look: bool = False
+    probe_only: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -408,7 +408,7 @@ class WriteLockValue:
 
 
 @dataclass(frozen=True, slots=True)
-class DropLock:
+class ReleaseLock:
     """Release the cluster lock, or abort the attempt to take it. No input about this attempt may follow."""
 
     attempt: int
@@ -499,26 +499,26 @@ class StopEvent:
 
 
 @dataclass(frozen=True, slots=True)
-class TellAdministrator:
+class RunNotifyScript:
     """Run the administrator's notify.sh with this event.
 
     The events init, setup, startup, healthy and unhealthy are about this node, node-up and node-down about
     another one. environment: variables for the script.
     """
 
-    word: str
-    facts: tuple[tuple[str, str], ...] = ()
+    event: str
+    environment: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class PutAddress:
+class AddAddress:
     """Add an address to this interface, and remove it from all others. `inputs.AddressDone` answers.
 
     The address must be usable at once, IPv6 too. If it is there already, nothing changes. Operations on one
     address are executed in order.
     """
 
-    deed_id: int
+    operation_id: int
     address: str
     prefix: int
     interface: str
@@ -532,33 +532,33 @@ class RemoveAddress:
     connections stay. `prefix` is for the log only: the address is removed with any prefix.
     """
 
-    deed_id: int
+    operation_id: int
     address: str
     prefix: int = 0
     interface: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class HoldAnswers:
+class HoldReplies:
     """Let servers finish the pending requests at this address and these ports, but hold their replies back.
 
     Refuse new connections there. `inputs.AddressDone` answers, after 2 s at the latest.
     """
 
-    deed_id: int
+    operation_id: int
     address: str
     ports: tuple[int, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class PartFromClients:
-    """After `HoldAnswers`: send the replies once the servers have closed their connections.
+class DrainConnections:
+    """After `HoldReplies`: send the replies once the servers have closed their connections.
 
     So each client gets its answer together with the end of its connection, and has nothing to repeat.
     `inputs.AddressDone` answers this effect.
     """
 
-    deed_id: int
+    operation_id: int
     address: str
 
 
@@ -586,7 +586,7 @@ class StopAnnouncing:
 class SilenceAddresses:
     """Keep all public addresses and their sockets, but let no packet pass. `inputs.AddressDone` answers."""
 
-    deed_id: int
+    operation_id: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -595,7 +595,7 @@ class ResumeAddresses:
 
 
 @dataclass(frozen=True, slots=True)
-class PausePrograms:
+class PauseProcesses:
     """Pause exactly these processes. They continue when the daemon exits."""
 
     pids: tuple[int, ...]
@@ -626,22 +626,22 @@ class Exit:
 
 #: The effects that the address helper executes.
 AddressEffect = (
-    PutAddress
+    AddAddress
     | RemoveAddress
-    | HoldAnswers
-    | PartFromClients
+    | HoldReplies
+    | DrainConnections
     | AnnounceAddress
     | StopAnnouncing
     | SilenceAddresses
     | ResumeAddresses
-    | PausePrograms
+    | PauseProcesses
     | SendTickles
 )
 
 Effect = (
     AddressEffect
     | Log
-    | Defect
+    | ReportInternalError
     | ReplyToClient
     | ReplyToNode
     | SendControl
@@ -657,22 +657,22 @@ Effect = (
     | HoldJob
     | SetHealth
     | ReadNodes
-    | KeepHistory
+    | StoreHistory
     | ListKeptCopies
-    | KeepAgreement
-    | GiveKeys
+    | StoreQuorumConfig
+    | ExportKeys
     | ChangeKeys
     | RenewLink
     | ReadPublicAddresses
     | ReadHomeNodes
-    | LookAtConfiguration
-    | LookAtScripts
+    | InspectConfiguration
+    | GetScriptStatus
     | SetLogLevel
     | SendKeepalive
     | UpdateGuard
-    | TakeLock
+    | AcquireLock
     | WriteLockValue
-    | DropLock
+    | ReleaseLock
     | Fence
     | StopFence
     | CheckFence
@@ -681,7 +681,7 @@ Effect = (
     | ProbeStorage
     | RunEvent
     | StopEvent
-    | TellAdministrator
+    | RunNotifyScript
     | NotifyServiceManager
     | Exit
 )

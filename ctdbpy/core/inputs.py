@@ -2,7 +2,7 @@
 """What can happen to a node: the inputs of `Node.step`.
 
 Names are past participles. Each input is complete: the core asks nothing back, except through
-`ports.Records`, which answers at once.
+`ports.RecordEngine`, which answers at once.
 """
 
 from __future__ import annotations
@@ -104,7 +104,7 @@ class LinkDown:
 
 
 @dataclass(frozen=True, slots=True)
-class LinksSeen:
+class LinkSecurityChanged:
     """The TLS state of a link, or the setting `link security`, has changed."""
 
     states: LinkStates
@@ -163,11 +163,11 @@ class ClientBehind:
 
 
 @dataclass(frozen=True, slots=True)
-class RevokeWanted:
+class RevokeRequested:
     """A record has to be written while the nodes in `nodes` have read-only copies of it.
 
     The core makes every node store `buffer` (a rec_buffer), which replaces the copies (UPDATE_RECORD). Then
-    it tells the engine (`ports.Records.revoked`).
+    it tells the engine (`ports.RecordEngine.revoked`).
     """
 
     db_id: int
@@ -177,7 +177,7 @@ class RevokeWanted:
 
 
 @dataclass(frozen=True, slots=True)
-class NodeAddress:
+class NodesFileEntry:
     """One line of the nodes file. Its position is the pnn; a commented line is a deleted node.
 
     name: What administrators call the node, "" if it has no name.
@@ -201,25 +201,25 @@ class NodesRead:
     """
 
     read_id: int
-    nodes: tuple[NodeAddress, ...]
+    nodes: tuple[NodesFileEntry, ...]
     error: str = ""
     quorum: Quorum | None = None
-    fences: bool | None = None
+    has_fence_devices: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class AgreementKept:
-    """A quorum config is on disk (`effects.KeepAgreement`). If writing failed, `error` says why."""
+class QuorumConfigStored:
+    """A quorum config is on disk (`effects.StoreQuorumConfig`). If writing failed, `error` says why."""
 
-    keep_id: int
+    request_id: int
     error: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class HistoryKept:
-    """The history file is on disk (`effects.KeepHistory`). If writing failed, `error` says why."""
+class HistoryStored:
+    """The history file is on disk (`effects.StoreHistory`). If writing failed, `error` says why."""
 
-    keep_id: int
+    request_id: int
     error: str = ""
 
 
@@ -241,10 +241,10 @@ class KeysRead:
 
 
 @dataclass(frozen=True, slots=True)
-class KeysGiven:
-    """The key file for another node (`effects.GiveKeys`), or why the node does not get it."""
+class KeysExported:
+    """The key file for another node (`effects.ExportKeys`), or why the node does not get it."""
 
-    give_id: int
+    request_id: int
     text: bytes = field(default=b"", repr=False)
     error: str = ""
 
@@ -266,7 +266,7 @@ class LinkRenewed:
 
 
 @dataclass(frozen=True, slots=True)
-class PublicAddress:
+class PublicAddressEntry:
     """One line of the public_addresses file: an address, and the interfaces that may carry it."""
 
     address: str
@@ -279,7 +279,7 @@ class PublicAddressesRead:
     """The public_addresses file was read. If that failed, `error` says why and `addresses` is empty."""
 
     read_id: int
-    addresses: tuple[PublicAddress, ...]
+    addresses: tuple[PublicAddressEntry, ...]
     error: str = ""
 
 
@@ -293,32 +293,32 @@ class HomeNodesRead:
 
 
 @dataclass(frozen=True, slots=True)
-class ConfigurationSeen:
-    """How the node would run (`effects.LookAtConfiguration`). `report` is a packed ConfigurationReport.
+class ConfigurationInspected:
+    """How the node would run (`effects.InspectConfiguration`). `report` is a packed ConfigurationReport.
 
     names: By pnn: node names of a configuration file that was stored now. None: no file was stored.
     errors: Those of that file. Only a file that was restored by a rollback can have any.
     """
 
-    look_id: int
+    request_id: int
     report: bytes
     names: tuple[tuple[int, str], ...] | None = None
-    mistakes: tuple[str, ...] = ()
+    errors: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class ScriptsSeen:
-    """How an event's scripts ended (`effects.LookAtScripts`).
+class ScriptStatusRead:
+    """How an event's scripts ended (`effects.GetScriptStatus`).
 
     status: A packed EventStatus; None if the event has never run.
     """
 
-    look_id: int
+    request_id: int
     status: bytes | None
 
 
 @dataclass(frozen=True, slots=True)
-class RecordsComplained:
+class EngineFaultReported:
     """The record engine reports a fault that the core has to handle.
 
     kind: `dmaster`: a node gave away a record that it did not own, so a recovery is needed. `unstorable`:
@@ -326,14 +326,14 @@ class RecordsComplained:
     (`call` or `lock`), and how many microseconds it took. Anything else is only logged.
     """
 
-    what: str
+    kind: str
     db_id: int
     pnn: int
     text: str
 
 
 @dataclass(frozen=True, slots=True)
-class ShutdownAsked:
+class ShutdownRequested:
     """A signal or the service manager asks the node to shut down."""
 
     reason: str
@@ -352,7 +352,7 @@ class PeerState(Enum):
 
     UNKNOWN = "unknown"
     LIVE = "live"
-    STILL = "still"
+    QUIESCED = "still"
     STALLED = "stalled"
     GONE = "gone"
     SILENT = "silent"
@@ -363,7 +363,7 @@ class PeerStateChanged:
     """The guard sees a new state of another node. `text` says how it knows, with figures."""
 
     pnn: int
-    sight: PeerState
+    state: PeerState
     text: str
 
 
@@ -380,7 +380,7 @@ class HeartbeatsBlocked:
 
 
 @dataclass(frozen=True, slots=True)
-class MtuFaultSeen:
+class MtuFaultChanged:
     """Large packets between a node and this one are lost, so they get no link. None: it is fixed."""
 
     pnn: int
@@ -388,7 +388,7 @@ class MtuFaultSeen:
 
 
 @dataclass(frozen=True, slots=True)
-class SignaturesSeen:
+class HeartbeatSigningChanged:
     """A node signs its heartbeats from now on, or does not. Only reported if this node has a cluster key."""
 
     pnn: int
@@ -396,7 +396,7 @@ class SignaturesSeen:
 
 
 @dataclass(frozen=True, slots=True)
-class HeartbeatsRefused:
+class HeartbeatsRejected:
     """The guard has rejected heartbeats, `count` so far.
 
     source: The node that they are from, or seem to be; or the address of a host that is no node.
@@ -444,7 +444,7 @@ class LockOutcome(Enum):
 
 @dataclass(frozen=True, slots=True)
 class LockAnswered:
-    """An attempt to take the cluster lock (`effects.TakeLock`) has ended. `text` is for the log.
+    """An attempt to take the cluster lock (`effects.AcquireLock`) has ended. `text` is for the log.
 
     disk: The file system of the lock file, if no other host can see that file system.
     value: Of a lock that is held now: what `effects.WriteLockValue` has last stored on any node, or
@@ -492,9 +492,9 @@ class Fenced:
 
     pnn: int
     error: str = ""
-    by: str = ""
+    device: str = ""
     is_last: bool = True
-    says: str = "that it is off"
+    confirmation: str = "that it is off"
     keeps_running: bool = False
 
 
@@ -534,7 +534,7 @@ class StoragePrepared:
 
     addresses: tuple[str, ...] = ()
     error: str = ""
-    cost: str = ""
+    delay_reason: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -568,7 +568,7 @@ class DiskState(Enum):
     LOST = "lost"
 
 
-class DiskSight(Enum):
+class DiskPeerState(Enum):
     """What another node writes to the shared disk.
 
     UNKNOWN  nothing yet, or not long enough to judge
@@ -580,7 +580,7 @@ class DiskSight(Enum):
 
     UNKNOWN = "unknown"
     ALIVE = "alive"
-    STILL = "still"
+    QUIESCED = "still"
     GONE = "gone"
     SILENT = "silent"
 
@@ -594,11 +594,11 @@ class DiskChanged:
 
 
 @dataclass(frozen=True, slots=True)
-class DiskSeen:
+class DiskPeerChanged:
     """Another node's state in the disk heartbeat has changed."""
 
     pnn: int
-    sight: DiskSight
+    state: DiskPeerState
 
 
 @dataclass(frozen=True, slots=True)
@@ -621,9 +621,9 @@ class EventEnded:
 
 @dataclass(frozen=True, slots=True)
 class AddressDone:
-    """An operation on an address (the effect with this `deed_id`) is done. If it failed, `error` says why."""
+    """An operation on an address (the effect with this `operation_id`) is done. If it failed, `error` says why."""
 
-    deed_id: int
+    operation_id: int
     error: str = ""
 
 
@@ -665,7 +665,7 @@ class HostAddress:
 
 
 @dataclass(frozen=True, slots=True)
-class HostSeen:
+class InterfacesChanged:
     """All interfaces of this host and the addresses on them: at the start, and soon after each change.
 
     It comes after the `AddressDone` of the operation that caused the change.
@@ -676,7 +676,7 @@ class HostSeen:
 
 
 @dataclass(frozen=True, slots=True)
-class RivalSeen:
+class DuplicateIpDetected:
     """Another machine answers for an address that this host has.
 
     `hardware_address` is empty when the conflict is over.
@@ -698,31 +698,31 @@ Input = (
     | MessageArrived
     | LinkUp
     | LinkDown
-    | LinksSeen
+    | LinkSecurityChanged
     | KeepaliveArrived
     | JobAnswered
     | SessionLost
     | TraverseEnded
     | ClientBehind
-    | RevokeWanted
+    | RevokeRequested
     | NodesRead
-    | HistoryKept
+    | HistoryStored
     | KeptCopiesListed
-    | AgreementKept
+    | QuorumConfigStored
     | KeysRead
-    | KeysGiven
+    | KeysExported
     | KeysChanged
     | LinkRenewed
     | PublicAddressesRead
     | HomeNodesRead
-    | ConfigurationSeen
-    | ScriptsSeen
-    | RecordsComplained
+    | ConfigurationInspected
+    | ScriptStatusRead
+    | EngineFaultReported
     | PeerStateChanged
     | HeartbeatsBlocked
-    | MtuFaultSeen
-    | HeartbeatsRefused
-    | SignaturesSeen
+    | MtuFaultChanged
+    | HeartbeatsRejected
+    | HeartbeatSigningChanged
     | LeaseLost
     | LeaseHeld
     | Paused
@@ -736,12 +736,12 @@ Input = (
     | StorageDisconnected
     | StorageProbed
     | DiskChanged
-    | DiskSeen
+    | DiskPeerChanged
     | EventEnded
     | AddressDone
     | AddressesSilenced
     | ConnectionsEnded
-    | HostSeen
-    | RivalSeen
-    | ShutdownAsked
+    | InterfacesChanged
+    | DuplicateIpDetected
+    | ShutdownRequested
 )

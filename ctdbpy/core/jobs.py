@@ -13,7 +13,7 @@ from ctdbpy.core.state import State
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class JobResult:
     """How a job ended: status 0, or a positive errno and a message in `error`.
 
     `data` is that of its last answer.
@@ -33,7 +33,7 @@ class Job:
     """A job that has been started. Await `ended` for its outcome."""
 
     job_id: int
-    ended: Promise[Outcome]
+    ended: Promise[JobResult]
 
 
 class Jobs:
@@ -41,7 +41,7 @@ class Jobs:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._running: dict[int, tuple[Promise[Outcome], Callable[[bytes], None] | None]] = {}
+        self._running: dict[int, tuple[Promise[JobResult], Callable[[bytes], None] | None]] = {}
         self._last_id = 0
         self._last_session = 0
 
@@ -62,7 +62,7 @@ class Jobs:
     ) -> Job:
         """Start a job. `on_part` is called with each part of the answer before the job ends."""
         self._last_id += 1
-        ended: Promise[Outcome] = Promise()
+        ended: Promise[JobResult] = Promise()
         self._running[self._last_id] = (ended, on_part)
         self._state.emit(StartJob(self._last_id, kind, db_id, session, data, pnn))
         return Job(self._last_id, ended)
@@ -72,17 +72,17 @@ class Jobs:
         if self._running.pop(job_id, None) is not None:
             self._state.emit(StopJob(job_id))
 
-    def answered(self, answer: JobAnswered) -> None:
+    def on_answer(self, answer: JobAnswered) -> None:
         """A worker has sent a part of its answer, or has ended."""
-        known = self._running.get(answer.job_id)
-        if known is None:
+        entry = self._running.get(answer.job_id)
+        if entry is None:
             return
-        ended, on_part = known
+        ended, on_part = entry
         if on_part is not None and answer.status == 0 and answer.data and not answer.last:
             on_part(answer.data)
         if answer.last:
             del self._running[answer.job_id]
-            ended.resolve(Outcome(answer.status, answer.data, answer.error))
+            ended.resolve(JobResult(answer.status, answer.data, answer.error))
 
     @property
     def running(self) -> int:

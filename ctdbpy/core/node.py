@@ -11,70 +11,70 @@ from collections.abc import Coroutine
 from typing import Any, Final
 
 from ctdbpy.core.components import Components
-from ctdbpy.core.controls import QUIET, RAW, TABLE, messages
+from ctdbpy.core.controls import QUIET, TABLE, UNDECODED, messages
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import (
-    Defect,
     Disconnect,
     Effect,
     Exit,
     LogLevel,
     NotifyServiceManager,
-    TellAdministrator,
+    ReportInternalError,
+    RunNotifyScript,
 )
 from ctdbpy.core.inputs import (
     AddressDone,
     AddressesSilenced,
-    AgreementKept,
     ClientBehind,
     ClientConnected,
     ClientControlArrived,
     ClientGone,
     ClockSet,
-    ConfigurationSeen,
+    ConfigurationInspected,
     ConnectionsEnded,
     DiskChanged,
-    DiskSeen,
+    DiskPeerChanged,
+    DuplicateIpDetected,
+    EngineFaultReported,
     EventEnded,
     FenceChecked,
     Fenced,
     HeartbeatsBlocked,
-    HeartbeatsRefused,
-    HistoryKept,
+    HeartbeatSigningChanged,
+    HeartbeatsRejected,
+    HistoryStored,
     HomeNodesRead,
-    HostSeen,
     Input,
+    InterfacesChanged,
     JobAnswered,
     KeepaliveArrived,
     KeptCopiesListed,
     KeysChanged,
-    KeysGiven,
+    KeysExported,
     KeysRead,
     LeaseHeld,
     LeaseLost,
     LinkDown,
     LinkRenewed,
-    LinksSeen,
+    LinkSecurityChanged,
     LinkUp,
     LockAnswered,
     LockLost,
     LockStalled,
     LockValueWritten,
     MessageArrived,
-    MtuFaultSeen,
+    MtuFaultChanged,
     NodeControlArrived,
     NodesRead,
     Paused,
     PeerStateChanged,
     PublicAddressesRead,
-    RecordsComplained,
+    QuorumConfigStored,
     ReplyArrived,
-    RevokeWanted,
-    RivalSeen,
-    ScriptsSeen,
+    RevokeRequested,
+    ScriptStatusRead,
     SessionLost,
-    ShutdownAsked,
-    SignaturesSeen,
+    ShutdownRequested,
     Started,
     StorageDisconnected,
     StoragePrepared,
@@ -83,11 +83,11 @@ from ctdbpy.core.inputs import (
     TraverseEnded,
 )
 from ctdbpy.core.messaging import notify
-from ctdbpy.core.messaging.requests import Reply, Request, refuse
-from ctdbpy.core.ports import Records
+from ctdbpy.core.messaging.requests import ControlReply, ControlRequest, refuse
+from ctdbpy.core.ports import RecordEngine
 from ctdbpy.core.records.revokes import revoke
 from ctdbpy.core.routine import SETTLE_WITHIN_S, is_routine
-from ctdbpy.core.state import Client, Freeze, NodeConfig, State
+from ctdbpy.core.state import Client, FreezeState, NodeConfig, State
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.wire.buffers import Buffer
 from ctdbpy.wire.constants import RecoveryMode, RunState
@@ -95,32 +95,32 @@ from ctdbpy.wire.controls import CONTROLS, Control, decode_request
 
 #: Inputs that can be dropped if they trigger a bug: other programs send them, or they come again after the
 #: next change. Any other input answers a procedure, which would wait for ever.
-_REFUSABLE: Final = (
+_DROPPABLE: Final = (
     ClientControlArrived,
     NodeControlArrived,
     MessageArrived,
     KeepaliveArrived,
-    RecordsComplained,
-    HostSeen,
+    EngineFaultReported,
+    InterfacesChanged,
 )
 #: How much of the data that triggered a bug is logged.
-_SHOWN_BYTES: Final = 256
+_LOGGED_BYTES: Final = 256
 
-#: Rounds of `_settle` in one step. Components that need more keep changing each other's facts: a bug.
+#: Rounds of `_reconcile` in one step. Components that need more keep changing each other's facts: a bug.
 _ROUNDS_MAX: Final = 1000
 
 
 class Node:
     """One node. Create it, give it `Started`, then every input in the order in which it happens."""
 
-    def __init__(self, config: NodeConfig, records: Records) -> None:
+    def __init__(self, config: NodeConfig, records: RecordEngine) -> None:
         self.state = State(config, records)
         self.components = Components(self.state)
         self._has_started = False
         #: Links and elections have begun. Before that, components need not look at each other's facts.
         self._has_joined = False
         #: A bug may have left a change half done, so the facts are checked at the end of the step.
-        self._is_in_doubt = False
+        self._needs_validation = False
         #: Components have not yet seen what the last routine steps have changed.
         self._is_unsettled = False
         #: When the first timer is due, as of the last step.
@@ -131,210 +131,210 @@ class Node:
         """When the node needs `TimeElapsed` if no other input comes before. None: no timer is set."""
         return self._deadline_s
 
-    def step(self, now_s: float, happened: Input) -> list[Effect]:
+    def step(self, now_s: float, event: Input) -> list[Effect]:
         """Run the timers that are due, then handle one input. Returns the effects, in order.
 
         Any exception means that the node cannot continue: restart the process.
         """
         state = self.state
         state.now_s = now_s
-        if self._is_unsettled and (self._is_due(now_s) or not is_routine(state, happened)):
+        if self._is_unsettled and (self._is_due(now_s) or not is_routine(state, event)):
             self.components.runner.now_s = now_s
-            self._settle()
+            self._reconcile()
             self._deadline_s = self.components.deadline_s
         if self._is_due(now_s):
             if self._has_started and self.components.wake(now_s):
-                self._settle()
+                self._reconcile()
         else:
             self.components.runner.now_s = now_s
         is_quiet = False
         try:
-            is_quiet = self._take(happened)
+            is_quiet = self._dispatch(event)
         except Exception as error:
-            if not isinstance(happened, _REFUSABLE):
+            if not isinstance(event, _DROPPABLE):
                 raise
-            self._note_defect(_told(happened), error)
+            self._report_internal_error(_describe_input(event), error)
         has_run = (is_quiet or self._has_started) and self._serve_all()
         if is_quiet and not has_run:
             self._deadline_s = earliest(self._deadline_s, self.components.routing.deadline_s)
-        elif is_routine(state, happened):
+        elif is_routine(state, event):
             self._is_unsettled = True
             self._deadline_s = earliest(self._deadline_s, now_s + SETTLE_WITHIN_S)
         else:
-            self._settle()
+            self._reconcile()
             self._deadline_s = self.components.deadline_s
         effects, state.effects = state.effects, []
-        if self._is_in_doubt:
+        if self._needs_validation:
             # If facts contradict each other, this raises AssertionError, and the process exits.
-            self._is_in_doubt = False
+            self._needs_validation = False
             self.validate()
         return effects
 
     def _is_due(self, now_s: float) -> bool:
         return self._deadline_s is not None and now_s >= self._deadline_s
 
-    def _note_defect(self, what: str, error: Exception) -> None:
-        self._is_in_doubt = True
-        self.state.emit(Defect(what, error))
+    def _report_internal_error(self, what: str, error: Exception) -> None:
+        self._needs_validation = True
+        self.state.emit(ReportInternalError(what, error))
 
     # -- inputs ---------------------------------------------------------------------------------
 
-    def _take(self, happened: Input) -> bool:
+    def _dispatch(self, event: Input) -> bool:
         """Give an input to the component that handles it.
 
         Returns True if no fact changes that other components look at.
         """
         components = self.components
-        match happened:
+        match event:
             # The most frequent inputs come first.
             case ReplyArrived(pnn, reply):
-                return components.routing.reply_arrived(pnn, reply)
+                return components.routing.on_reply(pnn, reply)
             case NodeControlArrived(pnn, control):
-                components.routing.node_control(pnn, control)
+                components.routing.on_node_control(pnn, control)
                 return control.opcode in QUIET
             case TimeElapsed():
                 pass
             case JobAnswered():
-                components.jobs.answered(happened)
+                components.jobs.on_answer(event)
             case ClockSet(wall_offset_s):
                 components.placement_reasons.set_clock(wall_offset_s - self.state.wall_offset_s)
-                components.self_reports.set_clock(wall_offset_s)
+                components.flag_reasons.set_clock(wall_offset_s)
             case ClientConnected(client_id, pid, uid, program):
                 self.state.clients[client_id] = Client(client_id, pid, uid, program)
             case ClientGone(client_id):
                 self._client_gone(client_id)
             case ClientControlArrived(client_id, control):
                 client = self.state.clients.get(client_id)
-                if client is not None and not components.witness.defers(client, control):
-                    components.self_reports.explain(client, control)
-                    components.routing.client_control(client, control)
+                if client is not None and not components.witness.try_defer(client, control):
+                    components.flag_reasons.attribute_to_client(client, control)
+                    components.routing.on_client_control(client, control)
                 return control.opcode in QUIET
             case MessageArrived(pnn, srvid, data):
                 listener = self.state.listener(srvid)
                 if listener is not None:
                     listener(pnn, data)
             case LinkUp(pnn):
-                if not components.links.is_on_trial(pnn):
+                if not components.links.needs_version_check(pnn):
                     self._link_up(pnn)
             case LinkDown(pnn, reason):
                 self._link_down(pnn, reason)
             case PeerStateChanged(pnn):
-                reason = components.links.seen(happened)
-                components.serve_lease.seen()
+                reason = components.links.on_peer_state(event)
+                components.lease.notify_change()
                 if reason:
                     self.state.emit(Disconnect(pnn, reason))
                     self._link_down(pnn, reason)
-            case LinksSeen(states):
-                components.links.seen_states(states)
+            case LinkSecurityChanged(states):
+                components.links.on_security_changed(states)
             case HeartbeatsBlocked():
-                components.links.blocked(happened)
-            case MtuFaultSeen():
-                components.links.mtu_fault(happened)
-            case SignaturesSeen():
-                components.refusals.signatures(happened)
-            case HeartbeatsRefused():
-                components.refusals.refused(happened)
+                components.links.on_heartbeats_blocked(event)
+            case MtuFaultChanged():
+                components.links.on_mtu_fault(event)
+            case HeartbeatSigningChanged():
+                components.rejected_heartbeats.on_signing_changed(event)
+            case HeartbeatsRejected():
+                components.rejected_heartbeats.on_rejected(event)
             case LeaseLost(text):
-                components.serve_lease.lease_lost(text)
+                components.lease.on_lease_lost(text)
             case LeaseHeld():
-                components.serve_lease.lease_held()
+                components.lease.on_lease_held()
             case Paused(seconds):
-                components.serve_lease.paused(seconds)
-                components.cluster_lock.paused(seconds)
+                components.lease.on_paused(seconds)
+                components.cluster_lock.on_paused(seconds)
             case LockAnswered():
-                components.cluster_lock.answered(happened)
+                components.cluster_lock.on_answer(event)
             case LockLost(_, reason):
-                components.serve_lease.lock_lost(reason)
-                components.cluster_lock.lost(happened)
+                components.lease.on_lock_lost(reason)
+                components.cluster_lock.on_lost(event)
             case LockStalled():
-                components.cluster_lock.stalled(happened)
+                components.cluster_lock.on_stalled(event)
             case LockValueWritten():
-                components.cluster_lock.value_written(happened)
+                components.cluster_lock.on_value_written(event)
             case Fenced():
-                components.fencing.done(happened)
+                components.fencing.on_result(event)
             case FenceChecked():
-                components.fence_checks.seen(happened)
+                components.fence_monitor.on_checked(event)
             case StoragePrepared():
-                components.storage.prepared(happened)
+                components.storage.on_prepared(event)
             case StorageDisconnected():
-                components.storage.disconnected(happened)
+                components.storage.on_disconnected(event)
             case StorageProbed():
-                components.storage.probed(happened)
+                components.storage.on_probed(event)
             case DiskChanged():
-                components.shared_disk.changed(happened)
-            case DiskSeen():
-                components.shared_disk.seen(happened)
+                components.shared_disk.on_path_changed(event)
+            case DiskPeerChanged():
+                components.shared_disk.on_peer_changed(event)
             case KeepaliveArrived(pnn):
-                if reason := components.links.keepalive(happened):
+                if reason := components.links.on_keepalive(event):
                     self._link_down(pnn, reason)
                 elif components.links.admit(pnn):
                     self._link_up(pnn)
                 else:
                     return True
             case SessionLost():
-                components.freezes.session_lost(happened)
+                components.freezes.session_lost(event)
             case TraverseEnded(pnn, traverse_id):
                 components.traverses.node_ended(pnn, traverse_id)
             case ClientBehind(client_id, behind):
                 components.traverses.client_behind(client_id, behind)
-            case RevokeWanted():
-                components.runner.spawn("revoke", revoke(self.state, components.routing, happened))
+            case RevokeRequested():
+                components.runner.spawn("revoke", revoke(self.state, components.routing, event))
             case NodesRead():
-                components.links.file_read(happened)
-            case AgreementKept():
-                components.agreements.kept(happened)
-            case HistoryKept():
-                components.histories.kept(happened)
+                components.links.on_file_read(event)
+            case QuorumConfigStored():
+                components.quorum_store.on_stored(event)
+            case HistoryStored():
+                components.histories.on_written(event)
             case KeptCopiesListed():
-                components.histories.listed(happened)
+                components.histories.on_listed(event)
             case KeysRead():
-                components.keys.read(happened)
-            case KeysGiven():
-                components.keys.given(happened)
+                components.keys.on_read(event)
+            case KeysExported():
+                components.keys.on_exported(event)
             case KeysChanged():
-                components.keys.changed(happened)
+                components.keys.on_changed(event)
             case LinkRenewed():
-                components.keys.renewed(happened)
+                components.keys.on_link_renewed(event)
             case HomeNodesRead():
-                components.homes.file_read(happened)
+                components.home_nodes.on_file_read(event)
             case PublicAddressesRead():
-                components.addresses.file_read(happened)
-            case ConfigurationSeen():
-                components.configuration.seen(happened)
-            case ScriptsSeen():
-                components.events.seen(happened)
-            case RecordsComplained():
-                self._complained(happened)
+                components.addresses.on_file_read(event)
+            case ConfigurationInspected():
+                components.configuration.on_inspected(event)
+            case ScriptStatusRead():
+                components.events.on_script_status(event)
+            case EngineFaultReported():
+                self._on_engine_fault(event)
             case EventEnded():
-                components.events.ended(happened)
+                components.events.on_ended(event)
             case AddressDone():
-                components.addresses.operations.done(happened)
+                components.addresses.operations.on_done(event)
             case AddressesSilenced(dropped):
-                components.serve_lease.addresses_silenced(dropped)
+                components.lease.on_addresses_silenced(dropped)
                 components.addresses.silence.begin(self.state.lease.presumed_dead)
             case ConnectionsEnded(connections):
-                components.connections.orphaned(connections)
-            case HostSeen():
-                components.address_repair.see(happened)
-            case RivalSeen():
-                components.address_repair.rival_seen(happened)
+                components.connections.add_orphans(connections)
+            case InterfacesChanged():
+                components.address_repair.on_host_changed(event)
+            case DuplicateIpDetected():
+                components.address_repair.on_duplicate_ip(event)
             case Started():
                 self._start()
-            case ShutdownAsked(reason):
+            case ShutdownRequested(reason):
                 components.shut_down(reason)
         return False
 
     def _link_up(self, pnn: int) -> None:
         components = self.components
-        components.links.up(pnn)
+        components.links.link_up(pnn)
         components.election.link_up(pnn)
         components.connections.link_up(pnn)
 
     def _link_down(self, pnn: int, reason: str) -> None:
         components = self.components
-        components.serve_lease.leader_unreachable(pnn, reason)
+        components.lease.link_down(pnn, reason)
         components.watchdogs.link_down(pnn)
-        components.links.down(pnn, reason)
+        components.links.link_down(pnn, reason)
         components.profiles.link_down(pnn)
         components.traverses.node_gone(pnn)
         components.election.link_down(pnn)
@@ -350,42 +350,42 @@ class Node:
             f"address {state.own.address}, configuration {config.source or 'unknown'}, "
             f"robust mutexes {'on' if config.mutexes else 'off'}",
         )
-        state.set_tunables(state.given_tunables)
+        state.set_tunables(state.configured_tunables)
         state.records.set_nodes(tuple(int(node.flags) for node in state.nodes))
         state.records.set_recovery(True)
         state.set_map(state.generation, state.lmasters)
         if config.watchdog_problem:
-            state.trouble("watchdog", config.watchdog_problem)
+            state.set_warning("watchdog", config.watchdog_problem)
         components.configuration.begin()
         components.addresses.begin()
-        components.runner.spawn("come up", self._come_up())
+        components.runner.spawn("come up", self._start_up())
 
-    async def _come_up(self) -> None:
+    async def _start_up(self) -> None:
         """Run the events `init` and `setup`, then connect to the other nodes."""
         state, components = self.state, self.components
-        if not await self._passes("init"):
+        if not await self._run_required_event("init"):
             return
         state.runstate = RunState.SETUP
-        components.attaches.attach_found()
+        components.attaches.attach_existing()
         components.histories.begin()
         messages.listen(components)
         components.traverses.begin()
         components.remote_commits.begin()
         components.statistics_collector.begin()
         components.profiles.begin()
-        components.self_reports.begin()
+        components.flag_reasons.begin()
         components.placement_reasons.begin()
-        if not await self._passes("setup"):
+        if not await self._run_required_event("setup"):
             return
         components.links.begin()
         components.election.begin()
-        components.fence_checks.begin()
+        components.fence_monitor.begin()
         components.storage.begin()
         self._has_joined = True
         state.runstate = RunState.FIRST_RECOVERY
         state.emit(NotifyServiceManager("first recovery", True))
 
-    async def _passes(self, event: str) -> bool:
+    async def _run_required_event(self, event: str) -> bool:
         """Run an event that has to succeed. Returns False if the node exits."""
         state = self.state
         result = await self.components.events.run(event)
@@ -394,7 +394,7 @@ class Node:
         if not result.is_good:
             state.emit(Exit(1, f"cannot start: {result.text}"))
             return False
-        state.emit(TellAdministrator(event))
+        state.emit(RunNotifyScript(event))
         return True
 
     def _client_gone(self, client_id: int) -> None:
@@ -406,29 +406,29 @@ class Node:
         self.components.traverses.client_gone(client)
         self.components.commits.client_gone(client)
 
-    def _complained(self, complaint: RecordsComplained) -> None:
+    def _on_engine_fault(self, fault: EngineFaultReported) -> None:
         state = self.state
-        database = state.databases.get(complaint.db_id)
-        where = f"{database.name!r}" if database else f"database {complaint.db_id:#010x}"
-        if complaint.what == "dmaster":
-            text = complaint.text or f"node {complaint.pnn} gave away a record it did not own in {where}"
+        database = state.databases.get(fault.db_id)
+        where = f"{database.name!r}" if database else f"database {fault.db_id:#010x}"
+        if fault.kind == "dmaster":
+            text = fault.text or f"node {fault.pnn} gave away a record it did not own in {where}"
             state.log(LogLevel.ERROR, text)
-            state.want_recovery(text)
-        elif complaint.what == "unstorable":
+            state.request_recovery(text)
+        elif fault.kind == "unstorable":
             reason = "libtdb refuses (disk full, or the file damaged?)"
             text = f"cannot store records in {where}: {reason}; they stay on this node, which tries again"
             state.log(LogLevel.ERROR, text)
-        elif complaint.what == "slow":
-            kind, took_us = complaint.text.split()
+        elif fault.kind == "slow":
+            kind, took_us = fault.text.split()
             what = "a call for a record" if kind == "call" else "the lock of a record"
             state.log(LogLevel.WARNING, f"{what} of {where} took {int(took_us) / 1e6:.3f} s")
         else:
-            text = complaint.text or f"{complaint.what} records in {where} (node {complaint.pnn})"
+            text = fault.text or f"{fault.kind} records in {where} (node {fault.pnn})"
             state.log(LogLevel.WARNING, text)
 
     # -- serving ----------------------------------------------------------------------------------
 
-    def _settle(self) -> None:
+    def _reconcile(self) -> None:
         """Serve controls, run procedures and reconcile all components, until nothing is left to do."""
         if not self._has_started:
             return
@@ -439,7 +439,7 @@ class Node:
                 self._serve_all()
             before = len(self.state.effects)
             if self._has_joined:
-                self.components.settle()
+                self.components.reconcile()
             if not (inbox or runner.has_ready) and len(self.state.effects) == before:
                 return
         raise AssertionError("the components keep changing facts")
@@ -455,21 +455,21 @@ class Node:
             runner.run()
         return has_run
 
-    def _serve(self, request: Request) -> None:
+    def _serve(self, request: ControlRequest) -> None:
         control = request.control
         try:
             answer = self._handle(request)
         except CtdbpyError as reason:
             answer = refuse(str(reason))
         except Exception as error:
-            answer = self._refuse_defect(request, error)
-        if isinstance(answer, Reply):
-            self._answer(request, answer)
+            answer = self._internal_error_reply(request, error)
+        if isinstance(answer, ControlReply):
+            self._send_reply(request, answer)
         else:
             name = f"control {control.opcode}"
             self.components.runner.spawn(name, self._serve_later(request, answer))
 
-    def _handle(self, request: Request) -> Reply | Coroutine[Any, Any, Reply]:
+    def _handle(self, request: ControlRequest) -> ControlReply | Coroutine[Any, Any, ControlReply]:
         try:
             opcode = Control(request.control.opcode)
         except ValueError:
@@ -479,30 +479,34 @@ class Node:
             assert CONTROLS[opcode].obsolete
             return refuse(f"control {opcode.name} is obsolete")
         data = bytes(request.control.data)
-        return handler(self.components, request, data if opcode in RAW else decode_request(opcode, data))
+        return handler(
+            self.components, request, data if opcode in UNDECODED else decode_request(opcode, data)
+        )
 
-    async def _serve_later(self, request: Request, answer: Coroutine[Any, Any, Reply]) -> None:
+    async def _serve_later(self, request: ControlRequest, answer: Coroutine[Any, Any, ControlReply]) -> None:
         try:
             reply = await answer
         except CtdbpyError as reason:
             reply = refuse(str(reason))
         except Exception as error:
-            reply = self._refuse_defect(request, error)
-        self._answer(request, reply)
+            reply = self._internal_error_reply(request, error)
+        self._send_reply(request, reply)
 
-    def _refuse_defect(self, request: Request, error: Exception) -> Reply:
+    def _internal_error_reply(self, request: ControlRequest, error: Exception) -> ControlReply:
         """Refuse a control that has triggered a bug. The node itself continues."""
         control = request.control
-        self._note_defect(f"{_asker(request)} sent control {control.opcode}{_shown(control.data)}", error)
+        self._report_internal_error(
+            f"{_describe_requester(request)} sent control {control.opcode}{_format_data(control.data)}", error
+        )
         return refuse(
             f"control {control.opcode} caused an internal error in node {self.state.pnn}; see its log"
         )
 
-    def _answer(self, request: Request, reply: Reply) -> None:
+    def _send_reply(self, request: ControlRequest, reply: ControlReply) -> None:
         if reply.error:
-            text = f"control {request.control.opcode} of {_asker(request)}: {reply.error}"
+            text = f"control {request.control.opcode} of {_describe_requester(request)}: {reply.error}"
             self.state.log(LogLevel.INFO, text)
-        self.components.routing.answer(request.asker, reply)
+        self.components.routing.send_reply(request.requester, reply)
 
     # -- what must always be true -------------------------------------------------------------------
 
@@ -513,7 +517,9 @@ class Node:
         assert [node.pnn for node in state.nodes] == list(range(len(state.nodes)))
         serves = state.recmode is RecoveryMode.NORMAL and state.runstate > RunState.FIRST_RECOVERY
         for database in state.databases.values():
-            assert database.freeze is not (Freeze.THAWED if database.session else Freeze.FROZEN), database
+            assert database.freeze is not (FreezeState.THAWED if database.session else FreezeState.FROZEN), (
+                database
+            )
             assert database.transaction is None or database.is_frozen, database
             assert not (database.unhealthy and database.is_volatile), database
             assert not serves or database.generation == state.generation, database
@@ -525,21 +531,21 @@ class Node:
         assert not self.components.runner.has_ready
 
 
-def _asker(request: Request) -> str:
+def _describe_requester(request: ControlRequest) -> str:
     return f"client {request.client.pid}" if request.client else f"node {request.pnn}"
 
 
-def _told(happened: Input) -> str:
+def _describe_input(event: Input) -> str:
     """What was sent, in the form that helps to reproduce the bug."""
-    match happened:
+    match event:
         case MessageArrived(pnn, srvid, data):
-            return f"node {pnn} sent message {srvid:#x}{_shown(data)}"
+            return f"node {pnn} sent message {srvid:#x}{_format_data(data)}"
         case ClientControlArrived(client_id, control):
-            return f"client {client_id} sent control {control.opcode}{_shown(control.data)}"
+            return f"client {client_id} sent control {control.opcode}{_format_data(control.data)}"
         case _:
-            return repr(happened)[: 2 * _SHOWN_BYTES]
+            return repr(event)[: 2 * _LOGGED_BYTES]
 
 
-def _shown(data: Buffer) -> str:
-    more = "..." if len(data) > _SHOWN_BYTES else ""
-    return f" with {len(data)} bytes: {bytes(data[:_SHOWN_BYTES]).hex()}{more}" if len(data) else ""
+def _format_data(data: Buffer) -> str:
+    more = "..." if len(data) > _LOGGED_BYTES else ""
+    return f" with {len(data)} bytes: {bytes(data[:_LOGGED_BYTES]).hex()}{more}" if len(data) else ""

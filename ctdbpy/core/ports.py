@@ -11,11 +11,11 @@ from __future__ import annotations
 from typing import Protocol
 
 
-class Busy(Exception):
+class RecordLocked(Exception):
     """The chain lock of the record is held. Retry soon."""
 
 
-class Records(Protocol):
+class RecordEngine(Protocol):
     """What the core tells the record engine, and asks it."""
 
     # -- the cluster, as the core has decided ----------------------------------
@@ -26,7 +26,7 @@ class Records(Protocol):
     def set_nodes(self, flags: tuple[int, ...]) -> None:
         """Flags of each configured node, by pnn: for broadcasts, and to refuse calls while inactive."""
 
-    def set_far(self, pnns: tuple[int, ...]) -> None:
+    def set_remote_peers(self, pnns: tuple[int, ...]) -> None:
         """These nodes are at another site. Only the lmaster of a record asks them for it."""
 
     def commit_arrived(self, key: bytes) -> None:
@@ -35,7 +35,7 @@ class Records(Protocol):
     def shut_out(self, pnns: tuple[int, ...]) -> None:
         """Stop moving records to and from these nodes. This replaces the previous list."""
 
-    def take_lent(self, db_id: int) -> list[bytes] | None:
+    def pop_remote_keys(self, db_id: int) -> list[bytes] | None:
         """Return and forget the keys of this lmaster's records that remote nodes have.
 
         None if the file has to be searched: they are too many, it was restored, or it has read-only copies.
@@ -47,7 +47,7 @@ class Records(Protocol):
     def repeat_calls(self) -> None:
         """Start all calls again that wait for other nodes."""
 
-    def begin_anew(self) -> None:
+    def reset_peer_state(self) -> None:
         """Forget all packets of other nodes and all delegations, as in a new generation."""
 
     def set_tunables(self, values: tuple[tuple[str, int], ...]) -> None:
@@ -114,7 +114,7 @@ class Records(Protocol):
     def count_deletions(self, db_id: int) -> int:
         """The number of records that are queued for deletion."""
 
-    def take_deletions(self, db_id: int, limit: int) -> list[tuple[bytes, bytes]]:
+    def pop_deletions(self, db_id: int, limit: int) -> list[tuple[bytes, bytes]]:
         """Remove up to `limit` records from the queue and return them as (key, header)."""
 
     def delete_if_unchanged(self, db_id: int, key: bytes, header: bytes) -> bool:
@@ -144,8 +144,8 @@ class Records(Protocol):
     def note_vacuum(self, db_id: int, duration_s: float) -> None:
         """Count a finished vacuum run of this database."""
 
-    def revoked(self, db_id: int, key: bytes, good: bool) -> None:
-        """Answer to `inputs.RevokeWanted`. succeeded: all read-only copies are revoked."""
+    def revoked(self, db_id: int, key: bytes, succeeded: bool) -> None:
+        """Answer to `inputs.RevokeRequested`. succeeded: all read-only copies are revoked."""
 
     # -- links -----------------------------------------------------------------------
 

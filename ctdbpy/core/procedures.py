@@ -43,12 +43,12 @@ class Promise(Generic[T]):
             self._error = error
             self._finish()
 
-    def when_done(self, act: Callable[[], None]) -> None:
-        """Call `act` when the promise is done, or now if it is done already."""
+    def when_done(self, callback: Callable[[], None]) -> None:
+        """Call `callback` when the promise is done, or now if it is done already."""
         if self.done:
-            act()
+            callback()
         else:
-            self._waiters.append(act)
+            self._waiters.append(callback)
 
     @property
     def awaited(self) -> bool:
@@ -70,26 +70,26 @@ class Promise(Generic[T]):
     def _finish(self) -> None:
         self.done = True
         waiters, self._waiters = self._waiters, []
-        for act in waiters:
-            act()
+        for callback in waiters:
+            callback()
 
 
-class Pending(Generic[T]):
+class PendingRequests(Generic[T]):
     """Requests to the daemon that await an answer. An answer carries the id of its request."""
 
     def __init__(self) -> None:
         self._promises: dict[int, Promise[T]] = {}
-        self._last = 0
+        self._last_id = 0
 
     def new(self) -> tuple[int, Promise[T]]:
         """The id for a new request, and the promise of its answer."""
-        self._last += 1
-        promise = self._promises[self._last] = Promise()
-        return self._last, promise
+        self._last_id += 1
+        promise = self._promises[self._last_id] = Promise()
+        return self._last_id, promise
 
-    def resolve(self, number: int, answer: T) -> None:
+    def resolve(self, request_id: int, answer: T) -> None:
         """Resolve the request's promise. A second answer is ignored."""
-        promise = self._promises.pop(number, None)
+        promise = self._promises.pop(request_id, None)
         if promise is not None:
             promise.resolve(answer)
 
@@ -149,7 +149,7 @@ class Runner:
         # A queue without duplicates: a recovery has thousands of procedures.
         self._ready: OrderedDict[Procedure[Any], None] = OrderedDict()
         self._sleepers: list[tuple[float, int, Promise[None]]] = []
-        self._slept = 0
+        self._sleep_count = 0
 
     @property
     def has_ready(self) -> bool:
@@ -176,15 +176,15 @@ class Runner:
     def sleep(self, seconds: float) -> Promise[None]:
         """A promise that is done after this many seconds."""
         promise: Promise[None] = Promise()
-        self._slept += 1
-        heapq.heappush(self._sleepers, (self.now_s + seconds, self._slept, promise))
+        self._sleep_count += 1
+        heapq.heappush(self._sleepers, (self.now_s + seconds, self._sleep_count, promise))
         return promise
 
-    def limit(self, promise: Promise[T], seconds: float, late: T) -> Promise[T]:
-        """Give the promise the value `late` if it is not done in time. A later value is dropped."""
-        alarm = self.sleep(seconds)
-        alarm.when_done(lambda: promise.resolve(late))
-        promise.when_done(lambda: alarm.resolve(None))
+    def with_timeout(self, promise: Promise[T], seconds: float, default: T) -> Promise[T]:
+        """Give the promise the value `default` if it is not done in time. A later value is dropped."""
+        timer = self.sleep(seconds)
+        timer.when_done(lambda: promise.resolve(default))
+        promise.when_done(lambda: timer.resolve(None))
         return promise
 
     def wake(self, now_s: float) -> None:
@@ -205,7 +205,7 @@ class Runner:
         """
         procedures = [self.spawn(name, coro) for coro in coros]
         for procedure in procedures:
-            procedure.when_done(_nothing)
+            procedure.when_done(_noop)
         try:
             return [await procedure for procedure in procedures]
         finally:
@@ -213,5 +213,5 @@ class Runner:
                 procedure.cancel()
 
 
-def _nothing() -> None:
+def _noop() -> None:
     """A waiter for `gather`: with one, a failed procedure does not raise its exception in the runner."""

@@ -16,10 +16,10 @@ from functools import cached_property
 from typing import Final, Self
 
 #: Feature: the node supports quorum configurations.
-AGREES: Final = "agreements"
+QUORUM_CONFIGS: Final = "agreements"
 
 #: In the text of a quorum config: separates the rule in force from the next one.
-_COMING: Final = " > "
+_JOINT_SEPARATOR: Final = " > "
 
 
 class Quorum(Enum):
@@ -36,7 +36,7 @@ class Quorum(Enum):
 
 
 @dataclass(frozen=True)
-class Rule:
+class QuorumRule:
     """A quorum, and the nodes that count for it in ascending order."""
 
     quorum: Quorum
@@ -48,13 +48,13 @@ class Rule:
         return frozenset(self.members)
 
     @cached_property
-    def votes(self) -> int:
+    def votes_needed(self) -> int:
         """How many members are a majority; 0 if this quorum needs none."""
         return len(self.members) // 2 + 1 if self.quorum is Quorum.MAJORITY else 0
 
     def is_met_by(self, nodes: Collection[int]) -> bool:
         """Whether these nodes include a majority of the members. Always true if none is needed."""
-        return len(self.voters.intersection(nodes)) >= self.votes
+        return len(self.voters.intersection(nodes)) >= self.votes_needed
 
     @property
     def text(self) -> str:
@@ -65,14 +65,14 @@ class Rule:
     def parse(cls, text: str) -> Self:
         """Read what `text` returns. Raises ValueError."""
         word, _, members = text.partition(" ")
-        found: list[int] = []
+        pnns: list[int] = []
         for each in members.split(","):
             first, _, last = each.partition("-")
             numbers = range(int(first), int(last or first) + 1)
-            if not numbers or len(numbers) > _MEMBERS_MAX or (found and numbers[0] <= found[-1]):
+            if not numbers or len(numbers) > _MEMBERS_MAX or (pnns and numbers[0] <= pnns[-1]):
                 raise ValueError(f"{each!r} is not a range of nodes")
-            found += numbers
-        return cls(Quorum(word), tuple(found))
+            pnns += numbers
+        return cls(Quorum(word), tuple(pnns))
 
     def __str__(self) -> str:
         nodes = f"node{'s' if len(self.members) > 1 else ''} {', '.join(map(str, self.members))}"
@@ -89,40 +89,40 @@ _MEMBERS_MAX: Final = 1024
 
 
 @dataclass(frozen=True)
-class Agreement:
-    """The rule that all nodes follow. During a change, nodes have to meet the next rule, `coming`, too.
+class QuorumConfig:
+    """The rule that all nodes follow. During a change, nodes have to meet the next rule, `next_rule`, too.
 
     version: increases with each step of a change. 0: the nodes have not agreed on anything yet, and `rule` is
     what this node's files ask for.
     """
 
-    number: int
-    rule: Rule
-    coming: Rule | None = None
+    version: int
+    rule: QuorumRule
+    next_rule: QuorumRule | None = None
 
     @cached_property
-    def rules(self) -> tuple[Rule, ...]:
+    def rules(self) -> tuple[QuorumRule, ...]:
         """The rules that a node has to meet now."""
-        return (self.rule,) if self.coming is None else (self.rule, self.coming)
+        return (self.rule,) if self.next_rule is None else (self.rule, self.next_rule)
 
     @cached_property
     def quorum(self) -> Quorum:
         """LOCK if any rule in force needs the lock, otherwise MAJORITY if any needs one, otherwise NONE."""
-        found = [each.quorum for each in self.rules]
-        return next((each for each in (Quorum.LOCK, Quorum.MAJORITY) if each in found), Quorum.NONE)
+        kinds = [each.quorum for each in self.rules]
+        return next((each for each in (Quorum.LOCK, Quorum.MAJORITY) if each in kinds), Quorum.NONE)
 
     @cached_property
     def needs_majority(self) -> bool:
-        return any(each.votes for each in self.rules)
+        return any(each.votes_needed for each in self.rules)
 
     def may_lead(self, pnn: int) -> bool:
         """Whether node `pnn` may lead: only nodes that count in every rule in force may.
 
         A change of the quorum config does not wait for the other nodes, so these may know an outdated one.
         """
-        if not self.number or self.quorum is Quorum.NONE:
+        if not self.version or self.quorum is Quorum.NONE:
             return True
-        return pnn in self.rule.voters and (self.coming is None or pnn in self.coming.voters)
+        return pnn in self.rule.voters and (self.next_rule is None or pnn in self.next_rule.voters)
 
     def others_needed(self, pnn: int, linked: Collection[int]) -> int:
         """How many of the linked nodes have to acknowledge the heartbeats of node `pnn`.
@@ -132,34 +132,34 @@ class Agreement:
         """
         needed = 0
         for rule in self.rules:
-            if rule.votes:
+            if rule.votes_needed:
                 others = len(linked) - len(rule.voters.intersection(linked))
-                needed = max(needed, rule.votes - (pnn in rule.voters) + others)
+                needed = max(needed, rule.votes_needed - (pnn in rule.voters) + others)
         return needed
 
     def is_met_by(self, nodes: Collection[int]) -> bool:
         """Whether these nodes include a majority for each rule that needs one."""
-        return self.rule.is_met_by(nodes) and (self.coming is None or self.coming.is_met_by(nodes))
+        return self.rule.is_met_by(nodes) and (self.next_rule is None or self.next_rule.is_met_by(nodes))
 
     @property
     def text(self) -> str:
         """The text that is stored and sent: `7 majority 0-2`, during a change `8 lock 0-1 > majority 0-2`."""
-        return f"{self.number} {_COMING.join(rule.text for rule in self.rules)}"
+        return f"{self.version} {_JOINT_SEPARATOR.join(rule.text for rule in self.rules)}"
 
     @classmethod
     def parse(cls, text: str) -> Self:
         """Read what `text` returns. Raises ValueError."""
-        number, _, rules = text.strip().partition(" ")
-        rule, _, coming = rules.partition(_COMING)
-        if int(number) < 0:
-            raise ValueError(f"{number} is not the number of an agreement")
-        return cls(int(number), Rule.parse(rule), Rule.parse(coming) if coming else None)
+        version, _, rules = text.strip().partition(" ")
+        rule, _, next_rule = rules.partition(_JOINT_SEPARATOR)
+        if int(version) < 0:
+            raise ValueError(f"{version} is not the number of an agreement")
+        return cls(int(version), QuorumRule.parse(rule), QuorumRule.parse(next_rule) if next_rule else None)
 
     def __str__(self) -> str:
         return (
             str(self.rule)
-            if self.coming is None
-            else f"{self.rule}, and also {self.coming}; after the change only the latter"
+            if self.next_rule is None
+            else f"{self.rule}, and also {self.next_rule}; after the change only the latter"
         )
 
 
@@ -172,9 +172,9 @@ def _ranges(members: tuple[int, ...]) -> Iterator[str]:
         first, last = (pnn if first is None else first), pnn
 
 
-def parse_agreement(text: str) -> Agreement | None:
+def parse_quorum_config(text: str) -> QuorumConfig | None:
     """The quorum config in this text, None if the text is not valid."""
     try:
-        return Agreement.parse(text)
+        return QuorumConfig.parse(text)
     except ValueError:
         return None

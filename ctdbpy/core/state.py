@@ -2,7 +2,7 @@
 """The facts that all parts of a node's core share, and the ways to change them.
 
 The parts never call each other. One changes a fact here. Another sees the change when its timer
-runs, or when `Components.settle` calls it at the end of the step.
+runs, or when `Components.reconcile` calls it at the end of the step.
 """
 
 from __future__ import annotations
@@ -13,14 +13,22 @@ from enum import Enum
 from typing import Final
 
 from ctdbpy.core.effects import Effect, Listen, Log, LogLevel, SendMessage
-from ctdbpy.core.inputs import NodeAddress, PeerState, PublicAddress
-from ctdbpy.core.model.facts import Disk, Hearing, Lease, LockFacts, Membership, SiteFacts, StorageFacts
+from ctdbpy.core.inputs import NodesFileEntry, PeerState, PublicAddressEntry
+from ctdbpy.core.model.facts import (
+    DiskFacts,
+    LeaseFacts,
+    LockFacts,
+    Membership,
+    PeerLiveness,
+    SiteFacts,
+    StorageFacts,
+)
 from ctdbpy.core.model.node_history import NodeHistory
 from ctdbpy.core.model.policies import policy_for
 from ctdbpy.core.model.roles import Leadership
-from ctdbpy.core.ports import Records
-from ctdbpy.core.quorum import Agreement, Rule
+from ctdbpy.core.ports import RecordEngine
 from ctdbpy.core.quorum import Quorum as Quorum
+from ctdbpy.core.quorum import QuorumConfig, QuorumRule
 from ctdbpy.wire.constants import (
     BROADCAST_ACTIVE,
     BROADCAST_ALL,
@@ -47,12 +55,12 @@ DEAD: Final = (PeerState.SILENT, PeerState.STALLED, PeerState.GONE)
 # These flags are tested many times in every step. Plain numbers make them ten times as fast.
 _UNCONNECTED: Final = int(NodeFlag.DISCONNECTED | NodeFlag.DELETED)
 _INACTIVE: Final = int(NodeFlag.INACTIVE)
-_LASTING: Final = int(DbFlag.PERSISTENT | DbFlag.REPLICATED)
+_NON_VOLATILE: Final = int(DbFlag.PERSISTENT | DbFlag.REPLICATED)
 _LMASTER: Final = int(Capability.LMASTER)
 _RECMASTER: Final = int(Capability.RECMASTER)
 
 #: States of a node with a running daemon.
-HEARD: Final = (PeerState.LIVE, PeerState.STILL)
+ALIVE: Final = (PeerState.LIVE, PeerState.QUIESCED)
 
 #: Flags of a node that has left the cluster although its daemon may run.
 LEAVING: Final = NodeFlag.STOPPED | NodeFlag.BANNED
@@ -95,26 +103,26 @@ class NodeConfig:
     """
 
     pnn: int
-    nodes: tuple[NodeAddress, ...]
+    nodes: tuple[NodesFileEntry, ...]
     tunables: Tunables
     capabilities: Capability = Capability.DEFAULT
     stopped: bool = False
     disabled: bool = False
     cluster_lock: str = ""
     quorum: Quorum = Quorum.NONE
-    agreement: Agreement | None = None
+    quorum_config: QuorumConfig | None = None
     leader_timeout_s: float = 5.0
     lock_timeout_s: float = 120.0
-    fences: bool = False
+    has_fence_devices: bool = False
     has_storage_driver: bool = False
     watchdog_ms: int = 0
     watchdog_problem: str = ""
-    mistakes: tuple[str, ...] = ()
+    errors: tuple[str, ...] = ()
     databases: tuple[FoundDatabase, ...] = ()
     history: str = ""
-    public_addresses: tuple[PublicAddress, ...] = ()
+    public_addresses: tuple[PublicAddressEntry, ...] = ()
     moves_addresses: bool = True
-    puts_addresses: bool = True
+    manages_interfaces: bool = True
     scripts_first: bool | None = None
     shutdown_wait_s: float = 10.0
     shutdown_extra_s: float = 0.0
@@ -167,10 +175,10 @@ class Client:
     transactions: set[int] = field(default_factory=set)
     is_killed: bool = False
     #: The number of its controls that the core has received, and not answered yet.
-    unanswered: int = 0
+    pending_controls: int = 0
 
 
-class Freeze(Enum):
+class FreezeState(Enum):
     """Whether a database is frozen, for a recovery or a restore."""
 
     THAWED = "thawed"
@@ -188,7 +196,7 @@ class Database:
     flags: DbFlag
     generation: int = INVALID_GENERATION
     unhealthy: str = ""
-    freeze: Freeze = Freeze.THAWED
+    freeze: FreezeState = FreezeState.THAWED
     #: The worker session that keeps it frozen, 0 if there is none.
     session: int = 0
     #: The processes that its freeze waits for, once that has taken a while.
@@ -201,14 +209,14 @@ class Database:
     is_invalid: bool = False
     #: If this node was banned or stopped with this copy: the copy's generation then. Unset when a recovery
     #: replaces the copy.
-    left_generation: int = INVALID_GENERATION
+    inactive_generation: int = INVALID_GENERATION
     counts_seqnum: bool = False
     #: The client that waits for its TRANS3_COMMIT, 0 if there is none.
     committing: int = 0
 
     @property
     def is_volatile(self) -> bool:
-        return not int.__and__(self.flags, _LASTING)
+        return not int.__and__(self.flags, _NON_VOLATILE)
 
     @property
     def is_persistent(self) -> bool:
@@ -216,7 +224,7 @@ class Database:
 
     @property
     def is_frozen(self) -> bool:
-        return self.freeze is Freeze.FROZEN
+        return self.freeze is FreezeState.FROZEN
 
     @property
     def is_closed(self) -> bool:
@@ -227,14 +235,14 @@ class Database:
 class State:
     """The facts. `effects` collects what the current step returns, in order."""
 
-    def __init__(self, config: NodeConfig, records: Records) -> None:
+    def __init__(self, config: NodeConfig, records: RecordEngine) -> None:
         self.config = config
         self.records = records
         self.effects: list[Effect] = []
-        self.lease = Lease()
-        self.hearing = Hearing()
+        self.lease = LeaseFacts()
+        self.liveness = PeerLiveness()
         self.lock = LockFacts()
-        self.disk = Disk()
+        self.disk = DiskFacts()
         self.membership = Membership()
         self.sites = SiteFacts()
         self.now_s = 0.0
@@ -248,45 +256,45 @@ class State:
         self.set_leadership(Leadership())
         self.capabilities = config.capabilities
         #: As the administrator has set them, and as they are in effect (`wire.timeouts`).
-        self.given_tunables = config.tunables
+        self.configured_tunables = config.tunables
         self.tunables = extended(config.tunables)
-        #: An earlier, longer `silence_s`, and until when leases of that length may last.
-        self._promised_s = (0.0, 0.0)
+        #: An earlier, longer `heartbeat_timeout_s`, and until when leases of that length may last.
+        self._previous_timeout = (0.0, 0.0)
         self.log_level = config.log_level
         self.cluster_lock = config.cluster_lock
-        #: `failing`: how this leader's recoveries fail, while they do. `unfit`: why it then stopped leading
+        #: `recovery_failure`: how this leader's recoveries fail, while they do. `step_down_reason`: why it then stopped leading
         #: for a while.
-        self.failing = ""
-        self.unfit = ""
-        self._set_nodes([self._peer(node) for node in config.nodes])
+        self.recovery_failure = ""
+        self.step_down_reason = ""
+        self._set_nodes([self._new_peer(node) for node in config.nodes])
         #: What this node's files ask for. It applies only after all nodes have agreed on it.
-        self.wanted = Rule(config.quorum, _at_main_site(config.nodes))
+        self.configured_rule = QuorumRule(config.quorum, _at_main_site(config.nodes))
         #: The quorum configuration in force, and its kind. Until nodes have agreed on
         #: something, this is what the node's own files ask for.
-        self.agreement = config.agreement or Agreement(0, self.wanted)
-        self.quorum = self.agreement.quorum
+        self.quorum_config = config.quorum_config or QuorumConfig(0, self.configured_rule)
+        self.quorum = self.quorum_config.quorum
         #: The nodes as the files have them.
-        self.lines = config.nodes
-        self._place_nodes()
+        self.node_entries = config.nodes
+        self._assign_sites()
         #: On the leader: why it does not change the quorum config to what its files ask for, "" if it has.
-        self.agreement_waits = ""
+        self.quorum_change_blocker = ""
         self.clients: dict[int, Client] = {}
         self.databases: dict[int, Database] = {}
         #: Counter: increased when a database is attached or detached.
         self.attaches = 0
-        #: What this node says about its persistent databases: the text of a `records.rosters.Holding`.
-        self.holding = ""
+        #: What this node says about its persistent databases: the text of a `records.rosters.DataStatus`.
+        self.data_status = ""
         #: Counter: increased when this node is banned or stopped, and has to give up its databases.
         self.departures = 0
         self.recovery_started_s: float | None = None
         self.recovery_ended_s: float | None = None
         self.recoveries = 0
         #: Why another recovery is needed, "" if none is. Only the leader begins one.
-        self.recovery_wanted = ""
+        self.recovery_reason = ""
         #: Which links are secure, and what this node asks of them.
         self.link_states = LinkStates()
-        #: Nodes that have just reported that they suspended themselves. `Returns.settle` empties this.
-        self.stumbled: set[int] = set()
+        #: Nodes that have just reported that they suspended themselves. `FlapDamping.reconcile` empties this.
+        self.newly_suspended: set[int] = set()
         #: Nodes that have said that they shut down.
         self.leaving: set[int] = set()
         #: By pnn, this node included: what a node says about itself. Nodes that run upstream's daemon, or the
@@ -301,7 +309,7 @@ class State:
         #: Wall clock time is a step's `now_s` plus this (`inputs.ClockSet`).
         self.wall_offset_s = config.wall_offset_s
         #: There are fence devices. `NodesRead` may change that.
-        self.fences = config.fences
+        self.has_fence_devices = config.has_fence_devices
         self.storage = StorageFacts()
         self.scripts_first = bool(config.scripts_first)
         self.history = NodeHistory(config.pnn, config.first_event)
@@ -329,7 +337,7 @@ class State:
         return self.leader == self.config.pnn
 
     @property
-    def is_led(self) -> bool:
+    def is_following(self) -> bool:
         """True if another node leads."""
         return self.leader not in (NOBODY, self.config.pnn)
 
@@ -350,7 +358,7 @@ class State:
     @property
     def has_majority(self) -> bool:
         """True if a majority can be reached, this node included, or if none is needed."""
-        return self.agreement.is_met_by(self._connected)
+        return self.quorum_config.is_met_by(self._connected)
 
     def can_lead(self) -> bool:
         """True if there is no `obstacle_to_leading`."""
@@ -367,19 +375,19 @@ class State:
         is_cut_off = bool(self._main_others) and self.linked <= self.sites.remote
         return (
             self.lock.doubt
-            or self.unfit
-            or self.policy.obstacle_to_leading(self.lease, self.lock, self.hearing, is_cut_off=is_cut_off)
+            or self.step_down_reason
+            or self.policy.obstacle_to_leading(self.lease, self.lock, self.liveness, is_cut_off=is_cut_off)
         )
 
     @property
-    def lock_is_unshown(self) -> bool:
+    def lock_is_unverified(self) -> bool:
         """True if the lock is the quorum of several nodes, and this one cannot verify that they share it."""
-        return not self.lock.is_shown_shared and self.policy.lock_decides and bool(self._main_others)
+        return not self.lock.is_verified_shared and self.policy.lock_is_quorum and bool(self._main_others)
 
-    def absent_rival(self) -> int | None:
+    def unreachable_contender(self) -> int | None:
         """A node that this one cannot reach, and that may take the cluster lock. None if there is none."""
         for node in self._main_others:
-            has_left = node.flags & LEAVING or self.hearing.peers.get(node.pnn) is PeerState.GONE
+            has_left = node.flags & LEAVING or self.liveness.peers.get(node.pnn) is PeerState.GONE
             if not node.is_connected and not has_left:
                 return node.pnn
         return None
@@ -410,15 +418,15 @@ class State:
         """Nodes that take part in the cluster, this one included if it does."""
         return [*self._active]
 
-    def sharing(self) -> set[int]:
+    def record_holders(self) -> set[int]:
         """Active nodes with records that count: not those that have connected since the last recovery.
 
         Remote members count until the next recovery, even if they are lost: it may still get their records.
         """
         active = set(self.main_active())
-        return (active & self.membership.taken_in or active) | self.sites.members
+        return (active & self.membership.admitted or active) | self.sites.members
 
-    def members(self, destnode: int) -> list[int]:
+    def resolve_destination(self, destnode: int) -> list[int]:
         """The nodes that a destination means: a node's number, or a broadcast address."""
         match destnode:
             case _ if destnode == BROADCAST_ALL:
@@ -441,7 +449,7 @@ class State:
         self.log(level, f"{whose} flags {flag_names(node.flags)} -> {flag_names(flags)}: {reason}")
         self.history.flags_changed(self.wall_us, pnn, node.flags, flags, reason)
         node.flags = flags
-        self._sort_nodes()
+        self._index_nodes()
         self.records.set_nodes(tuple(int(each.flags) for each in self.nodes))
         return True
 
@@ -455,8 +463,10 @@ class State:
         if self.recmode is mode:
             return
         # The leader logs the end of its own recoveries elsewhere.
-        is_told = mode is RecoveryMode.NORMAL and self.is_leader
-        self.log(LogLevel.INFO if is_told else LogLevel.NOTICE, f"recovery mode {mode.name}: {reason}")
+        is_logged_elsewhere = mode is RecoveryMode.NORMAL and self.is_leader
+        self.log(
+            LogLevel.INFO if is_logged_elsewhere else LogLevel.NOTICE, f"recovery mode {mode.name}: {reason}"
+        )
         self.recmode = mode
         self.membership.drop_map()
         self.records.set_recovery(mode is RecoveryMode.ACTIVE)
@@ -468,7 +478,7 @@ class State:
             self.membership.last_generation = generation
         self.lmasters = lmasters
         if self.sites.shut_out[1]:
-            self.records.shut_out(tuple(self.shut_out_now()))
+            self.records.shut_out(tuple(self.shut_out_nodes()))
         self.records.set_map(generation, lmasters)
 
     def storing_nodes(self) -> list[int]:
@@ -487,7 +497,7 @@ class State:
         self.sites.shut_out = (self.generation, pnns)
         self.records.shut_out(tuple(sorted(pnns)))
 
-    def shut_out_now(self) -> frozenset[int]:
+    def shut_out_nodes(self) -> frozenset[int]:
         """The nodes that are shut out of the current generation."""
         generation, pnns = self.sites.shut_out
         return pnns if generation == self.generation else frozenset()
@@ -495,49 +505,51 @@ class State:
     def set_db_generation(self, database: Database, generation: int) -> None:
         """The database has taken part in the recovery of this generation."""
         # If this node was banned or stopped during the commit, other nodes can still use the result.
-        is_left = self.is_inactive and database.is_volatile
-        database.left_generation = generation if is_left else INVALID_GENERATION
+        is_inactive_copy = self.is_inactive and database.is_volatile
+        database.inactive_generation = generation if is_inactive_copy else INVALID_GENERATION
         database.generation = generation
         self.records.set_db_generation(database.db_id, generation)
 
-    def want_recovery(self, reason: str) -> None:
+    def request_recovery(self, reason: str) -> None:
         """The cluster is not consistent: ask for a recovery. The leader learns of it by the recovery mode."""
-        if not self.recovery_wanted:
-            self.recovery_wanted = reason
+        if not self.recovery_reason:
+            self.recovery_reason = reason
         self.set_recmode(RecoveryMode.ACTIVE, reason)
 
     def set_tunables(self, tunables: Tunables) -> None:
         """Use these tunables from now on."""
-        before_s = self.silence_s
-        self.given_tunables, self.tunables = tunables, extended(tunables)
-        if self._set_silence_s < before_s:
-            self._promised_s = (before_s, self.now_s + before_s)
+        before_s = self.heartbeat_timeout_s
+        self.configured_tunables, self.tunables = tunables, extended(tunables)
+        if self._configured_timeout_s < before_s:
+            self._previous_timeout = (before_s, self.now_s + before_s)
         self.records.set_tunables(self.tunables.pairs())
-        self.trouble("watchdog timeout", short_watchdog_text(self.config.watchdog_ms // 1000, tunables))
+        self.set_warning("watchdog timeout", short_watchdog_text(self.config.watchdog_ms // 1000, tunables))
 
-    def agree(self, agreement: Agreement) -> None:
+    def set_quorum_config(self, config: QuorumConfig) -> None:
         """Apply this quorum config from now on."""
-        self.agreement = agreement
-        self.quorum = agreement.quorum
-        self._place_nodes()
+        self.quorum_config = config
+        self.quorum = config.quorum
+        self._assign_sites()
 
-    def rebuild_nodes(self, nodes: tuple[NodeAddress, ...], quorum: Quorum) -> None:
+    def rebuild_nodes(self, nodes: tuple[NodesFileEntry, ...], quorum: Quorum) -> None:
         """Use a new nodes file, and keep what is known about nodes that are still in it."""
         known = {node.pnn: node for node in self.nodes}
         rebuilt: list[Peer] = []
-        for line in nodes:
-            old = known.get(line.pnn)
-            keeps = (
+        for entry in nodes:
+            old = known.get(entry.pnn)
+            is_unchanged = (
                 old is not None
-                and old.address == line.address
-                and line.deleted == bool(old.flags & NodeFlag.DELETED)
+                and old.address == entry.address
+                and entry.deleted == bool(old.flags & NodeFlag.DELETED)
             )
-            rebuilt.append(old if keeps and old is not None else self._peer(line))
-            rebuilt[-1].name = line.name
+            rebuilt.append(old if is_unchanged and old is not None else self._new_peer(entry))
+            rebuilt[-1].name = entry.name
         self._set_nodes(rebuilt)
-        self.wanted = Rule(quorum, _at_main_site(nodes))
-        self.lines = nodes
-        self.agree(self.agreement if self.agreement.number else Agreement(0, self.wanted))
+        self.configured_rule = QuorumRule(quorum, _at_main_site(nodes))
+        self.node_entries = nodes
+        self.set_quorum_config(
+            self.quorum_config if self.quorum_config.version else QuorumConfig(0, self.configured_rule)
+        )
         self.records.set_nodes(tuple(int(each.flags) for each in self.nodes))
 
     # -- effects of the current step ------------------------------------------------------------
@@ -550,18 +562,18 @@ class State:
         """Have a line logged."""
         self.effects.append(Log(level, text))
 
-    def note(self, kind: str, pnn: int, text: str) -> None:
+    def record_event(self, kind: str, pnn: int, text: str) -> None:
         """Record what happened to a node; `ctdbctl why` shows it. `kind` is one short word."""
-        self.history.note(self.wall_us, kind, pnn, self.nodes[pnn].flags, text)
+        self.history.record(self.wall_us, kind, pnn, self.nodes[pnn].flags, text)
 
-    def trouble(self, what: str, text: str, *, is_urgent: bool = False) -> None:
+    def set_warning(self, key: str, text: str, *, is_urgent: bool = False) -> None:
         """Set a warning for the administrator about a node that still serves; "" clears it.
 
         key: The subject, such as "interface eth1"; each has one text. Other nodes are told, and `ctdbctl
         status` and `ctdbctl why` show it. is_urgent: It is sent even if there are too many warnings to send
         all.
         """
-        self.history.trouble(self.wall_us, self.own.flags, what, text, is_urgent=is_urgent)
+        self.history.set_warning(self.wall_us, self.own.flags, key, text, is_urgent=is_urgent)
 
     def listen(self, srvid: int, handler: Callable[[int, bytes], None]) -> None:
         """Have `handler` called with each message for this srvid: (sending node, data)."""
@@ -594,9 +606,9 @@ class State:
 
     def _set_nodes(self, nodes: list[Peer]) -> None:
         self.nodes = nodes
-        self._sort_nodes()
+        self._index_nodes()
 
-    def _sort_nodes(self) -> None:
+    def _index_nodes(self) -> None:
         """Cache the node lists that each step reads. Call this after any change of nodes or flags."""
         own = self.config.pnn
         self._others = tuple(
@@ -608,33 +620,39 @@ class State:
         #: The other nodes to which this one has a link.
         self.linked = frozenset(self._connected) - {own}
 
-    def _place_nodes(self) -> None:
+    def _assign_sites(self) -> None:
         """Find the main site: where the voters are. Only if that is unclear, the files decide.
 
         A node that still counts for the quorum config is not remote yet, wherever it is.
         """
-        lines = [line for line in self.lines if not line.deleted]
-        agreed = {line.site for line in lines if line.pnn in self.agreement.rule.members}
-        main = agreed.pop() if len(agreed) == 1 else next(line.site for line in lines if not line.is_remote)
-        self.wanted = Rule(self.wanted.quorum, tuple(line.pnn for line in lines if line.site == main))
-        counted = {pnn for rule in (self.wanted, *self.agreement.rules) for pnn in rule.members}
-        for line in lines:
-            node, is_remote = self.nodes[line.pnn], line.pnn not in counted
-            node.site = line.site
+        entries = [entry for entry in self.node_entries if not entry.deleted]
+        voter_sites = {entry.site for entry in entries if entry.pnn in self.quorum_config.rule.members}
+        main = (
+            voter_sites.pop()
+            if len(voter_sites) == 1
+            else next(entry.site for entry in entries if not entry.is_remote)
+        )
+        self.configured_rule = QuorumRule(
+            self.configured_rule.quorum, tuple(entry.pnn for entry in entries if entry.site == main)
+        )
+        voters = {pnn for rule in (self.configured_rule, *self.quorum_config.rules) for pnn in rule.members}
+        for entry in entries:
+            node, is_remote = self.nodes[entry.pnn], entry.pnn not in voters
+            node.site = entry.site
             if node.is_remote != is_remote:
                 node.is_remote = is_remote
                 node.capabilities = Capability(0) if is_remote else Capability.DEFAULT
-                if line.pnn == self.pnn:
+                if entry.pnn == self.pnn:
                     self.capabilities = node.capabilities & self.config.capabilities
         self.sites.main = main
         self.sites.remote = frozenset(node.pnn for node in self.nodes if node.is_remote)
         self.sites.members &= self.sites.remote
         self.policy = policy_for(
-            self.agreement, self.pnn, has_lock=bool(self.cluster_lock), is_remote=self.own.is_remote
+            self.quorum_config, self.pnn, has_lock=bool(self.cluster_lock), is_remote=self.own.is_remote
         )
-        self._sort_nodes()
+        self._index_nodes()
 
-    def _peer(self, node: NodeAddress) -> Peer:
+    def _new_peer(self, node: NodesFileEntry) -> Peer:
         if node.deleted:
             return Peer(node.pnn, "0.0.0.0", NodeFlag.DELETED | NodeFlag.DISCONNECTED)
         if node.pnn != self.config.pnn:
@@ -647,13 +665,17 @@ class State:
         return Peer(node.pnn, node.address, flags, name=node.name)
 
     @property
-    def silence_s(self) -> float:
+    def heartbeat_timeout_s(self) -> float:
         """A node without heartbeats for this time counts as dead, and its lease has certainly ended."""
-        promised_s, until_s = self._promised_s
-        return max(self._set_silence_s, promised_s) if self.now_s < until_s else self._set_silence_s
+        previous_s, until_s = self._previous_timeout
+        return (
+            max(self._configured_timeout_s, previous_s)
+            if self.now_s < until_s
+            else self._configured_timeout_s
+        )
 
     @property
-    def _set_silence_s(self) -> float:
+    def _configured_timeout_s(self) -> float:
         # A little more than the guard's limit, for the guard's ticks and for messages in flight.
         return self.tunables.heartbeat_interval * self.tunables.heartbeat_limit / 1000 + 0.02
 
@@ -664,9 +686,9 @@ class State:
 
     def remote_lease_s(self, pnn: int) -> float:
         """On the leader: for how many seconds a remote node that gets no more leases may still serve."""
-        own_s = 0.0 if self.hearing.peers.get(pnn) in DEAD else self.sites.leased_until_s.get(pnn, 0.0)
+        own_s = 0.0 if self.liveness.peers.get(pnn) in DEAD else self.sites.leased_until_s.get(pnn, 0.0)
         return max(own_s, self.sites.inherited_until_s.get(pnn, 0.0), self.now_s) - self.now_s
 
 
-def _at_main_site(nodes: tuple[NodeAddress, ...]) -> tuple[int, ...]:
+def _at_main_site(nodes: tuple[NodesFileEntry, ...]) -> tuple[int, ...]:
     return tuple(node.pnn for node in nodes if not node.deleted and not node.is_remote)

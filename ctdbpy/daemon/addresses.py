@@ -19,33 +19,33 @@ from ctdbpy.core.inputs import (
     AddressDone,
     AddressesSilenced,
     ConnectionsEnded,
+    DuplicateIpDetected,
     HostAddress,
-    HostSeen,
     Input,
+    InterfacesChanged,
     LinkState,
-    RivalSeen,
 )
-from ctdbpy.daemon.processes.helper_process import HelperProcess, Restarts
+from ctdbpy.daemon.processes.helper_process import HelperProcess, RestartBackoff
 from ctdbpy.host.process.children import Children
 from ctdbpy.wire.addresses import Connection, SockAddr
 
 log = logging.getLogger("ctdbpy.daemon")
 
 #: An operation without an answer after this time is reported to the core as failed.
-DEED_LIMIT_S: Final = 10.0
+OPERATION_TIMEOUT_S: Final = 10.0
 
 #: Effects that are answered by an `AddressDone`.
-_Deed = (
-    effects.PutAddress
+_Operation = (
+    effects.AddAddress
     | effects.RemoveAddress
-    | effects.HoldAnswers
-    | effects.PartFromClients
+    | effects.HoldReplies
+    | effects.DrainConnections
     | effects.SilenceAddresses
 )
 Effect = effects.AddressEffect
 
 
-class Addresses(Protocol):
+class AddressBackend(Protocol):
     """Executes the core's address effects."""
 
     def start(self) -> None:
@@ -54,10 +54,10 @@ class Addresses(Protocol):
     def stop(self) -> None:
         """Stop, and remove all public addresses from the host."""
 
-    def carry_out(self, effect: Effect) -> None:
+    def execute(self, effect: Effect) -> None:
         """Start an operation; an `AddressDone` reports its result."""
 
-    def want_lease(self, wanted: bool, grace_us: int) -> None:
+    def require_lease(self, is_required: bool, grace_us: int) -> None:
         """Hold addresses only while this node has a lease. The guard writes the lease to shared memory."""
 
 
@@ -83,17 +83,17 @@ class AddressHelper:
         self._realtime = realtime
         self._loop = asyncio.get_running_loop()
         self._process: HelperProcess | None = None
-        self._restarts = Restarts(self.start)
+        self._restarts = RestartBackoff(self.start)
         self._received = b""
         self._lease = "lease -"
         #: Addresses that the helper has added and not removed, with their interfaces.
         self._held: dict[str, str] = {}
         self._is_silent = False
         #: Processes that are to be paused, and those that the last helper had paused when it ended.
-        self._paused = self._left_paused = effects.PausePrograms(())
+        self._paused = self._left_paused = effects.PauseProcesses(())
         #: Pending operations, oldest first, each with its deadline.
-        self._deeds: dict[int, tuple[_Deed, float]] = {}
-        self._overdue: asyncio.TimerHandle | None = None
+        self._pending: dict[int, tuple[_Operation, float]] = {}
+        self._timeout_timer: asyncio.TimerHandle | None = None
 
     @property
     def pid(self) -> int | None:
@@ -102,95 +102,100 @@ class AddressHelper:
 
     def start(self) -> None:
         """Start the process. Raises HostError if it cannot be started."""
-        self._restarts.started()
+        self._restarts.mark_started()
         # The helper must outlive the daemon, to remove the addresses. It ignores this signal.
         self._process = HelperProcess(
             self._children, "ctdbpy.daemon.helpers.address_helper", death_signal=signal.SIGTERM
         )
         self._received = b""
-        self._process.listen(self._read, self._ended)
-        self._process.send_with(f"{self._lease}\n".encode(), self._lease_fds)
+        self._process.listen(self._on_data, self._on_exit)
+        self._process.send_fds(f"{self._lease}\n".encode(), self._lease_fds)
         if self._realtime:
             self._send("priority")
         for address, interface in self._held.items():
             self._send(f"hold {address} {interface}")
         if self._is_silent:
-            self._send(_line_of(effects.SilenceAddresses(0)))
+            self._send(_format_request(effects.SilenceAddresses(0)))
         if self._left_paused.pids or self._paused.pids:
-            self._send(_line_of(self._left_paused))
-            self._send(_line_of(self._paused))
-        for deed, _limit_s in self._deeds.values():
-            self._send(_line_of(deed))
+            self._send(_format_request(self._left_paused))
+            self._send(_format_request(self._paused))
+        for operation, _deadline_s in self._pending.values():
+            self._send(_format_request(operation))
 
     def stop(self) -> None:
         """Close the socket; the helper then removes all addresses that it holds."""
-        if self._overdue is not None:
-            self._overdue.cancel()
-            self._overdue = None
+        if self._timeout_timer is not None:
+            self._timeout_timer.cancel()
+            self._timeout_timer = None
         self._restarts.stop()
         self._close()
 
-    def want_lease(self, wanted: bool, grace_us: int) -> None:
+    def require_lease(self, is_required: bool, grace_us: int) -> None:
         """Set whether addresses need a lease. The guard has `grace_us` from now to write the first one."""
-        line = f"lease {grace_us}" if wanted else "lease -"
+        line = f"lease {grace_us}" if is_required else "lease -"
         if line != self._lease:
             self._lease = line
             self._send(line)
 
-    def carry_out(self, effect: Effect) -> None:
+    def execute(self, effect: Effect) -> None:
         """Send the effect to the helper."""
         if isinstance(effect, effects.SilenceAddresses | effects.ResumeAddresses):
             self._is_silent = isinstance(effect, effects.SilenceAddresses)
-        elif isinstance(effect, effects.PausePrograms):
+        elif isinstance(effect, effects.PauseProcesses):
             self._paused = effect
-        if isinstance(effect, _Deed):
-            self._deeds[effect.deed_id] = (effect, self._loop.time() + DEED_LIMIT_S)
-            self._watch_deeds()
-        self._send(_line_of(effect))
+        if isinstance(effect, _Operation):
+            self._pending[effect.operation_id] = (effect, self._loop.time() + OPERATION_TIMEOUT_S)
+            self._arm_timeout()
+        self._send(_format_request(effect))
 
     # -- operations ---------------------------------------------------------------------------
 
-    def _watch_deeds(self) -> None:
-        if self._overdue is None and self._deeds:
-            _deed, limit_s = next(iter(self._deeds.values()))
-            self._overdue = self._loop.call_at(limit_s, self._give_up)
+    def _arm_timeout(self) -> None:
+        if self._timeout_timer is None and self._pending:
+            _operation, deadline_s = next(iter(self._pending.values()))
+            self._timeout_timer = self._loop.call_at(deadline_s, self._fail_overdue)
 
-    def _give_up(self) -> None:
-        self._overdue = None
+    def _fail_overdue(self) -> None:
+        self._timeout_timer = None
         now_s = self._loop.time()
-        for deed_id in [number for number, (_deed, limit_s) in self._deeds.items() if limit_s <= now_s]:
-            self._done(deed_id, f"cannot change the host's addresses: no answer within {DEED_LIMIT_S:g} s")
-        self._watch_deeds()
+        for operation_id in [
+            number for number, (_operation, deadline_s) in self._pending.items() if deadline_s <= now_s
+        ]:
+            self._complete(
+                operation_id,
+                f"cannot change the host's addresses: no answer within {OPERATION_TIMEOUT_S:g} s",
+            )
+        self._arm_timeout()
 
-    def _done(self, deed_id: int, error: str) -> None:
-        known = self._deeds.pop(deed_id, None)
-        if known is None:
+    def _complete(self, operation_id: int, error: str) -> None:
+        pending = self._pending.pop(operation_id, None)
+        if pending is None:
             return
-        match known[0]:
-            case effects.PutAddress(_, address, _, interface) if not error:
+        match pending[0]:
+            case effects.AddAddress(_, address, _, interface) if not error:
                 self._held[address] = interface
             case effects.RemoveAddress(_, address, _, interface) if not error:
                 if interface in ("", self._held.get(address)):
                     self._held.pop(address, None)
             case _:
                 pass
-        self._on_input(AddressDone(deed_id, error))
+        self._on_input(AddressDone(operation_id, error))
 
-    def _take(self, line: str) -> None:
+    def _handle_line(self, line: str) -> None:
         verb, _, rest = line.partition(" ")
         match verb:
             case "done":
                 number, _, error = rest.partition(" ")
-                self._done(int(number), error)
+                self._complete(int(number), error)
             case "ended":
-                self._on_input(ConnectionsEnded(parse_ended(rest)))
+                self._on_input(ConnectionsEnded(parse_connections(rest)))
             case "silenced":
                 self._on_input(AddressesSilenced(rest))
             case "seen":
-                self._on_input(parse_seen(rest))
+                self._on_input(parse_snapshot(rest))
             case "rival":
                 address, _, hardware_address = rest.partition(" ")
-                self._on_input(RivalSeen(address, hardware_address))
+                self._on_input(DuplicateIpDetected(address, hardware_address))
             case "said":
                 log.warning("addresses: %s", rest)
             case _:
@@ -198,11 +203,11 @@ class AddressHelper:
 
     # -- the process ----------------------------------------------------------------------------
 
-    def _ended(self, reason: str) -> None:
+    def _on_exit(self, reason: str) -> None:
         """Restart the helper, the first time immediately: without it, nothing removes the addresses."""
         self._close()
         self._left_paused = self._paused
-        wait_s = self._restarts.ended()
+        wait_s = self._restarts.schedule_restart()
         log.error("the address helper has ended (%s); restarting it in %g s", reason, wait_s)
 
     def _close(self) -> None:
@@ -216,54 +221,54 @@ class AddressHelper:
         if self._process is not None:
             self._process.send(os.fsencode(f"{line}\n"))
 
-    def _read(self, data: bytes) -> None:
+    def _on_data(self, data: bytes) -> None:
         *lines, self._received = (self._received + data).split(b"\n")
         for line in lines:
-            self._take(os.fsdecode(line))
+            self._handle_line(os.fsdecode(line))
 
 
-class PretendedAddresses:
+class FakeAddresses:
     """Test mode, in which many nodes share one host: every operation succeeds and the host is not changed."""
 
     def __init__(self, interfaces: Iterable[str], on_input: Callable[[Input], None]) -> None:
         self._links = tuple(LinkState(name, True) for name in sorted(set(interfaces)))
         self._on_input = on_input
         self._loop = asyncio.get_running_loop()
-        self._standing: dict[str, HostAddress] = {}
+        self._assigned: dict[str, HostAddress] = {}
 
     def start(self) -> None:
         """Report all interfaces as up and without addresses."""
-        self._loop.call_soon(self._tell)
+        self._loop.call_soon(self._report_snapshot)
 
     def stop(self) -> None:
         """Nothing to remove."""
 
-    def want_lease(self, wanted: bool, grace_us: int) -> None:
+    def require_lease(self, is_required: bool, grace_us: int) -> None:
         """No lease is needed: the host has none of these addresses."""
 
-    def carry_out(self, effect: Effect) -> None:
+    def execute(self, effect: Effect) -> None:
         """Remember or forget an address, and report success."""
         match effect:
-            case effects.PutAddress(deed_id, address, prefix, interface):
-                self._standing[address] = HostAddress(address, prefix, interface)
-            case effects.RemoveAddress(deed_id, address, _, interface):
-                standing = self._standing.get(address)
-                if standing is not None and interface in ("", standing.interface):
-                    del self._standing[address]
-            case effects.HoldAnswers(deed_id) | effects.PartFromClients(deed_id):
+            case effects.AddAddress(operation_id, address, prefix, interface):
+                self._assigned[address] = HostAddress(address, prefix, interface)
+            case effects.RemoveAddress(operation_id, address, _, interface):
+                assigned = self._assigned.get(address)
+                if assigned is not None and interface in ("", assigned.interface):
+                    del self._assigned[address]
+            case effects.HoldReplies(operation_id) | effects.DrainConnections(operation_id):
                 pass
-            case effects.SilenceAddresses(deed_id):
+            case effects.SilenceAddresses(operation_id):
                 pass
             case _:
                 return
-        self._loop.call_soon(self._on_input, AddressDone(deed_id))
-        self._loop.call_soon(self._tell)
+        self._loop.call_soon(self._on_input, AddressDone(operation_id))
+        self._loop.call_soon(self._report_snapshot)
 
-    def _tell(self) -> None:
-        self._on_input(HostSeen(self._links, tuple(self._standing.values())))
+    def _report_snapshot(self) -> None:
+        self._on_input(InterfacesChanged(self._links, tuple(self._assigned.values())))
 
 
-def parse_seen(text: str) -> HostSeen:
+def parse_snapshot(text: str) -> InterfacesChanged:
     """Decode the helper's line `seen`: the host's interfaces and addresses."""
     links: list[LinkState] = []
     addresses: list[HostAddress] = []
@@ -275,43 +280,43 @@ def parse_seen(text: str) -> HostSeen:
         else:
             name, _, is_up = word.rpartition("=")
             links.append(LinkState(name, is_up == "1"))
-    return HostSeen(tuple(links), tuple(addresses))
+    return InterfacesChanged(tuple(links), tuple(addresses))
 
 
-def parse_ended(text: str) -> tuple[Connection, ...]:
+def parse_connections(text: str) -> tuple[Connection, ...]:
     """Decode the helper's line `ended`: connections, each as server, port, client and client's port."""
     words = text.split()
-    ends = zip(*(words[number::4] for number in range(4)), strict=True)
+    endpoints = zip(*(words[number::4] for number in range(4)), strict=True)
     return tuple(
         Connection(SockAddr(client, int(client_port)), SockAddr(server, int(port)))
-        for server, port, client, client_port in ends
+        for server, port, client, client_port in endpoints
     )
 
 
-def _line_of(effect: Effect) -> str:
+def _format_request(effect: Effect) -> str:
     match effect:
-        case effects.PutAddress(deed_id, address, prefix, interface):
-            return f"put {deed_id} {address} {prefix} {interface}"
-        case effects.RemoveAddress(deed_id, address, _, interface):
-            return f"remove {deed_id} {address} {interface}".rstrip()
-        case effects.HoldAnswers(deed_id, address, ports):
-            return " ".join(("hold_answers", str(deed_id), address, *map(str, ports)))
-        case effects.PartFromClients(deed_id, address):
-            return f"part {deed_id} {address}"
+        case effects.AddAddress(operation_id, address, prefix, interface):
+            return f"put {operation_id} {address} {prefix} {interface}"
+        case effects.RemoveAddress(operation_id, address, _, interface):
+            return f"remove {operation_id} {address} {interface}".rstrip()
+        case effects.HoldReplies(operation_id, address, ports):
+            return " ".join(("hold_answers", str(operation_id), address, *map(str, ports)))
+        case effects.DrainConnections(operation_id, address):
+            return f"part {operation_id} {address}"
         case effects.AnnounceAddress(address, interface, connections):
-            return " ".join(("announce", address, interface, *_ends(connections)))
+            return " ".join(("announce", address, interface, *_format_connections(connections)))
         case effects.StopAnnouncing(address):
             return f"hush {address}"
-        case effects.SilenceAddresses(deed_id):
-            return f"silence {deed_id}"
+        case effects.SilenceAddresses(operation_id):
+            return f"silence {operation_id}"
         case effects.ResumeAddresses():
             return "resume"
-        case effects.PausePrograms(pids):
+        case effects.PauseProcesses(pids):
             return " ".join(("pause", *map(str, pids)))
         case effects.SendTickles(connections):
-            return " ".join(("tickle", *_ends(connections)))
+            return " ".join(("tickle", *_format_connections(connections)))
 
 
-def _ends(connections: Iterable[Connection]) -> Iterable[str]:
+def _format_connections(connections: Iterable[Connection]) -> Iterable[str]:
     for each in connections:
         yield f"{each.dst.host} {each.dst.port} {each.src.host} {each.src.port}"

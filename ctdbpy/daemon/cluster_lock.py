@@ -19,8 +19,8 @@ from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from typing import Any, Final
 
-from ctdbpy.config.schema.cluster_lock import own_disk
-from ctdbpy.core.effects import TakeLock, WriteLockValue
+from ctdbpy.config.schema.cluster_lock import local_mount_of
+from ctdbpy.core.effects import AcquireLock, WriteLockValue
 from ctdbpy.core.inputs import Input, LockAnswered, LockLost, LockOutcome, LockStalled, LockValueWritten
 from ctdbpy.daemon.helpers.lock_helper import HELD, LINE_BYTES_MAX
 from ctdbpy.daemon.processes.helper_process import HelperProcess
@@ -36,13 +36,13 @@ PING_INTERVAL_S: Final = 0.5
 START_DELAY_S: Final = 1.0
 #: How long an external helper may take to release the lock before it is killed. If it is killed too early, no
 #: node can lead until its lease expires: 9 s with etcd, 10 s with Ceph.
-LEASE_S: Final = 10.0
+RELEASE_TIMEOUT_S: Final = 10.0
 #: How long an attempt waits for the previous file helper to exit, which may still hold the lock.
-ENDING_S: Final = 2.0
+HELPER_EXIT_TIMEOUT_S: Final = 2.0
 #: The same for an external helper.
-PROGRAM_ENDING_S: Final = 8.0
+PROGRAM_EXIT_TIMEOUT_S: Final = 8.0
 #: A process that hangs in the kernel cannot be killed. With this many of them, no more helpers are started.
-HANGING_MAX: Final = 4
+HUNG_HELPERS_MAX: Final = 4
 #: At most this many lines of one program's standard error are logged.
 LINES_MAX: Final = 100
 
@@ -59,18 +59,18 @@ class _Helper:
 
     def __init__(self, child: Child) -> None:
         self.child = child
-        self.wanted: TakeLock | None = None
+        self.request: AcquireLock | None = None
         #: The lock file's file system, if it is a local disk that no other host can see; else "".
-        self.disk = ""
+        self.local_mount = ""
         self.is_held = False
-        self.is_ending = False
+        self.is_terminating = False
         #: The beginning of a line that has not arrived in full.
         self.received = b""
 
     @property
     def may_hold(self) -> bool:
         """True if this process may hold the lock now, or get it later."""
-        return self.wanted is not None and not self.wanted.only_look
+        return self.request is not None and not self.request.probe_only
 
     def close(self) -> None:
         """Stop reading from the process, and close its descriptors."""
@@ -88,7 +88,7 @@ class _FileHelper(_Helper):
         self.process.close(kill=False)
 
 
-class _Program(_Helper):
+class _ExternalHelper(_Helper):
     """An administrator's program. `output` and `errors` are pipes from its standard output and error."""
 
     def __init__(self, child: Child, output: int, errors: int) -> None:
@@ -101,7 +101,7 @@ class _Program(_Helper):
     @property
     def may_hold(self) -> bool:
         # A program cannot check the lock without taking it.
-        return self.wanted is not None
+        return self.request is not None
 
     def close(self) -> None:
         loop = asyncio.get_running_loop()
@@ -128,7 +128,7 @@ class ClusterLocks:
         hang_s: float,
         slow_s: float = LOCK_KEPT_S,
         stall_s: float = STALL_S_MIN,
-        lease_s: float = LEASE_S,
+        lease_s: float = RELEASE_TIMEOUT_S,
     ) -> None:
         self._lock = lock
         self._children = children
@@ -137,79 +137,83 @@ class ClusterLocks:
         self._spawn = spawn
         self._hang_s = hang_s
         #: The HANG and STALL arguments of the helper's protocol.
-        self._limits = (hang_s, stall_s)
+        self._timeouts = (hang_s, stall_s)
         self._slow_s = slow_s
         self._lease_s = lease_s
-        self._working: dict[int, _Helper] = {}
-        self._ending: set[_Helper] = set()
-        self._idle: _FileHelper | None = None
-        self._waiting: TakeLock | None = None
+        self._active: dict[int, _Helper] = {}
+        self._terminating: set[_Helper] = set()
+        self._spare: _FileHelper | None = None
+        self._deferred: AcquireLock | None = None
         self._timers: dict[str, asyncio.TimerHandle] = {}
         self._is_stopped = False
 
     def start(self) -> None:
         """Start a spare helper, so that an election need not wait for one."""
         if self._is_file:
-            self._start_idle()
+            self._start_spare()
 
     def stop(self) -> None:
         """Release the lock and terminate all helpers. `Children.terminate_all` waits for them."""
         self._is_stopped = True
         for timer in self._timers.values():
             timer.cancel()
-        for attempt in list(self._working):
-            self.drop(attempt)
-        idle, self._idle = self._idle, None
-        if idle is not None:
-            self._end(idle)
+        for attempt in list(self._active):
+            self.release(attempt)
+        spare, self._spare = self._spare, None
+        if spare is not None:
+            self._terminate(spare)
 
     def set_limits(self, tunables: Mapping[str, int]) -> None:
         """Use a new StallLimit and PauseTolerance. A lock that is held gets them with the next ping."""
         stall_s = max(tunables["StallLimit"] / 1000 + STALL_MARGIN_S, STALL_S_MIN)
-        self._limits = (self._hang_s + link_allowance_s(tunables["PauseTolerance"]), stall_s)
+        self._timeouts = (self._hang_s + link_allowance_s(tunables["PauseTolerance"]), stall_s)
 
-    def take(self, wanted: TakeLock) -> None:
+    def acquire(self, request: AcquireLock) -> None:
         """Start to acquire or test the lock. `LockAnswered` follows, unless `release` comes first."""
         if self._is_stopped:
             return
-        if any(helper.may_hold for helper in self._ending) and (self._is_file or not wanted.only_look):
+        if any(helper.may_hold for helper in self._terminating) and (self._is_file or not request.probe_only):
             # An earlier helper of this node may still hold the lock, so wait until it has exited. A test of
             # the lock would mistake it for another node.
-            self._waiting = wanted
-            self._later("ending", ENDING_S if self._is_file else PROGRAM_ENDING_S, self._waited_enough)
+            self._deferred = request
+            self._set_timer(
+                "ending",
+                HELPER_EXIT_TIMEOUT_S if self._is_file else PROGRAM_EXIT_TIMEOUT_S,
+                self._fail_deferred,
+            )
             return
         try:
-            helper = self._helper()
+            helper = self._get_helper()
         except HostError as error:
-            outcome = LockOutcome.TIMEOUT if len(self._ending) >= HANGING_MAX else LockOutcome.ERROR
-            self._step(LockAnswered(wanted.attempt, outcome, str(error)))
+            outcome = LockOutcome.TIMEOUT if len(self._terminating) >= HUNG_HELPERS_MAX else LockOutcome.ERROR
+            self._step(LockAnswered(request.attempt, outcome, str(error)))
             return
-        helper.wanted = wanted
-        self._working[wanted.attempt] = helper
+        helper.request = request
+        self._active[request.attempt] = helper
         if isinstance(helper, _FileHelper):
-            self._spawn(f"attempt {wanted.attempt} at the lock", self._order(helper, wanted))
+            self._spawn(f"attempt {request.attempt} at the lock", self._send_request(helper, request))
 
-    def write_value(self, wanted: WriteLockValue) -> None:
+    def write_value(self, request: WriteLockValue) -> None:
         """Have the holder store a generation. `LockValueWritten` follows, unless the lock is lost first."""
-        if isinstance(helper := self._working.get(wanted.attempt), _FileHelper):
-            helper.process.send(f"write {wanted.generation}\n".encode())
+        if isinstance(helper := self._active.get(request.attempt), _FileHelper):
+            helper.process.send(f"write {request.generation}\n".encode())
 
-    def drop(self, attempt: int) -> None:
+    def release(self, attempt: int) -> None:
         """Release the lock, or cancel an attempt. No further input reports on this attempt."""
-        if self._waiting is not None and self._waiting.attempt == attempt:
-            self._waiting = None
-        helper = self._working.pop(attempt, None)
+        if self._deferred is not None and self._deferred.attempt == attempt:
+            self._deferred = None
+        helper = self._active.pop(attempt, None)
         if helper is not None:
-            self._end(helper)
+            self._terminate(helper)
 
-    async def _order(self, helper: _FileHelper, wanted: TakeLock) -> None:
+    async def _send_request(self, helper: _FileHelper, request: AcquireLock) -> None:
         """Find the lock file's file system, then have the helper acquire or test the lock."""
         # No timeout here, because the core has one. A guess could mistake a local disk for a shared one.
-        mount = await asyncio.to_thread(own_disk, self._lock)
-        if self._working.get(wanted.attempt) is helper:
-            helper.disk = str(mount or "")
-            hang_s, stall_s = self._limits
-            verb = "look" if wanted.only_look else f"take {self._slow_s:g} {hang_s:g} {stall_s:g}"
+        mount = await asyncio.to_thread(local_mount_of, self._lock)
+        if self._active.get(request.attempt) is helper:
+            helper.local_mount = str(mount or "")
+            hang_s, stall_s = self._timeouts
+            verb = "look" if request.probe_only else f"take {self._slow_s:g} {hang_s:g} {stall_s:g}"
             helper.process.send(os.fsencode(f"{verb} {self._lock}\n"))
 
     # -- starting helpers ------------------------------------------------------------------
@@ -218,30 +222,32 @@ class ClusterLocks:
     def _is_file(self) -> bool:
         return bool(self._lock) and not self._lock.startswith("!")
 
-    def _helper(self) -> _Helper:
-        if len(self._ending) >= HANGING_MAX:
-            pids = ", ".join(str(helper.child.pid) for helper in self._ending)
-            raise HostError(f"cannot end {len(self._ending)} old lock helpers (processes {pids}): they hang")
+    def _get_helper(self) -> _Helper:
+        if len(self._terminating) >= HUNG_HELPERS_MAX:
+            pids = ", ".join(str(helper.child.pid) for helper in self._terminating)
+            raise HostError(
+                f"cannot end {len(self._terminating)} old lock helpers (processes {pids}): they hang"
+            )
         if not self._is_file:
             return self._start_program()
-        helper, self._idle = self._idle or self._start_file_helper(), None
+        helper, self._spare = self._spare or self._start_file_helper(), None
         return helper
 
     def _start_file_helper(self) -> _FileHelper:
         process = HelperProcess(self._children, "ctdbpy.daemon.helpers.lock_helper")
         helper = _FileHelper(process)
-        process.listen(partial(self._read, helper), partial(self._gone, helper))
+        process.listen(partial(self._on_data, helper), partial(self._on_disconnect, helper))
         return helper
 
-    def _start_idle(self) -> None:
-        if self._is_stopped or self._idle is not None or len(self._ending) >= HANGING_MAX:
+    def _start_spare(self) -> None:
+        if self._is_stopped or self._spare is not None or len(self._terminating) >= HUNG_HELPERS_MAX:
             return
         try:
-            self._idle = self._start_file_helper()
+            self._spare = self._start_file_helper()
         except HostError as error:
             self._log(f"{error}; the cluster lock's helper will be started when it is needed")
 
-    def _start_program(self) -> _Program:
+    def _start_program(self) -> _ExternalHelper:
         argv = split_command(self._lock[1:])
         if not argv:
             raise HostError(f"cannot run cluster lock '{self._lock}': there is no program after the '!'")
@@ -253,7 +259,7 @@ class ClusterLocks:
                 stdout=output_end,
                 stderr=errors_end,
                 death_signal=signal.SIGTERM,
-                leaves_none=True,
+                kill_group_on_exit=True,
                 grace_s=self._lease_s,
             )
         except HostError:
@@ -263,7 +269,7 @@ class ClusterLocks:
         finally:
             os.close(output_end)
             os.close(errors_end)
-        helper = _Program(child, output, errors)
+        helper = _ExternalHelper(child, output, errors)
         loop = asyncio.get_running_loop()
         for fd, reader in ((output, self._read_output), (errors, self._read_errors)):
             os.set_blocking(fd, False)
@@ -273,56 +279,56 @@ class ClusterLocks:
 
     # -- replies from the helpers ---------------------------------------------------------
 
-    def _gone(self, helper: _FileHelper, _reason: str) -> None:
-        self._ended(helper, f"its helper (process {helper.child.pid}) has ended")
+    def _on_disconnect(self, helper: _FileHelper, _reason: str) -> None:
+        self._handle_loss(helper, f"its helper (process {helper.child.pid}) has ended")
 
-    def _read(self, helper: _FileHelper, data: bytes) -> None:
+    def _on_data(self, helper: _FileHelper, data: bytes) -> None:
         *lines, helper.received = (helper.received + data).split(b"\n")
         for line in lines:
             word, _, text = line.decode(errors="replace").partition(" ")
             if word == "lost":
-                self._ended(helper, text)
+                self._handle_loss(helper, text)
                 return
             if word == HELD:
-                self._answered(helper, LockOutcome.HELD, "", value=int(text) if text else None)
+                self._handle_result(helper, LockOutcome.HELD, "", value=int(text) if text else None)
             elif word in _OUTCOMES:
-                self._answered(helper, _OUTCOMES[word], text)
-            elif helper.wanted is not None and word == "written":
-                self._step(LockValueWritten(helper.wanted.attempt, text))
-            elif helper.wanted is not None:
-                self._step(LockStalled(helper.wanted.attempt, is_stalled=word == "stalled"))
+                self._handle_result(helper, _OUTCOMES[word], text)
+            elif helper.request is not None and word == "written":
+                self._step(LockValueWritten(helper.request.attempt, text))
+            elif helper.request is not None:
+                self._step(LockStalled(helper.request.attempt, is_stalled=word == "stalled"))
 
-    def _read_output(self, helper: _Program) -> None:
+    def _read_output(self, helper: _ExternalHelper) -> None:
         try:
             data = os.read(helper.output, LINE_BYTES_MAX)
         except (BlockingIOError, InterruptedError):
             return
-        if helper.is_ending:
+        if helper.is_terminating:
             if not data:
                 asyncio.get_running_loop().remove_reader(helper.output)
         elif not data:
-            self._program_ended(helper)
+            self._on_program_exit(helper)
         elif not helper.is_held:
             answer = data[:1].decode(errors="replace")
             outcome = _OUTCOMES.get(answer, LockOutcome.ERROR)
             self._read_errors(helper)
             text = "" if answer in _OUTCOMES else f"'{helper.child.argv[0]}' answers '{answer}', not 0 to 3"
-            self._answered(helper, outcome, text or helper.last_line)
+            self._handle_result(helper, outcome, text or helper.last_line)
 
-    async def _watch(self, helper: _Program) -> None:
+    async def _watch(self, helper: _ExternalHelper) -> None:
         """Wait for the helper to exit. Its stdout gives no EOF while one of its children keeps it open."""
         await helper.child.wait()
-        if not helper.is_ending:
+        if not helper.is_terminating:
             self._read_output(helper)
-        if not helper.is_ending:
-            self._program_ended(helper)
+        if not helper.is_terminating:
+            self._on_program_exit(helper)
 
-    def _program_ended(self, helper: _Program) -> None:
+    def _on_program_exit(self, helper: _ExternalHelper) -> None:
         self._read_errors(helper)
         name, pid = helper.child.argv[0], helper.child.pid
-        self._ended(helper, f"'{name}' (process {pid}) has ended {helper.last_line}".rstrip())
+        self._handle_loss(helper, f"'{name}' (process {pid}) has ended {helper.last_line}".rstrip())
 
-    def _read_errors(self, helper: _Program) -> None:
+    def _read_errors(self, helper: _ExternalHelper) -> None:
         try:
             data = os.read(helper.errors, LINE_BYTES_MAX)
         except (BlockingIOError, InterruptedError):
@@ -339,88 +345,90 @@ class ClusterLocks:
             if helper.lines <= LINES_MAX:
                 self._log(f"cluster lock: {helper.last_line}")
 
-    def _answered(self, helper: _Helper, outcome: LockOutcome, text: str, value: int | None = None) -> None:
-        wanted = helper.wanted
-        if wanted is None:
+    def _handle_result(
+        self, helper: _Helper, outcome: LockOutcome, text: str, value: int | None = None
+    ) -> None:
+        request = helper.request
+        if request is None:
             return
-        if outcome is LockOutcome.HELD and not wanted.only_look:
+        if outcome is LockOutcome.HELD and not request.probe_only:
             helper.is_held = True
             if isinstance(helper, _FileHelper):
-                self._later("ping", PING_INTERVAL_S, self._ping)
-                self._later("idle", START_DELAY_S, self._start_idle)
+                self._set_timer("ping", PING_INTERVAL_S, self._ping)
+                self._set_timer("idle", START_DELAY_S, self._start_spare)
         else:
-            del self._working[wanted.attempt]
-            self._put_back(helper)
-        self._step(LockAnswered(wanted.attempt, outcome, text, helper.disk, value))
+            del self._active[request.attempt]
+            self._recycle(helper)
+        self._step(LockAnswered(request.attempt, outcome, text, helper.local_mount, value))
 
-    def _put_back(self, helper: _Helper) -> None:
+    def _recycle(self, helper: _Helper) -> None:
         """After an attempt, keep a file helper as the spare; terminate any other helper."""
-        if isinstance(helper, _FileHelper) and self._idle is None:
-            helper.wanted = None
-            self._idle = helper
+        if isinstance(helper, _FileHelper) and self._spare is None:
+            helper.request = None
+            self._spare = helper
         else:
-            self._end(helper)
+            self._terminate(helper)
 
-    def _ended(self, helper: _Helper, reason: str) -> None:
+    def _handle_loss(self, helper: _Helper, reason: str) -> None:
         """Report that the process has exited, or that it has lost the lock."""
-        wanted = helper.wanted
-        if helper is self._idle:
-            self._idle = None
-        self._end(helper)
-        if wanted is None:
+        request = helper.request
+        if helper is self._spare:
+            self._spare = None
+        self._terminate(helper)
+        if request is None:
             self._log(
                 f"cluster lock: {reason} while it waited for work; another one is started when it is needed"
             )
             return
-        del self._working[wanted.attempt]
+        del self._active[request.attempt]
         if helper.is_held:
-            self._step(LockLost(wanted.attempt, reason))
+            self._step(LockLost(request.attempt, reason))
         else:
-            self._step(LockAnswered(wanted.attempt, LockOutcome.ERROR, reason))
+            self._step(LockAnswered(request.attempt, LockOutcome.ERROR, reason))
 
     # -- pings and termination -----------------------------------------------------------------
 
     def _ping(self) -> None:
         """Show the lock's holder that the daemon's loop is running."""
-        for helper in list(self._working.values()):
+        for helper in list(self._active.values()):
             if isinstance(helper, _FileHelper) and helper.is_held:
-                self._later("ping", PING_INTERVAL_S, self._ping)
-                helper.process.send("ping {:g} {:g}\n".format(*self._limits).encode())
+                self._set_timer("ping", PING_INTERVAL_S, self._ping)
+                helper.process.send("ping {:g} {:g}\n".format(*self._timeouts).encode())
 
-    def _end(self, helper: _Helper) -> None:
-        helper.is_ending = True
-        self._ending.add(helper)
+    def _terminate(self, helper: _Helper) -> None:
+        helper.is_terminating = True
+        self._terminating.add(helper)
         if isinstance(helper, _FileHelper):
             helper.close()
-        self._spawn(f"end lock helper {helper.child.pid}", self._see_off(helper))
+        self._spawn(f"end lock helper {helper.child.pid}", self._reap(helper))
 
-    async def _see_off(self, helper: _Helper) -> None:
+    async def _reap(self, helper: _Helper) -> None:
         if isinstance(helper, _FileHelper):
             # Our helper has nothing to clean up, and the kernel releases the lock.
             helper.child.kill()
         try:
-            await helper.child.end()
+            await helper.child.terminate()
         except HostError as error:
             self._log(f"cluster lock: {error}")
             await helper.child.wait()
         finally:
-            if isinstance(helper, _Program):
+            if isinstance(helper, _ExternalHelper):
                 # Close the pipes last: if the program wrote to a closed one, SIGPIPE would kill it.
                 helper.close()
-        self._ending.discard(helper)
-        if self._waiting is not None and not any(each.may_hold for each in self._ending):
-            wanted, self._waiting = self._waiting, None
-            self.take(wanted)
+        self._terminating.discard(helper)
+        if self._deferred is not None and not any(each.may_hold for each in self._terminating):
+            request, self._deferred = self._deferred, None
+            self.acquire(request)
 
-    def _waited_enough(self) -> None:
-        wanted, self._waiting = self._waiting, None
-        if wanted is not None:
-            pids = ", ".join(str(helper.child.pid) for helper in self._ending)
+    def _fail_deferred(self) -> None:
+        request, self._deferred = self._deferred, None
+        if request is not None:
+            pids = ", ".join(str(helper.child.pid) for helper in self._terminating)
             text = f"an earlier lock helper (process {pids}), which may still hold the lock, does not end"
-            self._step(LockAnswered(wanted.attempt, LockOutcome.TIMEOUT, text))
+            self._step(LockAnswered(request.attempt, LockOutcome.TIMEOUT, text))
 
-    def _later(self, name: str, seconds: float, act: Callable[[], None]) -> None:
-        before = self._timers.get(name)
-        if before is not None:
-            before.cancel()
-        self._timers[name] = asyncio.get_running_loop().call_later(seconds, act)
+    def _set_timer(self, name: str, seconds: float, callback: Callable[[], None]) -> None:
+        previous = self._timers.get(name)
+        if previous is not None:
+            previous.cancel()
+        self._timers[name] = asyncio.get_running_loop().call_later(seconds, callback)

@@ -15,8 +15,8 @@ from collections.abc import Sequence
 import ctdbpy
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS, parse_log_level
 from ctdbpy.daemon.start import run
-from ctdbpy.host.process.container_init import leave_first_process
-from ctdbpy.host.process.daemonize import Background
+from ctdbpy.host.process.container_init import fork_if_pid_1
+from ctdbpy.host.process.daemonize import Daemonizer
 from ctdbpy.store.workers.pdeathsig import set_name
 
 
@@ -40,9 +40,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     # Watch scripts run `pgrep -x ctdbd`. Without this, the name is that of the file which started Python.
     set_name("ctdbd")
     # A container ends when its process 1 ends, so process 1 must stay in the foreground.
-    stays = options.interactive or os.getpid() == 1
-    leave_first_process()
-    started = None if stays else Background().started
+    in_foreground = options.interactive or os.getpid() == 1
+    fork_if_pid_1()
+    started = None if in_foreground else Daemonizer().notify_started
     return run(is_interactive=options.interactive, log_level=options.debug, on_started=started)
 
 

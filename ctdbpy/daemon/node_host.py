@@ -18,24 +18,24 @@ from typing import Any, Final
 
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.daemon.addresses import Addresses
+from ctdbpy.daemon.addresses import AddressBackend
 from ctdbpy.daemon.cluster_lock import ClusterLocks
-from ctdbpy.daemon.databases.worker_pool import Workers
+from ctdbpy.daemon.databases.worker_pool import WorkerPool
 from ctdbpy.daemon.events.event_socket import event_status
-from ctdbpy.daemon.events.runner import COMPONENT, EventRunner, Order, Outcome, Run
+from ctdbpy.daemon.events.runner import COMPONENT, EventOutcome, EventRequest, EventRun, EventRunner
 from ctdbpy.daemon.fencing.disk_heartbeat import DiskHeartbeat
-from ctdbpy.daemon.fencing.fences import Fences
-from ctdbpy.daemon.fencing.storage import Storage
+from ctdbpy.daemon.fencing.fences import FenceRunner
+from ctdbpy.daemon.fencing.storage import StorageDriverClient
 from ctdbpy.daemon.files.configuration import ConfigurationFiles
 from ctdbpy.daemon.files.history_file import HistoryFile
 from ctdbpy.daemon.files.key_file import KeyFile
-from ctdbpy.daemon.files.quorum_file import AgreementFile
+from ctdbpy.daemon.files.quorum_file import QuorumFile
 from ctdbpy.daemon.guard import Guard
 from ctdbpy.errors import ConfigError, StoreError
 from ctdbpy.host.logging.logs import python_level
 from ctdbpy.host.process.sd_notify import Notifier
-from ctdbpy.net.links.node_links import Links
-from ctdbpy.store.databases import Health
+from ctdbpy.net.links.node_links import NodeLinks
+from ctdbpy.store.databases import HealthDatabase
 from ctdbpy.wire.cluster_keys import ClusterKey
 from ctdbpy.wire.extensions import ConfigurationAction
 from ctdbpy.wire.link_security import LinkSecurity
@@ -43,23 +43,23 @@ from ctdbpy.wire.link_security import LinkSecurity
 log = logging.getLogger("ctdbpy.daemon")
 
 #: Other nodes get at most this much of a script's output: node links also carry records.
-OUTPUT_TOLD_MAX: Final = 8 * 1024
+REPORTED_OUTPUT_BYTES_MAX: Final = 8 * 1024
 
 
 @dataclass(slots=True, eq=False)
 class NodeHost:
-    """The daemon's `core.dispatch.Host`."""
+    """The daemon's `core.dispatch.HostPort`."""
 
-    links: Links
-    workers: Workers
+    links: NodeLinks
+    workers: WorkerPool
     cluster_locks: ClusterLocks
-    fences: Fences
-    storage: Storage
+    fences: FenceRunner
+    storage: StorageDriverClient
     disk: DiskHeartbeat
     guard: Guard
-    addresses: Addresses
-    health: Health
-    agreement: AgreementFile
+    addresses: AddressBackend
+    health: HealthDatabase
+    quorum_file: QuorumFile
     history: HistoryFile
     events: EventRunner
     notifier: Notifier
@@ -72,7 +72,7 @@ class NodeHost:
     #: Gives the core an input.
     step: Callable[[inputs.Input], None]
     exited: asyncio.Future[effects.Exit]
-    _event_runs: dict[int, Run] = field(default_factory=dict)
+    _event_runs: dict[int, EventRun] = field(default_factory=dict)
     _is_ready: bool = False
     _cluster_keys: tuple[ClusterKey, ...] = ()
 
@@ -80,7 +80,7 @@ class NodeHost:
         """Write a line."""
         log.log(python_level(level), "%s", text)
 
-    def defect(self, what: str, error: Exception) -> None:
+    def report_internal_error(self, what: str, error: Exception) -> None:
         """Log a defect of the daemon, with the traceback."""
         log.error("refused because of a defect in ctdbpyd; please report it: %s", what, exc_info=error)
 
@@ -99,20 +99,20 @@ class NodeHost:
 
     # -- other nodes --------------------------------------------------------------------------
 
-    def use_keys(self, keys: tuple[ClusterKey, ...]) -> None:
+    def set_keys(self, keys: tuple[ClusterKey, ...]) -> None:
         """Use these cluster keys from now on, none if there are none. Call this on the loop, at any time."""
         self._cluster_keys = keys
         self.links.set_keys(keys)
-        self.guard.use_keys(keys, only_signed=self.links.is_security_required)
+        self.guard.set_keys(keys, only_signed=self.links.is_security_required)
 
-    def use_link_security(self, setting: LinkSecurity) -> None:
+    def set_link_security(self, setting: LinkSecurity) -> None:
         """Change whether unencrypted links and unsigned heartbeats are accepted. Call this on the loop."""
         self.links.set_security(setting)
-        self.guard.use_keys(self._cluster_keys, only_signed=self.links.is_security_required)
+        self.guard.set_keys(self._cluster_keys, only_signed=self.links.is_security_required)
 
-    def give_keys(self, effect: effects.GiveKeys) -> None:
+    def export_keys(self, effect: effects.ExportKeys) -> None:
         """Give another node the cluster keys."""
-        self.keys.give(effect)
+        self.keys.export(effect)
 
     def change_keys(self, effect: effects.ChangeKeys) -> None:
         """Replace the cluster keys."""
@@ -126,7 +126,7 @@ class NodeHost:
         self.guard.when_running(partial(self._link, pnn, address))
 
     def _link(self, pnn: int, address: str) -> None:
-        self.links.want(pnn, address)
+        self.links.add_peer(pnn, address)
         # Connections of other nodes wait unanswered until this node knows its first peer.
         self.links.start()
 
@@ -139,20 +139,20 @@ class NodeHost:
 
     def update_guard(self, effect: effects.UpdateGuard) -> None:
         """Tell the guard and the process for the disk heartbeat what has changed."""
-        self.guard.tell(effect)
-        self.disk.tell(still=effect.still)
+        self.guard.update(effect)
+        self.disk.set_quiesced(quiesced=effect.quiesced)
 
-    def take_lock(self, effect: effects.TakeLock) -> None:
+    def acquire_lock(self, effect: effects.AcquireLock) -> None:
         """Try to acquire the cluster lock."""
-        self.cluster_locks.take(effect)
+        self.cluster_locks.acquire(effect)
 
     def write_lock_value(self, effect: effects.WriteLockValue) -> None:
         """Store a generation in the lock file."""
         self.cluster_locks.write_value(effect)
 
-    def drop_lock(self, attempt: int) -> None:
+    def release_lock(self, attempt: int) -> None:
         """Release the cluster lock, or cancel the attempt."""
-        self.cluster_locks.drop(attempt)
+        self.cluster_locks.release(attempt)
 
     def fence(self, effect: effects.Fence) -> None:
         """Fence a lost node."""
@@ -207,18 +207,18 @@ class NodeHost:
     def run_event(self, effect: effects.RunEvent) -> None:
         """Run the scripts of an event."""
 
-        def on_done(outcome: Outcome) -> None:
+        def on_done(outcome: EventOutcome) -> None:
             self._event_runs.pop(effect.event_id, None)
             if outcome.status == errno.ENOENT:
                 # Without a directory of scripts there is nothing to run, so nothing has failed.
-                outcome = Outcome(0, is_empty=True)
+                outcome = EventOutcome(0, is_empty=True)
             self.step(
                 inputs.EventEnded(
                     effect.event_id, outcome.status, outcome.text, outcome.is_empty, outcome.has_nfs
                 )
             )
 
-        run = self.events.run(Order(effect.name, effect.args, effect.timeout_s), on_done)
+        run = self.events.run(EventRequest(effect.name, effect.args, effect.timeout_s), on_done)
         if run.outcome is None:
             self._event_runs[effect.event_id] = run
 
@@ -227,15 +227,15 @@ class NodeHost:
         if (run := self._event_runs.get(event_id)) is not None:
             self.events.stop(run)
 
-    def tell_administrator(self, event: str, facts: tuple[tuple[str, str], ...]) -> None:
+    def run_notify_script(self, event: str, environment: tuple[tuple[str, str], ...]) -> None:
         """Run the administrator's notification script."""
-        self.events.notify(event, dict(facts))
+        self.events.notify(event, dict(environment))
 
     def change_addresses(self, effect: effects.AddressEffect) -> None:
         """Have the address helper add, remove or announce an address, or kill its connections."""
-        self.addresses.carry_out(effect)
+        self.addresses.execute(effect)
 
-    def tell_service_manager(self, text: str, *, ready: bool) -> None:
+    def notify_service_manager(self, text: str, *, ready: bool) -> None:
         """Report the node's state to systemd; the first time that it is ready, report that as well."""
         if ready and not self._is_ready:
             self._is_ready = True
@@ -262,13 +262,13 @@ class NodeHost:
             case effects.ReadHomeNodes(read_id):
                 self.spawn(f"read home nodes {read_id}", self._read_home_nodes(read_id))
 
-    def keep_agreement(self, keep_id: int, text: str) -> None:
+    def store_quorum_config(self, request_id: int, text: str) -> None:
         """Write the quorum configuration to disk."""
-        self.spawn(f"store quorum config {keep_id}", self._keep_agreement(keep_id, text))
+        self.spawn(f"store quorum config {request_id}", self._store_quorum_config(request_id, text))
 
-    def keep_history(self, effect: effects.KeepHistory) -> None:
+    def store_history(self, effect: effects.StoreHistory) -> None:
         """Write the histories of the persistent databases to disk."""
-        self.spawn(f"keep history {effect.keep_id}", self._in_thread(partial(self.history.write, effect)))
+        self.spawn(f"keep history {effect.request_id}", self._in_thread(partial(self.history.write, effect)))
 
     def list_kept_copies(self, effect: effects.ListKeptCopies) -> None:
         """Look for kept copies of databases, and perhaps dismiss some."""
@@ -283,24 +283,26 @@ class NodeHost:
         self.spawn(f"renew the link to node {effect.pnn}", self._renew_link(effect))
 
     async def _renew_link(self, effect: effects.RenewLink) -> None:
-        self.step(inputs.LinkRenewed(effect.renew_id, await self.links.renew(effect.pnn)))
+        self.step(inputs.LinkRenewed(effect.renew_id, await self.links.rekey(effect.pnn)))
 
-    def look_at_configuration(self, effect: effects.LookAtConfiguration) -> None:
+    def inspect_configuration(self, effect: effects.InspectConfiguration) -> None:
         """Check or store a configuration."""
-        self.spawn(f"inspect the configuration {effect.look_id}", self._look(effect))
+        self.spawn(f"inspect the configuration {effect.request_id}", self._inspect_configuration(effect))
 
-    def look_at_scripts(self, look_id: int, event: str) -> None:
+    def get_script_status(self, request_id: int, event: str) -> None:
         """Report how an event's scripts ended. Other nodes may ask, so long output is cut."""
         last = self.events.last_run(COMPONENT, event)
-        status = None if isinstance(last, int) else event_status(last, output_max=OUTPUT_TOLD_MAX).pack()
-        self.step(inputs.ScriptsSeen(look_id, status))
+        status = (
+            None if isinstance(last, int) else event_status(last, output_max=REPORTED_OUTPUT_BYTES_MAX).pack()
+        )
+        self.step(inputs.ScriptStatusRead(request_id, status))
 
     async def _read_nodes(self, read_id: int, *, is_reload: bool) -> None:
         try:
             nodes, quorum = await asyncio.to_thread(self.files.nodes, is_reload=is_reload)
             fences = await asyncio.to_thread(self.files.fences)
-            self.fences.use(fences)
-            answer = inputs.NodesRead(read_id, nodes, quorum=quorum, fences=bool(fences))
+            self.fences.set_levels(fences)
+            answer = inputs.NodesRead(read_id, nodes, quorum=quorum, has_fence_devices=bool(fences))
         except ConfigError as error:
             answer = inputs.NodesRead(read_id, (), str(error))
         self.step(answer)
@@ -319,15 +321,15 @@ class NodeHost:
             answer = inputs.HomeNodesRead(read_id, (), str(error))
         self.step(answer)
 
-    async def _keep_agreement(self, keep_id: int, text: str) -> None:
-        error = await asyncio.to_thread(self.agreement.write, text)
-        self.step(inputs.AgreementKept(keep_id, error))
+    async def _store_quorum_config(self, request_id: int, text: str) -> None:
+        error = await asyncio.to_thread(self.quorum_file.write, text)
+        self.step(inputs.QuorumConfigStored(request_id, error))
 
-    async def _look(self, look: effects.LookAtConfiguration) -> None:
-        if look.step is not None:
-            await self._in_thread(partial(self.files.take_step, look.look_id, look.step))
+    async def _inspect_configuration(self, request: effects.InspectConfiguration) -> None:
+        if request.step is not None:
+            await self._in_thread(partial(self.files.apply_confirm_step, request.request_id, request.step))
             return
-        report = await asyncio.to_thread(self.files.look, look)
-        is_kept = look.action is ConfigurationAction.STORE and not report.problems
-        names = self.files.node_names() if is_kept else None
-        self.step(inputs.ConfigurationSeen(look.look_id, report.pack(), names))
+        report = await asyncio.to_thread(self.files.inspect, request)
+        is_stored = request.action is ConfigurationAction.STORE and not report.problems
+        names = self.files.node_names() if is_stored else None
+        self.step(inputs.ConfigurationInspected(request.request_id, report.pack(), names))

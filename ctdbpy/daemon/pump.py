@@ -13,7 +13,7 @@ import socket
 import time
 
 from ctdbpy.core import inputs
-from ctdbpy.core.dispatch import carry_out
+from ctdbpy.core.dispatch import execute_effect
 from ctdbpy.core.node import Node
 from ctdbpy.daemon.databases.lock_waiters import LockWaiters
 from ctdbpy.daemon.databases.records import LocalRecords
@@ -22,20 +22,20 @@ from ctdbpy.daemon.loop.poller import Poller
 from ctdbpy.daemon.node_host import NodeHost
 from ctdbpy.engine import engine as upcalls
 from ctdbpy.errors import HostError, ProtocolError
-from ctdbpy.host.process.descriptions import name_program
+from ctdbpy.host.process.descriptions import describe_client
 from ctdbpy.host.unix_socket import peer_credentials
 from ctdbpy.wire import packets
 from ctdbpy.wire.srvids import SRVID_HEARTBEAT, SRVID_LINK_KEYS, SRVID_PROBE_PATH
 
 log = logging.getLogger("ctdbpy.daemon")
 
-ACCEPTS_A_TURN = 64
+ACCEPT_BATCH = 64
 #: If no descriptor is free for another client, try again after this time.
-ACCEPT_AGAIN_S = 0.2
+ACCEPT_RETRY_S = 0.2
 #: Log that error again after this time at the earliest.
-FULL_AGAIN_S = 60.0
+ACCEPT_LOG_INTERVAL_S = 60.0
 #: If the wall clock differs by more than this from what the core knows, it was set or has drifted.
-CLOCK_SET_S = 0.05
+CLOCK_JUMP_S = 0.05
 
 
 class Pump:
@@ -59,15 +59,15 @@ class Pump:
         self._host = host
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
-        self._accept_again: asyncio.TimerHandle | None = None
-        self._full_again_s = 0.0
+        self._accept_timer: asyncio.TimerHandle | None = None
+        self._next_accept_log_s = 0.0
         self._pending: list[inputs.Input] = []
         self._wall_offset_s = node.state.wall_offset_s
         self._is_stepping = False
 
     def start(self, upcalls_fd: int) -> None:
         """Start to serve."""
-        self._loop.add_reader(upcalls_fd, self.take_upcalls)
+        self._loop.add_reader(upcalls_fd, self.handle_upcalls)
         self._loop.add_reader(self._listener.fileno(), self._accept)
         self._waiters.start()
         self._host.workers.start()
@@ -82,7 +82,7 @@ class Pump:
     def stop_serving(self) -> None:
         """Stop accepting clients, nodes and jobs, and remove the public addresses."""
         self._loop.remove_reader(self._listener.fileno())
-        for timer in (self._timer, self._accept_again):
+        for timer in (self._timer, self._accept_timer):
             if timer is not None:
                 timer.cancel()
         self._host.links.stop()
@@ -94,29 +94,29 @@ class Pump:
 
     # -- inputs ---------------------------------------------------------------------
 
-    def step(self, happened: inputs.Input) -> None:
+    def step(self, event: inputs.Input) -> None:
         """Give the core one input, and execute the effects that it returns.
 
         An effect can cause another input at once, for example if a link breaks while it is written to. That
         input waits until the effects before it are executed.
         """
-        self._pending.append(happened)
+        self._pending.append(event)
         if self._is_stepping:
             return
         self._is_stepping = True
-        self._look_at_clock()
+        self._check_clock()
         try:
             while self._pending:
                 for effect in self._node.step(self._loop.time(), self._pending.pop(0)):
-                    carry_out(effect, self._records, self._host)
+                    execute_effect(effect, self._records, self._host)
         finally:
             self._is_stepping = False
         self._set_timer()
 
-    def _look_at_clock(self) -> None:
+    def _check_clock(self) -> None:
         """Notify the core if the wall clock has jumped, because it reports wall-clock times."""
         offset_s = time.time() - self._loop.time()
-        if abs(offset_s - self._wall_offset_s) > CLOCK_SET_S:
+        if abs(offset_s - self._wall_offset_s) > CLOCK_JUMP_S:
             self._wall_offset_s = offset_s
             self._pending.insert(0, inputs.ClockSet(offset_s))
 
@@ -135,7 +135,7 @@ class Pump:
         self.step(inputs.TimeElapsed())
 
     def _accept(self) -> None:
-        for _ in range(ACCEPTS_A_TURN):
+        for _ in range(ACCEPT_BATCH):
             try:
                 connection, _address = self._listener.accept()
             except (BlockingIOError, InterruptedError):
@@ -154,36 +154,36 @@ class Pump:
             except HostError as error:
                 log.error("cannot serve a client: %s", error)
                 continue
-            program = name_program(credentials.pid)
+            program = describe_client(credentials.pid)
             self.step(inputs.ClientConnected(client_id, credentials.pid, credentials.uid, program))
 
     def _pause_accepting(self, error: OSError) -> None:
         """Ignore the listener for a while: without free descriptors it makes the loop spin."""
-        if self._loop.time() >= self._full_again_s:
-            self._full_again_s = self._loop.time() + FULL_AGAIN_S
+        if self._loop.time() >= self._next_accept_log_s:
+            self._next_accept_log_s = self._loop.time() + ACCEPT_LOG_INTERVAL_S
             log.error("cannot accept clients: %s; new ones wait until others disconnect", error.strerror)
         self._loop.remove_reader(self._listener.fileno())
-        self._accept_again = self._loop.call_later(ACCEPT_AGAIN_S, self._resume_accepting)
+        self._accept_timer = self._loop.call_later(ACCEPT_RETRY_S, self._resume_accepting)
 
     def _resume_accepting(self) -> None:
-        self._accept_again = None
+        self._accept_timer = None
         self._loop.add_reader(self._listener.fileno(), self._accept)
 
-    def take_upcalls(self) -> None:
+    def handle_upcalls(self) -> None:
         """Handle what the engine left to Python, in order."""
-        for kind, number, second, data in self._records.take_upcalls():
-            self._take_upcall(kind, number, second, data)
+        for kind, number, second, data in self._records.pop_upcalls():
+            self._handle_upcall(kind, number, second, data)
 
-    def _take_upcall(self, kind: int, number: int, second: int, data: bytes) -> None:
+    def _handle_upcall(self, kind: int, number: int, second: int, data: bytes) -> None:
         match kind:
             case upcalls.CLIENT_CONTROL:
-                self._client_control(number, data)
+                self._handle_client_control(number, data)
             case upcalls.NODE_CONTROL | upcalls.NODE_REPLY | upcalls.KEEPALIVE:
-                self._node_packet(number, data)
+                self._handle_node_packet(number, data)
             case upcalls.MESSAGE if second == SRVID_HEARTBEAT:
-                self._host.guard.hear(number, data)
+                self._host.guard.forward_heartbeat(number, data)
             case upcalls.MESSAGE if second == SRVID_LINK_KEYS:
-                self._host.links.hear_keys(number, data)
+                self._host.links.handle_key_ids(number, data)
             case upcalls.MESSAGE if second == SRVID_PROBE_PATH:
                 self._host.links.path_mtu.check(int.from_bytes(data[:4], "little"))
             case upcalls.MESSAGE:
@@ -191,30 +191,30 @@ class Pump:
             case upcalls.CLIENT_CLOSED:
                 self.step(inputs.ClientGone(number, data.decode(errors="replace")))
             case upcalls.LINK_CLOSED:
-                self._host.links.closed(number, data.decode(errors="replace"))
+                self._host.links.handle_closed(number, data.decode(errors="replace"))
             case upcalls.LOCK_WAIT:
-                self._waiters.want(number, data)
+                self._waiters.request_lock(number, data)
             case upcalls.LOCK_DROPPED:
-                self._waiters.unwant(number, data)
-            case upcalls.COMPLAINT:
+                self._waiters.cancel_request(number, data)
+            case upcalls.FAULT:
                 what, _blank, text = data.decode().partition(" ")
-                self.step(inputs.RecordsComplained(what, number, second, text))
+                self.step(inputs.EngineFaultReported(what, number, second, text))
             case upcalls.REVOKE:
                 key, nodes, buffer = upcalls.unpack_revoke(data)
-                self.step(inputs.RevokeWanted(number, key, buffer, nodes))
+                self.step(inputs.RevokeRequested(number, key, buffer, nodes))
             case upcalls.TRAVERSE_END:
                 self.step(inputs.TraverseEnded(second, number))
             case upcalls.LEASE_LOST:
-                self._host.guard.expired()
+                self._host.guard.on_lease_expired()
             case pollers.BEHIND:
                 self.step(inputs.ClientBehind(number, True))
             case pollers.DRAINED:
-                self._host.workers.drained()
+                self._host.workers.on_drained()
                 self.step(inputs.ClientBehind(number, False))
             case _:
                 raise AssertionError(f"unknown upcall {kind}")
 
-    def _client_control(self, client_id: int, data: bytes) -> None:
+    def _handle_client_control(self, client_id: int, data: bytes) -> None:
         try:
             packet = packets.decode(data)
         except ProtocolError as error:
@@ -223,7 +223,7 @@ class Pump:
         if isinstance(packet, packets.ReqControl):
             self.step(inputs.ClientControlArrived(client_id, packet))
 
-    def _node_packet(self, pnn: int, data: bytes) -> None:
+    def _handle_node_packet(self, pnn: int, data: bytes) -> None:
         try:
             packet = packets.decode(data)
         except ProtocolError as error:

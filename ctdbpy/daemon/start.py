@@ -26,64 +26,64 @@ from typing import Final
 
 import ctdbpy
 from ctdbpy.config.configuration import Configuration, load
-from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.storage import driver_of, failover_cost
-from ctdbpy.config.validation.plausibility import mistakes_of
+from ctdbpy.config.schema.storage import driver_of, failover_delay_note
+from ctdbpy.config.validation.plausibility import configuration_errors
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.node import Node
-from ctdbpy.core.quorum import Agreement, Quorum
+from ctdbpy.core.quorum import Quorum, QuorumConfig
 from ctdbpy.core.state import FoundDatabase, NodeConfig
-from ctdbpy.daemon.addresses import Addresses, AddressHelper, PretendedAddresses
+from ctdbpy.daemon.addresses import AddressBackend, AddressHelper, FakeAddresses
 from ctdbpy.daemon.cluster_lock import ClusterLocks
-from ctdbpy.daemon.databases.forks import Forks
+from ctdbpy.daemon.databases.forks import ForkServerClient
 from ctdbpy.daemon.databases.lock_waiters import LockWaiters
-from ctdbpy.daemon.databases.long_waits import LongWaits
+from ctdbpy.daemon.databases.long_waits import LockWaitMonitor
 from ctdbpy.daemon.databases.records import FileLayout, LocalRecords
-from ctdbpy.daemon.databases.worker_pool import Workers
+from ctdbpy.daemon.databases.worker_pool import WorkerPool
 from ctdbpy.daemon.events.event_socket import EventSocket
-from ctdbpy.daemon.events.runner import DEBUG_LIMIT_S, EventRunner, script_environment
+from ctdbpy.daemon.events.runner import DEBUG_TIMEOUT_S, EventRunner, script_environment
 from ctdbpy.daemon.fencing.devices import FenceDevices
 from ctdbpy.daemon.fencing.disk_heartbeat import DiskHeartbeat
 from ctdbpy.daemon.fencing.fencer import Fencer
-from ctdbpy.daemon.fencing.fences import Fences
-from ctdbpy.daemon.fencing.storage import Storage
+from ctdbpy.daemon.fencing.fences import FenceRunner
+from ctdbpy.daemon.fencing.storage import StorageDriverClient
 from ctdbpy.daemon.files.configuration import (
     ConfigurationFiles,
-    core_nodes,
-    core_public,
-    offer_script_options,
     script_options,
+    to_core_addresses,
+    to_core_nodes,
+    write_script_options,
 )
 from ctdbpy.daemon.files.event_numbers import first_number
 from ctdbpy.daemon.files.history_file import HistoryFile
 from ctdbpy.daemon.files.key_file import KeyFile
 from ctdbpy.daemon.files.known_addresses import KnownAddresses
-from ctdbpy.daemon.files.quorum_file import AgreementFile
+from ctdbpy.daemon.files.quorum_file import QuorumFile
 from ctdbpy.daemon.files.rollback_file import restore_at_start
 from ctdbpy.daemon.guard import Guard
 from ctdbpy.daemon.loop.poller import Poller
 from ctdbpy.daemon.loop.selector import EngineSelector
 from ctdbpy.daemon.loop.tasks import Tasks
 from ctdbpy.daemon.node_host import NodeHost
-from ctdbpy.daemon.processes.spawn import keep_own_build
+from ctdbpy.daemon.processes.spawn import snapshot_package
 from ctdbpy.daemon.pump import Pump
 from ctdbpy.errors import ConfigError, HostError, StoreError
 from ctdbpy.host.files.directories import RUN_MODE, ensure_directories
-from ctdbpy.host.interface_script import skipped_code
+from ctdbpy.host.interface_script import skipped_code_warnings
 from ctdbpy.host.logging.logs import NOTICE, Logs, python_level
 from ctdbpy.host.process.children import Children
-from ctdbpy.host.process.container_init import leave_first_process
+from ctdbpy.host.process.container_init import fork_if_pid_1
 from ctdbpy.host.process.pidfile import PidFile
-from ctdbpy.host.process.realtime import lock_memory, take_precedence
+from ctdbpy.host.process.realtime import lock_memory, set_nice
 from ctdbpy.host.process.sd_notify import Notifier
-from ctdbpy.host.unix_socket import ListeningSocket, also_at
+from ctdbpy.host.unix_socket import ListeningSocket, symlink_socket
 from ctdbpy.host.watchdog import Watchdog, arm
-from ctdbpy.net.heartbeats.udp_socket import bind_datagrams
-from ctdbpy.net.links.listener import listen_as_one_of
-from ctdbpy.net.links.node_links import Links
+from ctdbpy.net.heartbeats.udp_socket import bind_udp_socket
+from ctdbpy.net.links.listener import listen_on_node_address
+from ctdbpy.net.links.node_links import NodeLinks
 from ctdbpy.net.links.tcp_info import unanswered
-from ctdbpy.store.databases import Health, persistent_files, unusable_files
+from ctdbpy.store.databases import HealthDatabase, persistent_files, unusable_files
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, Capability, RunState
 from ctdbpy.wire.srvids import SRVID_HEARTBEAT, SRVID_LINK_KEYS, SRVID_PROBE_PATH
@@ -92,7 +92,7 @@ from ctdbpy.wire.timeouts import LOCK_KEPT_S, pause_allowance_s, watchdog_timeou
 log = logging.getLogger("ctdbpy.daemon")
 
 #: Allocations between garbage collections. A recovery creates thousands of objects that all stay in use.
-_COLLECT_AFTER: Final = 10_000
+_GC_THRESHOLD: Final = 10_000
 
 EXIT_CANNOT_START: Final = 1
 EXIT_SOCKET: Final = 10
@@ -123,7 +123,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     )
     parser.add_argument("--version", action="version", version=f"ctdbpyd {ctdbpy.__version__}")
     options = parser.parse_args(argv)
-    leave_first_process()
+    fork_if_pid_1()
     return run(is_interactive=options.interactive)
 
 
@@ -175,23 +175,23 @@ def _run(
     code = EXIT_CANNOT_START
     try:
         log.info("ctdbpyd %s starting as process %d", ctdbpy.__version__, os.getpid())
-        for line in (*configuration.warnings, *skipped_code(paths.etc, paths.event_scripts)):
+        for line in (*configuration.warnings, *skipped_code_warnings(paths.etc, paths.event_scripts)):
             log.warning("%s", line)
         for line in (*ensure_directories((paths.run,), RUN_MODE), *ensure_directories(paths.databases)):
             log.info("%s", line)
         code = EXIT_PIDFILE
         pidfile = PidFile.acquire(paths.pidfile)
         stack.callback(pidfile.release)
-        stack.callback(keep_own_build((paths.run, paths.state, paths.volatile)))
+        stack.callback(snapshot_package((paths.run, paths.state, paths.volatile)))
         try:
-            offer_script_options(base, configuration)
+            write_script_options(base, configuration)
         except OSError as error:
             raise HostError(f"cannot write '{base.cluster_options}': {error.strerror}") from error
         code = EXIT_SOCKET
         listening = ListeningSocket.listen(paths.socket)
         stack.callback(listening.close)
-        if paths.samba_socket is not None and (trouble := also_at(paths.socket, paths.samba_socket)):
-            log.info("%s", trouble)
+        if paths.samba_socket is not None and (problem := symlink_socket(paths.socket, paths.samba_socket)):
+            log.info("%s", problem)
         event_listening = ListeningSocket.listen(paths.event_socket)
         stack.callback(event_listening.close)
         code = EXIT_CANNOT_START
@@ -200,21 +200,21 @@ def _run(
                 log.log(NOTICE, "%s", note)
         _raise_file_limit()
         if configuration.settings.realtime_scheduling and not paths.test_mode:
-            for outcome in (lock_memory(), take_precedence()):
-                log.log(logging.INFO if outcome.done else logging.WARNING, "%s", outcome.text)
+            for outcome in (lock_memory(), set_nice()):
+                log.log(logging.INFO if outcome.succeeded else logging.WARNING, "%s", outcome.text)
         addresses = {node.pnn: node.address for node in configuration.nodes if not node.deleted}
-        pnn, node_listener = listen_as_one_of(
-            addresses, configuration.port, configuration.settings.node_address, host_has
+        pnn, node_listener = listen_on_node_address(
+            addresses, configuration.port, configuration.settings.node_address, is_local_address
         )
         stack.callback(node_listener.close)
-        KnownAddresses(configuration, pnn).begin()
+        KnownAddresses(configuration, pnn).check_and_save()
     except (HostError, StoreError) as error:
         log.error("%s", error)
         sys.stderr.write(f"{error}\n")
         return code
     if on_started is not None:
         on_started()
-    start = _Start(base, configuration, logs, pnn, is_interactive)
+    daemon = _Daemon(base, configuration, logs, pnn, is_interactive)
     sockets = _Sockets(listening, event_listening, node_listener)
     layout = FileLayout(
         volatile=paths.volatile,
@@ -230,11 +230,11 @@ def _run(
     selector = EngineSelector(poller)
     # Modules stay forever. Without this, every full collection would stop the loop to search them.
     gc.freeze()
-    gc.set_threshold(_COLLECT_AFTER)
+    gc.set_threshold(_GC_THRESHOLD)
     gc.enable()
     try:
         with asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(selector)) as runner:
-            ended = runner.run(start.serve(records, poller, selector, sockets))
+            result = runner.run(daemon.serve(records, poller, selector, sockets))
     except (HostError, StoreError) as error:
         log.error("%s", error)
         sys.stderr.write(f"{error}\n")
@@ -243,8 +243,8 @@ def _run(
         # `on_crash` gets exceptions from within the loop. This one came from outside of it.
         log.critical("defect", exc_info=error)
         return EXIT_DEFECT
-    log.log(NOTICE if ended.code == 0 else logging.ERROR, "ctdbpyd ends: %s", ended.reason)
-    return ended.code
+    log.log(NOTICE if result.code == 0 else logging.ERROR, "ctdbpyd ends: %s", result.reason)
+    return result.code
 
 
 @dataclass(frozen=True, slots=True)
@@ -257,7 +257,7 @@ class _Sockets:
 
 
 @dataclass(frozen=True, slots=True)
-class _Start:
+class _Daemon:
     base: Paths
     configuration: Configuration
     logs: Logs
@@ -290,33 +290,35 @@ class _Start:
 
         version = _version(paths, os.environ)
         began_s = loop.time()
-        notifier = Notifier.take(os.environ)
+        notifier = Notifier.from_environment(os.environ)
         loop.set_exception_handler(on_loop_error)
         tasks = Tasks(on_crash)
-        datagrams = await bind_datagrams(configuration.nodes[self.pnn].address, configuration.port)
+        udp_socket = await bind_udp_socket(configuration.nodes[self.pnn].address, configuration.port)
         children = Children()
-        health = Health(paths.state, self.pnn)
+        health = HealthDatabase(paths.state, self.pnn)
         for path in unusable_files(paths.persistent, self.pnn):
             log.error(
                 "file left alone: %r is named like a database, but its name is not UTF-8 or not printable; "
                 "remove the file, or give it another name",
                 str(path),
             )
-        agreement = AgreementFile(paths.state, self.pnn, configuration.nodes[self.pnn].address)
-        watchdog, watchdog_problem = self._watchdog()
+        quorum_file = QuorumFile(paths.state, self.pnn, configuration.nodes[self.pnn].address)
+        watchdog, watchdog_problem = self._arm_watchdog()
         history = HistoryFile(paths.persistent, self.pnn)
-        config = replace(self._node_config(health, agreement.read(), loop.time()), history=history.read())
+        config = replace(self._node_config(health, quorum_file.read(), loop.time()), history=history.read())
         if watchdog is not None:
             config = replace(config, watchdog_ms=watchdog.timeout_s * 1000)
         node = Node(replace(config, watchdog_problem=watchdog_problem), records)
-        self.logs.use_incident(lambda: _incident(node))
-        self.logs.use_node_names(lambda: {each.pnn: each.name for each in node.state.nodes if each.name})
+        self.logs.set_incident_source(lambda: _incident(node))
+        self.logs.set_node_names_source(
+            lambda: {each.pnn: each.name for each in node.state.nodes if each.name}
+        )
         pump: Pump
-        forks = Forks(children)
-        workers = Workers(
+        forks = ForkServerClient(children)
+        workers = WorkerPool(
             records,
             forks,
-            lambda happened: pump.step(happened),
+            lambda event: pump.step(event),
             log.warning,
             pnn=self.pnn,
             backlog=poller.backlog,
@@ -325,23 +327,23 @@ class _Start:
         guard = Guard(
             self.pnn,
             configuration.port,
-            datagrams,
+            udp_socket,
             poller,
             children,
-            lambda happened: pump.step(happened),
+            lambda event: pump.step(event),
             lambda pnn, data: records.send_message(pnn, SRVID_HEARTBEAT, data),
             realtime=configuration.settings.realtime_scheduling and not paths.test_mode,
             watchdog_fd=watchdog.fd if watchdog is not None else -1,
         )
         records.on_tunables.append(guard.set_limits)
-        addresses = self._addresses(children, guard, lambda happened: pump.step(happened))
-        guard.on_lease.append(addresses.want_lease)
+        addresses = self._make_address_backend(children, guard, lambda event: pump.step(event))
+        guard.on_lease.append(addresses.require_lease)
         waiters = LockWaiters(records, forks, log.warning)
         records.on_detach += [workers.forget, waiters.forget]
         cluster_locks = ClusterLocks(
             configuration.settings.lock or "",
             children,
-            lambda happened: pump.step(happened),
+            lambda event: pump.step(event),
             log.warning,
             tasks.spawn,
             hang_s=configuration.settings.lock_timeout_s,
@@ -352,31 +354,31 @@ class _Start:
         fencer = Fencer(children, realtime=configuration.settings.realtime_scheduling and not paths.test_mode)
         disk = DiskHeartbeat(
             children,
-            lambda happened: pump.step(happened),
+            lambda event: pump.step(event),
             path=configuration.settings.disk_heartbeat,
             threshold=configuration.settings.disk_threshold,
             pnn=self.pnn,
             lease_fd=guard.memory_fd,
             realtime=configuration.settings.realtime_scheduling and not paths.test_mode,
         )
-        storage = Storage(
+        storage = StorageDriverClient(
             children,
-            lambda happened: pump.step(happened),
+            lambda event: pump.step(event),
             tasks.spawn,
             setting=configuration.settings.storage_driver,
             timeout_s=configuration.settings.fence_timeout_s,
-            failover_cost=lambda: failover_cost(
+            failover_cost=lambda: failover_delay_note(
                 configuration.settings.storage_driver,
-                node.state.cluster_lock if node.state.policy.lock_decides else "",
+                node.state.cluster_lock if node.state.policy.lock_is_quorum else "",
             ),
         )
-        fences = Fences(
+        fences = FenceRunner(
             FenceDevices(children, fencer, disk, tasks.spawn, storage),
-            lambda happened: pump.step(happened),
+            lambda event: pump.step(event),
             tasks.spawn,
             may_serve=lambda: poller.has_lease,
         )
-        links = Links(
+        links = NodeLinks(
             sockets.nodes,
             self.pnn,
             configuration.nodes[self.pnn].address,
@@ -384,17 +386,17 @@ class _Start:
             on_connection=poller.add_link,
             on_up=lambda pnn: pump.step(inputs.LinkUp(pnn)),
             on_down=lambda pnn, reason: pump.step(inputs.LinkDown(pnn, reason)),
-            on_states=lambda states: pump.step(inputs.LinksSeen(states)),
+            on_states=lambda states: pump.step(inputs.LinkSecurityChanged(states)),
             close=records.close_link,
             finish=poller.finish_link,
-            tell_keys=lambda pnn, data: records.send_message(pnn, SRVID_LINK_KEYS, data),
+            send_key_ids=lambda pnn, data: records.send_message(pnn, SRVID_LINK_KEYS, data),
             probe=lambda pnn: records.send_keepalive(
                 pnn, version[0] << 16 | version[1], int(loop.time() - began_s)
             ),
             unanswered=lambda link_id: unanswered(poller.link_fd(link_id)),
             link_fd=poller.link_fd,
             ask_to_probe=lambda pnn, suspect: records.send_message(pnn, SRVID_PROBE_PATH, U32.pack(suspect)),
-            on_mtu_fault=lambda pnn, fault: pump.step(inputs.MtuFaultSeen(pnn, fault)),
+            on_mtu_fault=lambda pnn, fault: pump.step(inputs.MtuFaultChanged(pnn, fault)),
             log=log.warning,
             spawn=tasks.spawn,
             only_privileged=configuration.settings.privileged_ports_only,
@@ -405,11 +407,11 @@ class _Start:
             disk.set_limits,
             lambda tunables: notifier.extend_watchdog(pause_allowance_s(tunables["PauseTolerance"])),
         ]
-        events = self._events(children, tasks)
-        long_waits = LongWaits(
+        events = self._make_event_runner(children, tasks)
+        long_waits = LockWaitMonitor(
             lambda: (*waiters.waits(), *workers.waits()),
             configuration.settings.lock_debug_script,
-            lambda argv: events.log_program("lock_debug", argv, DEBUG_LIMIT_S),
+            lambda argv: events.run_and_log("lock_debug", argv, DEBUG_TIMEOUT_S),
             log.warning,
             tasks.spawn,
         )
@@ -419,8 +421,8 @@ class _Start:
         host: NodeHost
         keys = KeyFile(
             self.base.cluster_key,
-            lambda found: host.use_keys(found),
-            lambda happened: pump.step(happened),
+            lambda found: host.set_keys(found),
+            lambda event: pump.step(event),
             links.is_secure,
             tasks.spawn,
         )
@@ -434,7 +436,7 @@ class _Start:
             guard=guard,
             addresses=addresses,
             health=health,
-            agreement=agreement,
+            quorum_file=quorum_file,
             history=history,
             events=events,
             notifier=notifier,
@@ -442,30 +444,30 @@ class _Start:
                 self.base,
                 configuration,
                 self.pnn,
-                events.use_options,
-                lambda setting: loop.call_soon_threadsafe(host.use_link_security, setting),
+                events.set_options,
+                lambda setting: loop.call_soon_threadsafe(host.set_link_security, setting),
                 lambda: node.state.link_states,
             ),
             keys=keys,
             write_log_level=self.logs.set_level,
             version=version[0] << 16 | version[1],
             spawn=tasks.spawn,
-            step=lambda happened: pump.step(happened),
+            step=lambda event: pump.step(event),
             exited=loop.create_future(),
         )
         pump = Pump(node, records, poller, listener=sockets.clients.socket, waiters=waiters, host=host)
         for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, pump.step, inputs.ShutdownAsked(f"signal {number.name}"))
+            loop.add_signal_handler(number, pump.step, inputs.ShutdownRequested(f"signal {number.name}"))
         loop.add_signal_handler(signal.SIGHUP, lambda: log.info("%s", self.logs.reopen()))
         await keys.load()
-        fences.use(dict(configuration.fences))
+        fences.set_levels(dict(configuration.fences))
         pump.start(selector.upcalls_fd)
         disk.start()
         storage.start()
-        keys.begin()
+        keys.report_loaded()
         if notifier.watchdog_s is not None:
             _keep_alive(notifier, notifier.watchdog_s / 2)
-        _ask_for_time(notifier, node)
+        _extend_service_timeout(notifier, node)
         done, _ = await asyncio.wait((host.exited, crashed), return_when=asyncio.FIRST_COMPLETED)
         notifier.stopping("ending")
         pump.stop_serving()
@@ -477,36 +479,36 @@ class _Start:
         disk.stop()
         storage.stop("this daemon ends")
         tasks.cancel_all()
-        for error in await children.end_all(grace_s=0.5):
+        for error in await children.terminate_all(grace_s=0.5):
             log.warning("%s", error)
-        records.end_journals()
-        datagrams.close()
+        records.checkpoint_journals()
+        udp_socket.close()
         health.close()
         return done.pop().result()
 
-    def _watchdog(self) -> tuple[Watchdog | None, str]:
+    def _arm_watchdog(self) -> tuple[Watchdog | None, str]:
         """Arm the watchdog, if there is one. Returns also what is wrong with it."""
         settings = self.configuration.settings
         if settings.watchdog is None:
             return None, ""
         tolerance_s = self.configuration.tunables.pause_tolerance
         try:
-            found = arm(settings.watchdog, watchdog_timeout_s(settings.watchdog_timeout_s, tolerance_s))
+            watchdog = arm(settings.watchdog, watchdog_timeout_s(settings.watchdog_timeout_s, tolerance_s))
         except HostError as error:
             log.error("%s; nodes that lose this one wait until it is fenced in another way", error)
             return None, str(error)
-        log.info("watchdog '%s' resets this host after %d s", settings.watchdog, found.timeout_s)
-        if found.warning:
-            log.warning("%s", found.warning)
-        return found, found.warning
+        log.info("watchdog '%s' resets this host after %d s", settings.watchdog, watchdog.timeout_s)
+        if watchdog.warning:
+            log.warning("%s", watchdog.warning)
+        return watchdog, watchdog.warning
 
-    def _addresses(
+    def _make_address_backend(
         self, children: Children, guard: Guard, on_input: Callable[[inputs.Input], None]
-    ) -> Addresses:
+    ) -> AddressBackend:
         configuration = self.configuration
         if configuration.paths.test_mode:
             names = (name for each in configuration.public_addresses for name in each.interfaces)
-            return PretendedAddresses(names, on_input)
+            return FakeAddresses(names, on_input)
         return AddressHelper(
             children,
             (guard.memory_fd, guard.wake_fd),
@@ -514,7 +516,7 @@ class _Start:
             realtime=configuration.settings.realtime_scheduling,
         )
 
-    def _events(self, children: Children, tasks: Tasks) -> EventRunner:
+    def _make_event_runner(self, children: Children, tasks: Tasks) -> EventRunner:
         paths, settings = self.configuration.paths, self.configuration.settings
         script_level = python_level(settings.script_log_level)
         runner = EventRunner(
@@ -530,13 +532,15 @@ class _Start:
             debug_script=settings.event_debug_script,
             notify_script=paths.notify_script,
             log_script=lambda line: log.log(script_level, "%s", line),
-            log_trouble=log.error,
+            log_error=log.error,
             spawn=tasks.spawn,
         )
-        runner.use_options(script_options(self.configuration.script_options or ()))
+        runner.set_options(script_options(self.configuration.script_options or ()))
         return runner
 
-    def _node_config(self, health: Health, agreement: Agreement | None, now_s: float) -> NodeConfig:
+    def _node_config(
+        self, health: HealthDatabase, quorum_config: QuorumConfig | None, now_s: float
+    ) -> NodeConfig:
         configuration = self.configuration
         settings = configuration.settings
         capabilities = Capability.DEFAULT
@@ -546,26 +550,26 @@ class _Start:
             capabilities &= ~Capability.LMASTER
         return NodeConfig(
             pnn=self.pnn,
-            nodes=core_nodes(configuration.nodes),
+            nodes=to_core_nodes(configuration.nodes),
             tunables=configuration.tunables,
             capabilities=capabilities,
             stopped=settings.start_as_stopped,
             disabled=settings.start_as_disabled,
             cluster_lock=settings.lock or "",
             quorum=Quorum(configuration.quorum.value),
-            agreement=agreement,
+            quorum_config=quorum_config,
             leader_timeout_s=float(settings.leader_timeout_s),
             lock_timeout_s=float(settings.lock_timeout_s),
-            fences=bool(configuration.fences),
+            has_fence_devices=bool(configuration.fences),
             has_storage_driver=bool(driver_of(settings.storage_driver)),
-            mistakes=tuple(mistakes_of(configuration)),
+            errors=tuple(configuration_errors(configuration)),
             databases=tuple(
                 FoundDatabase(name, health.reason(name) or "")
                 for name in persistent_files(configuration.paths.persistent, self.pnn)
             ),
-            public_addresses=core_public(configuration.public_addresses),
+            public_addresses=to_core_addresses(configuration.public_addresses),
             moves_addresses=not settings.failover_disabled,
-            puts_addresses=settings.puts_addresses,
+            manages_interfaces=settings.puts_addresses,
             scripts_first=settings.scripts_first,
             shutdown_wait_s=float(settings.shutdown_failover_timeout_s),
             shutdown_extra_s=float(settings.shutdown_extra_timeout_s),
@@ -583,11 +587,11 @@ class _Start:
 
 def _keep_alive(notifier: Notifier, interval_s: float) -> None:
     """Ping the service manager's watchdog periodically, to show that the event loop runs."""
-    notifier.alive()
+    notifier.ping_watchdog()
     asyncio.get_running_loop().call_later(interval_s, _keep_alive, notifier, interval_s)
 
 
-def _ask_for_time(notifier: Notifier, node: Node) -> None:
+def _extend_service_timeout(notifier: Notifier, node: Node) -> None:
     """Ask the service manager for more time while event scripts run and clients move.
 
     These have timeouts of their own.
@@ -596,7 +600,7 @@ def _ask_for_time(notifier: Notifier, node: Node) -> None:
     """
     if node.state.runstate in (RunState.INIT, RunState.SETUP, RunState.SHUTDOWN):
         notifier.extend_timeout(EXTENSION_S)
-    asyncio.get_running_loop().call_later(EXTENSION_S / 3, _ask_for_time, notifier, node)
+    asyncio.get_running_loop().call_later(EXTENSION_S / 3, _extend_service_timeout, notifier, node)
 
 
 def _incident(node: Node) -> int | None:
@@ -613,7 +617,7 @@ def _raise_file_limit() -> None:
 
 def _version(paths: Paths, environ: Mapping[str, str]) -> tuple[int, int]:
     """Return the version for other nodes. Upstream's tests set CTDB_TEST_SAMBA_VERSION in test mode."""
-    wanted = environ.get("CTDB_TEST_SAMBA_VERSION", "")
-    if paths.test_mode and wanted.isdecimal() and 0 < int(wanted) <= 0xFFFFFFFF:
-        return int(wanted) >> 16, int(wanted) & 0xFFFF
+    override = environ.get("CTDB_TEST_SAMBA_VERSION", "")
+    if paths.test_mode and override.isdecimal() and 0 < int(override) <= 0xFFFFFFFF:
+        return int(override) >> 16, int(override) & 0xFFFF
     return SAMBA_VERSION

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-# The methods of `core.ports.Records`, except those that open files.
+# The methods of `core.ports.RecordEngine`, except those that open files.
 
 from libc.stdint cimport uint32_t
 

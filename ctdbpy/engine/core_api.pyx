@@ -3,7 +3,7 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
 """The record engine's methods for the core: vnnmap, databases, vacuuming, counters.
 
-`core.ports.Records` describes them. The daemon and the simulator add those that need the path of a file.
+`core.ports.RecordEngine` describes them. The daemon and the simulator add those that need the path of a file.
 """
 
 import struct

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 # distutils: language = c++
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
-"""The engine's support for clusters with several sites. `core.ports.Records` describes the methods.
+"""The engine's support for clusters with several sites. `core.ports.RecordEngine` describes the methods.
 
 Source: docs/decisions/020.
 """

@@ -46,7 +46,7 @@ _DEFINITION: Final = re.compile(rf"\b{_FUNCTIONS}\s*\(\s*\)|\bfunction\s+{_FUNCT
 _REMEDY: Final = "move that code to an event script of your own, such as '10.site.script' (docs/events.md)"
 
 
-def skipped_code(etc: Path, scripts: Path) -> Iterator[str]:
+def skipped_code_warnings(etc: Path, scripts: Path) -> Iterator[str]:
     """Yield a warning for each file with code that Samba's daemon would run when an address moves.
 
     etc: the directory with rc.local. scripts: the directory of event scripts.

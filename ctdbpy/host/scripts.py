@@ -18,17 +18,17 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import HostError
-from ctdbpy.host.process.children import Child, Children, Exit
+from ctdbpy.host.process.children import Child, ChildExit, Children
 
 SUFFIX: Final = ".script"
 #: The event protocol reports a whole directory in one packet, which may have 16 MiB.
 SCRIPTS_MAX: Final = 200
 
 #: A reason quotes at most this many characters of a script's output.
-SAID_MAX: Final = 200
+QUOTED_CHARACTERS_MAX: Final = 200
 
 #: If a successful `monitor` script prints a line with this prefix, `ctdbctl status` shows it as a warning.
-TROUBLE: Final = "TROUBLE: "
+TROUBLE_PREFIX: Final = "TROUBLE: "
 
 #: Used instead of a script's name, it stands for all scripts.
 EVERY_SCRIPT: Final = "all"
@@ -39,8 +39,8 @@ _FIRST_ERRNO: Final = 64
 _LAST_ERRNO: Final = 254
 #: Except for these, with which a shell says that a command cannot be executed or does not exist (POSIX, Exit
 #: Status for Commands).
-_OF_THE_SHELL: Final = (126, 127)
-_ANY_X: Final = stat.S_IXUSR | stat.S_IXGRP | stat.S_IXOTH
+_SHELL_STATUSES: Final = (126, 127)
+_EXECUTE_BITS: Final = stat.S_IXUSR | stat.S_IXGRP | stat.S_IXOTH
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ class Script:
 
 
 @dataclass(frozen=True, slots=True)
-class ScriptEnd:
+class ScriptResult:
     """How a script ended. Times are those of the wall clock.
 
     result: 0, an exit status (1 to 63, 126, 127 or 255) or a negative errno. -ENOEXEC means that the script
@@ -76,17 +76,17 @@ class ScriptEnd:
         return self.result not in (0, -errno.ENOEXEC)
 
     @property
-    def troubles(self) -> list[str]:
+    def warnings(self) -> list[str]:
         """The lines that the script has marked with TROUBLE, each with the script's name."""
         lines = self.output.decode(errors="replace").splitlines()
-        marked = (line.removeprefix(TROUBLE) for line in lines if line.startswith(TROUBLE))
-        return [f"{self.name}: {last_words(line)}" for line in marked]
+        marked = (line.removeprefix(TROUBLE_PREFIX) for line in lines if line.startswith(TROUBLE_PREFIX))
+        return [f"{self.name}: {output_tail(line)}" for line in marked]
 
     def __str__(self) -> str:
-        said = last_words(self.output.decode(errors="replace"))
-        return f"{self.name} {self._how()}" + (f": '{said}'" if said else ", and printed nothing")
+        tail = output_tail(self.output.decode(errors="replace"))
+        return f"{self.name} {self._describe_result()}" + (f": '{tail}'" if tail else ", and printed nothing")
 
-    def _how(self) -> str:
+    def _describe_result(self) -> str:
         match self.result:
             case 0:
                 return "succeeded"
@@ -106,13 +106,13 @@ class ScriptEnd:
                 return f"failed with status {number}"
 
 
-def last_words(output: str) -> str:
+def output_tail(output: str) -> str:
     """Join as many of the output's last lines as fit. A long last line is truncated."""
     lines = [" ".join(line.split()) for line in output.splitlines() if line.strip()]
-    said = lines.pop() if lines else ""
-    while lines and len(lines[-1]) + len(said) < SAID_MAX:
-        said = f"{lines.pop()} {said}"
-    return said if len(said) <= SAID_MAX else f"{said[: SAID_MAX - 1]}…"
+    tail = lines.pop() if lines else ""
+    while lines and len(lines[-1]) + len(tail) < QUOTED_CHARACTERS_MAX:
+        tail = f"{lines.pop()} {tail}"
+    return tail if len(tail) <= QUOTED_CHARACTERS_MAX else f"{tail[: QUOTED_CHARACTERS_MAX - 1]}…"
 
 
 def list_scripts(directory: Path) -> tuple[Script, ...]:
@@ -137,7 +137,7 @@ def enable_script(directory: Path, name: str, *, is_enabled: bool) -> None:
     if not _NAME.fullmatch(file) or not stat.S_ISREG(path.lstat().st_mode):
         raise OSError(errno.EINVAL, os.strerror(errno.EINVAL), str(path))
     mode = stat.S_IMODE(path.stat().st_mode)
-    path.chmod(mode | _ANY_X if is_enabled else mode & ~_ANY_X)
+    path.chmod(mode | _EXECUTE_BITS if is_enabled else mode & ~_EXECUTE_BITS)
 
 
 class ScriptsRun:
@@ -156,7 +156,7 @@ class ScriptsRun:
         self._children = children
         self._environ = environ
         self._options = options or {}
-        self.ends: list[ScriptEnd] = []
+        self.results: list[ScriptResult] = []
         self.hung: list[Child] = []
 
     async def run(
@@ -165,41 +165,43 @@ class ScriptsRun:
         arguments: Sequence[str],
         *,
         timeout_s: float,
-        goes_on: bool = False,
+        continue_on_error: bool = False,
     ) -> int:
         """Run the scripts with these arguments. Returns 0, or the result that made the run fail.
 
         timeout_s: for all scripts together. continue_on_error: run the next script even if one fails.
         """
-        until_s = asyncio.get_running_loop().time() + timeout_s
+        deadline_s = asyncio.get_running_loop().time() + timeout_s
         summary = 0
         for script in scripts:
             begin_s = time.time()
-            result, output = await self._run_one(script, arguments, until_s)
+            result, output = await self._run_one(script, arguments, deadline_s)
             if result not in (0, -errno.ETIMEDOUT) and not _is_enabled(script.path):
                 # The administrator has disabled the script while it ran, perhaps together with its service.
                 result = -errno.ENOEXEC
-            end = ScriptEnd(script.name, begin_s, time.time(), result, output)
-            self.ends.append(end)
-            if end.has_failed:
+            script_result = ScriptResult(script.name, begin_s, time.time(), result, output)
+            self.results.append(script_result)
+            if script_result.has_failed:
                 summary = result
-                if not goes_on:
+                if not continue_on_error:
                     break
         return summary
 
-    async def _run_one(self, script: Script, arguments: Sequence[str], until_s: float) -> tuple[int, bytes]:
+    async def _run_one(
+        self, script: Script, arguments: Sequence[str], deadline_s: float
+    ) -> tuple[int, bytes]:
         if not script.is_enabled:
             return -errno.ENOEXEC, b""
         # If the deadline has passed already, always report a timeout, however quick the script is.
-        is_late = asyncio.get_running_loop().time() >= until_s
+        is_late = asyncio.get_running_loop().time() >= deadline_s
         try:
             child = self._children.spawn(
                 [str(script.path), *arguments], environ=self._environ_of(script), collect_output=True
             )
         except HostError as error:
-            return _not_started(script.path, error), b""
+            return _spawn_error_result(script.path, error), b""
         try:
-            async with asyncio.timeout_at(until_s):
+            async with asyncio.timeout_at(deadline_s):
                 exit_ = await child.wait()
         except TimeoutError:
             if child.is_running:
@@ -229,21 +231,21 @@ def _is_enabled(path: Path) -> bool:
         return False
 
 
-def _not_started(path: Path, error: HostError) -> int:
+def _spawn_error_result(path: Path, error: HostError) -> int:
     """Return the result of a script that could not be started. If it is disabled by now: -ENOEXEC."""
     if _is_enabled(path) and isinstance(error.__cause__, OSError) and error.__cause__.errno:
         return -error.__cause__.errno
     return -errno.ENOEXEC
 
 
-def _result(exit_: Exit) -> tuple[int, bytes]:
+def _result(exit_: ChildExit) -> tuple[int, bytes]:
     """Return upstream's result for a script that has ended, and the script's output."""
     if exit_.status is None:
         return -errno.EINTR, exit_.output
     if exit_.status in (126, 127) and exit_.output.startswith(b"setpriv: "):
         # setpriv could not run the script, perhaps because the script's interpreter is missing.
         return -errno.ENOENT if exit_.status == 127 else -errno.ENOEXEC, b""
-    if exit_.status in _OF_THE_SHELL or not _FIRST_ERRNO <= exit_.status <= _LAST_ERRNO:
+    if exit_.status in _SHELL_STATUSES or not _FIRST_ERRNO <= exit_.status <= _LAST_ERRNO:
         return exit_.status, exit_.output
     number = exit_.status - _FIRST_ERRNO
     return -errno.ENOEXEC if number == errno.EACCES else -number, exit_.output

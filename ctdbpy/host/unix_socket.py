@@ -20,7 +20,7 @@ PATH_BYTES_MAX = 107
 BACKLOG = 1024
 """Many smbd processes may connect in one burst; the kernel cuts this to net.core.somaxconn."""
 
-ANSWER_TIMEOUT_S = 2.0
+PROBE_TIMEOUT_S = 2.0
 
 _CREDENTIALS = struct.Struct("iII")
 
@@ -68,7 +68,7 @@ class ListeningSocket:
                 f"cannot listen on '{path}': the path has {length} bytes, the kernel allows "
                 f"{PATH_BYTES_MAX}; choose a shorter one"
             )
-        note = _clear_way(path)
+        note = _remove_stale_socket(path)
         listener = socket.socket(
             socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
         )
@@ -78,7 +78,7 @@ class ListeningSocket:
             result = cls(listener, path, note)
         except OSError as error:
             listener.close()
-            raise HostError(f"cannot listen on '{path}': {_why(error, path)}") from error
+            raise HostError(f"cannot listen on '{path}': {_explain_bind_error(error, path)}") from error
         try:
             listener.listen(BACKLOG)
         except OSError as error:
@@ -98,7 +98,7 @@ class ListeningSocket:
             pass
 
 
-def also_at(path: Path, other: Path) -> str | None:
+def symlink_socket(path: Path, other: Path) -> str | None:
     """Link another path to a socket. Returns why that failed, or None. Keeps a socket that is there."""
     try:
         if other.is_socket() and not other.is_symlink():
@@ -119,14 +119,14 @@ def peer_credentials(connection: socket.socket) -> PeerCredentials:
 
 def _bind(listener: socket.socket, path: Path, mode: int) -> None:
     # The umask sets the mode at creation. With a chmod afterwards, others could connect in between.
-    before = os.umask(0o777 & ~mode)
+    old_umask = os.umask(0o777 & ~mode)
     try:
         listener.bind(str(path))
     finally:
-        os.umask(before)
+        os.umask(old_umask)
 
 
-def _clear_way(path: Path) -> str | None:
+def _remove_stale_socket(path: Path) -> str | None:
     """Remove a stale socket, and return a log line. Raises HostError for anything else at `path`."""
     try:
         status = path.lstat()
@@ -137,7 +137,7 @@ def _clear_way(path: Path) -> str | None:
     if not stat.S_ISSOCK(status.st_mode):
         raise HostError(f"cannot listen on '{path}': it exists and is not a socket; move it away")
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as probe:
-        probe.settimeout(ANSWER_TIMEOUT_S)
+        probe.settimeout(PROBE_TIMEOUT_S)
         try:
             probe.connect(str(path))
         except ConnectionRefusedError:
@@ -159,7 +159,7 @@ def _clear_way(path: Path) -> str | None:
         )
 
 
-def _why(error: OSError, path: Path) -> str:
+def _explain_bind_error(error: OSError, path: Path) -> str:
     match error.errno:
         case errno.ENOENT:
             return f"the directory '{path.parent}' does not exist"

@@ -21,13 +21,13 @@ from typing import Final
 from ctdbpy.errors import HostError
 
 #: The bit in an ioctl's number that means "read". Source: asm/ioctl.h of each architecture.
-_READS: Final = 1 << (
+_IOC_READ: Final = 1 << (
     30 if os.uname().machine.startswith(("ppc", "mips", "sparc", "alpha", "parisc")) else 31
 )
 _SET_TIMEOUT: Final = 0xC0045706
-_GET_TIMEOUT: Final = _READS | 0x45707
+_GET_TIMEOUT: Final = _IOC_READ | 0x45707
 _SET_PRETIMEOUT: Final = 0xC0045708
-_GET_PRETIMEOUT: Final = _READS | 0x45709
+_GET_PRETIMEOUT: Final = _IOC_READ | 0x45709
 #: /dev/watchdog. It stands for the first watchdog, or for IPMI's, which has no number of its own.
 _DEFAULT_DEVICE: Final = os.makedev(10, 130)
 _SYSFS: Final = "/sys"
@@ -56,33 +56,33 @@ def arm(path: str, timeout_s: int) -> Watchdog:
     try:
         fd = os.open(path, os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError as error:
-        why = error.strerror
+        reason = error.strerror
         if error.errno == errno.EBUSY:
-            why = (
+            reason = (
                 "another program uses it, such as systemd (RuntimeWatchdogSec in /etc/systemd/system.conf) "
                 "or the service watchdog"
             )
-        raise HostError(f"cannot use the watchdog '{path}': {why}") from None
+        raise HostError(f"cannot use the watchdog '{path}': {reason}") from None
     if not stat.S_ISCHR(os.fstat(fd).st_mode):
         # `disarm` would overwrite the first byte of a file or a disk.
         os.close(fd)
         raise HostError(f"cannot use the watchdog '{path}': it is not a watchdog device")
     try:
         _clear_pretimeout(fd)
-        found_s = _set_timeout(fd, timeout_s)
+        actual_s = _set_timeout(fd, timeout_s)
     except HostError as error:
         disarm(fd)
         os.close(fd)
         raise HostError(f"cannot use the watchdog '{path}': {error}") from None
     disarm(fd)
-    if not _has_no_way_out(os.fstat(fd).st_rdev):
-        return Watchdog(fd, found_s)
+    if not _has_nowayout(os.fstat(fd).st_rdev):
+        return Watchdog(fd, actual_s)
     # Use it anyway: it is running now, and without it the other nodes could not take over from this one.
     warning = (
-        f"the watchdog '{path}' cannot be stopped, so it resets this host {found_s} s after ctdbpyd has "
+        f"the watchdog '{path}' cannot be stopped, so it resets this host {actual_s} s after ctdbpyd has "
         "ended; load its driver with nowayout=0"
     )
-    return Watchdog(fd, found_s, warning)
+    return Watchdog(fd, actual_s, warning)
 
 
 def disarm(fd: int) -> None:
@@ -97,16 +97,16 @@ def disarm(fd: int) -> None:
 def _clear_pretimeout(fd: int) -> None:
     """A pretimeout makes the kernel panic before the timeout: by default 9 s before, on HPE servers."""
     try:
-        early_s = _ioctl(fd, _GET_PRETIMEOUT)
+        pretimeout_s = _ioctl(fd, _GET_PRETIMEOUT)
     except OSError:
         # The driver has no pretimeout.
         return
-    if early_s:
+    if pretimeout_s:
         with suppress(OSError):
             _ioctl(fd, _SET_PRETIMEOUT, 0)
-            early_s = _ioctl(fd, _GET_PRETIMEOUT)
-    if early_s:
-        raise HostError(f"it keeps its pretimeout of {early_s} s; load its driver without one")
+            pretimeout_s = _ioctl(fd, _GET_PRETIMEOUT)
+    if pretimeout_s:
+        raise HostError(f"it keeps its pretimeout of {pretimeout_s} s; load its driver without one")
 
 
 def _set_timeout(fd: int, timeout_s: int) -> int:
@@ -121,7 +121,7 @@ def _ioctl(fd: int, request: int, value: int = 0) -> int:
     return int(_NUMBER.unpack(fcntl.ioctl(fd, request, _NUMBER.pack(value)))[0])
 
 
-def _has_no_way_out(device: int) -> bool:
+def _has_nowayout(device: int) -> bool:
     """True if sysfs says that this device cannot be stopped once it runs."""
     names = [f"dev/char/{os.major(device)}:{os.minor(device)}"]
     if device == _DEFAULT_DEVICE:

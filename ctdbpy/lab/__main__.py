@@ -23,17 +23,17 @@ _FOREVER_S = 10.0 * 365 * 86400
 def main() -> int:
     """Run one command. An error is printed to stderr as one line, with exit code 1."""
     arguments = _parser().parse_args()
-    deed: Callable[[argparse.Namespace], int] = arguments.action
+    action: Callable[[argparse.Namespace], int] = arguments.action
     try:
-        return deed(arguments)
+        return action(arguments)
     except LabError as error:
         print(f"lab: {error}", file=sys.stderr)
         return 1
 
 
 def _up(arguments: argparse.Namespace) -> int:
-    if wanted := spec.from_options(arguments, arguments.nodes):
-        return _up_stack(arguments, wanted)
+    if stack_spec := spec.from_options(arguments, arguments.nodes):
+        return _up_stack(arguments, stack_spec)
     lab = Lab(arguments.name, arguments.nodes, arguments.clients, stays_up=True)
     cluster = None
     if arguments.flavour in services.FLAVOURS:
@@ -56,11 +56,11 @@ def _up(arguments: argparse.Namespace) -> int:
     return _status(arguments)
 
 
-def _up_stack(arguments: argparse.Namespace, wanted: StackSpec) -> int:
+def _up_stack(arguments: argparse.Namespace, stack_spec: StackSpec) -> int:
     if arguments.flavour == "none" or arguments.remote:
         raise LabError("cannot combine --samba, --fs or --domain with '--flavour none' or --remote")
     stack = Stack(
-        wanted,
+        stack_spec,
         arguments.flavour or "ctdbpy",
         name=arguments.name,
         clients=arguments.clients,
@@ -68,7 +68,7 @@ def _up_stack(arguments: argparse.Namespace, wanted: StackSpec) -> int:
         fencing=arguments.fencing,
     )
     stack.lab.up()
-    print(f"lab: starting {wanted} (up to two minutes)", file=sys.stderr)
+    print(f"lab: starting {stack_spec} (up to two minutes)", file=sys.stderr)
     stack.start()
     _status(arguments)
     print(f"//{stack.addresses[0]}/{stack.share} is open to {stack.user}, password {services.PASSWORD}")
@@ -93,7 +93,7 @@ def _sh(arguments: argparse.Namespace) -> int:
 
 
 def _down(arguments: argparse.Namespace) -> int:
-    names = [place.name for place in state_dirs.every()] if arguments.all else [arguments.name]
+    names = [state_dir.name for state_dir in state_dirs.list_all()] if arguments.all else [arguments.name]
     for name in names:
         Lab.find(name).down()
         print(f"lab '{name}' is down")
@@ -126,16 +126,16 @@ def _sweep(_arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _on_host(deed: Callable[[Lab, argparse.Namespace], None]) -> Callable[[argparse.Namespace], int]:
+def _on_host(action: Callable[[Lab, argparse.Namespace], None]) -> Callable[[argparse.Namespace], int]:
     def run(arguments: argparse.Namespace) -> int:
-        deed(Lab.find(arguments.name), arguments)
+        action(Lab.find(arguments.name), arguments)
         return 0
 
     return run
 
 
-def _with_host(deed: Callable[[Lab, str], None]) -> Callable[[Lab, argparse.Namespace], None]:
-    return lambda lab, arguments: deed(lab, arguments.host)
+def _with_host(action: Callable[[Lab, str], None]) -> Callable[[Lab, argparse.Namespace], None]:
+    return lambda lab, arguments: action(lab, arguments.host)
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -146,9 +146,11 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="./dev lab", description="A cluster of namespaces on this machine.")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
 
-    def add(name: str, deed: Callable[[argparse.Namespace], int], about: str) -> argparse.ArgumentParser:
-        command = commands.add_parser(name, parents=[named], help=about, description=about)
-        command.set_defaults(action=deed)
+    def add(
+        name: str, action: Callable[[argparse.Namespace], int], description: str
+    ) -> argparse.ArgumentParser:
+        command = commands.add_parser(name, parents=[named], help=description, description=description)
+        command.set_defaults(action=action)
         return command
 
     up = add("up", _up, "build a lab of N nodes n0, n1 ... and start a cluster with Samba on it")
@@ -195,8 +197,8 @@ def _parser() -> argparse.ArgumentParser:
         ("freeze", Lab.freeze, "pause a host: stop all its processes"),
         ("thaw", Lab.thaw, "resume a paused host"),
     ]
-    for name, deed, about in simple:
-        command = add(name, _on_host(_with_host(deed)), about)
+    for name, action, description in simple:
+        command = add(name, _on_host(_with_host(action)), description)
         command.add_argument("host", metavar="HOST")
     add("status", _status, "show the hosts")
     down = add("down", _down, "take a lab down and remove all of it")

@@ -23,18 +23,18 @@ from typing import IO, Any
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab.namespaces import kernel, state_dirs
-from ctdbpy.lab.namespaces.state_dirs import ClusterMount, Layout, Place
+from ctdbpy.lab.namespaces.state_dirs import ClusterMount, Layout, StateDir
 
-_BUILD_LIMIT_S = 60.0
+_BUILD_TIMEOUT_S = 60.0
 _SEND_NETWORK = (
     "import os, socket; socket.send_fds(socket.socket(fileno=0), [b'.'], [os.open('/proc/self/ns/net', 0)])"
 )
-_DEED_LIMIT_S = 40.0
+_REQUEST_TIMEOUT_S = 40.0
 DAEMON_LOG = "/var/log/ctdb/log.ctdb"
-_NOTED_LINES = 40
-_END_LIMIT_S = 20.0
+_LOG_TAIL_LINES = 40
+_EXIT_TIMEOUT_S = 20.0
 _SHELL_TIMEOUT_S = 180.0
-_REPEAT_S = 0.3
+_RETRY_S = 0.3
 _MESSAGE_BYTES_MAX = 1 << 17
 _HOST_ENVIRONMENT = {
     "PATH": f"/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:{state_dirs.TOOLS}",
@@ -48,25 +48,25 @@ _serial = itertools.count()
 class HostProcess:
     """A command on a host. When this is closed, or this program exits, it is killed with its group."""
 
-    def __init__(self, host: str, argv: Sequence[str], caller: socket.socket, pid: int) -> None:
+    def __init__(self, host: str, argv: Sequence[str], connection: socket.socket, pid: int) -> None:
         self.host = host
         self.argv = list(argv)
         self.pid = pid
         """The process id as the host sees it."""
         self.returncode: int | None = None
         """As in subprocess; it is also -9 if the host lost its power."""
-        self._caller = caller
+        self._connection = connection
 
     def poll(self) -> int | None:
         """Return the exit code if the command has exited, else None."""
-        if self.returncode is None and select.select([self._caller], [], [], 0)[0]:
+        if self.returncode is None and select.select([self._connection], [], [], 0)[0]:
             self._read_status()
         return self.returncode
 
     def wait(self, *, timeout_s: float) -> int:
         """Wait for the command's end. Raises `LabError` if it does not come within `timeout_s`."""
         if self.returncode is None:
-            if not select.select([self._caller], [], [], timeout_s)[0]:
+            if not select.select([self._connection], [], [], timeout_s)[0]:
                 raise LabError(f"cannot wait longer for {self}: it still runs after {timeout_s:g} s")
             self._read_status()
         assert self.returncode is not None, "a status was read"
@@ -77,26 +77,26 @@ class HostProcess:
         if self.poll() is None:
             # The command may end at this very moment. Then its status can be read.
             with contextlib.suppress(BrokenPipeError):
-                self._caller.send(json.dumps({"signal": int(number)}).encode())
+                self._connection.send(json.dumps({"signal": int(number)}).encode())
 
     def kill(self) -> None:
         """SIGKILL the command and wait until it is gone."""
         self.signal(signal.SIGKILL)
-        self.wait(timeout_s=_END_LIMIT_S)
+        self.wait(timeout_s=_EXIT_TIMEOUT_S)
 
     def close(self) -> None:
         """Disconnect from the command. That kills its group, unless it was started with `stay`."""
-        self._caller.close()
+        self._connection.close()
 
     def _read_status(self) -> None:
         try:
-            message = self._caller.recv(_MESSAGE_BYTES_MAX)
+            message = self._connection.recv(_MESSAGE_BYTES_MAX)
         except ConnectionError:
             message = b""
         self.returncode = (
             os.waitstatus_to_exitcode(json.loads(message)["status"]) if message else -signal.SIGKILL
         )
-        self._caller.close()
+        self._connection.close()
 
     def __str__(self) -> str:
         return f"'{' '.join(self.argv)}' on '{self.host}'"
@@ -128,19 +128,19 @@ class Lab:
         self.layout = Layout(nodes, clients, servers, image, cluster)
         self.stays_up = stays_up
         self._is_on_disk = on_disk
-        self._place: Place | None = None
-        self._keeper: subprocess.Popen[bytes] | None = None
+        self._state_dir: StateDir | None = None
+        self._supervisor: subprocess.Popen[bytes] | None = None
         self._spawned: list[HostProcess] = []
 
     @classmethod
     def find(cls, name: str) -> Lab:
         """Return the lab with this name, which is up already. Raises `LabError` if there is none."""
-        place = state_dirs.find(name)
-        if place is None:
-            known = ", ".join(each.name for each in state_dirs.every()) or "none"
+        state_dir = state_dirs.find(name)
+        if state_dir is None:
+            known = ", ".join(each.name for each in state_dirs.list_all()) or "none"
             raise LabError(f"cannot find lab '{name}': it is not up (labs: {known}; build one with 'up N')")
-        lab = cls(name, **asdict(place.layout()), stays_up=True)
-        lab._place = place
+        lab = cls(name, **asdict(state_dir.layout()), stays_up=True)
+        lab._state_dir = state_dir
         return lab
 
     def __enter__(self) -> Lab:
@@ -150,12 +150,12 @@ class Lab:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if isinstance(error, Exception) and self._place is not None:
+        if isinstance(error, Exception) and self._state_dir is not None:
             # The logs go down with the lab, and a rare failure cannot be explained without them.
             for host in self.nodes:
                 with contextlib.suppress(OSError):
                     lines = self.path(host, DAEMON_LOG).read_text("utf-8", "replace").splitlines()
-                    error.add_note("\n".join([f"The log of '{host}' ends:", *lines[-_NOTED_LINES:]]))
+                    error.add_note("\n".join([f"The log of '{host}' ends:", *lines[-_LOG_TAIL_LINES:]]))
         self.down()
 
     # --- lifecycle --------------------------------------------------------------------------------
@@ -164,20 +164,20 @@ class Lab:
         """Build the lab and boot every host. If that fails, raises `LabError` and leaves nothing behind."""
         if os.geteuid() != 0:
             raise LabError("cannot build a lab: namespaces need root (run it as root)")
-        place = state_dirs.create(self.name, on_disk=self._is_on_disk)
-        place.write_layout(self.layout)
+        state_dir = state_dirs.create(self.name, on_disk=self._is_on_disk)
+        state_dir.write_layout(self.layout)
         ready_read, ready_write = os.pipe()
         argv = [
             sys.executable,
             "-m",
             "ctdbpy.lab.namespaces.supervisor",
-            place.name,
-            str(place.root),
+            state_dir.name,
+            str(state_dir.root),
             "0" if self.stays_up else str(os.getpid()),
             str(ready_write),
         ]
-        with place.keeper_log.open("wb") as log:
-            keeper = subprocess.Popen(
+        with state_dir.supervisor_log.open("wb") as log:
+            supervisor = subprocess.Popen(
                 argv,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -187,10 +187,10 @@ class Lab:
                 start_new_session=True,
             )
         os.close(ready_write)
-        self._keeper = keeper
-        self._place = place
+        self._supervisor = supervisor
+        self._state_dir = state_dir
         try:
-            report = _read_to_end(ready_read, timeout_s=_BUILD_LIMIT_S)
+            report = _read_to_end(ready_read, timeout_s=_BUILD_TIMEOUT_S)
             if report != "ok":
                 raise LabError(f"cannot build lab '{self.name}': {report or 'its supervisor has exited'}")
         except BaseException:
@@ -199,30 +199,30 @@ class Lab:
 
     def down(self) -> None:
         """Take the lab down, and wait until nothing of it is left. Does nothing if it is down already."""
-        place, self._place = self._place, None
-        if place is None:
+        state_dir, self._state_dir = self._state_dir, None
+        if state_dir is None:
             return
         for process in self._spawned:
             process.close()
         self._spawned.clear()
-        if self._keeper is not None:
-            self._keeper.terminate()
+        if self._supervisor is not None:
+            self._supervisor.terminate()
             try:
-                self._keeper.wait(_END_LIMIT_S)
+                self._supervisor.wait(_EXIT_TIMEOUT_S)
             except subprocess.TimeoutExpired:
-                self._keeper.kill()
-                self._keeper.wait(_END_LIMIT_S)
-            self._keeper = None
+                self._supervisor.kill()
+                self._supervisor.wait(_EXIT_TIMEOUT_S)
+            self._supervisor = None
         else:
-            keeping = place.keeping()
-            if keeping is not None and keeping.keeper.is_alive():
-                _ask(place, {"action": "down"})
-                state_dirs.end_keeper(keeping.keeper, patience_s=_END_LIMIT_S)
-        state_dirs.remove(place)
+            ownership = state_dir.ownership()
+            if ownership is not None and ownership.keeper.is_alive():
+                _call_switch(state_dir, {"action": "down"})
+                state_dirs.stop_supervisor(ownership.keeper, timeout_s=_EXIT_TIMEOUT_S)
+        state_dirs.remove(state_dir)
 
     def status(self) -> list[dict[str, Any]]:
         """One row per host: name, power (on, off, frozen), addresses and cuts by side, processes."""
-        rows: list[dict[str, Any]] = self._do("status")
+        rows: list[dict[str, Any]] = self._request("status")
         return rows
 
     # --- commands ---------------------------------------------------------------------------------
@@ -290,20 +290,22 @@ class Lab:
     ) -> HostProcess:
         """Start a command on a host with this stdin, stdout and stderr. The caller has to close it."""
         request = {"argv": list(argv), "env": {**_HOST_ENVIRONMENT, **(env or {})}, "stay": stay}
-        caller = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         try:
-            caller.settimeout(_DEED_LIMIT_S)
-            caller.connect(str(self._up().console(host)))
-            socket.send_fds(caller, [json.dumps(request).encode()], [stream.fileno() for stream in streams])
-            message = caller.recv(_MESSAGE_BYTES_MAX)
+            connection.settimeout(_REQUEST_TIMEOUT_S)
+            connection.connect(str(self._require_up().console(host)))
+            socket.send_fds(
+                connection, [json.dumps(request).encode()], [stream.fileno() for stream in streams]
+            )
+            message = connection.recv(_MESSAGE_BYTES_MAX)
         except OSError as error:
-            caller.close()
+            connection.close()
             raise LabError(f"cannot reach '{host}': {error} (does it exist, and has it power?)") from None
         answer: dict[str, Any] = json.loads(message) if message else {"error": "the host lost its power"}
         if "error" in answer:
-            caller.close()
+            connection.close()
             raise LabError(f"cannot run '{argv[0]}' on '{host}': {answer['error']}")
-        return HostProcess(host, argv, caller, answer["pid"])
+        return HostProcess(host, argv, connection, answer["pid"])
 
     def shell(self, host: str, script: str, *, timeout_s: float = _SHELL_TIMEOUT_S) -> str:
         """Run lines of shell on a host and return their output. Raises `LabError` when one fails."""
@@ -319,14 +321,14 @@ class Lab:
             except LabError:
                 if time.monotonic() >= deadline_s:
                     raise
-            time.sleep(_REPEAT_S)
+            time.sleep(_RETRY_S)
 
     @contextmanager
     def network(self, host: str) -> Iterator[None]:
         """Within the block, new sockets and threads of the calling thread are in a host's network."""
         ours, theirs = socket.socketpair()
         with ours, open(theirs.detach(), "r+b", buffering=0) as line:
-            ours.settimeout(_DEED_LIMIT_S)
+            ours.settimeout(_REQUEST_TIMEOUT_S)
             with closing(self.connect(host, [sys.executable, "-Sc", _SEND_NETWORK], (line, line, line))):
                 (namespace,) = socket.recv_fds(ours, 1, 1)[1]
         with open(namespace, "rb"), open("/proc/thread-self/ns/net", "rb") as before:
@@ -339,10 +341,10 @@ class Lab:
     def path(self, host: str, inside: str) -> Path:
         """Return where a host's own file (`inside`: /etc/…, /run/…, /cluster/…) is seen from outside."""
         if (inside == "/cluster" or inside.startswith("/cluster/")) and self.layout.cluster != "empty":
-            return self._up().cluster / inside[len("/cluster") :].lstrip("/")
-        for part in state_dirs.KEPT_PARTS + state_dirs.LOST_PARTS:
+            return self._require_up().cluster / inside[len("/cluster") :].lstrip("/")
+        for part in state_dirs.PERSISTENT_DIRS + state_dirs.VOLATILE_DIRS:
             if inside == part or inside.startswith(f"{part}/"):
-                return self._up().disk(host) / inside[1:]
+                return self._require_up().disk(host) / inside[1:]
         raise LabError(
             f"cannot find '{inside}' on the disk of '{host}': it is the machine's own, not the host's"
         )
@@ -365,19 +367,19 @@ class Lab:
 
     def power_off(self, host: str) -> None:
         """Kill all processes of the host at once; its peers get no packet. /run and /tmp are lost."""
-        self._do("power-off", host=host)
+        self._request("power-off", host=host)
 
     def power_on(self, host: str) -> None:
         """Boot the host with the disk that it had. Nothing runs on it yet."""
-        self._do("power-on", host=host)
+        self._request("power-on", host=host)
 
     def cut(self, host: str, side: str = "all", *, manner: str = "pulled") -> None:
         """Cut a cable of the host, or all of them. "pulled" drops the carrier, "silent" only the packets."""
-        self._do("cut", host=host, side=side, manner=manner)
+        self._request("cut", host=host, side=side, manner=manner)
 
     def silence(self, host: str, peer: str, side: str = "all") -> None:
         """Drop the host's packets to one peer. The reverse direction and other peers are not affected."""
-        self._do("silence", host=host, peer=peer, side=side)
+        self._request("silence", host=host, peer=peer, side=side)
 
     def delay(
         self,
@@ -394,55 +396,55 @@ class Lab:
         """
         names = hosts if isinstance(hosts, str) else " ".join(hosts)
         numbers = {"ms": str(round_trip_ms), "jitter": str(jitter_ms), "loss": str(loss_percent)}
-        self._do("delay", hosts=names, side=side, **numbers)
+        self._request("delay", hosts=names, side=side, **numbers)
 
     def mend(self, host: str) -> None:
         """Undo all `cut` and `silence` calls for the host."""
-        self._do("mend", host=host)
+        self._request("mend", host=host)
 
     def freeze(self, host: str) -> None:
         """Pause the host: stop all its processes."""
-        self._do("freeze", host=host)
+        self._request("freeze", host=host)
 
     def thaw(self, host: str) -> None:
         """Resume a paused host."""
-        self._do("thaw", host=host)
+        self._request("thaw", host=host)
 
     def pause_cluster_directory(self) -> None:
         """Make every access to /cluster wait, on all nodes. Only for a lab with `cluster="fuse"`."""
-        self._do("pause-cluster")
+        self._request("pause-cluster")
 
     def resume_cluster_directory(self) -> None:
         """Unblock the accesses to /cluster."""
-        self._do("resume-cluster")
+        self._request("resume-cluster")
 
     def limit_disk(self, host: str, megabytes: int) -> None:
         """Give a host without power a separate file system for /var/lib/ctdb, which can then be full."""
-        self._do("limit-disk", host=host, megabytes=str(megabytes))
+        self._request("limit-disk", host=host, megabytes=str(megabytes))
 
     # --- private ----------------------------------------------------------------------------------
 
-    def _up(self) -> Place:
-        if self._place is None:
+    def _require_up(self) -> StateDir:
+        if self._state_dir is None:
             raise LabError(f"cannot use lab '{self.name}': it is not up")
-        return self._place
+        return self._state_dir
 
-    def _do(self, deed: str, **arguments: str) -> Any:
-        return _ask(self._up(), {"action": deed, **arguments})
+    def _request(self, action: str, **arguments: str) -> Any:
+        return _call_switch(self._require_up(), {"action": action, **arguments})
 
 
-def _ask(place: Place, request: Mapping[str, str]) -> Any:
-    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as caller:
-        caller.settimeout(_DEED_LIMIT_S)
+def _call_switch(state_dir: StateDir, request: Mapping[str, str]) -> Any:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
+        connection.settimeout(_REQUEST_TIMEOUT_S)
         try:
-            caller.connect(str(place.control))
-            caller.send(json.dumps(request).encode())
-            message = caller.recv(_MESSAGE_BYTES_MAX)
+            connection.connect(str(state_dir.control))
+            connection.send(json.dumps(request).encode())
+            message = connection.recv(_MESSAGE_BYTES_MAX)
         except OSError as error:
             raise LabError(
-                f"cannot reach the switch of lab '{place.name}': {error} (is the lab up?)"
+                f"cannot reach the switch of lab '{state_dir.name}': {error} (is the lab up?)"
             ) from None
-    answer = json.loads(message) if message else {"error": f"the switch of lab '{place.name}' is gone"}
+    answer = json.loads(message) if message else {"error": f"the switch of lab '{state_dir.name}' is gone"}
     if "error" in answer:
         raise LabError(answer["error"])
     return answer["result"]

@@ -14,35 +14,35 @@ import sys
 
 #: The switch's socket as nodes see it. Clients do not have it.
 SOCKET = "/power/switch"
-DEEDS = ("off", "on", "status")
+ACTIONS = ("off", "on", "status")
 #: The switch may take 20 s to boot a host.
-ANSWER_LIMIT_S = 30.0
+REPLY_TIMEOUT_S = 30.0
 MESSAGE_BYTES_MAX = 4096
 
 
 def main() -> int:
     """Do what the command line asks for."""
-    if len(sys.argv) != 4 or sys.argv[1] not in DEEDS:
-        print(f"usage: power.py {'|'.join(DEEDS)} PNN ADDRESS", file=sys.stderr)
+    if len(sys.argv) != 4 or sys.argv[1] not in ACTIONS:
+        print(f"usage: power.py {'|'.join(ACTIONS)} PNN ADDRESS", file=sys.stderr)
         return 2
-    _program, deed, pnn, address = sys.argv
+    _program, action, pnn, address = sys.argv
     try:
-        answer = _ask(f"{deed} {address}")
+        answer = _call_switch(f"{action} {address}")
     except OSError as error:
         answer = f"its power switch does not answer on '{SOCKET}': {error}"
-    if deed == "status" and answer in ("on", "off"):
+    if action == "status" and answer in ("on", "off"):
         print(answer)
         return 0
-    if answer == deed:
+    if answer == action:
         return 0
     reason = answer or "the switch hung up"
-    print(f"cannot switch node {pnn} ({address}) {deed}: {reason}", file=sys.stderr)
+    print(f"cannot switch node {pnn} ({address}) {action}: {reason}", file=sys.stderr)
     return 1
 
 
-def _ask(request: str) -> str:
+def _call_switch(request: str) -> str:
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as switch:
-        switch.settimeout(ANSWER_LIMIT_S)
+        switch.settimeout(REPLY_TIMEOUT_S)
         switch.connect(SOCKET)
         switch.send(request.encode())
         return switch.recv(MESSAGE_BYTES_MAX).decode(errors="replace")

@@ -33,10 +33,10 @@ PATIENT = {"HeartbeatLimit": 50, "StallLimit": 30000}
 _RUN_DIRECTORIES = ("/run/ctdb", "/run/samba/ctdb")
 _FENCE_PROGRAM = "/etc/ctdb/power.py"
 #: Runs the packaged daemon as its systemd unit does, with a restart one second after a failure.
-_UNIT = "until ctdbpyd; do sleep 1; done"
-_START_LIMIT_S = 180.0
-_STOP_LIMIT_S = 20.0
-_TOOL_LIMIT_S = 120.0
+_RESTART_LOOP = "until ctdbpyd; do sleep 1; done"
+_START_TIMEOUT_S = 180.0
+_STOP_TIMEOUT_S = 20.0
+_TOOL_TIMEOUT_S = 120.0
 _FIRST_UID = 20001
 
 
@@ -102,7 +102,7 @@ class Cluster:
         self._storage_driver = storage_driver
         self._secure = secure
         self._remote = list(remote)
-        self._priority = priority and _may_take_priority()
+        self._priority = priority and _is_realtime_allowed()
         self._is_packaged = lab.layout.image != "/"
         self._packages: dict[str, str] = {}
         self._daemons: dict[str, HostProcess] = {}
@@ -140,7 +140,7 @@ class Cluster:
         sections = configparser.ConfigParser(interpolation=None)
         sections.read_string(self._configuration())
         settings = {name: dict(sections[name]) for name in sections.sections()}
-        whole = {
+        document = {
             "nodes": [
                 {
                     "number": number,
@@ -157,7 +157,7 @@ class Cluster:
         }
         own = self.lab.path(host, "/etc/ctdbpy/cluster.yaml")
         own.parent.mkdir(exist_ok=True)
-        lines = (f"{key}: {json.dumps(value)}\n" for key, value in whole.items() if value)
+        lines = (f"{key}: {json.dumps(value)}\n" for key, value in document.items() if value)
         own.write_text("".join(lines), encoding="ascii")
 
     def _make_key(self, host: str) -> None:
@@ -177,11 +177,11 @@ class Cluster:
 
     def start(self, host: str) -> None:
         """Start the daemon. It is not ready yet when this returns (see `wait_healthy`)."""
-        self.lab.run(host, ["mkdir", "-p", *_RUN_DIRECTORIES], timeout_s=_TOOL_LIMIT_S)
-        self._stale_pids[host] = self._noted_pid(host)
-        argv, environment = self._program(host)
+        self.lab.run(host, ["mkdir", "-p", *_RUN_DIRECTORIES], timeout_s=_TOOL_TIMEOUT_S)
+        self._stale_pids[host] = self._read_pidfile(host)
+        argv, environment = self._daemon_command(host)
         if self.flavour == "debian":
-            self.lab.run(host, argv, timeout_s=_START_LIMIT_S, env=environment)
+            self.lab.run(host, argv, timeout_s=_START_TIMEOUT_S, env=environment)
         else:
             # It stays in the foreground, and writes to stderr until it has opened its log.
             out = self.log(host).with_name("ctdbpyd.out")
@@ -198,14 +198,14 @@ class Cluster:
 
     def start_second(self, host: str) -> subprocess.CompletedProcess[str]:
         """Start another daemon where one runs already, and return what it printed before it gave up."""
-        argv, environment = self._program(host)
-        return self.lab.run(host, argv, timeout_s=_START_LIMIT_S, check=False, env=environment)
+        argv, environment = self._daemon_command(host)
+        return self.lab.run(host, argv, timeout_s=_START_TIMEOUT_S, check=False, env=environment)
 
     def wait_healthy(self, hosts: Sequence[str] | None = None) -> None:
         """Wait until each of `hosts` (default: all members) runs and sees all of them healthy."""
-        wanted = self.hosts if hosts is None else hosts
-        numbers = ",".join(host[1:] for host in wanted)
-        for host in wanted:
+        expected = self.hosts if hosts is None else hosts
+        numbers = ",".join(host[1:] for host in expected)
+        for host in expected:
 
             def looks_healthy(host: str = host) -> bool:
                 self._check_running(host)
@@ -215,7 +215,7 @@ class Cluster:
                 )
 
             try:
-                wait_until(f"'{host}' is healthy", looks_healthy, timeout_s=_START_LIMIT_S, pause_s=0.1)
+                wait_until(f"'{host}' is healthy", looks_healthy, timeout_s=_START_TIMEOUT_S, pause_s=0.1)
             except LabError as error:
                 raise LabError(f"{error}; its log ends:\n{self.log_end(host)}") from None
 
@@ -228,7 +228,7 @@ class Cluster:
     def kill(self, host: str) -> None:
         """SIGKILL the daemon and wait until it is gone."""
         pid = self.pid(host)
-        self.lab.run(host, ["kill", "-KILL", str(pid)], timeout_s=_TOOL_LIMIT_S)
+        self.lab.run(host, ["kill", "-KILL", str(pid)], timeout_s=_TOOL_TIMEOUT_S)
         self.wait_no_daemon(host, pid)
 
     def wait_no_daemon(self, host: str, pid: int) -> None:
@@ -241,41 +241,43 @@ class Cluster:
                 f"the event daemon of '{host}' is gone",
                 lambda: (
                     self.lab.run(
-                        host, ["pgrep", "-x", "ctdb-eventd"], timeout_s=_TOOL_LIMIT_S, check=False
+                        host, ["pgrep", "-x", "ctdb-eventd"], timeout_s=_TOOL_TIMEOUT_S, check=False
                     ).returncode
                 ),
-                timeout_s=_STOP_LIMIT_S,
+                timeout_s=_STOP_TIMEOUT_S,
             )
 
     def wait_gone(self, host: str, pid: int) -> None:
         """Wait until the daemon with this process id is gone."""
         wait_until(
-            f"the daemon of '{host}' is gone", lambda: not _runs(self.lab, host, pid), timeout_s=_STOP_LIMIT_S
+            f"the daemon of '{host}' is gone",
+            lambda: not _is_running(self.lab, host, pid),
+            timeout_s=_STOP_TIMEOUT_S,
         )
 
     # --- queries ----------------------------------------------------------------------------------
 
     def runs(self, host: str) -> bool:
         """Return whether a daemon runs on this host."""
-        pid = self._noted_pid(host)
-        return pid is not None and _runs(self.lab, host, pid)
+        pid = self._read_pidfile(host)
+        return pid is not None and _is_running(self.lab, host, pid)
 
     def tool(
         self, host: str, *arguments: str, check: bool = True, input: str | None = None
     ) -> subprocess.CompletedProcess[str]:
         """Run Debian's `ctdb` tool on a node."""
-        return self.lab.run(host, ["ctdb", *arguments], timeout_s=_TOOL_LIMIT_S, check=check, input=input)
+        return self.lab.run(host, ["ctdb", *arguments], timeout_s=_TOOL_TIMEOUT_S, check=check, input=input)
 
     def leader(self, asked: str) -> str:
         """Return the leader, as one node reports it. Raises `LabError` if there is none."""
-        said = self.tool(asked, "leader").stdout.strip()
-        if not said.isdigit():
-            raise LabError(f"cannot tell who leads: '{asked}' says '{said}'")
-        return f"n{said}"
+        output = self.tool(asked, "leader").stdout.strip()
+        if not output.isdigit():
+            raise LabError(f"cannot tell who leads: '{asked}' says '{output}'")
+        return f"n{output}"
 
     def pid(self, host: str) -> int:
         """Return the daemon's process id as the host sees it. Raises `LabError` if it has no pid file."""
-        pid = self._noted_pid(host)
+        pid = self._read_pidfile(host)
         if pid is None:
             raise LabError(f"cannot find the cluster daemon of '{host}': it has no pid file")
         return pid
@@ -286,8 +288,8 @@ class Cluster:
 
     def log_end(self, host: str, lines: int = 20) -> str:
         """Return the last lines that the daemon has written."""
-        said = [self.log(host), self.log(host).with_name("ctdbpyd.out")]
-        texts = [path.read_text(encoding="utf-8", errors="replace") for path in said if path.exists()]
+        paths = [self.log(host), self.log(host).with_name("ctdbpyd.out")]
+        texts = [path.read_text(encoding="utf-8", errors="replace") for path in paths if path.exists()]
         return "\n".join("\n".join(text.splitlines()[-lines:]) for text in texts)
 
     def differences(self) -> str:
@@ -314,11 +316,11 @@ class Cluster:
         lines = "".join(f"{name}={shlex.quote(value)}\n" for name, value in options.items())
         (etc / "script.options").write_text(lines, encoding="utf-8")
 
-    def _program(self, host: str) -> tuple[list[str], dict[str, str]]:
+    def _daemon_command(self, host: str) -> tuple[list[str], dict[str, str]]:
         if self.flavour == "debian":
             return ["ctdbd"], {}
         if self._is_packaged:
-            return ["sh", "-c", _UNIT], self._environ
+            return ["sh", "-c", _RESTART_LOOP], self._environ
         package = self._packages.get(host) or str(Path(__file__).resolve().parents[2])
         return [sys.executable, "-m", "ctdbpy.daemon"], {"PYTHONPATH": package, **self._environ}
 
@@ -341,7 +343,7 @@ class Cluster:
             + (f"[legacy]\n{legacy}" if legacy else "")
         )
 
-    def _noted_pid(self, host: str) -> int | None:
+    def _read_pidfile(self, host: str) -> int | None:
         for directory in _RUN_DIRECTORIES:
             with contextlib.suppress(FileNotFoundError, ValueError):
                 return int(self.lab.path(host, f"{directory}/ctdbd.pid").read_text(encoding="ascii"))
@@ -352,8 +354,8 @@ class Cluster:
         daemon = self._daemons.get(host)
         if daemon is not None and daemon.poll() is not None:
             raise LabError(f"cannot wait for the daemon of '{host}': it ended, exit code {daemon.returncode}")
-        pid = self._noted_pid(host)
-        if pid is not None and pid != self._stale_pids.get(host) and not _runs(self.lab, host, pid):
+        pid = self._read_pidfile(host)
+        if pid is not None and pid != self._stale_pids.get(host) and not _is_running(self.lab, host, pid):
             raise LabError(f"cannot wait for the daemon of '{host}': process {pid} is gone")
 
 
@@ -382,21 +384,21 @@ class Samba:
         uid = str(_FIRST_UID + self._users)
         for host in self.lab.nodes:
             add = ["useradd", "--no-create-home", "--uid", uid, name]
-            self.lab.run(host, add, timeout_s=_TOOL_LIMIT_S)
-        given = f"{password}\n{password}\n"
+            self.lab.run(host, add, timeout_s=_TOOL_TIMEOUT_S)
+        stdin = f"{password}\n{password}\n"
         add = ["pdbedit", "--create", "--password-from-stdin", "--user", name]
-        self.lab.run(self.lab.nodes[0], add, timeout_s=_TOOL_LIMIT_S, input=given)
+        self.lab.run(self.lab.nodes[0], add, timeout_s=_TOOL_TIMEOUT_S, input=stdin)
 
     def start(self, host: str) -> None:
         """Start smbd and wait until it takes connections."""
-        self.lab.run(host, ["mkdir", "-p", "/run/samba"], timeout_s=_TOOL_LIMIT_S)
-        self.lab.run(host, ["smbd", "-D"], timeout_s=_START_LIMIT_S)
+        self.lab.run(host, ["mkdir", "-p", "/run/samba"], timeout_s=_TOOL_TIMEOUT_S)
+        self.lab.run(host, ["smbd", "-D"], timeout_s=_START_TIMEOUT_S)
         probe = ["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/445"]
         try:
             wait_until(
                 f"smbd on '{host}' takes connections",
-                lambda: self.lab.run(host, probe, timeout_s=_TOOL_LIMIT_S, check=False).returncode == 0,
-                timeout_s=_START_LIMIT_S,
+                lambda: self.lab.run(host, probe, timeout_s=_TOOL_TIMEOUT_S, check=False).returncode == 0,
+                timeout_s=_START_TIMEOUT_S,
             )
         except LabError as error:
             raise LabError(f"{error}; its log ends:\n{self.log_end(host)}") from None
@@ -404,9 +406,11 @@ class Samba:
     def stop(self, host: str) -> None:
         """Stop smbd with all its children and wait until it is gone."""
         pid = self.pid(host)
-        self.lab.run(host, ["kill", "-TERM", str(pid)], timeout_s=_TOOL_LIMIT_S)
+        self.lab.run(host, ["kill", "-TERM", str(pid)], timeout_s=_TOOL_TIMEOUT_S)
         wait_until(
-            f"smbd on '{host}' is gone", lambda: not _runs(self.lab, host, pid), timeout_s=_STOP_LIMIT_S
+            f"smbd on '{host}' is gone",
+            lambda: not _is_running(self.lab, host, pid),
+            timeout_s=_STOP_TIMEOUT_S,
         )
 
     def pid(self, host: str) -> int:
@@ -445,7 +449,7 @@ class Samba:
 
 
 @functools.cache
-def _may_take_priority() -> bool:
+def _is_realtime_allowed() -> bool:
     """Return whether real-time scheduling is allowed. A container's root may lack that right.
 
     Debian's ctdbd ends if it cannot have it.
@@ -454,7 +458,7 @@ def _may_take_priority() -> bool:
     return subprocess.run([sys.executable, "-c", probe], capture_output=True, check=False).returncode == 0
 
 
-def _runs(lab: Lab, host: str, pid: int) -> bool:
+def _is_running(lab: Lab, host: str, pid: int) -> bool:
     """Return whether a process runs. A dead one that has not been reaped does not count."""
-    state = lab.run(host, ["ps", "-o", "stat=", "-p", str(pid)], timeout_s=_TOOL_LIMIT_S, check=False)
+    state = lab.run(host, ["ps", "-o", "stat=", "-p", str(pid)], timeout_s=_TOOL_TIMEOUT_S, check=False)
     return state.stdout.strip()[:1] not in ("", "Z")

@@ -17,41 +17,48 @@ from typing import Final
 
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.runtime import checks
-from ctdbpy.services.runtime.event import SERVICES, Event
+from ctdbpy.services.runtime.event import SERVICES, ScriptEvent
 
 #: The `monitor` of these services is a health check. The others also configure the node there, so any error
 #: fails the event.
-_CHECKED: Final = ("dcerpcd", "multipath", "netbios", "nfs", "samba", "system", "winbind")
+_HEALTH_CHECKED: Final = ("dcerpcd", "multipath", "netbios", "nfs", "samba", "system", "winbind")
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one event. Returns the exit status."""
-    words = list(sys.argv[1:] if argv is None else argv)
-    if len(words) < 2 or words[0] not in SERVICES:
+    args = list(sys.argv[1:] if argv is None else argv)
+    if len(args) < 2 or args[0] not in SERVICES:
         print(f"usage: ctdbpy.services {{{','.join(SERVICES)}}} EVENT [ARGUMENTS]")
         return 1
-    name, event, *arguments = words
-    happened = Event.from_environment(event, arguments, os.environ)
-    happened = replace(happened, announce=lambda line: print(line, flush=True))
+    name, event, *arguments = args
+    script_event = ScriptEvent.from_environment(event, arguments, os.environ)
+    script_event = replace(script_event, print_now=lambda line: print(line, flush=True))
     failure: CtdbpyError | None = None
     try:
         with ExitStack() as stack:
-            if event == "monitor" and name in _CHECKED:
-                stack.enter_context(checks.checking(happened))
+            if event == "monitor" and name in _HEALTH_CHECKED:
+                stack.enter_context(checks.tolerate_check_errors(script_event))
                 # An earlier event may hang, for example in a configuration file on the cluster file system.
                 with (
-                    checks.checking(happened),
-                    checks.waiting(happened, lambda: "an earlier check that hangs"),
+                    checks.tolerate_check_errors(script_event),
+                    checks.report_long_wait(script_event, lambda: "an earlier check that hangs"),
                 ):
-                    stack.enter_context(checks.locked(happened.keep("monitor") / name))
-            importlib.import_module(SERVICES[name]).run(happened)
+                    stack.enter_context(checks.locked(script_event.state_dir("monitor") / name))
+            importlib.import_module(SERVICES[name]).run(script_event)
     except CtdbpyError as error:
         failure = error
     except OSError as error:
         failure = ServiceError(f"cannot handle event '{event}' for '{name}': {error}")
     # The prefix repeats TROUBLE in host/scripts.py. Importing it would load asyncio in every event.
-    troubles = (f"TROUBLE: {' '.join(each.split())}" for each in dict.fromkeys(happened.troubles))
-    for line in (*happened.answers, *happened.warnings, *troubles, *([failure] if failure else [])):
+    status_lines = (
+        f"TROUBLE: {' '.join(each.split())}" for each in dict.fromkeys(script_event.status_warnings)
+    )
+    for line in (
+        *script_event.output,
+        *script_event.warnings,
+        *status_lines,
+        *([failure] if failure else []),
+    ):
         print(line)
     return 1 if failure else 0
 

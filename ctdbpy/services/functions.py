@@ -13,18 +13,18 @@ import shlex
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import configured
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 
-def run(event: Event) -> None:
+def run(event: ScriptEvent) -> None:
     """Run one function. Raises ServiceError."""
     match event.name, event.arguments:
         case "directories", ():
             paths = configured.paths(event)
             for name, value in zip(("", "_PERSISTENT", "_STATE"), paths.databases, strict=True):
-                event.answers.append(f"CTDB_DBDIR{name}={shlex.quote(str(value))}")
+                event.output.append(f"CTDB_DBDIR{name}={shlex.quote(str(value))}")
         case "setting", (section, option):
-            event.answers.append(_setting(event, section, option))
+            event.output.append(_setting(event, section, option))
         case "kill-connections", (address,):
             # Imported here, because only two of the functions need it.
             from ctdbpy.services.runtime import connections
@@ -40,7 +40,7 @@ def run(event: Event) -> None:
             )
 
 
-def _setting(event: Event, section: str, option: str) -> str:
+def _setting(event: ScriptEvent, section: str, option: str) -> str:
     paths = configured.paths(event)
     settings = configured.settings(event)
     match section, option:

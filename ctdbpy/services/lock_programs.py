@@ -31,15 +31,15 @@ CONTENDED: Final = "1"
 FAILED: Final = "3"
 
 #: How often to check that the lock file was not removed or replaced.
-CHECK_S: Final = 5.0
+CHECK_INTERVAL_S: Final = 5.0
 #: RADOS drops a lock that was not renewed for this time. The command line can give another one.
 DURATION_S: Final = 10
 #: Without a renewal, exit after this fraction of the duration, so that the daemon can stop serving first.
-TRUSTED_SHARE: Final = 0.9
+SAFE_FRACTION: Final = 0.9
 #: How long Ceph may take for its first answer.
-CONNECT_S: Final = 30.0
+CONNECT_TIMEOUT_S: Final = 30.0
 
-_RENEWED: Final = 1  # LIBRADOS_LOCK_FLAG_RENEW
+_FLAG_RENEW: Final = 1  # LIBRADOS_LOCK_FLAG_RENEW
 _LOCK: Final = "ctdb_reclock_mutex"
 
 
@@ -47,7 +47,7 @@ class Contended(Exception):
     """Another node holds the lock."""
 
 
-class Failure(Exception):
+class LockError(Exception):
     """The lock cannot be taken, or was lost."""
 
 
@@ -60,9 +60,9 @@ Renewal = tuple[float, Callable[[], None]]
 def hold_file(path: str) -> Iterator[Renewal]:
     """Hold an fcntl lock on the file's first byte, as both daemons do. Raises Contended and LockError."""
     try:
-        fd = lock_helper.take(path)
-    except lock_helper.Failure as failure:
-        raise Failure(str(failure)) from None
+        fd = lock_helper.acquire(path)
+    except lock_helper.LockFileError as failure:
+        raise LockError(str(failure)) from None
     if fd is None:
         raise Contended
     status = os.fstat(fd)
@@ -72,11 +72,11 @@ def hold_file(path: str) -> Iterator[Renewal]:
         try:
             found = os.stat(path)
         except OSError as error:
-            raise Failure(f"lock file '{path}' is lost: {error.strerror}") from None
+            raise LockError(f"lock file '{path}' is lost: {error.strerror}") from None
         if (found.st_dev, found.st_ino) != (status.st_dev, status.st_ino):
-            raise Failure(f"lock file '{path}' is another file now: the locked one was removed or replaced")
+            raise LockError(f"lock file '{path}' is another file now: the locked one was removed or replaced")
 
-    yield CHECK_S, check
+    yield CHECK_INTERVAL_S, check
 
 
 class _Deadline:
@@ -92,15 +92,15 @@ class _Deadline:
             self._timer.cancel()
         if in_s is not None:
             if in_s <= 0:
-                self._end()
-            self._timer = threading.Timer(in_s, self._end)
+                self._exit()
+            self._timer = threading.Timer(in_s, self._exit)
             self._timer.daemon = True
             self._timer.start()
 
-    def _end(self) -> None:
+    def _exit(self) -> None:
         try:
             sys.stderr.write(f"{self._text}\n")
-            _say(FAILED)
+            _write_status(FAILED)
         finally:
             os._exit(1)
 
@@ -116,31 +116,31 @@ def hold_object(
     try:
         rados: Any = importlib.import_module("rados")
     except ImportError:
-        raise Failure("cannot talk to Ceph: Python has no module 'rados'; install python3-rados") from None
+        raise LockError("cannot talk to Ceph: Python has no module 'rados'; install python3-rados") from None
     deadline = _Deadline(f"cannot lock RADOS object '{name}' of pool '{pool}': Ceph does not answer in time")
-    deadline.set(CONNECT_S)
+    deadline.set(CONNECT_TIMEOUT_S)
     try:
         with (
             rados.Rados(name=user, clustername=cluster, conffile="") as connection,
-            connection.open_ioctx(pool) as objects,
+            connection.open_ioctx(pool) as ioctx,
         ):
-            objects.set_namespace(namespace)
+            ioctx.set_namespace(namespace)
 
             def lock(flags: int) -> None:
-                duration, asked_s = duration_s or None, time.monotonic()
-                objects.lock_exclusive(name, _LOCK, _LOCK, "CTDB cluster lock", duration, flags)
-                deadline.set(asked_s + duration * TRUSTED_SHARE - time.monotonic() if duration else None)
+                duration, requested_s = duration_s or None, time.monotonic()
+                ioctx.lock_exclusive(name, _LOCK, _LOCK, "CTDB cluster lock", duration, flags)
+                deadline.set(requested_s + duration * SAFE_FRACTION - time.monotonic() if duration else None)
 
             try:
                 lock(0)
             except (rados.ObjectExists, rados.ObjectBusy):
                 raise Contended from None
             try:
-                yield (duration_s / 4 or CHECK_S), lambda: lock(_RENEWED)
+                yield (duration_s / 4 or CHECK_INTERVAL_S), lambda: lock(_FLAG_RENEW)
             finally:
-                objects.unlock(name, _LOCK, _LOCK)
+                ioctx.unlock(name, _LOCK, _LOCK)
     except rados.Error as error:
-        raise Failure(f"cannot lock RADOS object '{name}' of pool '{pool}': {error}") from None
+        raise LockError(f"cannot lock RADOS object '{name}' of pool '{pool}': {error}") from None
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -149,43 +149,43 @@ def main(argv: Sequence[str] | None = None) -> int:
     if parent == 1:
         # The parent is now process 1, so the daemon that wanted the lock has exited.
         return 1
-    ended = os.pidfd_open(parent)
-    told, telling = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-    signal.set_wakeup_fd(telling)
+    parent_pidfd = os.pidfd_open(parent)
+    wakeup_read, wakeup_write = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    signal.set_wakeup_fd(wakeup_write)
     signal.signal(signal.SIGTERM, lambda _number, _frame: None)
     try:
-        with _lock_of(list(sys.argv[1:] if argv is None else argv)) as (interval_s, renew):
-            _say(HELD)
-            while not select.select([ended, told], [], [], interval_s)[0]:
+        with _lock_from_args(list(sys.argv[1:] if argv is None else argv)) as (interval_s, renew):
+            _write_status(HELD)
+            while not select.select([parent_pidfd, wakeup_read], [], [], interval_s)[0]:
                 renew()
     except Contended:
-        _say(CONTENDED)
-    except Failure as failure:
+        _write_status(CONTENDED)
+    except LockError as failure:
         sys.stderr.write(f"{failure}\n")
-        _say(FAILED)
+        _write_status(FAILED)
         return 1
     return 0
 
 
-def _lock_of(words: list[str]) -> Any:
+def _lock_from_args(args: list[str]) -> Any:
     try:
         # As in upstream's programs, options come last.
-        given, (kind, *rest) = getopt.gnu_getopt(words, "n:R")
+        option_pairs, (kind, *rest) = getopt.gnu_getopt(args, "n:R")
         match kind, rest:
             case "fcntl", [path, *_interval]:
                 return hold_file(path)
             case "rados", [cluster, user, pool, name, *duration]:
-                options = dict(given)
+                options = dict(option_pairs)
                 duration_s = int(duration[0]) if duration else DURATION_S
                 return hold_object(cluster, user, pool, name, duration_s, options.get("-n", ""))
             case _:
                 pass  # wrong usage, see below
     except (getopt.GetoptError, ValueError):
         pass
-    raise Failure("usage: fcntl FILE | rados CLUSTER USER POOL OBJECT [SECONDS] [-n NAMESPACE] [-R]")
+    raise LockError("usage: fcntl FILE | rados CLUSTER USER POOL OBJECT [SECONDS] [-n NAMESPACE] [-R]")
 
 
-def _say(status: str) -> None:
+def _write_status(status: str) -> None:
     sys.stdout.write(status)
     sys.stdout.flush()
 

@@ -42,37 +42,37 @@ COROSYNC: Final = Path("/etc/corosync/corosync.conf")
 ON: Final = 0
 OFF: Final = 2
 
-_ASK_LIMIT_S: Final = 10.0
+_QUERY_TIMEOUT_S: Final = 10.0
 #: Ample for any fence device. The daemon kills this program sooner if the node's device has a shorter
 #: timeout.
-_FENCE_LIMIT_S: Final = 600
-_PAUSE_S: Final = 0.3
+_FENCE_TIMEOUT_S: Final = 600
+_POLL_INTERVAL_S: Final = 0.3
 #: Clocks of nodes differ, and Pacemaker may have fenced the node before ctdbpyd noticed that it was gone.
 _SKEW_S: Final = 5.0
 #: These actions cut the power at least for a moment.
-_DEADLY: Final = ("off", "reboot")
+_POWER_ACTIONS: Final = ("off", "reboot")
 _BLOCK: Final = re.compile(r"\bnode\s*\{([^{}]*)\}")
 _PAIR: Final = re.compile(r"^\s*(\w+)\s*:\s*(\S+)", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
-class Fencing:
+class FenceEvent:
     """A node that Pacemaker has fenced, and when."""
 
     target: str
-    done_s: float
+    completed_s: float
 
 
 @dataclass(frozen=True, slots=True)
-class View:
+class PacemakerStatus:
     """The cluster as crm_mon reports it. nodes: by name, whether a node is online."""
 
     nodes: dict[str, bool]
-    decides: bool
-    fenced: tuple[Fencing, ...] = ()
+    is_stonith_enabled: bool
+    fenced: tuple[FenceEvent, ...] = ()
 
 
-def parse_view(text: str) -> View:
+def parse_status(text: str) -> PacemakerStatus:
     """Parse the output of `crm_mon --output-as=xml`. Raises ServiceError."""
     try:
         root = ElementTree.fromstring(text)
@@ -80,71 +80,73 @@ def parse_view(text: str) -> View:
         raise ServiceError(f"cannot read the answer of crm_mon: {error}") from None
     status = root.find("status")
     if status is None or status.get("code") != "0":
-        said = [each.text or "" for each in root.iterfind("status/errors/error")]
-        reason = said[0].removeprefix("error: ") if said else "it gives no reason"
+        output = [each.text or "" for each in root.iterfind("status/errors/error")]
+        reason = output[0].removeprefix("error: ") if output else "it gives no reason"
         raise ServiceError(f"cannot ask Pacemaker: {reason}")
     options = root.find("summary/cluster_options")
-    return View(
+    return PacemakerStatus(
         {each.get("name", ""): each.get("online") == "true" for each in root.iterfind("nodes/node")},
         options is None or options.get("stonith-enabled") != "false",
-        tuple(_fencings(root.iterfind("fence_history/fence_event"))),
+        tuple(_parse_fence_events(root.iterfind("fence_history/fence_event"))),
     )
 
 
-def look() -> View:
+def query_status() -> PacemakerStatus:
     """Ask Pacemaker on this host. Raises ServiceError."""
     argv = ["crm_mon", "--one-shot", "--output-as=xml", "--fence-history=3"]
-    return parse_view(commands.run(argv, timeout_s=_ASK_LIMIT_S, check=False).output)
+    return parse_status(commands.run(argv, timeout_s=_QUERY_TIMEOUT_S, check=False).output)
 
 
-def pick_name(view: View, pnn: int, names: Iterable[str]) -> str:
+def find_node_name(cluster: PacemakerStatus, pnn: int, names: Iterable[str]) -> str:
     """The name under which Pacemaker knows a node. Raises ServiceError."""
-    known = {each.lower(): each for each in view.nodes}
+    known = {each.lower(): each for each in cluster.nodes}
     names = [each for each in names if each]
     for name in names:
         if (found := known.get(name.lower()) or known.get(name.lower().partition(".")[0])) is not None:
             return found
     raise ServiceError(
-        f"cannot find node {pnn} in Pacemaker, which has {', '.join(view.nodes) or 'no nodes'}: give it the "
+        f"cannot find node {pnn} in Pacemaker, which has {', '.join(cluster.nodes) or 'no nodes'}: give it the "
         "same name in cluster.yaml"
     )
 
 
-def was_fenced(view: View, name: str, lost_s: float) -> bool:
+def was_fenced(cluster: PacemakerStatus, name: str, lost_s: float) -> bool:
     """Whether Pacemaker has fenced the node since it was lost, and not at an earlier time."""
-    return any(each.target == name and each.done_s >= lost_s - _SKEW_S for each in view.fenced)
+    return any(each.target == name and each.completed_s >= lost_s - _SKEW_S for each in cluster.fenced)
 
 
 def corosync_names(text: str, address: str) -> Iterator[str]:
     """The names of the node with this address in corosync.conf."""
     for block in _BLOCK.findall(text):
-        facts = dict(_PAIR.findall(block))
-        if address in [value for key, value in facts.items() if key.endswith("_addr")]:
-            yield facts.get("name", "")
+        values = dict(_PAIR.findall(block))
+        if address in [value for key, value in values.items() if key.endswith("_addr")]:
+            yield values.get("name", "")
 
 
 def main(argv: Sequence[str]) -> int:
     """Run as a fence command."""
     try:
-        way, deed, pnn, address = argv
-        if way not in ("wait", "fence") or deed not in ("off", "status"):
+        mode, action, pnn, address = argv
+        if mode not in ("wait", "fence") or action not in ("off", "status"):
             raise ValueError
         number = int(pnn)
     except ValueError:
         sys.stderr.write("usage: ctdb_wait_for_pacemaker|ctdb_fence_with_pacemaker off|status PNN ADDRESS\n")
         return 1
     try:
-        lost_s, names = _known(number)
-        view = look()
-        names += (*corosync_names(_text(COROSYNC), address), _host_name(address))
-        name = pick_name(view, number, names)
-        if view.decides != (way == "wait"):
-            raise ServiceError(_WRONG_SIDE[way])
-        if deed == "status":
-            return _status(view, name, is_lost=lost_s is not None)
-        if way == "fence":
-            limit = ["--timeout", str(_FENCE_LIMIT_S)]
-            commands.run(["stonith_admin", "--fence", name, *limit], timeout_s=_FENCE_LIMIT_S + _ASK_LIMIT_S)
+        lost_s, names = _query_daemon(number)
+        cluster = query_status()
+        names += (*corosync_names(_read_text(COROSYNC), address), _host_name(address))
+        name = find_node_name(cluster, number, names)
+        if cluster.is_stonith_enabled != (mode == "wait"):
+            raise ServiceError(_WRONG_MODE_ERRORS[mode])
+        if action == "status":
+            return _power_status(cluster, name, is_lost=lost_s is not None)
+        if mode == "fence":
+            limit = ["--timeout", str(_FENCE_TIMEOUT_S)]
+            commands.run(
+                ["stonith_admin", "--fence", name, *limit], timeout_s=_FENCE_TIMEOUT_S + _QUERY_TIMEOUT_S
+            )
         else:
             _wait(name, time.time() if lost_s is None else lost_s)
     except CtdbpyError as error:
@@ -153,7 +155,7 @@ def main(argv: Sequence[str]) -> int:
     return 0
 
 
-_WRONG_SIDE: Final = {
+_WRONG_MODE_ERRORS: Final = {
     "wait": "cannot wait for Pacemaker: it fences no nodes (stonith-enabled=false); switch that on, or let "
     "ctdbpyd decide with ctdb_fence_with_pacemaker",
     "fence": "cannot fence with Pacemaker: it decides itself which nodes are fenced; set "
@@ -161,25 +163,27 @@ _WRONG_SIDE: Final = {
 }
 
 
-def _status(view: View, name: str, *, is_lost: bool) -> int:
-    if not view.nodes[name]:
+def _power_status(cluster: PacemakerStatus, name: str, *, is_lost: bool) -> int:
+    if not cluster.nodes[name]:
         if is_lost:
             return OFF
         raise ServiceError(f"cannot rely on Pacemaker for '{name}': Pacemaker does not run there")
     # stonith_admin exits with 0 even if there is no device.
-    said = commands.run(["stonith_admin", "--list", name, "--output-as=xml"], timeout_s=_ASK_LIMIT_S).output
-    if "<item" not in said:
+    output = commands.run(
+        ["stonith_admin", "--list", name, "--output-as=xml"], timeout_s=_QUERY_TIMEOUT_S
+    ).output
+    if "<item" not in output:
         raise ServiceError(f"cannot rely on Pacemaker for '{name}': it has no fence device for this node")
     return ON
 
 
 def _wait(name: str, lost_s: float) -> None:
     """Wait until Pacemaker has fenced the node. The daemon kills this program when it takes too long."""
-    while not was_fenced(look(), name, lost_s):
-        select.select([], [], [], _PAUSE_S)
+    while not was_fenced(query_status(), name, lost_s):
+        select.select([], [], [], _POLL_INTERVAL_S)
 
 
-def _known(pnn: int) -> tuple[float | None, list[str]]:
+def _query_daemon(pnn: int) -> tuple[float | None, list[str]]:
     """What this host's daemon knows about a node: since when it is lost (None: it is not), and its name."""
     with Connection(Paths.from_environment(os.environ).socket) as connection:
         report: ReasonReport = decode_reply(
@@ -190,14 +194,18 @@ def _known(pnn: int) -> tuple[float | None, list[str]]:
     return (since[0] if since else None), [names.get(pnn, "")]
 
 
-def _fencings(events: Iterable[ElementTree.Element]) -> Iterator[Fencing]:
+def _parse_fence_events(events: Iterable[ElementTree.Element]) -> Iterator[FenceEvent]:
     for each in events:
-        done_s = _moment(each.get("completed", ""))
-        if each.get("action") in _DEADLY and each.get("status") == "success" and done_s is not None:
-            yield Fencing(each.get("target", ""), done_s)
+        completed_s = _parse_time(each.get("completed", ""))
+        if (
+            each.get("action") in _POWER_ACTIONS
+            and each.get("status") == "success"
+            and completed_s is not None
+        ):
+            yield FenceEvent(each.get("target", ""), completed_s)
 
 
-def _moment(text: str) -> float | None:
+def _parse_time(text: str) -> float | None:
     """A time such as `2026-12-22 09:47:30Z`, or with an offset such as `+01:00`. Fractions may follow."""
     try:
         found = datetime.fromisoformat(text.strip().replace(" +", "+").replace(" -", "-"))
@@ -214,7 +222,7 @@ def _host_name(address: str) -> str:
         return ""
 
 
-def _text(path: Path) -> str:
+def _read_text(path: Path) -> str:
     try:
         return path.read_text(encoding="utf-8", errors="replace")
     except OSError:

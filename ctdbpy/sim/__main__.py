@@ -23,7 +23,7 @@ FAILED_MAX: Final = 100
 #: Progress is printed each time that this many runs are done.
 PROGRESS_EVERY: Final = 100
 #: Allocations between two garbage collections.
-COLLECT_AFTER: Final = 50_000
+GC_THRESHOLD: Final = 50_000
 
 
 def main() -> int:
@@ -76,11 +76,11 @@ def main() -> int:
     options = parser.parse_args()
     # Collections need not search the modules again and again.
     gc.freeze()
-    gc.set_threshold(COLLECT_AFTER)
+    gc.set_threshold(GC_THRESHOLD)
     if options.scenario:
         return _play(options.scenario, update=options.update)
     only = tuple(name for name in options.only.split(",") if name)
-    wanted = runs.wanted_runs(
+    specs = runs.make_specs(
         options.seed,
         options.runs,
         nodes=options.nodes,
@@ -98,26 +98,26 @@ def main() -> int:
         nesting=options.nesting,
     )
     if options.mixed:
-        wanted = [runs.mixed(each.seed, each.faults) for each in wanted]
-    wanted = [replace(each, pushes=options.pushes) for each in wanted]
+        specs = [runs.mixed_spec(each.seed, each.faults) for each in specs]
+    specs = [replace(each, pushes=options.pushes) for each in specs]
     if options.trace:
-        return _report(_show(map(partial(runs.one, with_trace=True), wanted), len(wanted)))
-    return _report(_show(_many(wanted, options.jobs), len(wanted)))
+        return _report(_print_results(map(partial(runs.run_spec, with_trace=True), specs), len(specs)))
+    return _report(_print_results(_run_all(specs, options.jobs), len(specs)))
 
 
-def _show(coming: Iterable[runs.Result], total: int) -> list[runs.Result]:
+def _print_results(incoming: Iterable[runs.RunResult], total: int) -> list[runs.RunResult]:
     """Print traces and failures as the results come, and now and then the progress."""
-    results: list[runs.Result] = []
+    results: list[runs.RunResult] = []
     failed = 0
-    for result in coming:
+    for result in incoming:
         results.append(result)
         if result.trace:
-            print("\n".join((*result.trace, f"seed {result.wanted.seed}: digest {result.digest}")))
+            print("\n".join((*result.trace, f"seed {result.spec.seed}: digest {result.digest}")))
         if result.failure:
             failed += 1
             if failed <= SHOWN_MAX:
                 print(
-                    f"seed {result.wanted.seed}: {result.failure}\nreplay: {result.wanted.command}",
+                    f"seed {result.spec.seed}: {result.failure}\nreplay: {result.spec.command}",
                     flush=True,
                 )
         if len(results) % PROGRESS_EVERY == 0 and total > PROGRESS_EVERY:
@@ -125,17 +125,17 @@ def _show(coming: Iterable[runs.Result], total: int) -> list[runs.Result]:
     return results
 
 
-def _many(wanted: list[runs.Wanted], jobs: int) -> Iterator[runs.Result]:
+def _run_all(specs: list[runs.RunSpec], jobs: int) -> Iterator[runs.RunResult]:
     """Do all runs, in several processes if `jobs` is greater than 1. Yields results as they come."""
     if jobs <= 1:
-        yield from map(runs.one, wanted)
+        yield from map(runs.run_spec, specs)
         return
     with get_context("fork").Pool(jobs) as pool:
-        yield from pool.imap_unordered(runs.one, wanted, chunksize=4)
+        yield from pool.imap_unordered(runs.run_spec, specs, chunksize=4)
 
 
-def _report(results: list[runs.Result]) -> int:
-    failed = [each.wanted.seed for each in results if each.failure]
+def _report(results: list[runs.RunResult]) -> int:
+    failed = [each.spec.seed for each in results if each.failure]
     if len(failed) > SHOWN_MAX:
         print(f"failed seeds: {', '.join(str(seed) for seed in sorted(failed)[:FAILED_MAX])}")
     changes = sum(result.changes for result in results)
@@ -147,15 +147,15 @@ def _play(files: list[Path], *, update: bool) -> int:
     status = 0
     for file in files:
         text = file.read_text()
-        played = scenarios.play(text)
+        result = scenarios.play(text)
         if update:
-            file.write_text(scenarios.with_story(text, played.story))
-        elif played.story != scenarios.story_of(text):
+            file.write_text(scenarios.with_story(text, result.story))
+        elif result.story != scenarios.story_of(text):
             print(f"{file}: the story differs from the one in the file:")
-            print("\n".join(played.story))
+            print("\n".join(result.story))
             status = 1
-        for complaint in played.complaints:
-            print(f"{file}: {complaint}")
+        for failure in result.failures:
+            print(f"{file}: {failure}")
             status = 1
     return status
 

@@ -14,34 +14,34 @@ from typing import Final
 from ctdbpy.core import inputs
 from ctdbpy.core.state import Quorum
 from ctdbpy.sim.checkers.connections import NoHealthyClientCutOff
-from ctdbpy.sim.checkers.database_histories import history_referee
-from ctdbpy.sim.checkers.fencing import fence_referee
-from ctdbpy.sim.checkers.history import Change, Copies, Generation, History, counters_in
+from ctdbpy.sim.checkers.database_histories import history_checkers
+from ctdbpy.sim.checkers.fencing import fencing_checkers
+from ctdbpy.sim.checkers.history import Generation, RecordChange, ReplacedCopy, RunHistory, counters_in
 from ctdbpy.sim.checkers.invariants import (
     Checker,
     ClientsAnswered,
-    ComesToRest,
+    Converges,
+    DurableTransactions,
     NoLostWrites,
-    OthersGoOn,
-    TransactionsLast,
-    referee,
+    OthersKeepServing,
+    default_checkers,
 )
-from ctdbpy.sim.checkers.sites import FreshTransactions, NeverOlder, ShutOutForGood
+from ctdbpy.sim.checkers.sites import FreshTransactions, LostChangesStayLost, MonotonicReads
 from ctdbpy.sim.faults.bad_nodes import BadNode
-from ctdbpy.sim.faults.injector import Faults
+from ctdbpy.sim.faults.injector import FaultInjector
 from ctdbpy.sim.faults.resizing import Administrator
-from ctdbpy.sim.faults.services import Services
+from ctdbpy.sim.faults.services import ServiceFaults
 from ctdbpy.sim.machine.addresses import INTERFACE
-from ctdbpy.sim.machine.disks import SharedDisk
-from ctdbpy.sim.machine.locks import ClusterLock
+from ctdbpy.sim.machine.disks import SimSharedDisk
+from ctdbpy.sim.machine.locks import SimClusterLock
 from ctdbpy.sim.machine.network import Network
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.machine.power import PowerSwitch
-from ctdbpy.sim.workloads.clients import OWN_THINK_S, Client, Program, own_key
+from ctdbpy.sim.workloads.clients import OWN_THINK_S, CounterClient, SimClient, own_key
 from ctdbpy.sim.workloads.nesting import NestingClient, NestingTransactor, NoDeadlock
 from ctdbpy.sim.workloads.pushes import NoLostPushes, Pusher
 from ctdbpy.sim.workloads.transactions import PERSISTENT as PERSISTENT
-from ctdbpy.sim.workloads.transactions import LockingTransactor, Transactor, Turn
+from ctdbpy.sim.workloads.transactions import LockingTransactor, TransactionLock, Transactor
 from ctdbpy.sim.world import World
 from ctdbpy.wire import packets
 from ctdbpy.wire.codecs import U32
@@ -65,28 +65,28 @@ TUNABLES: Final = (
     ("RecoveryGracePeriod", 5),
 )
 #: For runs with one bad node. The others wait longer each time before they readmit it, up to these times.
-PATIENT: Final = (("RecoveryBanPeriod", 60), ("RecoverTimeout", 30))
+LONG_TIMEOUTS: Final = (("RecoveryBanPeriod", 60), ("RecoverTimeout", 30))
 #: The watchdog timeout. It is short, because runs are.
 WATCHDOG_S: Final = 2
 #: How long one node is bad.
-BAD_S: Final = 60.0
-#: How often `OthersGoOn` checks meanwhile whether the other nodes serve.
-LOOK_S: Final = 0.02
+BAD_NODE_S: Final = 60.0
+#: How often `OthersKeepServing` checks meanwhile whether the other nodes serve.
+SAMPLE_S: Final = 0.02
 #: How long the cluster may take to converge.
-REST_LIMIT_S: Final = 90.0
+CONVERGE_TIMEOUT_S: Final = 90.0
 #: The same with a node that has another cluster lock. Nodes compare their locks every 10 s.
-ODD_LIMIT_S: Final = 30.0
+WRONG_LOCK_TIMEOUT_S: Final = 30.0
 #: (largest number of nodes, clients on each node): with more nodes each change takes longer to simulate.
 CLIENTS: Final = ((4, 3), (10_000, 2))
 #: Faults that lose no change. If a run has no others, every acknowledged change must survive.
-HARMLESS: Final = frozenset({"stop", "recover", "slow", "leave", "revive", "promote"})
+LOSSLESS_FAULTS: Final = frozenset({"stop", "recover", "slow", "leave", "revive", "promote"})
 #: Maximum number of nodes on which clients commit transactions.
 TRANSACTORS_MAX: Final = 3
 #: Maximum number of nodes on which clients work at all.
 BUSY_NODES_MAX: Final = 4
 
 
-class Cluster:
+class SimCluster:
     """A cluster and everything around it. One seed decides all that happens."""
 
     def __init__(
@@ -104,7 +104,7 @@ class Cluster:
         disks: bool = False,
         resizing: bool = False,
         odd_locks: bool = False,
-        is_patient: bool = False,
+        long_timeouts: bool = False,
         remote: int = 0,
         everyday: bool = False,
         nesting: bool = False,
@@ -129,14 +129,14 @@ class Cluster:
                 Between faults, clients work more slowly.
             nesting: Some clients hold a record of one database while they use another.
             pushes: Some clients push records, as smbd does for persistent handles.
-            long_timeouts: Bans and steps of recoveries may last as long as in production, see `PATIENT`.
+            long_timeouts: Bans and steps of recoveries may last as long as in production, see `LONG_TIMEOUTS`.
             pause_tolerance_s: The tunable PauseTolerance.
         """
-        self.world = World(seed, saves_work=everyday)
+        self.world = World(seed, slow_when_idle=everyday)
         self.network = Network(self.world)
         self.network.remote = frozenset(range(nodes - remote, nodes))
-        self.lock = ClusterLock(self.world)
-        self.lock.is_beside_majority = self.has_odd_locks = odd_locks
+        self.lock = SimClusterLock(self.world)
+        self.lock.is_used_with_majority = self.has_odd_locks = odd_locks
         self.quorum = quorum or (Quorum.LOCK if nodes - remote < 3 else Quorum.MAJORITY)
         self.keys = [f"key-{number}".encode() for number in range(keys)]
         if clients is None:
@@ -144,57 +144,58 @@ class Cluster:
         self._clients_per_node = clients
         self._is_nesting = nesting
         self._is_pushing = pushes
-        self._programs: list[Program] = []
+        self._clients: list[SimClient] = []
         self._db_id = db_id_of(DATABASE)
         self._tunables = Tunables(pause_tolerance=pause_tolerance_s)
-        for name, value in (*TUNABLES, *(PATIENT if is_patient else ())):
+        for name, value in (*TUNABLES, *(LONG_TIMEOUTS if long_timeouts else ())):
             self._tunables = self._tunables.replaced(name, value)
         self._quorum = None if resizing else self.quorum
         self._addresses = [f"10.0.0.{pnn + 1}" for pnn in range(nodes)]
         self._public = tuple(
-            inputs.PublicAddress(f"192.0.2.{number + 1}", 24, (INTERFACE,)) for number in range(addresses)
+            inputs.PublicAddressEntry(f"192.0.2.{number + 1}", 24, (INTERFACE,))
+            for number in range(addresses)
         )
         self._watchdog_s = float(watchdog_timeout_s(WATCHDOG_S, pause_tolerance_s)) if watchdogs else 0.0
         self.nodes: list[SimNode] = []
-        self.services = Services(self)
-        self.disk = SharedDisk(self.world) if disks else None
+        self.services = ServiceFaults(self)
+        self.disk = SimSharedDisk(self.world) if disks else None
         self.switch = PowerSwitch(self.world, self.nodes, disks=disks) if fencing else None
         for pnn in range(nodes):
             self.nodes.append(self._new_node(pnn, list(self._addresses) if resizing else self._addresses))
-        self.history = History(self.nodes, keeps_all=bool(only) and HARMLESS.issuperset(only))
-        self._turn = Turn(self.history.is_excluded)
-        self.lineage = self._turn.lineage
-        self._rest = ComesToRest(self.history)
-        self._others = OthersGoOn(self.history)
+        self.history = RunHistory(self.nodes, is_lossless=bool(only) and LOSSLESS_FAULTS.issuperset(only))
+        self._transaction_lock = TransactionLock(self.history.is_excluded)
+        self.lineage = self._transaction_lock.lineage
+        self._convergence = Converges(self.history)
+        self._availability = OthersKeepServing(self.history)
         self.no_lost_pushes = NoLostPushes(self.history)
         self._no_deadlock = NoDeadlock(self.history, self.world)
         self.checkers: tuple[Checker, ...] = (
-            *referee(self.history, self.lock, self.network),
-            *fence_referee(self.history, self.lock, self.disk),
-            *history_referee(self.history, self.lineage),
-            self._rest,
-            self._others,
+            *default_checkers(self.history, self.lock, self.network),
+            *fencing_checkers(self.history, self.lock, self.disk),
+            *history_checkers(self.history, self.lineage),
+            self._convergence,
+            self._availability,
             self._no_deadlock,
             self.no_lost_pushes,
-            ClientsAnswered(self.history, self._programs),
+            ClientsAnswered(self.history, self._clients),
             NoHealthyClientCutOff(self.history, self.services, {each.address for each in self._public}),
         )
         if remote:
-            lasting = next(each for each in self.checkers if isinstance(each, TransactionsLast))
+            durable = next(each for each in self.checkers if isinstance(each, DurableTransactions))
             self.checkers += (
-                NeverOlder(self.history, lasting),
-                FreshTransactions(self.history, lasting),
-                ShutOutForGood(self.history),
+                MonotonicReads(self.history, durable),
+                FreshTransactions(self.history, durable),
+                LostChangesStayLost(self.history),
             )
         # There are many changes, so only the checkers that use them are called.
-        self._on_change = [each.changed for each in self.checkers if _listens(each, "on_change")]
+        self._change_listeners = [each.on_change for each in self.checkers if _overrides(each, "on_change")]
         if self.switch is not None:
-            self.switch.on_begin = self._fencing
-            self.switch.on_switch = self._switched_off
+            self.switch.on_begin = self._on_fence_start
+            self.switch.on_switch = self._on_power_off
             self.switch.on_confirm = self.confirm_off
         self.administrator = Administrator(self) if resizing else None
-        self.faults = Faults(self, only, everyday=everyday)
-        self._in_recovery: list[Callable[[], None]] = []
+        self.faults = FaultInjector(self, only, everyday=everyday)
+        self._recovery_callbacks: list[Callable[[], None]] = []
 
     @property
     def changes(self) -> int:
@@ -210,120 +211,120 @@ class Cluster:
         if self.has_odd_locks and self.quorum is Quorum.MAJORITY:
             # One node starts with another name for the lock, and may even lead first. Not with two nodes:
             # these could not tell which of their two names is wrong.
-            self._rest_without_one(self.lock.rename)
+            self._converge_with_wrong_lock(self.lock.rename)
         self.world.run(1.0)
-        self.come_to_rest()
-        self.start_programs()
+        self.converge()
+        self.start_clients()
 
-    def trouble(self, faults: int) -> None:
+    def inject_faults(self, faults: int) -> None:
         """Inject faults, one after the other, while clients work."""
         for _ in range(faults):
             self.world.run_to_fault(self.world.random.uniform(0.05, 1.5))
-            self.start_programs()
-            self.faults.one()
+            self.start_clients()
+            self.faults.inject_one()
 
-    def endure(self, kind: str) -> None:
+    def run_with_bad_node(self, kind: str) -> None:
         """Let one node be bad in one way (`bad_nodes.KINDS`) while clients work."""
         bad = BadNode(self, kind)
-        end_s = self.world.now_s + BAD_S
+        end_s = self.world.now_s + BAD_NODE_S
         while self.world.now_s < end_s:
-            self.world.run(LOOK_S)
-            self._others.look(kind, bad.node, LOOK_S)
-            self.start_programs()
-        bad.end()
+            self.world.run(SAMPLE_S)
+            self._availability.sample(kind, bad.node, SAMPLE_S)
+            self.start_clients()
+        bad.stop()
 
-    def peace(self) -> None:
+    def heal_and_verify(self) -> None:
         """Repair everything. The cluster must converge, and every acknowledged change must be there."""
-        self.world.say("peace")
-        self._in_recovery.clear()
-        self.faults.mend()
+        self.world.log("peace")
+        self._recovery_callbacks.clear()
+        self.faults.heal()
         # Wait until the last fault has taken effect, and until pauses are over.
         self.world.run(1.0)
-        self.world.run_until(lambda: not any(node.is_held for node in self.nodes), REST_LIMIT_S)
+        self.world.run_until(lambda: not any(node.is_blocked for node in self.nodes), CONVERGE_TIMEOUT_S)
         # A node that still shuts down could not be booted yet.
-        self.world.run_until(lambda: not any(map(_shuts_down, self.nodes)), REST_LIMIT_S)
+        self.world.run_until(lambda: not any(map(_is_shutting_down, self.nodes)), CONVERGE_TIMEOUT_S)
         if self.administrator is not None:
             self.administrator.finish()
-        self.faults.mend()
+        self.faults.heal()
         if self.has_odd_locks and sum(not node.is_remote for node in self.nodes) > 1:
-            self.come_to_rest()
-            self._rest_without_one(self.lock.unmount)
-        self.come_to_rest()
-        self.start_programs()
+            self.converge()
+            self._converge_with_wrong_lock(self.lock.unmount)
+        self.converge()
+        self.start_clients()
         self.world.run(2.0)
         if self._is_nesting:
-            self.come_to_rest()
-            self.ask_to_recover(self.history.main[0])
+            self.converge()
+            self.request_recovery(self.history.main[0])
             self._no_deadlock.await_recovery()
-        for program in self._programs:
-            program.is_stopped = True
+        for client in self._clients:
+            client.is_stopped = True
         # What is still on its way to another site may be lost several times.
         self.world.run(8.0 if self.network.remote else 2.0)
-        self.come_to_rest()
-        if any(program.lives and program.asked_s is not None for program in self._programs):
+        self.converge()
+        if any(client.is_alive and client.waiting_since_s is not None for client in self._clients):
             # Its node has only just returned, and it is making its last request.
             self.world.run(2.0)
-            self.come_to_rest()
+            self.converge()
         for checker in self.checkers:
-            checker.at_rest()
+            checker.check_final_state()
 
-    def _rest_without_one(self, change: Callable[[SimNode], None]) -> None:
+    def _converge_with_wrong_lock(self, change: Callable[[SimNode], None]) -> None:
         """Give one node another lock.
 
         The others must leave it out, even if it led, until that is repaired.
         """
         node = self.world.random.choice(self.nodes)
         change(node)
-        self._rest.odd = node.pnn
-        self.come_to_rest(ODD_LIMIT_S)
-        self._rest.odd = None
-        self.lock.make_one()
+        self._convergence.wrong_lock_pnn = node.pnn
+        self.converge(WRONG_LOCK_TIMEOUT_S)
+        self._convergence.wrong_lock_pnn = None
+        self.lock.restore_shared_lock()
 
-    def come_to_rest(self, limit_s: float = REST_LIMIT_S) -> None:
+    def converge(self, limit_s: float = CONVERGE_TIMEOUT_S) -> None:
         """Wait until all nodes agree and nothing is in progress.
 
         Raises `Violation` if that takes too long.
         """
-        if not self.world.run_until(lambda: not self._rest.unrest(), limit_s):
-            self._rest.give_up()
+        if not self.world.run_until(lambda: not self._convergence.convergence_blockers(), limit_s):
+            self._convergence.raise_timeout()
 
-    def unrest(self) -> list[str]:
+    def convergence_blockers(self) -> list[str]:
         """What keeps the cluster from converging, as texts."""
-        return self._rest.unrest()
+        return self._convergence.convergence_blockers()
 
     # -- commands of administrators ---------------------------------------------------------------
 
     def add_node(self) -> SimNode:
         """Add a last line to every nodes file, run `ctdb reloadnodes`, and start the new node."""
         pnn = len(self.nodes)
-        self.world.say(f"node {pnn} is added")
+        self.world.log(f"node {pnn} is added")
         self._addresses.append(f"10.0.0.{pnn + 1}")
         node = self.new_node(self._addresses)
         for each in self.nodes[:-1]:
             if each.is_up:
-                self.tell(each, Control.RELOAD_NODES_FILE)
+                self.send_control(each, Control.RELOAD_NODES_FILE)
         node.boot()
         return node
 
-    def tell(self, node: SimNode, opcode: Control, data: bytes = b"") -> None:
+    def send_control(self, node: SimNode, opcode: Control, data: bytes = b"") -> None:
         """Send a node a control that needs no reply."""
         control = packets.ReqControl(0, node.pnn, node.pnn, 0, opcode, 0, 0, ControlFlag.NOREPLY, data)
         node.later(0.0, lambda: node.step(inputs.NodeControlArrived(node.pnn, control)))
 
     def shut_down(self, node: SimNode) -> None:
         """Shut a node down gracefully, as the service manager does."""
-        self.world.say(f"n{node.pnn} is shut down")
-        node.later(0.0, lambda: node.step(inputs.ShutdownAsked("told to")))
+        self.world.log(f"n{node.pnn} is shut down")
+        node.later(0.0, lambda: node.step(inputs.ShutdownRequested("told to")))
 
-    def ask_to_recover(self, node: SimNode) -> None:
+    def request_recovery(self, node: SimNode) -> None:
         """`ctdb recover`."""
-        self.world.say(f"n{node.pnn} is told to recover")
-        node.node.state.want_recovery("told to")
-        node.later(0.0, node.work)
+        self.world.log(f"n{node.pnn} is told to recover")
+        node.node.state.request_recovery("told to")
+        node.later(0.0, node.pump)
 
     def confirm_off(self, node: SimNode, target: SimNode) -> None:
         """Run `ctdbctl node confirm-off` on `node`, for the machine `target`."""
-        self.tell(node, Control.CONFIRM_FENCED, U32.pack(target.pnn))
+        self.send_control(node, Control.CONFIRM_FENCED, U32.pack(target.pnn))
 
     def new_node(self, addresses: list[str]) -> SimNode:
         """Make the machine for the last line of this nodes file. It is not started."""
@@ -345,70 +346,76 @@ class Cluster:
             self._watchdog_s,
             self.disk,
         )
-        node.on_disk = self._disk_judged
-        node.on_addresses = self._addresses_changed
-        node.on_removal = self._removing
+        node.on_disk = self._on_disk_check
+        node.on_addresses = self._on_addresses_changed
+        node.on_removal = self._on_address_removal
         node.check_service = self.services.check
-        node.on_goodbye = self._goodbye_heard
-        node.on_boot = self._watch
+        node.on_exit_report = self._on_exit_report
+        node.on_boot = self._on_boot
         node.on_end = self.node_gone
-        node.on_recovered = self._recovered
-        node.on_agreement = self._agreeing
+        node.on_recovered = self._on_recovered
+        node.on_quorum_config = self._on_quorum_config
         self.network.nodes[pnn] = node
         return node
 
     # -- clients ---------------------------------------------------------------------------
 
-    def start_programs(self) -> None:
+    def start_clients(self) -> None:
         """Start clients on every node that serves and has none."""
         for node in self.nodes:
             if node.pnn >= BUSY_NODES_MAX and node.pnn not in self.network.remote:
                 continue
-            if not node.is_up or node.is_held:
+            if not node.is_up or node.is_blocked:
                 continue
             state = node.node.state
             if state.runstate is not RunState.RUNNING or not state.own.is_active or state.lease.suspended:
                 continue
-            running = [program for program in self._programs if program.node is node and program.lives]
-            if self._is_nesting and not any(isinstance(program, NestingClient) for program in running):
-                self._programs.append(NestingClient(self.world, node, DATABASE, self.keys, self._changed))
-            if self._is_pushing and not any(isinstance(program, Pusher) for program in running):
-                self._programs.append(Pusher(self.world, node, self.no_lost_pushes))
+            running = [client for client in self._clients if client.node is node and client.is_alive]
+            if self._is_nesting and not any(isinstance(client, NestingClient) for client in running):
+                self._clients.append(
+                    NestingClient(self.world, node, DATABASE, self.keys, self._on_record_change)
+                )
+            if self._is_pushing and not any(isinstance(client, Pusher) for client in running):
+                self._clients.append(Pusher(self.world, node, self.no_lost_pushes))
             if running:
                 continue
             # One client has its own record, as smbd has for each session. It never waits for another node.
             own = [own_key(node)]
-            self._programs.append(Client(self.world, node, DATABASE, own, self._changed, OWN_THINK_S))
+            self._clients.append(
+                CounterClient(self.world, node, DATABASE, own, self._on_record_change, OWN_THINK_S)
+            )
             for _ in range(self._clients_per_node - 1):
-                self._programs.append(Client(self.world, node, DATABASE, self.keys, self._changed))
-            common = (self.world, node, PERSISTENT, self._turn, self._committed)
+                self._clients.append(
+                    CounterClient(self.world, node, DATABASE, self.keys, self._on_record_change)
+                )
+            common = (self.world, node, PERSISTENT, self._transaction_lock, self._on_commit)
             if self.network.remote:
-                self._programs.append(LockingTransactor(*common, self._transaction_began))
+                self._clients.append(LockingTransactor(*common, self._on_transaction_start))
             elif node.pnn < TRANSACTORS_MAX:
-                self._programs.append(NestingTransactor(*common) if self._is_nesting else Transactor(*common))
-        self._programs[:] = [program for program in self._programs if program.lives]
+                self._clients.append(NestingTransactor(*common) if self._is_nesting else Transactor(*common))
+        self._clients[:] = [client for client in self._clients if client.is_alive]
 
-    def start_restorer(self, kind: Callable[..., Program], node: SimNode) -> None:
+    def start_restorer(self, kind: Callable[..., SimClient], node: SimNode) -> None:
         """Start a `Restorer` on a node, if that serves."""
 
-        def wiping() -> None:
+        def on_wipe() -> None:
             for checker in self.checkers:
-                checker.wiping()
+                checker.on_wipe()
 
         if node.node.state.runstate is RunState.RUNNING and not node.node.state.is_recovering:
-            self._programs.append(kind(self.world, node, self._turn, self._committed, wiping))
+            self._clients.append(kind(self.world, node, self._transaction_lock, self._on_commit, on_wipe))
 
-    def end_programs(self, node: SimNode) -> None:
+    def kill_clients(self, node: SimNode) -> None:
         """Kill the clients of a node."""
-        for program in self._programs:
-            if program.node is node:
-                program.end()
+        for client in self._clients:
+            if client.node is node:
+                client.terminate()
 
     # -- calls to checkers ------------------------------------------------------------------
 
-    def when_recovering(self, act: Callable[[], None]) -> None:
-        """Call `act` once, as soon as the next recovery has begun."""
-        self._in_recovery.append(act)
+    def when_recovering(self, callback: Callable[[], None]) -> None:
+        """Call `callback` once, as soon as the next recovery has begun."""
+        self._recovery_callbacks.append(callback)
 
     def node_gone(self, node: SimNode) -> None:
         """A node has died or was stopped, so its copies of databases do not count any more."""
@@ -418,64 +425,64 @@ class Cluster:
         if self._db_id in node.node.state.databases:
             # A recovery that is in progress may have fetched its records already.
             self.history.departed.append(counters_in(node.workers.content(self._db_id)))
-        if self.history.keeps_all:
+        if self.history.is_lossless:
             return
         for checker in self.checkers:
-            checker.node_gone(node)
+            checker.on_node_gone(node)
 
-    def _agreeing(self, node: SimNode) -> None:
+    def _on_quorum_config(self, node: SimNode) -> None:
         if self.administrator is not None:
-            self.administrator.agreeing(node)
+            self.administrator.on_quorum_config(node)
 
-    def _fencing(self, node: SimNode, target: SimNode) -> None:
+    def _on_fence_start(self, node: SimNode, target: SimNode) -> None:
         for checker in self.checkers:
-            checker.fencing(node, target)
+            checker.on_fence_start(node, target)
 
-    def _switched_off(self, node: SimNode, target: SimNode) -> None:
+    def _on_power_off(self, node: SimNode, target: SimNode) -> None:
         for checker in self.checkers:
-            checker.switched_off(node, target)
+            checker.on_power_off(node, target)
 
-    def _disk_judged(self, node: SimNode) -> None:
+    def _on_disk_check(self, node: SimNode) -> None:
         for checker in self.checkers:
-            checker.disk_judged(node)
+            checker.on_disk_check(node)
 
-    def _goodbye_heard(self, node: SimNode, pnn: int) -> None:
+    def _on_exit_report(self, node: SimNode, pnn: int) -> None:
         for checker in self.checkers:
-            checker.goodbye_heard(node, self.nodes[pnn])
+            checker.on_exit_report(node, self.nodes[pnn])
 
-    def _addresses_changed(self, node: SimNode) -> None:
+    def _on_addresses_changed(self, node: SimNode) -> None:
         for checker in self.checkers:
-            checker.addresses_changed(node)
+            checker.on_addresses_changed(node)
 
-    def _removing(self, node: SimNode, address: str) -> None:
+    def _on_address_removal(self, node: SimNode, address: str) -> None:
         for checker in self.checkers:
-            checker.removing(node, address)
+            checker.on_address_removal(node, address)
 
-    def _watch(self, node: SimNode) -> None:
+    def _on_boot(self, node: SimNode) -> None:
         """A node boots: have it report its generations, and the contents that recoveries replace."""
-        node.records.on_generation = partial(self._began, node)
-        node.records.on_db_generation = partial(self._kept_empty, node)
-        node.records.on_shut_out = self._shut_out
+        node.records.on_generation = partial(self._on_new_map, node)
+        node.records.on_db_generation = partial(self._record_empty_copy, node)
+        node.records.on_shut_out = self._on_shut_out
         self.history.shut_out.discard(node.pnn)
-        node.workers.on_commit = partial(self._found, node)
+        node.workers.on_commit = partial(self._record_replaced_copy, node)
 
-    def _began(self, node: SimNode, generation: int, lmasters: tuple[int, ...]) -> None:
+    def _on_new_map(self, node: SimNode, generation: int, lmasters: tuple[int, ...]) -> None:
         if generation != INVALID_GENERATION and self._db_id not in node.node.state.databases:
-            # It has booted just before it was shut out, and has no copy that `_found` could see replaced.
+            # It has booted just before it was shut out, and has no copy that `_record_replaced_copy` could see replaced.
             self.history.shut_out.discard(node.pnn)
         if generation == INVALID_GENERATION or generation in self.history.generations:
             return
-        began = self.history.began(generation, lmasters)
+        began = self.history.add_generation(generation, lmasters)
         began.began_by_lock = node.quorum is Quorum.LOCK
         if node.node.state.sites.remote and node.node.state.leader < len(self.nodes):
-            self._look_at_remote_copies(began, self.nodes[node.node.state.leader])
-        acts, self._in_recovery = self._in_recovery, []
-        for act in acts:
-            act()
+            self._record_remote_copies(began, self.nodes[node.node.state.leader])
+        callbacks, self._recovery_callbacks = self._recovery_callbacks, []
+        for callback in callbacks:
+            callback()
 
-    def _look_at_remote_copies(self, generation: Generation, leader: SimNode) -> None:
+    def _record_remote_copies(self, generation: Generation, leader: SimNode) -> None:
         """The records of remote nodes that have answered the leader count. With harmless faults, all do."""
-        fetched = leader.node.components.remote_nodes.fetched()
+        fetched = leader.node.components.remote_nodes.fetched_copies()
         generation.fetched = frozenset(fetched)
         for node in self.nodes:
             database = node.node.state.databases.get(self._db_id) if node.is_up and node.is_remote else None
@@ -484,12 +491,12 @@ class Cluster:
             counters = counters_in(node.workers.content(self._db_id))
             counts = node.pnn in fetched and self._db_id in fetched[node.pnn].copies
             if counts and database.generation != INVALID_GENERATION:
-                copies = Copies(self.history.order(database.generation), generation.order, counters)
+                copies = ReplacedCopy(self.history.order(database.generation), generation.order, counters)
                 self.history.copies.setdefault((node.pnn, self._db_id), []).append(copies)
-            if self.history.keeps_all:
+            if self.history.is_lossless:
                 self.history.departed.append(counters)
 
-    def _shut_out(self, pnns: set[int]) -> None:
+    def _on_shut_out(self, pnns: set[int]) -> None:
         new = pnns - self.history.shut_out
         self.history.shut_out |= new
         for pnn in sorted(new):
@@ -497,57 +504,57 @@ class Cluster:
                 self.history.newest.joined.discard(pnn)
                 self.history.newest.fetched -= {pnn}
             for checker in self.checkers:
-                checker.shut_out(self.nodes[pnn])
+                checker.on_shut_out(self.nodes[pnn])
 
-    def _found(self, node: SimNode, db_id: int, before: Mapping[bytes, bytes]) -> None:
+    def _record_replaced_copy(self, node: SimNode, db_id: int, before: Mapping[bytes, bytes]) -> None:
         if db_id == self._db_id:
             self.history.shut_out.discard(node.pnn)
         if node.is_remote:
             return
         newest = self.history.newest
         if db_id != self._db_id or (newest is not None and newest.number == node.node.state.generation):
-            # This generation is in use already, and `_went_on` has noted what all members had before.
+            # This generation is in use already, and `_on_new_generation` has noted what all members had before.
             return
         database = node.node.state.databases[db_id]
         counters = {} if database.is_invalid else counters_in(before)
-        if database.left_generation != INVALID_GENERATION:
+        if database.inactive_generation != INVALID_GENERATION:
             # The node was banned or stopped, and is back. Its copy may count anyway.
             self.history.departed.append(counters_in(before))
         history = self.history
-        copies = Copies(
+        copies = ReplacedCopy(
             history.order(database.generation), history.order(node.node.state.generation), counters
         )
         self.history.copies.setdefault((node.pnn, db_id), []).append(copies)
 
-    def _kept_empty(self, node: SimNode, db_id: int, number: int) -> None:
+    def _record_empty_copy(self, node: SimNode, db_id: int, number: int) -> None:
         """A recovery gives a database that is empty on all members its generation without a commit."""
         database = node.node.state.databases.get(db_id)
         if db_id == self._db_id and database and node.node.components.freezes.is_empty(database):
-            copies = Copies(-1, self.history.order(number), {})
+            copies = ReplacedCopy(-1, self.history.order(number), {})
             if copies.recovery >= 0 and not node.is_remote:
                 self.history.copies.setdefault((node.pnn, db_id), []).append(copies)
 
-    def _recovered(self, leader: SimNode) -> None:
+    def _on_recovered(self, leader: SimNode) -> None:
         number = leader.node.state.generation
-        generation = self.history.began(number)
+        generation = self.history.add_generation(number)
         if self.history.is_newer(number):
-            self._went_on(number)
+            self._on_new_generation(number)
         elif generation.leader == leader.pnn and self.network.remote:
             # It has only taken back the records of remote nodes.
             return
         generation.leader = leader.pnn
         for checker in self.checkers:
-            checker.recovered(generation)
+            checker.on_recovered(generation)
 
-    def _went_on(self, number: int) -> None:
+    def _on_new_generation(self, number: int) -> None:
         """A new generation is in use: from now on only its members count."""
-        generation = self.history.began(number)
+        generation = self.history.add_generation(number)
         members = [node for node in self.nodes if node.is_up and self._is_member(node, number)]
         for node in members:
             database = node.node.state.databases.get(self._db_id)
             if database is not None and database.generation != number:
                 # This member has not got the new content yet. Note what it has now.
-                self._found(node, self._db_id, node.workers.content(self._db_id))
+                self._record_replaced_copy(node, self._db_id, node.workers.content(self._db_id))
         generation.members = frozenset(node.pnn for node in members)
         for node in (self.nodes[pnn] for pnn in sorted(generation.mapped - generation.members)):
             database = node.node.state.databases.get(self._db_id) if node.is_up else None
@@ -555,20 +562,20 @@ class Cluster:
             if database and last and database.generation == last.number:
                 # Its copy was pulled, but its commit has failed, and it has the next map already.
                 self.history.departed.append(counters_in(node.workers.content(self._db_id)))
-        self._look_at_left_copies(generation)
+        self._record_inactive_copies(generation)
         self.history.newest = generation
         for checker in self.checkers:
-            checker.went_on(generation)
+            checker.on_new_generation(generation)
         self.history.copies.clear()
         self.history.departed.clear()
 
-    def _look_at_left_copies(self, generation: Generation) -> None:
+    def _record_inactive_copies(self, generation: Generation) -> None:
         """The recovery may have fetched the copies of banned and stopped nodes."""
         for node in self.nodes:
             database = node.node.state.databases.get(self._db_id) if node.is_up else None
             if database is None or node.pnn in generation.members:
                 continue
-            if database.left_generation != INVALID_GENERATION:
+            if database.inactive_generation != INVALID_GENERATION:
                 self.history.departed.append(counters_in(node.workers.content(self._db_id)))
 
     def _is_member(self, node: SimNode, number: int) -> bool:
@@ -581,34 +588,36 @@ class Cluster:
         database = node.node.state.databases.get(self._db_id)
         return number in (node.node.state.generation, database.generation if database else None)
 
-    def _changed(self, node: SimNode, db_id: int, key: bytes, header: RecordHeader, counter: int) -> None:
+    def _on_record_change(
+        self, node: SimNode, db_id: int, key: bytes, header: RecordHeader, counter: int
+    ) -> None:
         number = node.node.state.databases[db_id].generation
         if self.history.newest is None or (
             number != self.history.newest.number and self.history.is_newer(number)
         ):
-            self._went_on(number)
+            self._on_new_generation(number)
         newest = self.history.newest
         is_in = node.is_remote and node.pnn not in self.history.shut_out
         if is_in and newest and newest.number == number and node.pnn not in newest.joined:
             newest.joined.add(node.pnn)
             for checker in self.checkers:
-                checker.joined(node)
-        change = Change(node, db_id, key, header, counter)
-        for hear in self._on_change:
-            hear(change)
+                checker.on_joined(node)
+        change = RecordChange(node, db_id, key, header, counter)
+        for listener in self._change_listeners:
+            listener(change)
 
-    def _transaction_began(self, node: SimNode, value: int) -> None:
+    def _on_transaction_start(self, node: SimNode, value: int) -> None:
         for checker in self.checkers:
-            checker.began(node, value)
+            checker.on_transaction_start(node, value)
 
-    def _committed(self, node: SimNode, value: int) -> None:
+    def _on_commit(self, node: SimNode, value: int) -> None:
         for checker in self.checkers:
-            checker.committed(node, value)
+            checker.on_commit(node, value)
 
 
-def _shuts_down(node: SimNode) -> bool:
+def _is_shutting_down(node: SimNode) -> bool:
     return node.is_up and node.node.state.runstate is RunState.SHUTDOWN
 
 
-def _listens(checker: Checker, method: str) -> bool:
+def _overrides(checker: Checker, method: str) -> bool:
     return getattr(type(checker), method) is not getattr(Checker, method)

@@ -9,15 +9,15 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final
 
-from ctdbpy.sim.cluster import Cluster
+from ctdbpy.sim.cluster import SimCluster
 
 #: (number of nodes, weight) of the clusters. Most are small: these find nearly all bugs.
 SIZES: Final = ((2, 15), (3, 45), (4, 12), (5, 12), (6, 5), (7, 4), (9, 3), (12, 2), (16, 2))
 FAULTS: Final = 12
 #: The share of runs with a fence command.
-FENCING: Final = 0.4
+FENCING_SHARE: Final = 0.4
 #: The share of runs in which some nodes have a wrong cluster lock at times.
-ODD_LOCKS: Final = 0.2
+ODD_LOCKS_SHARE: Final = 0.2
 #: Mixed runs: the sizes with which clusters begin, and the share of runs with each option.
 MIXED_SIZES: Final = ((2, 35), (3, 55), (4, 6), (5, 4))
 MIXED: Final = (
@@ -30,7 +30,7 @@ MIXED: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class RunSpec:
     """The parameters of a run. They decide everything that happens in it."""
 
     seed: int
@@ -72,10 +72,10 @@ class Wanted:
 
 
 @dataclass(frozen=True, slots=True)
-class Result:
+class RunResult:
     """The result of a run. `failure` is empty if all was well."""
 
-    wanted: Wanted
+    spec: RunSpec
     changes: int
     failure: str = ""
     trace: tuple[str, ...] = ()
@@ -90,15 +90,15 @@ def size_of(seed: int) -> int:
 
 def has_fencing(seed: int) -> bool:
     """True if lost nodes are fenced with this seed."""
-    return Random(f"fencing {seed}").random() < FENCING
+    return Random(f"fencing {seed}").random() < FENCING_SHARE
 
 
 def has_odd_locks(seed: int) -> bool:
     """True if nodes have wrong cluster locks at times with this seed."""
-    return Random(f"odd locks {seed}").random() < ODD_LOCKS
+    return Random(f"odd locks {seed}").random() < ODD_LOCKS_SHARE
 
 
-def wanted_runs(
+def make_specs(
     first: int,
     runs: int,
     *,
@@ -115,10 +115,10 @@ def wanted_runs(
     remote: int = 0,
     everyday: bool = False,
     nesting: bool = False,
-) -> list[Wanted]:
+) -> list[RunSpec]:
     """The parameters of runs with consecutive seeds. The seed decides those that are None."""
     return [
-        Wanted(
+        RunSpec(
             seed,
             nodes or size_of(seed),
             faults,
@@ -138,13 +138,13 @@ def wanted_runs(
     ]
 
 
-def mixed(seed: int, faults: int = FAULTS) -> Wanted:
+def mixed_spec(seed: int, faults: int = FAULTS) -> RunSpec:
     """A run with background faults and public addresses, in which the seed decides all options."""
     random = Random(f"mixed {seed}")
     numbers, weights = zip(*MIXED_SIZES, strict=True)
     (nodes,) = random.choices(numbers, weights)
     has = {name: random.random() < share for name, share in MIXED}
-    return Wanted(
+    return RunSpec(
         seed,
         nodes,
         faults,
@@ -160,41 +160,41 @@ def mixed(seed: int, faults: int = FAULTS) -> Wanted:
     )
 
 
-def one(wanted: Wanted, *, with_trace: bool = False) -> Result:
+def run_spec(spec: RunSpec, *, with_trace: bool = False) -> RunResult:
     """Do a run.
 
     Any exception counts as a failure, with its traceback: it may be a bug in the simulator.
     """
-    cluster = Cluster(
-        wanted.seed,
-        nodes=wanted.nodes,
-        only=wanted.only,
-        addresses=wanted.addresses,
-        fencing=wanted.fencing,
-        watchdogs=wanted.watchdogs,
-        disks=wanted.disks,
-        resizing=wanted.resizing,
-        odd_locks=wanted.odd_locks,
-        is_patient=bool(wanted.bad),
-        remote=wanted.remote,
-        everyday=wanted.everyday,
-        nesting=wanted.nesting,
-        pushes=wanted.pushes,
+    cluster = SimCluster(
+        spec.seed,
+        nodes=spec.nodes,
+        only=spec.only,
+        addresses=spec.addresses,
+        fencing=spec.fencing,
+        watchdogs=spec.watchdogs,
+        disks=spec.disks,
+        resizing=spec.resizing,
+        odd_locks=spec.odd_locks,
+        long_timeouts=bool(spec.bad),
+        remote=spec.remote,
+        everyday=spec.everyday,
+        nesting=spec.nesting,
+        pushes=spec.pushes,
     )
     failure = ""
     try:
         cluster.boot()
-        if wanted.bad:
-            cluster.endure(wanted.bad)
+        if spec.bad:
+            cluster.run_with_bad_node(spec.bad)
         else:
-            cluster.trouble(wanted.faults)
-        cluster.peace()
+            cluster.inject_faults(spec.faults)
+        cluster.heal_and_verify()
     except AssertionError as error:
         failure = str(error) or traceback.format_exc(limit=-4)
     except Exception:
         failure = traceback.format_exc()
     trace = tuple(cluster.world.trace) if with_trace else ()
-    return Result(wanted, cluster.changes, failure, trace, cluster.world.digest if with_trace else "")
+    return RunResult(spec, cluster.changes, failure, trace, cluster.world.digest if with_trace else "")
 
 
 def run(
@@ -213,12 +213,12 @@ def run(
     remote: int = 0,
     nesting: bool = False,
     pushes: bool = False,
-) -> Cluster:
+) -> SimCluster:
     """Do one whole run, with `only` these faults, or with one `bad` node.
 
     Raises `Violation` if a check fails.
     """
-    cluster = Cluster(
+    cluster = SimCluster(
         seed,
         nodes=nodes,
         only=only,
@@ -228,15 +228,15 @@ def run(
         disks=disks,
         resizing=resizing,
         odd_locks=odd_locks,
-        is_patient=bool(bad),
+        long_timeouts=bool(bad),
         remote=remote,
         nesting=nesting,
         pushes=pushes,
     )
     cluster.boot()
     if bad:
-        cluster.endure(bad)
+        cluster.run_with_bad_node(bad)
     else:
-        cluster.trouble(faults)
-    cluster.peace()
+        cluster.inject_faults(faults)
+    cluster.heal_and_verify()
     return cluster

@@ -17,14 +17,14 @@ STEPS_MAX: Final = 5_000_000
 #: With `slow_when_idle`: for how long after each line of the trace clients work at their full pace, and
 #: how many times longer their pauses are otherwise, up to which time.
 BUSY_S: Final = 0.03
-CALM_PAUSES: Final = 20
-CALM_S_MAX: Final = 1.0
+IDLE_SLOWDOWN: Final = 20
+IDLE_PAUSE_S_MAX: Final = 1.0
 
 
 class World:
     """A clock, a queue of scheduled calls, one source of random numbers, and the trace of the run."""
 
-    def __init__(self, seed: int, *, saves_work: bool = False) -> None:
+    def __init__(self, seed: int, *, slow_when_idle: bool = False) -> None:
         """slow_when_idle: clients are slow while nothing happens, so that runs need less CPU time."""
         self.seed = seed
         self.random = Random(seed)
@@ -34,29 +34,29 @@ class World:
         self.boots = 0
         self._queue: list[tuple[float, int, Callable[[], None]]] = []
         self._count = 0
-        self._saves_work = saves_work
+        self._slow_when_idle = slow_when_idle
         self._busy_until_s = 0.0
         self._fault_s = 0.0
 
-    def later(self, seconds: float, act: Callable[[], None]) -> None:
+    def later(self, seconds: float, callback: Callable[[], None]) -> None:
         """Schedule a call after this time."""
         self._count += 1
-        heapq.heappush(self._queue, (self.now_s + max(seconds, 0.0), self._count, act))
+        heapq.heappush(self._queue, (self.now_s + max(seconds, 0.0), self._count, callback))
 
-    def say(self, text: str) -> None:
+    def log(self, text: str) -> None:
         """Add a line to the trace."""
         self.trace.append(f"{self.now_s - START_S:10.6f} {text}")
         self._busy_until_s = self.now_s + BUSY_S
 
     def pause_s(self, seconds: float) -> float:
         """How long a client pauses now, if it does for `seconds` at its full pace."""
-        if not self._saves_work or self.now_s < self._busy_until_s:
+        if not self._slow_when_idle or self.now_s < self._busy_until_s:
             return seconds
-        calm_s = min(seconds * CALM_PAUSES, CALM_S_MAX)
+        idle_s = min(seconds * IDLE_SLOWDOWN, IDLE_PAUSE_S_MAX)
         if self.now_s < self._fault_s:
             # Each client wakes at another moment shortly before the fault.
-            calm_s = min(calm_s, self._fault_s - seconds * CALM_PAUSES % BUSY_S - self.now_s)
-        return max(seconds, calm_s)
+            idle_s = min(idle_s, self._fault_s - seconds * IDLE_SLOWDOWN % BUSY_S - self.now_s)
+        return max(seconds, idle_s)
 
     def run_to_fault(self, seconds: float) -> None:
         """As `run`. At its end clients work at their full pace, so that a fault meets records that move."""
@@ -70,9 +70,9 @@ class World:
             if not self._queue or self._queue[0][0] > end_s:
                 self.now_s = end_s
                 return
-            when_s, _count, act = heapq.heappop(self._queue)
+            when_s, _count, callback = heapq.heappop(self._queue)
             self.now_s = max(self.now_s, when_s)
-            act()
+            callback()
         raise AssertionError(f"{STEPS_MAX} calls were made within {seconds} s: the cluster does not converge")
 
     def advance(self) -> None:
@@ -84,10 +84,10 @@ class World:
         self.advance()
         heapq.heappop(self._queue)[2]()
 
-    def run_until(self, is_so: Callable[[], bool], limit_s: float, step_s: float = 0.05) -> bool:
-        """Let time pass until `is_so` returns True. Returns False if that takes longer than the limit."""
-        end_s = self.now_s + limit_s
-        while not is_so():
+    def run_until(self, condition: Callable[[], bool], timeout_s: float, step_s: float = 0.05) -> bool:
+        """Let time pass until `condition` returns True. Returns False if that takes longer than the limit."""
+        end_s = self.now_s + timeout_s
+        while not condition():
             if self.now_s >= end_s:
                 return False
             self.run(step_s)

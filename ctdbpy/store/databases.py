@@ -17,7 +17,7 @@ from typing import Final
 from ctdbpy.errors import StoreError
 from ctdbpy.store import journal
 from ctdbpy.store.chains import are_empty, chain_starts
-from ctdbpy.store.disk_errors import need_room
+from ctdbpy.store.disk_errors import require_space
 from ctdbpy.store.tdb import (
     CLEAR_IF_FIRST,
     DEFAULT,
@@ -117,7 +117,7 @@ def open_database(
     flags = open_flags(kind, mutexes=mutexes)
     if kind is DatabaseKind.PERSISTENT:
         return _open_persistent(path, name, flags, hash_size, max_dead, now or datetime.now(UTC))
-    need_room(os.fspath(path), hash_size * _CHAIN_SIZE)
+    require_space(os.fspath(path), hash_size * _CHAIN_SIZE)
     tdb = Tdb.open(path, hash_size=hash_size, flags=flags, max_dead=max_dead)
     if not _is_empty(tdb):
         tdb.close()
@@ -149,7 +149,7 @@ def _open_persistent(path: Path, name: str, flags: int, hash_size: int, max_dead
     try:
         journal.replay(os.fspath(path))
     except journal.DamagedJournal as error:
-        raise _put_aside(path, name, str(error), now) from error
+        raise _rename_corrupt(path, name, str(error), now) from error
     if path.exists():
         # No O_CREAT: with it, libtdb overwrites a file that it does not recognise.
         try:
@@ -158,17 +158,17 @@ def _open_persistent(path: Path, name: str, flags: int, hash_size: int, max_dead
             # After any other error (permission, memory, already open) the file stays where it is.
             if error.errno not in _BAD_CONTENT:
                 raise
-            raise _put_aside(path, name, str(error), now) from error
+            raise _rename_corrupt(path, name, str(error), now) from error
         try:
             tdb.check()
         except StoreError as error:
             tdb.close()
-            raise _put_aside(path, name, str(error), now) from error
+            raise _rename_corrupt(path, name, str(error), now) from error
         return tdb
     return Tdb.open(path, hash_size=hash_size, flags=flags, max_dead=max_dead)
 
 
-def _put_aside(path: Path, name: str, reason: str, now: datetime) -> CorruptDatabase:
+def _rename_corrupt(path: Path, name: str, reason: str, now: datetime) -> CorruptDatabase:
     moved_to = path.with_name(f"{path.name}.corrupted.{now:%Y%m%d%H%M%S}.0Z")
     try:
         path.rename(moved_to)
@@ -197,7 +197,7 @@ def _files(directory: str | os.PathLike[str], pnn: int) -> Iterator[tuple[str, P
             yield name, path
 
 
-class Health:
+class HealthDatabase:
     """Reasons why persistent databases of this node are unhealthy.
 
     They are in a file of their own, because a damaged database cannot hold them.

@@ -9,46 +9,46 @@ from typing import Final
 from ctdbpy.errors import NO_SPACE, READ_ONLY, StoreError
 
 #: A transaction may need twice the size of the database.
-_COPIES: Final = 2
+_TRANSACTION_FACTOR: Final = 2
 _MIB: Final = 1 << 20
 
 
-def explained(error: Exception, path: str) -> str:
+def describe_disk_error(error: Exception, path: str) -> str:
     """Describe a database's error together with the state of its file system.
 
     If the file system is certainly the cause, only that is named.
     """
-    folder = os.path.dirname(path) or "."
+    directory = os.path.dirname(path) or "."
     try:
-        found = os.statvfs(folder)
+        stats = os.statvfs(directory)
         size = os.stat(path).st_size if os.path.exists(path) else 0
     except OSError as reason:
-        return f"cannot check the disk of {folder} ({reason.strerror}) after this error: {error}"
-    if found.f_flag & os.ST_RDONLY:
-        return f"{folder} {READ_ONLY}"
-    free = found.f_bfree * found.f_frsize
-    text = f"{NO_SPACE} {folder} ({free / _MIB:.1f} MiB free)"
+        return f"cannot check the disk of {directory} ({reason.strerror}) after this error: {error}"
+    if stats.f_flag & os.ST_RDONLY:
+        return f"{directory} {READ_ONLY}"
+    free = stats.f_bfree * stats.f_frsize
+    text = f"{NO_SPACE} {directory} ({free / _MIB:.1f} MiB free)"
     if free < _MIB:
         return text
-    return f"{text}: {error}" if free < _COPIES * size else str(error)
+    return f"{text}: {error}" if free < _TRANSACTION_FACTOR * size else str(error)
 
 
-def need_room(path: str, size: int) -> None:
+def require_space(path: str, size: int) -> None:
     """Raise StoreError if the file system has no space for a file of this size.
 
     libtdb maps a new file before its blocks are allocated. On a full disk, a write then raises SIGBUS.
     """
-    folder = os.path.dirname(path) or "."
+    directory = os.path.dirname(path) or "."
     try:
-        found = os.statvfs(folder)
-        has = os.stat(path).st_blocks * 512 if os.path.exists(path) else 0
+        stats = os.statvfs(directory)
+        allocated = os.stat(path).st_blocks * 512 if os.path.exists(path) else 0
     except OSError:
         # libtdb will hit the same error and report it.
         return
-    free = found.f_bfree * found.f_frsize
-    if free < size - has:
-        sizes = f"{free / _MIB:.1f} MiB free, {(size - has) / _MIB:.1f} MiB needed"
-        raise StoreError(f"cannot make {path!r}: {NO_SPACE} {folder} ({sizes})")
+    free = stats.f_bfree * stats.f_frsize
+    if free < size - allocated:
+        sizes = f"{free / _MIB:.1f} MiB free, {(size - allocated) / _MIB:.1f} MiB needed"
+        raise StoreError(f"cannot make {path!r}: {NO_SPACE} {directory} ({sizes})")
 
 
 def sync_path(path: str | os.PathLike[str]) -> None:

@@ -26,7 +26,7 @@ from ctdbpy.store import bulk
 from ctdbpy.store.disk_errors import sync_path
 from ctdbpy.store.tdb import NOSYNC, Tdb
 
-_HEAD: Final = struct.Struct("=II")
+_FRAME_HEADER: Final = struct.Struct("=II")
 _DB_ID: Final = struct.Struct("=I")
 #: The journal is rewritten when its commits exceed the size of the TDB file by this much.
 SLACK_BYTES: Final = 1 << 20
@@ -47,11 +47,13 @@ def path_of(path: str) -> str:
 def commit(tdb: Tdb, buffer: bytes, db_id: int) -> int:
     """Store a rec_buffer and delete its empty records. The commit is on disk before any reader sees it."""
     if tdb.is_in_memory or tdb.map_size > FILE_BYTES_MAX:
-        return bulk.update_records(tdb, buffer, db_id=db_id, prunes=True, prepare=lambda: checkpoint(tdb))
+        return bulk.update_records(
+            tdb, buffer, db_id=db_id, deletes_empty=True, prepare=lambda: checkpoint(tdb)
+        )
     tdb.set_syncs(False)
     try:
         return bulk.update_records(
-            tdb, buffer, db_id=db_id, prunes=True, prepare=lambda: _append(tdb, buffer)
+            tdb, buffer, db_id=db_id, deletes_empty=True, prepare=lambda: _append(tdb, buffer)
         )
     except StoreError:
         # Later commits must not be appended after a torn frame, or one that libtdb has not stored.
@@ -65,7 +67,7 @@ def commit(tdb: Tdb, buffer: bytes, db_id: int) -> int:
 def checkpoint(tdb: Tdb) -> None:
     """Sync the TDB file and remove its journal, if it has one. No other process may be committing."""
     if not tdb.is_in_memory and os.path.exists(journal := path_of(tdb.path)):
-        with _writing(tdb.path):
+        with _wrap_write_errors(tdb.path):
             os.fsync(tdb.fileno())
             _remove(journal)
 
@@ -75,10 +77,10 @@ def replay(path: str) -> None:
     journal = path_of(path)
     if not os.path.exists(journal):
         return
-    with _writing(path):
+    with _wrap_write_errors(path):
         if os.path.exists(path):  # It may have been deleted or renamed.
             with open(journal, "rb") as file:
-                _rebuild(path, *_frames(file.read()))
+                _rebuild(path, *_parse_frames(file.read()))
         _remove(journal)
 
 
@@ -90,7 +92,7 @@ def _rebuild(path: str, image: bytes, *buffers: bytes) -> None:
     try:
         with Tdb.open(path, flags=NOSYNC, open_flags=os.O_RDWR) as tdb:
             for buffer in buffers:
-                bulk.update_records(tdb, buffer, db_id=_DB_ID.unpack_from(buffer)[0], prunes=True)
+                bulk.update_records(tdb, buffer, db_id=_DB_ID.unpack_from(buffer)[0], deletes_empty=True)
     except StoreError as error:
         raise DamagedJournal(f"its journal cannot be replayed: {error}") from error
     sync_path(path)
@@ -99,29 +101,29 @@ def _rebuild(path: str, image: bytes, *buffers: bytes) -> None:
 def _append(tdb: Tdb, buffer: bytes) -> None:
     """Append a commit to the journal. Runs inside its transaction, before the TDB file changes."""
     journal = path_of(tdb.path)
-    with _writing(journal):
+    with _wrap_write_errors(journal):
         with suppress(FileNotFoundError), open(journal, "r+b") as file:
             if file.seek(0, os.SEEK_END) < 2 * tdb.map_size + SLACK_BYTES:
-                file.write(_frame(buffer))
+                file.write(_pack_frame(buffer))
                 file.flush()
                 os.fdatasync(file)
                 return
         # Read through libtdb's descriptor: closing a second one would release this process's locks.
         image = os.pread(tdb.fileno(), os.fstat(tdb.fileno()).st_size, 0)
-        _replace(journal, _frame(image) + _frame(buffer))
+        _replace(journal, _pack_frame(image) + _pack_frame(buffer))
 
 
-def _frame(data: bytes) -> bytes:
-    return _HEAD.pack(len(data), zlib.crc32(data)) + data
+def _pack_frame(data: bytes) -> bytes:
+    return _FRAME_HEADER.pack(len(data), zlib.crc32(data)) + data
 
 
-def _frames(content: bytes) -> list[bytes]:
+def _parse_frames(content: bytes) -> list[bytes]:
     """Parse the frames, dropping a torn last one, which was never acknowledged. Raises DamagedJournal."""
-    frames, at = [], 0
-    while at + _HEAD.size <= len(content):
-        length, checksum = _HEAD.unpack_from(content, at)
-        at += _HEAD.size + length
-        data = content[at - length : at]
+    frames, offset = [], 0
+    while offset + _FRAME_HEADER.size <= len(content):
+        length, checksum = _FRAME_HEADER.unpack_from(content, offset)
+        offset += _FRAME_HEADER.size + length
+        data = content[offset - length : offset]
         frames.append(data if zlib.crc32(data) == checksum else b"")
     while frames and not frames[-1]:
         frames.pop()
@@ -131,16 +133,16 @@ def _frames(content: bytes) -> list[bytes]:
 
 
 def _replace(path: str, content: bytes) -> None:
-    draft = f"{path}.part"
+    temp_path = f"{path}.part"
     try:
-        with open(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+        with open(os.open(temp_path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
             file.write(content)
-        sync_path(draft)
-        os.rename(draft, path)
+        sync_path(temp_path)
+        os.rename(temp_path, path)
     finally:
         with suppress(FileNotFoundError):
-            os.unlink(draft)
-    sync_path(os.path.dirname(draft))
+            os.unlink(temp_path)
+    sync_path(os.path.dirname(temp_path))
 
 
 def _remove(journal: str) -> None:
@@ -149,7 +151,7 @@ def _remove(journal: str) -> None:
 
 
 @contextmanager
-def _writing(path: str) -> Iterator[None]:
+def _wrap_write_errors(path: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:

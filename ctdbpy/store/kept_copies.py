@@ -34,7 +34,7 @@ def keep_file(tdb: Tdb, stem: str) -> str:
     The changes of an open transaction are not in the file yet.
     """
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
-    with _new_file(tdb, stem) as (draft, path), open(os.open(draft, flags, 0o600), "wb") as file:
+    with _new_file(tdb, stem) as (temp_path, path), open(os.open(temp_path, flags, 0o600), "wb") as file:
         # Read through libtdb's descriptor: closing a second one would release this process's locks.
         while chunk := os.pread(tdb.fileno(), _CHUNK, file.tell()):
             file.write(chunk)
@@ -44,8 +44,8 @@ def keep_file(tdb: Tdb, stem: str) -> str:
 def keep_records(tdb: Tdb, stem: str, buffer: bytes, db_id: int) -> str:
     """Write a rec_buffer to a new TDB file beside `tdb`, and return its path. Raises StoreError."""
     with (
-        _new_file(tdb, stem) as (draft, path),
-        Tdb.open(draft, hash_size=tdb.hash_size, flags=NOSYNC) as kept,
+        _new_file(tdb, stem) as (temp_path, path),
+        Tdb.open(temp_path, hash_size=tdb.hash_size, flags=NOSYNC) as kept,
     ):
         bulk.push(kept, buffer, db_id=db_id, is_volatile=False, pnn=0)
     return path
@@ -53,8 +53,8 @@ def keep_records(tdb: Tdb, stem: str, buffer: bytes, db_id: int) -> str:
 
 def database_of(path: str | os.PathLike[str]) -> str:
     """The database name in the file name of a kept copy; "" for any other file."""
-    found = _NAME.fullmatch(os.path.basename(path))
-    return found[1] if found else ""
+    match = _NAME.fullmatch(os.path.basename(path))
+    return match[1] if match else ""
 
 
 def kept_copies(directory: Path) -> list[Path]:
@@ -75,15 +75,15 @@ def _new_file(tdb: Tdb, stem: str) -> Iterator[tuple[str, str]]:
     """Yield a temporary path and the final path. Afterwards, sync the file and rename it."""
     directory = os.path.dirname(os.path.abspath(tdb.path))
     path = f"{directory}/{stem}.{datetime.now(UTC):%Y%m%d%H%M%S.%f}Z"
-    draft = f"{directory}/.{stem}.part"
+    temp_path = f"{directory}/.{stem}.part"
     try:
-        _remove(draft)
+        _remove(temp_path)
         try:
-            yield draft, path
-            sync_path(draft)
-            os.rename(draft, path)
+            yield temp_path, path
+            sync_path(temp_path)
+            os.rename(temp_path, path)
         finally:
-            _remove(draft)
+            _remove(temp_path)
         sync_path(directory)
     except OSError as error:
         raise StoreError(f"cannot write {path!r}: {error.strerror}") from error

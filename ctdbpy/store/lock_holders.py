@@ -46,8 +46,8 @@ def find_holders(tdb: Tdb, waiter_pid: int) -> LockHolders:
         owners = [*threads, *_fcntl_owners(tdb.fileno())]
     except OSError:
         return LockHolders()
-    found = dict.fromkeys(_process_of(each) for each in owners if each != waiter_pid)
-    return LockHolders(tuple(found)[:HOLDERS_MAX], is_exclusive)
+    holders = dict.fromkeys(_process_of(each) for each in owners if each != waiter_pid)
+    return LockHolders(tuple(holders)[:HOLDERS_MAX], is_exclusive)
 
 
 def _mutex_owners(tdb: Tdb) -> tuple[list[int], bool]:

@@ -67,7 +67,7 @@ class SockAddr(Structure):
         if not self.host:
             writer.pad(self.SIZE)
             return
-        address, scope = _bytes_of(self.host)
+        address, scope = _pack_host(self.host)
         try:
             if len(address) == 4:
                 writer.raw(_FAMILY.pack(_AF_INET)).raw(_V4.pack(self.port, address))
@@ -84,10 +84,10 @@ class SockAddr(Structure):
         (family,) = _FAMILY.unpack_from(data)
         if family == _AF_INET:
             port, address = _V4.unpack_from(data, 2)
-            return cls(_text_of(address, 0), port)
+            return cls(_format_host(address, 0), port)
         if family == _AF_INET6:
             port, _flow, address = _V6.unpack_from(data, 2)
-            return cls(_text_of(address, _SCOPE.unpack_from(data, 24)[0]), port)
+            return cls(_format_host(address, _SCOPE.unpack_from(data, 24)[0]), port)
         if family == _AF_UNSPEC:
             return cls("")
         raise reader.error("address", f"its family is {family}, neither IPv4 nor IPv6")
@@ -238,7 +238,7 @@ class TickleList(Structure):
 
 
 @lru_cache(maxsize=4096)
-def _bytes_of(host: str) -> tuple[bytes, int]:
+def _pack_host(host: str) -> tuple[bytes, int]:
     try:
         if ":" not in host:
             return IPv4Address(host).packed, 0
@@ -249,7 +249,7 @@ def _bytes_of(host: str) -> tuple[bytes, int]:
 
 
 @lru_cache(maxsize=4096)
-def _text_of(address: bytes, scope: int) -> str:
+def _format_host(address: bytes, scope: int) -> str:
     if len(address) == 4:
         return str(IPv4Address(address))
     text = str(IPv6Address(address))

@@ -25,11 +25,11 @@ SECRET_BYTES: Final = 32
 KEYS_MAX: Final = 3
 
 #: A new id is up to this much higher than it has to be. The amount is derived from the secret.
-_SPREAD: Final = 1 << 18
+_ID_JITTER_MAX: Final = 1 << 18
 
 LINK: Final = "ctdbpy node link 1"
 HEARTBEAT: Final = "ctdbpy heartbeat 1"
-_ID: Final = "ctdbpy key id 1"
+_ID_PURPOSE: Final = "ctdbpy key id 1"
 
 _LINE: Final = re.compile(rf"([0-9a-f]{{{ID_LETTERS}}})[ \t]+([0-9a-f]{{{2 * SECRET_BYTES}}})", re.I)
 
@@ -63,8 +63,8 @@ def new_key(known: Collection[ClusterKey], now_s: float, secret: bytes) -> Clust
         raise ConfigError(
             f"cannot make a key that follows key {max(key.id for key in known)}: no id is higher"
         )
-    more = int.from_bytes(ClusterKey("", secret).derive(_ID)[:4], "little") % _SPREAD
-    return ClusterKey(f"{min(number + more, 16**ID_LETTERS - 1):0{ID_LETTERS}x}", secret)
+    jitter = int.from_bytes(ClusterKey("", secret).derive(_ID_PURPOSE)[:4], "little") % _ID_JITTER_MAX
+    return ClusterKey(f"{min(number + jitter, 16**ID_LETTERS - 1):0{ID_LETTERS}x}", secret)
 
 
 def order(ids: Sequence[str]) -> tuple[str, str, int]:
@@ -92,16 +92,16 @@ def parse_keys(text: str, source: str) -> tuple[ClusterKey, ...]:
     """
     keys: dict[str, ClusterKey] = {}
     for number, line in enumerate(text.splitlines(), start=1):
-        words = line.strip()
-        if not words or words.startswith("#"):
+        stripped = line.strip()
+        if not stripped or stripped.startswith("#"):
             continue
-        found = _LINE.fullmatch(words)
-        if found is None:
+        match = _LINE.fullmatch(stripped)
+        if match is None:
             raise ConfigError(
                 f"cannot read '{source}:{number}': a key is {ID_LETTERS} hexadecimal digits, a blank and "
                 f"{2 * SECRET_BYTES} more digits; copy the file from another node"
             )
-        key = ClusterKey(found[1].lower(), bytes.fromhex(found[2]))
+        key = ClusterKey(match[1].lower(), bytes.fromhex(match[2]))
         if key.id in keys:
             raise ConfigError(f"cannot read '{source}:{number}': key {key.id} is in an earlier line, too")
         keys[key.id] = key

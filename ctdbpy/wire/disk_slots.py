@@ -30,7 +30,7 @@ VERSION: Final = 1
 _HEAD: Final = struct.Struct("<8sIHHQQIHH")
 _REQUEST: Final = struct.Struct("<II")
 _ANSWER: Final = struct.Struct("<IIQ")
-_CHECKSUM_AT: Final = 8
+_CHECKSUM_OFFSET: Final = 8
 
 
 class SlotFlag(IntFlag):
@@ -44,7 +44,7 @@ class SlotFlag(IntFlag):
     GONE = 2
 
 
-_SERVES: Final = SlotFlag(0)
+_NO_FLAGS: Final = SlotFlag(0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +74,7 @@ class Slot:
     pnn: int
     boot: int
     sequence: int
-    flags: SlotFlag = _SERVES
+    flags: SlotFlag = _NO_FLAGS
     requests: tuple[GiveUp, ...] = ()
     answers: tuple[GivenUp, ...] = ()
 
@@ -86,7 +86,7 @@ class Slot:
         parts = [_REQUEST.pack(each.target, each.number) for each in requests]
         parts += [_ANSWER.pack(each.asker, each.number, each.boot) for each in answers]
         block = bytearray(head + b"".join(parts)).ljust(BLOCK_BYTES, b"\0")
-        struct.pack_into("<I", block, _CHECKSUM_AT, zlib.crc32(block))
+        struct.pack_into("<I", block, _CHECKSUM_OFFSET, zlib.crc32(block))
         return bytes(block)
 
     @classmethod
@@ -99,17 +99,23 @@ class Slot:
             raise ProtocolError("the block belongs to something else")
         if not any(block):
             return None
-        _magic, checksum, version, flags, boot, sequence, pnn, asks, answers = _HEAD.unpack_from(block)
-        whole = block[:_CHECKSUM_AT] + bytes(4) + block[_CHECKSUM_AT + 4 :]
-        if zlib.crc32(whole) != checksum:
+        _magic, checksum, version, flags, boot, sequence, pnn, request_count, answers = _HEAD.unpack_from(
+            block
+        )
+        zeroed = block[:_CHECKSUM_OFFSET] + bytes(4) + block[_CHECKSUM_OFFSET + 4 :]
+        if zlib.crc32(zeroed) != checksum:
             raise ProtocolError("the checksum is wrong")
-        if version != VERSION or asks > ENTRIES_MAX or answers > ENTRIES_MAX:
+        if version != VERSION or request_count > ENTRIES_MAX or answers > ENTRIES_MAX:
             raise ProtocolError(f"version {version} of the disk heartbeat is unknown")
-        at = _HEAD.size
-        requests = tuple(GiveUp(*_REQUEST.unpack_from(block, at + i * _REQUEST.size)) for i in range(asks))
-        at += asks * _REQUEST.size
-        given = tuple(GivenUp(*_ANSWER.unpack_from(block, at + i * _ANSWER.size)) for i in range(answers))
-        return cls(pnn, boot, sequence, SlotFlag(flags), requests, given)
+        offset = _HEAD.size
+        requests = tuple(
+            GiveUp(*_REQUEST.unpack_from(block, offset + i * _REQUEST.size)) for i in range(request_count)
+        )
+        offset += request_count * _REQUEST.size
+        replies = tuple(
+            GivenUp(*_ANSWER.unpack_from(block, offset + i * _ANSWER.size)) for i in range(answers)
+        )
+        return cls(pnn, boot, sequence, SlotFlag(flags), requests, replies)
 
 
 def is_ours(block: bytes) -> bool:

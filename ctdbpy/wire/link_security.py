@@ -21,7 +21,7 @@ PLAIN: Final = "plain"
 REFUSED: Final = "refused"
 _STATES: Final = re.compile(rf"({SECURE}|{PLAIN}|{REFUSED}) ([0-9,-]+)")
 #: No cluster has more nodes. A range from another node may not make a longer list.
-_NUMBER_MAX: Final = 1 << 12
+_PNN_MAX: Final = 1 << 12
 
 
 class LinkSecurity(Enum):
@@ -42,7 +42,7 @@ def key_ids_text(ids: Iterable[str]) -> bytes:
 
 def parse_key_ids(data: bytes) -> tuple[str, ...]:
     """Read the ids from another node's message. Other words are left out."""
-    return tuple(found.decode() for found in _ID.findall(data[:256])[:KEYS_MAX])
+    return tuple(match.decode() for match in _ID.findall(data[:256])[:KEYS_MAX])
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,13 +62,13 @@ class LinkStates:
     @property
     def setting(self) -> str:
         """The field `security` of the node's profile."""
-        return self.security.value if self.has_key else f"{self.security.value} {_WITHOUT}"
+        return self.security.value if self.has_key else f"{self.security.value} {_NO_KEY_SUFFIX}"
 
     @property
     def text(self) -> str:
         """The field `links` of the node's profile."""
         lists = {SECURE: self.secure, PLAIN: self.plain, REFUSED: {pnn for pnn, _why in self.refused}}
-        return " ".join(f"{name} {_ranges(sorted(pnns))}" for name, pnns in lists.items() if pnns)
+        return " ".join(f"{name} {_format_ranges(sorted(pnns))}" for name, pnns in lists.items() if pnns)
 
     @classmethod
     def parse(cls, setting: str, text: str) -> Self | None:
@@ -78,7 +78,7 @@ class LinkStates:
             security = LinkSecurity(word)
         except ValueError:
             return None
-        lists = {name: frozenset(_numbers(numbers)) for name, numbers in _STATES.findall(text)}
+        lists = {name: frozenset(_parse_ranges(numbers)) for name, numbers in _STATES.findall(text)}
         none: frozenset[int] = frozenset()
         refused = tuple((pnn, "") for pnn in sorted(lists.get(REFUSED, none)))
         return cls(security, not without, lists.get(SECURE, none), lists.get(PLAIN, none), refused)
@@ -92,10 +92,10 @@ class LinkStates:
         return REFUSED if any(pnn == each for each, _why in self.refused) else None
 
 
-_WITHOUT: Final = "without a key"
+_NO_KEY_SUFFIX: Final = "without a key"
 
 
-def _ranges(pnns: list[int]) -> str:
+def _format_ranges(pnns: list[int]) -> str:
     """Numbers in order as `0-2,5`."""
     parts: list[list[int]] = []
     for pnn in pnns:
@@ -106,8 +106,8 @@ def _ranges(pnns: list[int]) -> str:
     return ",".join(str(first) if first == last else f"{first}-{last}" for first, last in parts)
 
 
-def _numbers(text: str) -> Iterator[int]:
+def _parse_ranges(text: str) -> Iterator[int]:
     for part in text.split(","):
         first, _dash, last = part.partition("-")
         if first.isdecimal() and (last.isdecimal() or not last):
-            yield from range(int(first), min(int(last or first), _NUMBER_MAX) + 1)
+            yield from range(int(first), min(int(last or first), _PNN_MAX) + 1)

@@ -336,7 +336,7 @@ def decode(data: Buffer) -> Packet:
         ProtocolError: it is not a whole packet of this protocol and version, the operation is unknown, or
             lengths in its body reach beyond its end.
     """
-    length, operation, common = _front(data)
+    length, operation, common = _unpack_header(data)
     _check_length(length, data)
     kind = _PACKETS.get(operation)
     if kind is None:
@@ -366,11 +366,11 @@ def peek_header(data: Buffer) -> Header:
     Raises:
         ProtocolError: no packet of this protocol and version begins here.
     """
-    length, operation, common = _front(data)
+    length, operation, common = _unpack_header(data)
     return Header(length, operation, *common)
 
 
-def _front(data: Buffer) -> tuple[int, int, Common]:
+def _unpack_header(data: Buffer) -> tuple[int, int, Common]:
     """Length, operation and the other fields of the header."""
     length, magic, version, generation, operation, destnode, srcnode, reqid = unpack_numbers(
         _HEADER, data, 0, "packet"

@@ -25,7 +25,7 @@ EMPTY_COPY: Final = b"\1"
 HEADER: Final = struct.Struct("=QIII4x")
 _REC_DATA: Final = struct.Struct("=IIII")
 #: Of a message with one `RecData`: the packet's length and operation, the srvid, the lengths of key and data.
-_TRAVERSED: Final = struct.Struct("=I12xI12xQ12xII")
+_TRAVERSE_MESSAGE: Final = struct.Struct("=I12xI12xQ12xII")
 _REC_BUFFER: Final = struct.Struct("=II")
 
 _U32: Final = 0xFFFFFFFF
@@ -115,8 +115,8 @@ class RecData(Structure):
                 f"cannot decode 'RecData': key and data of {keylen} + {datalen} bytes exceed length {length}"
             )
         start = offset + _REC_DATA.size
-        middle, end = start + keylen, start + keylen + datalen
-        return cls(reqid, bytes(data[start:middle]), bytes(data[middle:end])), offset + length
+        key_end, end = start + keylen, start + keylen + datalen
+        return cls(reqid, bytes(data[start:key_end]), bytes(data[key_end:end])), offset + length
 
     def write(self, writer: Writer) -> None:
         writer.raw(self.pack())
@@ -219,15 +219,15 @@ def traversed(data: bytes, srvid: int) -> tuple[list[tuple[bytes, bytes]], int]:
 
     It makes no object for a packet, since there may be millions. Raises ProtocolError.
     """
-    records, at, size = [], 0, len(data)
-    head, unpack, message = _TRAVERSED.size, _TRAVERSED.unpack_from, int(Operation.REQ_MESSAGE)
-    while at + head <= size:
-        length, operation, to, keylen, datalen = unpack(data, at)
-        if operation != message or to != srvid or at + length > size:
+    records, offset, size = [], 0, len(data)
+    head, unpack, message = _TRAVERSE_MESSAGE.size, _TRAVERSE_MESSAGE.unpack_from, int(Operation.REQ_MESSAGE)
+    while offset + head <= size:
+        length, operation, destination, keylen, datalen = unpack(data, offset)
+        if operation != message or destination != srvid or offset + length > size:
             break
         if head + keylen + datalen > length:
             raise ProtocolError("cannot read a record of a traverse: it is longer than its packet")
-        middle = at + head + keylen
-        records.append((data[at + head : middle], data[middle : middle + datalen]))
-        at += length
-    return records, at
+        key_end = offset + head + keylen
+        records.append((data[offset + head : key_end], data[key_end : key_end + datalen]))
+        offset += length
+    return records, offset

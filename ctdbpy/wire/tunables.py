@@ -229,7 +229,7 @@ def _live(name: str, field: str, unit: str, meaning: str) -> TunableSpec:
     return TunableSpec(name, _DEFAULTS[field], field, False, unit, meaning, *bounds)
 
 
-def _idle(name: str, field: str, unit: str, why: str) -> TunableSpec:
+def _no_effect(name: str, field: str, unit: str, why: str) -> TunableSpec:
     return TunableSpec(name, _DEFAULTS[field], field, False, unit, f"no effect: {why}", is_idle=True)
 
 
@@ -259,7 +259,7 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
     ),
     _live("RecoverTimeout", "recover_timeout", "s", "recovery waits for the answer to a control"),
     _live("RecoverInterval", "recover_interval", "s", "between the checks that look for a reason to recover"),
-    _idle(
+    _no_effect(
         "ElectionTimeout", "election_timeout", "s", "an election ends once all nodes have shown their claims"
     ),
     _live(
@@ -292,7 +292,7 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
     ),
     _live("DatabaseHashSize", "database_hash_size", "chains", "hash chains of a new TDB file"),
     _live("DatabaseMaxDead", "database_max_dead", "records", "dead records kept in a hash chain for reuse"),
-    _idle("RerecoveryTimeout", "rerecovery_timeout", "s", "a recovery that is needed begins at once"),
+    _no_effect("RerecoveryTimeout", "rerecovery_timeout", "s", "a recovery that is needed begins at once"),
     _live("EnableBans", "enable_bans", "flag", "0: nodes are never banned"),
     _obsolete("DeterministicIPs", "deterministic_public_ips"),
     _obsolete("ReclockPingPeriod", "reclock_ping_period"),
@@ -303,9 +303,11 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
         "1: addresses stay where they are while that node is healthy",
     ),
     _obsolete("DisableIPFailover", "disable_ip_failover"),
-    _idle("VerboseMemoryNames", "verbose_memory_names", "flag", "there are no allocations with names"),
-    _idle("RecdPingTimeout", "recd_ping_timeout", "s", "there is no recovery daemon; StallLimit does this"),
-    _idle(
+    _no_effect("VerboseMemoryNames", "verbose_memory_names", "flag", "there are no allocations with names"),
+    _no_effect(
+        "RecdPingTimeout", "recd_ping_timeout", "s", "there is no recovery daemon; StallLimit does this"
+    ),
+    _no_effect(
         "RecdFailCount", "recd_ping_failcount", "pings", "there is no recovery daemon; StallLimit does this"
     ),
     _live("LogLatencyMs", "log_latency_ms", "ms", "of latency beyond which a call is logged; 0: none is"),
@@ -331,7 +333,7 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
         "free in a file beyond which it is repacked, unless it has more than 20000 records",
     ),
     _obsolete("VacuumLimit", "vacuum_limit"),
-    _idle(
+    _no_effect(
         "MaxQueueDropMsg",
         "max_queue_depth_drop_msg",
         "packets",
@@ -370,24 +372,24 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
     _live("StickyDuration", "sticky_duration", "s", "a record stays sticky"),
     _live("StickyPindown", "sticky_pindown", "ms", "a sticky record stays on a node"),
     _live("NoIPTakeover", "no_ip_takeover", "flag", "1: addresses that no node holds are not assigned"),
-    _idle(
+    _no_effect(
         "DBRecordCountWarn",
         "db_record_count_warn",
         "records",
         "recoveries warn of nothing",
     ),
-    _idle(
+    _no_effect(
         "DBRecordSizeWarn",
         "db_record_size_warn",
         "bytes",
         "recoveries warn of nothing",
     ),
-    _idle("DBSizeWarn", "db_size_warn", "bytes", "recoveries warn of nothing"),
-    _idle("PullDBPreallocation", "pulldb_preallocation_size", "bytes", "buffers grow by themselves"),
+    _no_effect("DBSizeWarn", "db_size_warn", "bytes", "recoveries warn of nothing"),
+    _no_effect("PullDBPreallocation", "pulldb_preallocation_size", "bytes", "buffers grow by themselves"),
     _obsolete("NoIPHostOnAllDisabled", "no_ip_host_on_all_disabled"),
     _obsolete("Samba3AvoidDeadlocks", "samba3_hack"),
     _obsolete("TDBMutexEnabled", "mutex_enabled"),
-    _idle(
+    _no_effect(
         "LockProcessesPerDB",
         "lock_processes_per_db",
         "processes",
@@ -399,7 +401,7 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
         "bytes",
         "of records sent together in recovery and vacuum",
     ),
-    _idle("QueueBufferSize", "queue_buffer_size", "bytes", "64 KiB are read at a time"),
+    _no_effect("QueueBufferSize", "queue_buffer_size", "bytes", "64 KiB are read at a time"),
     _live(
         "IPAllocAlgorithm",
         "ip_alloc_algorithm",

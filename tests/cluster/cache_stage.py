@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from ctdbpy.cache.control import socket_of
+from ctdbpy.cache.control import socket_path
 from ctdbpy.errors import LabError
 from ctdbpy.lab import HostProcess, Lab, wait_until
 from ctdbpy.lab.services import Cluster
@@ -136,7 +136,7 @@ class Stage:
         with socket.socket(socket.AF_UNIX) as asking, asking.makefile("rb") as lines:
             asking.settimeout(LIMIT_S)
             with contextlib.chdir(self.lab.path(host, "/run/ctdbpy-cache")):  # the whole path may be too long
-                asking.connect(socket_of(place).name)
+                asking.connect(socket_path(place).name)
             asking.shutdown(socket.SHUT_WR)
             said: dict[str, Any] = json.loads(lines.readline())
         return said

@@ -99,7 +99,7 @@ class Worker:
 
     def promise(self) -> str:
         """The promise that `status` makes. A cut since the last call counts, even if it is over."""
-        status = next(control.ask(str(self.top)))
+        status = next(control.send_request(str(self.top)))
         was_cut = status["is_cut"] or status["stale_answers"] > self.stale_answers
         self.stale_answers = status["stale_answers"]
         return "cut" if was_cut else "told" if status["is_told"] else "aged"

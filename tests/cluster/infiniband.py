@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import Final
 
 from ctdbpy.host.ip import netlink, raw_packets
-from ctdbpy.host.ip.announcements import Announcer, bytes_of
+from ctdbpy.host.ip.announcements import Announcer, pack_address
 
 CARD: Final = bytes.fromhex("80000208fe80000000000000f452140300be8f71")
 BROADCAST: Final = bytes.fromhex("00ffffffff12401bffff000000000000ffffffff")
@@ -37,7 +37,7 @@ def main() -> None:
     link = replace(link, hardware_address=CARD, broadcast=BROADCAST)
     announcer = Announcer()
     for address in ("10.9.0.3", "fd00::3"):
-        assert announcer.announce(0.0, bytes_of(address), link, ()) == ""
+        assert announcer.announce(0.0, pack_address(address), link, ()) == ""
     while True:
         try:
             print(os.read(tap, 2048).hex())

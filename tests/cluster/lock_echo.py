@@ -16,7 +16,7 @@ import sys
 import threading
 
 from ctdbpy.services.nfs.locking import nlm_forwarding
-from ctdbpy.services.nfs.locking.nlm_forwarding import Forwarding
+from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
 
 PORT = 599
 _LIMIT_S = 0.5
@@ -90,7 +90,7 @@ def _tell(line: str) -> None:
 def apply(pnn: str, lock_node: str, public: str, *nodes: str) -> None:
     """Do a node's part."""
     number = lock_node.removeprefix("=")
-    wanted = Forwarding(
+    wanted = LockRouting(
         int(pnn), dict(enumerate(nodes)), None if number == "-" else int(number), (public,), (PORT,)
     )
     if number != lock_node:

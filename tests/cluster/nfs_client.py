@@ -32,12 +32,12 @@ from typing import Any, Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.net.rpc.oncrpc import Service, Xdr, opaque, uint
+from ctdbpy.net.rpc.oncrpc import RpcService, XdrReader, opaque, uint
 
-_NFS: Final = Service("nfs", oncrpc.NFS, 3, 2049)
-_MOUNT: Final = Service("mountd", oncrpc.MOUNT, 3)
-_LOCKS: Final = Service("nlockmgr", oncrpc.LOCK_MANAGER, 4)
-_STATUS: Final = Service("status", oncrpc.STATUS, 1)
+_NFS: Final = RpcService("nfs", oncrpc.NFS, 3, 2049)
+_MOUNT: Final = RpcService("mountd", oncrpc.MOUNT, 3)
+_LOCKS: Final = RpcService("nlockmgr", oncrpc.LOCK_MANAGER, 4)
+_STATUS: Final = RpcService("status", oncrpc.STATUS, 1)
 _STATES: Final = (
     "granted",
     "denied",
@@ -99,8 +99,8 @@ class Client:
         place = opaque(bytes.fromhex(handle)) + offset.to_bytes(8, "big") + uint(count)
         reply = self._nfs(address, 6, place)
         if reply.uint():
-            reply.take(84)
-        reply.take(8)
+            reply.read(84)
+        reply.read(8)
         return reply.opaque().decode()
 
     def lock(self, address: str, handle: str, offset: int, length: int, reclaim: bool) -> str:
@@ -131,11 +131,11 @@ class Client:
     def connect_4(self, address: str) -> bool:
         connection = self._tcp[f"{address} 4"] = socket.create_connection((address, 2049), timeout=_LIMIT_S)
 
-        def compound(operation: bytes) -> Xdr:
+        def compound(operation: bytes) -> XdrReader:
             self._xid += 1
             arguments = opaque(b"") + uint(0) + uint(1) + operation
             call = oncrpc.encode_call(
-                self._xid, Service("nfs", oncrpc.NFS, 4), 1, arguments, self._credential
+                self._xid, RpcService("nfs", oncrpc.NFS, 4), 1, arguments, self._credential
             )
             connection.sendall(oncrpc.record(call))
             reply = oncrpc.decode_reply(
@@ -143,13 +143,13 @@ class Client:
             )
             assert reply is not None
             _expect(reply)
-            reply.take(16)
+            reply.read(16)
             return reply
 
         no_callback = uint(0) + opaque(b"tcp") + opaque(b"0.0.0.0.0.0") + uint(0)
         setclientid, confirm = uint(35), uint(36)
         reply = compound(setclientid + b"verifier" + opaque(self._machine.encode()) + no_callback)
-        compound(confirm + reply.take(16))
+        compound(confirm + reply.read(16))
         return True
 
     def over(self, protocol: str) -> str:
@@ -172,7 +172,7 @@ class Client:
             self._notices.get()
         return True
 
-    def _nfs(self, address: str, procedure: int, arguments: bytes) -> Xdr:
+    def _nfs(self, address: str, procedure: int, arguments: bytes) -> XdrReader:
         reply = oncrpc.call(
             address, _NFS, procedure, arguments, timeout_s=_LIMIT_S, credential=self._credential
         )
@@ -193,7 +193,7 @@ class Client:
         reply.opaque()
         return _STATES[reply.uint()]
 
-    def _over_udp(self, address: str, message: bytes) -> Xdr:
+    def _over_udp(self, address: str, message: bytes) -> XdrReader:
         deadline_s = time.monotonic() + _LIMIT_S
         while time.monotonic() < deadline_s:
             self._udp.sendto(message, (address, 599))
@@ -208,7 +208,7 @@ class Client:
                 continue
         raise ServiceError(f"no answer from the lock manager at '{address}' by udp")
 
-    def _over_tcp(self, address: str, message: bytes) -> Xdr:
+    def _over_tcp(self, address: str, message: bytes) -> XdrReader:
         deadline_s = time.monotonic() + _LIMIT_S
         while time.monotonic() < deadline_s:
             try:
@@ -253,7 +253,7 @@ class Client:
         threading.Thread(target=accept, daemon=True).start()
 
     def _answer(self, data: bytes, sender: str) -> bytes:
-        call = Xdr(data)
+        call = XdrReader(data)
         xid, _call, _rpc, program, version, procedure = (call.uint() for _ in range(6))
         for _ in ("credential", "verifier"):
             call.uint()
@@ -274,18 +274,18 @@ class Client:
         return uint(xid) + uint(1) + uint(0) * 4 + result
 
 
-def _expect(reply: Xdr) -> None:
+def _expect(reply: XdrReader) -> None:
     status = reply.uint()
     if status != 0:
         raise ServiceError(f"NFS status {status}")
 
 
-def _skip_change(reply: Xdr) -> None:
+def _skip_change(reply: XdrReader) -> None:
     """Skip a reply's attributes of the file before and after."""
     if reply.uint():
-        reply.take(24)
+        reply.read(24)
     if reply.uint():
-        reply.take(84)
+        reply.read(84)
 
 
 def main() -> None:

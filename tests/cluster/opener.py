@@ -31,15 +31,15 @@ def _open(connection):
 
 def _work(share, address):
     with closing(
-        smb.Connection(address, share, USER, PASSWORD, connect_timeout_s=_RECONNECT_S)
+        smb.SmbConnection(address, share, USER, PASSWORD, connect_timeout_s=_RECONNECT_S)
     ) as connection:
         held = _open(connection)
         assert held.has_lease
-        connection.ask(smb.lock(held.handle, next(_offsets), 1, smb.LOCK_NOW))
+        connection.call(smb.lock(held.handle, next(_offsets), 1, smb.LOCK_NOW))
         while True:
             began_s = time.monotonic()
             for _ in range(10):
-                connection.ask(smb.close(_open(connection).handle))
+                connection.call(smb.close(_open(connection).handle))
             os.write(1, f"{address} {began_s}\n".encode())
 
 

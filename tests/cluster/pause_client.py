@@ -21,13 +21,13 @@ _PACE_S = 0.2
 
 
 def _work(address):
-    connection = smb.Connection(address, "share", USER, PASSWORD, connect_timeout_s=30)
-    held = connection.ask(smb.create(address, smb.READ_AND_WRITE, smb.OPEN_IF))
+    connection = smb.SmbConnection(address, "share", USER, PASSWORD, connect_timeout_s=30)
+    held = connection.call(smb.create(address, smb.READ_AND_WRITE, smb.OPEN_IF))
     while True:
         began_s = time.monotonic()
-        connection.ask(smb.write(held.handle, 0, b"x"))
-        common = connection.ask(smb.create("common", smb.READ_AND_WRITE, smb.OPEN_IF))
-        connection.ask(smb.close(common.handle))
+        connection.call(smb.write(held.handle, 0, b"x"))
+        common = connection.call(smb.create("common", smb.READ_AND_WRITE, smb.OPEN_IF))
+        connection.call(smb.close(common.handle))
         os.write(1, f"{address} {began_s}\n".encode())
         time.sleep(_PACE_S)
 

@@ -67,9 +67,9 @@ def shake(key_id: str) -> Callable[[Node, Node, int], None]:
     def act(target: Node, own: Node, times: int) -> None:
         for _ in range(times):
             tls = TlsConnection([(key_id, bytes(32))], own[0], target[0], is_client=True)
-            tls.shake(b"")
+            tls.do_handshake(b"")
             with suppress(OSError), connect(target, own) as link:
-                link.sendall(tls.unsent())
+                link.sendall(tls.pop_output())
                 link.recv(100)
 
     return act
@@ -80,10 +80,10 @@ def begin(target: Node, own: Node, times: int) -> None:
     with ExitStack() as stack:
         for _ in range(times):
             tls = TlsConnection([(KEY_ID, bytes(32))], own[0], target[0], is_client=True)
-            tls.shake(b"")
+            tls.do_handshake(b"")
             link = stack.enter_context(connect(target, own))
             with suppress(OSError):
-                link.sendall(tls.unsent()[:100])
+                link.sendall(tls.pop_output()[:100])
 
 
 def heartbeats(own: Node, target: Node, times: int) -> Iterator[bytes]:
@@ -92,13 +92,13 @@ def heartbeats(own: Node, target: Node, times: int) -> Iterator[bytes]:
         beats = Heartbeats(own[0], 1 + len(keys))
         beats.set_peers((target[0],))
         beats.set_keys(keys, bool(keys))
-        beats.tell(0, NO_LEADER, (target[0],), False, 1)
+        beats.update(0, NO_LEADER, (target[0],), False, 1)
         for number in range(times):
             beats.tick(1 + 1_000_000 * number)
-            yield from (data for _pnn, data in beats.take_datagrams())
+            yield from (data for _pnn, data in beats.pop_datagrams())
         beats.daemon_gone()
         beats.tick(1 + 1_000_000 * times)
-        yield from (data for _pnn, data in beats.take_datagrams())
+        yield from (data for _pnn, data in beats.pop_datagrams())
 
 
 def datagrams(target: Node, own: Node, times: int) -> None:

@@ -22,10 +22,10 @@ import time
 from typing import Final
 
 from ctdbpy.core import inputs
-from ctdbpy.core.effects import PutAddress
+from ctdbpy.core.effects import AddAddress
 from ctdbpy.daemon.addresses import AddressHelper
 from ctdbpy.host.ip import connections
-from ctdbpy.host.ip.announcements import bytes_of
+from ctdbpy.host.ip.announcements import pack_address
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.host.process.children import Children
 
@@ -75,7 +75,7 @@ def sniff(interface: str) -> None:
 def reset(address: str) -> None:
     """End connections by raw packets, as on kernels that cannot do it themselves."""
     netlink = Netlink(connections.FAMILY)
-    found = connections.list_sockets(netlink, [bytes_of(address)])
+    found = connections.list_sockets(netlink, [pack_address(address)])
     assert all(each.is_established for each in found)
     say(f"reset {connections.reset(connections.RawSender(), found)}")
 
@@ -97,7 +97,7 @@ async def _hold(places: list[tuple[str, ...]]) -> None:
             case inputs.AddressDone(deed, error):
                 assert not error, event
                 left.discard(deed)
-            case inputs.HostSeen(_, addresses):
+            case inputs.InterfacesChanged(_, addresses):
                 if not left and helper.pid not in told and wanted <= {each.address for each in addresses}:
                     told.append(helper.pid)
                     say(f"held {helper.pid}")
@@ -108,7 +108,7 @@ async def _hold(places: list[tuple[str, ...]]) -> None:
     helper = AddressHelper(Children(), (lease, shortened), happened, realtime=False)
     helper.start()
     for number, (address, prefix, interface) in enumerate(places):
-        helper.carry_out(PutAddress(number, address, int(prefix), interface))
+        helper.execute(AddAddress(number, address, int(prefix), interface))
     await asyncio.Event().wait()
 
 

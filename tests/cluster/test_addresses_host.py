@@ -18,9 +18,9 @@ from typing import IO, Final
 
 import pytest
 
-from ctdbpy.core.inputs import HostAddress, HostSeen
-from ctdbpy.daemon.addresses import parse_seen
-from ctdbpy.host.ip.announcements import bytes_of
+from ctdbpy.core.inputs import HostAddress, InterfacesChanged
+from ctdbpy.daemon.addresses import parse_snapshot
+from ctdbpy.host.ip.announcements import pack_address
 from ctdbpy.host.ip.raw_packets import ArpKind
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.lab import HostProcess
@@ -88,7 +88,7 @@ class Holder(Talk):
     def __init__(self, lab: Lab, host: str, under: tuple[str, ...] = ()) -> None:
         super().__init__(lab, host, "ctdbpy.daemon.helpers.address_helper", "0", hears=True, under=under)
         self._deed = 0
-        self.seen: HostSeen = self.see()
+        self.seen: InterfacesChanged = self.see()
 
     def close(self) -> None:
         self.ours.shutdown(socket.SHUT_RDWR)
@@ -96,11 +96,11 @@ class Holder(Talk):
         self.process.wait(timeout_s=LIMIT_S)
         super().close()
 
-    def see(self) -> HostSeen:
+    def see(self) -> InterfacesChanged:
         """The next state that it reports."""
         while not (line := self.hear()).startswith("seen "):
             assert not line.startswith("done "), line
-        self.seen = parse_seen(line.removeprefix("seen "))
+        self.seen = parse_snapshot(line.removeprefix("seen "))
         return self.seen
 
     def do(self, verb: str, *words: str) -> str:
@@ -118,7 +118,7 @@ class Holder(Talk):
         """Wait until it has finished. Returns the error, "" if there was none."""
         while not (line := self.hear()).startswith("done "):
             if line.startswith("seen "):
-                self.seen = parse_seen(line.removeprefix("seen "))
+                self.seen = parse_snapshot(line.removeprefix("seen "))
         _verb, number, *error = line.split(" ", 2)
         assert int(number) == deed
         return "".join(error)
@@ -419,7 +419,7 @@ def test_an_address_on_infiniband_is_announced() -> None:
     done = subprocess.run(command, cwd=_ROOT, capture_output=True, text=True, timeout=30, check=False)
     assert done.returncode == 0, done.stderr
     request, reply, advertisement = done.stdout.splitlines()
-    card, address = infiniband.CARD.hex(), bytes_of("10.9.0.3").hex()
+    card, address = infiniband.CARD.hex(), pack_address("10.9.0.3").hex()
     assert request.endswith("0020080014040001" + card + address + "00" * 20 + address)
     assert reply.endswith("0020080014040002" + (card + address) * 2)
     assert advertisement.endswith("02030000" + card)
@@ -428,10 +428,10 @@ def test_an_address_on_infiniband_is_announced() -> None:
 def _announced(frame: bytes) -> str:
     """How a frame announces our addresses: "request", "reply" or "advertisement"; "" if it does not."""
     protocol = int.from_bytes(frame[12:14], "big")
-    if protocol == 0x0806 and frame[28:32] == frame[38:42] == bytes_of(IPV4):
+    if protocol == 0x0806 and frame[28:32] == frame[38:42] == pack_address(IPV4):
         assert frame[:6] == b"\xff" * 6
         return {ArpKind.REQUEST: "request", ArpKind.REPLY: "reply"}[ArpKind(frame[21])]
-    if protocol == 0x86DD and frame[54:55] == b"\x88" and frame[62:78] == bytes_of(IPV6):
+    if protocol == 0x86DD and frame[54:55] == b"\x88" and frame[62:78] == pack_address(IPV6):
         assert frame[:6] == bytes.fromhex("333300000001")
         assert frame[21] == 255
         return "advertisement"

@@ -420,7 +420,7 @@ def test_on_a_full_file_system_writes_fail_and_are_never_acknowledged(stage: Sta
     stage.lab.run("n0", ["sh", "-c", prepare], timeout_s=20)
     text = DECLARATION.format(name=target_of(address), address=address, file="/tmp/small/disk")
     environ = {stgt.SOCKET_VARIABLE: "/tmp/small-tgtd"}
-    tgtd = stage.lab.spawn("n0", stgt.DAEMON, stage.lab.path("n0", "/tmp/tgtd.log"), env=environ)
+    tgtd = stage.lab.spawn("n0", stgt.TGTD_ARGV, stage.lab.path("n0", "/tmp/tgtd.log"), env=environ)
 
     def told(argv: list[str]) -> bool:
         return stage.lab.run("n0", argv, timeout_s=20, env=environ, check=False).returncode == 0

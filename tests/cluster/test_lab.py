@@ -53,18 +53,18 @@ def _family(pid: int) -> list[int]:
     return family
 
 
-def _processes(keeping: state_dirs.Keeping) -> list[state_dirs.Actor]:
+def _processes(keeping: state_dirs.Ownership) -> list[state_dirs.ProcessIdentity]:
     """The keeper and every process of its lab.
 
     The lab's namespaces last exactly as long as these processes.
     """
-    found = [state_dirs.Actor.of(pid) for pid in _family(keeping.keeper.pid)]
+    found = [state_dirs.ProcessIdentity.of(pid) for pid in _family(keeping.keeper.pid)]
     networks = {os.readlink(f"/proc/{actor.pid}/ns/net") for actor in found}
     assert len(found) > len(networks) >= 3, "keeper, switch and each host; the keeper stays in ours"
     return found
 
 
-def _wait_gone(processes: list[state_dirs.Actor]) -> None:
+def _wait_gone(processes: list[state_dirs.ProcessIdentity]) -> None:
     for actor in processes:
         assert state_dirs.wait_gone(actor, timeout_s=20), f"process {actor.pid} is left"
 
@@ -450,10 +450,10 @@ def _owner() -> Iterator[tuple[subprocess.Popen[str], str]]:
             owner.kill()
 
 
-def _place_of(name: str) -> tuple[state_dirs.Place, state_dirs.Keeping]:
+def _place_of(name: str) -> tuple[state_dirs.StateDir, state_dirs.Ownership]:
     place = state_dirs.find(name)
     assert place is not None
-    keeping = place.keeping()
+    keeping = place.ownership()
     assert keeping is not None
     return place, keeping
 

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from ctdbpy.admin.health.snapshot import look
-from ctdbpy.admin.health.verdict import Cause, judge
+from ctdbpy.admin.health.snapshot import collect
+from ctdbpy.admin.health.verdict import Cause, evaluate
 from ctdbpy.client.connection import Connection
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
@@ -56,7 +56,7 @@ class Nodes:
 
     def causes(self) -> set[Cause]:
         with self.connect("n0") as connection:
-            return {finding.cause for finding in judge(look(connection)).findings}
+            return {finding.cause for finding in evaluate(collect(connection)).findings}
 
     def on_host(self, host: str) -> set[str]:
         said = self.lab.run(host, ["ip", "-o", "-4", "addr", "show", "dev", "pub0"], timeout_s=LIMIT_S).stdout

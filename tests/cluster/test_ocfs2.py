@@ -22,7 +22,7 @@ from typing import Any
 import pytest
 
 from ctdbpy.lab import Lab
-from ctdbpy.services.storage.ocfs2.heartbeats import read_beats, region_on
+from ctdbpy.services.storage.ocfs2.heartbeats import find_region, read_heartbeats
 from tests.cluster.file_systems import PLACE
 from tests.cluster.guest import Guest
 
@@ -133,8 +133,8 @@ def test_heartbeats_are_found_on_every_kind_of_file_system(options: list[str], t
         file.truncate(256 << 20)
     make = ["mkfs.ocfs2", "-q", "-F", "-N", "4", *options, "--cluster-stack=o2cb", "--cluster-name=store"]
     subprocess.run([*make, str(disk)], check=True, capture_output=True, timeout=LIMIT_S)
-    region = region_on(str(disk))
-    assert read_beats(region) == {}
+    region = find_region(str(disk))
+    assert read_heartbeats(region) == {}
     argv = ["debugfs.ocfs2", "-R", "stat //heartbeat", str(disk)]
     told = subprocess.run(argv, check=True, capture_output=True, text=True, timeout=LIMIT_S).stdout
     found = re.search(r"^\s*0\s+0\s+\d+\s+(\d+)", told, re.MULTILINE)

@@ -182,7 +182,7 @@ def outcomes():
 def _status(request):
     try:
         request()
-    except smb.Refused as refusal:
+    except smb.SmbError as refusal:
         return refusal.status
     return smb.OK
 

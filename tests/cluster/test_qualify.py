@@ -15,21 +15,21 @@ import pytest
 from ctdbpy.admin.qualify import table
 from ctdbpy.admin.qualify.actions.isolation import TABLE
 from ctdbpy.admin.qualify.context import Pace
-from ctdbpy.admin.qualify.pool import Crew
-from ctdbpy.admin.qualify.report import Outcome, Report, Result, Verdict
-from ctdbpy.admin.qualify.run import PREFIX, Options, run
+from ctdbpy.admin.qualify.pool import WorkerPool
+from ctdbpy.admin.qualify.report import CheckOutcome, CheckResult, QualifyVerdict, Report
+from ctdbpy.admin.qualify.run import PREFIX, QualifyOptions, run
 from ctdbpy.lab import Lab, wait_until
 from tests.cluster.file_systems import PLACE, mount_broken, shell
 from tests.cluster.logins import allow_logins
 
-PACE = Pace("test", seconds=0.4, hands=2, pause_s=0, rounds=20, files=120, patience_s=0.8)
+PACE = Pace("test", seconds=0.4, agents_per_node=2, pause_s=0, rounds=20, files=120, timeout_s=0.8)
 #: Tests of the file system that other tests below prove: a configuration breaks them, or every FUSE file
 #: system does.
 PROVED_BELOW = {"places.lock", "hints.leases", "hints.notify", "locks.silent"}
 MISTAKES = [
     test.name
     for test in table.TESTS
-    if test.name.partition(".")[0] not in table.APART and test.name not in PROVED_BELOW
+    if test.name.partition(".")[0] not in table.INDEPENDENT_GROUPS and test.name not in PROVED_BELOW
 ]
 _LIMIT_S = 60.0
 
@@ -46,76 +46,76 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
         yield built
 
 
-def start(lab: Lab, *wrapper: str) -> Crew:
+def start(lab: Lab, *wrapper: str) -> WorkerPool:
     """Workers on all nodes. That of the last node is started by the command `wrapper`."""
-    crew = Crew()
+    workers = WorkerPool()
     lines = {}
     for pnn, host in enumerate(lab.nodes):
         argv = [sys.executable, "-m", "ctdbpy.lab", "sh", "--name", lab.name, host]
         argv += wrapper if host == lab.nodes[-1] else ()
         lines[pnn] = (lab.address(host, "private"), [*argv, "ctdbctl", "qualify", "--worker"])
-    assert crew.start(lines) == {}
-    return crew
+    assert workers.start(lines) == {}
+    return workers
 
 
 @pytest.fixture(scope="module")
-def crew(lab: Lab) -> Iterator[Crew]:
+def workers(lab: Lab) -> Iterator[WorkerPool]:
     found = start(lab)
     yield found
     found.close()
 
 
-def look(crew: Crew, path: str, *only: str, **options: object) -> Report:
+def run_tests(workers: WorkerPool, path: str, *only: str, **options: object) -> Report:
     """Run these tests."""
-    given = Options(path, PACE, only, **options)  # type: ignore[arg-type]
-    return run(crew, given, {}, lambda *_progress: None)
+    given = QualifyOptions(path, PACE, only, **options)  # type: ignore[arg-type]
+    return run(workers, given, {}, lambda *_progress: None)
 
 
-def one(report: Report) -> Result:
+def one(report: Report) -> CheckResult:
     (result,) = report.results
     return result
 
 
 def not_passed(report: Report) -> dict[str, str]:
-    return {each.name: each.text for each in report.results if each.outcome is not Outcome.PASSED}
+    return {each.name: each.text for each in report.results if each.outcome is not CheckOutcome.PASSED}
 
 
 @pytest.mark.long
-def test_a_file_system_without_mistakes_passes(crew: Crew) -> None:
-    report = look(crew, f"{PLACE}/none", "places", "locks", "data", "names", "files", "hints")
+def test_a_file_system_without_mistakes_passes(workers: WorkerPool) -> None:
+    report = run_tests(workers, f"{PLACE}/none", "places", "locks", "data", "names", "files", "hints")
     # What FUSE lacks: shared mappings without a cache, and leases and notification between its clients.
     assert not_passed(report).keys() == {"data.mapped", *PROVED_BELOW}
-    assert report.verdict is Verdict.QUALIFIED
+    assert report.verdict is QualifyVerdict.QUALIFIED
     assert report.advice["fileid:algorithm"] == "fsname"
     assert report.advice["kernel oplocks"] == report.advice["kernel change notify"] == "no"
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("mistake", MISTAKES)
-def test_each_mistake_is_noticed(crew: Crew, mistake: str) -> None:
-    found = one(look(crew, f"{PLACE}/{mistake}", mistake))
-    assert found.outcome in (Outcome.FAILED, Outcome.LIMITED), found.text
+def test_each_mistake_is_noticed(workers: WorkerPool, mistake: str) -> None:
+    found = one(run_tests(workers, f"{PLACE}/{mistake}", mistake))
+    assert found.outcome in (CheckOutcome.FAILED, CheckOutcome.LIMITED), found.text
     print(found.text)
 
 
 @pytest.mark.long
-def test_a_full_file_system_ends_with_a_verdict(crew: Crew) -> None:
-    report = look(crew, f"{PLACE}/full", "places.same", "data.closed")
-    assert report.verdict is Verdict.NOT_TESTED
+def test_a_full_file_system_ends_with_a_verdict(workers: WorkerPool) -> None:
+    report = run_tests(workers, f"{PLACE}/full", "places.same", "data.closed")
+    assert report.verdict is QualifyVerdict.NOT_TESTED
     assert all("No space left on device" in each.text for each in report.results)
 
 
 @pytest.mark.long
-def test_one_kernel_has_leases_notification_and_mappings_for_all(crew: Crew) -> None:
-    assert not_passed(look(crew, "/cluster", "hints", "data.mapped")) == {}
+def test_one_kernel_has_leases_notification_and_mappings_for_all(workers: WorkerPool) -> None:
+    assert not_passed(run_tests(workers, "/cluster", "hints", "data.mapped")) == {}
 
 
-def test_the_cluster_lock_has_to_be_one_file(lab: Lab, crew: Crew) -> None:
+def test_the_cluster_lock_has_to_be_one_file(lab: Lab, workers: WorkerPool) -> None:
     for lock, is_shared in (("/cluster/lock", True), ("/var/lib/ctdb/lock", False)):
         for host in lab.nodes:
             lab.path(host, "/etc/ctdb/ctdb.conf").write_text(f"[cluster]\ncluster lock = {lock}\n")
-        found = one(look(crew, "/cluster", "places.lock"))
-        assert (found.outcome is Outcome.PASSED) is is_shared, found.text
+        found = one(run_tests(workers, "/cluster", "places.lock"))
+        assert (found.outcome is CheckOutcome.PASSED) is is_shared, found.text
     assert "is not one file for all" in found.text
     for host in lab.nodes:
         lab.path(host, "/etc/ctdb/ctdb.conf").unlink()
@@ -124,15 +124,15 @@ def test_the_cluster_lock_has_to_be_one_file(lab: Lab, crew: Crew) -> None:
 
 
 @pytest.mark.long
-def test_the_network_between_the_nodes_is_sound(crew: Crew) -> None:
-    report = look(crew, "/cluster", "network.links", "network.moves", spare="10.78.0.250/24")
+def test_the_network_between_the_nodes_is_sound(workers: WorkerPool) -> None:
+    report = run_tests(workers, "/cluster", "network.links", "network.moves", spare="10.78.0.250/24")
     assert not_passed(report) == {}
     (links, *_) = report.results
     assert links.pairs["median round trip, ms"].keys() == {"0-1", "0-2", "1-0", "1-2", "2-0", "2-1"}
 
 
 @pytest.mark.long
-def test_a_firewall_between_the_nodes_is_named(lab: Lab, crew: Crew) -> None:
+def test_a_firewall_between_the_nodes_is_named(lab: Lab, workers: WorkerPool) -> None:
     for host in lab.nodes:
         shell(
             lab,
@@ -142,7 +142,7 @@ def test_a_firewall_between_the_nodes_is_named(lab: Lab, crew: Crew) -> None:
             "nft add rule inet wall arriving iifname != lo udp dport 1-65535 drop",
         )
     try:
-        found = one(look(crew, "/cluster", "network.links"))
+        found = one(run_tests(workers, "/cluster", "network.links"))
     finally:
         for host in lab.nodes:
             shell(lab, host, "nft delete table inet wall")
@@ -151,25 +151,29 @@ def test_a_firewall_between_the_nodes_is_named(lab: Lab, crew: Crew) -> None:
 
 
 @pytest.mark.long
-def test_faults_of_the_network_are_named(lab: Lab, crew: Crew) -> None:
+def test_faults_of_the_network_are_named(lab: Lab, workers: WorkerPool) -> None:
     lab.silence("n1", "n2", "private")
     try:
-        assert "nothing from node 1 reaches node 2" in one(look(crew, "/cluster", "network.links")).text
+        assert (
+            "nothing from node 1 reaches node 2" in one(run_tests(workers, "/cluster", "network.links")).text
+        )
     finally:
         lab.mend("n1")
     shell(lab, "n2", "ip link set priv0 mtu 9000")
     shell(lab, "n1", "ip link set priv0 mtu 9000")
-    found = one(look(crew, "/cluster", "network.sizes"))
+    found = one(run_tests(workers, "/cluster", "network.sizes"))
     shell(lab, "n1", "ip link set priv0 mtu 1500")
     shell(lab, "n2", "ip link set priv0 mtu 1500; ip address add 10.77.0.1/32 dev priv0")
     assert "1500 on node 0, 9000 on node 1" in found.text
-    taken = one(look(crew, "/cluster", "network.addresses"))
+    taken = one(run_tests(workers, "/cluster", "network.addresses"))
     shell(lab, "n2", "ip address del 10.77.0.1/32 dev priv0")
     assert "another machine answers for 10.77.0.1" in taken.text
 
 
 @pytest.mark.long
-def test_a_slow_cable_and_a_node_that_does_not_learn_a_moved_address_are_named(lab: Lab, crew: Crew) -> None:
+def test_a_slow_cable_and_a_node_that_does_not_learn_a_moved_address_are_named(
+    lab: Lab, workers: WorkerPool
+) -> None:
     with_limit = """
 nft add table inet slow
 nft 'add chain inet slow arriving { type filter hook input priority 0; }'
@@ -178,7 +182,9 @@ ip neighbour replace 10.78.0.251 lladdr 02:00:00:00:00:01 dev pub0 nud permanent
 """
     shell(lab, "n1", with_limit)
     try:
-        found = not_passed(look(crew, "/cluster", "network.speed", "network.moves", spare="10.78.0.251/24"))
+        found = not_passed(
+            run_tests(workers, "/cluster", "network.speed", "network.moves", spare="10.78.0.251/24")
+        )
     finally:
         shell(lab, "n1", "nft delete table inet slow; ip neighbour del 10.78.0.251 dev pub0")
     assert re.fullmatch(r"node 0 sends only .* MB/s to node 1", found["network.speed"])
@@ -188,11 +194,11 @@ ip neighbour replace 10.78.0.251 lladdr 02:00:00:00:00:01 dev pub0 nud permanent
 @pytest.mark.long
 def test_a_slow_disk_a_wrong_clock_and_low_limits_of_a_node_are_named(lab: Lab) -> None:
     shell(lab, "n2", f"mount --bind {PLACE}/nodes.disk /var/lib/ctdb")
-    crew = start(lab, "prlimit", "--sigpending=100", "faketime", "--exclude-monotonic", "-f", "+100")
+    workers = start(lab, "prlimit", "--sigpending=100", "faketime", "--exclude-monotonic", "-f", "+100")
     try:
-        found = not_passed(look(crew, "/cluster", "nodes.disk", "nodes.clocks", "nodes.limits"))
+        found = not_passed(run_tests(workers, "/cluster", "nodes.disk", "nodes.clocks", "nodes.limits"))
     finally:
-        crew.close()
+        workers.close()
         shell(lab, "n2", "umount /var/lib/ctdb")
     assert "a sync of node 2 takes" in found["nodes.disk"]
     assert re.search(r"differ by (99|100)\.", found["nodes.clocks"])
@@ -201,11 +207,11 @@ def test_a_slow_disk_a_wrong_clock_and_low_limits_of_a_node_are_named(lab: Lab) 
 
 @pytest.mark.long
 def test_locks_of_a_node_that_is_cut_off_are_watched(lab: Lab) -> None:
-    crew = start(lab)
+    workers = start(lab)
     try:
-        found = one(look(crew, "/cluster", "locks.silent", cut_off=2, cut_off_s=1.5))
+        found = one(run_tests(workers, "/cluster", "locks.silent", cut_off=2, cut_off_s=1.5))
     finally:
-        crew.close()
+        workers.close()
     assert "node 2 was cut off for 1.5 s, and its locks stayed" in found.text
     wait_until(
         "the node is back",

@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.admin.qualify.context import QUICK
-from ctdbpy.admin.qualify.report import Outcome, Report, Verdict
-from ctdbpy.admin.qualify.run import PREFIX, Options, run
+from ctdbpy.admin.qualify.report import CheckOutcome, QualifyVerdict, Report
+from ctdbpy.admin.qualify.run import PREFIX, QualifyOptions, run
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster, Samba
 from ctdbpy.lab.stack import images
@@ -57,16 +57,16 @@ nft 'add rule ip turns out ip daddr {address} tcp dport 445 dnat to numgen inc m
 
 def look(lab: Lab, path: str = PLACE, **options: object) -> Report:
     """A quick run on all nodes."""
-    crew = start(lab)
+    workers = start(lab)
     try:
-        return run(crew, Options(path, QUICK, **options), {}, lambda *_progress: None)  # type: ignore[arg-type]
+        return run(workers, QualifyOptions(path, QUICK, **options), {}, lambda *_progress: None)  # type: ignore[arg-type]
     finally:
-        crew.close()
+        workers.close()
 
 
-def names(report: Report, outcome: Outcome) -> set[str]:
+def names(report: Report, outcome: CheckOutcome) -> set[str]:
     """The tests with this outcome, without those of nodes and network."""
-    found = {each.name: each.text for each in report.of(outcome)}
+    found = {each.name: each.text for each in report.with_outcome(outcome)}
     print(f"after {report.seconds} s:", outcome, found)
     return {name for name in found if not name.startswith(("nodes.", "network."))}
 
@@ -89,20 +89,22 @@ def test_glusterfs_is_refused_until_it_is_coherent() -> None:
     with Lab(nodes=3, clients=0) as lab:
         start_gluster(lab)
         report = look(lab)
-        assert report.verdict is Verdict.NOT_QUALIFIED
+        assert report.verdict is QualifyVerdict.NOT_QUALIFIED
         # Renaming fails in some runs only.
-        assert names(report, Outcome.FAILED) - {"names.rename"} == {
+        assert names(report, CheckOutcome.FAILED) - {"names.rename"} == {
             "data.counter",
             "data.closed",
             "data.synced",
         }
-        assert all("direct-io-mode=enable" in each.repair for each in report.of(Outcome.FAILED))
+        assert all(
+            "direct-io-mode=enable" in each.repair for each in report.with_outcome(CheckOutcome.FAILED)
+        )
         set_gluster(lab, GLUSTER_COHERENT)
         mount_gluster(lab, options=GLUSTER_MOUNT)
         report = look(lab)
-        assert names(report, Outcome.FAILED) == set()
-        assert names(report, Outcome.LIMITED) == {"data.mapped", *FUSE_LACKS}
-        assert report.verdict is Verdict.QUALIFIED
+        assert names(report, CheckOutcome.FAILED) == set()
+        assert names(report, CheckOutcome.LIMITED) == {"data.mapped", *FUSE_LACKS}
+        assert report.verdict is QualifyVerdict.QUALIFIED
         assert report.seconds < QUICK_S
 
 
@@ -114,8 +116,13 @@ def test_ceph_fuse_loses_appended_lines_and_keeps_the_locks_of_a_lost_node():
         for host in lab.nodes:
             storage.mount(host)
         report = look(lab, "/cluster", cut_off=2, cut_off_s=90)
-        assert names(report, Outcome.FAILED) == {"data.append"}
-        assert names(report, Outcome.LIMITED) == {"data.mapped", "files.acl", "locks.silent", *FUSE_LACKS}
+        assert names(report, CheckOutcome.FAILED) == {"data.append"}
+        assert names(report, CheckOutcome.LIMITED) == {
+            "data.mapped",
+            "files.acl",
+            "locks.silent",
+            *FUSE_LACKS,
+        }
         assert "'storage driver' to 'cephfs'" in report.results[-1].repair
 
 
@@ -123,9 +130,9 @@ def test_moosefs_passes() -> None:
     with Lab(nodes=3, clients=0) as lab:
         start_moosefs(lab, options=MOOSEFS_MOUNT)
         report = look(lab, cut_off=2)
-        assert names(report, Outcome.FAILED) == set()
-        assert names(report, Outcome.LIMITED) <= {"data.mapped", "locks.silent", *FUSE_LACKS}
-        assert report.verdict is Verdict.QUALIFIED
+        assert names(report, CheckOutcome.FAILED) == set()
+        assert names(report, CheckOutcome.LIMITED) <= {"data.mapped", "locks.silent", *FUSE_LACKS}
+        assert report.verdict is QualifyVerdict.QUALIFIED
 
 
 def test_a_full_run_before_the_first_start_and_a_gentle_one_beside_the_daemons(tmp_path: Path) -> None:

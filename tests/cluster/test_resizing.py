@@ -64,7 +64,7 @@ class Stand:
 
     def quorum(self, host: str) -> str:
         """A node's quorum, as one word."""
-        python, package = self.cluster._program(host)
+        python, package = self.cluster._daemon_command(host)
         said = self.lab.run(
             host, [python[0], "-m", "ctdbpy.cli", "--json", "status"], timeout_s=LIMIT_S, env=package
         ).stdout

@@ -9,7 +9,7 @@ from contextlib import closing
 
 import pytest
 
-from ctdbpy.lab.clients.witness import Notice, WitnessClient
+from ctdbpy.lab.clients.witness import WitnessClient, WitnessNotification
 from tests.cluster.transparent import address_of, assert_locked_and_close, client_of, nas, open_locked
 
 # The first run downloads a Debian, and builds the package for it.
@@ -21,7 +21,7 @@ def registered(stack, address):
 
 
 def assert_told_of_move(client, address):
-    assert client.wait() == Notice("unavailable", address)
+    assert client.wait() == WitnessNotification("unavailable", address)
     while (notice := client.wait()).kind != "available":
         pass
     assert notice.address == address

@@ -87,8 +87,8 @@ class Bystander:
         for name in itertools.cycle(self._names):
             if self._is_over.wait(0.005):
                 return
-            with pytest.raises(smb.Refused) as refusal:
-                self._client.connection.ask(smb.create(name, smb.READ_AND_WRITE, smb.OPEN))
+            with pytest.raises(smb.SmbError) as refusal:
+                self._client.connection.call(smb.create(name, smb.READ_AND_WRITE, smb.OPEN))
             assert refusal.value.status in (nt_errors.STATUS_SHARING_VIOLATION, FILE_NOT_AVAILABLE), refusal
             self._attempts += 1
             if self._attempts % 20 == 0:

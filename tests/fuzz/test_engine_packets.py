@@ -76,7 +76,7 @@ class Target:
         self.engine.feed_client(
             client, ReqCall(0, 0, 0, 1, 0, SECRET_DB, CallId.FETCH, 0, b"secret").encode()
         )
-        assert SECRET in self.engine.take_client(client)
+        assert SECRET in self.engine.pop_client_output(client)
         self.engine.close_client(client, "done")
 
     def inspect(self, data: bytes) -> None:
@@ -95,7 +95,7 @@ class Target:
         for packet in sent:
             client = self.engine.add_client()
             self.engine.feed_client(client, packet)
-            self.inspect(self.engine.take_client(client))
+            self.inspect(self.engine.pop_client_output(client))
             self.engine.close_client(client, "done")
         self.turn()
 
@@ -110,8 +110,8 @@ class Target:
         self.now_s += 0.001
         self.engine.run(self.now_s)
         for peer in range(1, NODES):
-            self.inspect(self.engine.take_link(100 + peer))
-        for kind, number, _, data in self.engine.take_upcalls():
+            self.inspect(self.engine.pop_link_output(100 + peer))
+        for kind, number, _, data in self.engine.pop_upcalls():
             assert SECRET[:8] not in data
             self.ended += kind in (upcalls.CLIENT_CLOSED, upcalls.LINK_CLOSED) and data != b"done"
             if kind == upcalls.REVOKE:
@@ -122,9 +122,9 @@ class Target:
         """Check that the well-behaved client is served while others send bad packets."""
         self.reqid += 1
         packet = ReqCall(0, 0, 0, self.reqid, 0, SECRET_DB, CallId.FETCH, 0, b"secret").encode()
-        self.inspect(self.engine.take_client(self.listener))
+        self.inspect(self.engine.pop_client_output(self.listener))
         self.engine.feed_client(self.listener, packet)
-        (answer,) = frames(self.engine.take_client(self.listener))
+        (answer,) = frames(self.engine.pop_client_output(self.listener))
         reply = packets.decode(answer)
         assert isinstance(reply, ReplyCall) and reply.reqid == self.reqid and reply.data == SECRET * 30
 
@@ -137,7 +137,7 @@ class Target:
         for db_id in (DB, SECRET_DB):
             self.engine.set_db_generation(db_id, self.generation)
         self.engine.set_recovery(False)
-        self.engine.take_deletions(DB, 1 << 20)
+        self.engine.pop_deletions(DB, 1 << 20)
 
 
 def test_a_million_bad_packets_do_no_harm() -> None:

@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 from ipaddress import IPv4Address, IPv4Network, IPv6Address
 from random import Random
 
-from ctdbpy.core.failover.allocation import Address, Algorithm, Rules, allocate
+from ctdbpy.core.failover.allocation import AddressState, Algorithm, Rules, allocate
 
 PROGRAM = "CTDBPY_TAKEOVER_TESTS"
 
@@ -61,7 +61,7 @@ class Case:
             "CTDB_SET_NoIPTakeover": str(int(self.no_takeover)),
         }
 
-    def addresses(self) -> list[Address]:
+    def addresses(self) -> list[AddressState]:
         """The table in our format. A node that claims an address without knowing it is ignored."""
         able = {
             pnn
@@ -69,7 +69,9 @@ class Case:
             if not flags and runstate == _RUNNING
         }
         return [
-            Address(ip, pnn if pnn in self.knowers[ip] else None, self.knowers[ip], self.knowers[ip] & able)
+            AddressState(
+                ip, pnn if pnn in self.knowers[ip] else None, self.knowers[ip], self.knowers[ip] & able
+            )
             for ip, pnn in self.places.items()
         ]
 

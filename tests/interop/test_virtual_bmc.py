@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.daemon.helpers.fencer.ipc import Deed, Stop
+from ctdbpy.daemon.helpers.fencer.ipc import CancelRequest, FenceAction
 from tests.unit.daemon.conftest import wait_until
 from tests.unit.fencer import conftest
 from tests.unit.fencer.conftest import EXPIRING_S, SECRET, Box, free_port, ipmi, run_box
@@ -31,7 +31,7 @@ def virtual_bmc(directory: Path, *, late_s: float = 0.0, key: str = "") -> Itera
 @pytest.mark.parametrize("late_s", [0.3, pytest.param(1.3, marks=pytest.mark.long)])
 def test_a_slow_controller_switches_its_host_off(start: Start, tmp_path: Path, late_s: float) -> None:
     with virtual_bmc(tmp_path, late_s=late_s) as box:
-        answer = start(ipmi(box)).ask(Deed.OFF)
+        answer = start(ipmi(box)).ask(FenceAction.OFF)
         assert answer.state == "off", answer
         assert not box.has_power
 
@@ -42,15 +42,15 @@ def test_each_talk_has_a_session_of_its_own_and_closes_it(start: Start, tmp_path
     closed.touch()
     with virtual_bmc(tmp_path) as box:
         fencer = start(ipmi(box))
-        assert fencer.ask(Deed.STATUS).state == "on"
+        assert fencer.ask(FenceAction.STATUS).state == "on"
         (tmp_path / "lies").touch()
-        number = fencer.order(Deed.OFF)
+        number = fencer.order(FenceAction.OFF)
         wait_until(lambda: box.told, "the device has the order")
-        fencer.send(Stop(number))
+        fencer.send(CancelRequest(number))
         assert fencer.answer().error == "it was cancelled"
-        assert "does not go off" in fencer.ask(Deed.OFF, limit_s=EXPIRING_S).error
+        assert "does not go off" in fencer.ask(FenceAction.OFF, limit_s=EXPIRING_S).error
         (tmp_path / "lies").unlink()
-        assert fencer.ask(Deed.OFF).state == "off"
+        assert fencer.ask(FenceAction.OFF).state == "off"
         # A log-in whose last answer is late is closed too, and then repeated.
         wait_until(lambda: len(closed.read_text().split()) >= 4, "all sessions are closed")
 
@@ -60,7 +60,7 @@ def test_a_controller_with_an_ipmi_key_needs_that_key(start: Start, tmp_path: Pa
     with virtual_bmc(tmp_path, key="a-key") as box:
         plain = ipmi(box)
         fencer = start(plain, replace(plain, secrets=(*plain.secrets, ("key", str(key)))))
-        assert "another IPMI key" in fencer.ask(Deed.STATUS).error
+        assert "another IPMI key" in fencer.ask(FenceAction.STATUS).error
         for text, said in (
             ("a-key", "on"),
             ("0x" + b"a-key".hex().ljust(40, "0"), "on"),
@@ -69,5 +69,5 @@ def test_a_controller_with_an_ipmi_key_needs_that_key(start: Start, tmp_path: Pa
             ("ab" * 20, "need '0x'"),
         ):
             key.write_text(text)
-            answer = fencer.ask(Deed.STATUS, device=1)
+            answer = fencer.ask(FenceAction.STATUS, device=1)
             assert answer.state == "on" if said == "on" else said in answer.error, (text, answer)

@@ -17,20 +17,20 @@ async def _done(*_arguments):
 
 
 def a_copy_that_loses_is_not_kept(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Histories, "keep", _done)
+    patch.setattr(Histories, "keep_copy", _done)
 
 
 def kept_copies_are_not_reported(patch: pytest.MonkeyPatch) -> None:
-    listed = Histories.listed
-    patch.setattr(Histories, "listed", lambda self, found: listed(self, replace(found, paths=())))
+    listed = Histories.on_listed
+    patch.setattr(Histories, "on_listed", lambda self, found: listed(self, replace(found, paths=())))
 
 
 def the_highest_number_wins(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(sources, "choose", lambda copies: max(copies, key=lambda pnn: copies[pnn].content.number))
+    patch.setattr(sources, "choose", lambda copies: max(copies, key=lambda pnn: copies[pnn].digest.number))
 
 
 def a_booted_node_does_not_wait(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(stale_copies, "awaited", lambda _rule, _present: [])
+    patch.setattr(stale_copies, "nodes_to_wait_for", lambda _rule, _present: [])
 
 
 def an_ancestor_is_kept(patch: pytest.MonkeyPatch) -> None:

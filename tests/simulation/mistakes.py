@@ -11,51 +11,51 @@ import pytest
 from ctdbpy.core.components import Components
 from ctdbpy.core.effects import JobKind, StartJob, UpdateGuard
 from ctdbpy.core.failover import takeover_run as run_of_addresses
-from ctdbpy.core.failover.addresses import Addresses
+from ctdbpy.core.failover.addresses import LocalAddresses
 from ctdbpy.core.failover.allocation.tables import Assignment
-from ctdbpy.core.failover.health_comparison import Comparison
-from ctdbpy.core.failover.silence import Silence
+from ctdbpy.core.failover.health_comparison import HealthComparison
+from ctdbpy.core.failover.silence import AddressSilence
 from ctdbpy.core.fencing import fencing
-from ctdbpy.core.fencing.disk_heartbeat import Confirmed, DiskBeats, Event
+from ctdbpy.core.fencing.disk_heartbeat import DiskHeartbeatProtocol, Event, SelfFenceConfirmed
 from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.fencing.shared_disk import SharedDisk
 from ctdbpy.core.fencing.watchdogs import Watchdogs
 from ctdbpy.core.inputs import Fenced, PeerState
-from ctdbpy.core.leader.monitor import LeaderLoop
+from ctdbpy.core.leader.monitor import ClusterMonitor
 from ctdbpy.core.membership.election.cluster_lock import ClusterLock
 from ctdbpy.core.membership.election.lock_consistency import LockConsistency
 from ctdbpy.core.membership.election.state_machine import Election
 from ctdbpy.core.membership.flags import Flags
-from ctdbpy.core.membership.flap_damping import Returns
-from ctdbpy.core.membership.graceful_leave import Farewell
-from ctdbpy.core.membership.lease import ServeLease
-from ctdbpy.core.membership.links import Links
+from ctdbpy.core.membership.flap_damping import FlapDamping
+from ctdbpy.core.membership.graceful_leave import GracefulLeave
+from ctdbpy.core.membership.lease import NodeLease
+from ctdbpy.core.membership.links import PeerLinks
 from ctdbpy.core.membership.profiles import NodeProfiles
-from ctdbpy.core.messaging.requests import OK, Reply
+from ctdbpy.core.messaging.requests import OK, ControlReply
 from ctdbpy.core.model.facts import LockFacts, Membership
 from ctdbpy.core.model.policies import Policy
-from ctdbpy.core.quorum import Agreement
+from ctdbpy.core.quorum import QuorumConfig
 from ctdbpy.core.records.commits import Commits
 from ctdbpy.core.records.freezes import Freezes
-from ctdbpy.core.records.serving import Serving
+from ctdbpy.core.records.serving import EarlyServing
 from ctdbpy.core.recovery import run as recovery
 from ctdbpy.core.recovery.continuity import Continuity
 from ctdbpy.core.recovery.control_round import ControlRound
-from ctdbpy.core.recovery.joint_quorum import Agreeing
+from ctdbpy.core.recovery.joint_quorum import JointQuorum
 from ctdbpy.core.recovery.rebuild import Rebuild
 from ctdbpy.core.recovery.run import Recovery
 from ctdbpy.core.state import Client as CoreClient
 from ctdbpy.core.state import Database, State
 from ctdbpy.sim.faults import intruders
-from ctdbpy.sim.machine.addresses import SimHost
+from ctdbpy.sim.machine.addresses import SimAddresses
 from ctdbpy.sim.machine.guards import SimGuard
 from ctdbpy.sim.machine.jobs import MemoryWorkers
 from ctdbpy.sim.machine.power import PowerSwitch
 from ctdbpy.sim.machine.records import MemoryRecords
-from ctdbpy.sim.workloads.clients import Client
+from ctdbpy.sim.workloads.clients import CounterClient
 from ctdbpy.sim.workloads.pushes import HANDLES
 from ctdbpy.store.bulk import pull
-from ctdbpy.store.merge import Merge
+from ctdbpy.store.merge import MergeTable
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.store.workers import job_runner
 from ctdbpy.wire import packets
@@ -69,7 +69,7 @@ def without_invariants(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Components, "validate_membership", lambda _self: None)
 
 
-class KeepsTheFirstCopy(Merge):
+class KeepsTheFirstCopy(MergeTable):
     """The first node that is asked provides every record, even if another copy is newer."""
 
     def add(self, buffer: bytes, pnn: int) -> int:
@@ -80,12 +80,12 @@ class KeepsTheFirstCopy(Merge):
         super().add(RecBuffer(records.db_id, fresh).pack(), pnn)
         return len(records.records)
 
-    def add_own(self, tdb: Tdb, pnn: int, starts: bytes | None = None) -> int:
+    def add_local(self, tdb: Tdb, pnn: int, starts: bytes | None = None) -> int:
         return sum(self.add(buffer, pnn) for buffer in pull(tdb, db_id=0))
 
 
 def merge_keeps_the_first(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(job_runner, "Merge", KeepsTheFirstCopy)
+    patch.setattr(job_runner, "MergeTable", KeepsTheFirstCopy)
 
 
 def push_stores_nothing(patch: pytest.MonkeyPatch) -> None:
@@ -108,9 +108,9 @@ def recovery_never_ends(patch: pytest.MonkeyPatch) -> None:
 
 
 def client_takes_what_is_not_its(patch: pytest.MonkeyPatch) -> None:
-    right_try, right_unpack = Client._try, RecordHeader.unpack
+    right_try, right_unpack = CounterClient._attempt, RecordHeader.unpack
 
-    def everything_is_mine(self: Client) -> None:
+    def everything_is_mine(self: CounterClient) -> None:
         def unpack(data: bytes, offset: int = 0) -> RecordHeader:
             return replace(right_unpack(data, offset), dmaster=self.node.pnn)
 
@@ -118,7 +118,7 @@ def client_takes_what_is_not_its(patch: pytest.MonkeyPatch) -> None:
             inner.setattr(RecordHeader, "unpack", staticmethod(unpack))
             right_try(self)
 
-    patch.setattr(Client, "_try", everything_is_mine)
+    patch.setattr(CounterClient, "_attempt", everything_is_mine)
 
 
 def rsn_stays(patch: pytest.MonkeyPatch) -> None:
@@ -141,25 +141,25 @@ def rsn_stays(patch: pytest.MonkeyPatch) -> None:
 
 def lease_is_ignored(patch: pytest.MonkeyPatch) -> None:
     without_invariants(patch)
-    patch.setattr(SimGuard, "lease_is_over", lambda _self: False)
-    patch.setattr(ServeLease, "suspend", lambda _self, _reason: None)
+    patch.setattr(SimGuard, "lease_expired", lambda _self: False)
+    patch.setattr(NodeLease, "suspend", lambda _self, _reason: None)
 
 
 def minority_may_lead(patch: pytest.MonkeyPatch) -> None:
-    right = SimGuard.tell
+    right = SimGuard.update
 
     def tell(self: SimGuard, facts: UpdateGuard) -> None:
         right(self, replace(facts, needed=0))
         self._node.node.state.lease.is_held = True
 
-    patch.setattr(SimGuard, "tell", tell)
+    patch.setattr(SimGuard, "update", tell)
     patch.setattr(State, "has_majority", True)
     a_winner_needs_no_votes(patch)
 
 
 def everybody_leads(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Election, "_winner", lambda self: self._state.pnn)
-    patch.setattr(Election, "_announcement_arrived", lambda _self, _source, _data: None)
+    patch.setattr(Election, "_on_announcement", lambda _self, _source, _data: None)
     a_winner_needs_no_votes(patch)
 
 
@@ -180,11 +180,11 @@ def lock_is_not_taken(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_local_lock_need_not_be_shown(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(LockFacts, "is_shown_shared", True)
+    patch.setattr(LockFacts, "is_verified_shared", True)
 
 
 def a_stalled_lock_is_trusted(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(ClusterLock, "stalled", lambda _self, _stall: None)
+    patch.setattr(ClusterLock, "on_stalled", lambda _self, _stall: None)
 
 
 def calls_are_forgotten(patch: pytest.MonkeyPatch) -> None:
@@ -196,7 +196,7 @@ def calls_are_forgotten(patch: pytest.MonkeyPatch) -> None:
 
 
 def calls_wait_for_the_whole_recovery(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Serving, "_tell_engine", lambda _self: None)
+    patch.setattr(EarlyServing, "_update_engine", lambda _self: None)
 
 
 def commits_wait_for_the_whole_recovery(patch: pytest.MonkeyPatch) -> None:
@@ -226,13 +226,13 @@ def recovery_ignores_copies(patch: pytest.MonkeyPatch) -> None:
 
 
 def ban_never_ends(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Flags, "wake", lambda self, _now_s: setattr(self, "_ban_over_s", None))
+    patch.setattr(Flags, "wake", lambda self, _now_s: setattr(self, "_ban_expires_s", None))
 
 
 def failed_commit_is_acknowledged(patch: pytest.MonkeyPatch) -> None:
     right = Commits.commit
 
-    async def commit(self: Commits, client: CoreClient, database: Database, buffer: bytes) -> Reply:
+    async def commit(self: Commits, client: CoreClient, database: Database, buffer: bytes) -> ControlReply:
         await right(self, client, database, buffer)
         return OK
 
@@ -240,12 +240,12 @@ def failed_commit_is_acknowledged(patch: pytest.MonkeyPatch) -> None:
 
 
 def stale_copies_count(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Rebuild, "_fresh", lambda self, _db_id: list(self._nodes))
+    patch.setattr(Rebuild, "_current_sources", lambda self, _db_id: list(self._nodes))
 
 
 def answer_is_lost(patch: pytest.MonkeyPatch) -> None:
     """One of two hundred answers never reaches its client."""
-    right = MemoryRecords.take_client
+    right = MemoryRecords.pop_client_output
     taken = 0
 
     def take_client(self: MemoryRecords, client_id: int) -> bytes:
@@ -254,31 +254,31 @@ def answer_is_lost(patch: pytest.MonkeyPatch) -> None:
         taken += bool(data)
         return b"" if data and taken % 200 == 0 else data
 
-    patch.setattr(MemoryRecords, "take_client", take_client)
+    patch.setattr(MemoryRecords, "pop_client_output", take_client)
 
 
 def suspended_for_ever(patch: pytest.MonkeyPatch) -> None:
     without_invariants(patch)
-    right = ServeLease.recovered
-    patch.setattr(ServeLease, "recovered", lambda self: self._state.lease.suspended or right(self))
+    right = NodeLease.on_recovered
+    patch.setattr(NodeLease, "on_recovered", lambda self: self._state.lease.suspended or right(self))
 
 
 def addresses_outlive_the_lease(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(SimHost, "_left_s", lambda _self: None)
-    patch.setattr(Silence, "reason_to_begin", lambda _self: "")
-    patch.setattr(Addresses, "validate", lambda _self: None)
+    patch.setattr(SimAddresses, "_lease_left_s", lambda _self: None)
+    patch.setattr(AddressSilence, "reason_to_begin", lambda _self: "")
+    patch.setattr(LocalAddresses, "validate", lambda _self: None)
 
 
 def sessions_outlive_a_recovery_without_their_node(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Continuity, "take_map", lambda _self, _generation: None)
+    patch.setattr(Continuity, "on_new_map", lambda _self, _generation: None)
 
 
 def who_is_left_out_keeps_its_lease(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(ServeLease, "leave_out", lambda _self, _lmasters: 0.0)
+    patch.setattr(NodeLease, "revoke_leases_except", lambda _self, _lmasters: 0.0)
 
 
 def a_refused_address_is_offered_again_at_once(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Addresses, "_is_left_to_others", lambda _self, _entry: False)
+    patch.setattr(LocalAddresses, "_is_backing_off", lambda _self, _entry: False)
 
 
 def addresses_are_never_taken(patch: pytest.MonkeyPatch) -> None:
@@ -286,12 +286,12 @@ def addresses_are_never_taken(patch: pytest.MonkeyPatch) -> None:
 
 
 def _one_step_is_not_checked(patch: pytest.MonkeyPatch, skipped: CheckResult) -> None:
-    right = Comparison._ask
+    right = HealthComparison._check_until
 
-    async def ask(self: Comparison, pnns: frozenset[int], expected: tuple[CheckResult, ...]) -> object:
+    async def ask(self: HealthComparison, pnns: frozenset[int], expected: tuple[CheckResult, ...]) -> object:
         return dict.fromkeys(pnns, skipped) if skipped in expected else await right(self, pnns, expected)
 
-    patch.setattr(Comparison, "_ask", ask)
+    patch.setattr(HealthComparison, "_check_until", ask)
 
 
 def an_old_good_result_counts(patch: pytest.MonkeyPatch) -> None:
@@ -321,12 +321,12 @@ def nobody_remembers_who_serves(patch: pytest.MonkeyPatch) -> None:
 
 
 def fenced_once_is_fenced_for_ever(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Fencing, "_loss", lambda _self, _pnn: (0, 0.0))
+    patch.setattr(Fencing, "_loss_id", lambda _self, _pnn: (0, 0.0))
 
 
 def an_error_is_taken_for_a_yes(patch: pytest.MonkeyPatch) -> None:
-    right = Fencing.done
-    patch.setattr(Fencing, "done", lambda self, fenced: right(self, Fenced(fenced.pnn)))
+    right = Fencing.on_result
+    patch.setattr(Fencing, "on_result", lambda self, fenced: right(self, Fenced(fenced.pnn)))
 
 
 def who_is_lost_in_a_recovery_is_passed_over(patch: pytest.MonkeyPatch) -> None:
@@ -360,61 +360,65 @@ def a_watchdog_is_always_fed(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_watchdog_acts_at_once(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Watchdogs, "_off_in", lambda _self, _pnn, _told: 0.0)
+    patch.setattr(Watchdogs, "_time_until_reset", lambda _self, _pnn, _told: 0.0)
 
 
 def a_lock_is_never_doubted(patch: pytest.MonkeyPatch) -> None:
-    async def fence_at_once(self: LeaderLoop, lost: tuple[int, ...]) -> None:
-        await self._fencing.let_give_up(lost)
+    async def fence_at_once(self: ClusterMonitor, lost: tuple[int, ...]) -> None:
+        await self._fencing.wait_for_self_fence(lost)
         if lost := self._fencing.lost(lost):
             await self._fencing.fence(lost)
 
-    patch.setattr(ClusterLock, "paused", lambda _self, _seconds: None)
-    patch.setattr(LeaderLoop, "_fence", fence_at_once)
+    patch.setattr(ClusterLock, "on_paused", lambda _self, _seconds: None)
+    patch.setattr(ClusterMonitor, "_fence", fence_at_once)
 
 
 def each_node_goes_by_its_own_files(patch: pytest.MonkeyPatch) -> None:
     """As the first release did."""
 
-    async def run(_self: Agreeing, *_args: object) -> None:
+    async def run(_self: JointQuorum, *_args: object) -> None:
         pass
 
     def by_files(right: Callable[..., None]) -> Callable[..., None]:
         def act(self: State, *args: object) -> None:
             right(self, *args)
-            self.agree(Agreement(1, self.wanted))
+            self.set_quorum_config(QuorumConfig(1, self.configured_rule))
 
         return act
 
-    patch.setattr(Agreeing, "adopt", run)
-    patch.setattr(Agreeing, "change", run)
-    patch.setattr(Agreeing, "reason", lambda _self: "")
+    patch.setattr(JointQuorum, "adopt", run)
+    patch.setattr(JointQuorum, "change", run)
+    patch.setattr(JointQuorum, "recovery_reason", lambda _self: "")
     patch.setattr(State, "__init__", by_files(State.__init__))
     patch.setattr(State, "rebuild_nodes", by_files(State.rebuild_nodes))
 
 
 def the_old_rule_is_not_asked(patch: pytest.MonkeyPatch) -> None:
-    right = Agreeing._following
+    right = JointQuorum._next_config
 
-    def following(self: Agreeing, members: list[int]) -> Agreement | None:
+    def following(self: JointQuorum, members: list[int]) -> QuorumConfig | None:
         found = right(self, members)
-        return found if found is None or found.coming is None else Agreement(found.number, found.coming)
+        return (
+            found
+            if found is None or found.next_rule is None
+            else QuorumConfig(found.version, found.next_rule)
+        )
 
-    patch.setattr(Agreeing, "_following", following)
+    patch.setattr(JointQuorum, "_next_config", following)
 
 
 def nodes_that_are_away_are_not_waited_for(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Agreeing, "_obstacle", lambda _self, _own, _members: "")
+    patch.setattr(JointQuorum, "_why_blocked", lambda _self, _own, _members: "")
 
 
 def who_has_no_records_yet_counts(patch: pytest.MonkeyPatch) -> None:
-    right = Agreeing.adopt
+    right = JointQuorum.adopt
 
-    async def adopt(self: Agreeing, asking: ControlRound) -> None:
+    async def adopt(self: JointQuorum, asking: ControlRound) -> None:
         await right(self, asking)
         await self.change(asking, self._state.connected())
 
-    patch.setattr(Agreeing, "adopt", adopt)
+    patch.setattr(JointQuorum, "adopt", adopt)
 
 
 def strangers_are_believed(patch: pytest.MonkeyPatch) -> None:
@@ -424,18 +428,18 @@ def strangers_are_believed(patch: pytest.MonkeyPatch) -> None:
 
 def any_caller_is_a_node(patch: pytest.MonkeyPatch) -> None:
     """Any host that connects with the address of a node is believed, as in the first release."""
-    patch.setattr(intruders, "is_believed", lambda _own, _other, _client: True)
+    patch.setattr(intruders, "is_authenticated", lambda _own, _other, _client: True)
 
 
 def who_shuts_down_just_ends(patch: pytest.MonkeyPatch) -> None:
-    async def say(_self: Farewell) -> None:
+    async def say(_self: GracefulLeave) -> None:
         pass
 
-    patch.setattr(Farewell, "say", say)
+    patch.setattr(GracefulLeave, "leave", say)
 
 
 def another_lock_is_as_good(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(LockConsistency, "_doubt", lambda _self, _verdict, _evidence: None)
+    patch.setattr(LockConsistency, "_distrust", lambda _self, _verdict, _evidence: None)
 
 
 def a_leader_is_always_right(patch: pytest.MonkeyPatch) -> None:
@@ -443,7 +447,7 @@ def a_leader_is_always_right(patch: pytest.MonkeyPatch) -> None:
 
 
 def any_disk_has_the_lock(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(ClusterLock, "_note", lambda _self, _answer: None)
+    patch.setattr(ClusterLock, "_record_file_system", lambda _self, _answer: None)
 
 
 def who_is_left_out_stays_out(patch: pytest.MonkeyPatch) -> None:
@@ -451,28 +455,28 @@ def who_is_left_out_stays_out(patch: pytest.MonkeyPatch) -> None:
 
 
 def nobody_waits(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Returns, "due", lambda _self, _active: {})
+    patch.setattr(FlapDamping, "required_waits", lambda _self, _active: {})
 
 
 def who_spoils_a_recovery_is_asked_again(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Returns, "spoilt", lambda _self, _pnn, _why: False)
+    patch.setattr(FlapDamping, "on_failed_join", lambda _self, _pnn, _why: False)
     a_member_with_a_full_disk_is_asked_again(patch)
 
 
 def a_member_with_a_full_disk_is_asked_again(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Returns, "cannot_store", lambda _self, _pnn, _why: False)
+    patch.setattr(FlapDamping, "on_disk_failure", lambda _self, _pnn, _why: False)
 
 
 def refused_for_ever(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Links, "admit", lambda _self, _pnn: False)
+    patch.setattr(PeerLinks, "admit", lambda _self, _pnn: False)
 
 
 def a_stopped_node_is_not_asked_for_its_copies(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(recovery, "that_count", lambda _left, _copies, _worth: {})
+    patch.setattr(recovery, "copies_to_merge", lambda _left, _copies, _worth: {})
 
 
 def a_node_says_that_it_has_given_up(patch: pytest.MonkeyPatch) -> None:
-    def answers(self: DiskBeats) -> list[GivenUp]:
+    def answers(self: DiskHeartbeatProtocol) -> list[GivenUp]:
         return [
             GivenUp(pnn, request.number, peer.slot.boot)
             for pnn, peer in self._peers.items()
@@ -480,22 +484,22 @@ def a_node_says_that_it_has_given_up(patch: pytest.MonkeyPatch) -> None:
             if request.target == self._pnn
         ]
 
-    patch.setattr(DiskBeats, "_answers", answers)
+    patch.setattr(DiskHeartbeatProtocol, "_answers", answers)
 
 
 def an_old_answer_on_the_disk_counts(patch: pytest.MonkeyPatch) -> None:
-    right = DiskBeats._look_at
+    right = DiskHeartbeatProtocol._check_peer_slot
 
-    def look_at(self: DiskBeats, now_s: float, pnn: int, slot: Slot | None) -> list[Event]:
+    def look_at(self: DiskHeartbeatProtocol, now_s: float, pnn: int, slot: Slot | None) -> list[Event]:
         events = right(self, now_s, pnn, slot)
         if slot is not None and any(answer.asker == self._pnn for answer in slot.answers):
             for number in [number for number, target in self._requests.items() if target == pnn]:
                 del self._requests[number]
-                events.append(Confirmed(number))
+                events.append(SelfFenceConfirmed(number))
         return events
 
-    patch.setattr(DiskBeats, "_look_at", look_at)
+    patch.setattr(DiskHeartbeatProtocol, "_check_peer_slot", look_at)
 
 
 def others_always_have_the_disk(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(SharedDisk, "_others_have_it", lambda _self: True)
+    patch.setattr(SharedDisk, "_peers_reach_disk", lambda _self: True)

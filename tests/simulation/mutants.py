@@ -98,7 +98,9 @@ def hunt(mutant: Mutant) -> Verdict:
 
 
 TABLE: tuple[Mutant, ...] = (
-    Mutant("nobody waits before it is taken back", mistakes.nobody_waits, ("OthersKeepServing",), bad="flaps"),
+    Mutant(
+        "nobody waits before it is taken back", mistakes.nobody_waits, ("OthersKeepServing",), bad="flaps"
+    ),
     Mutant(
         "who spoils a recovery is asked again",
         mistakes.who_spoils_a_recovery_is_asked_again,
@@ -201,7 +203,12 @@ TABLE: tuple[Mutant, ...] = (
             mistakes.unhealthy_nodes_keep_no_address,
         )
     ),
-    Mutant("strangers are believed", mistakes.strangers_are_believed, ("NoFalseExitReports",), ("forge", "revive")),
+    Mutant(
+        "strangers are believed",
+        mistakes.strangers_are_believed,
+        ("NoFalseExitReports",),
+        ("forge", "revive"),
+    ),
     Mutant("any caller is a node", mistakes.any_caller_is_a_node, _TWO_OWNERS, ("intrude", "revive")),
     Mutant("nobody is fenced", mistakes.nobody_is_fenced, ("FencedFirst",), _FREEZES, fencing=True),
     Mutant(
@@ -315,9 +322,7 @@ TABLE: tuple[Mutant, ...] = (
             ("who has no records yet counts", mistakes.who_has_no_records_yet_counts, 153),
         )
     ),
-    Mutant(
-        "a node once refused stays so", mistakes.refused_for_ever, ("Converges",), ("upgrade", "revive")
-    ),
+    Mutant("a node once refused stays so", mistakes.refused_for_ever, ("Converges",), ("upgrade", "revive")),
     Mutant(
         "a stopped node is not asked for its copies",
         mistakes.a_stopped_node_is_not_asked_for_its_copies,

@@ -22,11 +22,11 @@ def _nothing(*_arguments: object) -> None:
 
 
 def remote_records_are_not_merged(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Rebuild, "_add_outside", _done)
+    patch.setattr(Rebuild, "_merge_nonmember", _done)
 
 
 def a_remote_lease_is_not_waited_for(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(RemoteNodes, "wait_s", lambda _self: 0.0)
+    patch.setattr(RemoteNodes, "lease_wait_s", lambda _self: 0.0)
 
 
 def commits_are_not_announced(patch: pytest.MonkeyPatch) -> None:
@@ -34,7 +34,7 @@ def commits_are_not_announced(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_remote_client_is_answered_early(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Commits, "_arrives", _done)
+    patch.setattr(Commits, "_wait_for_commit", _done)
 
 
 def lost_calls_are_not_repeated(patch: pytest.MonkeyPatch) -> None:
@@ -42,17 +42,17 @@ def lost_calls_are_not_repeated(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_returning_node_keeps_its_packets(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(MemoryRecords, "begin_anew", _nothing, raising=False)
+    patch.setattr(MemoryRecords, "reset_peer_state", _nothing, raising=False)
 
 
 def a_returning_node_keeps_its_records(patch: pytest.MonkeyPatch) -> None:
-    right = RemoteNodes._empty
+    right = RemoteNodes._wipe
 
     async def empty(self, asking, pnn, db_id):
-        if pnn not in self._state.shut_out_now():
+        if pnn not in self._state.shut_out_nodes():
             await right(self, asking, pnn, db_id)
 
-    patch.setattr(RemoteNodes, "_empty", empty)
+    patch.setattr(RemoteNodes, "_wipe", empty)
 
 
 def a_new_leader_counts_shut_out_copies(patch: pytest.MonkeyPatch) -> None:

@@ -6,8 +6,8 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.core.membership import profiles
-from ctdbpy.core.quorum import AGREES
-from ctdbpy.sim.cluster import Cluster
+from ctdbpy.core.quorum import QUORUM_CONFIGS
+from ctdbpy.sim.cluster import SimCluster
 from ctdbpy.wire.codecs import Str0
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader, db_id_of
@@ -17,10 +17,10 @@ DB_ID = db_id_of(NAME)
 
 
 def attached():
-    cluster = Cluster(1, clients=1)
+    cluster = SimCluster(1, clients=1)
     cluster.boot()
     for node in cluster.nodes:
-        cluster.tell(node, Control.DB_ATTACH, Str0.pack(NAME))
+        cluster.send_control(node, Control.DB_ATTACH, Str0.pack(NAME))
     cluster.world.run(0.1)
     return cluster
 
@@ -35,8 +35,8 @@ def recover(cluster):
         watch(db_id, before)
 
     first.workers.on_commit = commit
-    cluster.ask_to_recover(first)
-    cluster.come_to_rest()
+    cluster.request_recovery(first)
+    cluster.converge()
     assert old != first.node.state.generation == first.node.state.databases[DB_ID].generation
     return written
 
@@ -46,7 +46,7 @@ def test_an_empty_database_only_gets_the_new_generation():
 
 
 def test_a_leader_of_an_earlier_release_is_not_told_of_empty_copies(monkeypatch):
-    monkeypatch.setattr(profiles, "FEATURES", (AGREES,))
+    monkeypatch.setattr(profiles, "FEATURES", (QUORUM_CONFIGS,))
     assert DB_ID in recover(attached())
 
 
@@ -58,7 +58,7 @@ def test_a_record_that_one_node_has_got_since_reaches_all(pnn, is_stopped):
     owner = cluster.nodes[pnn]
     owner.records.tdb(DB_ID).store(b"key", RecordHeader(1, pnn).pack() + b"value")
     if is_stopped:
-        cluster.end_programs(owner)
+        cluster.kill_clients(owner)
         cluster.faults.set_stopped(owner, True)
         cluster.world.run(1.0)
     else:

@@ -6,14 +6,14 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.core.procedures import Promise
-from ctdbpy.core.recovery.joint_quorum import Agreeing
+from ctdbpy.core.recovery.joint_quorum import JointQuorum
 from ctdbpy.sim.checkers.invariants import persistent_value
-from ctdbpy.sim.cluster import Cluster
+from ctdbpy.sim.cluster import SimCluster
 from ctdbpy.sim.faults.lost_disks import HISTORY_FAULTS
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.machine.node_host import SimNodeHost
 from ctdbpy.sim.machine.records import LocalDisk
-from ctdbpy.sim.runs import Wanted, one
+from ctdbpy.sim.runs import RunSpec, run_spec
 from ctdbpy.wire.controls import Control
 
 LIMIT_S = 60.0
@@ -23,7 +23,7 @@ class Stage:
     """A cluster in which only transactions run, and each node has committed."""
 
     def __init__(self, nodes: int, **options) -> None:
-        self.cluster = Cluster(1, nodes=nodes, clients=1, everyday=True, **options)
+        self.cluster = SimCluster(1, nodes=nodes, clients=1, everyday=True, **options)
         self.nodes, self.disks = self.cluster.nodes, self.cluster.faults.lost_disks
         self.cluster.boot()
         self.commit(*self.nodes)
@@ -44,30 +44,32 @@ class Stage:
     def commit(self, *nodes: SimNode) -> None:
         """Let exactly these nodes serve, and commit a few transactions."""
         self.serve(*nodes)
-        self.cluster.start_programs()
+        self.cluster.start_clients()
         wanted = len(self.cluster.lineage.acknowledged) + 3
         self.until(lambda: len(self.cluster.lineage.acknowledged) >= wanted)
 
     def pause(self) -> None:
         """No transaction is under way, or begins before the next `commit`."""
-        for program in self.cluster._programs:
+        for program in self.cluster._clients:
             program.is_stopped = True
-        self.until(lambda: all(each.asked_s is None or not each.lives for each in self.cluster._programs))
+        self.until(
+            lambda: all(each.waiting_since_s is None or not each.is_alive for each in self.cluster._clients)
+        )
         for node in self.nodes:
-            self.cluster.end_programs(node)
+            self.cluster.kill_clients(node)
 
     def waits(self, *nodes: SimNode) -> str:
         """Wait until the leader among these nodes waits, and see that it goes on waiting. Returns why."""
 
         def why() -> str:
-            troubles = (each for node in nodes for each in node.node.state.history.troubles)
+            troubles = (each for node in nodes for each in node.node.state.history.warnings)
             return next((each.text for each in troubles if "may be stale" in each.text), "")
 
         self.until(why)
         began = [node.node.state.recovery_started_s for node in nodes]
         self.cluster.world.run(12.0)
         assert [node.node.state.recovery_started_s for node in nodes] == began
-        assert all(node.node.state.own.is_active and not node.node.state.failing for node in nodes)
+        assert all(node.node.state.own.is_active and not node.node.state.recovery_failure for node in nodes)
         return why()
 
     def accept(self, node: SimNode) -> None:
@@ -82,11 +84,11 @@ class Stage:
     def end(self) -> list[list[str]]:
         """Bring all nodes back, let the checkers judge, and return why each node has kept copies."""
         self.pause()
-        self.cluster.faults.mend()
+        self.cluster.faults.heal()
         self.cluster.world.run(1.0)
-        self.cluster.come_to_rest()
+        self.cluster.converge()
         for checker in self.cluster.checkers:
-            checker.at_rest()
+            checker.check_final_state()
         return [[name.split(".")[3] for name in node.local_disk.kept] for node in self.nodes]
 
 
@@ -202,7 +204,7 @@ def test_a_start_fetches_from_a_stopped_node_what_an_unfinished_recovery_has_com
     stage = Stage(3)
     cluster = stage.cluster
     stale, *others = stage.nodes
-    monkeypatch.setattr(Agreeing, "change", lambda *_arguments: Promise())
+    monkeypatch.setattr(JointQuorum, "change", lambda *_arguments: Promise())
     stale.power_off()
     wanted = len(cluster.lineage.acknowledged) + 3
     stage.until(lambda: len(cluster.lineage.acknowledged) >= wanted)
@@ -266,11 +268,11 @@ def test_a_node_that_was_away_does_not_undo_a_restore_or_wipe(is_wipe: bool, bla
 def test_a_remote_node_that_was_cut_off_does_not_undo_a_restore_or_wipe(is_wipe: bool) -> None:
     stage = Stage(3, remote=1)
     stage.pause()
-    stage.cluster.network.cut_line()
+    stage.cluster.network.cut_wan()
     stage.until(lambda: all(not node.node.state.sites.members for node in stage.nodes[:2]))
     stage.replace(stage.nodes[0], is_wipe=is_wipe)
     value = persistent_value(stage.nodes[0])
-    stage.cluster.ask_to_recover(stage.nodes[0])
+    stage.cluster.request_recovery(stage.nodes[0])
     assert stage.end() == [[], [], []]
     assert [persistent_value(node) for node in stage.nodes] == [value] * 3
 
@@ -283,7 +285,7 @@ def test_a_foreign_machine_with_more_commits_loses_and_keeps_its_copy(blackout: 
     stage.commit(member)
     if blackout:
         member.power_off()
-    stage.disks.replace_disk(foreign, stage.disks.foreign(foreign), misleads=False)
+    stage.disks.replace_disk(foreign, stage.disks.make_foreign_disk(foreign), misleads=False)
     if blackout:
         # The foreign machine would not wait: it was the last of its own cluster.
         member.boot()
@@ -294,12 +296,12 @@ def test_a_commit_waits_for_the_history_file_and_a_failover_does_not(monkeypatch
     stage = Stage(2)
     lost, survivor = stage.nodes
     stage.pause()
-    write, held = SimNodeHost.keep_history, []
-    monkeypatch.setattr(SimNodeHost, "keep_history", lambda *arguments: held.append(arguments))
+    write, held = SimNodeHost.store_history, []
+    monkeypatch.setattr(SimNodeHost, "store_history", lambda *arguments: held.append(arguments))
     lost.power_off()
     stage.serve(survivor)
     before = len(stage.cluster.lineage.acknowledged)
-    stage.cluster.start_programs()
+    stage.cluster.start_clients()
     stage.cluster.world.run(2.0)
     assert len(stage.cluster.lineage.acknowledged) == before
     (arguments,) = held
@@ -326,7 +328,7 @@ def test_a_file_that_was_replaced_by_hand_does_not_inherit_the_history() -> None
     stage.cluster.shut_down(changed)
     stage.until(lambda: not changed.is_up)
     stage.serve(member)
-    changed.local_disk.databases = stage.disks.foreign(changed).databases
+    changed.local_disk.databases = stage.disks.make_foreign_disk(changed).databases
     assert stage.end() == [["unknown"], []]
 
 
@@ -341,13 +343,13 @@ def test_the_last_node_waits_if_its_file_is_missing() -> None:
 def test_the_old_main_site_keeps_its_copies_after_a_promotion() -> None:
     stage = Stage(3, remote=1)
     *main, remote = stage.nodes
-    stage.cluster.network.cut_line()
+    stage.cluster.network.cut_wan()
     stage.until(lambda: remote.node.state.is_recovering)
     stage.commit(*main)
     for node in main:
         node.power_off()
     stage.cluster.history.may_be_stale = True
-    stage.cluster.tell(remote, Control.PROMOTE)
+    stage.cluster.send_control(remote, Control.PROMOTE)
     stage.until(lambda: not remote.is_remote)
     stage.commit(remote)
     assert stage.end() == [["diverged"], ["diverged"], []]
@@ -357,5 +359,5 @@ def test_the_old_main_site_keeps_its_copies_after_a_promotion() -> None:
 @pytest.mark.parametrize("nodes", [2, 3])
 @pytest.mark.parametrize("fault", [name for name, _ in HISTORY_FAULTS])
 def test_each_fault_loses_nothing_in_silence(fault: str, nodes: int) -> None:
-    result = one(Wanted(1, nodes, 8, (fault, "blackout", "power", "revive"), everyday=True))
-    assert not result.failure, f"{result.failure}\n{result.wanted.command}"
+    result = run_spec(RunSpec(1, nodes, 8, (fault, "blackout", "power", "revive"), everyday=True))
+    assert not result.failure, f"{result.failure}\n{result.spec.command}"

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.sim.cluster import Cluster
+from ctdbpy.sim.cluster import SimCluster
 from ctdbpy.sim.machine.node_host import SimNodeHost
-from ctdbpy.sim.workloads.clients import Program
-from ctdbpy.sim.workloads.transactions import PERSISTENT, Transactor, Turn
+from ctdbpy.sim.workloads.clients import SimClient
+from ctdbpy.sim.workloads.transactions import PERSISTENT, TransactionLock, Transactor
 from ctdbpy.wire.codecs import U32, U64
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader, db_id_of
@@ -20,7 +20,7 @@ class Committer(Transactor):
 
     def __init__(self, cluster, node):
         self.committed = []
-        turn = Turn(lambda _node: False)
+        turn = TransactionLock(lambda _node: False)
         turn.lineage = cluster.lineage
         super().__init__(
             node.world, node, PERSISTENT, turn, lambda _node, value: self.committed.append(value)
@@ -33,10 +33,10 @@ class Committer(Transactor):
 
 @pytest.fixture
 def cluster():
-    cluster = Cluster(1, nodes=3)
+    cluster = SimCluster(1, nodes=3)
     for node in cluster.nodes:
         node.boot()
-    cluster.come_to_rest()
+    cluster.converge()
     return cluster
 
 
@@ -55,12 +55,14 @@ def test_a_client_is_disconnected_exactly_if_another_commit_has_its_number(clust
     for _ in range(others):
         other.commit()
         run(1)
-    assert cut_off.asked_s is not None, "only its own node has the commit, so it must not get an answer"
-    cluster.network.mend()
-    cluster.come_to_rest()
+    assert cut_off.waiting_since_s is not None, (
+        "only its own node has the commit, so it must not get an answer"
+    )
+    cluster.network.heal()
+    cluster.converge()
     run(1)
     assert (cut_off.committed, len(other.committed)) == ([], 1 + others)
-    assert cut_off.lives is (others != 1)
+    assert cut_off.is_alive is (others != 1)
 
 
 def test_a_client_learns_that_the_recovery_has_kept_its_commit_when_the_history_is_on_disk(
@@ -71,16 +73,16 @@ def test_a_client_learns_that_the_recovery_has_kept_its_commit_when_the_history_
     client = Committer(cluster, own)
     cluster.world.run(1)
     held = []
-    monkeypatch.setattr(SimNodeHost, "keep_history", lambda *arguments: held.append(arguments))
+    monkeypatch.setattr(SimNodeHost, "store_history", lambda *arguments: held.append(arguments))
     lost.power_off()
     client.commit()
     cluster.world.run(3)
     assert not own.node.state.is_recovering and not client.committed
     monkeypatch.undo()
     for arguments in held:
-        SimNodeHost.keep_history(*arguments)
+        SimNodeHost.store_history(*arguments)
     cluster.world.run(1)
-    assert client.lives and client.committed == [1]
+    assert client.is_alive and client.committed == [1]
 
 
 def test_a_client_does_not_take_the_commit_of_a_dead_client_for_its_own(cluster):
@@ -89,16 +91,16 @@ def test_a_client_does_not_take_the_commit_of_a_dead_client_for_its_own(cluster)
     dead.commit()
     heir.commit()
     cluster.world.run(0.0005)
-    dead.end()
+    dead.terminate()
     cluster.world.run(3)
-    assert not heir.lives and not heir.committed
+    assert not heir.is_alive and not heir.committed
 
 
-class LockUser(Program):
+class LockUser(SimClient):
     def __init__(self, node, pid):
         super().__init__(node.world, node, LOCKS, Control.DB_ATTACH, pid)
 
-    def answered(self, packet):
+    def on_reply(self, packet):
         assert packet.status == 0
 
 
@@ -121,7 +123,7 @@ def test_a_transaction_ends_if_the_other_nodes_went_on_without_its_lock(cluster,
         for pnn in range(3 if fault == "all cut off" else 1):
             cluster.network.split([pnn])
         run(5)
-        cluster.network.mend()
+        cluster.network.heal()
     run(5)
-    cluster.come_to_rest()
-    assert (client.lives, bystander.lives) == (lives, True)
+    cluster.converge()
+    assert (client.is_alive, bystander.is_alive) == (lives, True)

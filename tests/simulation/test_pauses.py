@@ -10,7 +10,7 @@ import pytest
 from ctdbpy.core import state as core_state
 from ctdbpy.core.membership.election.lock_consistency import LockConsistency
 from ctdbpy.core.state import State
-from ctdbpy.sim.cluster import Cluster
+from ctdbpy.sim.cluster import SimCluster
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import TunableValue
 
@@ -20,21 +20,21 @@ TROUBLES = ("member", "leader", "all nodes", "daemon", "switch", "leader's cable
 _HARM = ("recovery", "election", "suspended", "banned", "fenced", "is blocked", "drops", "is silent")
 
 
-def running(nodes: int, tolerance_s: int = TOLERANCE_S, **more: bool) -> Cluster:
-    cluster = Cluster(1, nodes=nodes, clients=0, addresses=nodes, pause_tolerance_s=tolerance_s, **more)
+def running(nodes: int, tolerance_s: int = TOLERANCE_S, **more: bool) -> SimCluster:
+    cluster = SimCluster(1, nodes=nodes, clients=0, addresses=nodes, pause_tolerance_s=tolerance_s, **more)
     cluster.network.has_worst_backoff = True
     cluster.boot()
     return cluster
 
 
-def set_tolerance(cluster: Cluster, seconds: int) -> None:
+def set_tolerance(cluster: SimCluster, seconds: int) -> None:
     for node in cluster.nodes:
-        cluster.tell(node, Control.SET_TUNABLE, TunableValue("PauseTolerance", seconds).pack())
+        cluster.send_control(node, Control.SET_TUNABLE, TunableValue("PauseTolerance", seconds).pack())
     # A follower uses it from its leader's next announcement on.
     cluster.world.run(1.1)
 
 
-def harm_of(cluster: Cluster, trouble: str, seconds: float) -> list[str]:
+def harm_of(cluster: SimCluster, trouble: str, seconds: float) -> list[str]:
     """Cause a trouble, wait until TCP has caught up, and return the log lines that show harm."""
     world, network = cluster.world, cluster.network
     leader = cluster.nodes[cluster.nodes[0].node.state.leader]
@@ -50,7 +50,7 @@ def harm_of(cluster: Cluster, trouble: str, seconds: float) -> list[str]:
         for one, other in combinations(cluster.nodes, 2):
             network.cut(one.pnn, other.pnn)
     world.run(seconds)
-    network.mend()
+    network.heal()
     world.run(2 + seconds * (trouble in ("switch", "leader's cable")))
     return [line for line in world.trace[known:] if any(word in line for word in _HARM)]
 
@@ -69,19 +69,19 @@ def test_no_pause_or_gap_within_the_tolerance_does_harm(nodes: int, more: dict[s
     generation = cluster.nodes[0].node.state.generation
     for trouble in TROUBLES:
         assert harm_of(cluster, trouble, TOLERANCE_S) == [], trouble
-    assert not cluster.unrest()
+    assert not cluster.convergence_blockers()
     assert {node.node.state.generation for node in cluster.nodes} == {generation}
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("nodes", [2, 3])
 def test_a_tolerance_longer_than_all_other_timeouts_holds_while_clients_work(nodes: int) -> None:
-    cluster = Cluster(2, nodes=nodes, clients=1, addresses=nodes, pause_tolerance_s=40)
+    cluster = SimCluster(2, nodes=nodes, clients=1, addresses=nodes, pause_tolerance_s=40)
     cluster.network.has_worst_backoff = True
     cluster.boot()
     for trouble in ("leader", "switch"):
         assert harm_of(cluster, trouble, 40) == [], trouble
-    cluster.peace()
+    cluster.heal_and_verify()
 
 
 def test_the_tolerance_is_set_while_the_cluster_runs() -> None:
@@ -136,7 +136,7 @@ def lower_tolerance_and_lose_a_node() -> None:
         if node is not member:
             cluster.network.drop(node.pnn, member.pnn, "reset", forget=False)
     cluster.world.run(TOLERANCE_S + 3)
-    cluster.peace()
+    cluster.heal_and_verify()
 
 
 def test_leases_from_before_a_lower_tolerance_are_waited_for() -> None:
@@ -144,7 +144,7 @@ def test_leases_from_before_a_lower_tolerance_are_waited_for() -> None:
 
 
 def test_a_checker_notices_if_earlier_leases_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(State, "silence_s", State._set_silence_s)
+    monkeypatch.setattr(State, "heartbeat_timeout_s", State._configured_timeout_s)
     with pytest.raises(AssertionError, match="MinorityStops"):
         lower_tolerance_and_lose_a_node()
 

@@ -3,20 +3,20 @@
 
 from __future__ import annotations
 
-from ctdbpy.sim.cluster import Cluster
+from ctdbpy.sim.cluster import SimCluster
 
 
 def test_a_node_that_is_stopped_meanwhile_keeps_its_databases_frozen():
-    cluster = Cluster(1, nodes=2, clients=1)
+    cluster = SimCluster(1, nodes=2, clients=1)
     cluster.boot()
     cluster.world.run(1)
     follower = next(node for node in cluster.nodes if not node.node.state.is_leader)
     state, check = follower.node.state, follower.node.components.cluster_lock
     cluster.lock.hang()
-    cluster.ask_to_recover(follower)
-    while not (check._check and check._check.waited):
+    cluster.request_recovery(follower)
+    while not (check._check and check._check.waiters):
         cluster.world.run(0.001)
-    cluster.end_programs(follower)
+    cluster.kill_clients(follower)
     cluster.faults.set_stopped(follower, True)
     cluster.node_gone(follower)
     cluster.world.run(0.3)

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from ctdbpy.sim.cluster import Cluster
+from ctdbpy.sim.cluster import SimCluster
 from ctdbpy.sim.machine import jobs, network
 
 #: Each packet takes this long, and all other work no time. So a recovery's duration counts its rounds.
@@ -15,14 +15,14 @@ ONE_WAY_S = 0.005
 
 
 def round_trips(nodes: int) -> int:
-    cluster = Cluster(1, nodes=nodes)
+    cluster = SimCluster(1, nodes=nodes)
     cluster.boot()
     cluster.world.run(0.5)
-    cluster.come_to_rest()
+    cluster.converge()
     before = len(cluster.world.trace)
-    cluster.ask_to_recover(cluster.nodes[0])
+    cluster.request_recovery(cluster.nodes[0])
     cluster.world.run(0.1)
-    cluster.come_to_rest()
+    cluster.converge()
     # All nodes serve before the last round has ended.
     cluster.world.run(4 * ONE_WAY_S)
     (took_s,) = re.findall(r"recovery done in ([0-9.]+) s", "\n".join(cluster.world.trace[before:]))

@@ -9,7 +9,7 @@ from ctdbpy.core import routine
 from ctdbpy.sim import runs
 
 
-@pytest.mark.parametrize("wanted", runs.wanted_runs(1, 4, nodes=3, addresses=2), ids=lambda each: each.seed)
+@pytest.mark.parametrize("wanted", runs.make_specs(1, 4, nodes=3, addresses=2), ids=lambda each: each.seed)
 def test_no_checker_objects(wanted, monkeypatch):
     monkeypatch.setattr(routine, "MANY_DATABASES", 0)
-    assert runs.one(wanted).failure == ""
+    assert runs.run_spec(wanted).failure == ""

@@ -19,7 +19,7 @@ FILES = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
 def test_a_scenario_has_the_recorded_log(file: Path) -> None:
     text = file.read_text()
     played = scenarios.play(text)
-    assert played.complaints == ()
+    assert played.failures == ()
     assert played.story == scenarios.story_of(text), "python -m ctdbpy.sim --scenario FILE --update"
 
 

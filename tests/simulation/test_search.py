@@ -12,10 +12,10 @@ import sys
 import pytest
 
 from ctdbpy.sim.search.bounds import FULL, SMALL, Bound
-from ctdbpy.sim.search.choices import Choice, scout
+from ctdbpy.sim.search.choices import Choice, list_moves
 from ctdbpy.sim.search.faults import FAULTS
 from ctdbpy.sim.search.paths import Move, Path
-from ctdbpy.sim.search.tree import follow
+from ctdbpy.sim.search.tree import replay
 from tests.simulation.mutants import TABLE
 from tests.simulation.reverted_fixes import FIXES, ROOT
 from tests.simulation.searched_mutants import FINDS
@@ -36,13 +36,13 @@ def choices(choice: Choice, *moves: str) -> list[Move]:
     path = Path("2-lock", "rest")
     path.begin()
     for move in moves:
-        path.make(Move.parse(move))
-    return scout(path, choice)
+        path.apply_move(Move.parse(move))
+    return list_moves(path, choice)
 
 
 def trace(*moves: Move) -> list[str]:
     path = Path("2-lock", "rest")
-    assert not follow(path, moves).failures
+    assert not replay(path, moves).failures
     return [line for line in path.world.trace if " move " not in line]
 
 

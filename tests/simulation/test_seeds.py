@@ -11,7 +11,7 @@ import os
 import pytest
 
 from ctdbpy.sim import runs
-from ctdbpy.sim.cluster import HARMLESS, Cluster
+from ctdbpy.sim.cluster import LOSSLESS_FAULTS, SimCluster
 from ctdbpy.sim.faults.bad_nodes import KINDS
 from ctdbpy.sim.faults.injector import FAULTS, FENCING_FAULTS, RARE_FAULTS
 from ctdbpy.sim.runs import run
@@ -77,18 +77,18 @@ FOUND_MIXED = [
 ]
 #: The same, from runs in which nodes had wrong cluster locks at times.
 FOUND_WITH_ODD_LOCKS = [
-    runs.Wanted(9000036, 3, CAMPAIGN_FAULTS, fencing=True, odd_locks=True),
-    runs.Wanted(120052, 3, 6, addresses=3, fencing=True, odd_locks=True),
+    runs.RunSpec(9000036, 3, CAMPAIGN_FAULTS, fencing=True, odd_locks=True),
+    runs.RunSpec(120052, 3, 6, addresses=3, fencing=True, odd_locks=True),
 ]
 _FREEZES = ("stop_and_pause", "pause_in_recovery", "long_pause", "isolate", "revive")
 #: The same, with a fence command.
 FOUND_WITH_FENCING = [
-    runs.Wanted(8000047, 3, CAMPAIGN_FAULTS, _FREEZES, fencing=True),
-    runs.Wanted(8000052, 3, CAMPAIGN_FAULTS, _FREEZES, fencing=True),
-    runs.Wanted(8003841, 4, CAMPAIGN_FAULTS, fencing=True),
-    runs.Wanted(26, 2, 12, ("long_pause", "isolate", "lock_lost"), fencing=True),
-    runs.Wanted(100, 2, 12, fencing=True),
-    runs.Wanted(12000087, 3, CAMPAIGN_FAULTS, fencing=True),
+    runs.RunSpec(8000047, 3, CAMPAIGN_FAULTS, _FREEZES, fencing=True),
+    runs.RunSpec(8000052, 3, CAMPAIGN_FAULTS, _FREEZES, fencing=True),
+    runs.RunSpec(8003841, 4, CAMPAIGN_FAULTS, fencing=True),
+    runs.RunSpec(26, 2, 12, ("long_pause", "isolate", "lock_lost"), fencing=True),
+    runs.RunSpec(100, 2, 12, fencing=True),
+    runs.RunSpec(12000087, 3, CAMPAIGN_FAULTS, fencing=True),
 ]
 
 
@@ -103,52 +103,52 @@ def _every_third(names):
     return [pytest.param(name, marks=pytest.mark.long) if at % 3 else name for at, name in enumerate(names)]
 
 
-def _replay(wanted: runs.Wanted) -> None:
-    result = runs.one(wanted)
+def _replay(wanted: runs.RunSpec) -> None:
+    result = runs.run_spec(wanted)
     assert not result.failure, f"{result.failure}\nreplay: {wanted.command}"
 
 
 @pytest.mark.parametrize("block", range(4))
 def test_three_nodes_lose_nothing(block: int, share: slice) -> None:
     for seed in range(1 + block, 1 + SEEDS, 4)[share]:
-        _replay(runs.Wanted(seed, 3))
+        _replay(runs.RunSpec(seed, 3))
 
 
 @pytest.mark.parametrize("nodes", [2, 5, pytest.param(9, marks=pytest.mark.long)])
 def test_clusters_of_other_sizes_lose_nothing(nodes: int, share: slice) -> None:
     for seed in range(2000, 2000 + max(2, SEEDS // 10))[share]:
-        _replay(runs.Wanted(seed, nodes))
+        _replay(runs.RunSpec(seed, nodes))
 
 
 @pytest.mark.parametrize("nodes", [2, 3, 5])
 def test_clusters_with_addresses_have_each_in_one_place(nodes: int, share: slice) -> None:
     for seed in range(3000, 3000 + max(2, SEEDS // 10))[share]:
-        _replay(runs.Wanted(seed, nodes, addresses=6))
+        _replay(runs.RunSpec(seed, nodes, addresses=6))
 
 
 @pytest.mark.parametrize("nodes", [2, 3, 5])
 def test_clusters_with_a_fence_command_never_continue_beside_a_lost_node(nodes: int, share: slice) -> None:
     for seed in range(4000, 4000 + max(4, SEEDS // 5))[share]:
-        _replay(runs.Wanted(seed, nodes, addresses=6 if seed % 4 == 0 else 0, fencing=True))
+        _replay(runs.RunSpec(seed, nodes, addresses=6 if seed % 4 == 0 else 0, fencing=True))
 
 
 @pytest.mark.parametrize(("nodes", "remote"), [(2, 0), (3, 0), (4, 1)])
 def test_programs_that_hold_one_record_and_need_another_go_on(nodes: int, remote: int, share: slice) -> None:
     for seed in range(9000, 9000 + max(4, SEEDS // 5))[share]:
-        _replay(runs.Wanted(seed, nodes, fencing=seed % 2 == 0, remote=remote, nesting=True))
+        _replay(runs.RunSpec(seed, nodes, fencing=seed % 2 == 0, remote=remote, nesting=True))
 
 
 @pytest.mark.parametrize(("nodes", "remote"), [(2, 0), (3, 0), (4, 1)])
 def test_no_acknowledged_push_or_commit_of_handles_is_lost(nodes, remote, share, monkeypatch):
     monkeypatch.setattr("ctdbpy.core.records.pushes._BACKUP_SUFFIX", ".tdb")
     for seed in range(9500, 9500 + max(4, SEEDS // 5))[share]:
-        _replay(runs.Wanted(seed, nodes, remote=remote, pushes=True))
+        _replay(runs.RunSpec(seed, nodes, remote=remote, pushes=True))
 
 
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_clusters_with_watchdogs_never_continue_beside_a_lost_node(nodes: int, share: slice) -> None:
     for seed in range(7000, 7000 + max(4, SEEDS // 5))[share]:
-        _replay(runs.Wanted(seed, nodes, addresses=6 if seed % 4 == 0 else 0, watchdogs=True))
+        _replay(runs.RunSpec(seed, nodes, addresses=6 if seed % 4 == 0 else 0, watchdogs=True))
 
 
 @pytest.mark.parametrize("nodes", [2, 3, 5])
@@ -157,75 +157,75 @@ def test_clusters_with_a_shared_disk_never_continue_beside_a_node_that_serves(
 ) -> None:
     for seed in range(8000, 8000 + max(4, SEEDS // 5))[share]:
         addresses = 6 if seed % 4 == 0 else 0
-        _replay(runs.Wanted(seed, nodes, addresses=addresses, fencing=seed % 5 > 0, disks=True))
+        _replay(runs.RunSpec(seed, nodes, addresses=addresses, fencing=seed % 5 > 0, disks=True))
 
 
 @pytest.mark.parametrize("who", ["leader", "follower"])
 def test_a_node_that_is_cut_off_is_asked_and_not_shot(who: str) -> None:
     played = play(f"fencing\ndisks\nat 0 boot all\nat 3 isolate {who}\nend 10")
-    assert played.complaints == ()
+    assert played.failures == ()
     cluster = played.cluster
     assert cluster.switch is not None
     assert cluster.switch.confirmed
-    assert not cluster.switch.taken
+    assert not cluster.switch.power_offs
 
 
 @pytest.mark.parametrize("nodes", [2, 3, 5])
 def test_nothing_is_lost_where_nodes_are_only_stopped(nodes: int, share: slice) -> None:
     for seed in range(6000, 6000 + max(3, SEEDS // 8))[share]:
-        _replay(runs.Wanted(seed, nodes, only=("recover", "revive", "slow", "stop")))
+        _replay(runs.RunSpec(seed, nodes, only=("recover", "revive", "slow", "stop")))
 
 
 @pytest.mark.parametrize("nodes", [2, 3, 5])
 def test_nothing_is_lost_where_nodes_are_only_shut_down(nodes: int, share: slice) -> None:
-    assert {"leave", "revive"} <= HARMLESS
+    assert {"leave", "revive"} <= LOSSLESS_FAULTS
     for seed in range(6500, 6500 + max(3, SEEDS // 8))[share]:
-        _replay(runs.Wanted(seed, nodes, only=("leave", "revive")))
+        _replay(runs.RunSpec(seed, nodes, only=("leave", "revive")))
 
 
 @pytest.mark.parametrize("nodes", [2, 3])
 def test_clusters_that_grow_and_shrink_have_one_side_that_serves(nodes: int, share: slice) -> None:
     for seed in range(5000, 5000 + max(3, SEEDS // 10))[share]:
-        _replay(runs.Wanted(seed, nodes, fencing=nodes > 2, resizing=True))
+        _replay(runs.RunSpec(seed, nodes, fencing=nodes > 2, resizing=True))
 
 
 def test_clusters_of_all_kinds_survive_everyday_troubles(share: slice) -> None:
     for seed in range(1, 1 + SEEDS)[share]:
-        _replay(runs.mixed(seed, CAMPAIGN_FAULTS))
+        _replay(runs.mixed_spec(seed, CAMPAIGN_FAULTS))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", FOUND_MIXED)
 def test_mixed_runs_that_found_a_mistake_pass(seed: int) -> None:
-    _replay(runs.mixed(seed, CAMPAIGN_FAULTS))
+    _replay(runs.mixed_spec(seed, CAMPAIGN_FAULTS))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("nodes", "seed"), FOUND)
 def test_seeds_that_found_a_mistake_pass(nodes: int, seed: int) -> None:
-    _replay(runs.Wanted(seed, nodes))
+    _replay(runs.RunSpec(seed, nodes))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("nodes", "seed"), FOUND_BY_CAMPAIGNS)
 def test_seeds_of_campaigns_that_found_a_mistake_pass(nodes: int, seed: int) -> None:
-    _replay(runs.Wanted(seed, nodes, CAMPAIGN_FAULTS))
+    _replay(runs.RunSpec(seed, nodes, CAMPAIGN_FAULTS))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("wanted", FOUND_WITH_FENCING, ids=lambda wanted: str(wanted.seed))
-def test_seeds_that_fenced_too_few_or_too_many_pass(wanted: runs.Wanted) -> None:
+def test_seeds_that_fenced_too_few_or_too_many_pass(wanted: runs.RunSpec) -> None:
     _replay(wanted)
 
 
 @pytest.mark.long
 def test_a_former_leader_does_not_take_its_own_map_after_the_next_one() -> None:
-    _replay(runs.Wanted(110107, 4, 6, addresses=2, resizing=True))
+    _replay(runs.RunSpec(110107, 4, 6, addresses=2, resizing=True))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("wanted", FOUND_WITH_ODD_LOCKS, ids=lambda wanted: str(wanted.seed))
-def test_seeds_that_left_out_the_wrong_node_pass(wanted: runs.Wanted) -> None:
+def test_seeds_that_left_out_the_wrong_node_pass(wanted: runs.RunSpec) -> None:
     _replay(wanted)
 
 
@@ -234,37 +234,37 @@ def test_seeds_that_left_out_the_wrong_node_pass(wanted: runs.Wanted) -> None:
 )
 def test_each_fault_alone_loses_nothing(fault: str) -> None:
     nodes = 2 if fault.startswith("lock_") else 3
-    _replay(runs.Wanted(1, nodes, 8, (fault, "revive")))
+    _replay(runs.RunSpec(1, nodes, 8, (fault, "revive")))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(1, 9))
 def test_faults_of_services_move_addresses_only_to_better_nodes(seed: int) -> None:
-    _replay(runs.Wanted(seed, 3, 8, ("shared_fault", "service_fails", "restart", "revive"), addresses=6))
+    _replay(runs.RunSpec(seed, 3, 8, ("shared_fault", "service_fails", "restart", "revive"), addresses=6))
 
 
 @pytest.mark.parametrize("fault", [name for name, _ in (*FENCING_FAULTS, *FAULTS) if "pause" in name])
 def test_no_cluster_continues_beside_a_paused_host_before_it_is_fenced(fault: str, share: slice) -> None:
     for seed in range(1, 4)[share]:
-        _replay(runs.Wanted(seed, 3, 8, (fault, "revive"), fencing=True))
+        _replay(runs.RunSpec(seed, 3, 8, (fault, "revive"), fencing=True))
 
 
 @pytest.mark.parametrize("bad", _every_third(KINDS))
 def test_one_bad_node_does_not_keep_the_others_from_serving(bad: str, share: slice) -> None:
     for seed, nodes in [(1, 3), (2, 5)][share]:
-        _replay(runs.Wanted(seed, nodes, bad=bad))
+        _replay(runs.RunSpec(seed, nodes, bad=bad))
 
 
 @pytest.mark.parametrize("nodes", [2, 3])
 def test_clocks_that_jump_between_faults_bring_no_old_record_back(nodes: int, share: slice) -> None:
     for seed in range(1, 1 + max(3, SEEDS // 10))[share]:
-        _replay(runs.Wanted(seed, nodes, only=("clock_jump", "isolate", "restart", "recover", "revive")))
+        _replay(runs.RunSpec(seed, nodes, only=("clock_jump", "isolate", "restart", "recover", "revive")))
 
 
 def test_a_paused_host_is_switched_off() -> None:
     cluster = run(1, faults=8, only=("long_pause",), fencing=True)
     assert cluster.switch is not None
-    assert cluster.switch.taken > 0
+    assert cluster.switch.power_offs > 0
 
 
 def test_the_same_seed_gives_the_same_trace() -> None:
@@ -280,33 +280,33 @@ def test_another_seed_gives_another_trace() -> None:
 
 @pytest.mark.long
 def test_sixteen_nodes_become_stable() -> None:
-    cluster = Cluster(5, nodes=16)
+    cluster = SimCluster(5, nodes=16)
     cluster.boot()
     cluster.world.run(1.0)
-    cluster.peace()
+    cluster.heal_and_verify()
     assert cluster.changes > 100
 
 
 @pytest.mark.long
 @pytest.mark.timeout(400)
 def test_sixty_four_nodes_become_stable_after_a_partition() -> None:
-    cluster = Cluster(6, nodes=64)
+    cluster = SimCluster(6, nodes=64)
     cluster.boot()
     cluster.network.split(range(20))
     cluster.world.run(2.0)
-    cluster.peace()
+    cluster.heal_and_verify()
     assert cluster.changes > 100
 
 
 def test_each_run_of_a_seed_has_its_own_number_of_nodes() -> None:
-    sizes = [wanted.nodes for wanted in runs.wanted_runs(1, 200, nodes=None)]
-    assert sizes == [wanted.nodes for wanted in runs.wanted_runs(1, 200, nodes=None)]
+    sizes = [wanted.nodes for wanted in runs.make_specs(1, 200, nodes=None)]
+    assert sizes == [wanted.nodes for wanted in runs.make_specs(1, 200, nodes=None)]
     assert {2, 3, 5, 16} <= set(sizes) <= set(range(2, 17))
 
 
 def test_some_runs_of_many_have_a_fence_command() -> None:
-    fenced = [wanted.fencing for wanted in runs.wanted_runs(1, 200, nodes=None)]
+    fenced = [wanted.fencing for wanted in runs.make_specs(1, 200, nodes=None)]
     assert 40 < sum(fenced) < 120
-    assert fenced == [wanted.fencing for wanted in runs.wanted_runs(1, 200, nodes=3)]
-    assert not any(wanted.fencing for wanted in runs.wanted_runs(1, 20, nodes=None, fencing=False))
-    assert "--no-fencing" in runs.Wanted(1, 3).command
+    assert fenced == [wanted.fencing for wanted in runs.make_specs(1, 200, nodes=3)]
+    assert not any(wanted.fencing for wanted in runs.make_specs(1, 20, nodes=None, fencing=False))
+    assert "--no-fencing" in runs.RunSpec(1, 3).command

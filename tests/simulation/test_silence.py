@@ -12,14 +12,14 @@ from ctdbpy.core.membership.election.cluster_lock import ClusterLock
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.recovery.continuity import Continuity
 from ctdbpy.sim.checkers.invariants import Violation
-from ctdbpy.sim.cluster import Cluster
+from ctdbpy.sim.cluster import SimCluster
 
 
 class Scene:
     """A cluster at rest in which each node has two addresses."""
 
     def __init__(self, nodes, seed=1):
-        self.cluster = Cluster(seed, nodes=nodes, clients=0, addresses=2 * nodes)
+        self.cluster = SimCluster(seed, nodes=nodes, clients=0, addresses=2 * nodes)
         self.cluster.boot()
         self.run = self.cluster.world.run
         self.run(2)
@@ -47,22 +47,22 @@ def test_a_silent_switch_costs_no_address(nodes, seconds):
     scene = Scene(nodes)
     scene.cut_all()
     scene.run(seconds)
-    assert not any(node.host.answers for node in scene.nodes)
-    scene.network.mend()
-    scene.cluster.come_to_rest()
+    assert not any(node.host.reachable for node in scene.nodes)
+    scene.network.heal()
+    scene.cluster.converge()
     assert (scene.drops(), scene.moves()) == ({}, [])
 
 
 @pytest.mark.parametrize("nodes", [1, 2, 3])
 def test_a_pause_of_all_hosts_costs_no_address(nodes):
-    cluster = Cluster(1, nodes=nodes, clients=0, addresses=2 * nodes)
+    cluster = SimCluster(1, nodes=nodes, clients=0, addresses=2 * nodes)
     cluster.boot()
     cluster.world.run(2)
     first_line = len(cluster.world.trace)
     for node in cluster.nodes:
         node.pause(2)
     cluster.world.run(3)
-    cluster.come_to_rest()
+    cluster.converge()
     text = "\n".join(cluster.world.trace[first_line:])
     assert text.count("public addresses answer again") == nodes
     assert "drops public" not in text and " goes from " not in text
@@ -71,10 +71,10 @@ def test_a_pause_of_all_hosts_costs_no_address(nodes):
 @pytest.mark.parametrize("fault", ["power_off", "crash"])
 def test_the_survivor_of_two_nodes_keeps_its_addresses(fault):
     scene = Scene(2)
-    own = scene.follower.host.answers
+    own = scene.follower.host.reachable
     getattr(scene.leader, fault)()
     scene.run(5)
-    assert scene.follower.host.answers > own
+    assert scene.follower.host.reachable > own
     assert scene.drops() == {}
 
 
@@ -82,8 +82,8 @@ def test_the_survivor_leads_although_it_has_found_the_lock_free_before_it_missed
     scene = Scene(2)
     scene.leader.power_off()
     scene.cluster.lock.lose()
-    scene.follower.node.components.cluster_lock.begin_check(is_patrol=True)
-    scene.follower.later(0.0, scene.follower.work)
+    scene.follower.node.components.cluster_lock.begin_check(is_periodic=True)
+    scene.follower.later(0.0, scene.follower.pump)
     scene.run(5)
     assert scene.follower.node.state.is_leader and not scene.follower.node.state.is_recovering
 
@@ -93,9 +93,9 @@ def test_a_node_that_was_left_out_drops_its_addresses_before_it_serves(nodes):
     scene = Scene(nodes)
     scene.network.split([scene.follower.pnn])
     scene.run(3)
-    assert scene.follower.host.carried and not scene.follower.host.answers
-    scene.network.mend()
-    scene.cluster.come_to_rest()
+    assert scene.follower.host.assigned and not scene.follower.host.reachable
+    scene.network.heal()
+    scene.cluster.converge()
     assert scene.drops() == {scene.follower.pnn: "a recovery went on without this node"}
 
 
@@ -134,7 +134,7 @@ def go_on_and_forget(scene):
     scene.leader.power_off()
     third.crash()
     scene.run(1)
-    scene.network.mend()
+    scene.network.heal()
     third.boot()
     scene.run(10)
 
@@ -156,14 +156,14 @@ def test_a_leader_that_needs_no_lease_is_silent_while_its_daemon_is_stalled():
     scene.leader.stall(10)
     scene.run(2.5)
     # Its helper gives the lock up now.
-    assert scene.leader.host.carried and not scene.leader.host.answers
+    assert scene.leader.host.assigned and not scene.leader.host.reachable
 
 
 def test_a_node_does_not_stay_silent_for_ever():
     scene = Scene(3)
     scene.network.split([scene.follower.pnn])
     scene.run(SILENT_MAX_S - 1)
-    assert scene.follower.host.carried
+    assert scene.follower.host.assigned
     scene.run(2)
-    assert not scene.follower.host.carried
+    assert not scene.follower.host.assigned
     assert scene.drops() == {scene.follower.pnn: "this node has been silent for 60 s"}

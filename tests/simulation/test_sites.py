@@ -10,12 +10,12 @@ import pytest
 
 from ctdbpy.core.messaging.requests import refuse
 from ctdbpy.core.records.remote_commits import RemoteCommits
-from ctdbpy.core.sites.reclaims import Reclaims
+from ctdbpy.core.sites.reclaims import RecordReclaimer
 from ctdbpy.sim.checkers.invariants import persistent_value
-from ctdbpy.sim.cluster import DATABASE, HARMLESS, Cluster
+from ctdbpy.sim.cluster import DATABASE, LOSSLESS_FAULTS, SimCluster
 from ctdbpy.sim.machine import network
 from ctdbpy.sim.runs import run
-from ctdbpy.sim.workloads.clients import Client, Program
+from ctdbpy.sim.workloads.clients import CounterClient, SimClient
 from ctdbpy.wire import packets
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import CallFlag, CallId, RecordFlag
@@ -24,14 +24,14 @@ from ctdbpy.wire.records import RecordHeader, db_id_of
 from ctdbpy.wire.structures import PidSrvid
 
 
-def working(nodes: int = 3, remote: int = 1) -> Cluster:
-    cluster = Cluster(1, nodes=nodes, remote=remote, clients=2)
+def working(nodes: int = 3, remote: int = 1) -> SimCluster:
+    cluster = SimCluster(1, nodes=nodes, remote=remote, clients=2)
     cluster.boot()
     cluster.world.run(3.0)
     return cluster
 
 
-def generations(cluster: Cluster) -> set[int]:
+def generations(cluster: SimCluster) -> set[int]:
     return {node.node.state.generation for node in cluster.nodes}
 
 
@@ -43,13 +43,13 @@ def test_all_faults_lose_nothing(seed: int, nodes: int, remote: int) -> None:
 
 def test_a_remote_node_learns_an_agreement_that_the_leader_makes_alone() -> None:
     cluster = run(1098, nodes=3, remote=1, resizing=True)
-    assert len({node.node.state.agreement for node in cluster.history.present}) == 1
+    assert len({node.node.state.quorum_config for node in cluster.history.present}) == 1
 
 
 def test_a_remote_node_that_is_not_taken_in_yet_shuts_down_at_once() -> None:
     cluster = working()
     before, far = generations(cluster), cluster.nodes[2]
-    cluster.ask_to_recover(cluster.nodes[0])
+    cluster.request_recovery(cluster.nodes[0])
     assert cluster.world.run_until(lambda: far.node.state.generation not in before, 3.0)
     assert far.node.state.is_recovering
     cluster.shut_down(far)
@@ -57,25 +57,25 @@ def test_a_remote_node_that_is_not_taken_in_yet_shuts_down_at_once() -> None:
 
 
 def test_orderly_changes_keep_even_what_only_a_remote_node_has() -> None:
-    assert run(1, remote=1, only=HARMLESS).history.keeps_all
+    assert run(1, remote=1, only=LOSSLESS_FAULTS).history.is_lossless
 
 
 @pytest.mark.parametrize(("nodes", "remote"), [(3, 1), (4, 2)])
 def test_a_line_is_cut_and_mended_without_a_recovery(nodes: int, remote: int) -> None:
     cluster = working(nodes, remote)
     before, far = generations(cluster), cluster.nodes[-1]
-    cluster.network.cut_line()
+    cluster.network.cut_wan()
     assert not cluster.world.run_until(lambda: cluster.nodes[0].node.state.is_recovering, 4.0)
     assert far.node.state.lease.suspended
     assert persistent_value(cluster.nodes[0]) > persistent_value(far)
-    cluster.peace()
+    cluster.heal_and_verify()
     assert generations(cluster) == before
 
 
-class Reader(Program):
+class Reader(SimClient):
     """Asks once for a read-only copy of the record `shared`."""
 
-    def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
         if isinstance(packet, packets.ReplyControl):
             flags = CallFlag.WANT_READONLY
             self.send(
@@ -89,7 +89,7 @@ def test_both_sites_share_a_record_read_only_until_the_line_is_cut(owner: int, r
 
     def write(pnn: int) -> list[int]:
         counters: list[int] = []
-        client = Client(
+        client = CounterClient(
             cluster.world, cluster.nodes[pnn], DATABASE, [b"shared"], lambda *told: counters.append(told[-1])
         )
         assert cluster.world.run_until(lambda: bool(counters), 3.0)
@@ -101,25 +101,25 @@ def test_both_sites_share_a_record_read_only_until_the_line_is_cut(owner: int, r
         return bool(record and RecordHeader.unpack(record).flags & RecordFlag.RO_HAVE_READONLY)
 
     for node in cluster.nodes:
-        cluster.tell(node, Control.SET_DB_READONLY, U32.pack(db_id))
+        cluster.send_control(node, Control.SET_DB_READONLY, U32.pack(db_id))
     last = write(owner)[-1]
     Reader(cluster.world, cluster.nodes[reader], DATABASE, Control.DB_ATTACH)
     assert cluster.world.run_until(has_copy, 1.0)
-    cluster.network.cut_line()
+    cluster.network.cut_wan()
     assert write(1)[0] == last + 1
     assert not has_copy() or cluster.nodes[reader].workers.is_locked(db_id)
-    cluster.peace()
+    cluster.heal_and_verify()
     assert not has_copy()
 
 
-class Asker(Program):
+class Asker(SimClient):
     """Sends single requests, and waits for each answer."""
 
-    def __init__(self, cluster: Cluster, pnn: int, name: str = DATABASE, pid: int = 0) -> None:
+    def __init__(self, cluster: SimCluster, pnn: int, name: str = DATABASE, pid: int = 0) -> None:
         super().__init__(cluster.world, cluster.nodes[pnn], name, Control.DB_ATTACH, pid)
         self._wait()
 
-    def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
         self.status, self.answered_s = packet.status, self.world.now_s
 
     def fetch_s(self, key: bytes) -> float:
@@ -135,25 +135,25 @@ class Asker(Program):
         return self.status == 0
 
     def _wait(self) -> None:
-        assert self.world.run_until(lambda: self.asked_s is None, 3.0, step_s=0.001)
+        assert self.world.run_until(lambda: self.waiting_since_s is None, 3.0, step_s=0.001)
 
 
 def test_byte_range_locks_cross_the_line_together_with_share_modes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(network, "LINE_LOSS", 0.0)
+    monkeypatch.setattr(network, "WAN_LOSS", 0.0)
     cluster = working()
     for pnn in (2, 0, 2, 1):
         askers = [Asker(cluster, pnn, name) for name in ("locking.tdb", "brlock.tdb")]
         assert 0.2 < sum(asker.fetch_s(b"file") for asker in askers) < 0.3
 
 
-def keep_clocks_right(cluster: Cluster) -> None:
+def keep_clocks_right(cluster: SimCluster) -> None:
     """A simulated engine learns the time only after it has read its packets. A real one does so before."""
     for node in cluster.nodes:
-        node.work()
+        node.pump()
     cluster.world.later(0.002, lambda: keep_clocks_right(cluster))
 
 
-def wait_for_a_lock(cluster: Cluster, pnn: int) -> Asker:
+def wait_for_a_lock(cluster: SimCluster, pnn: int) -> Asker:
     """Process 4711 of this node becomes the watcher of a file's share modes, as smbd does."""
     waiter = Asker(cluster, pnn, "locking.tdb", pid=4711)
     waiter.control(Control.REGISTER_SRVID, b"", srvid=1)
@@ -168,7 +168,7 @@ def wait_for_a_lock(cluster: Cluster, pnn: int) -> Asker:
 def test_a_lock_reaches_a_waiting_process_within_two_round_trips(
     here: int, there: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(network, "LINE_LOSS", 0.0)
+    monkeypatch.setattr(network, "WAN_LOSS", 0.0)
     cluster = working()
     holder = Asker(cluster, here, "locking.tdb")
     held, ranges = (Asker(cluster, pnn, "brlock.tdb") for pnn in (here, there))
@@ -178,7 +178,7 @@ def test_a_lock_reaches_a_waiting_process_within_two_round_trips(
     holder.fetch_s(b"file")
     assert holder.finds_process(there) and holder.finds_process(there)
     assert held.fetch_s(b"file") + holder.fetch_s(b"file") < 0.02, "the recall leaves time for the unlock"
-    cluster.world.run(network.LINE_DELAY_S[0])  # The message that wakes the process.
+    cluster.world.run(network.WAN_DELAY_S[0])  # The message that wakes the process.
     waiter.fetch_s(b"file")
     ranges.fetch_s(b"file")
     assert ranges.answered_s - began_s < 0.42
@@ -197,16 +197,16 @@ def test_a_lock_reaches_a_waiting_process_within_two_round_trips(
 def test_records_are_back_soon_after_a_cut(
     key_bytes: int, searches: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(network, "LINE_LOSS", 0.0)
+    monkeypatch.setattr(network, "WAN_LOSS", 0.0)
     if not searches:
-        monkeypatch.delattr(Reclaims, "_search")
+        monkeypatch.delattr(RecordReclaimer, "_search")
     cluster, key = working(), b"k" * key_bytes
     before, askers = generations(cluster), [Asker(cluster, pnn) for pnn in range(3)]
     # Now the line counts as steady.
     cluster.world.run(10.0)
     for pnn in (2, 0, 2, 1, 2):
         askers[pnn].fetch_s(key)
-    cluster.network.cut_line()
+    cluster.network.cut_wan()
     # Half a round trip, a lease and an interval: docs/decisions/020.
     assert askers[0].fetch_s(key) < 0.72
     assert cluster.nodes[0].node.state.generation in before
@@ -217,7 +217,7 @@ def test_a_broken_link_does_not_free_the_locks_of_a_node_that_may_serve(here: in
     cluster = working()
     asker = Asker(cluster, here)
     assert not asker.finds_process(there)
-    cluster.network.reject_line(here)
+    cluster.network.reject_wan(here)
     assert asker.finds_process(there), "asked before the link broke"
     assert asker.finds_process(there), "asked without a link"
     cluster.world.run(2.0)
@@ -226,13 +226,13 @@ def test_a_broken_link_does_not_free_the_locks_of_a_node_that_may_serve(here: in
 
 def test_a_site_that_lacks_commits_is_not_promoted_beside_a_whole_main_site() -> None:
     cluster = working()
-    cluster.network.cut_line()
+    cluster.network.cut_wan()
     cluster.world.run(2.0)
     for node in cluster.nodes[:2]:
-        cluster.tell(node, Control.STOP_NODE)
-    cluster.network.mend()
+        cluster.send_control(node, Control.STOP_NODE)
+    cluster.network.heal()
     cluster.world.run(5.0)
-    cluster.tell(cluster.nodes[2], Control.PROMOTE)
+    cluster.send_control(cluster.nodes[2], Control.PROMOTE)
     cluster.world.run(1.0)
     assert cluster.nodes[2].is_remote
 
@@ -245,25 +245,25 @@ def test_a_missed_commit_is_made_up_without_a_recovery(monkeypatch: pytest.Monke
     cluster = working()
     before = generations(cluster)
     monkeypatch.setattr(RemoteCommits, "_store_next", miss)
-    cluster.peace()
+    cluster.heal_and_verify()
     assert RemoteCommits._store_next is not miss
     assert generations(cluster) == before
 
 
 @pytest.mark.parametrize("way_s", [0.005, 0.3])
 def test_time_limits_follow_the_round_trip(way_s: float, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(network, "LINE_DELAY_S", (way_s, way_s * 1.1))
+    monkeypatch.setattr(network, "WAN_DELAY_S", (way_s, way_s * 1.1))
     cluster = working()
     assert not cluster.world.run_until(lambda: cluster.nodes[2].node.state.is_recovering, 10.0)
-    assert cluster.nodes[0].node.state.sites.extra_s == {2: pytest.approx(2.1 * way_s, abs=0.05)}
+    assert cluster.nodes[0].node.state.sites.extra_timeout_s == {2: pytest.approx(2.1 * way_s, abs=0.05)}
 
 
 def test_a_node_without_the_lmaster_role_gets_commits() -> None:
     cluster = working(remote=0)
-    cluster.tell(cluster.nodes[2], Control.SET_LMASTERROLE, U32.pack(0))
+    cluster.send_control(cluster.nodes[2], Control.SET_LMASTERROLE, U32.pack(0))
     cluster.world.run(2.0)
     before = generations(cluster)
-    cluster.peace()
+    cluster.heal_and_verify()
     assert cluster.nodes[0].node.state.lmasters == (0, 1)
     assert generations(cluster) == before
 
@@ -275,8 +275,8 @@ def test_a_cluster_gets_sites_while_it_serves(monkeypatch: pytest.MonkeyPatch) -
     for node in cluster.nodes:
         assert not cluster.nodes[3].is_remote, "all nodes have to know first"
         monkeypatch.setattr(node, "nodes_file", lambda: placed)
-        cluster.tell(node, Control.RELOAD_NODES_FILE)
+        cluster.send_control(node, Control.RELOAD_NODES_FILE)
         cluster.world.run(1.5)
-    cluster.peace()
+    cluster.heal_and_verify()
     assert [node.is_remote for node in cluster.nodes] == [False, False, False, True]
     assert cluster.nodes[3].node.state.lmasters == (0, 1, 2)

@@ -32,12 +32,12 @@ from ctdbpy.wire.constants import DbFlag
 
 DATABASE: Final = "ctdbpy_api.tdb"
 #: Lifetime of the CA certificate.
-_AUTHORITY_DAYS: Final = 3650
+_CA_LIFETIME_DAYS: Final = 3650
 #: Certificates are backdated by this much, to allow for clock skew.
-_EARLIER: Final = timedelta(hours=1)
-_AUTHORITY: Final = b"authority"
-_GRANT: Final = b"grant/"
-_SIGNS_CERTIFICATES: Final = x509.KeyUsage(
+_BACKDATE: Final = timedelta(hours=1)
+_CA_KEY: Final = b"authority"
+_GRANT_PREFIX: Final = b"grant/"
+_CA_KEY_USAGE: Final = x509.KeyUsage(
     digital_signature=False,
     content_commitment=False,
     key_encipherment=False,
@@ -70,7 +70,7 @@ class Grant:
 
 
 @dataclass(frozen=True, slots=True)
-class Authority:
+class CertificateAuthority:
     """The CA certificate and its private key, both in PEM."""
 
     certificate: str
@@ -81,20 +81,24 @@ def find_grants(cluster: Cluster) -> tuple[Grant, ...]:
     """List all grants, sorted by name. Raises ClientError."""
     database = attach(cluster.connection, DATABASE, DbFlag.PERSISTENT)
     with open_file(cluster.connection, database) as tdb:
-        found = [each.value for each in read_all(database, tdb) if each.key.startswith(_GRANT) and each.value]
-    return tuple(sorted((Grant(**json.loads(value)) for value in found), key=lambda each: each.name))
+        values = [
+            each.value
+            for each in read_all(database, tdb)
+            if each.key.startswith(_GRANT_PREFIX) and each.value
+        ]
+    return tuple(sorted((Grant(**json.loads(value)) for value in values), key=lambda each: each.name))
 
 
-def authority(cluster: Cluster) -> Authority:
+def get_or_create_ca(cluster: Cluster) -> CertificateAuthority:
     """Return the cluster's CA, creating it on first use. Raises ClientError."""
     database = attach(cluster.connection, DATABASE, DbFlag.PERSISTENT)
     with Transaction(cluster.connection, database) as transaction:
-        known = transaction.fetch(_AUTHORITY)
-        if known:
-            return Authority(**json.loads(known))
-        made = _new_authority()
-        transaction.store(_AUTHORITY, json.dumps(asdict(made)).encode())
-        return made
+        stored = transaction.fetch(_CA_KEY)
+        if stored:
+            return CertificateAuthority(**json.loads(stored))
+        ca = _create_ca()
+        transaction.store(_CA_KEY, json.dumps(asdict(ca)).encode())
+        return ca
 
 
 def grant(
@@ -106,48 +110,48 @@ def grant(
     """
     if not name or not name.isprintable() or "/" in name or len(name) > 64:
         raise ClientError(f"cannot grant a role to {name!r}: use up to 64 printable characters, without '/'")
-    signer = authority(cluster)
+    signer = get_or_create_ca(cluster)
     now = datetime.now(UTC)
-    ends = now + timedelta(days=days)
+    expires = now + timedelta(days=days)
     if with_token:
         token = secrets.token_urlsafe(32)
-        credentials, mark = Credentials(signer.certificate, token=token), mark_of(token)
+        credentials, mark = Credentials(signer.certificate, token=token), hash_token(token)
     else:
-        certificate, key = sign(signer, name, ends)
+        certificate, key = issue_certificate(signer, name, expires)
         credentials = Credentials(signer.certificate, certificate, key)
         mark = f"{x509.load_pem_x509_certificate(certificate.encode()).serial_number:x}"
-    made = Grant(
+    new_grant = Grant(
         name,
         role.name.lower(),
         "token" if with_token else "certificate",
         mark,
         now.isoformat(timespec="seconds"),
-        ends.isoformat(timespec="seconds"),
+        expires.isoformat(timespec="seconds"),
     )
     database = attach(cluster.connection, DATABASE, DbFlag.PERSISTENT)
     with Transaction(cluster.connection, database) as transaction:
-        transaction.store(_key(made), json.dumps(asdict(made)).encode())
-    return made, credentials
+        transaction.store(_record_key(new_grant), json.dumps(asdict(new_grant)).encode())
+    return new_grant, credentials
 
 
 def revoke(cluster: Cluster, name: str) -> int:
     """Revoke all grants with this name, and return their number. Raises ClientError."""
-    ended = [each for each in find_grants(cluster) if each.name == name]
-    if not ended:
+    revoked = [each for each in find_grants(cluster) if each.name == name]
+    if not revoked:
         known = ", ".join(dict.fromkeys(each.name for each in find_grants(cluster))) or "none"
         raise ClientError(f"cannot revoke '{name}': there is no such grant; there are {known}")
     database = attach(cluster.connection, DATABASE, DbFlag.PERSISTENT)
     with Transaction(cluster.connection, database) as transaction:
-        for each in ended:
-            transaction.store(_key(each), b"")
-    return len(ended)
+        for each in revoked:
+            transaction.store(_record_key(each), b"")
+    return len(revoked)
 
 
-def _key(made: Grant) -> bytes:
-    return _GRANT + f"{made.name}/{made.mark}".encode()
+def _record_key(entry: Grant) -> bytes:
+    return _GRANT_PREFIX + f"{entry.name}/{entry.mark}".encode()
 
 
-def mark_of(token: str) -> str:
+def hash_token(token: str) -> str:
     """The hash of a token. Tokens are long and random, so a fast hash is enough."""
     return hashlib.sha256(token.encode()).hexdigest()
 
@@ -155,37 +159,42 @@ def mark_of(token: str) -> str:
 # -- certificates -------------------------------------------------------------------------------------
 
 
-def _new_authority() -> Authority:
+def _create_ca() -> CertificateAuthority:
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "ctdbpy cluster")])
     now = datetime.now(UTC)
-    made = (
+    certificate = (
         x509.CertificateBuilder()
         .subject_name(name)
         .issuer_name(name)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - _EARLIER)
-        .not_valid_after(now + timedelta(days=_AUTHORITY_DAYS))
+        .not_valid_before(now - _BACKDATE)
+        .not_valid_after(now + timedelta(days=_CA_LIFETIME_DAYS))
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         # Strict verifiers, such as Python's since 3.13, insist on these two.
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
-        .add_extension(_SIGNS_CERTIFICATES, critical=True)
+        .add_extension(_CA_KEY_USAGE, critical=True)
         .sign(key, hashes.SHA256())
     )
-    return Authority(_pem(made), _pem_key(key))
+    return CertificateAuthority(_pem(certificate), _pem_key(key))
 
 
-def sign(
-    signer: Authority, name: str, ends: datetime, *, for_server: bool = False, hosts: Sequence[str] = ()
+def issue_certificate(
+    signer: CertificateAuthority,
+    name: str,
+    ends: datetime,
+    *,
+    for_server: bool = False,
+    hosts: Sequence[str] = (),
 ) -> tuple[str, str]:
     """Issue a certificate, and return it with its key, both in PEM.
 
     A server certificate has SERVER_NAME and `hosts` as subject alternative names.
     """
     issuer = x509.load_pem_x509_certificate(signer.certificate.encode())
-    signing = serialization.load_pem_private_key(signer.key.encode(), None)
-    assert isinstance(signing, ec.EllipticCurvePrivateKey)
+    ca_key = serialization.load_pem_private_key(signer.key.encode(), None)
+    assert isinstance(ca_key, ec.EllipticCurvePrivateKey)
     key = ec.generate_private_key(ec.SECP256R1())
     use = ExtendedKeyUsageOID.SERVER_AUTH if for_server else ExtendedKeyUsageOID.CLIENT_AUTH
     builder = (
@@ -196,21 +205,21 @@ def sign(
         .issuer_name(issuer.subject)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(datetime.now(UTC) - _EARLIER)
+        .not_valid_before(datetime.now(UTC) - _BACKDATE)
         .not_valid_after(ends)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(x509.ExtendedKeyUsage([use]), critical=False)
         .add_extension(
-            x509.AuthorityKeyIdentifier.from_issuer_public_key(signing.public_key()), critical=False
+            x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key()), critical=False
         )
     )
     if for_server:
-        names = x509.SubjectAlternativeName([_host(each) for each in (SERVER_NAME, *hosts)])
+        names = x509.SubjectAlternativeName([_subject_alt_name(each) for each in (SERVER_NAME, *hosts)])
         builder = builder.add_extension(names, critical=False)
-    return _pem(builder.sign(signing, hashes.SHA256())), _pem_key(key)
+    return _pem(builder.sign(ca_key, hashes.SHA256())), _pem_key(key)
 
 
-def _host(text: str) -> x509.GeneralName:
+def _subject_alt_name(text: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ip_address(text))
     except ValueError:

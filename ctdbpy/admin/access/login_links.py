@@ -19,7 +19,7 @@ from typing import Final
 from ctdbpy.errors import ClientError
 
 #: A link has to be used within this time.
-LINK_LIMIT_S: Final = 600.0
+LINK_LIFETIME_S: Final = 600.0
 #: The web UI's socket and the directory of token files, both beside the daemon's socket.
 PAGE_SOCKET: Final = "page.socket"
 _DIRECTORY: Final = "page.links"
@@ -35,11 +35,11 @@ def make_link(run: Path, name: str, role: str) -> str:
     try:
         directory.mkdir(mode=0o700, exist_ok=True)
         for old in directory.iterdir():
-            if _age_s(old) > LINK_LIMIT_S:
+            if _age_s(old) > LINK_LIFETIME_S:
                 old.unlink(missing_ok=True)
-        descriptor = os.open(_note(directory, token), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        with os.fdopen(descriptor, "w", encoding="utf-8") as note:
-            json.dump({"name": name, "role": role}, note)
+        descriptor = os.open(_token_path(directory, token), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        with os.fdopen(descriptor, "w", encoding="utf-8") as token_file:
+            json.dump({"name": name, "role": role}, token_file)
     except OSError as error:
         raise ClientError(
             f"cannot make a link to the page: '{error.filename}': {error.strerror}; are you root?"
@@ -47,23 +47,23 @@ def make_link(run: Path, name: str, role: str) -> str:
     return token
 
 
-def use_link(run: Path, token: str) -> tuple[str, str] | None:
+def redeem_link(run: Path, token: str) -> tuple[str, str] | None:
     """Redeem a link, and return its name and role. None if it is unknown, used or expired."""
-    note = _note(run / _DIRECTORY, token)
+    token_file = _token_path(run / _DIRECTORY, token)
     try:
-        age_s, facts = _age_s(note), json.loads(note.read_text(encoding="utf-8"))
+        age_s, user = _age_s(token_file), json.loads(token_file.read_text(encoding="utf-8"))
         # If two browsers use the link at once, only one of them can remove the file.
-        note.unlink()
+        token_file.unlink()
     except (OSError, ValueError):
         return None
-    return (facts["name"], facts["role"]) if age_s <= LINK_LIMIT_S else None
+    return (user["name"], user["role"]) if age_s <= LINK_LIFETIME_S else None
 
 
-def _note(directory: Path, token: str) -> Path:
+def _token_path(directory: Path, token: str) -> Path:
     return directory / hashlib.sha256(token.encode("utf-8", "replace")).hexdigest()
 
 
-def _age_s(note: Path) -> float:
+def _age_s(token_file: Path) -> float:
     with suppress(FileNotFoundError):
-        return time.time() - note.stat().st_mtime
+        return time.time() - token_file.stat().st_mtime
     return 0.0

@@ -20,16 +20,16 @@ from pathlib import Path
 from typing import IO, Any, Final, Protocol
 
 from ctdbpy.admin.backup import manifest as manifests
-from ctdbpy.admin.backup.manifest import Damaged, Manifest, Member
+from ctdbpy.admin.backup.manifest import ArchiveMember, DamagedBackup, Manifest
 from ctdbpy.errors import ClientError
 
 _BLOCK: Final = 512
 _CHUNK: Final = 1 << 20
 #: Maximum size after the last member: two empty blocks, padded to a full tar record.
-_END_MAX: Final = 2 * _BLOCK + 10240
+_TRAILER_BYTES_MAX: Final = 2 * _BLOCK + 10240
 #: Compression levels: for a file that is kept, and for one that is only sent.
-SMALL: Final = 6
-FAST: Final = 1
+COMPRESS_SMALL: Final = 6
+COMPRESS_FAST: Final = 1
 
 
 class Readable(Protocol):
@@ -39,14 +39,14 @@ class Readable(Protocol):
 
 
 @dataclass(slots=True)
-class Draft:
+class ArchiveWriter:
     """Collects members, and then writes them as an archive."""
 
     _contents: dict[str, bytes | IO[bytes]] = field(default_factory=dict)
 
-    def add(self, name: str, content: bytes | IO[bytes]) -> Member:
+    def add(self, name: str, content: bytes | IO[bytes]) -> ArchiveMember:
         """Add a member. An open file has to stay open until `write` has finished."""
-        if not _fits(name):
+        if not _fits_ustar(name):
             # Tar programs differ in how they store longer names.
             name = f"long-names/{len(self._contents)}"
         checksum, size = hashlib.sha256(), 0
@@ -54,12 +54,12 @@ class Draft:
             checksum.update(chunk)
             size += len(chunk)
         self._contents[name] = content
-        return Member(name, size, checksum.hexdigest())
+        return ArchiveMember(name, size, checksum.hexdigest())
 
-    def write(self, file: IO[bytes], manifest: Manifest, compression: int = SMALL) -> None:
+    def write(self, file: IO[bytes], manifest: Manifest, compression: int = COMPRESS_SMALL) -> None:
         """Write the manifest and all members that it names. Raises OSError."""
         with (
-            _Packer(file, compression) as packed,
+            _GzipWriter(file, compression) as packed,
             tarfile.open(fileobj=packed, mode="w|", format=tarfile.USTAR_FORMAT, encoding="utf-8") as tar,
         ):
             data = manifest.encode()
@@ -71,76 +71,76 @@ class Draft:
                 tar.addfile(_entry(member.name, member.size), stream)
 
 
-class _Packer(io.RawIOBase):
+class _GzipWriter(io.RawIOBase):
     """Writes gzip's format. After a failed write, Python 3.13's own writer prints a traceback."""
 
     def __init__(self, file: IO[bytes], compression: int) -> None:
         self._file = file
-        self._packer = zlib.compressobj(compression, wbits=16 + zlib.MAX_WBITS)
+        self._compressor = zlib.compressobj(compression, wbits=16 + zlib.MAX_WBITS)
 
     def write(self, data: Any, /) -> int:
-        self._file.write(self._packer.compress(data))
+        self._file.write(self._compressor.compress(data))
         return len(data)
 
     def close(self) -> None:
         if not self.closed:
             super().close()
-            self._file.write(self._packer.flush())
+            self._file.write(self._compressor.flush())
 
 
-class Archive:
+class ArchiveReader:
     """An archive that is read once, from beginning to end."""
 
     def __init__(self, file: IO[bytes]) -> None:
         """Read the manifest. Raises DamagedBackup."""
         self._unpacked = gzip.GzipFile(fileobj=file, mode="rb")
         try:
-            name, size = self._head()
-        except Damaged:
-            raise Damaged("it is not a backup of a cluster") from None
+            name, size = self._read_header()
+        except DamagedBackup:
+            raise DamagedBackup("it is not a backup of a cluster") from None
         if name != manifests.NAME or size > manifests.MANIFEST_BYTES_MAX:
-            raise Damaged("it is not a backup of a cluster")
-        self.manifest = Manifest.decode(self._take(size))
+            raise DamagedBackup("it is not a backup of a cluster")
+        self.manifest = Manifest.decode(self._read_exactly(size))
         self._skip_padding(size)
 
-    def members(self) -> Iterator[tuple[Member, Readable]]:
+    def members(self) -> Iterator[tuple[ArchiveMember, Readable]]:
         """Iterate over the members. Read a member's content, if needed, before asking for the next member.
 
         Do not use any content before the iteration has exited without DamagedBackup: only then is all of it
         checked.
         """
         for member in self.manifest.members():
-            if self._head() != (member.name, member.size):
-                raise Damaged(f"it is damaged: '{member.name}' is not where it should be")
-            content = _Content(self, member)
+            if self._read_header() != (member.name, member.size):
+                raise DamagedBackup(f"it is damaged: '{member.name}' is not where it should be")
+            content = _MemberReader(self, member)
             yield member, content
             content.finish()
             self._skip_padding(member.size)
-        rest = self._read(_END_MAX + _BLOCK)
+        rest = self._read(_TRAILER_BYTES_MAX + _BLOCK)
         if len(rest) < 2 * _BLOCK:
-            raise Damaged("it is truncated")
-        if any(rest) or len(rest) == _END_MAX + _BLOCK:
-            raise Damaged("it is damaged: something follows its last member")
+            raise DamagedBackup("it is truncated")
+        if any(rest) or len(rest) == _TRAILER_BYTES_MAX + _BLOCK:
+            raise DamagedBackup("it is damaged: something follows its last member")
 
-    def _head(self) -> tuple[str, int]:
+    def _read_header(self) -> tuple[str, int]:
         try:
-            entry = tarfile.TarInfo.frombuf(self._take(_BLOCK), "utf-8", "surrogateescape")
+            entry = tarfile.TarInfo.frombuf(self._read_exactly(_BLOCK), "utf-8", "surrogateescape")
         except tarfile.HeaderError as error:
-            raise Damaged(f"it is damaged: {error}") from error
+            raise DamagedBackup(f"it is damaged: {error}") from error
         if entry.type != tarfile.REGTYPE or entry.size < 0:
-            raise Damaged(f"it is damaged: '{entry.name}' is not a plain file")
+            raise DamagedBackup(f"it is damaged: '{entry.name}' is not a plain file")
         return entry.name, entry.size
 
     def _skip_padding(self, size: int) -> None:
-        self._take(-size % _BLOCK)
+        self._read_exactly(-size % _BLOCK)
 
-    def _take(self, size: int) -> bytes:
+    def _read_exactly(self, size: int) -> bytes:
         """Read exactly `size` bytes. Raises DamagedBackup if there are fewer."""
         parts = []
         while size > 0:
             part = self._read(min(size, _CHUNK))
             if not part:
-                raise Damaged("it is truncated")
+                raise DamagedBackup("it is truncated")
             parts.append(part)
             size -= len(part)
         return b"".join(parts)
@@ -152,16 +152,16 @@ class Archive:
                 parts.append(part)
                 size -= len(part)
         except EOFError:
-            raise Damaged("it is truncated") from None
+            raise DamagedBackup("it is truncated") from None
         except (gzip.BadGzipFile, zlib.error) as error:
-            raise Damaged(f"it is damaged: {error}") from error
+            raise DamagedBackup(f"it is damaged: {error}") from error
         return b"".join(parts)
 
 
-class _Content:
+class _MemberReader:
     """The part of a member that has not been read yet."""
 
-    def __init__(self, archive: Archive, member: Member) -> None:
+    def __init__(self, archive: ArchiveReader, member: ArchiveMember) -> None:
         self._archive = archive
         self._member = member
         self._left = member.size
@@ -169,7 +169,7 @@ class _Content:
 
     def read(self, size: int = -1, /) -> bytes:
         size = self._left if size < 0 else min(size, self._left)
-        data = self._archive._take(size)
+        data = self._archive._read_exactly(size)
         self._left -= len(data)
         self._checksum.update(data)
         return data
@@ -179,27 +179,27 @@ class _Content:
         while self.read(_CHUNK):
             pass
         if self._checksum.hexdigest() != self._member.sha256:
-            raise Damaged(f"it is damaged: '{self._member.name}' has changed since the backup")
+            raise DamagedBackup(f"it is damaged: '{self._member.name}' has changed since the backup")
 
 
-def unpack(archive: Archive, directory: Path) -> dict[str, Path]:
+def unpack(archive: ArchiveReader, directory: Path) -> dict[str, Path]:
     """Write each member into a directory, into a file named by a number. Returns the files by member name.
 
     Raises DamagedBackup, OSError. If there is not enough space, raises ClientError before anything is
     written.
     """
     needed = sum(member.size for member in archive.manifest.members())
-    room = os.statvfs(directory)
-    if needed > room.f_bavail * room.f_frsize:
+    disk = os.statvfs(directory)
+    if needed > disk.f_bavail * disk.f_frsize:
         raise ClientError(f"cannot unpack it: '{directory}' has no space for {needed >> 20} MiB")
-    places = {}
+    paths = {}
     for number, (member, content) in enumerate(archive.members()):
-        place = directory / str(number)
-        with open(os.open(place, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+        path = directory / str(number)
+        with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
             while data := content.read(_CHUNK):
                 file.write(data)
-        places[member.name] = place
-    return places
+        paths[member.name] = path
+    return paths
 
 
 def _chunks(content: bytes | IO[bytes]) -> Iterator[bytes]:
@@ -217,7 +217,7 @@ def _entry(name: str, size: int) -> tarfile.TarInfo:
     return entry
 
 
-def _fits(name: str) -> bool:
+def _fits_ustar(name: str) -> bool:
     try:
         tarfile.TarInfo(name).tobuf(tarfile.USTAR_FORMAT, "utf-8", "strict")
     except (ValueError, UnicodeError):

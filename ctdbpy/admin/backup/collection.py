@@ -16,15 +16,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.backup.manifest import FILE_BYTES_MAX, is_foreign
+from ctdbpy.admin.backup.manifest import FILE_BYTES_MAX, is_system_path
 from ctdbpy.config.configuration import load
 from ctdbpy.config.legacy.script_options import parse_plain_options
 from ctdbpy.config.parsing.files import BYTE_ORDER_MARK
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.fence_devices import FenceDevice, Kind
+from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind
 from ctdbpy.config.schema.mounts import mount_of
 from ctdbpy.config.schema.settings import Settings
-from ctdbpy.config.yaml.reader import read_what_is_right
+from ctdbpy.config.yaml.reader import read_cluster_leniently
 from ctdbpy.errors import ConfigError, StoreError
 from ctdbpy.store.tdb import Tdb
 
@@ -47,15 +47,15 @@ _PASSWORD_FILE: Final = re.compile(r"password file[\"']?[ \t]*:[ \t]*[\"']?([^\"
 _AGENT_SECRETS: Final = frozenset(
     {"identity_file", "passwd_script", "password_script", "snmp_priv_passwd_script"}
 )
-_READS: Final = 5
+_READ_ATTEMPTS: Final = 5
 #: Maximum for all files of one host. More cannot be configuration, and a backup holds many nodes.
 _ALL_BYTES_MAX: Final = 128 << 20
 #: Paths that belong to one host, even if they are on a separate file system.
-_OF_THE_HOST: Final = ("/etc/", "/var/", "/usr/", "/opt/", "/root/")
+_HOST_PREFIXES: Final = ("/etc/", "/var/", "/usr/", "/opt/", "/root/")
 
 
 @dataclass(frozen=True, slots=True)
-class Belonging:
+class HostFile:
     """A file with its content, or a link to `target`. mount: see `FileEntry`."""
 
     path: str
@@ -68,40 +68,40 @@ class Belonging:
     is_secret: bool = False
 
 
-def belongings(
+def collect_files(
     paths: Paths, *, secrets: bool, root: Path = Path("/")
-) -> tuple[tuple[Belonging, ...], tuple[str, ...]]:
+) -> tuple[tuple[HostFile, ...], tuple[str, ...]]:
     """Collect the files of this host. Returns them, and a text for each that could not be read.
 
     secrets: Include files with secrets. root: Directory in which the host's `/` is.
     """
-    gathered = _Gathering(root, secrets)
-    given = list(_options(paths, root, gathered.missing))
-    options = dict(given)
+    collector = _Collector(root, secrets)
+    settings = list(_options(paths, root, collector.missing))
+    options = dict(settings)
     targets = [options.get("CTDB_ISCSI_TARGETS") or str(paths.etc / _ISCSI)]
-    for path in (text for each in targets for text in _PASSWORD_FILE.findall(gathered.text(each))):
-        gathered.file(path, is_secret=True)
+    for path in (text for each in targets for text in _PASSWORD_FILE.findall(collector.read_text(each))):
+        collector.add_file(path, is_secret=True)
     for pattern in (f"{paths.cluster_key}*", f"{paths.cluster_key.with_name('.cluster.key')}*"):
         # Temporary files and editors' backup copies have the same secrets.
-        gathered.files(pattern, is_secret=True)
-    gathered.tree(str(paths.cluster.with_name("secrets")), is_secret=True)
-    for device in _fence_devices(gathered.text(str(paths.cluster))):
+        collector.add_glob(pattern, is_secret=True)
+    collector.add_tree(str(paths.cluster.with_name("secrets")), is_secret=True)
+    for device in _fence_devices(collector.read_text(str(paths.cluster))):
         for _name, path in (*device.secrets, *(each for each in device.options if each[0] in _AGENT_SECRETS)):
-            gathered.file(path, is_secret=True)
-        if device.kind in (Kind.COMMAND, Kind.AGENT):
-            given.append(("fence device", device.target))
-    gathered.samba()
+            collector.add_file(path, is_secret=True)
+        if device.kind in (FenceKind.COMMAND, FenceKind.AGENT):
+            settings.append(("fence device", device.target))
+    collector.add_samba()
     for tree in dict.fromkeys((str(paths.etc), str(paths.cluster.parent))):
-        gathered.tree(tree)
+        collector.add_tree(tree)
     for pattern in _NFS:
-        gathered.files(pattern)
-    gathered.including(options.get("CTDB_GANESHA_CONF") or _GANESHA, _GANESHA_INCLUDE.findall)
-    for name, value in given:
+        collector.add_glob(pattern)
+    collector.add_with_includes(options.get("CTDB_GANESHA_CONF") or _GANESHA, _GANESHA_INCLUDE.findall)
+    for name, value in settings:
         for word in value.removeprefix("!").split():
             if word.startswith("/"):
-                gathered.files(f"{word}/*" if name.endswith("CHECKS_DIR") else word)
-    found = sorted(gathered.found.values(), key=lambda each: each.path)
-    return tuple(found), tuple(gathered.missing)
+                collector.add_glob(f"{word}/*" if name.endswith("CHECKS_DIR") else word)
+    found = sorted(collector.found.values(), key=lambda each: each.path)
+    return tuple(found), tuple(collector.missing)
 
 
 def samba_options(text: str) -> Iterator[tuple[str, str]]:
@@ -135,7 +135,7 @@ def _options(paths: Paths, root: Path, missing: list[str]) -> Iterator[tuple[str
 def _fence_devices(text: str) -> list[FenceDevice]:
     """The fence devices of all nodes in a cluster file, even if it has errors elsewhere."""
     try:
-        nodes = read_what_is_right(text.removeprefix(BYTE_ORDER_MARK), "")[0].nodes
+        nodes = read_cluster_leniently(text.removeprefix(BYTE_ORDER_MARK), "")[0].nodes
     except ConfigError:
         return []  # `_options` reports it.
     return [device for node in nodes for level in node.fences for device in level]
@@ -152,52 +152,52 @@ def _settings(settings: Settings) -> Iterator[tuple[str, str]]:
     yield "event debug script", str(settings.event_debug_script or "")
 
 
-class _Gathering:
+class _Collector:
     """The files found so far, by path."""
 
     def __init__(self, root: Path, secrets: bool) -> None:
-        self.found: dict[str, Belonging] = {}
+        self.found: dict[str, HostFile] = {}
         self.missing: list[str] = []
         self._root = root
         self._secrets = secrets
-        self._hidden: set[str] = set()
+        self._excluded: set[str] = set()
         self._bytes_left = _ALL_BYTES_MAX
 
-    def tree(self, directory: str, *, is_secret: bool = False) -> None:
+    def add_tree(self, directory: str, *, is_secret: bool = False) -> None:
         """Add all files and links below a directory."""
-        for here, directories, files in os.walk(self._place(directory)):
+        for parent, directories, files in os.walk(self._disk_path(directory)):
             directories.sort()
-            links = [each for each in directories if os.path.islink(os.path.join(here, each))]
+            links = [each for each in directories if os.path.islink(os.path.join(parent, each))]
             for name in sorted((*files, *links)):
-                self.file(self._path(os.path.join(here, name)), is_secret=is_secret)
+                self.add_file(self._host_path(os.path.join(parent, name)), is_secret=is_secret)
 
-    def files(self, pattern: str, *, is_secret: bool = False) -> None:
+    def add_glob(self, pattern: str, *, is_secret: bool = False) -> None:
         """Add the files that match a shell pattern."""
         if not any(letter in pattern for letter in "*?["):
-            self.file(pattern, is_secret=is_secret)
+            self.add_file(pattern, is_secret=is_secret)
             return
-        for place in sorted(self._root.glob(pattern.lstrip("/"))):
-            self.file(self._path(str(place)), is_secret=is_secret)
+        for disk_path in sorted(self._root.glob(pattern.lstrip("/"))):
+            self.add_file(self._host_path(str(disk_path)), is_secret=is_secret)
 
-    def including(self, first: str, named: Callable[[str], Iterable[str]]) -> None:
+    def add_with_includes(self, first: str, find_includes: Callable[[str], Iterable[str]]) -> None:
         """Add a file, the files that `find_includes` finds in its text, and their includes in turn."""
-        ahead, seen = [first], set[str]()
-        while ahead:
-            path = os.path.join(os.path.dirname(first), ahead.pop())
+        pending, seen = [first], set[str]()
+        while pending:
+            path = os.path.join(os.path.dirname(first), pending.pop())
             if path in seen or not path.startswith("/"):
                 continue
             seen.add(path)
-            self.files(path)
+            self.add_glob(path)
             if "*" not in path:
-                ahead.extend(named(self.text(path)))
+                pending.extend(find_includes(self.read_text(path)))
             else:
-                ahead.extend(self._path(str(each)) for each in self._root.glob(path.lstrip("/")))
+                pending.extend(self._host_path(str(each)) for each in self._root.glob(path.lstrip("/")))
 
-    def samba(self) -> None:
+    def add_samba(self) -> None:
         """Add smb.conf, the files that it includes, and Samba's secrets."""
         private, keytabs, shares = {_PRIVATE}, {_KEYTAB}, {_USERSHARES}
 
-        def named(text: str) -> Iterator[str]:
+        def find_includes(text: str) -> Iterator[str]:
             for name, value in samba_options(text):
                 if name in _SAMBA_PRIVATE:
                     private.add(value)
@@ -209,35 +209,39 @@ class _Gathering:
                     # Macros depend on the client, user or host. So take all files that match.
                     yield _MACRO.sub("*", value)
 
-        self.including(SAMBA_CONF, named)
+        self.add_with_includes(SAMBA_CONF, find_includes)
         for path in sorted(keytabs):
-            self.file(path, is_secret=True)
+            self.add_file(path, is_secret=True)
         for directories, is_secret in ((private, True), (shares, False)):
             for path in sorted(directories):
                 if path.startswith("/"):
-                    self.tree(path, is_secret=is_secret)
+                    self.add_tree(path, is_secret=is_secret)
 
-    def file(self, path: str, *, is_secret: bool = False) -> None:
+    def add_file(self, path: str, *, is_secret: bool = False) -> None:
         """Add a file, or a link and its target. A missing file is ignored."""
         path = os.path.normpath(path)
-        if path in self.found or path in self._hidden or is_foreign(path) or not path.startswith("/"):
+        if path in self.found or path in self._excluded or is_system_path(path) or not path.startswith("/"):
             return
-        place = self._place(path)
+        disk_path = self._disk_path(path)
         if is_secret and not self._secrets:
-            self._hidden.add(path)
-            if os.path.islink(place):
-                self.file(os.path.join(os.path.dirname(path), os.readlink(place)), is_secret=True)
+            self._excluded.add(path)
+            if os.path.islink(disk_path):
+                self.add_file(os.path.join(os.path.dirname(path), os.readlink(disk_path)), is_secret=True)
             return
         try:
-            about = os.lstat(place)
-            if stat.S_ISLNK(about.st_mode):
-                target = os.readlink(place)
-                self.found[path] = Belonging(path, target=target, mount=_mount(path))
-                self.file(os.path.join(os.path.dirname(path), target), is_secret=is_secret)
+            status = os.lstat(disk_path)
+            if stat.S_ISLNK(status.st_mode):
+                target = os.readlink(disk_path)
+                self.found[path] = HostFile(path, target=target, mount=_shared_mount(path))
+                self.add_file(os.path.join(os.path.dirname(path), target), is_secret=is_secret)
                 return
-            if not stat.S_ISREG(about.st_mode):
+            if not stat.S_ISREG(status.st_mode):
                 return
-            content = _read_database(place) if is_secret and path.endswith((".tdb", ".ldb")) else _read(place)
+            content = (
+                _read_database(disk_path)
+                if is_secret and path.endswith((".tdb", ".ldb"))
+                else _read(disk_path)
+            )
             self._bytes_left -= len(content)
             if self._bytes_left < 0:
                 raise OSError(f"all files together are larger than {_ALL_BYTES_MAX >> 20} MiB")
@@ -246,35 +250,35 @@ class _Gathering:
         except OSError as error:
             self.missing.append(f"'{path}': {error.strerror or error}")
             return
-        self.found[path] = Belonging(
+        self.found[path] = HostFile(
             path,
             content,
-            mode=stat.S_IMODE(about.st_mode) & 0o777,
-            owner=_name(lambda: pwd.getpwuid(about.st_uid).pw_name, about.st_uid),
-            group=_name(lambda: grp.getgrgid(about.st_gid).gr_name, about.st_gid),
-            mount=_mount(path),
+            mode=stat.S_IMODE(status.st_mode) & 0o777,
+            owner=_name_or_id(lambda: pwd.getpwuid(status.st_uid).pw_name, status.st_uid),
+            group=_name_or_id(lambda: grp.getgrgid(status.st_gid).gr_name, status.st_gid),
+            mount=_shared_mount(path),
             is_secret=is_secret,
         )
 
-    def text(self, path: str) -> str:
+    def read_text(self, path: str) -> str:
         """The content of a file as text, "" if it cannot be read."""
         try:
-            return _read(self._place(path)).decode(errors="replace")
+            return _read(self._disk_path(path)).decode(errors="replace")
         except OSError:
             return ""
 
-    def _place(self, path: str) -> str:
+    def _disk_path(self, path: str) -> str:
         return os.path.join(self._root, path.lstrip("/"))
 
-    def _path(self, place: str) -> str:
-        return "/" + os.path.relpath(place, self._root)
+    def _host_path(self, disk_path: str) -> str:
+        return "/" + os.path.relpath(disk_path, self._root)
 
 
-def _read(place: str) -> bytes:
+def _read(disk_path: str) -> bytes:
     """Read a plain file that does not change meanwhile. Raises OSError."""
-    for _ in range(_READS):
+    for _ in range(_READ_ATTEMPTS):
         # O_NONBLOCK: if a pipe has replaced the file, opening it must not block.
-        with open(os.open(place, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
+        with open(os.open(disk_path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
             before = os.fstat(file.fileno())
             if not stat.S_ISREG(before.st_mode):
                 raise OSError("it is not a plain file")
@@ -287,29 +291,29 @@ def _read(place: str) -> bytes:
     raise OSError("it changes while it is read")
 
 
-def _read_database(place: str) -> bytes:
+def _read_database(disk_path: str) -> bytes:
     """Read a TDB file while it is locked: other writers wait until it is read."""
     try:
-        with Tdb.open(place, open_flags=os.O_RDWR) as tdb:
+        with Tdb.open(disk_path, open_flags=os.O_RDWR) as tdb:
             tdb.lockall()
             try:
-                return _read(place)
+                return _read(disk_path)
             finally:
                 tdb.unlockall()
     except StoreError:
-        return _read(place)
+        return _read(disk_path)
 
 
-def _mount(path: str) -> str:
+def _shared_mount(path: str) -> str:
     """Mount point of a file system that other hosts may share, "" for a path that belongs to this host."""
-    if path.startswith(_OF_THE_HOST):
+    if path.startswith(_HOST_PREFIXES):
         return ""
     mount = mount_of(path)
-    return "" if mount is None or mount.is_own or mount.place == "/" else mount.place
+    return "" if mount is None or mount.is_local or mount.mount_point == "/" else mount.mount_point
 
 
-def _name(known: Callable[[], str], number: int) -> str:
+def _name_or_id(lookup: Callable[[], str], number: int) -> str:
     try:
-        return known()
+        return lookup()
     except KeyError:
         return str(number)

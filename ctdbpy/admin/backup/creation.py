@@ -13,37 +13,37 @@ from pathlib import Path
 from typing import IO, Final
 
 import ctdbpy
-from ctdbpy.admin.backup.archive import FAST, Archive, Draft
-from ctdbpy.admin.backup.collection import Belonging
-from ctdbpy.admin.backup.encryption import seal
-from ctdbpy.admin.backup.manifest import BackedDatabase, BackedFile, BackedNode, Manifest, Member
+from ctdbpy.admin.backup.archive import COMPRESS_FAST, ArchiveReader, ArchiveWriter
+from ctdbpy.admin.backup.collection import HostFile
+from ctdbpy.admin.backup.encryption import encrypt
+from ctdbpy.admin.backup.manifest import ArchiveMember, DatabaseEntry, FileEntry, Manifest, NodeEntry
 from ctdbpy.client import databases
 from ctdbpy.client.backups import write_backup_to
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.errors import CtdbpyError
-from ctdbpy.host.files.atomic import put_in_place
+from ctdbpy.host.files.atomic import rename_durably
 from ctdbpy.wire.constants import DbFlag
 
-SEALED: Final = "secrets.tar.gz.gpg"
+SECRETS_MEMBER: Final = "secrets.tar.gz.gpg"
 #: Samba's secrets in cluster databases: the machine account's password, and those of local users.
-SAMBAS_SECRETS: Final = frozenset({"secrets.tdb", "passdb.tdb"})
+SAMBA_SECRET_DATABASES: Final = frozenset({"secrets.tdb", "passdb.tdb"})
 #: The API's database has the private key of its CA.
-SECRET_DATABASES: Final = SAMBAS_SECRETS | {"ctdbpy_api.tdb"}
+SECRET_DATABASES: Final = SAMBA_SECRET_DATABASES | {"ctdbpy_api.tdb"}
 
 _PREFIX: Final = "cluster-"
 _SUFFIX: Final = ".tar.gz"
 #: Suffix of incomplete backups.
 _PARTIAL: Final = ".partial.tar.gz"
 #: A temporary file that is older than this was left behind by a process that has exited.
-_DRAFT_S: Final = 24 * 3600
+_ABANDONED_AFTER_S: Final = 24 * 3600
 
 
 @dataclass(frozen=True, slots=True)
 class NodePart:
     """The files of one node. missing: what could not be read, with the reasons."""
 
-    node: BackedNode
-    belongings: tuple[Belonging, ...]
+    node: NodeEntry
+    belongings: tuple[HostFile, ...]
     missing: tuple[str, ...] = ()
 
 
@@ -65,26 +65,28 @@ def write_part(file: IO[bytes], part: NodePart, stored: Iterable[DatabasePart] =
 
     The node that makes a backup reads such archives, and so does a host that is restored as this node.
     """
-    draft = Draft()
-    files = _merged(draft, [part])
-    draft.write(file, _manifest([part], _added(draft, stored), files, part.missing), FAST)
+    writer = ArchiveWriter()
+    files = _add_files(writer, [part])
+    writer.write(file, _manifest([part], _add_databases(writer, stored), files, part.missing), COMPRESS_FAST)
 
 
 def read_part(file: IO[bytes]) -> NodePart:
     """Read an archive of `write_part` that has no databases. Raises DamagedBackup."""
-    archive = Archive(file)
+    archive = ArchiveReader(file)
     contents = {member.name: content.read() for member, content in archive.members()}
     manifest = archive.manifest
     return NodePart(
         manifest.nodes[0],
-        tuple(belonging(each, contents[each.member.name] if each.member else b"") for each in manifest.files),
+        tuple(
+            to_host_file(each, contents[each.member.name] if each.member else b"") for each in manifest.files
+        ),
         manifest.missing,
     )
 
 
-def belonging(file: BackedFile, content: bytes) -> Belonging:
+def to_host_file(file: FileEntry, content: bytes) -> HostFile:
     """Convert a file of a backup to a file of a host."""
-    return Belonging(
+    return HostFile(
         file.path, content, file.target, file.mode, file.owner, file.group, file.mount, file.is_secret
     )
 
@@ -105,7 +107,7 @@ def read_databases(
         if database.is_volatile or (is_secret and not secrets):
             continue
         progress(f"'{database.name}' is copied")
-        file = stack.enter_context(_nameless(scratch, in_memory=is_secret))
+        file = stack.enter_context(_anonymous_file(scratch, in_memory=is_secret))
         try:
             with databases.open_file(connection, database) as tdb:
                 written = write_backup_to(
@@ -121,7 +123,7 @@ def read_databases(
     return parts, missing
 
 
-def _nameless(scratch: Path, *, in_memory: bool) -> IO[bytes]:
+def _anonymous_file(scratch: Path, *, in_memory: bool) -> IO[bytes]:
     if in_memory:
         return open(os.memfd_create("ctdbpy-backup"), "w+b")
     return tempfile.TemporaryFile(dir=scratch, prefix=".cluster-")
@@ -139,17 +141,17 @@ def write_cluster(
     Raises OSError, ClientError.
     """
     missing = [*missing, *(f"node {part.node.number}: {each}" for part in parts for each in part.missing)]
-    draft = path.with_name(f".{path.name}.{os.getpid()}.part")
+    temporary = path.with_name(f".{path.name}.{os.getpid()}.part")
     try:
-        with open(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-            manifest = _write_both(file, path.parent, parts, stored, missing, key)
-        put_in_place(draft, path)
+        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+            manifest = _write_with_secrets(file, path.parent, parts, stored, missing, key)
+        rename_durably(temporary, path)
     finally:
-        draft.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
     return manifest
 
 
-def _write_both(
+def _write_with_secrets(
     file: IO[bytes],
     scratch: Path,
     parts: Sequence[NodePart],
@@ -157,31 +159,33 @@ def _write_both(
     missing: list[str],
     key: bytes,
 ) -> Manifest:
-    plain = [_chosen(part, is_secret=False) for part in parts]
-    draft = Draft()
+    plain = [_filter_files(part, is_secret=False) for part in parts]
+    writer = ArchiveWriter()
     if not key:
-        manifest = _manifest(parts, _added(draft, stored), _merged(draft, plain), missing)
-        draft.write(file, manifest)
+        manifest = _manifest(parts, _add_databases(writer, stored), _add_files(writer, plain), missing)
+        writer.write(file, manifest)
         return manifest
-    inner = Draft()
-    secret_databases = _added(inner, (each for each in stored if each.name in SECRET_DATABASES))
-    secret_files = _merged(inner, [_chosen(part, is_secret=True) for part in parts])
+    inner = ArchiveWriter()
+    secret_databases = _add_databases(inner, (each for each in stored if each.name in SECRET_DATABASES))
+    secret_files = _add_files(inner, [_filter_files(part, is_secret=True) for part in parts])
     secrets = _manifest(parts, secret_databases, secret_files)
     with tempfile.TemporaryFile(dir=scratch) as sealed:
-        seal(key, lambda target: inner.write(target, secrets), sealed)
-        member = draft.add(SEALED, sealed)
-        plain_databases = _added(draft, (each for each in stored if each.name not in SECRET_DATABASES))
-        manifest = _manifest(parts, plain_databases, _merged(draft, plain), missing, member)
-        draft.write(file, manifest)
+        encrypt(key, lambda target: inner.write(target, secrets), sealed)
+        member = writer.add(SECRETS_MEMBER, sealed)
+        plain_databases = _add_databases(
+            writer, (each for each in stored if each.name not in SECRET_DATABASES)
+        )
+        manifest = _manifest(parts, plain_databases, _add_files(writer, plain), missing, member)
+        writer.write(file, manifest)
     return manifest
 
 
 def _manifest(
     parts: Sequence[NodePart],
-    stored: tuple[BackedDatabase, ...],
-    files: tuple[BackedFile, ...],
+    stored: tuple[DatabaseEntry, ...],
+    files: tuple[FileEntry, ...],
     missing: Iterable[str] = (),
-    sealed: Member | None = None,
+    sealed: ArchiveMember | None = None,
 ) -> Manifest:
     return Manifest(
         made=time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
@@ -194,18 +198,18 @@ def _manifest(
     )
 
 
-def _added(draft: Draft, stored: Iterable[DatabasePart]) -> tuple[BackedDatabase, ...]:
+def _add_databases(writer: ArchiveWriter, stored: Iterable[DatabasePart]) -> tuple[DatabaseEntry, ...]:
     return tuple(
-        BackedDatabase(
-            each.name, int(each.flags), each.records, draft.add(f"databases/{each.name}.backup", each.file)
+        DatabaseEntry(
+            each.name, int(each.flags), each.records, writer.add(f"databases/{each.name}.backup", each.file)
         )
         for each in stored
     )
 
 
-def _merged(draft: Draft, parts: Sequence[NodePart]) -> tuple[BackedFile, ...]:
+def _add_files(writer: ArchiveWriter, parts: Sequence[NodePart]) -> tuple[FileEntry, ...]:
     """The files of all nodes. A file that is identical on several nodes is stored once."""
-    nodes: dict[Belonging, list[int]] = {}
+    nodes: dict[HostFile, list[int]] = {}
     variants: dict[str, int] = {}
     for part in parts:
         for each in part.belongings:
@@ -214,10 +218,10 @@ def _merged(draft: Draft, parts: Sequence[NodePart]) -> tuple[BackedFile, ...]:
             nodes.setdefault(each, []).append(part.node.number)
     files = []
     for each, numbers in sorted(nodes.items(), key=lambda item: (item[0].path, item[1])):
-        place = "files" if variants[each.path] == 1 else f"node-{'+'.join(map(str, numbers))}"
-        member = None if each.target else draft.add(f"{place}{each.path}", each.content)
+        prefix = "files" if variants[each.path] == 1 else f"node-{'+'.join(map(str, numbers))}"
+        member = None if each.target else writer.add(f"{prefix}{each.path}", each.content)
         files.append(
-            BackedFile(
+            FileEntry(
                 each.path,
                 tuple(numbers),
                 each.mode,
@@ -232,7 +236,7 @@ def _merged(draft: Draft, parts: Sequence[NodePart]) -> tuple[BackedFile, ...]:
     return tuple(files)
 
 
-def _chosen(part: NodePart, *, is_secret: bool) -> NodePart:
+def _filter_files(part: NodePart, *, is_secret: bool) -> NodePart:
     return replace(
         part, belongings=tuple(each for each in part.belongings if each.is_secret is is_secret), missing=()
     )
@@ -247,25 +251,25 @@ def new_path(directory: Path, *, is_whole: bool) -> Path:
     return directory / f"{_PREFIX}{now}{_SUFFIX if is_whole else _PARTIAL}"
 
 
-def forget_old(directory: Path, keep: int) -> list[Path]:
+def prune_backups(directory: Path, keep: int) -> list[Path]:
     """Delete old backups and abandoned temporary files; the newest `keep` stay. Raises OSError.
 
     Complete and incomplete backups are counted separately, so incomplete ones never replace complete ones.
     """
     found = sorted(directory.glob(f"{_PREFIX}*{_SUFFIX}"), reverse=True)
     partial = [path for path in found if path.name.endswith(_PARTIAL)]
-    whole = [path for path in found if path not in partial]
-    old = whole[keep:] + partial[keep:]
-    drafts = directory.glob(f".{_PREFIX}*.part")
-    for path in (*old, *_abandoned(drafts)):
+    complete = [path for path in found if path not in partial]
+    old = complete[keep:] + partial[keep:]
+    temporaries = directory.glob(f".{_PREFIX}*.part")
+    for path in (*old, *_abandoned(temporaries)):
         path.unlink(missing_ok=True)
     return old
 
 
-def _abandoned(drafts: Iterable[Path]) -> Iterator[Path]:
-    for path in drafts:
+def _abandoned(temporaries: Iterable[Path]) -> Iterator[Path]:
+    for path in temporaries:
         try:
-            if time.time() - path.stat().st_mtime > _DRAFT_S:
+            if time.time() - path.stat().st_mtime > _ABANDONED_AFTER_S:
                 yield path
         except FileNotFoundError:
             continue

@@ -29,7 +29,7 @@ _GPG: Final = (
     "--no-symkey-cache",
 )
 # Without --s2k-count, gpg would start an agent to measure a suitable value.
-_SEAL: Final = (
+_ENCRYPT_OPTIONS: Final = (
     *("--symmetric", "--cipher-algo", "AES256", "--s2k-digest-algo", "SHA512", "--s2k-count", "65011712"),
     *("--compress-algo", "none"),
 )
@@ -52,12 +52,12 @@ def read_key(path: Path) -> bytes:
     return key
 
 
-def seal(key: bytes, write: Callable[[IO[bytes]], object], target: IO[bytes]) -> None:
+def encrypt(key: bytes, write: Callable[[IO[bytes]], object], target: IO[bytes]) -> None:
     """Encrypt what `write` writes into an open file. Raises ClientError, OSError."""
     if is_utf_16(key):
         # gpg ends a passphrase at its first NUL byte, so one letter would protect the secrets.
         raise ClientError("cannot use the passphrase: its file is UTF-16; save it as UTF-8")
-    with _gpg(key, _SEAL, stdin=subprocess.PIPE, stdout=target) as (process, complaint):
+    with _gpg(key, _ENCRYPT_OPTIONS, stdin=subprocess.PIPE, stdout=target) as (process, last_error):
         assert process.stdin is not None
         try:
             with process.stdin:
@@ -65,31 +65,31 @@ def seal(key: bytes, write: Callable[[IO[bytes]], object], target: IO[bytes]) ->
         except BrokenPipeError:
             pass  # gpg has exited; its own error text is used below.
         if process.wait() != 0:
-            raise ClientError(f"cannot encrypt the secrets: {complaint()}")
+            raise ClientError(f"cannot encrypt the secrets: {last_error()}")
 
 
 @contextmanager
-def opened(key: bytes, sealed: IO[bytes]) -> Iterator[IO[bytes]]:
+def decrypt(key: bytes, sealed: IO[bytes]) -> Iterator[IO[bytes]]:
     """The decrypted data. Do not use any of it before the block has finished: only then is it authenticated.
 
     Raises ClientError for a wrong passphrase or a damaged file, and passes on one that the block raises.
     """
-    with _gpg(key, ("--decrypt",), stdin=sealed, stdout=subprocess.PIPE) as (process, complaint):
+    with _gpg(key, ("--decrypt",), stdin=sealed, stdout=subprocess.PIPE) as (process, last_error):
         assert process.stdout is not None
-        trouble: ClientError | None = None
+        block_error: ClientError | None = None
         try:
             yield process.stdout
         except ClientError as error:
-            trouble = error
+            block_error = error
         while process.stdout.read(_CHUNK):
             pass
         if process.wait() != 0:
-            raise ClientError(f"cannot decrypt the secrets: {complaint()}; {_suspicion(key)}")
-        if trouble is not None:
-            raise trouble
+            raise ClientError(f"cannot decrypt the secrets: {last_error()}; {_passphrase_hint(key)}")
+        if block_error is not None:
+            raise block_error
 
 
-def _suspicion(key: bytes) -> str:
+def _passphrase_hint(key: bytes) -> str:
     """Why a passphrase may be wrong. Each byte of its line counts, as with `gpg --passphrase-file`."""
     if is_utf_16(key):
         return "the file with the passphrase is UTF-16; save it as UTF-8"
@@ -102,33 +102,33 @@ def _suspicion(key: bytes) -> str:
 
 @contextmanager
 def _gpg(
-    key: bytes, how: tuple[str, ...], *, stdin: int | IO[bytes], stdout: int | IO[bytes]
+    key: bytes, options: tuple[str, ...], *, stdin: int | IO[bytes], stdout: int | IO[bytes]
 ) -> Iterator[tuple[subprocess.Popen[bytes], Callable[[], str]]]:
     reader, writer = os.pipe()
     with (
         tempfile.TemporaryDirectory(prefix="ctdbpy-") as home,
-        tempfile.TemporaryFile() as said,
+        tempfile.TemporaryFile() as stderr,
         os.fdopen(reader, "rb") as passphrase,
     ):
         with os.fdopen(writer, "wb") as file:
             file.write(key + b"\n")
-        argv = [*_GPG, "--homedir", home, "--passphrase-fd", str(reader), *how]
+        argv = [*_GPG, "--homedir", home, "--passphrase-fd", str(reader), *options]
         try:
             process = subprocess.Popen(
-                argv, stdin=stdin, stdout=stdout, stderr=said, pass_fds=[passphrase.fileno()]
+                argv, stdin=stdin, stdout=stdout, stderr=stderr, pass_fds=[passphrase.fileno()]
             )
         except FileNotFoundError:
             raise ClientError(
                 "cannot use the secrets: there is no program gpg; install the package gpg"
             ) from None
 
-        def complaint() -> str:
-            said.seek(0)
-            lines = said.read().decode(errors="replace").splitlines()
+        def last_error() -> str:
+            stderr.seek(0)
+            lines = stderr.read().decode(errors="replace").splitlines()
             return lines[-1].removeprefix("gpg: ") if lines else f"gpg ended with {process.returncode}"
 
         try:
-            yield process, complaint
+            yield process, last_error
         finally:
             if process.poll() is None:
                 process.kill()

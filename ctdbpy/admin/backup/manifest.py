@@ -30,7 +30,7 @@ FILE_BYTES_MAX: Final = 64 << 20
 FILES_BYTES_MAX: Final = 1 << 30
 
 #: Paths that belong to packages or the kernel. Backups neither read nor write them.
-_FOREIGN: Final = re.compile(
+_SYSTEM_PATH: Final = re.compile(
     r"/(?:usr(?!/local/)|bin|sbin|lib\w*|boot|dev|proc|sys|run|tmp|var/(?:run|tmp|log|cache|lib/ctdb))(?:/|$)"
 )
 _SHA256: Final = re.compile("[0-9a-f]{64}")
@@ -38,12 +38,12 @@ _SHA256: Final = re.compile("[0-9a-f]{64}")
 _MODE_MAX: Final = 0o777
 
 
-class Damaged(ClientError):
+class DamagedBackup(ClientError):
     """The file is not a cluster backup, is incomplete, or has changed since it was written."""
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class ArchiveMember:
     """One file in the archive."""
 
     name: str
@@ -52,7 +52,7 @@ class Member:
 
 
 @dataclass(frozen=True, slots=True)
-class BackedNode:
+class NodeEntry:
     """A node. persistent: directory of its persistent databases. nodes: path of the file that lists nodes."""
 
     number: int
@@ -63,17 +63,17 @@ class BackedNode:
 
 
 @dataclass(frozen=True, slots=True)
-class BackedDatabase:
+class DatabaseEntry:
     """A database. `flags` are the protocol's `DbFlag`."""
 
     name: str
     flags: int
     records: int
-    member: Member
+    member: ArchiveMember
 
 
 @dataclass(frozen=True, slots=True)
-class BackedFile:
+class FileEntry:
     """A file, or a link to `target`, of the nodes with these numbers.
 
     mount: Mount point of its file system if that may be shared with other hosts, else "".
@@ -84,7 +84,7 @@ class BackedFile:
     mode: int
     owner: str
     group: str
-    member: Member | None
+    member: ArchiveMember | None
     target: str = ""
     mount: str = ""
     is_secret: bool = False
@@ -96,13 +96,13 @@ class Manifest:
 
     made: str
     program: str
-    nodes: tuple[BackedNode, ...]
-    databases: tuple[BackedDatabase, ...] = ()
-    files: tuple[BackedFile, ...] = ()
+    nodes: tuple[NodeEntry, ...]
+    databases: tuple[DatabaseEntry, ...] = ()
+    files: tuple[FileEntry, ...] = ()
     missing: tuple[str, ...] = ()
-    sealed: Member | None = None
+    sealed: ArchiveMember | None = None
 
-    def members(self) -> Iterator[Member]:
+    def members(self) -> Iterator[ArchiveMember]:
         """The members that follow the manifest, in order."""
         yield from (each.member for each in self.databases)
         yield from (each.member for each in self.files if each.member is not None)
@@ -118,51 +118,51 @@ class Manifest:
     def decode(cls, data: bytes) -> Self:
         """Parse the JSON text. Raises DamagedBackup, even if a later release made the backup."""
         try:
-            found = _Row(json.loads(data))
+            found = _JsonObject(json.loads(data))
             is_ours = found.text("format") == FORMAT
             version = found.number("version")
-        except (ValueError, RecursionError, Damaged):
+        except (ValueError, RecursionError, DamagedBackup):
             is_ours, version = False, 0
         if not is_ours:
-            raise Damaged("it is not a backup of a cluster")
+            raise DamagedBackup("it is not a backup of a cluster")
         if version != VERSION:
-            raise Damaged(
+            raise DamagedBackup(
                 f"its format is version {version}, this release reads {VERSION}; use the release that made it"
             )
         manifest = cls(
             made=found.text("made"),
             program=found.text("program"),
-            nodes=tuple(_node(row) for row in found.rows("nodes")),
-            databases=tuple(_database(row) for row in found.rows("databases")),
-            files=tuple(_file(row) for row in found.rows("files")),
+            nodes=tuple(_parse_node(entry) for entry in found.children("nodes")),
+            databases=tuple(_parse_database(entry) for entry in found.children("databases")),
+            files=tuple(_parse_file(entry) for entry in found.children("files")),
             missing=tuple(map(str, found.values("missing"))),
-            sealed=_member(found.row("sealed")),
+            sealed=_parse_member(found.child("sealed")),
         )
         numbers = [node.number for node in manifest.nodes]
         if not numbers or len(set(numbers)) != len(numbers):
-            raise Damaged("its manifest is damaged: it has no nodes, or one of them twice")
+            raise DamagedBackup("its manifest is damaged: it has no nodes, or one of them twice")
         names = [each.name for each in manifest.members()]
         if len(set(names)) != len(names):
-            raise Damaged("two of its members have the same name")
+            raise DamagedBackup("two of its members have the same name")
         if sum(each.member.size for each in manifest.files if each.member) > FILES_BYTES_MAX:
-            raise Damaged(f"its files have more than {FILES_BYTES_MAX >> 20} MiB")
+            raise DamagedBackup(f"its files have more than {FILES_BYTES_MAX >> 20} MiB")
         return manifest
 
 
-def is_foreign(path: str) -> bool:
+def is_system_path(path: str) -> bool:
     """True if a path belongs to packages, the kernel or the daemon's own state."""
-    return _FOREIGN.match(path) is not None
+    return _SYSTEM_PATH.match(path) is not None
 
 
 # -- checked reading --------------------------------------------------------------------------------
 
 
-class _Row:
+class _JsonObject:
     """A JSON object. Its methods raise DamagedBackup if a value does not have the expected type."""
 
     def __init__(self, value: object) -> None:
         if not isinstance(value, dict):
-            raise Damaged("its manifest is damaged")
+            raise DamagedBackup("its manifest is damaged")
         self._value: Mapping[str, Any] = value
 
     def text(self, name: str) -> str:
@@ -171,80 +171,84 @@ class _Row:
     def number(self, name: str) -> int:
         found: int = self._get(name, int)
         if found < 0 or isinstance(found, bool):
-            raise Damaged(f"its manifest is damaged: '{name}' is {found}")
+            raise DamagedBackup(f"its manifest is damaged: '{name}' is {found}")
         return found
 
-    def truth(self, name: str) -> bool:
+    def boolean(self, name: str) -> bool:
         return bool(self._get(name, bool))
 
     def values(self, name: str) -> Sequence[Any]:
         found: Sequence[Any] = self._get(name, list)
         return found
 
-    def rows(self, name: str) -> Iterator[_Row]:
-        return map(_Row, self.values(name))
+    def children(self, name: str) -> Iterator[_JsonObject]:
+        return map(_JsonObject, self.values(name))
 
-    def row(self, name: str) -> _Row | None:
+    def child(self, name: str) -> _JsonObject | None:
         value = self._value.get(name)
-        return None if value is None else _Row(value)
+        return None if value is None else _JsonObject(value)
 
     def _get(self, name: str, kind: type) -> Any:
         value = self._value.get(name)
         if not isinstance(value, kind):
-            raise Damaged(f"its manifest is damaged: '{name}' is missing or has the wrong type")
+            raise DamagedBackup(f"its manifest is damaged: '{name}' is missing or has the wrong type")
         return value
 
 
-def _member(row: _Row | None) -> Member | None:
-    if row is None:
+def _parse_member(entry: _JsonObject | None) -> ArchiveMember | None:
+    if entry is None:
         return None
-    member = Member(row.text("name"), row.number("size"), row.text("sha256"))
+    member = ArchiveMember(entry.text("name"), entry.number("size"), entry.text("sha256"))
     if _SHA256.fullmatch(member.sha256) is None or not member.name or member.name == NAME:
-        raise Damaged(f"its manifest is damaged: '{member.name}' cannot be a member")
+        raise DamagedBackup(f"its manifest is damaged: '{member.name}' cannot be a member")
     return member
 
 
-def _node(row: _Row) -> BackedNode:
-    return BackedNode(
-        row.number("number"),
-        row.text("address"),
-        row.text("name"),
-        _path(row.text("persistent")),
-        row.text("nodes"),
+def _parse_node(entry: _JsonObject) -> NodeEntry:
+    return NodeEntry(
+        entry.number("number"),
+        entry.text("address"),
+        entry.text("name"),
+        _check_path(entry.text("persistent")),
+        entry.text("nodes"),
     )
 
 
-def _database(row: _Row) -> BackedDatabase:
-    name, member = row.text("name"), _member(row.row("member"))
+def _parse_database(entry: _JsonObject) -> DatabaseEntry:
+    name, member = entry.text("name"), _parse_member(entry.child("member"))
     if member is None or not name.endswith(".tdb") or why_not_file(name):
-        raise Damaged(f"its manifest is damaged: '{name}' cannot be a database")
-    return BackedDatabase(name, row.number("flags"), row.number("records"), member)
+        raise DamagedBackup(f"its manifest is damaged: '{name}' cannot be a database")
+    return DatabaseEntry(name, entry.number("flags"), entry.number("records"), member)
 
 
-def _file(row: _Row) -> BackedFile:
-    path, member, target = _path(row.text("path")), _member(row.row("member")), row.text("target")
-    if is_foreign(path):
-        raise Damaged(f"it would write '{path}', which does not belong to a cluster's configuration")
+def _parse_file(entry: _JsonObject) -> FileEntry:
+    path, member, target = (
+        _check_path(entry.text("path")),
+        _parse_member(entry.child("member")),
+        entry.text("target"),
+    )
+    if is_system_path(path):
+        raise DamagedBackup(f"it would write '{path}', which does not belong to a cluster's configuration")
     if (member is None) != bool(target) or "\0" in target:
-        raise Damaged(f"its manifest is damaged: '{path}' is neither a file nor a link")
+        raise DamagedBackup(f"its manifest is damaged: '{path}' is neither a file nor a link")
     if member is not None and member.size > FILE_BYTES_MAX:
-        raise Damaged(f"its manifest is damaged: '{path}' has {member.size} bytes")
-    numbers = tuple(each for each in row.values("nodes") if isinstance(each, int))
-    return BackedFile(
+        raise DamagedBackup(f"its manifest is damaged: '{path}' has {member.size} bytes")
+    numbers = tuple(each for each in entry.values("nodes") if isinstance(each, int))
+    return FileEntry(
         path,
         numbers,
-        row.number("mode") & _MODE_MAX,
-        row.text("owner"),
-        row.text("group"),
+        entry.number("mode") & _MODE_MAX,
+        entry.text("owner"),
+        entry.text("group"),
         member,
         target,
-        row.text("mount"),
-        row.truth("is_secret"),
+        entry.text("mount"),
+        entry.boolean("is_secret"),
     )
 
 
-def _path(path: str) -> str:
+def _check_path(path: str) -> str:
     """Check that a path is absolute and has no `..`. Raises DamagedBackup."""
     if not path.startswith("/") or path.startswith("//") or os.path.normpath(path) != path or "\0" in path:
-        raise Damaged(f"it would write '{path}', which is not an absolute path without '..'")
+        raise DamagedBackup(f"it would write '{path}', which is not an absolute path without '..'")
     return path

@@ -11,16 +11,16 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from ctdbpy.admin.backup.collection import Belonging
+from ctdbpy.admin.backup.collection import HostFile
 from ctdbpy.admin.backup.creation import NodePart
-from ctdbpy.admin.backup.manifest import BackedNode
+from ctdbpy.admin.backup.manifest import NodeEntry
 from ctdbpy.config.parsing.addresses import parse_address
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ClusterAddress, ClusterNode
 from ctdbpy.config.schema.nodes import parse_nodes
 from ctdbpy.config.yaml.reader import read_cluster
-from ctdbpy.config.yaml.writer import cluster_text
+from ctdbpy.config.yaml.writer import format_cluster
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.names import why_not_interface
 
@@ -31,7 +31,7 @@ _CLUSTER_FILE: Final = ".yaml"
 
 
 @dataclass(slots=True)
-class Words:
+class Replacements:
     """Old words and their replacements. All are replaced in one pass, so two words can be swapped."""
 
     new: Mapping[str, str]
@@ -47,15 +47,15 @@ class Words:
             return content
         longest_first = sorted(self.new, key=len, reverse=True)
         return re.sub(
-            f"{_BEFORE}(?:{'|'.join(map(re.escape, longest_first))}){_AFTER}", self._new, text
+            f"{_BEFORE}(?:{'|'.join(map(re.escape, longest_first))}){_AFTER}", self._replace_match, text
         ).encode()
 
-    def _new(self, found: re.Match[str]) -> str:
+    def _replace_match(self, found: re.Match[str]) -> str:
         self.used.add(found.group())
         return self.new[found.group()]
 
 
-def read_words(texts: Iterable[str]) -> dict[str, str]:
+def parse_replacements(texts: Iterable[str]) -> dict[str, str]:
     """Parse OLD=NEW, two addresses or two interfaces each. Raises ClientError."""
     words = {}
     for text in texts:
@@ -69,16 +69,18 @@ def read_words(texts: Iterable[str]) -> dict[str, str]:
 
 
 @dataclass(frozen=True, slots=True)
-class Renewal:
+class Remapping:
     """By number, the addresses of the new cluster's nodes. `gone` are removed nodes, `added` new ones."""
 
     nodes: Mapping[int, str]
     gone: frozenset[int]
     added: Mapping[int, str]
-    words: Words
+    words: Replacements
 
 
-def renewal(parts: Sequence[NodePart], addresses: Sequence[str], words: Mapping[str, str]) -> Renewal:
+def plan_remapping(
+    parts: Sequence[NodePart], addresses: Sequence[str], words: Mapping[str, str]
+) -> Remapping:
     """Assign new addresses to the nodes of a backup, in the order of their numbers.
 
     With fewer addresses the last nodes are removed, with more there are new nodes. Without addresses the
@@ -88,69 +90,69 @@ def renewal(parts: Sequence[NodePart], addresses: Sequence[str], words: Mapping[
         raise ClientError("cannot restore the cluster: the backup has no files of any node")
     old = {part.node.number: part.node.address for part in parts}
     if not addresses:
-        return Renewal(old, frozenset(), {}, Words(words))
+        return Remapping(old, frozenset(), {}, Replacements(words))
     for address in addresses:
         if parse_address(address) is None or list(addresses).count(address) > 1:
             raise ClientError(f"cannot use node address '{address}': give each node one numeric address")
     numbers = sorted(old)
     first_new = 0
     if len(addresses) > len(old):
-        first_new = _numbers_taken(next(part for part in parts if part.belongings))
+        first_new = _count_node_numbers(next(part for part in parts if part.belongings))
     added = dict(enumerate(addresses[len(old) :], start=first_new))
     kept = dict(zip(numbers, addresses, strict=False))
     private = {old[number]: address for number, address in kept.items() if old[number] != address}
     gone = frozenset(numbers[len(addresses) :])
-    return Renewal({**kept, **added}, gone, added, Words({**words, **private}))
+    return Remapping({**kept, **added}, gone, added, Replacements({**words, **private}))
 
 
-def renewed_part(parts: Sequence[NodePart], number: int, how: Renewal, paths: Paths) -> NodePart:
+def remap_part(parts: Sequence[NodePart], number: int, how: Remapping, paths: Paths) -> NodePart:
     """The files for the node of this number. A new node gets those of the first. Raises ConfigError."""
     with_files = [each for each in parts if each.belongings]
     part = next((each for each in with_files if each.node.number == number), with_files[0])
     node = replace(part.node, number=number, address=how.nodes[number])
     return replace(
-        part, node=node, belongings=tuple(_renewed(each, node, how, paths) for each in part.belongings)
+        part, node=node, belongings=tuple(_remap_file(each, node, how, paths) for each in part.belongings)
     )
 
 
-def files_with(word: str, parts: Iterable[NodePart]) -> list[str]:
+def files_containing(word: str, parts: Iterable[NodePart]) -> list[str]:
     """Paths of the files that contain a word, except those that list the nodes."""
     return sorted(
         {
             each.path
             for part in parts
             for each in part.belongings
-            if each.path != part.node.nodes and _is_in(word, each.content)
+            if each.path != part.node.nodes and _contains_word(word, each.content)
         }
     )
 
 
-def _is_in(word: str, content: bytes) -> bool:
-    words = Words({word: word})
+def _contains_word(word: str, content: bytes) -> bool:
+    words = Replacements({word: word})
     words.change(content)
     return bool(words.used)
 
 
-def _renewed(each: Belonging, node: BackedNode, how: Renewal, paths: Paths) -> Belonging:
-    if each.target or each.is_secret:
-        return each
-    if each.path == str(paths.own_node):
-        return replace(each, content=f"{node.number}\n".encode())
-    content = how.words.change(each.content)
-    if how.gone or how.added:
-        if each.path == node.nodes:
-            text = decode_text(content, each.path)
-            new = _with_nodes if each.path.endswith(_CLUSTER_FILE) else _with_lines
-            content = new(text, each.path, how).encode()
-        elif each.path == str(paths.home_nodes):
+def _remap_file(file: HostFile, node: NodeEntry, remapping: Remapping, paths: Paths) -> HostFile:
+    if file.target or file.is_secret:
+        return file
+    if file.path == str(paths.own_node):
+        return replace(file, content=f"{node.number}\n".encode())
+    content = remapping.words.change(file.content)
+    if remapping.gone or remapping.added:
+        if file.path == node.nodes:
+            text = decode_text(content, file.path)
+            remap = _remap_cluster_file if file.path.endswith(_CLUSTER_FILE) else _remap_nodes_file
+            content = remap(text, file.path, remapping).encode()
+        elif file.path == str(paths.home_nodes):
             lines = content.decode(errors="surrogateescape").splitlines(keepends=True)
-            gone = {str(number) for number in how.gone}
+            gone = {str(number) for number in remapping.gone}
             kept = [line for line in lines if line.startswith("#") or not gone & set(line.split()[1:])]
             content = "".join(kept).encode(errors="surrogateescape")
-    return replace(each, content=content)
+    return replace(file, content=content)
 
 
-def _numbers_taken(part: NodePart) -> int:
+def _count_node_numbers(part: NodePart) -> int:
     """How many node numbers are in use in the list of nodes, deleted nodes included."""
     text = next((each.content for each in part.belongings if each.path == part.node.nodes), None)
     if text is None:
@@ -164,25 +166,25 @@ def _numbers_taken(part: NodePart) -> int:
     return len(parse_nodes(decoded, part.node.nodes))
 
 
-def _with_nodes(text: str, path: str, how: Renewal) -> str:
+def _remap_cluster_file(text: str, path: str, remapping: Remapping) -> str:
     """The cluster file without the removed nodes and with the new ones. Its comments are lost."""
     file = read_cluster(text, path)
-    nodes = [node for node in file.nodes if node.number not in how.gone]
-    nodes += [ClusterNode(number, address) for number, address in how.added.items()]
-    addresses = tuple(_without(each, how.gone) for each in file.addresses)
-    return cluster_text(replace(file, nodes=tuple(nodes), addresses=addresses))
+    nodes = [node for node in file.nodes if node.number not in remapping.gone]
+    nodes += [ClusterNode(number, address) for number, address in remapping.added.items()]
+    addresses = tuple(_without_nodes(each, remapping.gone) for each in file.addresses)
+    return format_cluster(replace(file, nodes=tuple(nodes), addresses=addresses))
 
 
-def _without(address: ClusterAddress, gone: frozenset[int]) -> ClusterAddress:
+def _without_nodes(address: ClusterAddress, gone: frozenset[int]) -> ClusterAddress:
     """Remove nodes from a public address. If none is left that may host it, any node may."""
     nodes = address.nodes - gone if address.nodes is not None else None
     return replace(address, nodes=nodes or None, home=None if address.home in gone else address.home)
 
 
-def _with_lines(text: str, path: str, how: Renewal) -> str:
+def _remap_nodes_file(text: str, path: str, remapping: Remapping) -> str:
     """The nodes file. A node's number is its line number, so a removed node stays as a comment."""
     lines = text.rstrip("\n").split("\n")
     for node in parse_nodes(text, path):
-        if node.pnn in how.gone:
+        if node.pnn in remapping.gone:
             lines[node.line - 1] = f"#{lines[node.line - 1].strip()}"
-    return "\n".join([*lines, *how.added.values(), ""])
+    return "\n".join([*lines, *remapping.added.values(), ""])

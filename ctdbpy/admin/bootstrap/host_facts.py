@@ -16,29 +16,29 @@ from pathlib import Path
 from typing import Final
 
 import ctdbpy
-from ctdbpy.admin.bootstrap.plan import SOURCE, HostReport, Interface, without_place
+from ctdbpy.admin.bootstrap.plan import SOURCE, HostInterface, HostReport, strip_location
 from ctdbpy.admin.checks.network import firewall_problems, interface_of
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.configuration import Configuration, host_problems, host_warnings, load_cluster
 from ctdbpy.config.key_file import read_keys
-from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.mounts import cluster_mounts
-from ctdbpy.config.validation.plausibility import mistakes_of
+from ctdbpy.config.validation.plausibility import configuration_errors
 from ctdbpy.errors import ClientError, ConfigError, HostError
 from ctdbpy.host.ip import netlink
-from ctdbpy.host.ip.announcements import text_of
+from ctdbpy.host.ip.announcements import format_address
 
-_SAMBA_LIMIT_S: Final = 20.0
-_ANSWER_S: Final = 5.0
+_SMBD_TIMEOUT_S: Final = 20.0
+_DAEMON_TIMEOUT_S: Final = 5.0
 _ROUTES: Final = Path("/proc/net/route")
 #: Event scripts attach this database as soon as the daemon runs. It holds nothing that has to be kept.
-_SCRIPTS_OWN: Final = "ctdb.tdb"
+_EVENT_SCRIPTS_DB: Final = "ctdb.tdb"
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class PlannedFiles:
     """The files of the new cluster. key_ids: of its keys, in their order. probe: a locked file, or ""."""
 
     text: str
@@ -46,7 +46,7 @@ class Wanted:
     probe: str = ""
 
 
-def mark_path(paths: Paths) -> Path:
+def unfinished_marker(paths: Paths) -> Path:
     """A marker file. It exists from the first change of `cluster init` until the new cluster is healthy."""
     return paths.cluster.with_name("cluster-init.unfinished")
 
@@ -54,24 +54,24 @@ def mark_path(paths: Paths) -> Path:
 # -- the report -------------------------------------------------------------------------------------------
 
 
-def look(paths: Paths) -> HostReport:
+def collect_report(paths: Paths) -> HostReport:
     """This host's report. Raises HostError."""
-    is_unfinished = mark_path(paths).exists()
+    is_unfinished = unfinished_marker(paths).exists()
     return HostReport(
         name=socket.gethostname().partition(".")[0],
         release=ctdbpy.__version__,
-        samba=_samba(),
+        samba=_samba_version(),
         wall_us=time.time_ns() // 1000,
         interfaces=tuple(_interfaces()),
         mounts=tuple(cluster_mounts()),
-        taken="" if is_unfinished else why_taken(paths),
+        taken="" if is_unfinished else why_in_use(paths),
         is_unfinished=is_unfinished,
     )
 
 
-def why_taken(paths: Paths) -> str:
+def why_in_use(paths: Paths) -> str:
     """Why this host belongs to a cluster already, "" if it does not."""
-    if running := _running(paths):
+    if running := _check_no_daemon(paths):
         return running
     for file in (paths.cluster, Path(paths.nodes)):
         if file.exists() and file.stat().st_size:
@@ -79,12 +79,12 @@ def why_taken(paths: Paths) -> str:
                 f"it is a node of a cluster already: '{file}' is there; if that cluster is gone for good, "
                 "move the file away"
             )
-    return _old_databases(paths)
+    return _check_no_databases(paths)
 
 
-def _running(paths: Paths) -> str:
+def _check_no_daemon(paths: Paths) -> str:
     try:
-        with Connection(paths.socket, timeout_s=_ANSWER_S) as connection:
+        with Connection(paths.socket, timeout_s=_DAEMON_TIMEOUT_S) as connection:
             return (
                 f"its daemon runs already, as node {connection.pnn} of a cluster; 'ctdbctl config apply' "
                 "changes that cluster, also its list of nodes"
@@ -95,8 +95,8 @@ def _running(paths: Paths) -> str:
         return f"a daemon runs there already, but does not answer: {error}"
 
 
-def _old_databases(paths: Paths) -> str:
-    found = [each for each in sorted(paths.persistent.glob("*.tdb.*")) if each.stem != _SCRIPTS_OWN]
+def _check_no_databases(paths: Paths) -> str:
+    found = [each for each in sorted(paths.persistent.glob("*.tdb.*")) if each.stem != _EVENT_SCRIPTS_DB]
     if not found:
         return ""
     return (
@@ -105,31 +105,31 @@ def _old_databases(paths: Paths) -> str:
     )
 
 
-def _samba() -> str:
+def _samba_version() -> str:
     program = shutil.which("smbd", path=f"{os.environ.get('PATH', '')}:/usr/sbin")
     if program is None:
         return ""
     try:
-        said = subprocess.run([program, "-V"], capture_output=True, timeout=_SAMBA_LIMIT_S, check=False)
+        result = subprocess.run([program, "-V"], capture_output=True, timeout=_SMBD_TIMEOUT_S, check=False)
     except (OSError, subprocess.TimeoutExpired):
         return ""
-    return said.stdout.decode(errors="replace").strip().removeprefix("Version ")
+    return result.stdout.decode(errors="replace").strip().removeprefix("Version ")
 
 
-def _interfaces() -> Iterator[Interface]:
+def _interfaces() -> Iterator[HostInterface]:
     try:
         with closing(netlink.Netlink()) as route:
             links, addresses = netlink.links(route), netlink.addresses(route)
     except OSError as error:
         raise HostError(f"cannot list the host's interfaces: {error.strerror}") from error
-    default = _default_route()
+    default = _default_route_interface()
     for index, link in sorted(links.items()):
         own = [each for each in addresses if each.index == index]
-        texts = tuple(f"{text_of(each.address)}/{each.prefix}" for each in own)
-        yield Interface(link.name, texts, link.name == default)
+        texts = tuple(f"{format_address(each.address)}/{each.prefix}" for each in own)
+        yield HostInterface(link.name, texts, link.name == default)
 
 
-def _default_route() -> str:
+def _default_route_interface() -> str:
     """The interface of the default route of IPv4, "" without one. Source: proc(5), /proc/net/route."""
     try:
         rows = [line.split() for line in _ROUTES.read_text().splitlines()[1:]]
@@ -141,25 +141,25 @@ def _default_route() -> str:
 # -- the check --------------------------------------------------------------------------------------------
 
 
-def problems(paths: Paths, wanted: Wanted) -> Iterator[str]:
+def problems(paths: Paths, planned: PlannedFiles) -> Iterator[str]:
     """Why this host cannot be a node of the planned cluster, each with its repair."""
-    is_same = has_files(paths, wanted)
+    is_same = has_files(paths, planned)
     if not is_same:
-        taken = _old_databases(paths) if mark_path(paths).exists() else why_taken(paths)
-        if taken:
-            yield taken
+        in_use = _check_no_databases(paths) if unfinished_marker(paths).exists() else why_in_use(paths)
+        if in_use:
+            yield in_use
             return
     try:
-        configuration = load_cluster(wanted.text, SOURCE, paths)
+        configuration = load_cluster(planned.text, SOURCE, paths)
     except ConfigError as error:
-        yield from map(without_place, str(error).split("\n"))
+        yield from map(strip_location, str(error).split("\n"))
         return
-    yield from map(without_place, (*host_problems(configuration), *host_warnings(configuration)))
-    yield from map(without_place, mistakes_of(configuration))
-    if wanted.probe and (trouble := _probe(wanted.probe)):
-        yield trouble
-    own = next((each.address for each in configuration.nodes if host_has(each.address)), "")
-    if not _running(paths):
+    yield from map(strip_location, (*host_problems(configuration), *host_warnings(configuration)))
+    yield from map(strip_location, configuration_errors(configuration))
+    if planned.probe and (problem := _check_lock_probe(planned.probe)):
+        yield problem
+    own = next((each.address for each in configuration.nodes if is_local_address(each.address)), "")
+    if not _check_no_daemon(paths):
         yield from _port_problems(own, configuration.port)
         yield from _present_addresses(configuration)
     try:
@@ -168,23 +168,23 @@ def problems(paths: Paths, wanted: Wanted) -> Iterator[str]:
         pass  # A rule may still block the port. Then the nodes do not reach each other, and that is reported.
 
 
-def has_files(paths: Paths, wanted: Wanted) -> bool:
+def has_files(paths: Paths, planned: PlannedFiles) -> bool:
     """True if the planned files exist already."""
     try:
         text = read_text(paths.cluster)
         ids = [key.id for key in read_keys(paths.cluster_key)]
     except ConfigError:
         return False
-    return text == wanted.text and ids == [*wanted.key_ids]
+    return text == planned.text and ids == [*planned.key_ids]
 
 
 def _port_problems(address: str, port: int) -> Iterator[str]:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     for kind, name in ((socket.SOCK_STREAM, "TCP"), (socket.SOCK_DGRAM, "UDP")):
-        with socket.socket(family, kind) as tried:
-            tried.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(kind == socket.SOCK_STREAM))
+        with socket.socket(family, kind) as sock:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(kind == socket.SOCK_STREAM))
             try:
-                tried.bind((address, port))
+                sock.bind((address, port))
             except OSError as error:
                 yield (
                     f"{name} port {port} of {address} is not free: {error.strerror}; 'ss -lnp' names the "
@@ -203,7 +203,7 @@ def _present_addresses(configuration: Configuration) -> Iterator[str]:
             )
 
 
-def _probe(path: str) -> str:
+def _check_lock_probe(path: str) -> str:
     """Try to lock a file that another host has locked. Returns the problem, or "" if the lock is refused."""
     directory = os.path.dirname(path)
     try:

@@ -13,19 +13,19 @@ from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
 from typing import Any, Final
 
 from ctdbpy.config.parsing.addresses import parse_address, why_not_an_address
-from ctdbpy.config.schema.cluster_file import ClusterAddress, ClusterFile, ClusterNode, Given
+from ctdbpy.config.schema.cluster_file import ClusterAddress, ClusterFile, ClusterNode, RawSetting
 from ctdbpy.config.schema.public_addresses import parse_address_with_prefix
 from ctdbpy.errors import ConfigError
 
 #: The file's name in messages about answers.
 SOURCE: Final = "cluster.yaml"
 #: The proposed cluster lock, relative to the mount point of the cluster file system.
-LOCK: Final = ".ctdb/lock"
+DEFAULT_LOCK_PATH: Final = ".ctdb/lock"
 _LETTER: Final = re.compile("[A-Za-z]")
 
 
 @dataclass(frozen=True, slots=True)
-class Interface:
+class HostInterface:
     """An interface with its addresses, each with a prefix length. has_default: the default route uses it."""
 
     name: str
@@ -35,9 +35,9 @@ class Interface:
     def networks(self) -> Iterator[IPv4Interface | IPv6Interface]:
         """Its addresses that other hosts can use."""
         for text in self.addresses:
-            one = ip_interface(text)
-            if not (one.ip.is_loopback or one.ip.is_link_local):
-                yield one
+            cidr = ip_interface(text)
+            if not (cidr.ip.is_loopback or cidr.ip.is_link_local):
+                yield cidr
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ class HostReport:
     release: str
     samba: str
     wall_us: int
-    interfaces: tuple[Interface, ...]
+    interfaces: tuple[HostInterface, ...]
     mounts: tuple[str, ...] = ()
     taken: str = ""
     is_unfinished: bool = False
@@ -61,7 +61,7 @@ class HostReport:
     def from_data(cls, data: Mapping[str, Any]) -> HostReport:
         """Build a report from its JSON data."""
         interfaces = tuple(
-            Interface(each["name"], tuple(each["addresses"]), each["has_default"])
+            HostInterface(each["name"], tuple(each["addresses"]), each["has_default"])
             for each in data["interfaces"]
         )
         return cls(**{**data, "interfaces": interfaces, "mounts": tuple(data["mounts"])})
@@ -76,7 +76,7 @@ class NewNode:
 
 
 @dataclass(frozen=True, slots=True)
-class Answers:
+class InitAnswers:
     """What an administrator decides. interfaces: for the public addresses; empty to detect them.
 
     lock: "" for none. quorum: "" for the default. pause_tolerance_s: None to leave it out of the file.
@@ -98,45 +98,55 @@ def private_addresses(report: HostReport) -> list[str]:
 
     A private network usually has no default route, and uses a private address range.
     """
-    found = [(each, one.ip) for each in report.interfaces for one in each.networks()]
+    found = [(each, cidr.ip) for each in report.interfaces for cidr in each.networks()]
     found.sort(key=lambda pair: (pair[0].has_default, not pair[1].is_private, pair[1].version))
     return [str(address) for _interface, address in found]
 
 
-def neighbours(hosts: str, report: HostReport, own: str) -> list[str]:
+def neighbours(hosts: str, report: HostReport, own_address: str) -> list[str]:
     """Names in the text of /etc/hosts whose addresses are in this host's private network."""
     network = next(
-        (one.network for each in report.interfaces for one in each.networks() if str(one.ip) == own), None
+        (
+            cidr.network
+            for each in report.interfaces
+            for cidr in each.networks()
+            if str(cidr.ip) == own_address
+        ),
+        None,
     )
     found: dict[str, str] = {}
     for line in hosts.splitlines():
         words = line.partition("#")[0].split()
         address = parse_address(words[0]) if len(words) > 1 else None
-        if network is not None and address not in (None, own) and ip_address(address or "") in network:
+        if (
+            network is not None
+            and address not in (None, own_address)
+            and ip_address(address or "") in network
+        ):
             found.setdefault(str(address), words[1])
     return list(found.values())
 
 
-def shared_lock(reports: Iterable[HostReport]) -> str:
+def propose_lock(reports: Iterable[HostReport]) -> str:
     """A lock file on a cluster file system that all hosts have mounted at the same place, "" without one."""
     mounts = [report.mounts for report in reports]
-    common = [place for place in mounts[0] if all(place in each for each in mounts)]
-    return f"{common[0].rstrip('/')}/{LOCK}" if common else ""
+    common = [mount_point for mount_point in mounts[0] if all(mount_point in each for each in mounts)]
+    return f"{common[0].rstrip('/')}/{DEFAULT_LOCK_PATH}" if common else ""
 
 
 def missing_mounts(reports: Mapping[str, HostReport]) -> Iterator[str]:
     """A text for each cluster file system that only some hosts have mounted."""
-    places = dict.fromkeys(place for report in reports.values() for place in report.mounts)
-    for place in places:
-        without = [name for name, report in reports.items() if place not in report.mounts]
+    mount_points = dict.fromkeys(mount_point for report in reports.values() for mount_point in report.mounts)
+    for mount_point in mount_points:
+        without = [name for name, report in reports.items() if mount_point not in report.mounts]
         if without:
-            yield f"'{place}' is not mounted on {', '.join(without)}, but on the other hosts"
+            yield f"'{mount_point}' is not mounted on {', '.join(without)}, but on the other hosts"
 
 
 # -- the cluster file ------------------------------------------------------------------------------------
 
 
-def without_place(problem: str) -> str:
+def strip_location(problem: str) -> str:
     """Remove file name and line from a message: the administrator has not seen the file yet."""
     return re.sub(rf"^(cannot \w+ the [\w ]+: )?{SOURCE}:\d+: ", "", problem)
 
@@ -146,34 +156,37 @@ def parse_node(text: str, resolved: str) -> NewNode:
 
     resolved: The address of a name without one, "" if it is not known.
     """
-    name, equals, given = text.rpartition("=")
-    address = parse_address(given)
+    name, equals, host = text.rpartition("=")
+    address = parse_address(host)
     if address is None and resolved:
-        return NewNode(resolved, given)
+        return NewNode(resolved, host)
     if address is None:
         why = (
-            why_not_an_address(given)
-            if equals or not _LETTER.search(given) or ":" in given
-            else f"no address is known for this name; write {given}=ADDRESS"
+            why_not_an_address(host)
+            if equals or not _LETTER.search(host) or ":" in host
+            else f"no address is known for this name; write {host}=ADDRESS"
         )
         raise ConfigError(f"cannot use node '{text}': {why}")
     return NewNode(address, name)
 
 
 def cluster_file(
-    nodes: Sequence[NewNode], reports: Sequence[HostReport], answers: Answers, settings: Sequence[Given] = ()
+    nodes: Sequence[NewNode],
+    reports: Sequence[HostReport],
+    answers: InitAnswers,
+    settings: Sequence[RawSetting] = (),
 ) -> ClusterFile:
     """The cluster file for these nodes, with their hosts' reports in the same order. Raises ConfigError."""
     for words in ([node.address for node in nodes], [node.name for node in nodes if node.name]):
-        if twice := next((word for word in words if words.count(word) > 1), ""):
-            raise ConfigError(f"cannot use '{twice}' for two nodes: each has its own name and address")
+        if duplicate := next((word for word in words if words.count(word) > 1), ""):
+            raise ConfigError(f"cannot use '{duplicate}' for two nodes: each has its own name and address")
     names = [node.name or report.name for node, report in zip(nodes, reports, strict=True)]
     members = tuple(
         # Two hosts may have the same host name. Such nodes have no name.
         ClusterNode(number, node.address, name if node.name or names.count(name) == 1 else "")
         for number, (node, name) in enumerate(zip(nodes, names, strict=True))
     )
-    top = (
+    cluster_settings = (
         ("cluster lock", answers.lock),
         ("quorum", answers.quorum),
         ("storage driver", answers.storage_driver),
@@ -182,7 +195,7 @@ def cluster_file(
         SOURCE,
         members,
         tuple(_public_addresses(members, reports, answers)),
-        (*(Given("cluster", option, text) for option, text in top if text), *settings),
+        (*(RawSetting("cluster", option, text) for option, text in cluster_settings if text), *settings),
         tunables=()
         if answers.pause_tolerance_s is None
         else (("PauseTolerance", answers.pause_tolerance_s),),
@@ -190,14 +203,14 @@ def cluster_file(
 
 
 def _public_addresses(
-    nodes: Sequence[ClusterNode], reports: Sequence[HostReport], answers: Answers
+    nodes: Sequence[ClusterNode], reports: Sequence[HostReport], answers: InitAnswers
 ) -> Iterator[ClusterAddress]:
     private = {node.address for node in nodes}
     for text in answers.addresses:
-        address, prefix = _with_prefix(text, reports)
+        address, prefix = _parse_public_address(text, reports)
         by_interfaces: dict[tuple[str, ...], list[int]] = {}
         for node, report in zip(nodes, reports, strict=True):
-            interfaces = answers.interfaces or fitting(report, address, private)
+            interfaces = answers.interfaces or matching_interfaces(report, address, private)
             if not interfaces:
                 known = ", ".join(each.name for each in report.interfaces)
                 raise ConfigError(
@@ -210,30 +223,30 @@ def _public_addresses(
             yield ClusterAddress(address, prefix, interfaces, members)
 
 
-def fitting(report: HostReport, address: str, private: Iterable[str] = ()) -> tuple[str, ...]:
+def matching_interfaces(report: HostReport, address: str, private: Iterable[str] = ()) -> tuple[str, ...]:
     """The interface of a host that has an address in the network of a public address; empty without one.
 
     If there are several, one without a private address is used: clients should not use that network.
     """
-    wanted = ip_address(address.partition("/")[0])
+    public_ip = ip_address(address.partition("/")[0])
     found = [
-        (str(one.ip) in private, each.name)
+        (str(cidr.ip) in private, each.name)
         for each in report.interfaces
-        for one in each.networks()
-        if one.ip.version == wanted.version and wanted in one.network
+        for cidr in each.networks()
+        if cidr.ip.version == public_ip.version and public_ip in cidr.network
     ]
     return (min(found, key=lambda pair: pair[0])[1],) if found else ()
 
 
-def _with_prefix(text: str, reports: Iterable[HostReport]) -> tuple[str, int]:
+def _parse_public_address(text: str, reports: Iterable[HostReport]) -> tuple[str, int]:
     """Parse ADDRESS[/BITS]. The default prefix length is that of the hosts' network. Raises ConfigError."""
     address = parse_address(text)
     if address is not None:
         for report in reports:
             for each in report.interfaces:
-                for one in each.networks():
-                    if ip_address(address) in one.network:
-                        return address, one.network.prefixlen
+                for cidr in each.networks():
+                    if ip_address(address) in cidr.network:
+                        return address, cidr.network.prefixlen
     parsed = parse_address_with_prefix(text)
     if isinstance(parsed, str):
         raise ConfigError(f"cannot use public address '{text}': {parsed}")

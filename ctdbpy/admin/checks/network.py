@@ -16,8 +16,8 @@ from typing import Any, Final
 from ctdbpy.errors import HostError
 
 #: Ample: a node in the same rack answers a thousand times faster.
-PROBE_S: Final = 2.0
-_NFT_S: Final = 10.0
+CONNECT_TIMEOUT_S: Final = 2.0
+_NFT_TIMEOUT_S: Final = 10.0
 #: The daemon's own table. It blocks the traffic of addresses that this host must not use any more.
 OWN_TABLE: Final = "ctdbpy"
 #: Firewall managers, and the command of each that opens a port. Rules that a manager has made must be changed
@@ -29,17 +29,17 @@ _MANAGERS: Final = {
 _FAMILIES: Final = ("ip", "ip6", "inet")
 
 
-def unreachable(own: str, address: str, port: int) -> str:
+def diagnose_port(own_address: str, address: str, port: int) -> str:
     """Try to connect to a node's port, and explain the result."""
     try:
-        with socket.create_connection((address, port), PROBE_S, source_address=(own, 0)):
+        with socket.create_connection((address, port), CONNECT_TIMEOUT_S, source_address=(own_address, 0)):
             return (
                 f"TCP port {port} of {address} can be reached from here, so a daemon is there; "
                 "it hangs, or refuses this node: run 'ctdbctl config check' there too"
             )
     except TimeoutError:
         return (
-            f"TCP port {port} of {address} does not answer within {PROBE_S:g} s: the host is down, or a "
+            f"TCP port {port} of {address} does not answer within {CONNECT_TIMEOUT_S:g} s: the host is down, or a "
             "firewall there or on the way drops it; run 'ctdbctl config check' there, it names the rule"
         )
     except ConnectionRefusedError:
@@ -47,28 +47,28 @@ def unreachable(own: str, address: str, port: int) -> str:
             f"TCP port {port} of {address} is refused: no daemon runs there, "
             "or a firewall there rejects it; start ctdbpyd, or run 'ctdbctl config check' there"
         )
-    except OSError as wrong:
-        if wrong.errno in (errno.EHOSTUNREACH, errno.ENETUNREACH):
+    except OSError as error:
+        if error.errno in (errno.EHOSTUNREACH, errno.ENETUNREACH):
             return (
-                f"{address} cannot be reached: {wrong.strerror}; is the host on, is the private network up?"
+                f"{address} cannot be reached: {error.strerror}; is the host on, is the private network up?"
             )
-        return f"TCP port {port} of {address} cannot be reached: {wrong.strerror or wrong}"
+        return f"TCP port {port} of {address} cannot be reached: {error.strerror or error}"
 
 
 def interface_of(address: str) -> str:
     """The interface of this host that has the address; "" if none has it, or the kernel cannot be asked."""
     # Imported here because most commands do not need the kernel's list of addresses.
     from ctdbpy.host.ip.addresses import HostAddresses
-    from ctdbpy.host.ip.announcements import bytes_of
+    from ctdbpy.host.ip.announcements import pack_address
 
     try:
         with closing(HostAddresses(lambda _text: None)) as host:
-            sight = host.look()
+            snapshot = host.snapshot()
     except HostError:
         return ""
-    for standing in sight.addresses.get(bytes_of(address), ()):
-        if standing.index in sight.links:
-            return sight.links[standing.index].name
+    for assigned in snapshot.addresses.get(pack_address(address), ()):
+        if assigned.index in snapshot.links:
+            return snapshot.links[assigned.index].name
     return ""
 
 
@@ -98,23 +98,25 @@ def firewall_problems(port: int, interface: str = "", protocols: Sequence[str] =
             for protocol in protocols
             for blocked in blocking_rules(ruleset, Packet(protocol, port, interface))
         ]
-    except (KeyError, TypeError, ValueError, AttributeError) as wrong:
+    except (KeyError, TypeError, ValueError, AttributeError) as error:
         raise HostError(
-            f"cannot inspect the firewall: the output of 'nft' has an unknown format: {wrong}"
-        ) from wrong
+            f"cannot inspect the firewall: the output of 'nft' has an unknown format: {error}"
+        ) from error
 
 
-def _nft(program: str, *what: str) -> list[Mapping[str, Any]]:
+def _nft(program: str, *args: str) -> list[Mapping[str, Any]]:
     try:
-        done = subprocess.run(
-            [program, "-j", "list", *what], capture_output=True, timeout=_NFT_S, check=False
+        result = subprocess.run(
+            [program, "-j", "list", *args], capture_output=True, timeout=_NFT_TIMEOUT_S, check=False
         )
-    except (OSError, subprocess.TimeoutExpired) as wrong:
-        raise HostError(f"cannot inspect the firewall: {wrong}") from wrong
-    if done.returncode != 0:
-        said = done.stderr.decode(errors="replace").strip()
-        raise HostError(f"cannot inspect the firewall: 'nft' exited with status {done.returncode}: {said}")
-    listed: list[Mapping[str, Any]] = json.loads(done.stdout)["nftables"]
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise HostError(f"cannot inspect the firewall: {error}") from error
+    if result.returncode != 0:
+        stderr = result.stderr.decode(errors="replace").strip()
+        raise HostError(
+            f"cannot inspect the firewall: 'nft' exited with status {result.returncode}: {stderr}"
+        )
+    listed: list[Mapping[str, Any]] = json.loads(result.stdout)["nftables"]
     return listed
 
 
@@ -171,14 +173,14 @@ def blocking_rules(ruleset: list[Mapping[str, Any]], packet: Packet) -> Iterator
     for chain in chains.values():
         if not chain.is_input:
             continue
-        verdict = _walk(chains, chain, packet, depth=0)
+        verdict = _evaluate_chain(chains, chain, packet, depth=0)
         if verdict is None and chain.policy == "drop":
             verdict = f"the policy of chain {chain} is drop, and no rule accepts it"
         if verdict:
-            yield f"{verdict}; open it with '{_opening(chain, packet.protocol, packet.port)}'"
+            yield f"{verdict}; open it with '{_open_port_command(chain, packet.protocol, packet.port)}'"
 
 
-def _walk(chains: _Chains, chain: _Chain, packet: Packet, depth: int) -> str | None:
+def _evaluate_chain(chains: _Chains, chain: _Chain, packet: Packet, depth: int) -> str | None:
     """What a chain does with a packet: "" if it accepts it, the reason if it blocks it, None if neither."""
     if depth > len(chains):
         return None
@@ -186,19 +188,19 @@ def _walk(chains: _Chains, chain: _Chain, packet: Packet, depth: int) -> str | N
         matches: bool | None = True
         for expression in rule.expressions:
             if "match" in expression:
-                one = _match(expression["match"], packet)
-                matches = False if one is False or matches is False else (one and matches)
+                result = _match(expression["match"], packet)
+                matches = False if result is False or matches is False else (result and matches)
             if matches is False:
                 break
-            for word, deed in (("drop", "drops"), ("reject", "rejects")):
+            for word, verb in (("drop", "drops"), ("reject", "rejects")):
                 if word in expression and matches:
-                    return f"rule {rule.handle} of chain {chain} {deed} it"
+                    return f"rule {rule.handle} of chain {chain} {verb} it"
             if "accept" in expression:
                 return ""
             for word in ("jump", "goto"):
                 if word in expression:
                     key = (chain.family, chain.table, expression[word]["target"])
-                    verdict = _walk(chains, chains[key], packet, depth + 1)
+                    verdict = _evaluate_chain(chains, chains[key], packet, depth + 1)
                     if verdict == "" or (verdict and matches):
                         return verdict
             if "return" in expression and matches:
@@ -215,25 +217,25 @@ def _match(match: Mapping[str, Any], packet: Packet) -> bool | None:
         if payload["protocol"] in ("tcp", "udp", "th"):
             if payload["protocol"] not in (packet.protocol, "th"):
                 return False
-            fits = _has(right, packet.port) if payload["field"] == "dport" else None
+            matches = _contains(right, packet.port) if payload["field"] == "dport" else None
         elif payload.get("field") in ("protocol", "nexthdr"):
-            fits = _has(right, packet.protocol)
+            matches = _contains(right, packet.protocol)
         else:
-            fits = None
+            matches = None
     elif (meta := left.get("meta")) is not None and meta["key"] == "l4proto":
-        fits = _has(right, packet.protocol)
+        matches = _contains(right, packet.protocol)
     elif (meta := left.get("meta")) is not None and meta["key"] in ("iif", "iifname"):
-        fits = _comes_by(right, packet.interface)
+        matches = _matches_interface(right, packet.interface)
     elif (ct := left.get("ct")) is not None and ct["key"] == "state":
-        fits = _has(right, "new")
+        matches = _contains(right, "new")
     else:
-        fits = None
-    if fits is None:
+        matches = None
+    if matches is None:
         return None
-    return not fits if match.get("op") == "!=" else fits
+    return not matches if match.get("op") == "!=" else matches
 
 
-def _comes_by(right: Any, interface: str) -> bool | None:
+def _matches_interface(right: Any, interface: str) -> bool | None:
     """Whether the packet arrives on an interface that a rule names, perhaps as "eth*"."""
     if right == "lo":
         return False  # Nodes do not talk over the loopback.
@@ -241,34 +243,34 @@ def _comes_by(right: Any, interface: str) -> bool | None:
         return None
     if isinstance(right, str) and right.endswith("*"):
         return interface.startswith(right[:-1])
-    return _has(right, interface)
+    return _contains(right, interface)
 
 
-def _has(right: Any, wanted: int | str) -> bool | None:
-    """Whether a value, list, range or set contains `wanted`. None for a named set: its content is unknown."""
+def _contains(right: Any, value: int | str) -> bool | None:
+    """Whether a value, list, range or set contains `value`. None for a named set: its content is unknown."""
     if isinstance(right, Mapping):
         if "range" in right:
             low, high = right["range"]
-            return low <= wanted <= high if isinstance(low, int) and isinstance(wanted, int) else None
+            return low <= value <= high if isinstance(low, int) and isinstance(value, int) else None
         if "set" in right:
-            return _has(right["set"], wanted)
+            return _contains(right["set"], value)
         return None
     if isinstance(right, list):
-        found = [_has(each, wanted) for each in right]
+        found = [_contains(each, value) for each in right]
         return True if True in found else (None if None in found else False)
     if isinstance(right, str) and right.startswith("@"):
         return None
-    return bool(right == wanted)
+    return bool(right == value)
 
 
-def _opening(chain: _Chain, protocol: str, port: int) -> str:
+def _open_port_command(chain: _Chain, protocol: str, port: int) -> str:
     for manager, command in _MANAGERS.items():
-        if chain.table == manager or chain.name.startswith(f"{manager}-") or _has_rules_of(chain, manager):
+        if chain.table == manager or chain.name.startswith(f"{manager}-") or _is_managed_by(chain, manager):
             return command.format(port=port)
     return f"nft insert rule {chain.family} {chain.table} {chain.name} {protocol} dport {port} accept"
 
 
-def _has_rules_of(chain: _Chain, manager: str) -> bool:
+def _is_managed_by(chain: _Chain, manager: str) -> bool:
     """Whether the chain jumps to chains of this manager, as iptables' chains do to those of ufw."""
     targets = (
         expression[word]["target"]

@@ -11,32 +11,32 @@ from typing import Final
 
 from ctdbpy.admin.checks.network import firewall_problems, interface_of
 from ctdbpy.admin.configuration.comparison import Finding, error, warning
-from ctdbpy.admin.qualify.actions.multipath import Wait, shared_disks, waits
-from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.admin.qualify.actions.multipath import DiskStall, disk_stalls, shared_disks
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.schema.mounts import mounts_of
-from ctdbpy.config.schema.nodes import NodeAddress
+from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.services import o2cb
 from ctdbpy.config.services.o2cb import StackCluster
 from ctdbpy.errors import ConfigError, HostError
 
 _KERNEL: Final = Path("/proc/sys/kernel")
 _FSTAB: Final = Path("/etc/fstab")
-_FOR_EVER: Final = float("inf")
+_FOREVER: Final = float("inf")
 _REPAIR: Final = "'ctdbctl o2cb configure' fixes it"
 
 
-def threshold_notes(threshold: int, disks: Iterable[Wait]) -> Iterator[str]:
+def threshold_notes(threshold: int, disks: Iterable[DiskStall]) -> Iterator[str]:
     """Disks that may stall for longer than this threshold allows."""
-    limit_s = o2cb.limit_s(threshold)
+    limit_s = o2cb.timeout_for(threshold)
     for disk in disks:
-        if disk.covered_s >= limit_s:
+        if disk.bounded_s >= limit_s:
             yield (
-                f"disk {disk.disk} may be silent for {disk.covered_s:g} s while a path is repaired "
-                f"({disk.parts}), but this host resets itself after {limit_s} s: choose a heartbeat dead "
-                f"threshold of at least {o2cb.threshold_for(disk.covered_s)}, or shorten the timeouts of "
+                f"disk {disk.disk} may be silent for {disk.bounded_s:g} s while a path is repaired "
+                f"({disk.breakdown}), but this host resets itself after {limit_s} s: choose a heartbeat dead "
+                f"threshold of at least {o2cb.threshold_for(disk.bounded_s)}, or shorten the timeouts of "
                 "iSCSI and multipath"
             )
-        if disk.queue_s == _FOR_EVER:
+        if disk.queue_s == _FOREVER:
             yield (
                 f"disk {disk.disk} never reports that its last path is lost (queue_if_no_path, or a "
                 f"replacement_timeout below 0): this host then resets itself after {limit_s} s"
@@ -58,12 +58,12 @@ def link_note(count: int) -> str:
 
 def panic_notes(kernel: Path = _KERNEL) -> Iterator[str]:
     """A node that stops with a kernel panic has to reboot by itself."""
-    wanted = {
+    recommended = {
         "panic": ("after a panic this host stays down", 30),
         "panic_on_oops": ("after an oops it may hang", 1),
     }
     missing = {}
-    for name, (why, value) in wanted.items():
+    for name, (why, value) in recommended.items():
         try:
             if int((kernel / name).read_text()) == 0:
                 missing[f"kernel.{name} = {value}"] = why
@@ -97,21 +97,21 @@ def devices() -> list[str]:
     for words in (line.split() for line in lines if not line.lstrip().startswith("#")):
         if len(words) > 2 and words[2] == "ocfs2":
             tag, equals, value = words[0].partition("=")
-            place = f"/dev/disk/by-{tag.lower()}/{value.strip(chr(34))}" if equals else words[0]
-            found.add(os.path.realpath(place))
+            device = f"/dev/disk/by-{tag.lower()}/{value.strip(chr(34))}" if equals else words[0]
+            found.add(os.path.realpath(device))
     return sorted(found)
 
 
 # -- for `config check` -------------------------------------------------------------------------------
 
 
-def check_ocfs2(nodes: Iterable[NodeAddress]) -> Iterator[Finding]:
+def check_ocfs2(nodes: Iterable[ConfiguredNode]) -> Iterator[Finding]:
     """Check o2cb's files, if this host uses OCFS2 with it. nodes: those of the daemon's cluster."""
     path = o2cb.settings_file()
     try:
         settings = o2cb.read_settings(path)
-    except ConfigError as wrong:
-        yield error(str(wrong))
+    except ConfigError as failure:
+        yield error(str(failure))
         return
     on_boot = settings[o2cb.ENABLED] == "true"
     if not on_boot and not devices():
@@ -122,41 +122,41 @@ def check_ocfs2(nodes: Iterable[NodeAddress]) -> Iterator[Finding]:
         yield warning(
             f"{path}: {o2cb.ENABLED} is not 'true': OCFS2 cannot be mounted after a restart; {_REPAIR}"
         )
-    yield from _numbers(path, settings)
+    yield from _check_timeouts(path, settings)
     try:
         clusters = {each.name: each for each in o2cb.read_clusters()}
-    except ConfigError as wrong:
-        yield from (error(line) for line in str(wrong).splitlines())
+    except ConfigError as failure:
+        yield from (error(line) for line in str(failure).splitlines())
         return
     name = settings[o2cb.CLUSTER]
     if name not in clusters:
         what = f"cluster '{name}'" if name else f"no cluster ({o2cb.CLUSTER} is empty)"
         yield error(
-            f"{path}: the host brings {what} online, and {o2cb.CLUSTERS} does not define it; {_REPAIR}"
+            f"{path}: the host brings {what} online, and {o2cb.CLUSTER_CONF} does not define it; {_REPAIR}"
         )
         return
-    yield from _cluster(clusters[name], [each for each in nodes if not each.deleted])
+    yield from _check_nodes(clusters[name], [each for each in nodes if not each.deleted])
 
 
-def _numbers(path: Path, settings: o2cb.Settings) -> Iterator[Finding]:
-    yield from (error(f"{path}: {text}") for text in o2cb.number_mistakes(settings))
-    mounted = [os.stat(mount.place).st_dev for mount in mounts_of("ocfs2")]
-    disks = waits(mounted) if mounted else shared_disks()
-    threshold = o2cb.number_of(settings, o2cb.NUMBERS[0])
+def _check_timeouts(path: Path, settings: o2cb.Settings) -> Iterator[Finding]:
+    yield from (error(f"{path}: {text}") for text in o2cb.setting_errors(settings))
+    mounted = [os.stat(mount.mount_point).st_dev for mount in mounts_of("ocfs2")]
+    disks = disk_stalls(mounted) if mounted else shared_disks()
+    threshold = o2cb.effective_value(settings, o2cb.NUMERIC_SETTINGS[0])
     yield from (warning(f"OCFS2: {text}") for text in threshold_notes(threshold, disks))
     yield from (warning(f"OCFS2: {text}") for text in panic_notes())
 
 
-def _cluster(cluster: StackCluster, nodes: list[NodeAddress]) -> Iterator[Finding]:
-    yield from (error(f"{o2cb.CLUSTERS}:{text}") for text in o2cb.cluster_slips(cluster))
+def _check_nodes(cluster: StackCluster, nodes: list[ConfiguredNode]) -> Iterator[Finding]:
+    yield from (error(f"{o2cb.CLUSTER_CONF}:{text}") for text in o2cb.cluster_errors(cluster))
     own = own_node(cluster)
-    where = f"{o2cb.CLUSTERS}:{own.line if own else cluster.line}"
+    where = f"{o2cb.CLUSTER_CONF}:{own.line if own else cluster.line}"
     if own is None:
         yield error(
             f"{where}: no node has the name of this host, '{socket.gethostname().partition('.')[0]}': it "
             "cannot mount OCFS2"
         )
-    elif not host_has(own.address):
+    elif not is_local_address(own.address):
         yield error(
             f"{where}: node '{own.name}' has the address {own.address}, which this host does not have"
         )
@@ -169,5 +169,5 @@ def _cluster(cluster: StackCluster, nodes: list[NodeAddress]) -> Iterator[Findin
             )
     try:
         yield from (error(f"OCFS2: {text}") for text in port_notes(cluster))
-    except HostError as wrong:
-        yield warning(str(wrong))
+    except HostError as failure:
+        yield warning(str(failure))

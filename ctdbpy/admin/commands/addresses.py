@@ -6,8 +6,8 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from ctdbpy.admin.commands.answers import Answer, Done, known
-from ctdbpy.admin.commands.targets import PATIENCE_S, target
+from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
+from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, resolve_node
 from ctdbpy.client import addresses
 from ctdbpy.client.connection import Refused
 from ctdbpy.client.nodes import Cluster, active
@@ -117,48 +117,48 @@ def list_(cluster: Cluster, *, node: int | None = None) -> AddressList:
     """
     connection = cluster.connection
     if node is not None:
-        ips = addresses.addresses_of(connection, target(connection, node))
-        return AddressList(tuple(Address(each.address.host, known(each.pnn)) for each in ips))
+        ips = addresses.addresses_of(connection, resolve_node(connection, node))
+        return AddressList(tuple(Address(each.address.host, pnn_or_none(each.pnn)) for each in ips))
     entries = cluster.nodes()
-    found = addresses.all_addresses(connection, active(entries), PATIENCE_S)
-    believed = {each.address: each.pnn for each in addresses.addresses_of(connection, connection.pnn)}
+    reply = addresses.all_addresses(connection, active(entries), SHORT_TIMEOUT_S)
+    local_view = {each.address: each.pnn for each in addresses.addresses_of(connection, connection.pnn)}
     flags = {each.pnn: each.flags for each in entries}
     answers = []
-    for each in found:
+    for each in reply:
         # If no node claims the address, fall back to this node's view.
-        pnn = each.pnn if each.pnn != UNKNOWN_PNN else believed.get(each.address, UNKNOWN_PNN)
+        pnn = each.pnn if each.pnn != UNKNOWN_PNN else local_view.get(each.address, UNKNOWN_PNN)
         state = flag_names(NodeFlag(flags[pnn])) if pnn in flags else None
         answers.append(
-            Address(each.address.host, known(pnn), node_state=state, confirmed=each.pnn != UNKNOWN_PNN)
+            Address(each.address.host, pnn_or_none(pnn), node_state=state, confirmed=each.pnn != UNKNOWN_PNN)
         )
     return AddressList(tuple(answers))
 
 
 def info(cluster: Cluster, *, address: str, node: int | None = None) -> AddressInfo:
     """Show which node serves an address, and which interfaces may host it."""
-    number = target(cluster.connection, node)
-    wanted = addresses.parse_address(address)
+    pnn = resolve_node(cluster.connection, node)
+    ip = addresses.parse_address(address)
     try:
-        found: PublicIpInfo = cluster.connection.ask(Control.GET_PUBLIC_IP_INFO, wanted, destnode=number)
+        reply: PublicIpInfo = cluster.connection.ask(Control.GET_PUBLIC_IP_INFO, ip, destnode=pnn)
     except Refused:
-        raise ClientError(f"cannot find {address}: node {number} does not know it") from None
+        raise ClientError(f"cannot find {address}: node {pnn} does not know it") from None
     interfaces = (
         AddressInterface(
-            each.name, "up" if each.link_state else "down", each.references, index == found.active_idx
+            each.name, "up" if each.link_state else "down", each.references, index == reply.active_idx
         )
-        for index, each in enumerate(found.ifaces)
+        for index, each in enumerate(reply.ifaces)
     )
-    return AddressInfo(number, found.ip.address.host, known(found.ip.pnn), tuple(interfaces))
+    return AddressInfo(pnn, reply.ip.address.host, pnn_or_none(reply.ip.pnn), tuple(interfaces))
 
 
 def interfaces(cluster: Cluster, *, node: int | None = None) -> Interfaces:
     """Show the interfaces for public addresses."""
-    number = target(cluster.connection, node)
-    found: IfaceList = cluster.connection.ask(Control.GET_IFACES, destnode=number)
+    pnn = resolve_node(cluster.connection, node)
+    reply: IfaceList = cluster.connection.ask(Control.GET_IFACES, destnode=pnn)
     answers = (
-        Interface(each.name, "up" if each.link_state else "down", each.references) for each in found.ifaces
+        Interface(each.name, "up" if each.link_state else "down", each.references) for each in reply.ifaces
     )
-    return Interfaces(number, tuple(answers))
+    return Interfaces(pnn, tuple(answers))
 
 
 def connections(cluster: Cluster, *, address: str, port: int = 0, node: int | None = None) -> Connections:
@@ -167,14 +167,14 @@ def connections(cluster: Cluster, *, address: str, port: int = 0, node: int | No
     Args:
         port: Show only connections to this port.
     """
-    wanted = SockAddr(addresses.parse_address(address).host, port)
-    number = target(cluster.connection, node)
-    found: TickleList = cluster.connection.ask(Control.GET_TCP_TICKLE_LIST, wanted, destnode=number)
+    endpoint = SockAddr(addresses.parse_address(address).host, port)
+    pnn = resolve_node(cluster.connection, node)
+    reply: TickleList = cluster.connection.ask(Control.GET_TCP_TICKLE_LIST, endpoint, destnode=pnn)
     answers = tuple(
         ClientConnection(each.src.host, each.src.port, each.dst.host, each.dst.port)
-        for each in found.connections
+        for each in reply.connections
     )
-    return Connections(found.address.host, len(answers), answers)
+    return Connections(reply.address.host, len(answers), answers)
 
 
 # -- changes ------------------------------------------------------------------------------------------
@@ -182,16 +182,16 @@ def connections(cluster: Cluster, *, address: str, port: int = 0, node: int | No
 
 def move(cluster: Cluster, *, address: str, node: int) -> Done:
     """Move an address to a node. A later takeover run may move it again."""
-    number = target(cluster.connection, node)
-    wanted = addresses.parse_address(address)
-    if all(each.address != wanted for each in addresses.addresses_of(cluster.connection, number)):
+    pnn = resolve_node(cluster.connection, node)
+    ip = addresses.parse_address(address)
+    if all(each.address != ip for each in addresses.addresses_of(cluster.connection, pnn)):
         raise ClientError(
-            f"cannot move {wanted} to node {number}: it is not among the public addresses of that node"
+            f"cannot move {ip} to node {pnn}: it is not among the public addresses of that node"
         )
     try:
         addresses.keep_trying(
             cluster.connection,
-            lambda: addresses.move(cluster, wanted, number),
+            lambda: addresses.move(cluster, ip, pnn),
             lambda error: cluster.progress(f"it can be moved: {error}"),
         )
     except ClientError:
@@ -199,7 +199,7 @@ def move(cluster: Cluster, *, address: str, node: int) -> Done:
         with suppress(ClientError):
             cluster.take_over()
         raise
-    return Done(f"{wanted} is on node {number}", number, address=wanted.host)
+    return Done(f"{ip} is on node {pnn}", pnn, address=ip.host)
 
 
 def add(
@@ -210,33 +210,33 @@ def add(
     Args:
         network: The address and its prefix length, as in 192.0.2.1/24.
     """
-    number = target(cluster.connection, node)
+    pnn = resolve_node(cluster.connection, node)
     address, bits = addresses.parse_network(network)
-    if not addresses.add(cluster.connection, number, address, bits, interface):
-        return Done(f"node {number} has {address} already", number)
+    if not addresses.add(cluster.connection, pnn, address, bits, interface):
+        return Done(f"node {pnn} has {address} already", pnn)
     if wait:
         cluster.take_over()
-    return Done(f"{address} is added to node {number}", number)
+    return Done(f"{address} is added to node {pnn}", pnn)
 
 
 def delete(cluster: Cluster, *, address: str, node: int | None = None, wait: bool = True) -> Done:
     """Delete an address from a node until its daemon restarts, and redistribute the addresses."""
-    wanted = addresses.parse_address(address)
-    number = target(cluster.connection, node)
-    if not addresses.delete(cluster.connection, number, wanted):
-        raise ClientError(f"cannot delete {wanted}: node {number} does not know it")
+    ip = addresses.parse_address(address)
+    pnn = resolve_node(cluster.connection, node)
+    if not addresses.delete(cluster.connection, pnn, ip):
+        raise ClientError(f"cannot delete {ip}: node {pnn} does not know it")
     if wait:
         cluster.take_over()
-    return Done(f"{wanted} is deleted from node {number}", number)
+    return Done(f"{ip} is deleted from node {pnn}", pnn)
 
 
 def reload(cluster: Cluster, *, nodes: tuple[int, ...] = ()) -> Done:
     """Reload the public addresses of nodes (all by default), and redistribute the addresses."""
-    takes_part = active(cluster.nodes())
+    active_pnns = active(cluster.nodes())
     for pnn in nodes:
-        if target(cluster.connection, pnn) not in takes_part:
+        if resolve_node(cluster.connection, pnn) not in active_pnns:
             raise ClientError(f"cannot reload the addresses of node {pnn}: it is not active")
-    addresses.reload(cluster, nodes or takes_part)
+    addresses.reload(cluster, nodes or active_pnns)
     return Done("the public addresses are loaded again and distributed")
 
 
@@ -250,52 +250,52 @@ def link_state(cluster: Cluster, *, interface: str, state: str, node: int | None
     """Mark an interface as `up` or `down`, until an event script reports its state."""
     if state not in ("up", "down"):
         raise ClientError(f"cannot mark interface '{interface}' as '{state}': there are up and down")
-    number = target(cluster.connection, node)
-    found: IfaceList = cluster.connection.ask(Control.GET_IFACES, destnode=number)
-    for each in found.ifaces:
+    pnn = resolve_node(cluster.connection, node)
+    reply: IfaceList = cluster.connection.ask(Control.GET_IFACES, destnode=pnn)
+    for each in reply.ifaces:
         if each.name == interface:
-            wanted = replace(each, link_state=int(state == "up"), references=0)
-            cluster.connection.ask(Control.SET_IFACE_LINK_STATE, wanted, destnode=number)
-            return Done(f"interface {interface} of node {number} counts as {state}", number)
-    known = ", ".join(each.name for each in found.ifaces) or "none"
-    raise ClientError(f"cannot find interface '{interface}' on node {number}: there are {known}")
+            updated = replace(each, link_state=int(state == "up"), references=0)
+            cluster.connection.ask(Control.SET_IFACE_LINK_STATE, updated, destnode=pnn)
+            return Done(f"interface {interface} of node {pnn} counts as {state}", pnn)
+    known = ", ".join(each.name for each in reply.ifaces) or "none"
+    raise ClientError(f"cannot find interface '{interface}' on node {pnn}: there are {known}")
 
 
 def announce(cluster: Cluster, *, address: str, interface: str, node: int | None = None) -> Done:
     """Send a gratuitous ARP for an address on an interface."""
-    number = target(cluster.connection, node)
-    wanted = AddrInfo(addresses.parse_address(address), 0, interface)
-    cluster.connection.ask(Control.SEND_GRATUITOUS_ARP, wanted, destnode=number)
-    return Done(f"node {number} announces {wanted.address} on {interface}", number)
+    pnn = resolve_node(cluster.connection, node)
+    request = AddrInfo(addresses.parse_address(address), 0, interface)
+    cluster.connection.ask(Control.SEND_GRATUITOUS_ARP, request, destnode=pnn)
+    return Done(f"node {pnn} announces {request.address} on {interface}", pnn)
 
 
 def connection_add(
     cluster: Cluster, *, connections: tuple[ClientConnection, ...], node: int | None = None
 ) -> Done:
     """Add client connections to the tickle list of their address."""
-    return _note(cluster, connections, node, Control.TCP_ADD_DELAYED_UPDATE, "added to")
+    return _update_tickle_list(cluster, connections, node, Control.TCP_ADD_DELAYED_UPDATE, "added to")
 
 
 def connection_delete(
     cluster: Cluster, *, connections: tuple[ClientConnection, ...], node: int | None = None
 ) -> Done:
     """Delete client connections from the tickle list of their address."""
-    return _note(cluster, connections, node, Control.TCP_REMOVE, "deleted from")
+    return _update_tickle_list(cluster, connections, node, Control.TCP_REMOVE, "deleted from")
 
 
-def _note(
-    cluster: Cluster, given: tuple[ClientConnection, ...], node: int | None, opcode: Control, verb: str
+def _update_tickle_list(
+    cluster: Cluster, entries: tuple[ClientConnection, ...], node: int | None, opcode: Control, verb: str
 ) -> Done:
-    number = target(cluster.connection, node)
+    pnn = resolve_node(cluster.connection, node)
     # The daemon ignores connections to other addresses without an error.
-    public = {each.address for each in addresses.addresses_of(cluster.connection, number)}
+    public = {each.address for each in addresses.addresses_of(cluster.connection, pnn)}
     pairs = []
-    for each in given:
+    for each in entries:
         client, address = addresses.parse_address(each.client), addresses.parse_address(each.address)
         if address not in public:
-            raise ClientError(f"cannot use {address.host}: it is not a public address of node {number}")
+            raise ClientError(f"cannot use {address.host}: it is not a public address of node {pnn}")
         pairs.append(Connection(replace(client, port=each.client_port), replace(address, port=each.port)))
     for pair in pairs:
-        cluster.connection.ask(opcode, pair, destnode=number)
+        cluster.connection.ask(opcode, pair, destnode=pnn)
     count = "1 connection is" if len(pairs) == 1 else f"{len(pairs)} connections are"
-    return Done(f"{count} {verb} those of node {number}")
+    return Done(f"{count} {verb} those of node {pnn}")

@@ -35,23 +35,23 @@ class Done(Answer):
     address: str | None = None
 
 
-def record_of(value: Any) -> Any:
+def to_json_data(value: Any) -> Any:
     """Convert an answer to JSON data. Adds legacy field names, and omits unknown node names."""
     match value:
         case Answer():
             record: dict[str, Any] = {}
             for field in fields(value):
                 each = getattr(value, field.name)
-                if each is None and _is_name(field.name):
+                if each is None and _is_name_field(field.name):
                     continue
-                record[field.name] = record_of(each)
+                record[field.name] = to_json_data(each)
                 if field.name in value.OLD:
                     record[value.OLD[field.name]] = record[field.name]
             return record
         case tuple() | list():
-            return [record_of(each) for each in value]
+            return [to_json_data(each) for each in value]
         case Mapping():
-            return {key: record_of(each) for key, each in value.items()}
+            return {key: to_json_data(each) for key, each in value.items()}
         case _:
             return value
 
@@ -60,13 +60,13 @@ def with_names(answer: A, names: Mapping[int, str]) -> A:
     """Return a copy of the answer with node names filled in, recursively."""
     if not names:
         return answer
-    own = [field.name for field in fields(answer)]
+    field_names = [field.name for field in fields(answer)]
     changed: dict[str, Any] = {}
-    for field in own:
+    for field in field_names:
         value = getattr(answer, field)
-        if _is_name(field):
-            number = field.removesuffix("_name") if field != "name" else "node"
-            if number in own and isinstance(pnn := getattr(answer, number), int):
+        if _is_name_field(field):
+            pnn_field = field.removesuffix("_name") if field != "name" else "node"
+            if pnn_field in field_names and isinstance(pnn := getattr(answer, pnn_field), int):
                 changed[field] = names.get(pnn)
         elif isinstance(value, Answer):
             changed[field] = with_names(value, names)
@@ -77,27 +77,27 @@ def with_names(answer: A, names: Mapping[int, str]) -> A:
 
 def names_in(answer: object) -> dict[int, str]:
     """Collect the node names that occur in an answer, by node number."""
-    found: dict[int, str] = {}
+    names: dict[int, str] = {}
     match answer:
         case Answer():
             node, name = getattr(answer, "node", None), getattr(answer, "name", None)
             if isinstance(node, int) and name:
-                found[node] = name
+                names[node] = name
             for field in fields(answer):
-                found |= names_in(getattr(answer, field.name))
+                names |= names_in(getattr(answer, field.name))
         case tuple():
             for each in answer:
-                found |= names_in(each)
+                names |= names_in(each)
         case _:
             pass
-    return found
+    return names
 
 
-def _is_name(field: str) -> bool:
+def _is_name_field(field: str) -> bool:
     return field == "name" or field.endswith("_name")
 
 
-def moment(wall_us: int) -> str:
+def format_timestamp(wall_us: int) -> str:
     """Format a timestamp as ISO 8601 in UTC, or as "@SECONDS" if it is out of range."""
     try:
         return datetime.fromtimestamp(wall_us / 1_000_000, UTC).isoformat(timespec="milliseconds")
@@ -105,6 +105,6 @@ def moment(wall_us: int) -> str:
         return f"@{wall_us // 1_000_000}"
 
 
-def known(pnn: int) -> int | None:
+def pnn_or_none(pnn: int) -> int | None:
     """Map UNKNOWN_PNN to None."""
     return None if pnn == UNKNOWN_PNN else pnn

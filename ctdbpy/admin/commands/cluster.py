@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
-from ctdbpy.admin.commands.answers import Answer, known
+from ctdbpy.admin.commands.answers import Answer, pnn_or_none
 from ctdbpy.admin.commands.states import NodeState, node_states
-from ctdbpy.admin.commands.targets import need_active, target
+from ctdbpy.admin.commands.targets import require_active, resolve_node
 from ctdbpy.admin.health import snapshot, verdict
 from ctdbpy.admin.health.link_security import link_states, security_notes
 from ctdbpy.client.connection import Connection
@@ -22,7 +22,7 @@ from ctdbpy.wire.profiles import PERSISTENT_HANDLES
 from ctdbpy.wire.structures import VnnMap
 
 #: Slightly longer than the interval of the leader's broadcasts.
-BROADCAST_S: Final = 1.2
+LEADER_WAIT_S: Final = 1.2
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,10 +153,10 @@ def judge(cluster: Cluster, *, settle_s: float = snapshot.SETTLE_S) -> Verdict:
     Args:
         settle_s: How long to wait for a running recovery to finish.
     """
-    return verdict_of(verdict.judge(snapshot.look(cluster.connection, settle_s=settle_s)))
+    return verdict_of(verdict.evaluate(snapshot.collect(cluster.connection, settle_s=settle_s)))
 
 
-def verdict_of(found: verdict.Verdict) -> Verdict:
+def verdict_of(found: verdict.HealthVerdict) -> Verdict:
     """Convert the result of the health evaluation to an answer."""
     findings = (
         Finding(
@@ -175,16 +175,16 @@ def verdict_of(found: verdict.Verdict) -> Verdict:
 def status(cluster: Cluster, *, settle_s: float = snapshot.SETTLE_S) -> ClusterStatus:
     """Show the verdict, the nodes with their addresses, the leader, and the quorum."""
     connection = cluster.connection
-    seen = snapshot.look(connection, settle_s=settle_s)
+    view = snapshot.collect(connection, settle_s=settle_s)
     profiles = profiles_of(connection)
-    leader = seen.leader if seen.leader is not None else leader_of(connection)
-    nodes = node_states(connection, seen.nodes, seen.reasons, leader, profiles, seen.addresses)
+    leader = view.leader if view.leader is not None else leader_of(connection)
+    nodes = node_states(connection, view.nodes, view.reasons, leader, profiles, view.addresses)
     links = link_states(profiles.get(connection.pnn))
     others = [each.node for each in nodes if not each.this_node and each.link not in (None, REFUSED)]
     vnnmap: VnnMap = connection.ask(Control.GETVNNMAP)
     storage_costs = {each.get("storage_cost") for each in profiles.values()} - {""}
     return ClusterStatus(
-        verdict=verdict_of(verdict.judge(seen)),
+        verdict=verdict_of(verdict.evaluate(view)),
         this_node=connection.pnn,
         run_state=RunState(connection.ask(Control.GET_RUNSTATE)).name,
         leader=leader,
@@ -193,10 +193,10 @@ def status(cluster: Cluster, *, settle_s: float = snapshot.SETTLE_S) -> ClusterS
         lmasters=tuple(vnnmap.map),
         quorum=_quorum(quorum_of(profiles, connection.pnn)),
         nodes=nodes,
-        unserved_addresses=tuple(address for address, pnn in seen.addresses.items() if pnn is None),
+        unserved_addresses=tuple(address for address, pnn in view.addresses.items() if pnn is None),
         notes=(
-            *mixed_releases(nodes),
-            *unsafe_handles(nodes),
+            *mixed_release_notes(nodes),
+            *unsafe_handle_notes(nodes),
             *(security_notes(profiles, connection.pnn, others) if len(nodes) > 1 else ()),
             *(sorted(storage_costs) if len(nodes) > 1 else ()),
         ),
@@ -204,7 +204,7 @@ def status(cluster: Cluster, *, settle_s: float = snapshot.SETTLE_S) -> ClusterS
     )
 
 
-def mixed_releases(nodes: Iterable[NodeState]) -> Iterator[str]:
+def mixed_release_notes(nodes: Iterable[NodeState]) -> Iterator[str]:
     """Yield a note if nodes run different releases. New features stay off until all nodes support them."""
     by_release: dict[str, list[str]] = {}
     for node in nodes:
@@ -212,11 +212,11 @@ def mixed_releases(nodes: Iterable[NodeState]) -> Iterator[str]:
             release = (node.profile or {}).get("version") or "an older one"
             by_release.setdefault(release, []).append(str(node.node))
     if len(by_release) > 1:
-        told = "; ".join(f"{release} on node {', '.join(pnns)}" for release, pnns in by_release.items())
-        yield f"nodes run different releases: {told}. Finish the upgrade soon"
+        summary = "; ".join(f"{release} on node {', '.join(pnns)}" for release, pnns in by_release.items())
+        yield f"nodes run different releases: {summary}. Finish the upgrade soon"
 
 
-def unsafe_handles(nodes: Iterable[NodeState]) -> Iterator[str]:
+def unsafe_handle_notes(nodes: Iterable[NodeState]) -> Iterator[str]:
     """Yield a note if a node's release acknowledges Samba 4.25's PUSH_RECORD without replicating it."""
     features = {
         str(node.node): (node.profile or {}).get("features", "").split()
@@ -228,18 +228,18 @@ def unsafe_handles(nodes: Iterable[NodeState]) -> Iterator[str]:
         yield f"persistent SMB handles are not safe: an older release runs on node {', '.join(older)}"
 
 
-def _quorum(found: QuorumState | None) -> Quorum | None:
+def _quorum(state: QuorumState | None) -> Quorum | None:
     """None if the nodes have not agreed on a quorum, as with upstream's daemon."""
-    if found is None:
+    if state is None:
         return None
-    rule, coming = found.agreement.rule, found.agreement.coming
+    rule, next_rule = state.agreement.rule, state.agreement.next_rule
     return Quorum(
-        needed=str(found.agreement),
+        needed=str(state.agreement),
         quorum=rule.quorum.value,
         nodes=tuple(rule.members),
-        changes_to=None if coming is None else str(coming),
-        waits=found.waits or None,
-        other_files=tuple(OtherFile(pnn, str(wanted)) for pnn, wanted in found.differing.items()),
+        changes_to=None if next_rule is None else str(next_rule),
+        waits=state.waits or None,
+        other_files=tuple(OtherFile(pnn, str(configured)) for pnn, configured in state.differing.items()),
     )
 
 
@@ -249,9 +249,9 @@ def leader_of(connection: Connection) -> int | None:
     if reply.status != 0:
         # Upstream's daemon does not know this control. Wait for the leader's broadcast, which comes each
         # second.
-        return Cluster(connection).leader(BROADCAST_S)
+        return Cluster(connection).leader(LEADER_WAIT_S)
     pnn: int = decode_reply(Control.GET_LEADER, reply.data)
-    return known(pnn)
+    return pnn_or_none(pnn)
 
 
 # -- leader, lmasters, lock, recovery -----------------------------------------------------------------
@@ -306,7 +306,9 @@ def leader(cluster: Cluster) -> Leader:
 
 def lmasters(cluster: Cluster, *, node: int | None = None) -> Lmasters:
     """Show the current generation and its lmasters."""
-    vnnmap: VnnMap = cluster.connection.ask(Control.GETVNNMAP, destnode=target(cluster.connection, node))
+    vnnmap: VnnMap = cluster.connection.ask(
+        Control.GETVNNMAP, destnode=resolve_node(cluster.connection, node)
+    )
     return Lmasters(_generation(vnnmap), tuple(Lmaster(*each) for each in enumerate(vnnmap.map)))
 
 
@@ -316,7 +318,7 @@ def _generation(vnnmap: VnnMap) -> int | None:
 
 def mode(cluster: Cluster, *, node: int | None = None) -> Mode:
     """Show whether a recovery is in progress."""
-    return Mode(_recovery_mode(cluster.connection, target(cluster.connection, node)))
+    return Mode(_recovery_mode(cluster.connection, resolve_node(cluster.connection, node)))
 
 
 def _recovery_mode(connection: Connection, pnn: int) -> str:
@@ -327,7 +329,7 @@ def _recovery_mode(connection: Connection, pnn: int) -> str:
 def lock_status(cluster: Cluster, *, node: int | None = None) -> LockStatus:
     """Show the cluster lock that a leader has to hold, and the node that holds it."""
     connection = cluster.connection
-    path = connection.ask(Control.GET_RECLOCK_FILE, destnode=target(connection, node)) or None
+    path = connection.ask(Control.GET_RECLOCK_FILE, destnode=resolve_node(connection, node)) or None
     if path is None:
         return LockStatus(None)
     holders = [pnn for pnn, profile in profiles_of(connection).items() if profile.holds_lock]
@@ -345,11 +347,11 @@ class Recovered(Answer):
 def recover(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Recovered:
     """Run a recovery of the databases. Clients wait for a moment, and no data is lost."""
     connection = cluster.connection
-    number = target(connection, node)
-    need_active(connection, "recover the databases")
+    pnn = resolve_node(connection, node)
+    require_active(connection, "recover the databases")
     if not wait:
-        connection.ask(Control.SET_RECMODE, RecoveryMode.ACTIVE, destnode=number)
+        connection.ask(Control.SET_RECMODE, RecoveryMode.ACTIVE, destnode=pnn)
         return Recovered("a recovery begins")
-    cluster.recover(number)
+    cluster.recover(pnn)
     generation = cluster.generation()
     return Recovered(f"the databases are recovered, generation {generation}", generation)

@@ -10,16 +10,22 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer, Done
-from ctdbpy.admin.commands.targets import target
-from ctdbpy.admin.configuration.comparison import ask_nodes, compare, mistakes, skewed_clocks, troubles
+from ctdbpy.admin.commands.targets import resolve_node
+from ctdbpy.admin.configuration.comparison import (
+    compare,
+    reported_errors,
+    reported_warnings,
+    request_reports,
+    skewed_clocks,
+)
 from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S
-from ctdbpy.admin.configuration.rollout import carry_out, make_plan
+from ctdbpy.admin.configuration.rollout import apply_plan, make_plan
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.config.facts import parse_facts
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS, parse_log_level
-from ctdbpy.config.parsing.quantities import spoken, whole_number
-from ctdbpy.config.parsing.values import Invalid
+from ctdbpy.config.parsing.quantities import format_quantity, parse_quantity
+from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.extensions import GIVEN_FILE
@@ -32,8 +38,8 @@ from ctdbpy.wire.structures import (
 )
 from ctdbpy.wire.tunables import OWN_TUNABLES, find_tunable
 
-_OBSOLETE: Final = 1
-_MOST: Final = 2**32 - 1
+_STATUS_OBSOLETE: Final = 1
+_TUNABLE_MAX: Final = 2**32 - 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,13 +97,13 @@ class LogLevel(Answer):
 
 def show(cluster: Cluster, *, node: int | None = None) -> Settings:
     """Show the running configuration of a node's daemon."""
-    number = target(cluster.connection, node)
+    pnn = resolve_node(cluster.connection, node)
     request = ConfigurationRequest(ConfigurationAction.READ)
-    reply = cluster.connection.control(Control.CONFIGURE, request, destnode=number)
+    reply = cluster.connection.control(Control.CONFIGURE, request, destnode=pnn)
     if reply.status != 0:
-        raise ClientError(f"cannot ask for the configuration: the daemon of node {number} is not ctdbpyd")
+        raise ClientError(f"cannot ask for the configuration: the daemon of node {pnn} is not ctdbpyd")
     report: ConfigurationReport = decode_reply(Control.CONFIGURE, reply.data)
-    return Settings(number, report.source, parse_facts(report.running))
+    return Settings(pnn, report.source, parse_facts(report.running))
 
 
 # -- the cluster file --------------------------------------------------------------------------------
@@ -162,11 +168,11 @@ def check(cluster: Cluster, *, text: str = "") -> Checked:
     action = ConfigurationAction.CHECK if text else ConfigurationAction.READ
     began_us = time.time_ns() // 1000
     nodes = connected(cluster.nodes())
-    reports, found = ask_nodes(connection, ConfigurationRequest(action, text), nodes)
+    reports, found = request_reports(connection, ConfigurationRequest(action, text), nodes)
     found += skewed_clocks(reports, began_us, time.time_ns() // 1000)
-    found += mistakes(reports, (), None)
+    found += reported_errors(reports, (), None)
     found += compare(reports, is_file=bool(text))
-    found += troubles(connection)
+    found += reported_warnings(connection)
     return Checked(tuple(ConfigurationFinding(each.level, each.text) for each in found))
 
 
@@ -195,18 +201,18 @@ def apply(
     if dry_run:
         return Applied(changes, warnings=plan.warnings)
     limit_s = ROLLBACK_AFTER_S if rollback_after_s is None else rollback_after_s
-    done = carry_out(cluster, plan, lambda pnn, why: [f"node {pnn}: {why}"], rollback_after_s=limit_s)
-    if done.rolled_back:
-        return Applied(changes, failed=done.failed, rolled_back=done.rolled_back)
+    outcome = apply_plan(cluster, plan, lambda pnn, why: [f"node {pnn}: {why}"], rollback_after_s=limit_s)
+    if outcome.rolled_back:
+        return Applied(changes, failed=outcome.failed, rolled_back=outcome.rolled_back)
     restarts = (Restart(pnn, tuple(names)) for pnn, names in plan.restarts().items())
     return Applied(
         changes,
         plan.reachable,
         plan.fresh,
-        done.failed,
+        outcome.failed,
         tuple(restarts),
         "",
-        (*plan.warnings, *done.warnings),
+        (*plan.warnings, *outcome.warnings),
     )
 
 
@@ -216,24 +222,24 @@ def apply(
 def tunables(cluster: Cluster, *, node: int | None = None) -> TunableList:
     """Show all tunables of a node, and what they mean."""
     connection = cluster.connection
-    number = target(connection, node)
-    listed: VarList = connection.ask(Control.LIST_TUNABLES, destnode=number)
+    pnn = resolve_node(connection, node)
+    listed: VarList = connection.ask(Control.LIST_TUNABLES, destnode=pnn)
     found = []
-    for name in (*listed.names, *_own()):
-        value = _value(connection, name, number)
+    for name in (*listed.names, *_own_tunable_names()):
+        value = _read_tunable(connection, name, pnn)
         if value is not None:
-            found.append(_described(name, value))
+            found.append(_describe_tunable(name, value))
     return TunableList(tuple(found))
 
 
 def get_tunable(cluster: Cluster, *, tunable: str, node: int | None = None) -> Tunable:
     """Show one tunable of a node."""
-    number = target(cluster.connection, node)
-    name = known_tunable(cluster.connection, tunable, number)
-    return _described(name, cluster.connection.ask(Control.GET_TUNABLE, name, destnode=number))
+    pnn = resolve_node(cluster.connection, node)
+    name = resolve_tunable(cluster.connection, tunable, pnn)
+    return _describe_tunable(name, cluster.connection.ask(Control.GET_TUNABLE, name, destnode=pnn))
 
 
-def _described(name: str, value: int) -> Tunable:
+def _describe_tunable(name: str, value: int) -> Tunable:
     spec = find_tunable(name)
     if spec is None:
         return Tunable(name, value, None, "", "")
@@ -247,34 +253,34 @@ def set_tunable(cluster: Cluster, *, tunable: str, value: str, node: int | None 
         value: A number in the tunable's unit, a number with a unit (15s, 5min, 10MB), yes or no.
     """
     connection = cluster.connection
-    number = target(connection, node)
-    name = known_tunable(connection, tunable, number)
+    pnn = resolve_node(connection, node)
+    name = resolve_tunable(connection, tunable, pnn)
     unit = unit_of(name)
     try:
-        wanted = whole_number(value, unit)
-    except Invalid as error:
+        parsed = parse_quantity(value, unit)
+    except InvalidValue as error:
         raise ClientError(f"cannot set '{name}' to '{value}': {error}") from None
-    if wanted > _MOST:
-        raise ClientError(f"cannot set '{name}' to '{value}': the most is {_MOST}")
-    reply = connection.control(Control.SET_TUNABLE, TunableValue(name, wanted), destnode=number)
-    if reply.status == _OBSOLETE:
+    if parsed > _TUNABLE_MAX:
+        raise ClientError(f"cannot set '{name}' to '{value}': the most is {_TUNABLE_MAX}")
+    reply = connection.control(Control.SET_TUNABLE, TunableValue(name, parsed), destnode=pnn)
+    if reply.status == _STATUS_OBSOLETE:
         raise ClientError(f"cannot set '{name}': it is obsolete and has no effect")
     if reply.status != 0:
         reason = reply.error or f"status {reply.status}"
-        raise ClientError(f"cannot set '{name}' to {wanted}: {reason.removeprefix(f'cannot set {name!r}: ')}")
-    text = f"{name} is {spoken(wanted, unit)} on node {number}"
+        raise ClientError(f"cannot set '{name}' to {parsed}: {reason.removeprefix(f'cannot set {name!r}: ')}")
+    text = f"{name} is {format_quantity(parsed, unit)} on node {pnn}"
     spec = find_tunable(name)
     if spec is not None and spec.is_idle:
         text += f"; it has {spec.meaning}"
-    return TunableSet(text, name, wanted, number)
+    return TunableSet(text, name, parsed, pnn)
 
 
-def _own() -> list[str]:
+def _own_tunable_names() -> list[str]:
     """ctdbpy's own tunables. LIST_TUNABLES leaves them out, so that its reply matches upstream's."""
     return [spec.name for spec in OWN_TUNABLES if not spec.obsolete]
 
 
-def _value(connection: Connection, name: str, node: int) -> int | None:
+def _read_tunable(connection: Connection, name: str, node: int) -> int | None:
     """The value on a node; None if the node does not have the tunable, as with upstream's daemon."""
     reply = connection.control(Control.GET_TUNABLE, name, destnode=node)
     return None if reply.status != 0 else decode_reply(Control.GET_TUNABLE, reply.data)
@@ -286,10 +292,10 @@ def unit_of(name: str) -> str:
     return spec.unit if spec is not None else ""
 
 
-def known_tunable(connection: Connection, name: str, node: int) -> str:
+def resolve_tunable(connection: Connection, name: str, node: int) -> str:
     """Return the canonical name of a tunable, ignoring case. Raises ClientError."""
     listed: VarList = connection.ask(Control.LIST_TUNABLES, destnode=node)
-    names = (*listed.names, *_own())
+    names = (*listed.names, *_own_tunable_names())
     for each in names:
         if each.lower() == name.lower():
             return each
@@ -303,17 +309,17 @@ def known_tunable(connection: Connection, name: str, node: int) -> str:
 
 def log_level(cluster: Cluster, *, node: int | None = None) -> LogLevel:
     """Show the log level of a node's daemon."""
-    number = target(cluster.connection, node)
-    found = cluster.connection.ask(Control.GET_DEBUG, destnode=number)
+    pnn = resolve_node(cluster.connection, node)
+    found = cluster.connection.ask(Control.GET_DEBUG, destnode=pnn)
     name = max((each for each in LOG_LEVELS.items() if each[1] <= found), key=lambda each: each[1])[0]
-    return LogLevel(number, name)
+    return LogLevel(pnn, name)
 
 
 def set_log_level(cluster: Cluster, *, level: str, node: int | None = None) -> Done:
     """Set the log level of a node's daemon until it restarts."""
-    number = target(cluster.connection, node)
-    wanted = parse_log_level(level)
-    if wanted is None:
+    pnn = resolve_node(cluster.connection, node)
+    parsed = parse_log_level(level)
+    if parsed is None:
         raise ClientError(f"cannot set log level '{level}': there are {', '.join(LOG_LEVELS)}")
-    cluster.connection.ask(Control.SET_DEBUG, wanted, destnode=number)
-    return Done(f"node {number} logs {level.upper()}", number)
+    cluster.connection.ask(Control.SET_DEBUG, parsed, destnode=pnn)
+    return Done(f"node {pnn} logs {level.upper()}", pnn)

@@ -8,8 +8,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, fields, is_dataclass
 from typing import Any, Final
 
-from ctdbpy.admin.commands.answers import Answer, Done, moment
-from ctdbpy.admin.commands.targets import PATIENCE_S, target
+from ctdbpy.admin.commands.answers import Answer, Done, format_timestamp
+from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, resolve_node
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.wire.controls import Control, decode_reply
@@ -130,18 +130,18 @@ class Counted(Answer):
 
 def statistics(cluster: Cluster, *, node: int | None = None) -> Counted:
     """Show all counters of a node's daemon."""
-    number = target(cluster.connection, node)
-    return Counted(number, tuple(counters_of(cluster.connection.ask(Control.STATISTICS, destnode=number))))
+    pnn = resolve_node(cluster.connection, node)
+    return Counted(pnn, tuple(flatten_counters(cluster.connection.ask(Control.STATISTICS, destnode=pnn))))
 
 
 def statistics_reset(cluster: Cluster, *, node: int | None = None) -> Done:
     """Reset a node's counters, including hot keys."""
-    number = target(cluster.connection, node)
-    cluster.connection.ask(Control.STATISTICS_RESET, destnode=number)
-    return Done(f"the counters of node {number} are reset", number)
+    pnn = resolve_node(cluster.connection, node)
+    cluster.connection.ask(Control.STATISTICS_RESET, destnode=pnn)
+    return Done(f"the counters of node {pnn} are reset", pnn)
 
 
-def counters_of(structure: Any, prefix: str = "") -> Iterator[Counter]:
+def flatten_counters(structure: Any, prefix: str = "") -> Iterator[Counter]:
     """Flatten a daemon's statistics into counters, omitting the hot keys."""
     for field in fields(structure):
         name, each = f"{prefix}{field.name}", getattr(structure, field.name)
@@ -155,7 +155,7 @@ def counters_of(structure: Any, prefix: str = "") -> Iterator[Counter]:
                 if name != "hot_keys":
                     yield Counter(name, buckets=each)
             case _ if is_dataclass(each):
-                yield from counters_of(each, f"{name}.")
+                yield from flatten_counters(each, f"{name}.")
             case _:
                 yield Counter(name, each)
 
@@ -163,33 +163,35 @@ def counters_of(structure: Any, prefix: str = "") -> Iterator[Counter]:
 def activity(cluster: Cluster) -> Activity:
     """Show the load of the nodes, and the records that migrate most often."""
     connection = cluster.connection
-    replies = connection.controls(Control.STATISTICS, nodes=connected(cluster.nodes()), timeout_s=PATIENCE_S)
-    counted: Mapping[int, Statistics] = {
+    replies = connection.controls(
+        Control.STATISTICS, nodes=connected(cluster.nodes()), timeout_s=SHORT_TIMEOUT_S
+    )
+    stats_by_node: Mapping[int, Statistics] = {
         pnn: decode_reply(Control.STATISTICS, reply.data)
         for pnn, reply in sorted(replies.items())
         if reply.status == 0
     }
     return Activity(
-        at=moment(time.time_ns() // 1000),
+        at=format_timestamp(time.time_ns() // 1000),
         monotonic_s=time.monotonic(),
-        nodes=tuple(_counters(pnn, found) for pnn, found in counted.items()),
+        nodes=tuple(_counters(pnn, found) for pnn, found in stats_by_node.items()),
         hot_records=hot_records(connection),
     )
 
 
-def _counters(pnn: int, found: Statistics) -> Counters:
+def _counters(pnn: int, stats: Statistics) -> Counters:
     return Counters(
         node=pnn,
-        total_calls=found.total_calls,
-        migrations=found.node.reply_dmaster,
-        num_recoveries=found.num_recoveries,
-        node_packets_recv=found.node_packets_recv,
-        client_packets_recv=found.client_packets_recv,
-        clients=found.num_clients,
-        pending_calls=found.pending_calls,
-        waiting_locks=found.locks.num_pending,
-        call_seconds_max=found.call_latency.max,
-        call_seconds_total=found.call_latency.total,
+        total_calls=stats.total_calls,
+        migrations=stats.node.reply_dmaster,
+        num_recoveries=stats.num_recoveries,
+        node_packets_recv=stats.node_packets_recv,
+        client_packets_recv=stats.client_packets_recv,
+        clients=stats.num_clients,
+        pending_calls=stats.pending_calls,
+        waiting_locks=stats.locks.num_pending,
+        call_seconds_max=stats.call_latency.max,
+        call_seconds_total=stats.call_latency.total,
     )
 
 
@@ -198,18 +200,18 @@ def hot_records(connection: Connection) -> tuple[HotRecord, ...]:
     # Imported here because it loads libtdb, which most commands do not need.
     from ctdbpy.client import databases
 
-    found: list[HotRecord] = []
+    records: list[HotRecord] = []
     for database in databases.list_databases(connection, connection.pnn):
         if database.is_volatile:
-            counted: DbStatistics = connection.ask(Control.GET_DB_STATISTICS, database.db_id)
-            found += hot_of(database.name, counted.hot_keys)
-    return tuple(sorted(found, key=lambda each: -each.hops)[:_HOT_MAX])
+            stats: DbStatistics = connection.ask(Control.GET_DB_STATISTICS, database.db_id)
+            records += to_hot_records(database.name, stats.hot_keys)
+    return tuple(sorted(records, key=lambda each: -each.hops)[:_HOT_MAX])
 
 
-def hot_of(database: str, keys: tuple[HotKey, ...]) -> list[HotRecord]:
+def to_hot_records(database: str, keys: tuple[HotKey, ...]) -> list[HotRecord]:
     """The hot records of one database, the hottest first."""
-    counted = sorted((each for each in keys if each.count), key=lambda each: -each.count)
-    return [HotRecord(database, each.key.hex(), each.count) for each in counted]
+    ranked = sorted((each for each in keys if each.count), key=lambda each: -each.count)
+    return [HotRecord(database, each.key.hex(), each.count) for each in ranked]
 
 
 def history(cluster: Cluster, *, node: int | None = None, count: int = 10) -> CountersHistory:
@@ -218,11 +220,11 @@ def history(cluster: Cluster, *, node: int | None = None, count: int = 10) -> Co
     Args:
         count: How many intervals to show.
     """
-    number = target(cluster.connection, node)
-    found: StatisticsList = cluster.connection.ask(Control.GET_STAT_HISTORY, destnode=number)
-    entries = [each for each in found.entries if each.start.sec][:count]
+    pnn = resolve_node(cluster.connection, node)
+    reply: StatisticsList = cluster.connection.ask(Control.GET_STAT_HISTORY, destnode=pnn)
+    entries = [each for each in reply.entries if each.start.sec][:count]
     return CountersHistory(
-        number,
+        pnn,
         tuple(
             Interval(
                 seconds=round(each.current.time_s - each.start.time_s, 3),

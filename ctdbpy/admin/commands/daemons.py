@@ -6,7 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from ctdbpy.admin.commands.answers import Answer
-from ctdbpy.admin.commands.targets import target
+from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import why_not_reload
 from ctdbpy.errors import ClientError
@@ -54,14 +54,14 @@ class Reloaded(Answer):
 
 def runstate(cluster: Cluster, *, node: int | None = None) -> DaemonState:
     """Show the run state of a node's daemon."""
-    number = target(cluster.connection, node)
-    return DaemonState(number, RunState(cluster.connection.ask(Control.GET_RUNSTATE, destnode=number)).name)
+    pnn = resolve_node(cluster.connection, node)
+    return DaemonState(pnn, RunState(cluster.connection.ask(Control.GET_RUNSTATE, destnode=pnn)).name)
 
 
 def pid(cluster: Cluster, *, node: int | None = None) -> DaemonPid:
     """Show the process id of a node's daemon."""
-    number = target(cluster.connection, node)
-    return DaemonPid(number, cluster.connection.control(Control.GET_PID, destnode=number).status)
+    pnn = resolve_node(cluster.connection, node)
+    return DaemonPid(pnn, cluster.connection.control(Control.GET_PID, destnode=pnn).status)
 
 
 def process(cluster: Cluster, *, process: int, srvid: int = 0, node: int | None = None) -> ClientProcess:
@@ -70,12 +70,12 @@ def process(cluster: Cluster, *, process: int, srvid: int = 0, node: int | None 
     Args:
         srvid: If not 0, also check that the process has registered this srvid.
     """
-    number = target(cluster.connection, node)
+    pnn = resolve_node(cluster.connection, node)
     if srvid:
-        reply = cluster.connection.control(Control.CHECK_PID_SRVID, PidSrvid(process, srvid), destnode=number)
+        reply = cluster.connection.control(Control.CHECK_PID_SRVID, PidSrvid(process, srvid), destnode=pnn)
     else:
-        reply = cluster.connection.control(Control.PROCESS_EXISTS, process, destnode=number)
-    return ClientProcess(number, process, reply.status == 0)
+        reply = cluster.connection.control(Control.PROCESS_EXISTS, process, destnode=pnn)
+    return ClientProcess(pnn, process, reply.status == 0)
 
 
 def reload(cluster: Cluster, *, dry_run: bool = False) -> Reloaded:
@@ -87,15 +87,15 @@ def reload(cluster: Cluster, *, dry_run: bool = False) -> Reloaded:
     entries = cluster.nodes()
     reachable = connected(entries)
     files = cluster.everywhere(Control.GET_NODES_FILE, None, reachable)
-    wanted = files[cluster.connection.pnn]
-    assert isinstance(wanted, NodeMap)
+    new_map = files[cluster.connection.pnn]
+    assert isinstance(new_map, NodeMap)
     for pnn, theirs in files.items():
-        if theirs != wanted:
+        if theirs != new_map:
             raise ClientError(f"cannot reload the nodes: the file of node {pnn} differs from this node's")
-    changes = tuple(_changes(entries, wanted))
+    changes = tuple(_describe_changes(entries, new_map))
     if not changes:
         return Reloaded("the nodes file has no changes")
-    members = [node.pnn for node in wanted.nodes if not node.flags & NodeFlag.DELETED]
+    members = [node.pnn for node in new_map.nodes if not node.flags & NodeFlag.DELETED]
     if problem := why_not_reload(cluster.connection, entries, members):
         raise ClientError(f"cannot reload the nodes, nothing was changed: {problem}")
     if dry_run:
@@ -109,27 +109,27 @@ def reload(cluster: Cluster, *, dry_run: bool = False) -> Reloaded:
     return Reloaded("the nodes are loaded again: " + "; ".join(changes), changes)
 
 
-def _changes(before: tuple[NodeEntry, ...], wanted: NodeMap) -> list[str]:
+def _describe_changes(before: tuple[NodeEntry, ...], new_map: NodeMap) -> list[str]:
     """Describe the changes in the nodes file. Raises ClientError for changes that are not allowed."""
-    if len(wanted.nodes) < len(before):
+    if len(new_map.nodes) < len(before):
         raise ClientError(
-            f"cannot reload the nodes: the file has {len(wanted.nodes)} lines for {len(before)} nodes; "
+            f"cannot reload the nodes: the file has {len(new_map.nodes)} lines for {len(before)} nodes; "
             "to delete a node, put a # before its address and keep the line"
         )
     changes = []
-    for node, new in zip(before, wanted.nodes, strict=False):
-        was, goes = bool(node.flags & NodeFlag.DELETED), bool(new.flags & NodeFlag.DELETED)
-        if goes and not was:
+    for node, new in zip(before, new_map.nodes, strict=False):
+        was_deleted, is_deleted = bool(node.flags & NodeFlag.DELETED), bool(new.flags & NodeFlag.DELETED)
+        if is_deleted and not was_deleted:
             if not node.flags & NodeFlag.DISCONNECTED:
                 raise ClientError(
                     f"cannot reload the nodes: node {node.pnn} is deleted there but runs; shut it down first"
                 )
             changes.append(f"node {node.pnn} {node.address} is deleted")
-        elif was and not goes:
+        elif was_deleted and not is_deleted:
             changes.append(f"node {new.pnn} {new.address} is back")
-        elif not was and node.address != new.address:
+        elif not was_deleted and node.address != new.address:
             raise ClientError(
                 f"cannot reload the nodes: node {node.pnn} is {node.address}, the file says {new.address}; "
                 "to give a node another address, put a # before its line and add a new line at the end"
             )
-    return changes + [f"node {new.pnn} {new.address} is new" for new in wanted.nodes[len(before) :]]
+    return changes + [f"node {new.pnn} {new.address} is new" for new in new_map.nodes[len(before) :]]

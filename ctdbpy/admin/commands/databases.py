@@ -13,8 +13,8 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer
-from ctdbpy.admin.commands.counters import Counted, HotRecord, counters_of, hot_of
-from ctdbpy.admin.commands.targets import target
+from ctdbpy.admin.commands.counters import Counted, HotRecord, flatten_counters, to_hot_records
+from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.client import databases
 from ctdbpy.client.connection import Connection, TimeUp
 from ctdbpy.client.databases import Database
@@ -44,7 +44,7 @@ _MODES: Final = {
 MODES: Final = tuple(_MODES)
 
 #: libtdb can open a file only once per process, so threads have to serialize their access.
-_files = threading.Lock()
+_tdb_lock = threading.Lock()
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,26 +107,26 @@ class Conflict(ClientError):
 
 def list_(cluster: Cluster, *, node: int | None = None) -> DatabaseList:
     """Show the databases that a node has attached."""
-    number = target(cluster.connection, node)
-    found = sorted(databases.list_databases(cluster.connection, number), key=lambda each: each.name)
-    return DatabaseList(tuple(_state(cluster.connection, each, number) for each in found))
+    pnn = resolve_node(cluster.connection, node)
+    attached = sorted(databases.list_databases(cluster.connection, pnn), key=lambda each: each.name)
+    return DatabaseList(tuple(_state(cluster.connection, each, pnn) for each in attached))
 
 
 def status(cluster: Cluster, *, database: str, node: int | None = None) -> DatabaseState:
     """Show the kind, modes, health and file of a database."""
-    number = target(cluster.connection, node)
-    return _state(cluster.connection, databases.find_database(cluster.connection, database), number)
+    pnn = resolve_node(cluster.connection, node)
+    return _state(cluster.connection, databases.find_database(cluster.connection, database), pnn)
 
 
 def _state(connection: Connection, database: Database, node: int) -> DatabaseState:
-    about = databases.describe(connection, database, node)
+    description = databases.describe(connection, database, node)
     return DatabaseState(
         name=database.name,
         id=f"0x{database.db_id:08x}",
         kind=database.kind,
         modes=tuple(mode for mode in MODES if database.flags & KINDS[mode]),
-        health=about.health or "OK",
-        path=about.path,
+        health=description.health or "OK",
+        path=description.path,
     )
 
 
@@ -137,17 +137,17 @@ def hot(cluster: Cluster, *, database: str, node: int | None = None) -> HotRecor
 
 def seqnum(cluster: Cluster, *, database: str, node: int | None = None) -> SequenceNumber:
     """Show how often a persistent or replicated database has been changed."""
-    found = databases.find_database(cluster.connection, database)
-    number = target(cluster.connection, node)
-    return SequenceNumber(cluster.connection.ask(Control.GET_DB_SEQNUM, found.db_id, destnode=number))
+    db = databases.find_database(cluster.connection, database)
+    pnn = resolve_node(cluster.connection, node)
+    return SequenceNumber(cluster.connection.ask(Control.GET_DB_SEQNUM, db.db_id, destnode=pnn))
 
 
 def statistics(cluster: Cluster, *, database: str, node: int | None = None) -> Counted:
     """Show a node's counters for a database, and its hot records."""
-    found = databases.find_database(cluster.connection, database)
-    number = target(cluster.connection, node)
-    counted: DbStatistics = cluster.connection.ask(Control.GET_DB_STATISTICS, found.db_id, destnode=number)
-    return Counted(number, tuple(counters_of(counted)), tuple(hot_of(found.name, counted.hot_keys)))
+    db = databases.find_database(cluster.connection, database)
+    pnn = resolve_node(cluster.connection, node)
+    stats: DbStatistics = cluster.connection.ask(Control.GET_DB_STATISTICS, db.db_id, destnode=pnn)
+    return Counted(pnn, tuple(flatten_counters(stats)), tuple(to_hot_records(db.name, stats.hot_keys)))
 
 
 # -- records ------------------------------------------------------------------------------------------
@@ -160,10 +160,10 @@ def get(cluster: Cluster, *, database: str, key: bytes, copy: bool = False) -> R
         copy: Accept a read-only copy instead of migrating the record.
     """
     connection = cluster.connection
-    found = databases.find_database(connection, database)
-    with _file(connection, found) as tdb:
-        if found.is_volatile:
-            with locked(connection, tdb, found, key, readonly=copy) as record:
+    db = databases.find_database(connection, database)
+    with _open_tdb(connection, db) as tdb:
+        if db.is_volatile:
+            with locked(connection, tdb, db, key, readonly=copy) as record:
                 value = record.value
         else:
             # Every node has a copy. A single fetch always sees a committed value, so no lock is needed.
@@ -171,7 +171,7 @@ def get(cluster: Cluster, *, database: str, key: bytes, copy: bool = False) -> R
     if not value:
         text = key.decode("utf-8", "replace")
         shown = text if text.isprintable() and "\ufffd" not in text else f"0x{key.hex()}"
-        raise databases.Unknown(f"cannot find key '{shown}' in '{found.name}': there is no such record")
+        raise databases.Unknown(f"cannot find key '{shown}' in '{db.name}': there is no such record")
     return Record(key, value)
 
 
@@ -204,53 +204,53 @@ class RecordReason(Answer):
 def why(cluster: Cluster, *, database: str, key: bytes) -> RecordReason:
     """Explain where a record is and why it may be slow, without migrating it."""
     connection = cluster.connection
-    known = databases.find_database(connection, database)
-    header = _header(connection, known, key)
+    db = databases.find_database(connection, database)
+    header = _read_header(connection, db, key)
     vnnmap: VnnMap = connection.ask(Control.GETVNNMAP)
-    counted: DbStatistics = connection.ask(Control.GET_DB_STATISTICS, known.db_id)
+    stats: DbStatistics = connection.ask(Control.GET_DB_STATISTICS, db.db_id)
     states = {node.pnn: flag_names(NodeFlag(node.flags)) for node in cluster.nodes()}
     lmaster = vnnmap.map[jenkins_hash(key) % len(vnnmap.map)] if vnnmap.map else None
-    found = RecordReason(
-        database=known.name,
+    record = RecordReason(
+        database=db.name,
         key=key,
         dmaster=None if header is None else header.dmaster,
         dmaster_state=None if header is None else states.get(header.dmaster),
         rsn=None if header is None else header.rsn,
         flags=() if header is None else tuple(str(each.name) for each in RecordFlag if header.flags & each),
-        lmaster=lmaster if known.is_volatile else None,
-        hops=next((hot.count for hot in counted.hot_keys if hot.key == key), 0),
-        lock_waits_now=counted.locks.num_pending,
-        lock_wait_max_s=counted.locks.latency.max,
+        lmaster=lmaster if db.is_volatile else None,
+        hops=next((hot.count for hot in stats.hot_keys if hot.key == key), 0),
+        lock_waits_now=stats.locks.num_pending,
+        lock_wait_max_s=stats.locks.latency.max,
     )
     mode = connection.control(Control.GET_RECMODE).status
-    return replace(found, because=_because(found, known.is_volatile, mode != RecoveryMode.NORMAL))
+    return replace(record, because=_explain_delays(record, db.is_volatile, mode != RecoveryMode.NORMAL))
 
 
-def _header(connection: Connection, database: Database, key: bytes) -> RecordHeader | None:
+def _read_header(connection: Connection, database: Database, key: bytes) -> RecordHeader | None:
     """The record's header in this node's copy of the database; None if the record is not in it."""
-    with _file(connection, database) as tdb:
+    with _open_tdb(connection, database) as tdb:
         data = tdb.fetch(key)
     return RecordHeader.unpack(data) if data is not None and len(data) >= RecordHeader.SIZE else None
 
 
-def _because(found: RecordReason, is_volatile: bool, is_recovering: bool) -> tuple[str, ...]:
+def _explain_delays(record: RecordReason, is_volatile: bool, is_recovering: bool) -> tuple[str, ...]:
     reasons: list[str] = []
     if is_recovering:
         reasons.append("the databases are frozen until a recovery ends")
-    if found.dmaster is None:
+    if record.dmaster is None:
         reasons.append(
             "this node has never had the record, or it is deleted; its lmaster knows which node has it"
         )
-    elif is_volatile and found.dmaster_state not in ("OK", None):
-        reasons.append(f"node {found.dmaster}, which has it, is {found.dmaster_state}")
-    if found.hops:
+    elif is_volatile and record.dmaster_state not in ("OK", None):
+        reasons.append(f"node {record.dmaster}, which has it, is {record.dmaster_state}")
+    if record.hops:
         reasons.append(
-            f"it is one of the records that move most ({found.hops} moves to this node): "
+            f"it is one of the records that move most ({record.hops} moves to this node): "
             "nodes take it from each other"
         )
-    if found.lock_waits_now:
-        reasons.append(f"{found.lock_waits_now} requests wait for locks of this database now")
-    if {"RO_HAVE_DELEGATIONS", "RO_REVOKING_READONLY"} & set(found.flags):
+    if record.lock_waits_now:
+        reasons.append(f"{record.lock_waits_now} requests wait for locks of this database now")
+    if {"RO_HAVE_DELEGATIONS", "RO_REVOKING_READONLY"} & set(record.flags):
         reasons.append(
             "other nodes have read-only copies, which have to be revoked before the record can change"
         )
@@ -266,11 +266,11 @@ def put(cluster: Cluster, *, database: str, records: tuple[Record, ...]) -> Stor
     volatile one, they are stored one after the other.
     """
     connection = cluster.connection
-    found = databases.find_database(connection, database)
-    if found.is_volatile:
-        with _file(connection, found) as tdb:
+    db = databases.find_database(connection, database)
+    if db.is_volatile:
+        with _open_tdb(connection, db) as tdb:
             for each in records:
-                with locked(connection, tdb, found, each.key) as record:
+                with locked(connection, tdb, db, each.key) as record:
                     if each.value:
                         record.store(each.value)
                     else:
@@ -278,7 +278,7 @@ def put(cluster: Cluster, *, database: str, records: tuple[Record, ...]) -> Stor
     else:
         load(cluster, database=database, records=records)
     what = "the record is" if len(records) == 1 else f"{len(records)} records are"
-    return Stored(f"{what} stored in {found.name}", len(records))
+    return Stored(f"{what} stored in {db.name}", len(records))
 
 
 def load(
@@ -290,39 +290,39 @@ def load(
         expected: For compare-and-swap: fail with `conflict` and store nothing unless these records have these
             values. An empty value means that the record must not exist.
     """
-    found = databases.find_database(cluster.connection, database)
-    with _turn(), Transaction(cluster.connection, found) as transaction:
+    db = databases.find_database(cluster.connection, database)
+    with _exclusive_tdb_access(), Transaction(cluster.connection, db) as transaction:
         if any(transaction.fetch(each.key) != each.value for each in expected):
-            raise Conflict(f"cannot store in '{found.name}': a record does not have the expected value")
+            raise Conflict(f"cannot store in '{db.name}': a record does not have the expected value")
         for each in records:
             transaction.store(each.key, each.value)
-    return Stored(f"{len(records)} records are stored in {found.name}", len(records))
+    return Stored(f"{len(records)} records are stored in {db.name}", len(records))
 
 
 def push(cluster: Cluster, *, database: str, key: bytes, value: bytes) -> Stored:
     """Store a record of a volatile database on this node, and copies of it on all active nodes."""
-    found = databases.find_database(cluster.connection, database)
-    if not found.is_volatile:
-        raise ClientError(f"cannot push to '{found.name}': it is {found.kind}; `db put` reaches every node")
-    with _turn():
-        push_record(cluster.connection, found, key, value)
-    return Stored(f"the record is stored in {found.name} on all active nodes", 1)
+    db = databases.find_database(cluster.connection, database)
+    if not db.is_volatile:
+        raise ClientError(f"cannot push to '{db.name}': it is {db.kind}; `db put` reaches every node")
+    with _exclusive_tdb_access():
+        push_record(cluster.connection, db, key, value)
+    return Stored(f"the record is stored in {db.name} on all active nodes", 1)
 
 
 @contextmanager
-def _file(connection: Connection, database: Database) -> Iterator[Tdb]:
-    with _turn(), databases.open_file(connection, database) as tdb:
+def _open_tdb(connection: Connection, database: Database) -> Iterator[Tdb]:
+    with _exclusive_tdb_access(), databases.open_file(connection, database) as tdb:
         yield tdb
 
 
 @contextmanager
-def _turn() -> Iterator[None]:
-    if not _files.acquire(timeout=30):
+def _exclusive_tdb_access() -> Iterator[None]:
+    if not _tdb_lock.acquire(timeout=30):
         raise TimeUp("cannot open the database: another request of this program uses it for too long")
     try:
         yield
     finally:
-        _files.release()
+        _tdb_lock.release()
 
 
 # -- whole databases ----------------------------------------------------------------------------------
@@ -356,19 +356,19 @@ def mode(cluster: Cluster, *, database: str, mode: str, node: int | None = None)
     """
     if mode not in _MODES:
         raise ClientError(f"cannot set mode '{mode}': there are {', '.join(_MODES)}")
-    found = databases.find_database(cluster.connection, database)
-    if not found.is_volatile:
-        raise ClientError(f"cannot make '{found.name}' {mode}: it is {found.kind}; only volatile ones can be")
+    db = databases.find_database(cluster.connection, database)
+    if not db.is_volatile:
+        raise ClientError(f"cannot make '{db.name}' {mode}: it is {db.kind}; only volatile ones can be")
     control, text = _MODES[mode]
-    cluster.connection.ask(control, found.db_id, destnode=target(cluster.connection, node))
-    return Stored(f"{found.name}: {text}, until it is detached")
+    cluster.connection.ask(control, db.db_id, destnode=resolve_node(cluster.connection, node))
+    return Stored(f"{db.name}: {text}, until it is detached")
 
 
 def wipe(cluster: Cluster, *, database: str) -> Stored:
     """Remove all records of a database, on every node."""
-    found = databases.find_database(cluster.connection, database)
-    databases.replace_records(cluster, found, renumber=True)
-    return Stored(f"{found.name} has no records any more")
+    db = databases.find_database(cluster.connection, database)
+    databases.replace_records(cluster, db, renumber=True)
+    return Stored(f"{db.name} has no records any more")
 
 
 def vacuum(cluster: Cluster, *, database: str, full: bool = False, node: int | None = None) -> Stored:
@@ -377,25 +377,25 @@ def vacuum(cluster: Cluster, *, database: str, full: bool = False, node: int | N
     Args:
         full: Scan every record, not only those in the delete queue.
     """
-    found = databases.find_database(cluster.connection, database)
-    number = target(cluster.connection, node)
-    if not found.is_volatile:
-        raise ClientError(f"cannot vacuum '{found.name}': it is {found.kind}; it has no deleted records")
-    cluster.connection.ask(Control.DB_VACUUM, DbVacuum(found.db_id, full), destnode=number)
-    return Stored(f"{found.name} is vacuumed on node {number}")
+    db = databases.find_database(cluster.connection, database)
+    pnn = resolve_node(cluster.connection, node)
+    if not db.is_volatile:
+        raise ClientError(f"cannot vacuum '{db.name}': it is {db.kind}; it has no deleted records")
+    cluster.connection.ask(Control.DB_VACUUM, DbVacuum(db.db_id, full), destnode=pnn)
+    return Stored(f"{db.name} is vacuumed on node {pnn}")
 
 
 def freeze(cluster: Cluster, *, database: str, node: int | None = None) -> Stored:
     """Freeze a node's copy of a database: clients wait until `thaw` or a recovery."""
-    found = databases.find_database(cluster.connection, database)
-    number = target(cluster.connection, node)
-    cluster.connection.ask(Control.DB_FREEZE, found.db_id, destnode=number)
-    return Stored(f"{found.name} is frozen on node {number}")
+    db = databases.find_database(cluster.connection, database)
+    pnn = resolve_node(cluster.connection, node)
+    cluster.connection.ask(Control.DB_FREEZE, db.db_id, destnode=pnn)
+    return Stored(f"{db.name} is frozen on node {pnn}")
 
 
 def thaw(cluster: Cluster, *, database: str, node: int | None = None) -> Stored:
     """Let clients use a node's copy of a database again."""
-    found = databases.find_database(cluster.connection, database)
-    number = target(cluster.connection, node)
-    cluster.connection.ask(Control.DB_THAW, found.db_id, destnode=number)
-    return Stored(f"{found.name} is thawed on node {number}")
+    db = databases.find_database(cluster.connection, database)
+    pnn = resolve_node(cluster.connection, node)
+    cluster.connection.ask(Control.DB_THAW, db.db_id, destnode=pnn)
+    return Stored(f"{db.name} is thawed on node {pnn}")

@@ -10,7 +10,7 @@ from math import ceil
 from time import monotonic
 from typing import Final
 
-from ctdbpy.admin.commands.answers import Answer, moment
+from ctdbpy.admin.commands.answers import Answer, format_timestamp
 from ctdbpy.admin.commands.reasons import FenceEvent
 from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.client.connection import Connection
@@ -24,14 +24,14 @@ from ctdbpy.wire.packets import ReplyControl
 from ctdbpy.wire.structures import ReasonReport
 
 #: A node may have several devices, each with its own timeout.
-TEST_LIMIT_S: Final = 400.0
+TEST_TIMEOUT_S: Final = 400.0
 #: Fencing takes at least three requests: query the state, power off, and query again.
-_REQUESTS: Final = 3
+_REQUESTS_PER_FENCE: Final = 3
 #: The state of a device that cannot be queried, or has failed.
 UNKNOWN: Final = "unknown"
 
 #: The node that queried a device, the device's state, and the response time.
-_Seen = tuple[int, FenceState, FenceTime | None]
+_Probe = tuple[int, FenceState, FenceTime | None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ def status(cluster: Cluster) -> FenceReport:
     """Show the state of all fence devices. Nodes check them at startup, and then once an hour."""
     connection = cluster.connection
     replies = connection.controls(Control.GET_FENCES, nodes=connected(cluster.nodes()))
-    return FenceReport(_devices(Control.GET_FENCES, replies), tuple(_watchdogs(connection)))
+    return FenceReport(_group_by_device(Control.GET_FENCES, replies), tuple(_watchdogs(connection)))
 
 
 def test(cluster: Cluster, *, node: int) -> FenceReport:
@@ -95,14 +95,14 @@ def test(cluster: Cluster, *, node: int) -> FenceReport:
     connection = cluster.connection
     if node not in [each.pnn for each in nodes_of(connection)]:
         raise ClientError(f"cannot test the fence devices of node {node}: there is no such node")
-    asked = [each for each in connected(cluster.nodes()) if each != node]
-    if not asked:
+    testers = [each for each in connected(cluster.nodes()) if each != node]
+    if not testers:
         raise ClientError(f"cannot test the fence devices of node {node}: no other node is connected")
-    replies = _check(connection, node, asked)
-    if late := sorted(set(asked) - set(replies)):
-        raise ClientError(f"cannot test from node {late[0]}: it has not answered in {TEST_LIMIT_S:g} s")
+    replies = _check(connection, node, testers)
+    if late := sorted(set(testers) - set(replies)):
+        raise ClientError(f"cannot test from node {late[0]}: it has not answered in {TEST_TIMEOUT_S:g} s")
     watchdogs = tuple(each for each in _watchdogs(connection) if each.node == node)
-    return FenceReport(_devices(Control.CHECK_FENCE, replies), watchdogs)
+    return FenceReport(_group_by_device(Control.CHECK_FENCE, replies), watchdogs)
 
 
 def history(cluster: Cluster) -> FenceHistory:
@@ -120,21 +120,21 @@ def history(cluster: Cluster) -> FenceHistory:
     }
     events = (found[key] for key in sorted(found))
     return FenceHistory(
-        tuple(FenceEvent(moment(each.wall_us), each.source, each.pnn, each.text) for each in events)
+        tuple(FenceEvent(format_timestamp(each.wall_us), each.source, each.pnn, each.text) for each in events)
     )
 
 
-def _check(connection: Connection, node: int, askers: Sequence[int]) -> dict[int, ReplyControl]:
+def _check(connection: Connection, node: int, testers: Sequence[int]) -> dict[int, ReplyControl]:
     """Have `testers` check the node's devices, and return the replies that arrive in time.
 
     A fence agent may take longer than ControlTimeout. A repeated control joins the running check.
     """
     replies: dict[int, ReplyControl] = {}
-    until_s = monotonic() + TEST_LIMIT_S
-    while askers and (left_s := until_s - monotonic()) > 0:
-        found = connection.controls(Control.CHECK_FENCE, node, nodes=askers, timeout_s=left_s)
-        askers = [pnn for pnn, reply in found.items() if reply.error == CONTROL_TIMED_OUT]
-        replies |= {pnn: reply for pnn, reply in found.items() if pnn not in askers}
+    deadline_s = monotonic() + TEST_TIMEOUT_S
+    while testers and (left_s := deadline_s - monotonic()) > 0:
+        found = connection.controls(Control.CHECK_FENCE, node, nodes=testers, timeout_s=left_s)
+        testers = [pnn for pnn, reply in found.items() if reply.error == CONTROL_TIMED_OUT]
+        replies |= {pnn: reply for pnn, reply in found.items() if pnn not in testers}
     return replies
 
 
@@ -144,42 +144,42 @@ def _watchdogs(connection: Connection) -> Iterator[NodeWatchdog]:
             yield NodeWatchdog(pnn, profile.watchdog_ms / 1000)
 
 
-def _devices(opcode: Control, replies: Mapping[int, ReplyControl]) -> tuple[FenceDevice, ...]:
+def _group_by_device(opcode: Control, replies: Mapping[int, ReplyControl]) -> tuple[FenceDevice, ...]:
     """Group the replies by device and result."""
-    found: dict[tuple[int, int, str, str, str], list[_Seen]] = {}
-    for asker, reply in sorted(replies.items()):
+    found: dict[tuple[int, int, str, str, str], list[_Probe]] = {}
+    for tester, reply in sorted(replies.items()):
         if reply.status != 0:
             # Upstream's daemon, or an older release.
             continue
         states: FenceStates = decode_reply(opcode, reply.data)
         for each, time in zip_longest(states.entries, states.times[: len(states.entries)]):
             key = (each.pnn, each.level, each.device, each.state, each.error)
-            found.setdefault(key, []).append((asker, each, time))
-    return tuple(_device(found[key]) for key in sorted(found))
+            found.setdefault(key, []).append((tester, each, time))
+    return tuple(_merge_probes(found[key]) for key in sorted(found))
 
 
-def _device(seen: Sequence[_Seen]) -> FenceDevice:
+def _merge_probes(probes: Sequence[_Probe]) -> FenceDevice:
     """Merge the identical results that several nodes got from one device."""
-    first = seen[0][1]
-    times = [time for _asker, _each, time in seen if time is not None and (first.state or first.error)]
+    first = probes[0][1]
+    times = [time for _tester, _each, time in probes if time is not None and (first.state or first.error)]
     slowest = max(times, key=lambda time: time.took_ms, default=None)
     return FenceDevice(
         node=first.pnn,
         order=first.level + 1,
         device=first.device,
         state=first.state or UNKNOWN,
-        asked_by=tuple(asker for asker, _each, _time in seen),
-        at=moment(max(each.wall_us for _asker, each, _time in seen)),
+        asked_by=tuple(tester for tester, _each, _time in probes),
+        at=format_timestamp(max(each.wall_us for _tester, each, _time in probes)),
         error=first.error or None,
         seconds=None if slowest is None else slowest.took_ms / 1000,
-        warning=None if slowest is None or first.error else _why_too_slow(slowest),
+        warning=None if slowest is None or first.error else _slowness_warning(slowest),
     )
 
 
-def _why_too_slow(time: FenceTime) -> str | None:
-    if _REQUESTS * time.took_ms <= time.timeout_ms:
+def _slowness_warning(time: FenceTime) -> str | None:
+    if _REQUESTS_PER_FENCE * time.took_ms <= time.timeout_ms:
         return None
     return (
-        f"fencing takes about {_REQUESTS} times as long as this answer, but the timeout is "
-        f"{time.timeout_ms / 1000:g} s; raise it to more than {ceil(_REQUESTS * time.took_ms / 1000)} s"
+        f"fencing takes about {_REQUESTS_PER_FENCE} times as long as this answer, but the timeout is "
+        f"{time.timeout_ms / 1000:g} s; raise it to more than {ceil(_REQUESTS_PER_FENCE * time.took_ms / 1000)} s"
     )

@@ -10,9 +10,9 @@ from datetime import UTC, datetime
 from typing import Final
 
 from ctdbpy.admin import drain as draining
-from ctdbpy.admin.commands.answers import Answer, Done, known
+from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
 from ctdbpy.admin.commands.states import NodeState, node_states
-from ctdbpy.admin.commands.targets import PATIENCE_S, nodes_of, reasons_of, target
+from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, nodes_of, reasons_of, resolve_node
 from ctdbpy.client.addresses import all_addresses
 from ctdbpy.client.connection import Connection, NoDaemon, Refused, TimeUp
 from ctdbpy.client.nodes import Cluster, active
@@ -44,12 +44,13 @@ def list_(cluster: Cluster) -> NodeList:
     nodes = nodes_of(connection)
     report = reasons_of(connection)
     reply = connection.control(Control.GET_LEADER)
-    leader = known(decode_reply(Control.GET_LEADER, reply.data)) if reply.status == 0 else None
+    leader = pnn_or_none(decode_reply(Control.GET_LEADER, reply.data)) if reply.status == 0 else None
     served = {
-        each.address.host: known(each.pnn) for each in all_addresses(connection, active(nodes), PATIENCE_S)
+        each.address.host: pnn_or_none(each.pnn)
+        for each in all_addresses(connection, active(nodes), SHORT_TIMEOUT_S)
     }
-    standing = report.standing.entries if report is not None else ()
-    return NodeList(node_states(connection, nodes, standing, leader, profiles_of(connection), served))
+    reasons = report.standing.entries if report is not None else ()
+    return NodeList(node_states(connection, nodes, reasons, leader, profiles_of(connection), served))
 
 
 # -- the daemon of a node -----------------------------------------------------------------------------
@@ -90,55 +91,55 @@ class Roles(Answer):
 
 def ping(cluster: Cluster, *, node: int | None = None) -> Ping:
     """Check whether a node's daemon answers, and how fast."""
-    number = target(cluster.connection, node)
+    target_pnn = resolve_node(cluster.connection, node)
     begin_s = time.monotonic()
-    clients = cluster.connection.control(Control.PING, destnode=number).status
-    return Ping(number, round(time.monotonic() - begin_s, 6), clients)
+    clients = cluster.connection.control(Control.PING, destnode=target_pnn).status
+    return Ping(target_pnn, round(time.monotonic() - begin_s, 6), clients)
 
 
 def uptime(cluster: Cluster, *, node: int | None = None) -> Running:
     """Show when a node's daemon started, and its last recovery."""
-    number = target(cluster.connection, node)
-    found: Uptime = cluster.connection.ask(Control.UPTIME, destnode=number)
-    state = cluster.connection.ask(Control.GET_RUNSTATE, destnode=number)
+    target_pnn = resolve_node(cluster.connection, node)
+    reply: Uptime = cluster.connection.ask(Control.UPTIME, destnode=target_pnn)
+    state = cluster.connection.ask(Control.GET_RUNSTATE, destnode=target_pnn)
     return Running(
-        node=number,
-        now_at=_moment(found.now.time_s) or "",
-        started_at=_moment(found.start.time_s) or "",
+        node=target_pnn,
+        now_at=_format_time(reply.now.time_s) or "",
+        started_at=_format_time(reply.start.time_s) or "",
         run_state=RunState(state).name,
-        last_recovery_at=_moment(found.recovery_end.time_s),
-        last_recovery_seconds=round(found.recovery_end.time_s - found.recovery_start.time_s, 6),
+        last_recovery_at=_format_time(reply.recovery_end.time_s),
+        last_recovery_seconds=round(reply.recovery_end.time_s - reply.recovery_start.time_s, 6),
     )
 
 
-def _moment(time_s: float) -> str | None:
+def _format_time(time_s: float) -> str | None:
     return datetime.fromtimestamp(time_s, UTC).isoformat(timespec="milliseconds") if time_s else None
 
 
 def roles(cluster: Cluster, *, node: int | None = None) -> Roles:
     """Show whether a node may be leader and lmaster."""
-    number = target(cluster.connection, node)
-    found = cluster.connection.ask(Control.GET_CAPABILITIES, destnode=number)
-    return Roles(number, bool(found & Capability.RECMASTER), bool(found & Capability.LMASTER))
+    target_pnn = resolve_node(cluster.connection, node)
+    reply = cluster.connection.ask(Control.GET_CAPABILITIES, destnode=target_pnn)
+    return Roles(target_pnn, bool(reply & Capability.RECMASTER), bool(reply & Capability.LMASTER))
 
 
 def set_role(cluster: Cluster, *, role: str, allowed: bool, node: int | None = None) -> Done:
     """Allow a node to be `leader` or `lmaster`, or forbid it, until its daemon restarts."""
     if role not in _ROLES:
         raise ClientError(f"cannot set role '{role}': there are {' and '.join(_ROLES)}")
-    number = target(cluster.connection, node)
-    cluster.connection.ask(_ROLES[role][1], int(allowed), destnode=number)
-    return Done(f"node {number} may {'' if allowed else 'not '}be {role}", number)
+    target_pnn = resolve_node(cluster.connection, node)
+    cluster.connection.ask(_ROLES[role][1], int(allowed), destnode=target_pnn)
+    return Done(f"node {target_pnn} may {'' if allowed else 'not '}be {role}", target_pnn)
 
 
 # -- changes of the state -----------------------------------------------------------------------------
 
 
-def _change(
+def _change_flag(
     cluster: Cluster,
     pnn: int | None,
     flag: NodeFlag,
-    order: Callable[[Connection, int], object],
+    send: Callable[[Connection, int], object],
     *,
     to: bool,
     text: str,
@@ -150,70 +151,72 @@ def _change(
     The answer contains `text` after a change, and `already` otherwise.
     """
     connection = cluster.connection
-    number = target(connection, pnn)
-    if bool(cluster.node(number).flags & flag) is to:
-        return Done(f"node {number} {already}", number)
-    order(connection, number)
+    target_pnn = resolve_node(connection, pnn)
+    if bool(cluster.node(target_pnn).flags & flag) is to:
+        return Done(f"node {target_pnn} {already}", target_pnn)
+    send(connection, target_pnn)
     if wait:
-        cluster.wait_for_flags(number, flag, are_set=to)
+        cluster.wait_for_flags(target_pnn, flag, are_set=to)
         cluster.take_over()
-    return Done(f"node {number} {text}", number)
+    return Done(f"node {target_pnn} {text}", target_pnn)
 
 
-def _simple(opcode: Control) -> Callable[[Connection, int], object]:
+def _control_sender(opcode: Control) -> Callable[[Connection, int], object]:
     return lambda connection, pnn: connection.ask(opcode, destnode=pnn)
 
 
-def _banned_for(seconds: int) -> Callable[[Connection, int], object]:
+def _ban_sender(seconds: int) -> Callable[[Connection, int], object]:
     return lambda connection, pnn: connection.ask(Control.SET_BAN_STATE, BanState(pnn, seconds), destnode=pnn)
 
 
 def disable(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
     """Move all public addresses away from a node. It stays in the cluster."""
-    order = _simple(Control.DISABLE_NODE)
-    told = {"text": "is disabled", "already": "is disabled already"}
-    return _change(cluster, node, NodeFlag.PERMANENTLY_DISABLED, order, to=True, wait=wait, **told)
+    send = _control_sender(Control.DISABLE_NODE)
+    texts = {"text": "is disabled", "already": "is disabled already"}
+    return _change_flag(cluster, node, NodeFlag.PERMANENTLY_DISABLED, send, to=True, wait=wait, **texts)
 
 
 def enable(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
     """Let a node serve public addresses again."""
-    order = _simple(Control.ENABLE_NODE)
-    told = {"text": "is enabled", "already": "was not disabled"}
-    return _change(cluster, node, NodeFlag.PERMANENTLY_DISABLED, order, to=False, wait=wait, **told)
+    send = _control_sender(Control.ENABLE_NODE)
+    texts = {"text": "is enabled", "already": "was not disabled"}
+    return _change_flag(cluster, node, NodeFlag.PERMANENTLY_DISABLED, send, to=False, wait=wait, **texts)
 
 
 def stop(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
     """Take a node out of the cluster at once. `drain` lets its clients leave first."""
-    told = {"text": "is stopped", "already": "is stopped already"}
-    return _change(cluster, node, NodeFlag.STOPPED, _simple(Control.STOP_NODE), to=True, wait=wait, **told)
+    texts = {"text": "is stopped", "already": "is stopped already"}
+    return _change_flag(
+        cluster, node, NodeFlag.STOPPED, _control_sender(Control.STOP_NODE), to=True, wait=wait, **texts
+    )
 
 
 def continue_(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
     """Take a stopped node back into the cluster."""
-    order = _simple(Control.CONTINUE_NODE)
-    told = {"text": "takes part again", "already": "takes part already"}
-    return _change(cluster, node, NodeFlag.STOPPED, order, to=False, wait=wait, **told)
+    send = _control_sender(Control.CONTINUE_NODE)
+    texts = {"text": "takes part again", "already": "takes part already"}
+    return _change_flag(cluster, node, NodeFlag.STOPPED, send, to=False, wait=wait, **texts)
 
 
 def ban(cluster: Cluster, *, seconds: int, node: int | None = None, wait: bool = True) -> Done:
     """Keep a node out of the cluster for some time."""
     if seconds < 1:
         raise ClientError(f"cannot ban a node for {seconds} s: the least is 1 s")
-    told = {"text": "is banned", "already": "is banned already"}
-    return _change(cluster, node, NodeFlag.BANNED, _banned_for(seconds), to=True, wait=wait, **told)
+    texts = {"text": "is banned", "already": "is banned already"}
+    return _change_flag(cluster, node, NodeFlag.BANNED, _ban_sender(seconds), to=True, wait=wait, **texts)
 
 
 def unban(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
     """Lift a ban."""
-    told = {"text": "is no longer banned", "already": "was not banned"}
-    return _change(cluster, node, NodeFlag.BANNED, _banned_for(0), to=False, wait=wait, **told)
+    texts = {"text": "is no longer banned", "already": "was not banned"}
+    return _change_flag(cluster, node, NodeFlag.BANNED, _ban_sender(0), to=False, wait=wait, **texts)
 
 
 def drain(
     cluster: Cluster,
     *,
     node: int | None = None,
-    clients_limit_s: float = draining.CLIENTS_LIMIT_S,
+    clients_limit_s: float = draining.CLIENTS_TIMEOUT_S,
     force: bool = False,
 ) -> Done:
     """Take a node out of service gracefully: move its addresses, let its clients leave, then stop it.
@@ -222,26 +225,26 @@ def drain(
         clients_limit_s: How long to wait for clients to leave.
         force: Continue even if clients remain, or if no other node can serve an address.
     """
-    number = target(cluster.connection, node)
+    target_pnn = resolve_node(cluster.connection, node)
     draining.drain(
         cluster.connection,
-        number,
+        target_pnn,
         clients_limit_s=clients_limit_s,
         force=force,
         on_progress=lambda progress: cluster.progress(f"it is drained: {progress.text}"),
     )
-    return Done(f"node {number} is out of service", number)
+    return Done(f"node {target_pnn} is out of service", target_pnn)
 
 
 def resume(cluster: Cluster, *, node: int | None = None) -> Done:
     """Take a node back into service, if it was drained, stopped, disabled or banned."""
-    number = target(cluster.connection, node)
+    target_pnn = resolve_node(cluster.connection, node)
     draining.resume(
         cluster.connection,
-        number,
+        target_pnn,
         on_progress=lambda progress: cluster.progress(f"it is back: {progress.text}"),
     )
-    return Done(f"node {number} is in service", number)
+    return Done(f"node {target_pnn} is in service", target_pnn)
 
 
 def shutdown(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
@@ -251,14 +254,14 @@ def shutdown(cluster: Cluster, *, node: int | None = None, wait: bool = True) ->
         wait: If it is the local daemon, wait until it has exited.
     """
     connection = cluster.connection
-    number = target(connection, node)
-    connection.tell(Control.SHUTDOWN, destnode=number)
-    if number == connection.pnn and wait:
-        _wait_for_end(connection)
-    return Done(f"the daemon of node {number} ends", number)
+    target_pnn = resolve_node(connection, node)
+    connection.tell(Control.SHUTDOWN, destnode=target_pnn)
+    if target_pnn == connection.pnn and wait:
+        _wait_for_exit(connection)
+    return Done(f"the daemon of node {target_pnn} ends", target_pnn)
 
 
-def _wait_for_end(connection: Connection) -> None:
+def _wait_for_exit(connection: Connection) -> None:
     deadline_s = time.monotonic() + connection.timeout_s
     while (left_s := deadline_s - time.monotonic()) > 0:
         try:

@@ -7,12 +7,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
-from ctdbpy.admin.commands.answers import Answer, known, moment
+from ctdbpy.admin.commands.answers import Answer, format_timestamp, pnn_or_none
 from ctdbpy.admin.commands.cluster import Verdict, verdict_of
-from ctdbpy.admin.commands.states import link_to, seconds_left
-from ctdbpy.admin.commands.targets import PATIENCE_S, nodes_of, unknown_node
+from ctdbpy.admin.commands.states import ban_seconds_left, link_to
+from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, nodes_of, unknown_node_error
 from ctdbpy.admin.health import verdict
-from ctdbpy.admin.health.snapshot import look
+from ctdbpy.admin.health.snapshot import collect
 from ctdbpy.client.addresses import all_addresses
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_sites
@@ -117,23 +117,25 @@ class Explanation(Answer):
 def why(cluster: Cluster, *, node: int | None = None) -> Explanation:
     """Explain why a node, or every node, is in its current state."""
     connection = cluster.connection
-    nodes = _chosen(connection, node)
-    report = _report(connection, node)
-    found = verdict.judge(look(connection))
-    findings = tuple(each for each in found.findings if node in (None, each.node) or each.node is None)
-    left = seconds_left(connection, nodes, report.standing.entries)
+    nodes = _select_nodes(connection, node)
+    report = _fetch_reasons(connection, node)
+    health = verdict.evaluate(collect(connection))
+    findings = tuple(each for each in health.findings if node in (None, each.node) or each.node is None)
+    ban_left_s = ban_seconds_left(connection, nodes, report.standing.entries)
     profiles = profiles_of(connection)
     sites = node_sites(connection)
     return Explanation(
-        verdict_of(replace(found, findings=findings)),
+        verdict_of(replace(health, findings=findings)),
         tuple(
             NodeReasons(
                 node=each.pnn,
                 address=each.address.host,
                 this_node=each.pnn == connection.pnn,
                 state=flag_names(NodeFlag(each.flags)),
-                reasons=tuple(_standing(one) for one in report.standing.entries if one.pnn == each.pnn),
-                taken_back_s=left.get(each.pnn),
+                reasons=tuple(
+                    _to_state_reason(one) for one in report.standing.entries if one.pnn == each.pnn
+                ),
+                taken_back_s=ban_left_s.get(each.pnn),
                 link=link_to(connection, profiles, each.pnn),
                 site=sites.get(each.pnn),
             )
@@ -149,30 +151,30 @@ def events(cluster: Cluster, *, node: int | None = None, last: int | None = None
     Args:
         last: Show only this many of the newest events.
     """
-    _chosen(cluster.connection, node)
-    found = _report(cluster.connection, node).events.entries
+    _select_nodes(cluster.connection, node)
+    found = _fetch_reasons(cluster.connection, node).events.entries
     return EventList(tuple(event_of(each) for each in found[-(last or len(found)) :]))
 
 
 def event_of(event: Reason) -> Event:
     """Convert a daemon's event to an answer."""
     state = flag_names(NodeFlag(event.flags))
-    return Event(moment(event.wall_us), event.pnn, event.source, event.kind, state, event.text)
+    return Event(format_timestamp(event.wall_us), event.pnn, event.source, event.kind, state, event.text)
 
 
-def _standing(reason: Reason) -> StateReason:
+def _to_state_reason(reason: Reason) -> StateReason:
     what = _KINDS.get(reason.kind) or flag_names(NodeFlag(reason.flags))
-    return StateReason(what, moment(reason.wall_us), reason.source, reason.text)
+    return StateReason(what, format_timestamp(reason.wall_us), reason.source, reason.text)
 
 
-def _chosen(connection: Connection, pnn: int | None) -> list[NodeEntry]:
+def _select_nodes(connection: Connection, pnn: int | None) -> list[NodeEntry]:
     found = [node for node in nodes_of(connection) if pnn in (None, node.pnn)]
     if pnn is not None and not found:
-        raise unknown_node(connection, pnn)
+        raise unknown_node_error(connection, pnn)
     return found
 
 
-def _report(connection: Connection, pnn: int | None) -> ReasonReport:
+def _fetch_reasons(connection: Connection, pnn: int | None) -> ReasonReport:
     reply = connection.control(Control.GET_REASONS, UNKNOWN_PNN if pnn is None else pnn)
     if reply.status != 0:
         reason = reply.error or "the daemon of this node keeps none: it is not ctdbpyd"
@@ -226,7 +228,7 @@ def why_recovery(cluster: Cluster) -> Recoveries:
     """Explain why recoveries ran, as reported by their leaders."""
     connection = cluster.connection
     replies = connection.controls(
-        Control.GET_REASONS, UNKNOWN_PNN, nodes=connected(cluster.nodes()), timeout_s=PATIENCE_S
+        Control.GET_REASONS, UNKNOWN_PNN, nodes=connected(cluster.nodes()), timeout_s=SHORT_TIMEOUT_S
     )
     mode = connection.control(Control.GET_RECMODE).status
     reports: list[ReasonReport] = [
@@ -236,16 +238,17 @@ def why_recovery(cluster: Cluster) -> Recoveries:
         mode != RecoveryMode.NORMAL,
         tuple(sorted(replies)),
         tuple(
-            RecoveryReason(moment(each.wall_us), each.pnn, each.text) for each in _newest(reports, "recovery")
+            RecoveryReason(format_timestamp(each.wall_us), each.pnn, each.text)
+            for each in _newest_events(reports, "recovery")
         ),
         tuple(
-            FenceEvent(moment(each.wall_us), each.source, each.pnn, each.text)
-            for each in _newest(reports, "fence")
+            FenceEvent(format_timestamp(each.wall_us), each.source, each.pnn, each.text)
+            for each in _newest_events(reports, "fence")
         ),
     )
 
 
-def _newest(reports: Sequence[ReasonReport], kind: str) -> list[Reason]:
+def _newest_events(reports: Sequence[ReasonReport], kind: str) -> list[Reason]:
     """The newest events of a kind. Several nodes may report the same one."""
     found = {
         (each.wall_us, each.source): each
@@ -313,19 +316,19 @@ def why_address(cluster: Cluster, *, address: str) -> AddressReason:
     Other nodes are only asked if this one does not know the address.
     """
     connection = cluster.connection
-    found = {ip.address.host: ip for ip in connection.ask(Control.GET_PUBLIC_IPS).ips}
-    if address not in found:
-        elsewhere = all_addresses(connection, active(nodes_of(connection)), PATIENCE_S)
-        found |= {ip.address.host: ip for ip in elsewhere}
-    if address not in found:
-        names = ", ".join(sorted(found)[:NAMES_MAX]) or "none"
-        more = f" and {len(found) - NAMES_MAX} more" if len(found) > NAMES_MAX else ""
+    ips = {ip.address.host: ip for ip in connection.ask(Control.GET_PUBLIC_IPS).ips}
+    if address not in ips:
+        elsewhere = all_addresses(connection, active(nodes_of(connection)), SHORT_TIMEOUT_S)
+        ips |= {ip.address.host: ip for ip in elsewhere}
+    if address not in ips:
+        names = ", ".join(sorted(ips)[:NAMES_MAX]) or "none"
+        more = f" and {len(ips) - NAMES_MAX} more" if len(ips) > NAMES_MAX else ""
         raise ClientError(f"cannot ask about {address}: it is no public address; there are {names}{more}")
-    answer = _address_reason(connection, found[address])
+    answer = _address_reason(connection, ips[address])
     if answer.node is None:
-        seen = look(connection)
-        if seen.addresses.get(address, 0) is None:
-            hindrances, repair = verdict.why_nowhere(seen, address)
+        view = collect(connection)
+        if view.addresses.get(address, 0) is None:
+            hindrances, repair = verdict.why_unserved(view, address)
             return replace(answer, hindrances=hindrances or None, repair=repair or None)
     return answer
 
@@ -344,19 +347,19 @@ def _address_reason(connection: Connection, ip: PublicIp) -> AddressReason:
         node_address=None if node is None else node.address.host,
         this_node=ip.pnn == connection.pnn,
         interface=interface,
-        decision=_decision(connection, ip.address.host),
+        decision=_fetch_decision(connection, ip.address.host),
         unfit_nodes=tuple(
             UnfitNode(each.pnn, flag_names(NodeFlag(each.flags))) for each in nodes if each.flags
         ),
     )
 
 
-def _decision(connection: Connection, address: str) -> Decision | None:
+def _fetch_decision(connection: Connection, address: str) -> Decision | None:
     reply = connection.control(Control.GET_PLACEMENTS, SockAddr(address))
     if reply.status != 0:
         return None
     placements: Placements = decode_reply(Control.GET_PLACEMENTS, reply.data)
     for each in placements.entries:
         why = each.reason
-        return Decision(known(why.pnn), moment(why.wall_us), why.source, why.text)
+        return Decision(pnn_or_none(why.pnn), format_timestamp(why.wall_us), why.source, why.text)
     return None

@@ -20,9 +20,9 @@ from ctdbpy.wire.events import EventStatus, RunRequest, ScriptStatus, StatusRequ
 
 COMPONENT: Final = "legacy"
 #: The default timeout for scripts.
-LIMIT_S: Final = 60
+DEFAULT_TIMEOUT_S: Final = 60
 #: The daemon counts the seconds in 32 bits.
-_LIMIT_MAX_S: Final = 2**31 - 1
+_TIMEOUT_MAX_S: Final = 2**31 - 1
 _STATES: Final = {0: "OK", -errno.ENOEXEC: "DISABLED", -errno.ETIMEDOUT: "TIMEDOUT"}
 
 
@@ -63,15 +63,15 @@ def status(cluster: Cluster, *, event: str = "monitor") -> EventRun:
         raise ClientError(f"cannot show event '{event}': no event script was ever enabled on this node")
     if reply.result or reply.status is None:
         raise ClientError(f"cannot show event '{event}': {os.strerror(abs(reply.result))}")
-    return EventRun(event, runs_of(reply.status))
+    return EventRun(event, to_script_runs(reply.status))
 
 
-def runs_of(found: EventStatus) -> tuple[ScriptRun, ...]:
+def to_script_runs(found: EventStatus) -> tuple[ScriptRun, ...]:
     """Convert the status of an event to the results of its scripts."""
     return tuple(
         ScriptRun(
             script=each.name,
-            status=state_of(each),
+            status=format_script_status(each),
             seconds=round(each.end.time_s - each.begin.time_s, 3),
             began_at=datetime.fromtimestamp(each.begin.time_s, UTC).isoformat(timespec="milliseconds"),
             output=each.output or "",
@@ -81,7 +81,7 @@ def runs_of(found: EventStatus) -> tuple[ScriptRun, ...]:
     )
 
 
-def state_of(script: ScriptStatus) -> str:
+def format_script_status(script: ScriptStatus) -> str:
     """Format a script's result for display."""
     if script.result < 0 and script.result not in _STATES:
         return f"CANNOT RUN ({os.strerror(-script.result)})"
@@ -96,14 +96,18 @@ class ScriptsDone(Answer):
     scripts: tuple[str, ...]
 
 
-def run(_cluster: Cluster, *, event: str, arguments: str = "", limit_s: int = LIMIT_S) -> ScriptsDone:
+def run(
+    _cluster: Cluster, *, event: str, arguments: str = "", limit_s: int = DEFAULT_TIMEOUT_S
+) -> ScriptsDone:
     """Run the scripts of an event on this node now, one after the other, until one fails.
 
     Args:
         limit_s: The timeout; 0 disables it.
     """
-    if not 0 <= limit_s <= _LIMIT_MAX_S:
-        raise ClientError(f"cannot run scripts for {limit_s} s: give 0 for no limit, or up to {_LIMIT_MAX_S}")
+    if not 0 <= limit_s <= _TIMEOUT_MAX_S:
+        raise ClientError(
+            f"cannot run scripts for {limit_s} s: give 0 for no limit, or up to {_TIMEOUT_MAX_S}"
+        )
     socket = event_paths().event_socket
     request = RunRequest(COMPONENT, event, arguments or None, limit_s)
     result = event_socket.ask(socket, request, timeout_s=limit_s + 30.0 if limit_s else None).result
@@ -115,13 +119,17 @@ def run(_cluster: Cluster, *, event: str, arguments: str = "", limit_s: int = LI
         }
         why = reasons.get(abs(result), os.strerror(abs(result)))
         raise ClientError(f"cannot run event '{event}': {why}; see `ctdbctl script status {event}`")
-    ran = event_socket.ask(socket, StatusRequest(COMPONENT, event), timeout_s=LIMIT_S).status
-    scripts = tuple(each.script for each in runs_of(ran) if each.status != "DISABLED") if ran else ()
+    last_run = event_socket.ask(socket, StatusRequest(COMPONENT, event), timeout_s=DEFAULT_TIMEOUT_S).status
+    scripts = (
+        tuple(each.script for each in to_script_runs(last_run) if each.status != "DISABLED")
+        if last_run
+        else ()
+    )
     text = f"the scripts of {event} have run" if scripts else f"no script is enabled: none has run on {event}"
     return ScriptsDone(text, scripts)
 
 
-def need_event(name: str) -> None:
+def require_event(name: str) -> None:
     """Raise ClientError if there is no such event."""
     if name not in EVENTS:
         raise ClientError(f"there is no event '{name}'; there are {', '.join(EVENTS)}")

@@ -8,8 +8,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
-from ctdbpy.admin.commands.answers import Answer, moment
-from ctdbpy.admin.commands.targets import PATIENCE_S
+from ctdbpy.admin.commands.answers import Answer, format_timestamp
+from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S
 from ctdbpy.admin.health.link_security import link_of
 from ctdbpy.admin.health.verdict import SUSPENDED, TROUBLE
 from ctdbpy.client.connection import Connection
@@ -62,16 +62,16 @@ def node_states(
 ) -> tuple[NodeState, ...]:
     """Build the state of each node. `served` maps each public address to its node."""
     partial = _partially_online(connection, nodes)
-    left = seconds_left(connection, nodes, standing)
+    left = ban_seconds_left(connection, nodes, standing)
     sites = node_sites(connection)
-    found = []
+    states = []
     for node in nodes:
         # The current state began with the most recent flag change.
         reasons = [
             each for each in standing if each.pnn == node.pnn and each.kind not in (SUSPENDED, TROUBLE)
         ]
         newest = max(reasons, key=lambda each: each.wall_us, default=None)
-        found.append(
+        states.append(
             NodeState(
                 node=node.pnn,
                 address=node.address.host,
@@ -79,7 +79,7 @@ def node_states(
                 this_node=node.pnn == connection.pnn,
                 is_leader=node.pnn == leader,
                 seconds=None if newest is None else round(time.time() - newest.wall_us / 1_000_000, 3),
-                since_at=None if newest is None else moment(newest.wall_us),
+                since_at=None if newest is None else format_timestamp(newest.wall_us),
                 reason=None if newest is None else newest.text,
                 taken_back_s=left.get(node.pnn),
                 profile=dict(profiles[node.pnn].fields) if node.pnn in profiles else None,
@@ -88,7 +88,7 @@ def node_states(
                 addresses=tuple(address for address, pnn in served.items() if pnn == node.pnn),
             )
         )
-    return tuple(found)
+    return tuple(states)
 
 
 def link_to(connection: Connection, profiles: Mapping[int, Profile], pnn: int) -> str | None:
@@ -99,10 +99,10 @@ def link_to(connection: Connection, profiles: Mapping[int, Profile], pnn: int) -
 def _partially_online(connection: Connection, nodes: Iterable[NodeEntry]) -> set[int]:
     """Healthy nodes that have an interface without a link.
 
-    Nodes that do not answer within `PATIENCE_S` are left out.
+    Nodes that do not answer within `SHORT_TIMEOUT_S` are left out.
     """
-    well = [node.pnn for node in nodes if not node.flags]
-    replies = connection.controls(Control.GET_IFACES, nodes=well, timeout_s=PATIENCE_S)
+    healthy = [node.pnn for node in nodes if not node.flags]
+    replies = connection.controls(Control.GET_IFACES, nodes=healthy, timeout_s=SHORT_TIMEOUT_S)
     partial = set()
     for pnn, reply in replies.items():
         if reply.status == 0:
@@ -112,13 +112,13 @@ def _partially_online(connection: Connection, nodes: Iterable[NodeEntry]) -> set
     return partial
 
 
-def seconds_left(
+def ban_seconds_left(
     connection: Connection, nodes: Iterable[NodeEntry], standing: Iterable[Reason]
 ) -> dict[int, int]:
     """Seconds until the ban of each node ends, by pnn.
 
     This includes the short bans of flapping nodes.
-    Nodes that cannot be reached, or do not answer within `PATIENCE_S`, are left out.
+    Nodes that cannot be reached, or do not answer within `SHORT_TIMEOUT_S`, are left out.
     """
     banned = [
         node.pnn
@@ -128,7 +128,7 @@ def seconds_left(
     if not banned:
         return {}
     since_us = {each.pnn: each.wall_us for each in standing if each.flags == NodeFlag.BANNED}
-    replies = connection.controls(Control.GET_BAN_STATE, nodes=banned, timeout_s=PATIENCE_S)
+    replies = connection.controls(Control.GET_BAN_STATE, nodes=banned, timeout_s=SHORT_TIMEOUT_S)
     left = {}
     for pnn, reply in replies.items():
         if reply.status == 0 and pnn in since_us:

@@ -11,7 +11,7 @@ from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.structures import NodeEntry, NodeMap, ReasonReport
 
 #: The timeout for optional details. Nodes that have not replied by then are omitted.
-PATIENCE_S = 0.15
+SHORT_TIMEOUT_S = 0.15
 
 
 def nodes_of(connection: Connection) -> list[NodeEntry]:
@@ -20,7 +20,7 @@ def nodes_of(connection: Connection) -> list[NodeEntry]:
     return [node for node in nodemap.nodes if not node.flags & NodeFlag.DELETED]
 
 
-def target(connection: Connection, pnn: int | None) -> int:
+def resolve_node(connection: Connection, pnn: int | None) -> int:
     """The number of the node to ask: `pnn`, or this node's for None.
 
     Raises ClientError if the node does not exist or is disconnected.
@@ -32,19 +32,19 @@ def target(connection: Connection, pnn: int | None) -> int:
             if node.flags & NodeFlag.DISCONNECTED:
                 raise ClientError(f"cannot ask node {pnn}: it is {flag_names(NodeFlag(node.flags))}")
             return pnn
-    raise unknown_node(connection, pnn)
+    raise unknown_node_error(connection, pnn)
 
 
-def need_active(connection: Connection, what: str) -> None:
+def require_active(connection: Connection, what: str) -> None:
     """Raise ClientError if this node is stopped or banned: it cannot see the other nodes' records then."""
-    own = next((node.flags for node in nodes_of(connection) if node.pnn == connection.pnn), 0)
-    if NodeFlag(own) & (NodeFlag.STOPPED | NodeFlag.BANNED):
+    flags = next((node.flags for node in nodes_of(connection) if node.pnn == connection.pnn), 0)
+    if NodeFlag(flags) & (NodeFlag.STOPPED | NodeFlag.BANNED):
         raise ClientError(
-            f"cannot {what}: this node is {flag_names(NodeFlag(own))}; run this on another node"
+            f"cannot {what}: this node is {flag_names(NodeFlag(flags))}; run this on another node"
         )
 
 
-def unknown_node(connection: Connection, pnn: int) -> ClientError:
+def unknown_node_error(connection: Connection, pnn: int) -> ClientError:
     """The error for a node that does not exist."""
     return no_such_node(pnn, (node.pnn for node in nodes_of(connection)), node_names(connection))
 

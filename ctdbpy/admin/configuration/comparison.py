@@ -18,9 +18,9 @@ from ctdbpy.wire.extensions import GIVEN_FILE
 from ctdbpy.wire.structures import ConfigurationReport, ConfigurationRequest, ReasonReport
 
 #: Clocks may differ by this much without a warning: logs of nodes can still be read side by side.
-SKEW_S: Final = 1.0
+CLOCK_SKEW_MAX_S: Final = 1.0
 #: At most this many changes are listed for one node.
-CHANGES_TOLD: Final = 5
+CHANGES_LISTED_MAX: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ def warning(text: str) -> Finding:
     return Finding("warning", text)
 
 
-def troubles(connection: Connection) -> Iterator[Finding]:
+def reported_warnings(connection: Connection) -> Iterator[Finding]:
     """Warnings that the nodes report themselves, such as an interface without a link."""
     reply = connection.control(Control.GET_REASONS, UNKNOWN_PNN)
     if reply.status == 0:
@@ -57,7 +57,7 @@ def troubles(connection: Connection) -> Iterator[Finding]:
                 yield warning(f"node {each.pnn}: {each.text}")
 
 
-def ask_nodes(
+def request_reports(
     connection: Connection, request: ConfigurationRequest, nodes: Collection[int]
 ) -> tuple[dict[int, ConfigurationReport], list[Finding]]:
     """The report of each node, and a finding for each node that sends none."""
@@ -86,10 +86,10 @@ def skewed_clocks(
     """
     for pnn, report in reports.items():
         ahead_s = clock_ahead_s(report.wall_us, began_us, ended_us)
-        if abs(ahead_s) > SKEW_S:
-            way = "ahead of" if ahead_s > 0 else "behind"
+        if abs(ahead_s) > CLOCK_SKEW_MAX_S:
+            direction = "ahead of" if ahead_s > 0 else "behind"
             yield warning(
-                f"node {pnn}: its clock is {abs(ahead_s):.1f} s {way} this node's; run NTP on all nodes"
+                f"node {pnn}: its clock is {abs(ahead_s):.1f} s {direction} this node's; run NTP on all nodes"
             )
 
 
@@ -98,7 +98,7 @@ def clock_ahead_s(wall_us: int, began_us: int, ended_us: int) -> float:
     return max(wall_us - ended_us, 0) / 1e6 or min(wall_us - began_us, 0) / 1e6
 
 
-def mistakes(
+def reported_errors(
     reports: Mapping[int, ConfigurationReport], said: Collection[str], file: Path | None
 ) -> Iterator[Finding]:
     """Errors that nodes find in the files. Nodes with the same error share a finding.
@@ -108,15 +108,15 @@ def mistakes(
     by_line: dict[tuple[bool, str], list[int]] = {}
     for pnn, report in reports.items():
         for line in report.problems.splitlines():
-            by_line.setdefault((True, with_name(line, file)), []).append(pnn)
+            by_line.setdefault((True, with_file_name(line, file)), []).append(pnn)
         for line in report.notes.splitlines():
-            by_line.setdefault((" is ignored" in line, with_name(line, file)), []).append(pnn)
+            by_line.setdefault((" is ignored" in line, with_file_name(line, file)), []).append(pnn)
     for (is_error, line), pnns in by_line.items():
         if line not in said:
-            yield Finding("error" if is_error else "warning", f"{_nodes(pnns)}: {line}")
+            yield Finding("error" if is_error else "warning", f"{_format_nodes(pnns)}: {line}")
 
 
-def with_name(line: str, file: Path | None) -> str:
+def with_file_name(line: str, file: Path | None) -> str:
     """Put the administrator's name of the file into a node's message. The node only knows its text."""
     if file is None:
         return line
@@ -128,32 +128,38 @@ def compare(reports: Mapping[int, ConfigurationReport], *, is_file: bool) -> Ite
     running = {pnn: parse_facts(report.running) for pnn, report in reports.items()}
     yield from _differences(running, "run with")
     if not is_file:
-        found = {pnn: parse_facts(report.found) for pnn, report in reports.items() if report.found}
-        drifted = set(_drifted(running))
+        in_files = {pnn: parse_facts(report.found) for pnn, report in reports.items() if report.found}
+        drifted = set(_differing_names(running))
         yield from (
-            finding for name, finding in _named_differences(found, "have files with") if name not in drifted
+            finding
+            for name, finding in _named_differences(in_files, "have files with")
+            if name not in drifted
         )
-        for pnn, facts in found.items():
+        for pnn, facts in in_files.items():
             changed = list(changes(running[pnn], facts))
             if changed:
-                told = "; ".join(
+                listed = "; ".join(
                     f"{name}: {after or 'none'} instead of {before or 'none'}"
-                    for name, before, after in changed[:CHANGES_TOLD]
+                    for name, before, after in changed[:CHANGES_LISTED_MAX]
                 )
-                more = f"; and {len(changed) - CHANGES_TOLD} more" if len(changed) > CHANGES_TOLD else ""
-                yield warning(f"node {pnn}: its files differ from what it runs with: {told}{more}")
-    yield from _addresses(running)
+                more = (
+                    f"; and {len(changed) - CHANGES_LISTED_MAX} more"
+                    if len(changed) > CHANGES_LISTED_MAX
+                    else ""
+                )
+                yield warning(f"node {pnn}: its files differ from what it runs with: {listed}{more}")
+    yield from _check_addresses(running)
 
 
-def _drifted(facts: Mapping[int, Mapping[str, str]]) -> Iterator[str]:
+def _differing_names(facts: Mapping[int, Mapping[str, str]]) -> Iterator[str]:
     return (name for name, _finding in _named_differences(facts, ""))
 
 
-def _differences(facts: Mapping[int, Mapping[str, str]], what: str) -> Iterator[Finding]:
-    return (finding for _name, finding in _named_differences(facts, what))
+def _differences(facts: Mapping[int, Mapping[str, str]], verb: str) -> Iterator[Finding]:
+    return (finding for _name, finding in _named_differences(facts, verb))
 
 
-def _named_differences(facts: Mapping[int, Mapping[str, str]], what: str) -> Iterator[tuple[str, Finding]]:
+def _named_differences(facts: Mapping[int, Mapping[str, str]], verb: str) -> Iterator[tuple[str, Finding]]:
     names = dict.fromkeys(name for each in facts.values() for name in each if is_shared(name))
     for name in names:
         by_value: dict[str, list[int]] = {}
@@ -162,11 +168,11 @@ def _named_differences(facts: Mapping[int, Mapping[str, str]], what: str) -> Ite
             if name in each or not name.startswith(("[", TUNABLE)):
                 by_value.setdefault(each.get(name, "none"), []).append(pnn)
         if len(by_value) > 1:
-            told = ", ".join(f"'{value}' on {_nodes(pnns)}" for value, pnns in by_value.items())
-            yield name, error(f"nodes {what} a different {name}: {told}; make it the same on all nodes")
+            listed = ", ".join(f"'{value}' on {_format_nodes(pnns)}" for value, pnns in by_value.items())
+            yield name, error(f"nodes {verb} a different {name}: {listed}; make it the same on all nodes")
 
 
-def _addresses(running: Mapping[int, Mapping[str, str]]) -> Iterator[Finding]:
+def _check_addresses(running: Mapping[int, Mapping[str, str]]) -> Iterator[Finding]:
     """Public addresses with different prefix lengths, that are also private, or that fit on one node only."""
     private = {
         value.split(" ")[0]: name.removeprefix(NODE)
@@ -182,16 +188,16 @@ def _addresses(running: Mapping[int, Mapping[str, str]]) -> Iterator[Finding]:
                 hosts.setdefault(name.removeprefix(ADDRESS), {}).setdefault(prefix, []).append(pnn)
     for address, by_prefix in hosts.items():
         if len(by_prefix) > 1:
-            told = ", ".join(f"'{prefix}' on {_nodes(pnns)}" for prefix, pnns in by_prefix.items())
-            yield error(f"public address {address} has different prefix lengths: {told}")
+            listed = ", ".join(f"'{prefix}' on {_format_nodes(pnns)}" for prefix, pnns in by_prefix.items())
+            yield error(f"public address {address} has different prefix lengths: {listed}")
         if address in private:
             yield error(f"public address {address} is the private address of node {private[address]}")
-    lonely = [address for address, by_prefix in hosts.items() if sum(map(len, by_prefix.values())) == 1]
-    if len(running) > 1 and lonely:
+    single_node = [address for address, by_prefix in hosts.items() if sum(map(len, by_prefix.values())) == 1]
+    if len(running) > 1 and single_node:
         yield warning(
-            f"only one node may host {', '.join(lonely)}: no other node can take over when it fails"
+            f"only one node may host {', '.join(single_node)}: no other node can take over when it fails"
         )
 
 
-def _nodes(pnns: Collection[int]) -> str:
+def _format_nodes(pnns: Collection[int]) -> str:
     return ("node " if len(pnns) == 1 else "nodes ") + ", ".join(map(str, sorted(pnns)))

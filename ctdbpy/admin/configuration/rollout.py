@@ -12,8 +12,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.configuration.comparison import ask_nodes, with_name
-from ctdbpy.admin.configuration.rollback import CALM_S, ROLLBACK_AFTER_S, ROLLBACK_AFTER_S_MAX, Trial
+from ctdbpy.admin.configuration.comparison import request_reports, with_file_name
+from ctdbpy.admin.configuration.rollback import (
+    ROLLBACK_AFTER_S,
+    ROLLBACK_AFTER_S_MAX,
+    STABLE_S,
+    UnconfirmedChange,
+)
 from ctdbpy.client import addresses
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import why_not_reload
@@ -27,16 +32,16 @@ from ctdbpy.config.facts import (
     SERVICE,
     TUNABLE,
     changes,
-    identity_of,
+    file_identity,
     parse_facts,
 )
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS
-from ctdbpy.config.parsing.quantities import spoken
+from ctdbpy.config.parsing.quantities import format_quantity
 from ctdbpy.config.schema.cluster_file import ClusterFile
 from ctdbpy.config.schema.table import SETTINGS
-from ctdbpy.config.validation.plausibility import file_mistakes
+from ctdbpy.config.validation.plausibility import file_errors
 from ctdbpy.config.yaml.reader import read_cluster
-from ctdbpy.core.quorum import Quorum, Rule
+from ctdbpy.core.quorum import Quorum, QuorumRule
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
@@ -48,9 +53,9 @@ from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 _LOG_LEVEL: Final = "[logging] log level"
 _LINK_SECURITY: Final = "[cluster] link security"
 #: Tunables that are only read when a database is opened.
-_AT_START: Final = frozenset({f"{TUNABLE}DatabaseHashSize", f"{TUNABLE}DatabaseMaxDead"})
+_READ_AT_OPEN: Final = frozenset({f"{TUNABLE}DatabaseHashSize", f"{TUNABLE}DatabaseMaxDead"})
 #: Nodes with different values of these cannot form one cluster, or form two.
-TOGETHER: Final = frozenset({"[cluster] cluster lock", "[cluster] port", "[cluster] transport"})
+NEED_FULL_RESTART: Final = frozenset({"[cluster] cluster lock", "[cluster] port", "[cluster] transport"})
 _UNITS: Final = {
     **{f"[{row.section}] {row.option}": row.unit for row in SETTINGS},
     **{f"{TUNABLE}{spec.name}": spec.unit for spec in (*TUNABLES, *OWN_TUNABLES) if spec.unit != "algorithm"},
@@ -60,13 +65,13 @@ _Changes = Mapping[int, list[tuple[str, str | None, str | None]]]
 
 #: Stores the file on a node that accepts it from its own administrator only: (node, its objection) ->
 #: failures.
-KeepThere = Callable[[int, str], list[str]]
+StoreOnHost = Callable[[int, str], list[str]]
 #: Timeout for that function.
-KEEP_THERE_S: Final = 60
+STORE_ON_HOST_TIMEOUT_S: Final = 60
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class RolloutPlan:
     """A cluster file that all reachable nodes have accepted, and what it would change.
 
     absent: Nodes of the file and the cluster that cannot be asked. fresh: Nodes that are not in the cluster
@@ -86,15 +91,17 @@ class Plan:
 
     def told(self) -> list[str]:
         """The changes as lines of text."""
-        return list(_told(self.changes))
+        return list(_format_changes(self.changes))
 
     def restarts(self) -> dict[int, list[str]]:
         """By node, the settings that it uses only after a restart."""
-        return {pnn: names for pnn, changed in self.changes.items() if (names := _need_restart(changed))}
+        return {
+            pnn: names for pnn, changed in self.changes.items() if (names := _names_needing_restart(changed))
+        }
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class RolloutResult:
     """rolled_back: The reason for a rollback, "" if the change stays. failures: Other errors."""
 
     failures: list[str]
@@ -110,41 +117,49 @@ class Outcome:
 
 def make_plan(
     cluster: Cluster, text: str, source: Path, *, skip_unreachable: bool, made_from: str | None = None
-) -> Plan:
+) -> RolloutPlan:
     """Have all nodes check a cluster file. Raises ClientError and ConfigError; nothing is changed.
 
     made_from: The text of which `text` is an edit. All nodes must have it, or the edit would undo others.
     """
-    wanted = read_cluster(text, str(source))
+    new_file = read_cluster(text, str(source))
     # Nodes check this, too, but not those of earlier releases.
-    if mistakes := file_mistakes(wanted):
-        raise ClientError("cannot apply it, nothing was changed: " + "\n".join(mistakes))
+    if errors := file_errors(new_file):
+        raise ClientError("cannot apply it, nothing was changed: " + "\n".join(errors))
     nodes = cluster.nodes()
     reachable = connected(nodes)
-    absent = _absent(wanted, nodes, reachable)
-    if absent and not skip_unreachable:
+    unreachable = _unreachable_nodes(new_file, nodes, reachable)
+    if unreachable and not skip_unreachable:
         raise ClientError(
-            f"cannot apply '{source}': no daemon answers on node {_numbers(absent)}; start it, "
+            f"cannot apply '{source}': no daemon answers on node {_format_pnns(unreachable)}; start it, "
             "reach the host with --via, or leave it out with --skip-unreachable and apply again later"
         )
-    _check_deleted(wanted, nodes, reachable, source)
-    members = [node.number for node in wanted.nodes if not node.deleted]
+    _check_deleted(new_file, nodes, reachable, source)
+    members = [node.number for node in new_file.nodes if not node.deleted]
     if problem := why_not_reload(cluster.connection, nodes, members):
         raise ClientError(f"cannot apply '{source}', nothing was changed: {problem}")
-    replaces = "" if made_from is None else identity_of(read_cluster(made_from, str(source)))
+    replaces = "" if made_from is None else file_identity(read_cluster(made_from, str(source)))
     if replaces:
-        _kept(cluster, reachable, replaces)
-    changed, quorum = _look(cluster, text, source, reachable)
-    fresh = _fresh(wanted, nodes)
-    warnings = tuple(_no_spare_node(wanted, quorum, reachable, fresh))
-    return Plan(
-        text, source, wanted, tuple(reachable), tuple(absent), tuple(fresh), changed, replaces, warnings
+        _stored_file_ids(cluster, reachable, replaces)
+    changed, quorum = _dry_run(cluster, text, source, reachable)
+    new_nodes = _new_nodes(new_file, nodes)
+    warnings = tuple(_quorum_warnings(new_file, quorum, reachable, new_nodes))
+    return RolloutPlan(
+        text,
+        source,
+        new_file,
+        tuple(reachable),
+        tuple(unreachable),
+        tuple(new_nodes),
+        changed,
+        replaces,
+        warnings,
     )
 
 
-def carry_out(
-    cluster: Cluster, plan: Plan, keep_there: KeepThere, *, rollback_after_s: int = ROLLBACK_AFTER_S
-) -> Outcome:
+def apply_plan(
+    cluster: Cluster, plan: RolloutPlan, keep_there: StoreOnHost, *, rollback_after_s: int = ROLLBACK_AFTER_S
+) -> RolloutResult:
     """Have all nodes store the file and use it. Roll back if the cluster does not serve as before.
 
     rollback_after_s: How long the cluster has for that; with 0 the change stays in any case.
@@ -155,94 +170,104 @@ def carry_out(
         raise ClientError(
             f"cannot wait {rollback_after_s} s for a rollback: the most is {ROLLBACK_AFTER_S_MAX} s"
         )
-    kept = _kept(cluster, plan.reachable, plan.replaces)
-    trial = Trial(cluster, plan.reachable, ROLLBACK_AFTER_S)
+    stored_ids = _stored_file_ids(cluster, plan.reachable, plan.replaces)
+    change = UnconfirmedChange(cluster, plan.reachable, ROLLBACK_AFTER_S)
 
-    def keep_in_time(pnn: int, why: str) -> list[str]:
-        trial.extend(KEEP_THERE_S + ROLLBACK_AFTER_S)
+    def extend_and_store(pnn: int, why: str) -> list[str]:
+        change.extend(STORE_ON_HOST_TIMEOUT_S + ROLLBACK_AFTER_S)
         return keep_there(pnn, why)
 
     first, *others = sorted(plan.reachable)
     # Always begin with the same node. If two administrators apply files at the same time, that node refuses
     # the second one before anything is changed.
-    failures = _store(cluster, plan.text, [first], kept, keep_in_time)
+    failures = _store(cluster, plan.text, [first], stored_ids, extend_and_store)
     if failures:
-        trial.confirm()
+        change.confirm()
         raise ClientError(f"cannot apply it, nothing was changed: {'; '.join(failures)}")
     try:
-        unstored = _store(cluster, plan.text, others, kept, keep_in_time)
-        outcome = _try(cluster, plan, trial, rollback_after_s, is_stored=not unstored)
-    except ClientError as wrong:
-        raise ClientError(f"{wrong}; the change is not confirmed, so the nodes roll it back") from wrong
-    if unstored and not outcome.rolled_back:
+        store_failures = _store(cluster, plan.text, others, stored_ids, extend_and_store)
+        outcome = _activate_and_confirm(cluster, plan, change, rollback_after_s, is_stored=not store_failures)
+    except ClientError as error:
+        raise ClientError(f"{error}; the change is not confirmed, so the nodes roll it back") from error
+    if store_failures and not outcome.rolled_back:
         raise ClientError(
-            f"cannot store '{plan.source}' on every node: {'; '.join(unstored)}; the other nodes have stored "
+            f"cannot store '{plan.source}' on every node: {'; '.join(store_failures)}; the other nodes have stored "
             "it, but use only its script options yet: correct that, and apply the file again"
         )
-    return replace(outcome, failures=[*unstored, *outcome.failures])
+    return replace(outcome, failures=[*store_failures, *outcome.failures])
 
 
-def _try(cluster: Cluster, plan: Plan, trial: Trial, limit_s: int, *, is_stored: bool) -> Outcome:
+def _activate_and_confirm(
+    cluster: Cluster, plan: RolloutPlan, change: UnconfirmedChange, timeout_s: int, *, is_stored: bool
+) -> RolloutResult:
     """Activate the file if all nodes have stored it, then confirm the change or roll it back."""
     changed = plan.changes if is_stored else {}
     names = {name for each in plan.changes.values() for name, _before, _after in each}
-    is_wanted = limit_s > 0 and not all(map(_needs_restart, names - {FILES, _LOG_LEVEL}))
-    if not (is_wanted and trial.was_serving):
-        failures = trial.confirm()
-        warnings = ["the cluster did not serve before, so the change stays in any case"] if is_wanted else []
-        return Outcome([*failures, *_use(cluster, changed)], warnings)
-    failures = trial.extend(limit_s + CALM_S)
-    hurried = Cluster(cluster.connection, limit_s=min(cluster.limit_s, limit_s), progress=cluster.progress)
+    needs_confirmation = timeout_s > 0 and not all(map(_needs_restart, names - {FILES, _LOG_LEVEL}))
+    if not (needs_confirmation and change.was_serving):
+        failures = change.confirm()
+        warnings = (
+            ["the cluster did not serve before, so the change stays in any case"]
+            if needs_confirmation
+            else []
+        )
+        return RolloutResult([*failures, *_activate(cluster, changed)], warnings)
+    failures = change.extend(timeout_s + STABLE_S)
+    with_timeout = Cluster(
+        cluster.connection, limit_s=min(cluster.limit_s, timeout_s), progress=cluster.progress
+    )
     # A value that arrived after a node's rollback would stay there.
-    failures += _use(hurried, changed, lambda: trial.left_s > 0)
-    harm = trial.watch()
-    if not harm:
-        return Outcome([*failures, *trial.confirm()], [])
+    failures += _activate(with_timeout, changed, lambda: change.left_s > 0)
+    regression = change.watch()
+    if not regression:
+        return RolloutResult([*failures, *change.confirm()], [])
     failures = []
-    for pnn in trial.unguarded:
-        failures += _use_numbers(cluster, pnn, [(name, new, old) for name, old, new in changed.get(pnn, ())])
+    for pnn in change.unguarded:
+        failures += _set_values(cluster, pnn, [(name, new, old) for name, old, new in changed.get(pnn, ())])
         failures.append(
             f"node {pnn} cannot roll back by itself, and has the new file; apply the previous one"
         )
-    return Outcome([*failures, *trial.roll_back()], [], harm)
+    return RolloutResult([*failures, *change.roll_back()], [], regression)
 
 
 # -- before anything is changed -------------------------------------------------------------------
 
 
-def _absent(wanted: ClusterFile, nodes: Collection[NodeEntry], reachable: Collection[int]) -> list[int]:
+def _unreachable_nodes(
+    new_file: ClusterFile, nodes: Collection[NodeEntry], reachable: Collection[int]
+) -> list[int]:
     """Nodes of both the file and the cluster that cannot be asked. New nodes need not run yet."""
     known = {node.pnn for node in nodes if not node.flags & NodeFlag.DELETED}
-    live = {node.number for node in wanted.nodes if not node.deleted}
+    live = {node.number for node in new_file.nodes if not node.deleted}
     return sorted((known & live) - set(reachable))
 
 
-def _fresh(wanted: ClusterFile, nodes: Collection[NodeEntry]) -> list[int]:
+def _new_nodes(new_file: ClusterFile, nodes: Collection[NodeEntry]) -> list[int]:
     """Nodes of the file that are not in the cluster yet."""
     known = {node.pnn for node in nodes if not node.flags & NodeFlag.DELETED}
-    return [node.number for node in wanted.nodes if not node.deleted and node.number not in known]
+    return [node.number for node in new_file.nodes if not node.deleted and node.number not in known]
 
 
-def _no_spare_node(
-    wanted: ClusterFile, quorum: Quorum, running: Collection[int], fresh: Collection[int]
+def _quorum_warnings(
+    new_file: ClusterFile, quorum: Quorum, running: Collection[int], new_nodes: Collection[int]
 ) -> Iterator[str]:
     """Warn if new nodes raise the majority so far that it needs every node that runs."""
-    rule = Rule(quorum, tuple(sorted(wanted.at_site(wanted.home_site))))
-    voters, missing = rule.voters.intersection(running), rule.voters.intersection(fresh)
-    if missing and len(voters) == rule.votes:
+    rule = QuorumRule(quorum, tuple(sorted(new_file.at_site(new_file.effective_main_site))))
+    voters, missing = rule.voters.intersection(running), rule.voters.intersection(new_nodes)
+    if missing and len(voters) == rule.votes_needed:
         yield (
-            f"from now on nodes need {rule}: until node {_numbers(missing)} runs, the cluster stops if any "
-            f"of node {_numbers(voters)} fails; start the new node right after this"
+            f"from now on nodes need {rule}: until node {_format_pnns(missing)} runs, the cluster stops if any "
+            f"of node {_format_pnns(voters)} fails; start the new node right after this"
         )
 
 
-def _look(cluster: Cluster, text: str, source: Path, nodes: Collection[int]) -> tuple[_Changes, Quorum]:
+def _dry_run(cluster: Cluster, text: str, source: Path, nodes: Collection[int]) -> tuple[_Changes, Quorum]:
     """What the file would change on each node, and its quorum. Raises ClientError with their problems."""
     request = ConfigurationRequest(ConfigurationAction.CHECK, text)
-    reports, findings = ask_nodes(cluster.connection, request, nodes)
+    reports, findings = request_reports(cluster.connection, request, nodes)
     problems = [each.text for each in findings]
     for pnn, report in reports.items():
-        problems += [f"node {pnn}: {with_name(line, source)}" for line in report.problems.splitlines()]
+        problems += [f"node {pnn}: {with_file_name(line, source)}" for line in report.problems.splitlines()]
     if problems:
         raise ClientError("cannot apply it, nothing was changed: " + "\n".join(problems))
     found = {pnn: parse_facts(report.found) for pnn, report in reports.items()}
@@ -251,13 +276,13 @@ def _look(cluster: Cluster, text: str, source: Path, nodes: Collection[int]) -> 
 
 
 def _check_deleted(
-    wanted: ClusterFile, nodes: Collection[NodeEntry], reachable: Collection[int], source: Path
+    new_file: ClusterFile, nodes: Collection[NodeEntry], reachable: Collection[int], source: Path
 ) -> None:
     """Raise ClientError if the file deletes a node that still runs.
 
     Such a node would continue as if it were in the cluster.
     """
-    after = {node.pnn: node for node in wanted.node_addresses()}
+    after = {node.pnn: node for node in new_file.node_addresses()}
     for node in nodes:
         new = after.get(node.pnn)
         if new is not None and new.deleted and node.pnn in reachable:
@@ -267,70 +292,76 @@ def _check_deleted(
             )
 
 
-def _told(plan: _Changes) -> Iterator[str]:
+def _format_changes(plan: _Changes) -> Iterator[str]:
     """The plan as lines of text. Nodes with the same change share a line."""
     by_change: dict[tuple[str, str | None, str | None], list[int]] = {}
     for pnn, changed in plan.items():
         for each in changed:
             by_change.setdefault(each, []).append(pnn)
     for (name, before, after), pnns in by_change.items():
-        where = "every node" if len(pnns) == len(plan) else f"node {_numbers(pnns)}"
-        way = "at once"
+        where = "every node" if len(pnns) == len(plan) else f"node {_format_pnns(pnns)}"
+        when = "at once"
         if _needs_restart(name):
-            way = "after a restart of all nodes together" if name in TOGETHER else "after a restart"
-        yield f"{where}: {name}: {_with_unit(name, before)} -> {_with_unit(name, after)} ({way})"
+            when = "after a restart of all nodes together" if name in NEED_FULL_RESTART else "after a restart"
+        yield f"{where}: {name}: {_with_unit(name, before)} -> {_with_unit(name, after)} ({when})"
 
 
 def _with_unit(name: str, value: str | None) -> str:
     if value and value.isdecimal() and _UNITS.get(name):
-        return spoken(int(value), _UNITS[name])
+        return format_quantity(int(value), _UNITS[name])
     return value or "none"
 
 
 # -- the changes ------------------------------------------------------------------------------------
 
 
-def _kept(cluster: Cluster, nodes: Collection[int], expected: str) -> dict[int, str]:
+def _stored_file_ids(cluster: Cluster, nodes: Collection[int], expected: str) -> dict[int, str]:
     """The value of the fact FILES on each node: it identifies the file that the node has stored now.
 
     Raises ClientError if a node has another one than `expected`, unless that is "".
     """
-    reports, _findings = ask_nodes(cluster.connection, ConfigurationRequest(ConfigurationAction.READ), nodes)
-    kept = {pnn: parse_facts(report.found).get(FILES, "") for pnn, report in reports.items()}
-    if expected and (others := [pnn for pnn in nodes if kept.get(pnn) != expected]):
+    reports, _findings = request_reports(
+        cluster.connection, ConfigurationRequest(ConfigurationAction.READ), nodes
+    )
+    stored_ids = {pnn: parse_facts(report.found).get(FILES, "") for pnn, report in reports.items()}
+    if expected and (others := [pnn for pnn in nodes if stored_ids.get(pnn) != expected]):
         raise ClientError(
-            f"cannot apply it, nothing was changed: the configuration on node {_numbers(others)} is another "
+            f"cannot apply it, nothing was changed: the configuration on node {_format_pnns(others)} is another "
             "one, or has an error; see 'ctdbctl config check', and run 'ctdbctl config apply' with the "
             "right file"
         )
-    return kept
+    return stored_ids
 
 
 def _store(
-    cluster: Cluster, text: str, nodes: Collection[int], kept: Mapping[int, str], keep_there: KeepThere
+    cluster: Cluster,
+    text: str,
+    nodes: Collection[int],
+    stored_ids: Mapping[int, str],
+    store_on_host: StoreOnHost,
 ) -> list[str]:
     """Have nodes store the file in place of their present one. Returns the errors."""
     failures: list[str] = []
     by_file: dict[str, list[int]] = {}
     for pnn in nodes:
-        by_file.setdefault(kept.get(pnn, ""), []).append(pnn)
+        by_file.setdefault(stored_ids.get(pnn, ""), []).append(pnn)
     for replaces, pnns in by_file.items():
         request = ConfigurationRequest(ConfigurationAction.STORE, text, replaces)
-        reports, findings = ask_nodes(cluster.connection, request, pnns)
+        reports, findings = request_reports(cluster.connection, request, pnns)
         failures += [each.text for each in findings]
         for pnn, report in reports.items():
             if report.problems.startswith(NEEDS_ADMINISTRATOR):
-                failures += keep_there(pnn, report.problems.strip())
+                failures += store_on_host(pnn, report.problems.strip())
             else:
                 failures += [f"node {pnn}: {line}" for line in report.problems.splitlines()]
     return failures
 
 
-def _use(cluster: Cluster, plan: _Changes, is_in_time: Callable[[], bool] = lambda: True) -> list[str]:
+def _activate(cluster: Cluster, plan: _Changes, is_in_time: Callable[[], bool] = lambda: True) -> list[str]:
     """Activate the changes that need no restart, until the deadline. Returns the errors."""
     failures: list[str] = []
     for pnn, changed in plan.items():
-        failures += _use_numbers(cluster, pnn, changed, is_in_time)
+        failures += _set_values(cluster, pnn, changed, is_in_time)
     if not is_in_time():
         return failures
     if any(
@@ -345,12 +376,12 @@ def _use(cluster: Cluster, plan: _Changes, is_in_time: Callable[[], bool] = lamb
     if moved:
         try:
             addresses.reload(cluster, moved)
-        except ClientError as wrong:
-            failures.append(str(wrong))
+        except ClientError as error:
+            failures.append(str(error))
     return failures
 
 
-def _use_numbers(
+def _set_values(
     cluster: Cluster,
     pnn: int,
     changed: list[tuple[str, str | None, str | None]],
@@ -361,9 +392,9 @@ def _use_numbers(
     for name, _before, after in sorted(changed, key=lambda each: _is_lowered(*each)):
         try:
             if is_in_time():
-                _use_number(cluster, pnn, name, after)
-        except ClientError as wrong:
-            failures.append(f"node {pnn}: {wrong}")
+                _set_value(cluster, pnn, name, after)
+        except ClientError as error:
+            failures.append(f"node {pnn}: {error}")
     return failures
 
 
@@ -371,7 +402,7 @@ def _is_lowered(name: str, before: str | None, after: str | None) -> bool:
     return name.startswith(TUNABLE) and int(after or 0) < int(before or 0)
 
 
-def _use_number(cluster: Cluster, pnn: int, name: str, after: str | None) -> None:
+def _set_value(cluster: Cluster, pnn: int, name: str, after: str | None) -> None:
     if name.startswith(TUNABLE) and after is not None:
         value = TunableValue(name.removeprefix(TUNABLE), int(after))
         cluster.connection.ask(Control.SET_TUNABLE, value, destnode=pnn)
@@ -389,8 +420,8 @@ def _reload_nodes(cluster: Cluster, plan: _Changes) -> list[str]:
     seconds = 2 * int(cluster.connection.timeout_s) + 1
     try:
         cluster.hold_up(SRVID_DISABLE_RECOVERIES, plan, seconds)
-    except ClientError as wrong:
-        return [f"the nodes were not reloaded: {wrong}"]
+    except ClientError as error:
+        return [f"the nodes were not reloaded: {error}"]
     failures = []
     try:
         replies = cluster.connection.controls(Control.RELOAD_NODES_FILE, nodes=plan)
@@ -402,8 +433,8 @@ def _reload_nodes(cluster: Cluster, plan: _Changes) -> list[str]:
     finally:
         try:
             cluster.hold_up(SRVID_DISABLE_RECOVERIES, plan, 0)
-        except ClientError as wrong:
-            failures.append(f"recoveries stay disabled for up to {seconds} s: {wrong}")
+        except ClientError as error:
+            failures.append(f"recoveries stay disabled for up to {seconds} s: {error}")
     return failures
 
 
@@ -411,16 +442,16 @@ def _reload_nodes(cluster: Cluster, plan: _Changes) -> list[str]:
 
 
 def _needs_restart(name: str) -> bool:
-    if name in _AT_START:
+    if name in _READ_AT_OPEN:
         return True
     return name not in (_LOG_LEVEL, _LINK_SECURITY, FILES, QUORUM) and not name.startswith(
         (NODE, ADDRESS, HOME, TUNABLE, SERVICE, FENCE)
     )
 
 
-def _need_restart(changed: list[tuple[str, str | None, str | None]]) -> list[str]:
+def _names_needing_restart(changed: list[tuple[str, str | None, str | None]]) -> list[str]:
     return [name for name, _before, _after in changed if _needs_restart(name)]
 
 
-def _numbers(pnns: Collection[int]) -> str:
+def _format_pnns(pnns: Collection[int]) -> str:
     return ", ".join(map(str, sorted(pnns)))

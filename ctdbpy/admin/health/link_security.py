@@ -46,21 +46,21 @@ def security_notes(profiles: Mapping[int, Profile], own: int, connected: Collect
         return
     if plain := [pnn for pnn in connected if link_of(profiles, own, pnn) == PLAIN]:
         yield (
-            f"the link with node {_names(plain)} is plain, because that node has no cluster key, or runs a "
+            f"the link with node {_format_pnns(plain)} is plain, because that node has no cluster key, or runs a "
             f"release without secure links: {DANGER}"
         )
         return
-    lax = [
+    accepting_plain = [
         pnn
         for pnn in (own, *connected)
         if link_states(profiles.get(pnn)).security is not LinkSecurity.REQUIRE
     ]
-    if lax:
+    if accepting_plain:
         yield (
-            f"all links are secure, but node {_names(lax)} still accepts plain ones: set 'link security' to "
+            f"all links are secure, but node {_format_pnns(accepting_plain)} still accepts plain ones: set 'link security' to "
             "'require' under 'settings: cluster:'"
         )
 
 
-def _names(pnns: Collection[int]) -> str:
+def _format_pnns(pnns: Collection[int]) -> str:
     return ", ".join(map(str, sorted(pnns)))

@@ -7,7 +7,7 @@ import time
 from collections.abc import Collection
 from typing import Final
 
-from ctdbpy.admin.health.verdict import SUSPENDED, Sight
+from ctdbpy.admin.health.verdict import SUSPENDED, Snapshot
 from ctdbpy.client.addresses import addresses_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import active, connected
@@ -30,47 +30,49 @@ from ctdbpy.wire.structures import (
 )
 
 #: How long to wait for answers of other nodes.
-PATIENCE_S: Final = 0.15
+PEER_TIMEOUT_S: Final = 0.15
 #: A recovery, or a move of addresses, that takes longer than this is reported.
 SETTLE_S: Final = 1.0
 #: Query the interfaces of at most this many unserved addresses.
-LOST_MAX: Final = 10
+UNSERVED_MAX: Final = 10
 
 
-def look(connection: Connection, *, patience_s: float = PATIENCE_S, settle_s: float = SETTLE_S) -> Sight:
+def collect(
+    connection: Connection, *, patience_s: float = PEER_TIMEOUT_S, settle_s: float = SETTLE_S
+) -> Snapshot:
     """Collect the facts about the cluster. Raises ClientError.
 
     patience_s: How long other nodes have to answer. With 0, only this node is asked.
     settle_s: How long to wait for the end of a recovery or a move of addresses that is under way.
     """
-    until_s = time.monotonic() + settle_s
+    deadline_s = time.monotonic() + settle_s
     connection.listen(SRVID_RECONFIGURE)
     connection.listen(SRVID_IPREALLOCATED)
     while True:
-        sight = _look(connection, patience_s)
-        left_s = until_s - time.monotonic()
-        if left_s <= 0 or not (sight.is_recovering or _is_moving(sight)):
-            return sight
-        connection.message_to(SRVID_RECONFIGURE, SRVID_IPREALLOCATED, timeout_s=left_s)
+        snapshot = _collect_once(connection, patience_s)
+        remaining_s = deadline_s - time.monotonic()
+        if remaining_s <= 0 or not (snapshot.is_recovering or _is_takeover_pending(snapshot)):
+            return snapshot
+        connection.message_to(SRVID_RECONFIGURE, SRVID_IPREALLOCATED, timeout_s=remaining_s)
 
 
-def _look(connection: Connection, patience_s: float) -> Sight:
+def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
     nodemap: NodeMap = connection.ask(Control.GET_NODEMAP)
     nodes = tuple(node for node in nodemap.nodes if not node.flags & NodeFlag.DELETED)
     reply = connection.control(Control.GET_REASONS, UNKNOWN_PNN)
     report = decode_reply(Control.GET_REASONS, reply.data) if reply.status == 0 else ReasonReport()
     reply = connection.control(Control.GET_LEADER)
     leader: int = decode_reply(Control.GET_LEADER, reply.data) if reply.status == 0 else UNKNOWN_PNN
-    asked = active(nodes) if patience_s else [connection.pnn]
-    addresses = _addresses(connection, nodes, asked, patience_s or connection.timeout_s)
-    lost = [address for address, pnn in addresses.items() if pnn is None]
-    if lost and _moves_none(connection):
-        addresses, lost = {}, []
+    pnns = active(nodes) if peer_timeout_s else [connection.pnn]
+    addresses = _address_holders(connection, nodes, pnns, peer_timeout_s or connection.timeout_s)
+    unserved = [address for address, pnn in addresses.items() if pnn is None]
+    if unserved and _is_failover_disabled(connection):
+        addresses, unserved = {}, []
     # A cut link always puts one of its ends out of service. So a healthy cluster is not asked.
-    is_whole = not any(node.flags & (NodeFlag.DISCONNECTED | NodeFlag.BANNED) for node in nodes) and not any(
+    all_serve = not any(node.flags & (NodeFlag.DISCONNECTED | NodeFlag.BANNED) for node in nodes) and not any(
         each.kind == SUSPENDED for each in report.standing.entries
     )
-    return Sight(
+    return Snapshot(
         pnn=connection.pnn,
         nodes=nodes,
         reasons=report.standing.entries,
@@ -79,11 +81,11 @@ def _look(connection: Connection, patience_s: float) -> Sight:
         is_recovering=_is_recovering(connection, nodes, leader),
         addresses=addresses,
         interfaces={
-            address: _interfaces(connection, address, asked, patience_s or connection.timeout_s)
-            for address in lost[:LOST_MAX]
+            address: _interfaces(connection, address, pnns, peer_timeout_s or connection.timeout_s)
+            for address in unserved[:UNSERVED_MAX]
         },
-        damaged=_damaged(connection),
-        links=_links(connection, nodes, patience_s) if patience_s and not is_whole else {},
+        damaged=_damaged_databases(connection),
+        links=_links(connection, nodes, peer_timeout_s) if peer_timeout_s and not all_serve else {},
     )
 
 
@@ -103,7 +105,7 @@ def _links(
     }
 
 
-def _damaged(connection: Connection) -> dict[str, str]:
+def _damaged_databases(connection: Connection) -> dict[str, str]:
     """Persistent databases of this node that are unhealthy, each with the reason."""
     known: DbIdMap = connection.ask(Control.GET_DBMAP)
     found = {}
@@ -116,11 +118,11 @@ def _damaged(connection: Connection) -> dict[str, str]:
     return found
 
 
-def _is_moving(sight: Sight) -> bool:
+def _is_takeover_pending(snapshot: Snapshot) -> bool:
     """True if no node serves some address although a node could."""
     return any(
-        not sight.flags(pnn) and any(each.link_state for each in interfaces)
-        for found in sight.interfaces.values()
+        not snapshot.flags(pnn) and any(each.link_state for each in interfaces)
+        for found in snapshot.interfaces.values()
         for pnn, interfaces in found.items()
     )
 
@@ -130,24 +132,24 @@ def _is_recovering(connection: Connection, nodes: Collection[NodeEntry], leader:
 
     An inactive node stays in recovery mode, so if this node is inactive, the leader is asked instead.
     """
-    takes_part = active(nodes)
-    if connection.pnn in takes_part or leader not in takes_part:
+    active_pnns = active(nodes)
+    if connection.pnn in active_pnns or leader not in active_pnns:
         return connection.control(Control.GET_RECMODE).status != RecoveryMode.NORMAL
     replies = connection.controls(Control.GET_RECMODE, nodes=[leader], timeout_s=SETTLE_S)
     return leader not in replies or replies[leader].status != RecoveryMode.NORMAL
 
 
-def _addresses(
-    connection: Connection, nodes: Collection[NodeEntry], asked: Collection[int], timeout_s: float
+def _address_holders(
+    connection: Connection, nodes: Collection[NodeEntry], pnns: Collection[int], timeout_s: float
 ) -> dict[str, int | None]:
     """By address, the node that serves it, None if there is none.
 
     Each node is asked for its own addresses. For a node that does not answer, this node's view is used.
     """
-    believed = {each.address.host: each.pnn for each in addresses_of(connection, connection.pnn)}
-    takes_part = active(nodes)
-    replies = connection.controls(Control.GET_PUBLIC_IPS, nodes=asked, timeout_s=timeout_s)
-    found: dict[str, int | None] = dict.fromkeys(believed)
+    local_view = {each.address.host: each.pnn for each in addresses_of(connection, connection.pnn)}
+    active_pnns = active(nodes)
+    replies = connection.controls(Control.GET_PUBLIC_IPS, nodes=pnns, timeout_s=timeout_s)
+    found: dict[str, int | None] = dict.fromkeys(local_view)
     answered = set()
     for pnn, reply in replies.items():
         if reply.status == 0:
@@ -156,8 +158,8 @@ def _addresses(
             for each in known.ips:
                 host = each.address.host
                 found[host] = pnn if each.pnn == pnn else found.get(host)
-    for address, pnn in believed.items():
-        if found[address] is None and pnn in takes_part and pnn not in answered:
+    for address, pnn in local_view.items():
+        if found[address] is None and pnn in active_pnns and pnn not in answered:
             found[address] = pnn
     return found
 
@@ -177,7 +179,7 @@ def _interfaces(
     return found
 
 
-def _moves_none(connection: Connection) -> bool:
+def _is_failover_disabled(connection: Connection) -> bool:
     """True if other software moves the cluster's public addresses ([failover] disabled)."""
     reply = connection.control(Control.CONFIGURE, ConfigurationRequest(ConfigurationAction.READ))
     if reply.status != 0:

@@ -26,7 +26,7 @@ FAILING: Final = "recoveries fail"
 #: Part of a node's text if it cannot lead for lack of the lock.
 NO_LOCK: Final = "cannot take cluster lock"
 #: Part of a node's text if it cannot take the lock, if that is slow, or if it lies on a local disk.
-_LOCK_IS_USELESS: Final = rf"{NO_LOCK}|cluster lock .*does not answer|not serve: cluster lock"
+_LOCK_IS_UNUSABLE: Final = rf"{NO_LOCK}|cluster lock .*does not answer|not serve: cluster lock"
 #: Part of such a text if the nodes serve without the lock.
 _LOCK_IS_OPTIONAL: Final = "not needed to serve"
 #: Part of the leader's text while it waits for a node that may have newer persistent databases.
@@ -76,7 +76,7 @@ class Finding:
 
 
 @dataclass(frozen=True, slots=True)
-class Sight:
+class Snapshot:
     """What one node knows about its cluster.
 
     nodes: All nodes but deleted ones. reasons: Those that are valid now. events: Past events, oldest first.
@@ -119,7 +119,7 @@ class Sight:
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class HealthVerdict:
     """The findings, worst first. `text` is the result in one line."""
 
     findings: tuple[Finding, ...]
@@ -134,223 +134,238 @@ class Verdict:
         return f"{self.level.name}: {self.findings[0].text if self.findings else self.summary}"
 
 
-def judge(sight: Sight) -> Verdict:
+def evaluate(sight: Snapshot) -> HealthVerdict:
     """Look for all known problems. The worst come first, and causes before their consequences."""
     findings = [finding for cause in CAUSES for finding in cause(sight)]
     findings.sort(key=lambda finding: -finding.level)
-    return Verdict(tuple(findings), _summary(sight))
+    return HealthVerdict(tuple(findings), _summary(sight))
 
 
-def _summary(sight: Sight) -> str:
-    text = f"{_count(len(sight.nodes), 'node')} {'serves' if len(sight.nodes) == 1 else 'serve'}"
-    if sight.addresses:
-        text += f", and {_count(len(sight.addresses), 'public address')}"
+def _summary(snapshot: Snapshot) -> str:
+    text = f"{_format_count(len(snapshot.nodes), 'node')} {'serves' if len(snapshot.nodes) == 1 else 'serve'}"
+    if snapshot.addresses:
+        text += f", and {_format_count(len(snapshot.addresses), 'public address')}"
     return text
 
 
 # -- causes ------------------------------------------------------------------------------------------
 
 
-def _outage(sight: Sight) -> Iterator[Finding]:
+def _check_outage(snapshot: Snapshot) -> Iterator[Finding]:
     """No reachable node serves records."""
-    present = [node for node in sight.nodes if not node.flags & NodeFlag.INACTIVE]
-    still = {node.pnn: sight.said(node.pnn, SUSPENDED) for node in present}
-    if present and not (sight.is_recovering or all(still.values())):
+    active = [node for node in snapshot.nodes if not node.flags & NodeFlag.INACTIVE]
+    suspended = {node.pnn: snapshot.said(node.pnn, SUSPENDED) for node in active}
+    if active and not (snapshot.is_recovering or all(suspended.values())):
         return
-    whys = [why for found in still.values() for why in found]
-    troubles = [text for node in present for text in sight.said(node.pnn, TROUBLE)]
+    reasons = [why for found in suspended.values() for why in found]
+    warnings = [text for node in active for text in snapshot.said(node.pnn, TROUBLE)]
     # The asked node's own lock comes first.
-    locked = [
+    lock_errors = [
         text
-        for text in sorted(troubles, key=lambda text: text not in sight.said(sight.pnn, TROUBLE))
-        if re.search(_LOCK_IS_USELESS, text) and _LOCK_IS_OPTIONAL not in text
+        for text in sorted(warnings, key=lambda text: text not in snapshot.said(snapshot.pnn, TROUBLE))
+        if re.search(_LOCK_IS_UNUSABLE, text) and _LOCK_IS_OPTIONAL not in text
     ]
-    if fencing := [text for text in troubles if re.match(_FENCING, text)]:
-        whys, still = fencing, {}
-    elif stale := [text for text in troubles if STALE in text]:
-        whys, still = stale, {}
-    elif not present:
-        whys = ["all nodes that can be reached are stopped or banned"]
-    elif locked and (sight.leader is None or not (whys or any(FAILING in text for text in troubles))):
+    if fencing := [text for text in warnings if re.match(_FENCING, text)]:
+        reasons, suspended = fencing, {}
+    elif stale := [text for text in warnings if STALE in text]:
+        reasons, suspended = stale, {}
+    elif not active:
+        reasons = ["all nodes that can be reached are stopped or banned"]
+    elif lock_errors and (
+        snapshot.leader is None or not (reasons or any(FAILING in text for text in warnings))
+    ):
         # A suspension names what began the outage. The lock is why it lasts.
-        still, whys = {}, [f"no node leads: {locked[0].removeprefix('this node does not serve: ')}"]
-    elif not whys:
-        failed = [event.text for event in sight.events if event.kind in ("recovery", "blame")]
+        suspended, reasons = (
+            {},
+            [f"no node leads: {lock_errors[0].removeprefix('this node does not serve: ')}"],
+        )
+    elif not reasons:
+        failed = [event.text for event in snapshot.events if event.kind in ("recovery", "blame")]
         # The leader's reason comes last, because the last one is shown: it is the most precise.
-        failed += [text for text in troubles if FAILING in text]
-        up = sum(not _is_gone(node) for node in sight.nodes)
-        if 2 * up <= len(sight.nodes) and sight.leader is None:
-            whys = [f"{up} of {len(sight.nodes)} nodes {'is' if up == 1 else 'are'} up, and no node leads"]
+        failed += [text for text in warnings if FAILING in text]
+        up = sum(not _is_disconnected(node) for node in snapshot.nodes)
+        if 2 * up <= len(snapshot.nodes) and snapshot.leader is None:
+            reasons = [
+                f"{up} of {len(snapshot.nodes)} nodes {'is' if up == 1 else 'are'} up, and no node leads"
+            ]
         elif failed:
-            whys = [f"the recovery does not succeed: {failed[-1]}"]
-        elif sight.leader is not None:
-            whys = [f"leader {sight.leader} has not finished the recovery"]
+            reasons = [f"the recovery does not succeed: {failed[-1]}"]
+        elif snapshot.leader is not None:
+            reasons = [f"leader {snapshot.leader} has not finished the recovery"]
         else:
-            whys = ["no node leads"]
+            reasons = ["no node leads"]
     # If the asked node itself is suspended, its own reason is the most precise.
-    why = (still.get(sight.pnn) or whys)[0]
-    if present and (lost := _wrong_mtu(sight, sight.pnn)) and sight.leader is None:
-        why = lost
+    why = (suspended.get(snapshot.pnn) or reasons)[0]
+    if active and (mtu_report := _wrong_mtu(snapshot, snapshot.pnn)) and snapshot.leader is None:
+        why = mtu_report
     where = " here" if CUT_OFF in why else ""
-    if not where and any(map(_is_gone, sight.nodes)):
+    if not where and any(map(_is_disconnected, snapshot.nodes)):
         # Nodes that this one cannot reach may serve without it.
-        where = f", as far as node {sight.pnn} can see"
-    yield Finding(Level.ERROR, Cause.NO_SERVICE, f"no node serves{where}: {why}", _repair(sight, why))
+        where = f", as far as node {snapshot.pnn} can see"
+    yield Finding(Level.ERROR, Cause.NO_SERVICE, f"no node serves{where}: {why}", _repair(snapshot, why))
 
 
-def _wrong_mtu(sight: Sight, pnn: int) -> str:
+def _wrong_mtu(snapshot: Snapshot, pnn: int) -> str:
     """A node's report of lost large packets, "" if it has none."""
-    return next((text for text in sight.said(pnn, TROUBLE) if WRONG_MTU in text), "")
+    return next((text for text in snapshot.said(pnn, TROUBLE) if WRONG_MTU in text), "")
 
 
-def _addresses(sight: Sight) -> Iterator[Finding]:
+def _check_addresses(snapshot: Snapshot) -> Iterator[Finding]:
     """Public addresses that no node serves although nodes are in service. One finding for each cause."""
-    if any(_outage(sight)):
+    if any(_check_outage(snapshot)):
         return
     by_cause: dict[tuple[str, str], list[str]] = {}
-    for address, pnn in sight.addresses.items():
+    for address, pnn in snapshot.addresses.items():
         if pnn is None:
-            by_cause.setdefault(why_nowhere(sight, address), []).append(address)
-    is_all = bool(sight.addresses) and all(pnn is None for pnn in sight.addresses.values())
-    for (why, repair), lost in by_cause.items():
-        named = lost[0] if len(lost) == 1 else f"{lost[0]} and {len(lost) - 1} more"
-        verb = "is" if len(lost) == 1 else "are"
+            by_cause.setdefault(why_unserved(snapshot, address), []).append(address)
+    is_all = bool(snapshot.addresses) and all(pnn is None for pnn in snapshot.addresses.values())
+    for (why, repair), unserved in by_cause.items():
+        named = unserved[0] if len(unserved) == 1 else f"{unserved[0]} and {len(unserved) - 1} more"
+        verb = "is" if len(unserved) == 1 else "are"
         level = Level.ERROR if is_all else Level.WARNING
         text = f"{named} {verb} served by no node: {why}"
-        yield Finding(level, Cause.ADDRESS_UNSERVED, text, repair, address=lost[0])
+        yield Finding(level, Cause.ADDRESS_UNSERVED, text, repair, address=unserved[0])
 
 
-def _shared_fault(sight: Sight) -> Iterator[Finding]:
+def _check_shared_fault(snapshot: Snapshot) -> Iterator[Finding]:
     """Nodes keep the public addresses although they cannot serve them well, because no node is better."""
-    holders = sorted({pnn for pnn in sight.addresses.values() if pnn is not None})
-    keepers = [pnn for pnn in holders if sight.flags(pnn) == NodeFlag.UNHEALTHY]
-    if holders and all(_NO_LINK in sight.said(pnn, TROUBLE) for pnn in holders):
+    holders = sorted({pnn for pnn in snapshot.addresses.values() if pnn is not None})
+    unhealthy = [pnn for pnn in holders if snapshot.flags(pnn) == NodeFlag.UNHEALTHY]
+    if holders and all(_NO_LINK in snapshot.said(pnn, TROUBLE) for pnn in holders):
         text = "no public address has a link; they stay where they are"
         yield Finding(Level.ERROR, Cause.NO_SERVICE, text, "check the switch of the public network")
-    elif keepers and all(node.flags for node in sight.nodes):
-        why = sight.reason(keepers[0], NodeFlag.UNHEALTHY)
+    elif unhealthy and all(node.flags for node in snapshot.nodes):
+        why = snapshot.reason(unhealthy[0], NodeFlag.UNHEALTHY)
         text = "no node is healthy, so the public addresses stay where they are" + (f": {why}" if why else "")
         repair = "repair what the nodes share; 'ctdbctl script status' shows more"
         yield Finding(Level.ERROR, Cause.NO_HEALTHY_NODE, text, _hint(why) or repair)
 
 
-def why_nowhere(sight: Sight, address: str) -> tuple[str, str]:
+def why_unserved(sight: Snapshot, address: str) -> tuple[str, str]:
     """What keeps each node from serving an address, and how to repair that."""
     #: By interface name and problem, the nodes concerned. So each problem is named once.
     interfaces: dict[tuple[str, str], list[int]] = {}
-    whys: list[str] = []
+    reasons: list[str] = []
     for pnn, known in sorted(sight.interfaces.get(address, {}).items()):
-        if hindrance := _hindrance(sight, pnn):
-            whys.append(f"node {pnn} is {hindrance}")
+        if state := _why_ineligible(sight, pnn):
+            reasons.append(f"node {pnn} is {state}")
         elif all(not each.link_state for each in known):
             for each in known:
-                interfaces.setdefault((each.name, _trouble_of(sight, pnn, each.name)), []).append(pnn)
-    whys = [f"interface {name} of {_named(pnns)} {what}" for (name, what), pnns in interfaces.items()] + whys
-    whys += [f"node {node.pnn} is {_hindrance(sight, node.pnn)}" for node in sight.nodes if _is_gone(node)]
-    if not whys:
+                interfaces.setdefault((each.name, _interface_problem(sight, pnn, each.name)), []).append(pnn)
+    reasons = [
+        f"interface {name} of {_format_nodes(pnns)} {what}" for (name, what), pnns in interfaces.items()
+    ] + reasons
+    reasons += [
+        f"node {node.pnn} is {_why_ineligible(sight, node.pnn)}"
+        for node in sight.nodes
+        if _is_disconnected(node)
+    ]
+    if not reasons:
         return "it is being moved, or the nodes that could take it refuse it", "see the log of the leader"
-    return "; ".join(whys), _repair(sight, whys[0])
+    return "; ".join(reasons), _repair(sight, reasons[0])
 
 
-def _trouble_of(sight: Sight, pnn: int, name: str) -> str:
+def _interface_problem(snapshot: Snapshot, pnn: int, name: str) -> str:
     """What is wrong with an interface: the node's own report if there is one, else that it has no link."""
     prefix = f"interface {name} "
-    said = (text for text in sight.said(pnn, TROUBLE) if text.startswith(prefix))
-    return next(said, f"{prefix}has no link").removeprefix(prefix)
+    reports = (text for text in snapshot.said(pnn, TROUBLE) if text.startswith(prefix))
+    return next(reports, f"{prefix}has no link").removeprefix(prefix)
 
 
-def _named(pnns: Sequence[int]) -> str:
+def _format_nodes(pnns: Sequence[int]) -> str:
     return f"node{'s' if len(pnns) > 1 else ''} {', '.join(map(str, pnns))}"
 
 
-def _is_gone(node: NodeEntry) -> bool:
+def _is_disconnected(node: NodeEntry) -> bool:
     return bool(node.flags & NodeFlag.DISCONNECTED)
 
 
-def _nodes(sight: Sight) -> Iterator[Finding]:
+def _check_node_flags(snapshot: Snapshot) -> Iterator[Finding]:
     """Nodes that are disconnected, banned, stopped, disabled or unhealthy."""
-    for node in sight.nodes:
-        for flag, (what, repair) in _OF_FLAGS.items():
+    for node in snapshot.nodes:
+        for flag, (what, repair) in _FLAG_TEXTS.items():
             if node.flags & flag:
                 # Many reasons begin with the flag's own text. Do not repeat it.
-                why = sight.reason(node.pnn, flag).removeprefix(f"{what.removeprefix('is ')}: ")
+                why = snapshot.reason(node.pnn, flag).removeprefix(f"{what.removeprefix('is ')}: ")
                 text = f"node {node.pnn} {what}" + (f": {why}" if why else "")
                 repair = _hint(why) or repair.format(pnn=node.pnn)
-                cause = Cause(f"node_{_WORDS.get(flag) or str(flag.name).lower()}")
+                cause = Cause(f"node_{_CAUSE_NAMES.get(flag) or str(flag.name).lower()}")
                 yield Finding(Level.WARNING, cause, text, repair, node=node.pnn)
                 # Lower flags in the table are consequences of this one.
                 break
 
 
-def _cut_links(sight: Sight) -> Iterator[Finding]:
+def _check_links(snapshot: Snapshot) -> Iterator[Finding]:
     """Two nodes do not reach each other, although a third one reaches both."""
-    addresses = {node.pnn: node.address.host for node in sight.nodes}
+    addresses = {node.pnn: node.address.host for node in snapshot.nodes}
     down = {
         (min(pnn, other), max(pnn, other))
-        for pnn, links in sight.links.items()
+        for pnn, links in snapshot.links.items()
         for other, is_up in links.items()
         if not is_up and other in addresses
     }
     for one, other in sorted(down):
-        if thirds := [pnn for pnn, links in sight.links.items() if links.get(one) and links.get(other)]:
-            text = (
-                f"the link between node {one} and node {other} is down, but node {min(thirds)} reaches both"
-            )
+        if common_peers := [
+            pnn for pnn, links in snapshot.links.items() if links.get(one) and links.get(other)
+        ]:
+            text = f"the link between node {one} and node {other} is down, but node {min(common_peers)} reaches both"
             between = f"{addresses[one]} and {addresses[other]}"
             repair = f"look for a firewall rule, a route or a switch that drops packets between {between}"
-            repair = _hint(_wrong_mtu(sight, one) or _wrong_mtu(sight, other)) or repair
+            repair = _hint(_wrong_mtu(snapshot, one) or _wrong_mtu(snapshot, other)) or repair
             yield Finding(Level.WARNING, Cause.TROUBLE, text, repair)
 
 
-def _suspended(sight: Sight) -> Iterator[Finding]:
+def _check_suspended(snapshot: Snapshot) -> Iterator[Finding]:
     """Nodes that are suspended while others serve."""
-    active = [node for node in sight.nodes if not node.flags & NodeFlag.INACTIVE]
-    still = [(node.pnn, why) for node in active for why in sight.said(node.pnn, SUSPENDED)]
-    if len(still) < len(active) and not sight.is_recovering:
-        for pnn, why in still:
+    active = [node for node in snapshot.nodes if not node.flags & NodeFlag.INACTIVE]
+    suspended = [(node.pnn, why) for node in active for why in snapshot.said(node.pnn, SUSPENDED)]
+    if len(suspended) < len(active) and not snapshot.is_recovering:
+        for pnn, why in suspended:
             text = f"node {pnn} is suspended: {why}"
-            yield Finding(Level.WARNING, Cause.NODE_SUSPENDED, text, _repair(sight, why), node=pnn)
+            yield Finding(Level.WARNING, Cause.NODE_SUSPENDED, text, _repair(snapshot, why), node=pnn)
 
 
-def _troubles(sight: Sight) -> Iterator[Finding]:
+def _check_node_warnings(snapshot: Snapshot) -> Iterator[Finding]:
     """Problems that nodes report although they serve. The same report of several nodes is one finding."""
     by_text: dict[str, list[int]] = {}
-    outage = "".join(each.text for each in _outage(sight))
-    for node in sight.nodes:
-        for text in sight.said(node.pnn, TROUBLE):
-            # `_outage` reports the wait for newer databases, and for fencing.
+    outage = "".join(each.text for each in _check_outage(snapshot))
+    for node in snapshot.nodes:
+        for text in snapshot.said(node.pnn, TROUBLE):
+            # `_check_outage` reports the wait for newer databases, and for fencing.
             if STALE not in text and not (re.match(_FENCING, text) and text in outage):
                 by_text.setdefault(text, []).append(node.pnn)
     for text, pnns in by_text.items():
-        node_ = pnns[0] if len(pnns) == 1 else None
-        yield Finding(Level.WARNING, Cause.TROUBLE, f"{_named(pnns)}: {text}", _hint(text), node=node_)
+        only_node = pnns[0] if len(pnns) == 1 else None
+        yield Finding(
+            Level.WARNING, Cause.TROUBLE, f"{_format_nodes(pnns)}: {text}", _hint(text), node=only_node
+        )
 
 
-def _databases(sight: Sight) -> Iterator[Finding]:
+def _check_databases(snapshot: Snapshot) -> Iterator[Finding]:
     """Persistent databases that cannot be used."""
-    for name, why in sight.damaged.items():
-        text = f"database '{name}' of node {sight.pnn} is damaged: {why}"
+    for name, why in snapshot.damaged.items():
+        text = f"database '{name}' of node {snapshot.pnn} is damaged: {why}"
         repair = "start a node that has a good copy, or restore a backup: 'ctdbctl db restore FILE'"
-        yield Finding(Level.WARNING, Cause.DATABASE_DAMAGED, text, repair, node=sight.pnn)
+        yield Finding(Level.WARNING, Cause.DATABASE_DAMAGED, text, repair, node=snapshot.pnn)
 
 
 #: Called in this order: causes come before their consequences.
-CAUSES: Final[tuple[Callable[[Sight], Iterable[Finding]], ...]] = (
-    _outage,
-    _shared_fault,
-    _addresses,
-    _suspended,
-    _nodes,
-    _cut_links,
-    _databases,
-    _troubles,
+CAUSES: Final[tuple[Callable[[Snapshot], Iterable[Finding]], ...]] = (
+    _check_outage,
+    _check_shared_fault,
+    _check_addresses,
+    _check_suspended,
+    _check_node_flags,
+    _check_links,
+    _check_databases,
+    _check_node_warnings,
 )
 
 #: Flags that have another name than their cause.
-_WORDS: Final = {NodeFlag.PERMANENTLY_DISABLED: "disabled"}
+_CAUSE_NAMES: Final = {NodeFlag.PERMANENTLY_DISABLED: "disabled"}
 
 #: By flag, most serious first: the node's state, and what to do if the reason gives no better hint.
-_OF_FLAGS: Final = {
+_FLAG_TEXTS: Final = {
     NodeFlag.DISCONNECTED: (
         "cannot be reached",
         "check that ctdbpyd runs there; 'ctdbctl config check' tests the network between the nodes",
@@ -440,23 +455,23 @@ def _hint(why: str) -> str:
     return next((repair for pattern, repair in _HINTS if re.search(pattern, why)), "")
 
 
-def _repair(sight: Sight, why: str) -> str:
-    gone = [node.pnn for node in sight.nodes if _is_gone(node)]
+def _repair(snapshot: Snapshot, why: str) -> str:
+    disconnected = [node.pnn for node in snapshot.nodes if _is_disconnected(node)]
     repair = _hint(why)
-    if gone and repair == _HINTS[0][1]:
-        return f"start ctdbpyd on {_named(gone)}, or repair the network"
+    if disconnected and repair == _HINTS[0][1]:
+        return f"start ctdbpyd on {_format_nodes(disconnected)}, or repair the network"
     return repair or "see 'ctdbctl why' and the log of the leader"
 
 
-def _hindrance(sight: Sight, pnn: int) -> str:
+def _why_ineligible(snapshot: Snapshot, pnn: int) -> str:
     """Why a node may serve no public address, as one word; "" if it may."""
-    flags = sight.flags(pnn)
-    for flag, words in _OF_FLAGS.items():
+    flags = snapshot.flags(pnn)
+    for flag, words in _FLAG_TEXTS.items():
         if flags & flag:
             return "not reachable" if flag is NodeFlag.DISCONNECTED else words[0].removeprefix("is ")
-    return "suspended" if sight.said(pnn, SUSPENDED) else ""
+    return "suspended" if snapshot.said(pnn, SUSPENDED) else ""
 
 
-def _count(number: int, what: str) -> str:
+def _format_count(number: int, what: str) -> str:
     plural = f"{what}es" if what.endswith("s") else f"{what}s"
     return f"{number} {what if number == 1 else plural}"

@@ -24,36 +24,36 @@ from ctdbpy.admin.qualify.actions import (
     nfs,
     races,
 )
-from ctdbpy.admin.qualify.actions.state import State
+from ctdbpy.admin.qualify.actions.state import AgentState
 
-DEEDS: Final[Mapping[str, Callable[..., object]]] = {
-    **files.DEEDS,
-    **contention.DEEDS,
-    **races.DEEDS,
-    **isolation.DEEDS,
-    **address_moves.DEEDS,
-    **leases_notify.DEEDS,
-    **network.DEEDS,
-    **nfs.DEEDS,
-    **facts.DEEDS,
+ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
+    **files.ACTIONS,
+    **contention.ACTIONS,
+    **races.ACTIONS,
+    **isolation.ACTIONS,
+    **address_moves.ACTIONS,
+    **leases_notify.ACTIONS,
+    **network.ACTIONS,
+    **nfs.ACTIONS,
+    **facts.ACTIONS,
 }
 _PR_SET_PDEATHSIG: Final = 1
 
 
-def serve(line: socket.socket) -> None:
+def serve(sock: socket.socket) -> None:
     """Execute requests until the worker closes the socket."""
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-    state = State()
-    with line.makefile("rb") as requests:
+    state = AgentState()
+    with sock.makefile("rb") as requests:
         for request in requests:
-            line.sendall(json.dumps(_carry_out(state, json.loads(request))).encode() + b"\n")
+            sock.sendall(json.dumps(_execute(state, json.loads(request))).encode() + b"\n")
 
 
-def _carry_out(state: State, request: Mapping[str, Any]) -> dict[str, object]:
-    deed = DEEDS.get(request["do"])
-    if deed is None:
+def _execute(state: AgentState, request: Mapping[str, Any]) -> dict[str, object]:
+    action = ACTIONS.get(request["do"])
+    if action is None:
         return {"id": request["id"], "error": f"this release cannot do '{request['do']}'", "errno": 0}
     try:
-        return {"id": request["id"], "result": deed(state, **request["with"])}
+        return {"id": request["id"], "result": action(state, **request["with"])}
     except OSError as error:
         return {"id": request["id"], "error": error.strerror or str(error), "errno": error.errno or 0}

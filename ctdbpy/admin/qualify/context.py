@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The definition of a test, the context in which it runs, and its results.
 
-A test is a function that uses a `Stage`. It returns `Found` if all is well, and raises `Failed` or
+A test is a function that uses a `RunContext`. It returns `Measurement` if all is well, and raises `CheckFailed` or
 `NotTested`. Other errors of agents count as failures: the file system hangs, or refuses what Samba needs.
 """
 
@@ -11,7 +11,14 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from ctdbpy.admin.qualify.pool import ANSWER_LIMIT_S, Clock, Crew, Hand, NodeLost, clock_of
+from ctdbpy.admin.qualify.pool import (
+    REPLY_TIMEOUT_S,
+    Agent,
+    ClockOffset,
+    NodeLost,
+    WorkerPool,
+    measure_offset,
+)
 from ctdbpy.errors import ClientError
 
 #: Settings for smb.conf, by name.
@@ -19,7 +26,7 @@ Advice = Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class Measurement:
     """The result of a test that has passed.
 
     text: the result in a few words. figures: by name with its unit. samples: times in milliseconds, by name,
@@ -33,15 +40,20 @@ class Found:
     advice: Advice = field(default_factory=dict)
 
 
-class Failed(ClientError):
+class CheckFailed(ClientError):
     """Something does not work. `repair` says what to change; otherwise `remedies` may know it."""
 
     def __init__(
-        self, text: str, *, repair: str = "", advice: Advice | None = None, found: Found | None = None
+        self,
+        text: str,
+        *,
+        repair: str = "",
+        advice: Advice | None = None,
+        measurement: Measurement | None = None,
     ) -> None:
         super().__init__(text)
         self.repair = repair
-        self.found = found or Found(advice=advice or {})
+        self.measurement = measurement or Measurement(advice=advice or {})
 
 
 class NotTested(ClientError):
@@ -63,17 +75,17 @@ class Pace:
 
     name: str
     seconds: float
-    hands: int
+    agents_per_node: int
     pause_s: float
     rounds: int
     files: int
-    patience_s: float = 4.0
+    timeout_s: float = 4.0
 
 
-QUICK: Final = Pace("quick", seconds=2.0, hands=2, pause_s=0.0, rounds=80, files=200)
-FULL: Final = Pace("full", seconds=20.0, hands=4, pause_s=0.0, rounds=1000, files=1000)
+QUICK: Final = Pace("quick", seconds=2.0, agents_per_node=2, pause_s=0.0, rounds=80, files=200)
+FULL: Final = Pace("full", seconds=20.0, agents_per_node=4, pause_s=0.0, rounds=1000, files=1000)
 #: For a cluster in production: each node does one thing at a time, and rests longer than it works.
-GENTLE: Final = Pace("gentle", seconds=2.0, hands=1, pause_s=0.01, rounds=40, files=50)
+GENTLE: Final = Pace("gentle", seconds=2.0, agents_per_node=1, pause_s=0.01, rounds=40, files=50)
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,56 +99,59 @@ class Test:
 
     name: str
     title: str
-    protects: str
-    run: Callable[[Stage], Found]
-    is_needed: bool = True
-    nodes: int = 2
+    risk: str
+    run: Callable[[RunContext], Measurement]
+    is_required: bool = True
+    nodes_min: int = 2
     loops: float = 0.0
-    rest_s: float = 0.3
+    fixed_s: float = 0.3
 
-    def seconds(self, pace: Pace) -> float:
+    def estimate_s(self, pace: Pace) -> float:
         """The estimated duration."""
-        return self.loops * pace.seconds + self.rest_s
+        return self.loops * pace.seconds + self.fixed_s
 
 
 @dataclass(slots=True)
-class Stage:
+class RunContext:
     """The nodes, the test's own directory on the file system, and the pace.
 
     facts: by pnn, what `actions.facts` has found. cut_off: the node that may be cut off from the network, and
     cut_off_s for how long. port: of the cluster, which firewalls let through. spare_address: an address with
-    its prefix length that no machine uses, or "". nfs_export: as in `run.Options`.
+    its prefix length that no machine uses, or "". nfs_export: as in `run.QualifyOptions`.
     """
 
-    crew: Crew
+    pool: WorkerPool
     directory: str
     pace: Pace
     facts: Mapping[int, Mapping[str, Any]] = field(default_factory=dict)
     cut_off: int | None = None
     cut_off_s: float = 60.0
     port: int = 4379
-    spare: str = ""
+    spare_address: str = ""
     nfs_export: str = ""
 
-    def hands(self, per_node: int = 1) -> list[Hand]:
+    def new_agents(self, per_node: int = 1) -> list[Agent]:
         """New agents on every node, beginning with one on each. Raises NodeLost."""
-        for node in self.crew.nodes:
-            if node.lost:
-                raise NodeLost(f"{node} is lost: {node.lost}", node.pnn)
-        return [self.crew.hand(node) for _ in range(per_node) for node in self.crew.alive()]
+        for node in self.pool.nodes:
+            if node.lost_reason:
+                raise NodeLost(f"{node} is lost: {node.lost_reason}", node.pnn)
+        return [self.pool.new_agent(node) for _ in range(per_node) for node in self.pool.alive()]
 
-    def make(self, hand: Hand, name: str, *, text: str = "", size: int = 0) -> str:
+    def create_file(self, agent: Agent, name: str, *, text: str = "", size: int = 0) -> str:
         """Create a file in the test's directory. Returns its path."""
         path = f"{self.directory}/{name}"
-        hand.ask("make", file=path, text=text, size=size)
+        agent.call("make", file=path, text=text, size=size)
         return path
 
-    def together(
-        self, hands: Sequence[Hand], do: str, *, within_s: float = ANSWER_LIMIT_S, **given: object
+    def call_all(
+        self, agents: Sequence[Agent], action: str, *, timeout_s: float = REPLY_TIMEOUT_S, **args: object
     ) -> list[Any]:
         """Run an action on all these agents concurrently. Returns their results in order."""
-        return self.crew.wait([hand.begin(do, **given) for hand in hands], within_s)
+        return self.pool.wait([agent.submit(action, **args) for agent in agents], timeout_s)
 
-    def clocks(self, hands: Sequence[Hand]) -> dict[int, Clock]:
+    def clocks(self, agents: Sequence[Agent]) -> dict[int, ClockOffset]:
         """The clocks of the nodes of these agents, by pnn."""
-        return {hand.node.pnn: clock_of(hand) for hand in {each.node.pnn: each for each in hands}.values()}
+        return {
+            agent.node.pnn: measure_offset(agent)
+            for agent in {each.node.pnn: each for each in agents}.values()
+        }

@@ -12,7 +12,7 @@ from typing import Final
 
 from ctdbpy.admin.commands.cluster import ClusterStatus, Qualification
 from ctdbpy.admin.qualify import saved_reports
-from ctdbpy.admin.qualify.report import Report, Verdict
+from ctdbpy.admin.qualify.report import QualifyVerdict, Report
 from ctdbpy.admin.qualify.versions import mount_facts, versions
 
 #: These files change whenever a package is installed.
@@ -22,14 +22,14 @@ _PACKAGE_LISTS: Final = (
     "/usr/lib/sysimage/rpm/rpmdb.sqlite",
 )
 #: Fields of a node's profile, and their names in reports.
-_TOLD: Final = {"kernel": "kernel", "version": "ctdbpy release"}
+_PROFILE_FIELDS: Final = {"kernel": "kernel", "version": "ctdbpy release"}
 
 #: By pnn, the profile that each node reports. It may be empty.
 Profiles = Mapping[int, Mapping[str, str]]
 
 
 @dataclass(frozen=True, slots=True)
-class LastPass:
+class LastQualification:
     """The last complete run, and what has changed since."""
 
     report: Report
@@ -39,7 +39,7 @@ class LastPass:
     def text(self) -> str:
         """A summary in one sentence."""
         when = datetime.fromtimestamp(self.report.tested_at).strftime("%Y-%m-%d %H:%M")
-        if self.report.verdict is not Verdict.QUALIFIED:
+        if self.report.verdict is not QualifyVerdict.QUALIFIED:
             why = "'ctdbctl qualify --last' says why"
             return f"{self.report.path} is {self.report.verdict} (tested on {when}): {why}"
         changes = f"; since then: {'; '.join(self.changes)}. Test again" if self.changes else ""
@@ -48,21 +48,23 @@ class LastPass:
 
 def with_qualification(status: ClusterStatus) -> ClusterStatus:
     """Add the last run to a status of this node, and a note about it."""
-    found = last_pass(status.this_node, {node.node: node.profile or {} for node in status.nodes})
-    return status if found is None else with_pass(status, found)
+    last = last_qualification(status.this_node, {node.node: node.profile or {} for node in status.nodes})
+    return status if last is None else add_qualification(status, last)
 
 
-def with_pass(status: ClusterStatus, found: LastPass) -> ClusterStatus:
+def add_qualification(status: ClusterStatus, last: LastQualification) -> ClusterStatus:
     """Add this run to a status."""
-    tested_at = datetime.fromtimestamp(found.report.tested_at, UTC).isoformat(timespec="seconds")
-    told = Qualification(found.report.path, found.report.verdict.value, tested_at, found.changes, found.text)
-    return replace(status, qualification=told, notes=(*status.notes, found.text))
+    tested_at = datetime.fromtimestamp(last.report.tested_at, UTC).isoformat(timespec="seconds")
+    qualification = Qualification(
+        last.report.path, last.report.verdict.value, tested_at, last.changes, last.text
+    )
+    return replace(status, qualification=qualification, notes=(*status.notes, last.text))
 
 
-def last_pass(pnn: int, nodes: Profiles) -> LastPass | None:
+def last_qualification(pnn: int, nodes: Profiles) -> LastQualification | None:
     """What this node, `pnn`, knows about the last run. None if there was none."""
     report = next((each for each in saved_reports.reports() if each.is_whole), None)
-    return None if report is None else LastPass(report, tuple(_changes(report, pnn, nodes)))
+    return None if report is None else LastQualification(report, tuple(_changes(report, pnn, nodes)))
 
 
 def _changes(report: Report, pnn: int, nodes: Profiles) -> Iterator[str]:
@@ -75,9 +77,9 @@ def _changes(report: Report, pnn: int, nodes: Profiles) -> Iterator[str]:
         before |= {f"mount {name}": value for name, value in tested[pnn].mount.items()}
         now |= {f"mount {name}": value for name, value in mount_facts(report.path).items()}
         yield from _differences(before, now)
-    for other, told in sorted(nodes.items()):
+    for other, profile in sorted(nodes.items()):
         if other != pnn and other in tested:
-            known = {name: told[field] for field, name in _TOLD.items() if told.get(field)}
+            known = {name: profile[field] for field, name in _PROFILE_FIELDS.items() if profile.get(field)}
             yield from (f"node {other}: {each}" for each in _differences(tested[other].versions, known))
 
 

@@ -9,15 +9,15 @@ from html import escape
 from math import log10
 from typing import Final
 
-from ctdbpy.admin.qualify.report import Distribution, Outcome, Report, Result, Verdict
+from ctdbpy.admin.qualify.report import CheckOutcome, CheckResult, Distribution, QualifyVerdict, Report
 
 _COLOURS: Final = {
-    Outcome.PASSED: "good",
-    Outcome.FAILED: "bad",
-    Outcome.LIMITED: "limited",
-    Outcome.NOT_TESTED: "limited",
-    Verdict.QUALIFIED: "good",
-    Verdict.NOT_QUALIFIED: "bad",
+    CheckOutcome.PASSED: "good",
+    CheckOutcome.FAILED: "bad",
+    CheckOutcome.LIMITED: "limited",
+    CheckOutcome.NOT_TESTED: "limited",
+    QualifyVerdict.QUALIFIED: "good",
+    QualifyVerdict.NOT_QUALIFIED: "bad",
 }
 _STYLE: Final = """
 body { font: 15px/1.5 sans-serif; margin: 2em auto; max-width: 68em; padding: 0 1em; color: #1b1b1b }
@@ -30,14 +30,14 @@ figcaption { font-size: .9em } svg text { font-size: 11px }
 pre { background: #f4f4f4; padding: .8em } td.name { white-space: nowrap }
 """
 _WIDTH, _HEIGHT = 420, 150
-_FOOT: Final = 22
+_AXIS_HEIGHT: Final = 22
 #: Times from a microsecond to 100 seconds, as powers of ten of a millisecond.
 _FIRST_POWER, _LAST_POWER = -3, 5
 #: Of the darkest cell in a matrix.
-_SHADE: Final = 0.45
+_OPACITY_MAX: Final = 0.45
 
 
-def page_of(report: Report) -> str:
+def render_html(report: Report) -> str:
     """The page as HTML. It needs no other file and no script."""
     tested_at = datetime.fromtimestamp(report.tested_at, UTC).strftime("%Y-%m-%d %H:%M UTC")
     title = f"{report.path}: {report.verdict}"
@@ -51,11 +51,7 @@ def page_of(report: Report) -> str:
         "<h2>Nodes</h2>",
         _nodes(report),
         "<h2>Latencies</h2>",
-        *(
-            _distribution(name, each)
-            for result in report.results
-            for name, each in result.distributions.items()
-        ),
+        *(_histogram(name, each) for result in report.results for name, each in result.distributions.items()),
         "<h2>Pairs of nodes</h2>",
         *(_matrix(name, pairs) for result in report.results for name, pairs in result.pairs.items()),
         "</body></html>\n",
@@ -65,7 +61,7 @@ def page_of(report: Report) -> str:
 
 def _nodes(report: Report) -> str:
     """Versions and mounts at the time of the test: a column for each node."""
-    things = [
+    columns = [
         {
             "address": node.address,
             **node.versions,
@@ -74,13 +70,13 @@ def _nodes(report: Report) -> str:
         for node in report.nodes
     ]
     rows = [
-        (name, *(each.get(name, "") for each in things))
-        for name in dict.fromkeys(name for each in things for name in each)
+        (name, *(each.get(name, "") for each in columns))
+        for name in dict.fromkeys(name for each in columns for name in each)
     ]
     return _table(("", *(f"Node {node.pnn} {node.name}" for node in report.nodes)), rows)
 
 
-def _results(results: Sequence[Result]) -> str:
+def _results(results: Sequence[CheckResult]) -> str:
     lines = ["<tr><th>Test</th><th>Result</th><th>Found</th></tr>"]
     for each in results:
         repair = f"<br><b>Repair:</b> {escape(each.repair)}" if each.repair else ""
@@ -106,36 +102,36 @@ def _table(titles: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
 # -- charts -------------------------------------------------------------------------------------------
 
 
-def _place(time_ms: float) -> float:
+def _x_position(time_ms: float) -> float:
     """The position of a time on the logarithmic x axis."""
     power = log10(max(time_ms, 10.0**_FIRST_POWER))
     return (power - _FIRST_POWER) / (_LAST_POWER - _FIRST_POWER) * _WIDTH
 
 
-def _distribution(name: str, times: Distribution) -> str:
+def _histogram(name: str, times: Distribution) -> str:
     highest = max(count for _edge, count in times.bars)
-    width = _place(10) - _place(10**0.9)
+    width = _x_position(10) - _x_position(10**0.9)
     bars = [
-        f'<rect x="{_place(edge):.1f}" y="{_HEIGHT - _FOOT - size:.1f}" width="{width - 1:.1f}" '
+        f'<rect x="{_x_position(edge):.1f}" y="{_HEIGHT - _AXIS_HEIGHT - size:.1f}" width="{width - 1:.1f}" '
         f'height="{size:.1f}"/>'
         for edge, count in times.edges_ms()
-        for size in [max(1.0, count / highest * (_HEIGHT - _FOOT - 10))]
+        for size in [max(1.0, count / highest * (_HEIGHT - _AXIS_HEIGHT - 10))]
     ]
-    marks = [
-        f'<line x1="{at:.1f}" x2="{at:.1f}" y1="0" y2="{_HEIGHT - _FOOT}" stroke="#ddd"/>'
-        f'<text x="{at + 2:.1f}" y="{_HEIGHT - 8}">{_unit(10.0**power)}</text>'
+    ticks = [
+        f'<line x1="{at:.1f}" x2="{at:.1f}" y1="0" y2="{_HEIGHT - _AXIS_HEIGHT}" stroke="#ddd"/>'
+        f'<text x="{at + 2:.1f}" y="{_HEIGHT - 8}">{_format_time(10.0**power)}</text>'
         for power in range(_FIRST_POWER, _LAST_POWER)
-        for at in [_place(10.0**power)]
+        for at in [_x_position(10.0**power)]
     ]
     return (
         f'<figure><svg width="{_WIDTH}" height="{_HEIGHT}" role="img" aria-label="{escape(name)}">'
-        f'{"".join(marks)}<g fill="#3465a4">{"".join(bars)}</g></svg>'
+        f'{"".join(ticks)}<g fill="#3465a4">{"".join(bars)}</g></svg>'
         f"<figcaption>{escape(name)}: {times.count} times, median {times.median_ms:g} ms, 99 % within "
         f"{times.p99_ms:g} ms, longest {times.max_ms:g} ms</figcaption></figure>"
     )
 
 
-def _unit(time_ms: float) -> str:
+def _format_time(time_ms: float) -> str:
     if time_ms >= 1000:
         return f"{time_ms / 1000:g} s"
     return f"{time_ms:g} ms" if time_ms >= 1 else f"{time_ms * 1000:g} µs"
@@ -143,17 +139,17 @@ def _unit(time_ms: float) -> str:
 
 def _matrix(name: str, pairs: Mapping[str, float]) -> str:
     """A table with the sender at the left and the receiver above. High figures are darker."""
-    ends = sorted({int(end) for pair in pairs for end in pair.split("-")})
+    pnns = sorted({int(end) for pair in pairs for end in pair.split("-")})
     highest = max(pairs.values(), default=0.0) or 1.0
-    rows = ["<tr><th>from \\ to</th>" + "".join(f"<th>{pnn}</th>" for pnn in ends) + "</tr>"]
-    for sender in ends:
+    rows = ["<tr><th>from \\ to</th>" + "".join(f"<th>{pnn}</th>" for pnn in pnns) + "</tr>"]
+    for sender in pnns:
         cells = []
-        for receiver in ends:
+        for receiver in pnns:
             value = pairs.get(f"{sender}-{receiver}")
             if value is None:
                 cells.append("<td></td>")
                 continue
-            shade = f"rgba(52, 101, 164, {_SHADE * value / highest:.2f})"
+            shade = f"rgba(52, 101, 164, {_OPACITY_MAX * value / highest:.2f})"
             cells.append(f'<td style="background: {shade}">{value:g}</td>')
         rows.append(f"<tr><th>{sender}</th>{''.join(cells)}</tr>")
     table = f'<table class="matrix">{"".join(rows)}</table>'

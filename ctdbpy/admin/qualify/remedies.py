@@ -25,7 +25,7 @@ _OCFS2_LOCKS: Final = (
 )
 
 #: Kind of file system ("" for any), start of a test's name, and the advice. The first match counts.
-_ROWS: Final[tuple[tuple[str, str, str], ...]] = (
+_REMEDIES: Final[tuple[tuple[str, str, str], ...]] = (
     ("ceph", "locks.silent", _CEPH_LOST),
     ("fuse.ceph-fuse", "locks.silent", _CEPH_LOST),
     ("fuse.ceph-fuse", "data.append", "append to each file on one node only, or test the kernel's client"),
@@ -42,7 +42,7 @@ _ROWS: Final[tuple[tuple[str, str, str], ...]] = (
 )
 
 
-def kind_of(mount: Mapping[str, str]) -> str:
+def file_system_type(mount: Mapping[str, str]) -> str:
     """The kind of a file system. MooseFS calls itself just `fuse`, and names itself in the source."""
     kind = mount.get("kind", "")
     return "fuse.mfs" if kind == "fuse" and mount.get("source", "").startswith("mfs#") else kind
@@ -51,4 +51,4 @@ def kind_of(mount: Mapping[str, str]) -> str:
 def remedy(kinds: Iterable[str], test: str) -> str:
     """The advice for a test that has failed on file systems of these kinds, "" if none is known."""
     known = {*kinds, ""}
-    return next((text for kind, part, text in _ROWS if kind in known and test.startswith(part)), "")
+    return next((text for kind, prefix, text in _REMEDIES if kind in known and test.startswith(prefix)), "")

@@ -10,10 +10,10 @@ from enum import StrEnum
 from typing import Any, Final, Self
 
 #: Histograms have a logarithmic scale.
-_BARS: Final = 10
+_BUCKETS_PER_DECADE: Final = 10
 
 
-class Outcome(StrEnum):
+class CheckOutcome(StrEnum):
     """The result of a test. LIMITED: Samba can do without it, or a setting in smb.conf makes up for it."""
 
     PASSED = "passed"
@@ -22,7 +22,7 @@ class Outcome(StrEnum):
     NOT_TESTED = "not tested"
 
 
-class Verdict(StrEnum):
+class QualifyVerdict(StrEnum):
     """NOT_TESTED: nothing has failed, but something that a cluster needs was not tested."""
 
     QUALIFIED = "qualified"
@@ -46,31 +46,31 @@ class Distribution:
         ordered = sorted(times_ms)
         bars: dict[int, int] = {}
         for each in ordered:
-            bar = math.floor(math.log10(max(each, 1e-4)) * _BARS)
+            bar = math.floor(math.log10(max(each, 1e-4)) * _BUCKETS_PER_DECADE)
             bars[bar] = bars.get(bar, 0) + 1
         last = len(ordered) - 1
         median, p99 = ordered[last // 2], ordered[math.ceil(last * 0.99)]
         return cls(
-            len(ordered), _short(median), _short(p99), _short(ordered[-1]), tuple(sorted(bars.items()))
+            len(ordered), _round(median), _round(p99), _round(ordered[-1]), tuple(sorted(bars.items()))
         )
 
     def edges_ms(self) -> Iterator[tuple[float, int]]:
         """Each bar as its lower edge in milliseconds, and how many are in it."""
         for bar, count in self.bars:
-            yield 10 ** (bar / _BARS), count
+            yield 10 ** (bar / _BUCKETS_PER_DECADE), count
 
 
-def _short(number: float) -> float:
+def _round(number: float) -> float:
     return float(f"{number:.3g}")
 
 
 @dataclass(frozen=True, slots=True)
-class Result:
+class CheckResult:
     """What one test has found. `counts`: whether the verdict depends on it."""
 
     name: str
     title: str
-    outcome: Outcome
+    outcome: CheckOutcome
     text: str = ""
     repair: str = ""
     counts: bool = True
@@ -82,7 +82,7 @@ class Result:
 
 
 @dataclass(frozen=True, slots=True)
-class Machine:
+class NodeInfo:
     """A node as it was when it was tested."""
 
     pnn: int
@@ -101,15 +101,19 @@ class Report:
     seconds: float
     pace: str
     is_whole: bool
-    nodes: tuple[Machine, ...]
-    results: tuple[Result, ...]
+    nodes: tuple[NodeInfo, ...]
+    results: tuple[CheckResult, ...]
 
     @property
-    def verdict(self) -> Verdict:
+    def verdict(self) -> QualifyVerdict:
         outcomes = {each.outcome for each in self.results if each.counts}
-        if Outcome.FAILED in outcomes:
-            return Verdict.NOT_QUALIFIED
-        return Verdict.NOT_TESTED if Outcome.NOT_TESTED in outcomes or not self.results else Verdict.QUALIFIED
+        if CheckOutcome.FAILED in outcomes:
+            return QualifyVerdict.NOT_QUALIFIED
+        return (
+            QualifyVerdict.NOT_TESTED
+            if CheckOutcome.NOT_TESTED in outcomes or not self.results
+            else QualifyVerdict.QUALIFIED
+        )
 
     @property
     def advice(self) -> dict[str, str]:
@@ -120,7 +124,7 @@ class Report:
             found[name] = " ".join(dict.fromkeys(words)) if name == "vfs objects" else value
         return found
 
-    def of(self, outcome: Outcome) -> list[Result]:
+    def with_outcome(self, outcome: CheckOutcome) -> list[CheckResult]:
         """The results with this outcome."""
         return [each for each in self.results if each.outcome is outcome]
 
@@ -133,22 +137,22 @@ class Report:
         """Read a report of this release or another one. Raises KeyError, TypeError or ValueError."""
         return cls(
             **{name: data[name] for name in ("path", "tested_at", "seconds", "pace", "is_whole")},
-            nodes=tuple(Machine(**_known(Machine, each)) for each in data["nodes"]),
-            results=tuple(_result(each) for each in data["results"]),
+            nodes=tuple(NodeInfo(**_known_fields(NodeInfo, each)) for each in data["nodes"]),
+            results=tuple(_parse_result(each) for each in data["results"]),
         )
 
 
-def _result(data: Mapping[str, Any]) -> Result:
-    fields = _known(Result, data)
-    fields["outcome"] = Outcome(fields["outcome"])
+def _parse_result(data: Mapping[str, Any]) -> CheckResult:
+    fields = _known_fields(CheckResult, data)
+    fields["outcome"] = CheckOutcome(fields["outcome"])
     fields["distributions"] = {
-        name: Distribution(**{**_known(Distribution, each), "bars": tuple(map(tuple, each["bars"]))})
+        name: Distribution(**{**_known_fields(Distribution, each), "bars": tuple(map(tuple, each["bars"]))})
         for name, each in fields.get("distributions", {}).items()
     }
-    return Result(**fields)
+    return CheckResult(**fields)
 
 
-def _known(kind: type[Any], data: Mapping[str, Any]) -> dict[str, Any]:
+def _known_fields(kind: type[Any], data: Mapping[str, Any]) -> dict[str, Any]:
     """Leave out fields that a later release has added."""
     return {name: data[name] for name in kind.__dataclass_fields__ if name in data}
 
@@ -156,11 +160,11 @@ def _known(kind: type[Any], data: Mapping[str, Any]) -> dict[str, Any]:
 # -- comparing ----------------------------------------------------------------------------------------
 
 #: A figure that differs by less than this fraction has not changed.
-_SAME_SHARE: Final = 0.25
+_RELATIVE_TOLERANCE: Final = 0.25
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class ReportDifference:
     """Something that differs between two runs. `subject` is a test, or a node and what differs there."""
 
     subject: str
@@ -168,16 +172,16 @@ class Change:
     after: str
 
 
-def compare(before: Report, after: Report) -> list[Change]:
+def compare(before: Report, after: Report) -> list[ReportDifference]:
     """What has changed: versions and mounts, results, and figures that differ clearly."""
     return [
-        *_differences(_things(before), _things(after)),
+        *_differences(_node_facts(before), _node_facts(after)),
         *_differences(_outcomes(before), _outcomes(after)),
-        *_other_figures(before, after),
+        *_changed_figures(before, after),
     ]
 
 
-def _things(report: Report) -> dict[str, str]:
+def _node_facts(report: Report) -> dict[str, str]:
     found: dict[str, str] = {}
     for node in report.nodes:
         found |= {f"node {node.pnn}: {name}": version for name, version in node.versions.items()}
@@ -189,21 +193,21 @@ def _outcomes(report: Report) -> dict[str, str]:
     return {each.name: each.outcome.value for each in report.results}
 
 
-def _differences(before: Mapping[str, str], after: Mapping[str, str]) -> Iterator[Change]:
+def _differences(before: Mapping[str, str], after: Mapping[str, str]) -> Iterator[ReportDifference]:
     for name in dict.fromkeys([*before, *after]):
         if before.get(name) != after.get(name):
-            yield Change(name, before.get(name, "none"), after.get(name, "none"))
+            yield ReportDifference(name, before.get(name, "none"), after.get(name, "none"))
 
 
-def _other_figures(before: Report, after: Report) -> Iterator[Change]:
+def _changed_figures(before: Report, after: Report) -> Iterator[ReportDifference]:
     old = dict(_figures(before.results))
     for name, value in _figures(after.results):
         known = old.get(name)
-        if known is not None and abs(value - known) > _SAME_SHARE * max(abs(value), abs(known)):
-            yield Change(name, f"{known:g}", f"{value:g}")
+        if known is not None and abs(value - known) > _RELATIVE_TOLERANCE * max(abs(value), abs(known)):
+            yield ReportDifference(name, f"{known:g}", f"{value:g}")
 
 
-def _figures(results: Iterable[Result]) -> Iterator[tuple[str, float]]:
+def _figures(results: Iterable[CheckResult]) -> Iterator[tuple[str, float]]:
     for each in results:
         yield from ((f"{each.name}: {name}", value) for name, value in each.figures.items())
         for name, times in each.distributions.items():

@@ -14,10 +14,20 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from ctdbpy.admin.qualify import table
-from ctdbpy.admin.qualify.context import FULL, GENTLE, QUICK, Failed, Found, NotTested, Pace, Stage, Test
-from ctdbpy.admin.qualify.pool import Crew, Hung, Node, NodeLost, Refused
-from ctdbpy.admin.qualify.remedies import kind_of, remedy
-from ctdbpy.admin.qualify.report import Distribution, Machine, Outcome, Report, Result
+from ctdbpy.admin.qualify.context import (
+    FULL,
+    GENTLE,
+    QUICK,
+    CheckFailed,
+    Measurement,
+    NotTested,
+    Pace,
+    RunContext,
+    Test,
+)
+from ctdbpy.admin.qualify.pool import ActionFailed, ActionTimeout, NodeLost, WorkerNode, WorkerPool
+from ctdbpy.admin.qualify.remedies import file_system_type, remedy
+from ctdbpy.admin.qualify.report import CheckOutcome, CheckResult, Distribution, NodeInfo, Report
 from ctdbpy.admin.qualify.saved_reports import file_name
 from ctdbpy.errors import ClientError
 
@@ -26,12 +36,12 @@ PACES: Final[Mapping[str, Pace]] = {each.name: each for each in (QUICK, FULL, GE
 PREFIX: Final = ".ctdbpy-qualify-"
 _LEFTOVER: Final = re.compile(re.escape(PREFIX) + r"(\d+)-[0-9a-f]+")
 #: No run takes this long.
-_OLD_S: Final = 7200
-_FULL: Final = (errno.ENOSPC, errno.EDQUOT)
+_LEFTOVER_AGE_S: Final = 7200
+_DISK_FULL_ERRNOS: Final = (errno.ENOSPC, errno.EDQUOT)
 
 
 @dataclass(frozen=True, slots=True)
-class Options:
+class QualifyOptions:
     """What the user asks for.
 
     only: names of tests, or their first parts; empty for all. cut_off: the node that may be cut off from the
@@ -44,7 +54,7 @@ class Options:
     only: tuple[str, ...] = ()
     cut_off: int | None = None
     cut_off_s: float = 60.0
-    spare: str = ""
+    spare_address: str = ""
     names: Mapping[int, str] = field(default_factory=dict)
     nfs_export: str = ""
 
@@ -53,166 +63,176 @@ class Options:
 Progress = Callable[[str, int, int, float], None]
 
 
-def run(crew: Crew, options: Options, missing: Mapping[int, str], on_progress: Progress) -> Report:
+def run(
+    pool: WorkerPool, options: QualifyOptions, missing: Mapping[int, str], on_progress: Progress
+) -> Report:
     """Run the tests on a started pool. After Ctrl-C there is a report of what was done.
 
     missing: by pnn, why a node does not take part. Raises ClientError if nothing can be tested.
     """
-    if not crew.nodes:
+    if not pool.nodes:
         raise ClientError("cannot test: " + "; ".join(f"node {pnn}: {why}" for pnn, why in missing.items()))
-    begun_s, tested_at = time.monotonic(), time.time()
+    started_s, tested_at = time.monotonic(), time.time()
     tests = table.select(options.only)
     directory = f"{options.path.rstrip('/')}/{PREFIX}{int(tested_at)}-{secrets.token_hex(4)}"
     results = [
-        Result("nodes", "all nodes take part", Outcome.NOT_TESTED, f"node {pnn} does not: {why}")
+        CheckResult("nodes", "all nodes take part", CheckOutcome.NOT_TESTED, f"node {pnn} does not: {why}")
         for pnn, why in missing.items()
     ]
     facts: dict[int, Mapping[str, Any]] = {}
     try:
-        facts |= _prepare(crew, options.path, directory)
-        _run_all(_stage(crew, options, directory, facts), tests, results, on_progress)
+        facts |= _prepare(pool, options.path, directory)
+        _run_all(_make_context(pool, options, directory, facts), tests, results, on_progress)
     except KeyboardInterrupt:
         ended = len(results) - len(missing)
         results += [_untested(test, "the run was interrupted") for test in tests[ended:]]
     finally:
-        crew.dismiss()
-        crew.remove(directory)
-    machines = [_machine(node, options, facts.get(node.pnn, {})) for node in crew.nodes]
-    took_s = round(time.monotonic() - begun_s, 1)
+        pool.kill_agents()
+        pool.remove(directory)
+    machines = [_node_info(node, options, facts.get(node.pnn, {})) for node in pool.nodes]
+    duration_s = round(time.monotonic() - started_s, 1)
     is_whole = not options.only
     report = Report(
-        options.path, tested_at, took_s, options.pace.name, is_whole, tuple(machines), tuple(results)
+        options.path, tested_at, duration_s, options.pace.name, is_whole, tuple(machines), tuple(results)
     )
-    _keep(crew, report)
+    _save_report(pool, report)
     return report
 
 
-def _stage(crew: Crew, options: Options, directory: str, facts: Mapping[int, Mapping[str, Any]]) -> Stage:
-    return Stage(
-        crew,
+def _make_context(
+    pool: WorkerPool, options: QualifyOptions, directory: str, facts: Mapping[int, Mapping[str, Any]]
+) -> RunContext:
+    return RunContext(
+        pool,
         directory,
         options.pace,
         facts,
         cut_off=options.cut_off,
         cut_off_s=options.cut_off_s,
-        port=facts[crew.nodes[0].pnn]["port"],
-        spare=options.spare,
+        port=facts[pool.nodes[0].pnn]["port"],
+        spare_address=options.spare_address,
         nfs_export=options.nfs_export,
     )
 
 
-def _machine(node: Node, options: Options, facts: Mapping[str, Any]) -> Machine:
+def _node_info(node: WorkerNode, options: QualifyOptions, facts: Mapping[str, Any]) -> NodeInfo:
     name = options.names.get(node.pnn, "")
-    return Machine(node.pnn, name, node.address, facts.get("versions", {}), facts.get("mount", {}))
+    return NodeInfo(node.pnn, name, node.address, facts.get("versions", {}), facts.get("mount", {}))
 
 
-def _keep(crew: Crew, report: Report) -> None:
+def _save_report(pool: WorkerPool, report: Report) -> None:
     """Have each node store the report. A node whose disk is full is skipped."""
     text = json.dumps(report.as_data())
-    hands = [crew.hand(node) for node in crew.alive()]
+    agents = [pool.new_agent(node) for node in pool.alive()]
     with suppress(ClientError):
-        crew.wait([each.begin("keep_report", text=text, name=file_name(report)) for each in hands], 20)
+        pool.wait([each.submit("keep_report", text=text, name=file_name(report)) for each in agents], 20)
 
 
-def _prepare(crew: Crew, path: str, directory: str) -> dict[int, Mapping[str, Any]]:
+def _prepare(pool: WorkerPool, path: str, directory: str) -> dict[int, Mapping[str, Any]]:
     """Make the run's directory, remove what aborted runs have left, and ask all nodes for their facts."""
-    first = crew.hand(crew.nodes[0])
+    first = pool.new_agent(pool.nodes[0])
     try:
-        names = first.ask("names", path=path)
-        crew.note_leftover(directory)
-        first.ask("make_directory", path=directory)
-    except Refused as error:
+        names = first.call("names", path=path)
+        pool.register_cleanup(directory)
+        first.call("make_directory", path=directory)
+    except ActionFailed as error:
         raise ClientError(f"cannot test '{path}': {error}") from None
     for name in names:
         found = _LEFTOVER.fullmatch(name)
-        if found and int(found[1]) < time.time() - _OLD_S:
-            with suppress(Refused):
-                first.ask("remove", path=f"{path}/{name}", within_s=60)
-    hands = [crew.hand(node) for node in crew.nodes]
-    asked = [hand.begin("facts", path=path) for hand in hands]
-    return {hand.node.pnn: found for hand, found in zip(hands, crew.wait(asked, 30), strict=True)}
+        if found and int(found[1]) < time.time() - _LEFTOVER_AGE_S:
+            with suppress(ActionFailed):
+                first.call("remove", path=f"{path}/{name}", timeout_s=60)
+    agents = [pool.new_agent(node) for node in pool.nodes]
+    calls = [agent.submit("facts", path=path) for agent in agents]
+    return {agent.node.pnn: found for agent, found in zip(agents, pool.wait(calls, 30), strict=True)}
 
 
-def _run_all(stage: Stage, tests: Sequence[Test], results: list[Result], on_progress: Progress) -> None:
-    top = stage.directory
-    planned = [test.seconds(stage.pace) for test in tests]
-    begun_s = time.monotonic()
-    stop = ""
+def _run_all(
+    context: RunContext, tests: Sequence[Test], results: list[CheckResult], on_progress: Progress
+) -> None:
+    run_directory = context.directory
+    planned = [test.estimate_s(context.pace) for test in tests]
+    started_s = time.monotonic()
+    stop_reason = ""
     for number, test in enumerate(tests):
-        if stop and (stop != _APART or test.name.partition(".")[0] not in table.APART):
-            results.append(_untested(test, stop))
+        if stop_reason and (
+            stop_reason != _NOT_SHARED or test.name.partition(".")[0] not in table.INDEPENDENT_GROUPS
+        ):
+            results.append(_untested(test, stop_reason))
             continue
         # Scale the estimate by the speed so far: some file systems are slower.
         done_s = sum(planned[:number])
-        speed = max(0.5, (time.monotonic() - begun_s) / done_s) if done_s > 2 else 1.0
-        on_progress(test.title, number, len(tests), speed * sum(planned[number:]))
-        stage.directory = f"{top}/{test.name}"
-        result = _run_one(stage, test)
+        slowdown = max(0.5, (time.monotonic() - started_s) / done_s) if done_s > 2 else 1.0
+        on_progress(test.title, number, len(tests), slowdown * sum(planned[number:]))
+        context.directory = f"{run_directory}/{test.name}"
+        result = _run_one(context, test)
         results.append(result)
-        if hanging := stage.crew.dismiss():
-            stop = f"a process on {', '.join(hanging)} hangs in the file system since '{test.title}'"
-        elif lost := [node for node in stage.crew.nodes if node.lost]:
-            stop = f"{lost[0]} was lost during '{test.title}': {lost[0].lost}"
-        elif test.name == table.FIRST and result.outcome is Outcome.FAILED:
-            stop = _APART
+        if hanging := context.pool.kill_agents():
+            stop_reason = f"a process on {', '.join(hanging)} hangs in the file system since '{test.title}'"
+        elif lost := [node for node in context.pool.nodes if node.lost_reason]:
+            stop_reason = f"{lost[0]} was lost during '{test.title}': {lost[0].lost_reason}"
+        elif test.name == table.PREREQUISITE and result.outcome is CheckOutcome.FAILED:
+            stop_reason = _NOT_SHARED
 
 
-_APART: Final = "the nodes see different file systems"
+_NOT_SHARED: Final = "the nodes see different file systems"
 
 
 @dataclass(frozen=True, slots=True)
-class _Ending:
+class _Attempt:
     """How a test has ended."""
 
-    outcome: Outcome
+    outcome: CheckOutcome
     text: str
-    found: Found = field(default_factory=Found)
+    measurement: Measurement = field(default_factory=Measurement)
     repair: str = ""
     counts: bool = True
 
 
-def _run_one(stage: Stage, test: Test) -> Result:
-    begun_s = time.monotonic()
-    ending = _attempt(stage, test)
-    outcome, repair, found = ending.outcome, ending.repair, ending.found
-    if outcome is Outcome.FAILED:
-        outcome = Outcome.FAILED if test.is_needed else Outcome.LIMITED
-        kinds = {kind_of(facts.get("mount", {})) for facts in stage.facts.values()}
+def _run_one(context: RunContext, test: Test) -> CheckResult:
+    started_s = time.monotonic()
+    attempt = _attempt(context, test)
+    outcome, repair, measurement = attempt.outcome, attempt.repair, attempt.measurement
+    if outcome is CheckOutcome.FAILED:
+        outcome = CheckOutcome.FAILED if test.is_required else CheckOutcome.LIMITED
+        kinds = {file_system_type(facts.get("mount", {})) for facts in context.facts.values()}
         repair = repair or remedy(kinds, test.name)
-    return Result(
+    return CheckResult(
         test.name,
         test.title,
         outcome,
-        ending.text,
+        attempt.text,
         repair,
-        counts=test.is_needed and ending.counts,
-        seconds=round(time.monotonic() - begun_s, 2),
-        figures=found.figures,
-        distributions={name: Distribution.of(times) for name, times in found.samples.items() if times},
-        pairs=found.pairs,
-        advice=found.advice,
+        counts=test.is_required and attempt.counts,
+        seconds=round(time.monotonic() - started_s, 2),
+        figures=measurement.figures,
+        distributions={name: Distribution.of(times) for name, times in measurement.samples.items() if times},
+        pairs=measurement.pairs,
+        advice=measurement.advice,
     )
 
 
-def _attempt(stage: Stage, test: Test) -> _Ending:
+def _attempt(context: RunContext, test: Test) -> _Attempt:
     try:
-        alive = stage.crew.alive()
-        if len(alive) < test.nodes:
-            raise NotTested(f"it needs {test.nodes} nodes")
-        stage.crew.hand(alive[0]).ask("make_directory", path=stage.directory)
-        found = test.run(stage)
+        alive = context.pool.alive()
+        if len(alive) < test.nodes_min:
+            raise NotTested(f"it needs {test.nodes_min} nodes")
+        context.pool.new_agent(alive[0]).call("make_directory", path=context.directory)
+        measurement = test.run(context)
     except NotTested as error:
-        return _Ending(Outcome.NOT_TESTED, str(error), counts=error.counts)
+        return _Attempt(CheckOutcome.NOT_TESTED, str(error), counts=error.counts)
     except NodeLost as error:
-        return _Ending(Outcome.NOT_TESTED, str(error))
-    except Refused as error:
-        return _Ending(Outcome.NOT_TESTED if error.errno in _FULL else Outcome.FAILED, str(error))
-    except Hung as error:
-        return _Ending(Outcome.FAILED, str(error))
-    except Failed as error:
-        return _Ending(Outcome.FAILED, str(error), error.found, error.repair)
-    return _Ending(Outcome.PASSED, found.text, found)
+        return _Attempt(CheckOutcome.NOT_TESTED, str(error))
+    except ActionFailed as error:
+        return _Attempt(
+            CheckOutcome.NOT_TESTED if error.errno in _DISK_FULL_ERRNOS else CheckOutcome.FAILED, str(error)
+        )
+    except ActionTimeout as error:
+        return _Attempt(CheckOutcome.FAILED, str(error))
+    except CheckFailed as error:
+        return _Attempt(CheckOutcome.FAILED, str(error), error.measurement, error.repair)
+    return _Attempt(CheckOutcome.PASSED, measurement.text, measurement)
 
 
-def _untested(test: Test, why: str) -> Result:
-    return Result(test.name, test.title, Outcome.NOT_TESTED, why, counts=test.is_needed)
+def _untested(test: Test, why: str) -> CheckResult:
+    return CheckResult(test.name, test.title, CheckOutcome.NOT_TESTED, why, counts=test.is_required)

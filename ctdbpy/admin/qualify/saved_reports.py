@@ -16,7 +16,7 @@ from ctdbpy.errors import ClientError
 from ctdbpy.host.files.atomic import replace_file
 
 #: A node keeps this many.
-KEPT: Final = 20
+REPORTS_MAX: Final = 20
 _DIRECTORY: Final = "qualify"
 
 
@@ -25,12 +25,12 @@ def directory() -> Path:
     return Paths.from_environment(os.environ).persistent.parent / _DIRECTORY
 
 
-def keep(text: str, name: str) -> None:
+def save(text: str, name: str) -> None:
     """Store a report, and remove the oldest ones. Raises OSError."""
-    place = directory()
-    place.mkdir(mode=0o700, parents=True, exist_ok=True)
-    replace_file(place / name, text.encode(), 0o600)
-    for each in sorted(place.glob("*.json"))[:-KEPT]:
+    folder = directory()
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    replace_file(folder / name, text.encode(), 0o600)
+    for each in sorted(folder.glob("*.json"))[:-REPORTS_MAX]:
         each.unlink(missing_ok=True)
 
 
@@ -48,7 +48,7 @@ def newest(path: str | None = None) -> Report:
     raise ClientError(f"cannot show a report{what}: this node has none; run 'ctdbctl qualify PATH'")
 
 
-def before(report: Report) -> Report:
+def previous(report: Report) -> Report:
     """The report before this one about the same path. Raises ClientError."""
     for each in reports():
         if Path(each.path) == Path(report.path) and each.tested_at < report.tested_at:

@@ -20,10 +20,10 @@ from ctdbpy.admin.qualify.context import Test
 from ctdbpy.errors import ClientError
 
 #: If this test fails, the file system is not tested further.
-FIRST: Final = shared_paths.TESTS[0].name
+PREREQUISITE: Final = shared_paths.TESTS[0].name
 
 #: Groups of tests that do not need one file system on all nodes.
-APART: Final = ("nodes", "network")
+INDEPENDENT_GROUPS: Final = ("nodes", "network")
 
 TESTS: Final[tuple[Test, ...]] = (
     *shared_paths.TESTS,
@@ -38,14 +38,14 @@ TESTS: Final[tuple[Test, ...]] = (
 )
 
 
-def select(wanted: tuple[str, ...]) -> list[Test]:
+def select(selectors: tuple[str, ...]) -> list[Test]:
     """The tests with these names, or in these groups ("locks"); all for (). Raises ClientError."""
-    for each in wanted:
-        if not any(_is_in(test, each) for test in TESTS):
+    for each in selectors:
+        if not any(_matches(test, each) for test in TESTS):
             groups = ", ".join(dict.fromkeys(test.name.partition(".")[0] for test in TESTS))
             raise ClientError(f"there is no test '{each}'; the groups are {groups}")
-    return [test for test in TESTS if not wanted or any(_is_in(test, each) for each in wanted)]
+    return [test for test in TESTS if not selectors or any(_matches(test, each) for each in selectors)]
 
 
-def _is_in(test: Test, wanted: str) -> bool:
-    return test.name == wanted or test.name.startswith(f"{wanted}.")
+def _matches(test: Test, selector: str) -> bool:
+    return test.name == selector or test.name.startswith(f"{selector}.")

@@ -16,7 +16,7 @@ _PACKAGES: Final = (
     *("samba", "ctdb", "ctdbpy", "glusterfs-client", "glusterfs-fuse", "moosefs-client", "ceph-common"),
     *("ocfs2-tools", "gfs2-utils", "gpfs.base", "lustre-client*", "nfs-ganesha", "tgt"),
 )
-_LIMIT_S: Final = 10.0
+_TIMEOUT_S: Final = 10.0
 
 
 def versions(*, with_packages: bool = True) -> dict[str, str]:
@@ -30,7 +30,7 @@ def mount_facts(path: str) -> dict[str, str]:
     found = mount_of(path)
     if found is None:
         return {}
-    return {"kind": found.kind, "source": found.source, "place": found.place, "options": found.options}
+    return {"kind": found.kind, "source": found.source, "place": found.mount_point, "options": found.options}
 
 
 def _packages() -> dict[str, str]:
@@ -41,8 +41,8 @@ def _packages() -> dict[str, str]:
     else:
         return {}
     try:
-        said = subprocess.run(argv, capture_output=True, text=True, timeout=_LIMIT_S, check=False)
+        result = subprocess.run(argv, capture_output=True, text=True, timeout=_TIMEOUT_S, check=False)
     except (OSError, subprocess.TimeoutExpired):
         return {}
-    rows = (line.split("|") for line in said.stdout.splitlines())
+    rows = (line.split("|") for line in result.stdout.splitlines())
     return {row[1]: row[2] for row in rows if len(row) == 3 and row[0].startswith("ii")}

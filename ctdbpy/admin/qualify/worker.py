@@ -33,40 +33,40 @@ from typing import Any, Final
 
 import ctdbpy
 from ctdbpy.admin.qualify import agent
-from ctdbpy.admin.qualify.protocol import BEAT_S, PROTOCOL
+from ctdbpy.admin.qualify.protocol import HEARTBEAT_INTERVAL_S, PROTOCOL_VERSION
 
 #: A healthy run is never silent for this long, even on a busy host or with a paused terminal.
-SILENCE_S: Final = 30.0
+HEARTBEAT_TIMEOUT_S: Final = 30.0
 #: How long cleaning up may take, because the file system may hang.
-CLEAN_LIMIT_S: Final = 20.0
+CLEANUP_TIMEOUT_S: Final = 20.0
 _CHUNK_BYTES: Final = 1 << 16
 #: A pipe that is writable takes this much at once.
-_PIECE_BYTES: Final = select.PIPE_BUF
+_WRITE_BYTES_MAX: Final = select.PIPE_BUF
 
 
-class _Over(Exception):
+class _RunEnded(Exception):
     """The run is over, or was aborted."""
 
 
 @dataclass(slots=True)
-class _Hand:
+class _AgentProcess:
     """A process that does the work, and the requests that it has not answered."""
 
     pid: int
-    line: socket.socket
-    open: list[int] = field(default_factory=list)
-    unread: bytes = b""
+    sock: socket.socket
+    pending_ids: list[int] = field(default_factory=list)
+    buffer: bytes = b""
     kill_id: int | None = None
 
 
 def main() -> int:
     """Serve until the run is over."""
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
-        signal.signal(number, _end)
-    worker = Worker(sys.stdin.fileno(), sys.stdout.fileno())
+        signal.signal(number, _handle_signal)
+    worker = QualifyWorker(sys.stdin.fileno(), sys.stdout.fileno())
     try:
         worker.serve()
-    except (_Over, BrokenPipeError):
+    except (_RunEnded, BrokenPipeError):
         pass
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
         signal.signal(number, signal.SIG_IGN)
@@ -74,92 +74,96 @@ def main() -> int:
     return 0
 
 
-def _end(_number: int, _frame: FrameType | None) -> None:
-    raise _Over
+def _handle_signal(_number: int, _frame: FrameType | None) -> None:
+    raise _RunEnded
 
 
-class Worker:
+class QualifyWorker:
     """Passes requests to agents and their answers back."""
 
-    def __init__(self, requests: int, answers: int) -> None:
-        self._requests = requests
-        self._answers = answers
-        self._unread = b""
-        self._hands: dict[str, _Hand] = {}
-        self._leftovers: list[str] = []
+    def __init__(self, request_fd: int, reply_fd: int) -> None:
+        self._request_fd = request_fd
+        self._reply_fd = reply_fd
+        self._buffer = b""
+        self._agents: dict[str, _AgentProcess] = {}
+        self._cleanup_paths: list[str] = []
         self._selector = selectors.DefaultSelector()
-        self._selector.register(requests, selectors.EVENT_READ, "")
+        self._selector.register(request_fd, selectors.EVENT_READ, "")
 
     def serve(self) -> None:
         """Work until the input ends. Raises _RunEnded or BrokenPipeError."""
-        self._say({"hello": PROTOCOL, "release": ctdbpy.__version__, "host": socket.gethostname()})
-        heard_s = beat_s = time.monotonic()
+        self._send({"hello": PROTOCOL_VERSION, "release": ctdbpy.__version__, "host": socket.gethostname()})
+        last_received_s = last_heartbeat_s = time.monotonic()
         while True:
             now_s = time.monotonic()
-            if now_s - heard_s > SILENCE_S:
-                raise _Over
-            if now_s - beat_s >= BEAT_S:
-                self._say({"beat": 1})
-                beat_s = now_s
-            for key, _events in self._selector.select(max(0.0, beat_s + BEAT_S - now_s)):
+            if now_s - last_received_s > HEARTBEAT_TIMEOUT_S:
+                raise _RunEnded
+            if now_s - last_heartbeat_s >= HEARTBEAT_INTERVAL_S:
+                self._send({"beat": 1})
+                last_heartbeat_s = now_s
+            for key, _events in self._selector.select(
+                max(0.0, last_heartbeat_s + HEARTBEAT_INTERVAL_S - now_s)
+            ):
                 if key.data:
-                    self._hear(key.data)
+                    self._forward_replies(key.data)
                 else:
-                    heard_s = time.monotonic()
+                    last_received_s = time.monotonic()
                     self._read_requests()
 
     def clean_up(self) -> None:
         """Kill all agents, and remove what the run has left behind."""
-        for each in self._hands.values():
+        for each in self._agents.values():
             with suppress(ProcessLookupError):
                 os.kill(each.pid, signal.SIGKILL)
-        if not self._leftovers:
+        if not self._cleanup_paths:
             return
         pid = os.fork()
         if pid == 0:
-            for path in self._leftovers:
+            for path in self._cleanup_paths:
                 shutil.rmtree(path, ignore_errors=True)
                 with suppress(OSError):
                     os.unlink(path)
             os._exit(0)
         pidfd = os.pidfd_open(pid)
-        if not select.select([pidfd], [], [], CLEAN_LIMIT_S)[0]:
+        if not select.select([pidfd], [], [], CLEANUP_TIMEOUT_S)[0]:
             os.kill(pid, signal.SIGKILL)
 
     # -- requests --------------------------------------------------------------------------------
 
     def _read_requests(self) -> None:
-        data = os.read(self._requests, _CHUNK_BYTES)
+        data = os.read(self._request_fd, _CHUNK_BYTES)
         if not data:
-            raise _Over
-        *lines, self._unread = (self._unread + data).split(b"\n")
+            raise _RunEnded
+        *lines, self._buffer = (self._buffer + data).split(b"\n")
         for line in lines:
-            self._take(json.loads(line))
+            self._handle_request(json.loads(line))
 
-    def _take(self, request: Mapping[str, Any]) -> None:
+    def _handle_request(self, request: Mapping[str, Any]) -> None:
         if "leftover" in request:
-            self._leftovers.append(request["leftover"])
+            self._cleanup_paths.append(request["leftover"])
         if "cleaned" in request:
-            self._leftovers.remove(request["cleaned"])
+            self._cleanup_paths.remove(request["cleaned"])
         if "id" not in request:
             return
-        name, number = request["hand"], request["id"]
-        found = self._hands.get(name)
+        name, request_id = request["hand"], request["id"]
+        process = self._agents.get(name)
         if request["do"] == "kill":
-            if found is None:
-                self._say({"id": number, "result": None})
+            if process is None:
+                self._send({"id": request_id, "result": None})
                 return
-            found.kill_id = number
-            os.kill(found.pid, signal.SIGKILL)
+            process.kill_id = request_id
+            os.kill(process.pid, signal.SIGKILL)
             return
-        if found is None:
-            found = self._hands[name] = self._start()
-            self._selector.register(found.line, selectors.EVENT_READ, name)
-        found.open.append(number)
-        with suppress(OSError):  # If the agent has died, its socket closes, and `_hear` reports that.
-            found.line.sendall(json.dumps(request).encode() + b"\n")
+        if process is None:
+            process = self._agents[name] = self._fork_agent()
+            self._selector.register(process.sock, selectors.EVENT_READ, name)
+        process.pending_ids.append(request_id)
+        with suppress(
+            OSError
+        ):  # If the agent has died, its socket closes, and `_forward_replies` reports that.
+            process.sock.sendall(json.dumps(request).encode() + b"\n")
 
-    def _start(self) -> _Hand:
+    def _fork_agent(self) -> _AgentProcess:
         ours, theirs = socket.socketpair()
         pid = os.fork()
         if pid == 0:
@@ -170,44 +174,44 @@ class Worker:
                 ours.close()
                 self._selector.close()
                 # An agent that hangs must not keep the login session open.
-                nothing = os.open(os.devnull, os.O_RDWR)
-                for standard in (0, 1, 2):
-                    os.dup2(nothing, standard)
+                null_fd = os.open(os.devnull, os.O_RDWR)
+                for fd in (0, 1, 2):
+                    os.dup2(null_fd, fd)
                 agent.serve(theirs)
                 code = 0
             finally:
                 os._exit(code)
         theirs.close()
-        return _Hand(pid, ours)
+        return _AgentProcess(pid, ours)
 
     # -- answers ---------------------------------------------------------------------------------
 
-    def _hear(self, name: str) -> None:
-        found = self._hands[name]
+    def _forward_replies(self, name: str) -> None:
+        process = self._agents[name]
         try:
-            data = found.line.recv(_CHUNK_BYTES)
+            data = process.sock.recv(_CHUNK_BYTES)
         except ConnectionError:
             data = b""
         if not data:
-            self._selector.unregister(found.line)
-            found.line.close()
-            del self._hands[name]
-            os.waitpid(found.pid, 0)
-            for number in found.open:
-                self._say({"id": number, "error": "the process was killed", "errno": 0})
-            if found.kill_id is not None:
-                self._say({"id": found.kill_id, "result": None})
+            self._selector.unregister(process.sock)
+            process.sock.close()
+            del self._agents[name]
+            os.waitpid(process.pid, 0)
+            for request_id in process.pending_ids:
+                self._send({"id": request_id, "error": "the process was killed", "errno": 0})
+            if process.kill_id is not None:
+                self._send({"id": process.kill_id, "result": None})
             return
-        *lines, found.unread = (found.unread + data).split(b"\n")
+        *lines, process.buffer = (process.buffer + data).split(b"\n")
         for line in lines:
             answer = json.loads(line)
-            found.open.remove(answer["id"])
-            self._say(answer)
+            process.pending_ids.remove(answer["id"])
+            self._send(answer)
 
-    def _say(self, answer: Mapping[str, Any]) -> None:
+    def _send(self, answer: Mapping[str, Any]) -> None:
         data = memoryview(json.dumps(answer).encode() + b"\n")
         while data:
             # The reader may vanish without closing the pipe. Then the pipe stays full.
-            if not select.select([], [self._answers], [], SILENCE_S)[1]:
-                raise _Over
-            data = data[os.write(self._answers, data[:_PIECE_BYTES]) :]
+            if not select.select([], [self._reply_fd], [], HEARTBEAT_TIMEOUT_S)[1]:
+                raise _RunEnded
+            data = data[os.write(self._reply_fd, data[:_WRITE_BYTES_MAX]) :]

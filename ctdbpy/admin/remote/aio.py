@@ -22,22 +22,22 @@ from ctdbpy.admin.remote.credentials import Credentials
 from ctdbpy.admin.remote.messages import (
     PACKAGE,
     PATHS,
-    answer_of,
     answer_type,
+    decode_answer,
+    encode_request,
     message_class,
     new_message,
-    request_of,
 )
 from ctdbpy.admin.remote.targets import (
-    OPTIONS,
-    ORDER_TRIES,
-    READY_S,
-    address_of,
-    begin_of,
-    error_of,
-    metadata,
-    security,
-    unreachable,
+    CHANGE_ATTEMPTS,
+    CHANNEL_OPTIONS,
+    READY_TIMEOUT_S,
+    auth_metadata,
+    grpc_target,
+    start_position,
+    tls_settings,
+    to_api_error,
+    unreachable_error,
 )
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.wire.records import RecordHeader
@@ -67,7 +67,7 @@ class AsyncClient(services.Waiting):
         self.limit_s = limit_s
         self._hosts = hosts
         self._credentials = credentials_for(hosts, credentials)
-        self._metadata = metadata(self._credentials)
+        self._metadata = auth_metadata(self._credentials)
         #: By host. They stay open, because other calls may still use them.
         self._channels: dict[int, grpc.aio.Channel] = {}
         self._at = 0
@@ -101,10 +101,10 @@ class AsyncClient(services.Waiting):
         answers. If the connection is lost then, only that host is asked again: it acts once for each request.
         """
         assert not args, "arguments have names"
-        request = request_of(command, kwargs, str(uuid.uuid4()) if is_change(command) else "")
+        request = encode_request(command, kwargs, str(uuid.uuid4()) if is_change(command) else "")
         is_order = is_change(command)
         at = await self._find_server()
-        tries = ORDER_TRIES if is_order else len(self._hosts)
+        tries = CHANGE_ATTEMPTS if is_order else len(self._hosts)
         limit_s = self.limit_s if is_order else self.timeout_s
         while True:
             method = self._connected(at).unary_unary(
@@ -117,14 +117,14 @@ class AsyncClient(services.Waiting):
             except grpc.RpcError as error:
                 tries -= 1
                 if error.code() is not grpc.StatusCode.UNAVAILABLE or not tries:
-                    raise error_of(error, self._hosts[at]) from None
+                    raise to_api_error(error, self._hosts[at]) from None
                 if not is_order:
                     self._leave(at)
                     at = await self._find_server()
                 elif not await self._is_there(at):
-                    raise error_of(error, self._hosts[at]) from None
+                    raise to_api_error(error, self._hosts[at]) from None
             else:
-                return answer_of(answer_type(command), message)  # type: ignore[return-value]
+                return decode_answer(answer_type(command), message)  # type: ignore[return-value]
 
     async def events(self, after: str | None = None, *, only_new: bool = False) -> AsyncIterator[Event]:
         """All events that are kept, then new ones as they happen, without end.
@@ -139,19 +139,19 @@ class AsyncClient(services.Waiting):
             try:
                 await self._await_server(at)
                 stream = self._stream(at, "Events/Watch", "EventsWatchRequest", facts, "Event")
-                position = begin_of(await anext(stream)) or position
+                position = start_position(await anext(stream)) or position
                 async for message in stream:
-                    event = answer_of(Event, message)
+                    event = decode_answer(Event, message)
                     position, misses = event.position or "", 0
                     yield event
             except TimeoutError:
                 misses += 1
                 if misses >= len(self._hosts) and not position:
-                    raise unreachable(self._hosts) from None
+                    raise unreachable_error(self._hosts) from None
                 self._leave(at)
             except grpc.RpcError as error:
                 if error.code() is not grpc.StatusCode.UNAVAILABLE:
-                    raise error_of(error, self._hosts[at]) from None
+                    raise to_api_error(error, self._hosts[at]) from None
                 self._leave(at)
 
     async def traverse(self, database: str) -> AsyncIterator[Record]:
@@ -178,11 +178,11 @@ class AsyncClient(services.Waiting):
             async for message in stream:
                 yield message
         except grpc.RpcError as error:
-            raise error_of(error, self._hosts[at]) from None
+            raise to_api_error(error, self._hosts[at]) from None
 
     async def _await_server(self, at: int) -> None:
         """Wait until the host answers. Raises TimeoutError if it does not in time."""
-        async with asyncio.timeout(READY_S):
+        async with asyncio.timeout(READY_TIMEOUT_S):
             await self._connected(at).channel_ready()
 
     async def _is_there(self, at: int) -> bool:
@@ -201,7 +201,7 @@ class AsyncClient(services.Waiting):
             if count == 1 or await self._is_there(at):
                 self._at = at
                 return at
-        raise unreachable(self._hosts)
+        raise unreachable_error(self._hosts)
 
     async def _stream(
         self, at: int, method: str, request: str, facts: dict[str, Any], answer: str
@@ -222,11 +222,11 @@ class AsyncClient(services.Waiting):
 
     def _connected(self, at: int) -> grpc.aio.Channel:
         if at not in self._channels:
-            address = address_of(self._hosts[at])
+            address = grpc_target(self._hosts[at])
             if self._credentials is None:
-                self._channels[at] = grpc.aio.insecure_channel(address, OPTIONS)
+                self._channels[at] = grpc.aio.insecure_channel(address, CHANNEL_OPTIONS)
             else:
-                encrypted, options = security(self._credentials)
+                encrypted, options = tls_settings(self._credentials)
                 self._channels[at] = grpc.aio.secure_channel(address, encrypted, options)
         return self._channels[at]
 

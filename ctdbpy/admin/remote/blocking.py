@@ -20,22 +20,22 @@ from ctdbpy.admin.remote.credentials import Credentials
 from ctdbpy.admin.remote.messages import (
     PACKAGE,
     PATHS,
-    answer_of,
     answer_type,
+    decode_answer,
+    encode_request,
     message_class,
     new_message,
-    request_of,
 )
 from ctdbpy.admin.remote.targets import (
-    OPTIONS,
-    ORDER_TRIES,
-    READY_S,
-    address_of,
-    begin_of,
-    error_of,
-    metadata,
-    security,
-    unreachable,
+    CHANGE_ATTEMPTS,
+    CHANNEL_OPTIONS,
+    READY_TIMEOUT_S,
+    auth_metadata,
+    grpc_target,
+    start_position,
+    tls_settings,
+    to_api_error,
+    unreachable_error,
 )
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.wire.records import RecordHeader
@@ -67,7 +67,7 @@ class Client(services.Blocking):
         self.limit_s = limit_s
         self._hosts = hosts
         self._credentials = credentials_for(hosts, credentials)
-        self._metadata = metadata(self._credentials)
+        self._metadata = auth_metadata(self._credentials)
         #: By host. They stay open, because other calls may still use them.
         self._channels: dict[int, grpc.Channel] = {}
         self._at = 0
@@ -99,10 +99,10 @@ class Client(services.Blocking):
         answers. If the connection is lost then, only that host is asked again: it acts once for each request.
         """
         assert not args, "arguments have names"
-        request = request_of(command, kwargs, str(uuid.uuid4()) if is_change(command) else "")
+        request = encode_request(command, kwargs, str(uuid.uuid4()) if is_change(command) else "")
         is_order = is_change(command)
         at = self._find_server()
-        tries = ORDER_TRIES if is_order else len(self._hosts)
+        tries = CHANGE_ATTEMPTS if is_order else len(self._hosts)
         limit_s = self.limit_s if is_order else self.timeout_s
         while True:
             method = self._connected(at).unary_unary(
@@ -115,14 +115,14 @@ class Client(services.Blocking):
             except grpc.RpcError as error:
                 tries -= 1
                 if error.code() is not grpc.StatusCode.UNAVAILABLE or not tries:
-                    raise error_of(error, self._hosts[at]) from None
+                    raise to_api_error(error, self._hosts[at]) from None
                 if not is_order:
                     self._leave(at)
                     at = self._find_server()
                 elif not self._is_there(at):
-                    raise error_of(error, self._hosts[at]) from None
+                    raise to_api_error(error, self._hosts[at]) from None
             else:
-                return answer_of(answer_type(command), message)  # type: ignore[return-value]
+                return decode_answer(answer_type(command), message)  # type: ignore[return-value]
 
     def events(self, after: str | None = None, *, only_new: bool = False) -> Iterator[Event]:
         """All events that are kept, then new ones as they happen, without end.
@@ -137,18 +137,18 @@ class Client(services.Blocking):
             try:
                 self._await_server(at)
                 stream = self._stream(at, "Events/Watch", "EventsWatchRequest", facts, "Event")
-                position = begin_of(next(stream)) or position
+                position = start_position(next(stream)) or position
                 for message in stream:
-                    event = answer_of(Event, message)
+                    event = decode_answer(Event, message)
                     position, misses = event.position or "", 0
                     yield event
             except grpc.RpcError as error:
                 if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                     misses += 1
                     if misses >= len(self._hosts) and not position:
-                        raise unreachable(self._hosts) from None
+                        raise unreachable_error(self._hosts) from None
                 elif error.code() is not grpc.StatusCode.UNAVAILABLE:
-                    raise error_of(error, self._hosts[at]) from None
+                    raise to_api_error(error, self._hosts[at]) from None
                 self._leave(at)
 
     def traverse(self, database: str) -> Iterator[Record]:
@@ -174,7 +174,7 @@ class Client(services.Blocking):
             next(stream)
             yield from stream
         except grpc.RpcError as error:
-            raise error_of(error, self._hosts[at]) from None
+            raise to_api_error(error, self._hosts[at]) from None
 
     def _await_server(self, at: int) -> None:
         """Wait until the host answers. Raises DEADLINE_EXCEEDED if it does not in time."""
@@ -182,7 +182,7 @@ class Client(services.Blocking):
         check: Any = self._connected(at).unary_unary(
             "/grpc.health.v1.Health/Check", type(message).SerializeToString
         )
-        check(message, timeout=READY_S, wait_for_ready=True)
+        check(message, timeout=READY_TIMEOUT_S, wait_for_ready=True)
 
     def _is_there(self, at: int) -> bool:
         """Whether the host answers again."""
@@ -200,7 +200,7 @@ class Client(services.Blocking):
             if count == 1 or self._is_there(at):
                 self._at = at
                 return at
-        raise unreachable(self._hosts)
+        raise unreachable_error(self._hosts)
 
     def _stream(
         self, at: int, method: str, request: str, facts: dict[str, Any], answer: str
@@ -220,11 +220,11 @@ class Client(services.Blocking):
 
     def _connected(self, at: int) -> grpc.Channel:
         if at not in self._channels:
-            address = address_of(self._hosts[at])
+            address = grpc_target(self._hosts[at])
             if self._credentials is None:
-                self._channels[at] = grpc.insecure_channel(address, OPTIONS)
+                self._channels[at] = grpc.insecure_channel(address, CHANNEL_OPTIONS)
             else:
-                encrypted, options = security(self._credentials)
+                encrypted, options = tls_settings(self._credentials)
                 self._channels[at] = grpc.secure_channel(address, encrypted, options)
         return self._channels[at]
 

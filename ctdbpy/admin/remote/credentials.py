@@ -17,9 +17,9 @@ from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.errors import ClientError, ConfigError
 
 #: Environment variable with the path of the file.
-VARIABLE: Final = "CTDBPY_CREDENTIALS"
-_DEFAULT: Final = "~/.config/ctdbpy/credentials.pem"
-_BLOCK: Final = re.compile(r"-----BEGIN ([A-Z ]+)-----.*?-----END \1-----\n?", re.DOTALL)
+PATH_VARIABLE: Final = "CTDBPY_CREDENTIALS"
+_DEFAULT_PATH: Final = "~/.config/ctdbpy/credentials.pem"
+_PEM_BLOCK: Final = re.compile(r"-----BEGIN ([A-Z ]+)-----.*?-----END \1-----\n?", re.DOTALL)
 _TOKEN: Final = re.compile(r"^[ \t]*Token:[ \t]*(\S+)[ \t]*$", re.MULTILINE)
 
 
@@ -42,7 +42,7 @@ class Credentials:
         """Read the content of such a file. Raises ClientError."""
         # Mail programs and terminals indent lines, and add blanks or empty lines.
         text = "".join(f"{line.strip()}\n" for line in text.splitlines() if line.strip())
-        blocks = [(found[1], found[0]) for found in _BLOCK.finditer(text)]
+        blocks = [(found[1], found[0]) for found in _PEM_BLOCK.finditer(text)]
         certificates = [block for kind, block in blocks if kind == "CERTIFICATE"]
         key = next((block for kind, block in blocks if kind.endswith("PRIVATE KEY")), "")
         token = _TOKEN.search(text)
@@ -59,14 +59,14 @@ class Credentials:
 
         Raises ClientError.
         """
-        chosen = Path(path or os.environ.get(VARIABLE) or _DEFAULT).expanduser()
+        file = Path(path or os.environ.get(PATH_VARIABLE) or _DEFAULT_PATH).expanduser()
         try:
-            text = decode_text(chosen.read_bytes(), str(chosen), is_secret=True)
+            text = decode_text(file.read_bytes(), str(file), is_secret=True)
         except ConfigError as error:
             raise ClientError(str(error)) from None
         except OSError as error:
             raise ClientError(
-                f"cannot read the credentials in '{chosen}': {error.strerror}; make them on a node with "
-                f"'ctdbctl api grant NAME', and copy them there, or name the file in {VARIABLE}"
+                f"cannot read the credentials in '{file}': {error.strerror}; make them on a node with "
+                f"'ctdbctl api grant NAME', and copy them there, or name the file in {PATH_VARIABLE}"
             ) from None
-        return cls.parse(text, str(chosen))
+        return cls.parse(text, str(file))

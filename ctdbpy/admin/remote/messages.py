@@ -51,14 +51,14 @@ def message_class(name: str) -> type[Message]:
         return message_factory.GetMessageClass(descriptor)
     # protobuf before 4.22, as in Debian 12 and 13.
     factory: Any = message_factory.MessageFactory(POOL)
-    made: type[Message] = factory.GetPrototype(descriptor)
-    return made
+    cls: type[Message] = factory.GetPrototype(descriptor)
+    return cls
 
 
-def new_message(name: str, **facts: Any) -> Any:
+def new_message(name: str, **values: Any) -> Any:
     """Create a message. The result is untyped, because message classes are built at run time."""
     make: Any = message_class(name)
-    return make(**facts)
+    return make(**values)
 
 
 def request_class(command: Command) -> type[Message]:
@@ -77,7 +77,7 @@ def answer_type(command: Command) -> type[Answer]:
 # -- to messages --------------------------------------------------------------------------------------
 
 
-def request_of(command: Command, facts: Mapping[str, object], request_id: str = "") -> Message:
+def encode_request(command: Command, facts: Mapping[str, object], request_id: str = "") -> Message:
     """The request for a command with these arguments."""
     message = request_class(command)()
     try:
@@ -89,15 +89,15 @@ def request_of(command: Command, facts: Mapping[str, object], request_id: str = 
     return message
 
 
-def message_of(answer: Answer) -> Message:
+def encode_answer(answer: Answer) -> Message:
     """An answer as a message."""
     message = message_class(type(answer).__name__)()
     _fill(message, {field.name: getattr(answer, field.name) for field in fields(answer)})
     return message
 
 
-def _fill(message: Message, facts: Mapping[str, object]) -> None:
-    for name, value in facts.items():
+def _fill(message: Message, values: Mapping[str, object]) -> None:
+    for name, value in values.items():
         match value:
             case None:
                 pass
@@ -121,38 +121,38 @@ def _fill(message: Message, facts: Mapping[str, object]) -> None:
 # -- from messages ------------------------------------------------------------------------------------
 
 
-def facts_of(command: Command, request: Message) -> dict[str, Any]:
+def decode_arguments(command: Command, request: Message) -> dict[str, Any]:
     """Extract the arguments that are set in a request. The others keep their defaults."""
     return {
-        name: _value(kind, getattr(request, name))
-        for name, kind in _arguments(command).items()
+        name: _decode_value(kind, getattr(request, name))
+        for name, kind in _argument_types(command).items()
         if _is_set(request, name)
     }
 
 
-def answer_of(kind: type[A], message: Message) -> A:
+def decode_answer(kind: type[A], message: Message) -> A:
     """The answer that a message carries."""
-    hints: Mapping[str, Any] = _hints(kind)  # type: ignore[arg-type]  # mypy takes `kind` for its instances
-    facts = {
-        name: _value(each, getattr(message, name)) if _is_set(message, name) else None
+    hints: Mapping[str, Any] = _field_types(kind)  # type: ignore[arg-type]  # mypy takes `kind` for its instances
+    values = {
+        name: _decode_value(each, getattr(message, name)) if _is_set(message, name) else None
         for name, each in hints.items()
     }
-    return kind(**facts)
+    return kind(**values)
 
 
 @cache
-def _arguments(command: Callable[..., Any]) -> dict[str, Any]:
+def _argument_types(command: Callable[..., Any]) -> dict[str, Any]:
     hints = get_type_hints(command)
-    return {name: _plain(hint) for name, hint in list(hints.items())[1:] if name != "return"}
+    return {name: _strip_optional(hint) for name, hint in list(hints.items())[1:] if name != "return"}
 
 
 @cache
-def _hints(kind: Callable[..., Answer]) -> dict[str, Any]:
+def _field_types(kind: Callable[..., Answer]) -> dict[str, Any]:
     hints = get_type_hints(kind)
-    return {field.name: _plain(hints[field.name]) for field in fields(kind)}  # type: ignore[arg-type]
+    return {field.name: _strip_optional(hints[field.name]) for field in fields(kind)}  # type: ignore[arg-type]
 
 
-def _plain(hint: Any) -> Any:
+def _strip_optional(hint: Any) -> Any:
     """The type without `| None`."""
     if get_origin(hint) in (Union, UnionType):
         return next(each for each in get_args(hint) if each is not type(None))
@@ -167,11 +167,11 @@ def _is_set(message: Message, name: str) -> bool:
         return True
 
 
-def _value(kind: Any, raw: Any) -> Any:
+def _decode_value(kind: Any, raw: Any) -> Any:
     if isinstance(kind, type) and issubclass(kind, Answer):
-        return answer_of(kind, raw)
+        return decode_answer(kind, raw)
     if get_origin(kind) is tuple:
-        return tuple(_value(get_args(kind)[0], each) for each in raw)
+        return tuple(_decode_value(get_args(kind)[0], each) for each in raw)
     if get_origin(kind) is not None:
         return dict(raw)
     return raw

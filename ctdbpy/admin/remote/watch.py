@@ -18,10 +18,17 @@ from typing import Any, Final
 import grpc
 
 from ctdbpy.admin.remote.blocking import credentials_for
-from ctdbpy.admin.remote.clocks import OtherClock
+from ctdbpy.admin.remote.clocks import RemoteClock
 from ctdbpy.admin.remote.credentials import Credentials
 from ctdbpy.admin.remote.messages import PACKAGE, message_class, new_message
-from ctdbpy.admin.remote.targets import OPTIONS, address_of, error_of, metadata, security, unreachable
+from ctdbpy.admin.remote.targets import (
+    CHANNEL_OPTIONS,
+    auth_metadata,
+    grpc_target,
+    tls_settings,
+    to_api_error,
+    unreachable_error,
+)
 from ctdbpy.errors import ClientError
 
 _RETRY_S: Final = 0.5
@@ -68,12 +75,12 @@ class Follower:
         assert hosts, "give at least one host"
         self._hosts = (hosts,) if isinstance(hosts, str) else tuple(hosts)
         self._request = new_message("ChangesFollowRequest", path=path)
-        self._given = credentials
+        self._credentials_source = credentials
         self._credentials = credentials_for(self._hosts, credentials)
         self._silence_s = silence_s
         self._closed = threading.Event()
         #: When the wait for the server began. Infinity while the caller processes a notice.
-        self._waiting_s = float("inf")
+        self._waiting_since_s = float("inf")
 
     def close(self) -> None:
         """End the iteration. Any thread may call this."""
@@ -87,56 +94,65 @@ class Follower:
             except grpc.RpcError as error:
                 if not self._closed.is_set():
                     is_silent = error.code() is grpc.StatusCode.CANCELLED
-                    yield Notice(reason=str(unreachable([host]) if is_silent else error_of(error, host)))
+                    yield Notice(
+                        reason=str(unreachable_error([host]) if is_silent else to_api_error(error, host))
+                    )
             if self._closed.wait(_RETRY_S):
                 return
             # A cache runs for longer than a grant lasts, so the file may have been replaced.
             with suppress(ClientError):
-                self._credentials = credentials_for(self._hosts, self._given)
+                self._credentials = credentials_for(self._hosts, self._credentials_source)
 
     def _connect(self, host: str) -> grpc.Channel:
         if self._credentials is None or host.startswith("unix:"):
-            return grpc.insecure_channel(address_of(host), _patient(OPTIONS))
-        encrypted, options = security(self._credentials)
-        return grpc.secure_channel(address_of(host), encrypted, _patient(options))
+            return grpc.insecure_channel(grpc_target(host), _without_keepalive(CHANNEL_OPTIONS))
+        encrypted, options = tls_settings(self._credentials)
+        return grpc.secure_channel(grpc_target(host), encrypted, _without_keepalive(options))
 
     def _follow(self, channel: grpc.Channel) -> Iterator[Notice]:
-        useful_s = self._waiting_s = time.monotonic()
+        last_good_s = self._waiting_since_s = time.monotonic()
         # The server's clock begins with our request. Counting from here errs on the safe side.
-        clock = OtherClock(0.0, useful_s)
+        clock = RemoteClock(0.0, last_good_s)
         call: Any = channel.unary_stream(
             f"/{PACKAGE}.Changes/Follow",
             request_serializer=type(self._request).SerializeToString,
             response_deserializer=message_class("Notice").FromString,
-        )(self._request, metadata=metadata(self._credentials))
+        )(self._request, metadata=auth_metadata(self._credentials))
         ended = threading.Event()
-        threading.Thread(target=self._guard, args=(call, ended), name="follower", daemon=True).start()
+        threading.Thread(
+            target=self._cancel_if_idle, args=(call, ended), name="follower", daemon=True
+        ).start()
         try:
-            for told in call:
-                now_s, self._waiting_s = time.monotonic(), float("inf")
-                sent_s = clock.here_s(told.sent_s, now_s)
-                as_of_s = sent_s - told.age_s if told.is_complete else 0.0
+            for message in call:
+                now_s, self._waiting_since_s = time.monotonic(), float("inf")
+                sent_s = clock.here_s(message.sent_s, now_s)
+                as_of_s = sent_s - message.age_s if message.is_complete else 0.0
                 yield Notice(
-                    tuple(told.inodes), told.has_gap, told.is_complete, as_of_s, told.reason, told.root
+                    tuple(message.inodes),
+                    message.has_gap,
+                    message.is_complete,
+                    as_of_s,
+                    message.reason,
+                    message.root,
                 )
-                self._waiting_s = time.monotonic()
-                if not told.ask_elsewhere:
-                    useful_s = now_s
-                elif len(self._hosts) > 1 and now_s - useful_s > self._silence_s:
+                self._waiting_since_s = time.monotonic()
+                if not message.ask_elsewhere:
+                    last_good_s = now_s
+                elif len(self._hosts) > 1 and now_s - last_good_s > self._silence_s:
                     return
         finally:
             ended.set()
             call.cancel()
 
-    def _guard(self, call: Any, ended: threading.Event) -> None:
+    def _cancel_if_idle(self, call: Any, ended: threading.Event) -> None:
         """Cancel the call when the follower is closed, or the server is silent."""
         while not ended.wait(_CHECK_S):
-            if self._closed.is_set() or time.monotonic() - self._waiting_s > self._silence_s:
+            if self._closed.is_set() or time.monotonic() - self._waiting_since_s > self._silence_s:
                 call.cancel()
                 return
 
 
-def _patient(options: Sequence[tuple[str, Any]]) -> list[tuple[str, Any]]:
+def _without_keepalive(options: Sequence[tuple[str, Any]]) -> list[tuple[str, Any]]:
     """Remove the keepalive options: on a busy WAN link, their short timeout would abort healthy streams."""
     kept = [each for each in options if "keepalive" not in each[0] and "ping" not in each[0]]
     return [*kept, ("grpc.use_local_subchannel_pool", 1)]

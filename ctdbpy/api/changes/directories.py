@@ -22,17 +22,17 @@ _WALK_S: Final = 300.0
 _SLICE_S: Final = 0.02
 
 
-class Directories:
+class InotifyTree:
     """A recursive inotify watch. Its descriptor is readable after a change."""
 
     def __init__(self, root: str) -> None:
         """Raises OSError."""
         self._root = root
-        self._limit = min(DIRECTORIES_MAX, Inotify.allowance() // 2)
+        self._limit = min(DIRECTORIES_MAX, Inotify.max_user_watches() // 2)
         self._inotify = Inotify()
         self._paths: dict[int, str] = {}
         #: An ordered set of the directories that still need a watch.
-        self._waiting: dict[str, None] = {}
+        self._pending: dict[str, None] = {}
         self._walking: Iterator[None] = iter(())
         self._walk_at_s = 0.0
 
@@ -57,7 +57,7 @@ class Directories:
                     changed.add(directory)
                 if event.adds_directory:
                     self._add(path)
-        self._walk_on()
+        self._continue_walk()
         inodes = set()
         for path in changed:
             with suppress(OSError):
@@ -65,23 +65,23 @@ class Directories:
         return inodes
 
     def _add(self, path: str) -> None:
-        if len(self._waiting) < self._limit:
-            self._waiting[path] = None
+        if len(self._pending) < self._limit:
+            self._pending[path] = None
 
-    def _walk_on(self) -> None:
+    def _continue_walk(self) -> None:
         now_s = time.monotonic()
-        if now_s >= self._walk_at_s and not self._waiting:
+        if now_s >= self._walk_at_s and not self._pending:
             self._walk_at_s = now_s + _WALK_S
             self._add(self._root)
         while time.monotonic() < now_s + _SLICE_S:
             try:
                 next(self._walking)
             except StopIteration:
-                if not self._waiting or len(self._paths) >= self._limit:
+                if not self._pending or len(self._paths) >= self._limit:
                     return
-                self._walking = self._enter(self._waiting.popitem()[0])
+                self._walking = self._watch_directory(self._pending.popitem()[0])
 
-    def _enter(self, path: str) -> Iterator[None]:
+    def _watch_directory(self, path: str) -> Iterator[None]:
         """Watch a directory and queue its subdirectories. Yields after each entry: there may be millions."""
         with suppress(OSError):
             # A renamed directory keeps the number of its watch, and gets its new path here.

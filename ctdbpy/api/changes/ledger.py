@@ -9,15 +9,15 @@ from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 from typing import Final
 
-from ctdbpy.admin.remote.clocks import OtherClock
+from ctdbpy.admin.remote.clocks import RemoteClock
 from ctdbpy.admin.remote.watch import Notice
 from ctdbpy.wire.changes import ChangeReport
 
 #: If a watcher or the daemon is behind by more than this, streams are not complete.
-LATE_S: Final = 2.0
+MAX_LAG_S: Final = 2.0
 _FORGET_S: Final = 60.0
 #: The limit of queued inodes per subscriber, about 1 MB. A slower subscriber gets a gap instead.
-WAITING_MAX: Final = 16_384
+PENDING_MAX: Final = 16_384
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,13 +30,13 @@ class Members:
 
 
 @dataclass(slots=True, eq=False)
-class Reader:
+class Subscriber:
     """One stream. `epochs` were current at its last notice; None if it may have missed changes since."""
 
     path: PurePosixPath
     wake: Callable[[], None]
     inodes: set[int] = field(default_factory=set)
-    basis: tuple[int, ...] | None = None
+    epochs: tuple[int, ...] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,23 +44,23 @@ class _Watcher:
     """One watcher's state. `epoch` changes whenever a report is lost or its problem changes."""
 
     last: ChangeReport
-    clock: OtherClock
+    clock: RemoteClock
     as_of_s: float
-    run: int
+    epoch: int
 
 
 class Ledger:
     """The state of all watchers, and the pending changes of each subscriber."""
 
     def __init__(self) -> None:
-        self.readers: set[Reader] = set()
+        self.subscribers: set[Subscriber] = set()
         self._watchers: dict[tuple[int, PurePosixPath], _Watcher] = {}
-        self._runs = itertools.count()
+        self._epochs = itertools.count()
         self._members = Members(problem="the stream has just begun")
         self._members_s = 0.0
-        self._members_run = next(self._runs)
+        self._members_epoch = next(self._epochs)
 
-    def note_members(self, asked_s: float, members: Members) -> None:
+    def update_members(self, asked_s: float, members: Members) -> None:
         """Update the membership from the daemon's reply."""
         self._members_s = asked_s
         self._watchers = {
@@ -68,56 +68,60 @@ class Ledger:
         }
         if members != self._members:
             # A node that has left may have changed files that it has not reported.
-            self._members, self._members_run = members, next(self._runs)
-            for reader in self.readers:
-                reader.wake()
+            self._members, self._members_epoch = members, next(self._epochs)
+            for subscriber in self.subscribers:
+                subscriber.wake()
 
-    def note_report(self, now_s: float, node: int, report: ChangeReport) -> None:
+    def add_report(self, now_s: float, node: int, report: ChangeReport) -> None:
         """Record a watcher's report, and wake the affected subscribers."""
-        path, there_s = PurePosixPath(report.path), report.as_of_us / 1e6
-        known = self._watchers.get((node, path))
-        clock, run, is_news = OtherClock(there_s, now_s), next(self._runs), True
-        if known is not None and known.last.session == report.session:
-            clock = known.clock
-            if report.number == known.last.number + 1 and report.problem == known.last.problem:
-                run, is_news = known.run, bool(report.inodes)
-        self._watchers[node, path] = _Watcher(report, clock, clock.here_s(there_s, now_s), run)
-        for reader in self.readers if is_news else ():
-            if reader.path.is_relative_to(path):
-                reader.inodes.update(report.inodes)
-                if len(reader.inodes) > WAITING_MAX:
-                    reader.inodes, reader.basis = set(), None
-                reader.wake()
+        path, remote_s = PurePosixPath(report.path), report.as_of_us / 1e6
+        previous = self._watchers.get((node, path))
+        clock, epoch, should_wake = RemoteClock(remote_s, now_s), next(self._epochs), True
+        if previous is not None and previous.last.session == report.session:
+            clock = previous.clock
+            if report.number == previous.last.number + 1 and report.problem == previous.last.problem:
+                epoch, should_wake = previous.epoch, bool(report.inodes)
+        self._watchers[node, path] = _Watcher(report, clock, clock.here_s(remote_s, now_s), epoch)
+        for subscriber in self.subscribers if should_wake else ():
+            if subscriber.path.is_relative_to(path):
+                subscriber.inodes.update(report.inodes)
+                if len(subscriber.inodes) > PENDING_MAX:
+                    subscriber.inodes, subscriber.epochs = set(), None
+                subscriber.wake()
 
-    def notice(self, now_s: float, reader: Reader) -> Notice:
+    def next_notice(self, now_s: float, subscriber: Subscriber) -> Notice:
         """Build the next notice for a subscriber, and clear its pending changes."""
-        inodes, before = tuple(reader.inodes), reader.basis
-        reader.inodes, reader.basis = set(), None
-        chosen = {node: self._best(now_s, node, reader.path) for node in self._members.nodes}
-        if reason := self.own_problem(now_s) or self._doubt(now_s, chosen, reader.path):
+        inodes, before = tuple(subscriber.inodes), subscriber.epochs
+        subscriber.inodes, subscriber.epochs = set(), None
+        chosen = {node: self._best_watcher(now_s, node, subscriber.path) for node in self._members.nodes}
+        if reason := self.local_problem(now_s) or self._why_incomplete(now_s, chosen, subscriber.path):
             return Notice(inodes, reason=reason)
         watchers = [each for each in chosen.values() if each is not None]
-        reader.basis = (self._members_run, *(each.run for each in watchers))
+        subscriber.epochs = (self._members_epoch, *(each.epoch for each in watchers))
         return Notice(
             inodes,
-            has_gap=reader.basis != before,
+            has_gap=subscriber.epochs != before,
             is_complete=True,
             as_of_s=min(self._members_s, *(each.as_of_s for each in watchers)),
-            root=next((each.last.root for each in watchers if each.last.path == str(reader.path)), 0),
+            root=next((each.last.root for each in watchers if each.last.path == str(subscriber.path)), 0),
         )
 
-    def own_problem(self, now_s: float) -> str:
+    def local_problem(self, now_s: float) -> str:
         """Why this node's view of the cluster is unreliable, or ""."""
-        if not self._members.problem and now_s - self._members_s > LATE_S:
+        if not self._members.problem and now_s - self._members_s > MAX_LAG_S:
             return "the daemon of the asked node does not answer"
         return self._members.problem
 
-    def _best(self, now_s: float, node: int, path: PurePosixPath) -> _Watcher | None:
+    def _best_watcher(self, now_s: float, node: int, path: PurePosixPath) -> _Watcher | None:
         """Pick a node's closest watcher at or above a path, preferring healthy ones."""
-        found = [each for place in (path, *path.parents) if (each := self._watchers.get((node, place)))]
+        found = [
+            each for directory in (path, *path.parents) if (each := self._watchers.get((node, directory)))
+        ]
         return min(found, key=lambda each: bool(_problem_of(now_s, each)), default=None)
 
-    def _doubt(self, now_s: float, chosen: Mapping[int, _Watcher | None], path: PurePosixPath) -> str:
+    def _why_incomplete(
+        self, now_s: float, chosen: Mapping[int, _Watcher | None], path: PurePosixPath
+    ) -> str:
         """Why changes may be missing, "" if none can be."""
         roots: dict[str, tuple[int, str]] = {}
         for node, watcher in chosen.items():
@@ -133,6 +137,6 @@ class Ledger:
 
 
 def _problem_of(now_s: float, watcher: _Watcher) -> str:
-    if now_s - watcher.as_of_s > LATE_S:
+    if now_s - watcher.as_of_s > MAX_LAG_S:
         return "its watcher is silent; see whether ctdbpy-watch runs there, and whether the file system hangs"
     return watcher.last.problem

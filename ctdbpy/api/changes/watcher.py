@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from typing import Final
 
-from ctdbpy.api.changes.tree import JUST_BEGUN, Tree
+from ctdbpy.api.changes.tree import JUST_STARTED, TreeWatcher
 from ctdbpy.client.connection import Connection
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
@@ -29,50 +29,50 @@ from ctdbpy.wire.srvids import SRVID_CHANGES
 log = logging.getLogger("ctdbpy.watch")
 
 #: Without changes, the watcher sends an empty report at this interval.
-BEAT_S: Final = 0.25
+HEARTBEAT_S: Final = 0.25
 _RETRY_S: Final = 1.0
-_ENDS: Final = (signal.SIGINT, signal.SIGTERM)
+_STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Watch until SIGINT or SIGTERM."""
     parser = _parser()
-    given = parser.parse_args(argv)
-    if not given.directory or not given.directory.isprintable():
-        parser.error(f"cannot watch {given.directory!r}: that is not a printable path")
+    args = parser.parse_args(argv)
+    if not args.directory or not args.directory.isprintable():
+        parser.error(f"cannot watch {args.directory!r}: that is not a printable path")
     logging.basicConfig(level=logging.INFO, format="%(message)s")
-    for number in _ENDS:
+    for number in _STOP_SIGNALS:
         signal.signal(number, lambda _number, _frame: sys.exit(0))
-    socket = given.socket or Paths.from_environment(os.environ).socket
-    told = ""
+    socket = args.socket or Paths.from_environment(os.environ).socket
+    last_logged = ""
     while True:
         try:
-            with Connection(socket) as daemon, closing(Tree(os.path.abspath(given.directory))) as tree:
-                told = ""
+            with Connection(socket) as daemon, closing(TreeWatcher(os.path.abspath(args.directory))) as tree:
+                last_logged = ""
                 _report(daemon, tree)
         except ClientError as error:
-            if str(error) != told:
-                told = str(error)
-                log.warning("not watching: %s", told)
-        if signal.sigtimedwait(_ENDS, _RETRY_S):
+            if str(error) != last_logged:
+                last_logged = str(error)
+                log.warning("not watching: %s", last_logged)
+        if signal.sigtimedwait(_STOP_SIGNALS, _RETRY_S):
             return 0
 
 
-def _report(daemon: Connection, tree: Tree) -> None:
+def _report(daemon: Connection, tree: TreeWatcher) -> None:
     """Report until the daemon is gone. Raises ClientError."""
-    session, told = secrets.randbits(64), JUST_BEGUN
+    session, last_logged = secrets.randbits(64), JUST_STARTED
     for number in itertools.count():
-        look = tree.look()
-        as_of_us = int(look.as_of_s * 1e6)
-        report = ChangeReport(session, number, as_of_us, look.root, tree.path, look.problem, look.inodes)
+        batch = tree.poll()
+        as_of_us = int(batch.as_of_s * 1e6)
+        report = ChangeReport(session, number, as_of_us, batch.root, tree.path, batch.problem, batch.inodes)
         daemon.message(BROADCAST_CONNECTED, SRVID_CHANGES, report.pack())
-        if look.problem != told:
-            told = look.problem
-            if not told:
+        if batch.problem != last_logged:
+            last_logged = batch.problem
+            if not last_logged:
                 log.info("watching '%s'", tree.path)
-            elif told != JUST_BEGUN:
-                log.warning("changes in '%s' may be missed: %s", tree.path, told)
-        tree.wait(BEAT_S)
+            elif last_logged != JUST_STARTED:
+                log.warning("changes in '%s' may be missed: %s", tree.path, last_logged)
+        tree.wait(HEARTBEAT_S)
 
 
 def _parser() -> argparse.ArgumentParser:

@@ -9,11 +9,11 @@ import grpc
 
 from ctdbpy.admin.commands.databases import Conflict
 from ctdbpy.admin.remote.messages import new_message
-from ctdbpy.admin.remote.targets import PROBLEM
-from ctdbpy.api.authorization import NoEntry, RoleTooLow
+from ctdbpy.admin.remote.targets import PROBLEM_KEY
+from ctdbpy.api.authorization import PermissionDenied, Unauthenticated
 from ctdbpy.api.event_stream import EventsLost
-from ctdbpy.api.idempotency import IdUsed, Unsure
-from ctdbpy.api.operations import Busy
+from ctdbpy.api.idempotency import OutcomeUnknown, RequestIdReused
+from ctdbpy.api.operations import Overloaded
 from ctdbpy.client.connection import NoDaemon, Refused, TimeUp
 from ctdbpy.client.databases import Unknown
 from ctdbpy.errors import ClientError, CtdbpyError
@@ -21,20 +21,25 @@ from ctdbpy.errors import ClientError, CtdbpyError
 Code = grpc.StatusCode
 
 
-class Incomplete(ClientError):
+class TraverseIncomplete(ClientError):
     """Records may be missing in a traverse."""
 
 
 #: Exception class (most specific first), gRPC status, problem code, and default fix.
-_ROWS: Final[tuple[tuple[type[Exception], grpc.StatusCode, str, str], ...]] = (
-    (NoEntry, Code.UNAUTHENTICATED, "no_credentials", "make some on a node: 'ctdbctl api grant NAME'"),
-    (RoleTooLow, Code.PERMISSION_DENIED, "role_too_low", "ask an administrator for a higher role"),
+_ERROR_TABLE: Final[tuple[tuple[type[Exception], grpc.StatusCode, str, str], ...]] = (
+    (
+        Unauthenticated,
+        Code.UNAUTHENTICATED,
+        "no_credentials",
+        "make some on a node: 'ctdbctl api grant NAME'",
+    ),
+    (PermissionDenied, Code.PERMISSION_DENIED, "role_too_low", "ask an administrator for a higher role"),
     (EventsLost, Code.OUT_OF_RANGE, "events_lost", "begin without a position"),
-    (IdUsed, Code.ALREADY_EXISTS, "request_id_used", "use a new id for each request"),
-    (Unsure, Code.ABORTED, "unsure", "look at the cluster first"),
-    (Incomplete, Code.ABORTED, "incomplete", "ask again"),
+    (RequestIdReused, Code.ALREADY_EXISTS, "request_id_used", "use a new id for each request"),
+    (OutcomeUnknown, Code.ABORTED, "unsure", "look at the cluster first"),
+    (TraverseIncomplete, Code.ABORTED, "incomplete", "ask again"),
     (Conflict, Code.ABORTED, "conflict", "read the records again"),
-    (Busy, Code.RESOURCE_EXHAUSTED, "busy", "try again later"),
+    (Overloaded, Code.RESOURCE_EXHAUSTED, "busy", "try again later"),
     (NoDaemon, Code.UNAVAILABLE, "no_daemon", "start ctdbpyd on this node, or ask another one"),
     (TimeUp, Code.DEADLINE_EXCEEDED, "time_up", "see 'ctdbctl why', and ask again"),
     (Unknown, Code.NOT_FOUND, "not_found", "see 'ctdbctl db list'"),
@@ -47,15 +52,15 @@ _ROWS: Final[tuple[tuple[type[Exception], grpc.StatusCode, str, str], ...]] = (
 _TEXT_MAX: Final = 1000
 
 
-async def fail(context: Any, error: Exception) -> None:
+async def abort_call(context: Any, error: Exception) -> None:
     """Abort a call with this error. Does not return."""
-    status, code, repair = next(row[1:] for row in _ROWS if isinstance(error, row[0]))
+    status, code, repair = next(row[1:] for row in _ERROR_TABLE if isinstance(error, row[0]))
     text = str(error) if isinstance(error, CtdbpyError | ValueError) else f"{type(error).__name__} in the API"
     reason, _, hint = text.partition("; ")
-    reason, repair = _cut(reason), _cut(hint or repair)
+    reason, repair = _truncate(reason), _truncate(hint or repair)
     problem = new_message("Problem", code=code, reason=reason, repair=repair)
-    await context.abort(status, f"{reason}; {repair}", ((PROBLEM, problem.SerializeToString()),))
+    await context.abort(status, f"{reason}; {repair}", ((PROBLEM_KEY, problem.SerializeToString()),))
 
 
-def _cut(text: str) -> str:
+def _truncate(text: str) -> str:
     return text if len(text) <= _TEXT_MAX else f"{text[:_TEXT_MAX]}…"

@@ -19,39 +19,39 @@ from ctdbpy.admin.commands.table import COMMANDS, Command, Role, is_change, meth
 from ctdbpy.admin.remote.messages import (
     PACKAGE,
     REQUEST_ID,
-    facts_of,
+    decode_arguments,
+    encode_answer,
     message_class,
-    message_of,
     request_class,
 )
-from ctdbpy.admin.remote.targets import POSITION
-from ctdbpy.api.authorization import Caller, Callers, need
-from ctdbpy.api.changes.streams import Streams
-from ctdbpy.api.grpc.errors import fail
+from ctdbpy.admin.remote.targets import POSITION_KEY
+from ctdbpy.api.authorization import Authenticator, Caller, require_role
+from ctdbpy.api.changes.streams import ChangeStreams
+from ctdbpy.api.grpc.errors import abort_call
 from ctdbpy.api.grpc.traverse import traverse
-from ctdbpy.api.idempotency import Once
-from ctdbpy.api.operations import Operations, question_of
+from ctdbpy.api.idempotency import Deduplicator
+from ctdbpy.api.operations import CommandRunner, cache_key
 from ctdbpy.errors import ClientError, CtdbpyError
 from ctdbpy.wire.records import db_id_of
 
 log = logging.getLogger("ctdbpy.api")
 audit = logging.getLogger("ctdbpy.api.audit")
 
-_SHOWN_MAX: Final = 200
+_LOGGED_ARGUMENTS_MAX: Final = 200
 _REASON_MAX: Final = 500
 #: Longer requests are not cached.
-_KEPT_BYTES_MAX: Final = 4096
+_CACHED_BYTES_MAX: Final = 4096
 
 
 Handler = Callable[[Any, Any], Awaitable[bytes]]
 
 
 @dataclass(frozen=True, slots=True)
-class _Answered:
+class _CachedReply:
     """A method's last query. While its answer is cached, an identical request skips serialization."""
 
     request: bytes
-    question: object
+    key: object
     answer: Answer
     packed: bytes
 
@@ -59,20 +59,22 @@ class _Answered:
 class Methods:
     """The handlers of our own services. `journal` is the file that makes requests idempotent."""
 
-    def __init__(self, socket: str, operations: Operations, callers: Callers, orders: Path) -> None:
+    def __init__(
+        self, socket: str, runner: CommandRunner, authenticator: Authenticator, journal: Path
+    ) -> None:
         self._socket = socket
-        self._operations = operations
-        self._callers = callers
-        self._once = Once(orders)
-        self._changes = Streams(socket)
-        self._last: dict[Command, _Answered] = {}
+        self._runner = runner
+        self._authenticator = authenticator
+        self._deduplicator = Deduplicator(journal)
+        self._changes = ChangeStreams(socket)
+        self._last_replies: dict[Command, _CachedReply] = {}
 
     def handlers(self) -> list[grpc.GenericRpcHandler]:
         """The handlers of all services."""
         services: dict[str, dict[str, grpc.RpcMethodHandler[Any, Any]]] = {
             service: {
                 method_name(command): grpc.unary_unary_rpc_method_handler(
-                    self._method(service, command, role)
+                    self._make_handler(service, command, role)
                 )
                 for command, role in commands.items()
             }
@@ -86,113 +88,113 @@ class Methods:
             for service, methods in services.items()
         ]
 
-    async def finish(self, limit_s: float) -> None:
+    async def finish(self, timeout_s: float) -> None:
         """Wait until running changes have finished, or the timeout expires."""
-        await self._once.finish(limit_s)
+        await self._deduplicator.finish(timeout_s)
 
     # -- commands -------------------------------------------------------------------------------------
 
-    def _method(self, service: str, command: Command, role: Role) -> Handler:
-        what = f"{service}.{method_name(command)}"
+    def _make_handler(self, service: str, command: Command, role: Role) -> Handler:
+        rpc_name = f"{service}.{method_name(command)}"
         kind = request_class(command)
 
         async def answer(packed: bytes, context: Any) -> bytes:
             try:
-                caller = await self._caller(context, role, what)
-                last = self._last.get(command)
-                if last and last.request == packed and self._operations.shares(last.question, last.answer):
+                caller = await self._authorize(context, role, rpc_name)
+                last = self._last_replies.get(command)
+                if last and last.request == packed and self._runner.is_cached(last.key, last.answer):
                     return last.packed
                 request = _unpack(kind, packed)
-                facts = facts_of(command, request)
-                _keep_out(facts)
+                arguments = decode_arguments(command, request)
+                _reject_api_database(arguments)
                 if is_change(command):
-                    return await self._change(caller, what, command, facts, request)
-                found = await self._operations.run(command, **facts)
+                    return await self._run_change(caller, rpc_name, command, arguments, request)
+                result = await self._runner.run(command, **arguments)
                 if role is not Role.VIEW:
-                    return message_of(found).SerializeToString()
-                return self._pack(command, packed, question_of(command, (), facts), found)
+                    return encode_answer(result).SerializeToString()
+                return self._pack(command, packed, cache_key(command, (), arguments), result)
             except Exception as error:
                 if not isinstance(error, CtdbpyError | ValueError):
-                    log.exception("%s has failed", what)
-                await fail(context, error)
+                    log.exception("%s has failed", rpc_name)
+                await abort_call(context, error)
                 raise
 
         return answer
 
-    async def _caller(self, context: Any, role: Role, what: str) -> Caller:
-        caller = await self._callers.identify(context.peer(), context.invocation_metadata)
+    async def _authorize(self, context: Any, role: Role, rpc_name: str) -> Caller:
+        caller = await self._authenticator.identify(context.peer(), context.invocation_metadata)
         if caller.role < role:
             audit.info(
-                "%s (%s) at %s: %s: refused", caller.name, caller.role.name.lower(), caller.address, what
+                "%s (%s) at %s: %s: refused", caller.name, caller.role.name.lower(), caller.address, rpc_name
             )
-            need(caller, role, what)
+            require_role(caller, role, rpc_name)
         return caller
 
-    async def _change(
-        self, caller: Caller, what: str, command: Command, facts: Mapping[str, Any], request: Message
+    async def _run_change(
+        self, caller: Caller, rpc_name: str, command: Command, arguments: Mapping[str, Any], request: Message
     ) -> bytes:
-        order = f"{caller.name} ({caller.role.name.lower()}) at {caller.address}: {what} {_told(facts)}"
+        audit_prefix = f"{caller.name} ({caller.role.name.lower()}) at {caller.address}: {rpc_name} {_format_arguments(arguments)}"
 
         async def act() -> bytes:
-            audit.info("%s: begins", order)
+            audit.info("%s: begins", audit_prefix)
             try:
-                done = await self._operations.run(command, **facts)
+                done = await self._runner.run(command, **arguments)
             except Exception as error:
-                audit.info("%s: %s", order, _line_of(error))
+                audit.info("%s: %s", audit_prefix, _one_line(error))
                 raise
-            audit.info("%s: %s", order, _line_of(getattr(done, "done", "done")))
-            return message_of(done).SerializeToString()
+            audit.info("%s: %s", audit_prefix, _one_line(getattr(done, "done", "done")))
+            return encode_answer(done).SerializeToString()
 
         request_id = getattr(request, REQUEST_ID)
-        content = what.encode() + request.SerializeToString(deterministic=True)
-        return await self._once.act(caller.name, request_id, content, act)
+        content = rpc_name.encode() + request.SerializeToString(deterministic=True)
+        return await self._deduplicator.run_once(caller.name, request_id, content, act)
 
-    def _pack(self, command: Command, request: bytes, question: object, answer: Answer) -> bytes:
-        last = self._last.get(command)
+    def _pack(self, command: Command, request: bytes, key: object, answer: Answer) -> bytes:
+        last = self._last_replies.get(command)
         if last is None or last.answer is not answer:
-            last = _Answered(request, question, answer, message_of(answer).SerializeToString())
-            if len(request) <= _KEPT_BYTES_MAX:
-                self._last[command] = last
+            last = _CachedReply(request, key, answer, encode_answer(answer).SerializeToString())
+            if len(request) <= _CACHED_BYTES_MAX:
+                self._last_replies[command] = last
         return last.packed
 
     # -- streams --------------------------------------------------------------------------------------
 
     async def _watch(self, request: Any, context: Any) -> AsyncIterator[bytes]:
         try:
-            await self._caller(context, Role.VIEW, "Events.Watch")
-            history = self._operations.history
-            begin = await history.begin(request.after, only_new=request.only_new)
+            await self._authorize(context, Role.VIEW, "Events.Watch")
+            history = self._runner.history
+            begin = await history.start_position(request.after, only_new=request.only_new)
             # This lets the client resume on another node even before its first event.
-            await context.send_initial_metadata(((POSITION, begin),))
+            await context.send_initial_metadata(((POSITION_KEY, begin),))
             async for event in history.events(begin):
                 # A caller whose grant has expired or was revoked gets no further event.
-                await self._caller(context, Role.VIEW, "Events.Watch")
-                yield message_of(event).SerializeToString()
+                await self._authorize(context, Role.VIEW, "Events.Watch")
+                yield encode_answer(event).SerializeToString()
         except CtdbpyError as error:
-            await fail(context, error)
+            await abort_call(context, error)
 
     async def _follow(self, request: Any, context: Any) -> None:
         try:
-            await self._caller(context, Role.VIEW, "Changes.Follow")
+            await self._authorize(context, Role.VIEW, "Changes.Follow")
             async with aclosing(self._changes.follow(request.path)) as notices:
                 async for notice in notices:
                     await context.write(notice)
-                    await self._caller(context, Role.VIEW, "Changes.Follow")
+                    await self._authorize(context, Role.VIEW, "Changes.Follow")
         except (CtdbpyError, ValueError) as error:
-            await fail(context, error)
+            await abort_call(context, error)
 
     async def _traverse(self, request: Any, context: Any) -> None:
         try:
-            caller = await self._caller(context, Role.ADMINISTER, "Databases.Traverse")
-            _keep_out({"database": request.database})
+            caller = await self._authorize(context, Role.ADMINISTER, "Databases.Traverse")
+            _reject_api_database({"database": request.database})
             audit.info("%s at %s: Databases.Traverse %.200r", caller.name, caller.address, request.database)
             walk = traverse(self._socket, request.database, with_headers=request.with_headers)
             async with aclosing(walk) as parts:
                 async for part in parts:
                     await context.write(part)
-                    await self._caller(context, Role.ADMINISTER, "Databases.Traverse")
+                    await self._authorize(context, Role.ADMINISTER, "Databases.Traverse")
         except CtdbpyError as error:
-            await fail(context, error)
+            await abort_call(context, error)
 
 
 def _stream(method: Any, request: str) -> grpc.RpcMethodHandler[Any, Any]:
@@ -208,9 +210,9 @@ def _unpack(kind: type[Message], packed: bytes) -> Message:
         raise ValueError(f"cannot read the request: it is no {kind.DESCRIPTOR.name}") from None
 
 
-def _keep_out(facts: Mapping[str, Any]) -> None:
+def _reject_api_database(arguments: Mapping[str, Any]) -> None:
     """Reject access to the API's own database: not even administrators may read the CA key remotely."""
-    name = str(facts.get("database", ""))
+    name = str(arguments.get("database", ""))
     try:
         number = int(name, 16) if name.startswith("0x") else None
     except ValueError:
@@ -219,17 +221,17 @@ def _keep_out(facts: Mapping[str, Any]) -> None:
         raise ClientError(f"cannot use '{DATABASE}' over the API: use 'ctdbctl api' on a node")
 
 
-def _told(facts: Mapping[str, Any]) -> str:
+def _format_arguments(arguments: Mapping[str, Any]) -> str:
     """The arguments for the log, without records and cluster files: both may hold passwords."""
     hidden = ("records", "expected", "text")
     words = (
         f"{name}={value!r}"
-        for name, value in facts.items()
+        for name, value in arguments.items()
         if name not in hidden and not isinstance(value, bytes)
     )
-    return " ".join(words)[:_SHOWN_MAX]
+    return " ".join(words)[:_LOGGED_ARGUMENTS_MAX]
 
 
-def _line_of(text: object) -> str:
+def _one_line(text: object) -> str:
     """Join multi-line text, such as script output, into one log line."""
     return " ".join(str(text).split())[:_REASON_MAX]

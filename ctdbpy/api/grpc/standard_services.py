@@ -17,7 +17,7 @@ _SERVING: Final = 1
 _NOT_SERVING: Final = 2
 _SERVICE_UNKNOWN: Final = 3
 _NOT_FOUND: Final = 5
-_LOOK_S: Final = 1.0
+_POLL_S: Final = 1.0
 _REFLECTIONS: Final = ("grpc.reflection.v1", "grpc.reflection.v1alpha")
 
 
@@ -37,20 +37,20 @@ class _Health:
         self._has_daemon = has_daemon
 
     async def check(self, request: Any, context: Any) -> Any:
-        found = await self._of(request.service)
-        if found.status == _SERVICE_UNKNOWN:
+        response = await self._status_of(request.service)
+        if response.status == _SERVICE_UNKNOWN:
             await context.abort(grpc.StatusCode.NOT_FOUND, f"there is no service '{request.service}'")
-        return found
+        return response
 
     async def watch(self, request: Any, _context: Any) -> AsyncIterator[Message]:
-        told = None
+        last_sent = None
         while True:
-            if (found := await self._of(request.service)) != told:
-                told = found
-                yield found
-            await asyncio.sleep(_LOOK_S)
+            if (response := await self._status_of(request.service)) != last_sent:
+                last_sent = response
+                yield response
+            await asyncio.sleep(_POLL_S)
 
-    async def _of(self, service: str) -> Any:
+    async def _status_of(self, service: str) -> Any:
         status = _SERVING
         if service and service not in service_names():
             status = _SERVICE_UNKNOWN

@@ -11,7 +11,7 @@ from contextlib import aclosing, closing
 from typing import Final
 
 from ctdbpy.admin.remote.messages import new_message
-from ctdbpy.api.grpc.errors import Incomplete
+from ctdbpy.api.grpc.errors import TraverseIncomplete
 from ctdbpy.client.aio import Connection
 from ctdbpy.client.connection import NoDaemon, TimeUp
 from ctdbpy.client.databases import Unknown
@@ -38,28 +38,28 @@ async def traverse(socket: str, database: str, *, with_headers: bool) -> AsyncGe
     """Yield serialized `Records`. Raises Incomplete at the end if some may be missing, or ClientError."""
     async with await Connection.open(socket) as daemon:
         db_id = await _database_id(daemon, database)
-        before = await _circumstances(daemon)
+        before = await _cluster_state(daemon)
         if daemon.pnn not in before[0]:
             raise ClientError(
                 f"cannot traverse '{database}': this node is stopped or banned; ask another one"
             )
         pace = _Pace(daemon)
-        async with aclosing(_parts(socket, db_id, with_headers, daemon.timeout_s)) as parts:
+        async with aclosing(_read_batches(socket, db_id, with_headers, daemon.timeout_s)) as parts:
             async for part, size in parts:
                 yield part
                 await pace.rest(size)
         # The daemon ends a traverse in the same way if a node with records is lost, or on a timeout.
-        if (after := await _circumstances(daemon)) != before:
+        if (after := await _cluster_state(daemon)) != before:
             why = (
                 "the cluster has changed meanwhile"
                 if after[:2] != before[:2]
                 else "a traverse on this node has reached TraverseTimeout; read faster, or raise that tunable"
                 ". The nodes' logs say if a file could not be read"
             )
-            raise Incomplete(f"cannot tell all records of '{database}': {why}")
+            raise TraverseIncomplete(f"cannot tell all records of '{database}': {why}")
 
 
-async def _parts(
+async def _read_batches(
     socket: str, db_id: int, with_headers: bool, timeout_s: float
 ) -> AsyncGenerator[tuple[bytes, int], None]:
     """Each message, and how many bytes were read for it. The records have a connection of their own."""
@@ -81,7 +81,7 @@ async def _parts(
                     if isinstance(packet, ReplyControl):
                         answer_of(Control.TRAVERSE_START_EXT, packet)
                     records += protocol.next_records(srvid)
-                if part := _packed(records, with_headers):
+                if part := _serialize(records, with_headers):
                     yield part, len(data)
                 if records and records[-1] == (b"", b""):
                     return
@@ -91,7 +91,7 @@ async def _parts(
         raise NoDaemon(f"cannot get more records from the daemon: {error}") from error
 
 
-def _packed(records: list[tuple[bytes, bytes]], with_headers: bool) -> bytes:
+def _serialize(records: list[tuple[bytes, bytes]], with_headers: bool) -> bytes:
     message, size = new_message("Records"), RecordHeader.SIZE
     add = message.records.add
     for key, data in records:
@@ -135,10 +135,10 @@ async def _database_id(daemon: Connection, name: str) -> int:
     raise Unknown(f"cannot find database '{name}': no such database is attached on this node")
 
 
-async def _circumstances(daemon: Connection) -> tuple[list[int], int, int]:
+async def _cluster_state(daemon: Connection) -> tuple[list[int], int, int]:
     """A traverse is complete if these are the same before and after it."""
     nodemap = await daemon.ask(Control.GET_NODEMAP)
     vnnmap = await daemon.ask(Control.GETVNNMAP)
-    counted = await daemon.ask(Control.STATISTICS)
+    stats = await daemon.ask(Control.STATISTICS)
     members = [node.pnn for node in nodemap.nodes if not node.flags & NodeFlag.INACTIVE]
-    return members, vnnmap.generation, counted.timeouts.traverse
+    return members, vnnmap.generation, stats.timeouts.traverse

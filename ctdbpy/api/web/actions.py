@@ -16,10 +16,10 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from ctdbpy.admin.commands import addresses, cluster, nodes
-from ctdbpy.admin.commands.answers import Answer, moment
+from ctdbpy.admin.commands.answers import Answer, format_timestamp
 from ctdbpy.admin.commands.confirmations import QUESTIONS
 from ctdbpy.admin.commands.table import ROLES, Command, Role
-from ctdbpy.api.operations import Operations
+from ctdbpy.api.operations import CommandRunner
 from ctdbpy.client.tasks import spawn
 from ctdbpy.errors import CtdbpyError
 
@@ -39,25 +39,25 @@ class Action:
     command: Command
     title: str
     is_for_node: bool = True
-    takes: Mapping[str, type] = field(default_factory=lambda: {"node": int})
-    may_take: Mapping[str, type] = field(default_factory=dict)
+    required: Mapping[str, type] = field(default_factory=lambda: {"node": int})
+    optional: Mapping[str, type] = field(default_factory=dict)
 
 
 ACTIONS: Final[Mapping[str, Action]] = {
-    "drain": Action(nodes.drain, "Drain", may_take={"force": bool}),
+    "drain": Action(nodes.drain, "Drain", optional={"force": bool}),
     "resume": Action(nodes.resume, "Resume"),
     "disable": Action(nodes.disable, "Disable"),
     "stop": Action(nodes.stop, "Stop"),
-    "ban": Action(nodes.ban, "Ban", takes={"node": int, "seconds": int}),
+    "ban": Action(nodes.ban, "Ban", required={"node": int, "seconds": int}),
     "shutdown": Action(nodes.shutdown, "Shut down"),
     "confirm-off": Action(nodes.confirm_off, "Confirm that it is off"),
-    "move": Action(addresses.move, "Move", is_for_node=False, takes={"address": str, "node": int}),
-    "distribute": Action(addresses.distribute, "Distribute addresses", is_for_node=False, takes={}),
-    "recover": Action(cluster.recover, "Run a recovery", is_for_node=False, takes={}),
+    "move": Action(addresses.move, "Move", is_for_node=False, required={"address": str, "node": int}),
+    "distribute": Action(addresses.distribute, "Distribute addresses", is_for_node=False, required={}),
+    "recover": Action(cluster.recover, "Run a recovery", is_for_node=False, required={}),
 }
 
 
-class WrongOrder(Exception):
+class InvalidAction(Exception):
     """The action is unknown, or the request is malformed."""
 
 
@@ -77,7 +77,7 @@ class Task(Answer):
     progress: str = ""
 
 
-def offered(role: Role) -> list[dict[str, Any]]:
+def describe_actions(role: Role) -> list[dict[str, Any]]:
     """Describe the actions that a role may run, with the help and confirmation texts of `ctdbctl`."""
     return [
         {
@@ -92,61 +92,63 @@ def offered(role: Role) -> list[dict[str, Any]]:
     ]
 
 
-class Orders:
+class ActionRunner:
     """Runs actions. `on_change` is called with all tasks whenever one of them changes."""
 
-    def __init__(self, operations: Operations, changed: Callable[[tuple[Task, ...]], None]) -> None:
-        self._operations = operations
-        self._changed = changed
+    def __init__(self, runner: CommandRunner, on_change: Callable[[tuple[Task, ...]], None]) -> None:
+        self._runner = runner
+        self._on_change = on_change
         #: By id, the oldest first.
         self._tasks: dict[str, Task] = {}
 
-    def begin(self, order: Mapping[str, Any], role: Role, by: str) -> Task:
+    def start(self, request: Mapping[str, Any], role: Role, by: str) -> Task:
         """Start a task, or return the existing one with this id. Raises InvalidAction, NotAllowed."""
-        order_id = order.get("id")
-        if not isinstance(order_id, str) or _ID.fullmatch(order_id) is None:
-            raise WrongOrder("a request needs an id of 16 to 64 hexadecimal digits")
-        if order_id in self._tasks:
-            return self._tasks[order_id]
-        name = order.get("action")
+        request_id = request.get("id")
+        if not isinstance(request_id, str) or _ID.fullmatch(request_id) is None:
+            raise InvalidAction("a request needs an id of 16 to 64 hexadecimal digits")
+        if request_id in self._tasks:
+            return self._tasks[request_id]
+        name = request.get("action")
         action = ACTIONS.get(name) if isinstance(name, str) else None
         if action is None:
-            raise WrongOrder(f"there is no action {name!r}")
+            raise InvalidAction(f"there is no action {name!r}")
         if ROLES[action.command] > role:
             audit.info("%s (%s) on the web page: %s: refused", by, role.name.lower(), action.title)
             raise NotAllowed(f"role '{role.name.lower()}' may not do this")
-        given = [fact for fact in action.may_take if fact in order]
-        facts = {fact: order.get(fact) for fact in (*action.takes, *given)}
-        for fact, kind in {**action.may_take, **action.takes}.items():
-            if fact in facts and (type(facts[fact]) is not kind or not str(facts[fact]).isprintable()):
-                raise WrongOrder(f"'{name}' needs '{fact}'")
+        present = [argument for argument in action.optional if argument in request]
+        arguments = {argument: request.get(argument) for argument in (*action.required, *present)}
+        for argument, kind in {**action.optional, **action.required}.items():
+            if argument in arguments and (
+                type(arguments[argument]) is not kind or not str(arguments[argument]).isprintable()
+            ):
+                raise InvalidAction(f"'{name}' needs '{argument}'")
         if sum(task.state == "running" for task in self._tasks.values()) >= RUNNING_MAX:
-            raise WrongOrder(f"{RUNNING_MAX} actions are running; wait for one to finish")
-        about = f" {facts['address']} to" if "address" in facts else ""
-        text = f"{action.title}{about}" + (f" node {facts['node']}" if "node" in facts else "")
-        task = Task(order_id, moment(time.time_ns() // 1000), text, by)
-        self._keep(task)
-        spawn(text, self._carry_out(task, action.command, facts), lambda _task: None)
+            raise InvalidAction(f"{RUNNING_MAX} actions are running; wait for one to finish")
+        about = f" {arguments['address']} to" if "address" in arguments else ""
+        text = f"{action.title}{about}" + (f" node {arguments['node']}" if "node" in arguments else "")
+        task = Task(request_id, format_timestamp(time.time_ns() // 1000), text, by)
+        self._update(task)
+        spawn(text, self._execute(task, action.command, arguments), lambda _task: None)
         return task
 
-    async def _carry_out(self, task: Task, command: Command, facts: Mapping[str, Any]) -> None:
+    async def _execute(self, task: Task, command: Command, arguments: Mapping[str, Any]) -> None:
         def report(what: str) -> None:
-            self._keep(replace(task, progress=f"waiting until {what}"))
+            self._update(replace(task, progress=f"waiting until {what}"))
 
-        order = f"{task.by} on the web page: {task.text}"
-        audit.info("%s: begins", order)
+        audit_prefix = f"{task.by} on the web page: {task.text}"
+        audit.info("%s: begins", audit_prefix)
         try:
-            answer = await self._operations.call(command, on_progress=report, **facts)
+            answer = await self._runner.run_uncached(command, on_progress=report, **arguments)
         except CtdbpyError as error:
-            audit.info("%s: %s", order, error)
-            self._keep(replace(task, state="failed", progress=str(error)))
+            audit.info("%s: %s", audit_prefix, error)
+            self._update(replace(task, state="failed", progress=str(error)))
         else:
-            audit.info("%s: %s", order, answer.done)
-            self._keep(replace(task, state="done", progress=answer.done))
+            audit.info("%s: %s", audit_prefix, answer.done)
+            self._update(replace(task, state="done", progress=answer.done))
 
-    def _keep(self, task: Task) -> None:
+    def _update(self, task: Task) -> None:
         self._tasks[task.id] = task
         for known in tuple(self._tasks.values()):
             if len(self._tasks) > TASKS_MAX and known.state != "running":
                 del self._tasks[known.id]
-        self._changed(tuple(reversed(self._tasks.values())))
+        self._on_change(tuple(reversed(self._tasks.values())))

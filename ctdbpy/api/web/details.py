@@ -12,7 +12,7 @@ from ctdbpy.admin.commands import addresses, nodes, reasons
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.nodes import Running
 from ctdbpy.admin.commands.reasons import AddressReason, NodeReasons
-from ctdbpy.admin.commands.targets import PATIENCE_S, nodes_of
+from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, nodes_of
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.controls import Control, decode_reply
@@ -23,7 +23,7 @@ CLIENTS_MAX: Final = 10
 
 
 @dataclass(frozen=True, slots=True)
-class Place(Answer):
+class AddressDetails(Answer):
     """Why an address is on its node, and what moving it would affect.
 
     Attributes:
@@ -39,20 +39,20 @@ class Place(Answer):
 
 
 @dataclass(frozen=True, slots=True)
-class AboutNode(Answer):
+class NodeDetails(Answer):
     """Why a node is in its state. running: None if its daemon does not answer."""
 
     why: NodeReasons
     running: Running | None
 
 
-def place_of(cluster: Cluster, *, address: str) -> Place:
+def address_details(cluster: Cluster, *, address: str) -> AddressDetails:
     """Collect the placement reason, candidate nodes and clients of an address. Raises ClientError."""
     why = reasons.why_address(cluster, address=address)
     connection = cluster.connection
     healthy = [node.pnn for node in nodes_of(connection) if not node.flags]
     replies = connection.controls(
-        Control.GET_PUBLIC_IP_INFO, SockAddr(why.address), nodes=healthy, timeout_s=PATIENCE_S
+        Control.GET_PUBLIC_IP_INFO, SockAddr(why.address), nodes=healthy, timeout_s=SHORT_TIMEOUT_S
     )
     hosts = []
     for pnn, reply in sorted(replies.items()):
@@ -66,13 +66,13 @@ def place_of(cluster: Cluster, *, address: str) -> Place:
             found = addresses.connections(cluster, address=why.address, node=why.node)
             count.update(each.client for each in found.connections)
     clients = tuple(client for client, _ in count.most_common(CLIENTS_MAX))
-    return Place(why, tuple(hosts), count.total(), clients)
+    return AddressDetails(why, tuple(hosts), count.total(), clients)
 
 
-def about_node(cluster: Cluster, *, node: int) -> AboutNode:
+def node_details(cluster: Cluster, *, node: int) -> NodeDetails:
     """Why a node is in its state, and when its daemon started. Raises ClientError."""
     (why,) = reasons.why(cluster, node=node).nodes
     running = None
     with suppress(ClientError):
         running = nodes.uptime(cluster, node=node)
-    return AboutNode(why, running)
+    return NodeDetails(why, running)

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any, Final
 
-from ctdbpy.admin.commands.answers import Answer, moment
+from ctdbpy.admin.commands.answers import Answer, format_timestamp
 from ctdbpy.admin.commands.counters import HotRecord, hot_records
-from ctdbpy.admin.commands.targets import PATIENCE_S
+from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.statistics import Statistics
@@ -21,14 +21,14 @@ from ctdbpy.wire.structures import StatisticsList
 
 #: Samba's databases whose keys begin with a file's device and inode.
 #: Source: librpc/idl/file_id.idl and source3/locking/share_mode_lock.c of Samba 4.17.
-_FILES: Final = frozenset({"locking.tdb", "brlock.tdb"})
+_FILE_ID_DATABASES: Final = frozenset({"locking.tdb", "brlock.tdb"})
 _FILE_ID: Final = struct.Struct("=QQQ")
 _PRINTABLE: Final = frozenset(string.printable.encode()) - frozenset(b"\t\n\r\x0b\x0c")
 _KEY_MAX: Final = 80
 
 
 @dataclass(frozen=True, slots=True)
-class Figures(Answer):
+class NodeLoad(Answer):
     """The load of a node during one second.
 
     Attributes:
@@ -49,7 +49,7 @@ class Sample(Answer):
     """The load of the nodes that answered, by node."""
 
     at: str
-    nodes: Mapping[int, Figures]
+    nodes: Mapping[int, NodeLoad]
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,14 +72,14 @@ class Reading(Answer):
 def read(cluster: Cluster) -> Reading:
     """Read the counters of all nodes."""
     connection, nodes = cluster.connection, connected(cluster.nodes())
-    counted = connection.controls(Control.STATISTICS, nodes=nodes, timeout_s=PATIENCE_S)
+    stats = connection.controls(Control.STATISTICS, nodes=nodes, timeout_s=SHORT_TIMEOUT_S)
     # GET_CONNECTIONS blocks while the count equals its argument, so pass an impossible count.
-    served = connection.controls(Control.GET_CONNECTIONS, 0xFFFFFFFF, nodes=nodes, timeout_s=PATIENCE_S)
+    served = connection.controls(Control.GET_CONNECTIONS, 0xFFFFFFFF, nodes=nodes, timeout_s=SHORT_TIMEOUT_S)
     return Reading(
-        at=moment(time.time_ns() // 1000),
+        at=format_timestamp(time.time_ns() // 1000),
         counters={
             pnn: decode_reply(Control.STATISTICS, reply.data)
-            for pnn, reply in counted.items()
+            for pnn, reply in stats.items()
             if reply.status == 0
         },
         clients={
@@ -94,18 +94,18 @@ def read(cluster: Cluster) -> Reading:
 def sample(before: Reading, now: Reading) -> Sample:
     """Compute the load of each node between two readings."""
     found = {
-        pnn: _between(before.counters[pnn], counted, now.clients.get(pnn))
-        for pnn, counted in now.counters.items()
+        pnn: _load_between(before.counters[pnn], stats, now.clients.get(pnn))
+        for pnn, stats in now.counters.items()
         if pnn in before.counters
     }
-    return Sample(now.at, {pnn: figures for pnn, figures in found.items() if figures is not None})
+    return Sample(now.at, {pnn: load for pnn, load in found.items() if load is not None})
 
 
-def past(cluster: Cluster) -> Samples:
+def read_history(cluster: Cluster) -> Samples:
     """Read the daemons' statistics history: up to a hundred intervals, usually of one second."""
     nodes = connected(cluster.nodes())
-    replies = cluster.connection.controls(Control.GET_STAT_HISTORY, nodes=nodes, timeout_s=PATIENCE_S)
-    by_second: dict[int, dict[int, Figures]] = {}
+    replies = cluster.connection.controls(Control.GET_STAT_HISTORY, nodes=nodes, timeout_s=SHORT_TIMEOUT_S)
+    by_second: dict[int, dict[int, NodeLoad]] = {}
     for pnn, reply in replies.items():
         if reply.status != 0:
             continue
@@ -114,24 +114,26 @@ def past(cluster: Cluster) -> Samples:
         intervals = [each for each in reversed(found.entries) if each.start.sec]
         for before, after in pairwise(intervals):
             seconds = max(after.current.time_s - after.start.time_s, 0.001)
-            by_second.setdefault(after.current.sec, {})[pnn] = Figures(
+            by_second.setdefault(after.current.sec, {})[pnn] = NodeLoad(
                 None,
                 after.total_calls / seconds,
                 after.node.reply_dmaster / seconds,
                 _latency_s(before, after),
             )
     return Samples(
-        tuple(Sample(moment(second * 1_000_000), nodes) for second, nodes in sorted(by_second.items()))
+        tuple(
+            Sample(format_timestamp(second * 1_000_000), nodes) for second, nodes in sorted(by_second.items())
+        )
     )
 
 
-def _between(before: Statistics, now: Statistics, clients: int | None) -> Figures | None:
+def _load_between(before: Statistics, now: Statistics, clients: int | None) -> NodeLoad | None:
     seconds = now.current.time_s - before.current.time_s
     calls, moves = now.total_calls - before.total_calls, now.node.reply_dmaster - before.node.reply_dmaster
     if seconds <= 0 or calls < 0 or moves < 0:
         # The daemon has restarted, its counters were reset, or its clock was set.
         return None
-    return Figures(clients, calls / seconds, moves / seconds, _latency_s(before, now))
+    return NodeLoad(clients, calls / seconds, moves / seconds, _latency_s(before, now))
 
 
 def _latency_s(before: Statistics, after: Statistics) -> float | None:
@@ -140,11 +142,11 @@ def _latency_s(before: Statistics, after: Statistics) -> float | None:
     return waited_s / calls if calls > 0 and waited_s >= 0 else None
 
 
-def described(record: HotRecord) -> dict[str, Any]:
+def describe_hot_record(record: HotRecord) -> dict[str, Any]:
     """Convert a hot record to JSON data, decoding its key as a file id or as text if possible."""
     key = bytes.fromhex(record.key)
     about = None
-    if record.database in _FILES and len(key) >= _FILE_ID.size:
+    if record.database in _FILE_ID_DATABASES and len(key) >= _FILE_ID.size:
         device, inode, _extra = _FILE_ID.unpack_from(key)
         about = f"file with inode {inode} on device {device:#x}"
     elif key and set(key.rstrip(b"\0")) <= _PRINTABLE:

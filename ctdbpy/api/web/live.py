@@ -25,17 +25,17 @@ from dataclasses import replace
 from typing import Any, Final
 
 from ctdbpy.admin.commands import cluster, databases, fences
-from ctdbpy.admin.commands.answers import moment, record_of
+from ctdbpy.admin.commands.answers import format_timestamp, to_json_data
 from ctdbpy.admin.commands.reasons import Event
 from ctdbpy.api.event_stream import EventsLost
-from ctdbpy.api.operations import Operations
+from ctdbpy.api.operations import CommandRunner
 from ctdbpy.api.web import graphs, scripts
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import CtdbpyError
 
 #: Polling intervals. An event may trigger an earlier poll.
 _STATUS_S: Final = 1.0
-_FIGURES_S: Final = 1.0
+_LOAD_S: Final = 1.0
 _SCRIPTS_S: Final = 5.0
 _STORAGE_S: Final = 10.0
 #: A browser with this many unread messages is disconnected. It then reconnects and gets the full state.
@@ -45,22 +45,22 @@ EVENTS_MAX: Final = 3000
 SAMPLES_MAX: Final = 300
 
 
-def message(kind: str, data: object) -> bytes:
+def encode_event(kind: str, data: object) -> bytes:
     """A server-sent event."""
     return f"event: {kind}\ndata: {json.dumps(data, separators=(',', ':'))}\n\n".encode()
 
 
-class Live:
+class LiveFeed:
     """Polls the cluster and broadcasts the results. `run` must be running while browsers are connected."""
 
-    def __init__(self, operations: Operations) -> None:
-        self._operations = operations
+    def __init__(self, runner: CommandRunner) -> None:
+        self._runner = runner
         self._viewers: set[asyncio.Queue[bytes | None]] = set()
         self._has_viewers = asyncio.Event()
-        self._has_none = asyncio.Event()
+        self._has_no_viewers = asyncio.Event()
         #: Set by an event: the status, or script results, may have changed.
-        self._news = asyncio.Event()
-        self._news_for_scripts = asyncio.Event()
+        self._status_stale = asyncio.Event()
+        self._scripts_stale = asyncio.Event()
         #: The last message of each kind that is a full snapshot.
         self._last: dict[str, bytes] = {}
         self._events: deque[dict[str, Any]] = deque(maxlen=EVENTS_MAX)
@@ -70,27 +70,27 @@ class Live:
 
     # -- for the server ---------------------------------------------------------------------------------
 
-    async def follow(self) -> AsyncIterator[bytes]:
+    async def subscribe(self) -> AsyncIterator[bytes]:
         """Yield the current state, then updates, for one browser. Stops if the browser falls behind."""
         queue: asyncio.Queue[bytes | None] = asyncio.Queue(UNREAD_MAX + 1)
         for known in (*self._last.values(), self._all_events(), self._all_samples()):
             queue.put_nowait(known)
         self._viewers.add(queue)
         self._has_viewers.set()
-        self._has_none.clear()
+        self._has_no_viewers.clear()
         try:
-            while (told := await queue.get()) is not None:
-                yield told
+            while (payload := await queue.get()) is not None:
+                yield payload
         finally:
             self._viewers.discard(queue)
             if not self._viewers:
                 self._has_viewers.clear()
-                self._has_none.set()
+                self._has_no_viewers.set()
 
-    def tell(self, kind: str, data: object) -> None:
+    def publish(self, kind: str, data: object) -> None:
         """Send a message to all browsers, including those that connect later."""
-        told = self._last[kind] = message(kind, data)
-        self._send(told)
+        payload = self._last[kind] = encode_event(kind, data)
+        self._broadcast(payload)
 
     def close(self) -> None:
         """End all streams."""
@@ -102,10 +102,10 @@ class Live:
         while True:
             await self._has_viewers.wait()
             await until_one_ends(
-                self._until_alone(),
+                self._wait_for_no_viewers(),
                 self._watch_status(),
                 self._watch_events(),
-                self._watch_figures(),
+                self._watch_load(),
                 self._watch_scripts(),
                 self._watch_storage(),
             )
@@ -118,7 +118,7 @@ class Live:
 
     # -- private ------------------------------------------------------------------------------------------
 
-    def _send(self, told: bytes) -> None:
+    def _broadcast(self, payload: bytes) -> None:
         for queue in tuple(self._viewers):
             if queue.qsize() >= UNREAD_MAX:
                 self._viewers.discard(queue)
@@ -126,107 +126,107 @@ class Live:
                     queue.get_nowait()
                 queue.put_nowait(None)
             else:
-                queue.put_nowait(told)
+                queue.put_nowait(payload)
 
     def _all_events(self) -> bytes:
-        return message("events", {"events": list(self._events)})
+        return encode_event("events", {"events": list(self._events)})
 
     def _all_samples(self) -> bytes:
-        return message("figures", {"samples": list(self._samples)})
+        return encode_event("figures", {"samples": list(self._samples)})
 
-    async def _until_alone(self) -> None:
-        await self._has_none.wait()
+    async def _wait_for_no_viewers(self) -> None:
+        await self._has_no_viewers.wait()
 
     async def _watch_status(self) -> None:
         """Ask for the status at every event, and at least every second."""
         while True:
-            self._news.clear()
+            self._status_stale.clear()
             # A query that started before an event may be stale, so abandon it.
-            await until_one_ends(self._ask_status(), self._hear_news())
-            if self._news.is_set():
-                self._news.clear()
-                await self._ask_status()
+            await until_one_ends(self._poll_status(), self._wait_until_stale())
+            if self._status_stale.is_set():
+                self._status_stale.clear()
+                await self._poll_status()
             with suppress(TimeoutError):
                 async with asyncio.timeout(_STATUS_S):
-                    await self._news.wait()
+                    await self._status_stale.wait()
 
-    async def _hear_news(self) -> None:
-        await self._news.wait()
+    async def _wait_until_stale(self) -> None:
+        await self._status_stale.wait()
 
-    async def _ask_status(self) -> None:
+    async def _poll_status(self) -> None:
         """Publish the status if it changed. Always publish `alive`, with the error if the query failed."""
-        now = {"at": moment(time.time_ns() // 1000)}
+        now = {"at": format_timestamp(time.time_ns() // 1000)}
         try:
-            status = await self._operations.call(cluster.status, settle_s=0.0)
+            status = await self._runner.run_uncached(cluster.status, settle_s=0.0)
         except CtdbpyError as error:
             self._status = None
             self._last.pop("status", None)
-            self.tell("alive", {**now, "problem": str(error)})
+            self.publish("alive", {**now, "problem": str(error)})
             return
-        facts = replace(status, nodes=tuple(replace(node, seconds=None) for node in status.nodes))
-        if facts != self._status:
-            self._status = facts
-            self.tell("status", record_of(facts))
-        self.tell("alive", now)
+        comparable = replace(status, nodes=tuple(replace(node, seconds=None) for node in status.nodes))
+        if comparable != self._status:
+            self._status = comparable
+            self.publish("status", to_json_data(comparable))
+        self.publish("alive", now)
 
     async def _watch_events(self) -> None:
         while True:
             try:
-                async for event in self._operations.history.events():
-                    self._take(event)
+                async for event in self._runner.history.events():
+                    self._add_event(event)
             except EventsLost:
                 self._events.clear()
 
-    def _take(self, event: Event) -> None:
+    def _add_event(self, event: Event) -> None:
         """Queue an event. Events of the same loop iteration are sent in one message."""
-        self._news.set()
-        self._news_for_scripts.set()
+        self._status_stale.set()
+        self._scripts_stale.set()
         if not self._unsent:
             asyncio.get_running_loop().call_soon(self._send_events)
-        self._unsent.append(record_of(event))
+        self._unsent.append(to_json_data(event))
 
     def _send_events(self) -> None:
         found, self._unsent = self._unsent[-EVENTS_MAX:], []
         self._events += found
-        self._send(message("events", {"events": found}))
+        self._broadcast(encode_event("events", {"events": found}))
 
-    async def _watch_figures(self) -> None:
-        with_past = await self._try(self._operations.call(graphs.past))
-        if with_past is not None:
-            self._samples += record_of(with_past)["samples"]
-            self._send(self._all_samples())
+    async def _watch_load(self) -> None:
+        history = await self._try(self._runner.run_uncached(graphs.read_history))
+        if history is not None:
+            self._samples += to_json_data(history)["samples"]
+            self._broadcast(self._all_samples())
         before = None
         while True:
-            now = await self._try(self._operations.call(graphs.read))
+            now = await self._try(self._runner.run_uncached(graphs.read))
             if now is not None and before is not None:
-                sample = record_of(graphs.sample(before, now))
+                sample = to_json_data(graphs.sample(before, now))
                 self._samples.append(sample)
-                hot = [graphs.described(each) for each in now.hot_records]
-                self._send(message("figures", {"samples": [sample], "hot_records": hot}))
+                hot = [graphs.describe_hot_record(each) for each in now.hot_records]
+                self._broadcast(encode_event("figures", {"samples": [sample], "hot_records": hot}))
             before = now
-            await asyncio.sleep(_FIGURES_S)
+            await asyncio.sleep(_LOAD_S)
 
     async def _watch_scripts(self) -> None:
         while True:
-            self._news_for_scripts.clear()
-            found = await self._try(self._operations.call(scripts.on_all_nodes))
+            self._scripts_stale.clear()
+            found = await self._try(self._runner.run_uncached(scripts.monitor_results))
             if found is not None:
-                self.tell("scripts", record_of(found))
+                self.publish("scripts", to_json_data(found))
             with suppress(TimeoutError):
                 async with asyncio.timeout(_SCRIPTS_S):
-                    await self._news_for_scripts.wait()
+                    await self._scripts_stale.wait()
 
     async def _watch_storage(self) -> None:
         while True:
             for kind, command in (("databases", databases.list_), ("fences", fences.status)):
-                if (found := await self._try(self._operations.call(command))) is not None:
-                    self.tell(kind, record_of(found))
+                if (found := await self._try(self._runner.run_uncached(command))) is not None:
+                    self.publish(kind, to_json_data(found))
             await asyncio.sleep(_STORAGE_S)
 
     @staticmethod
-    async def _try(asking: Coroutine[Any, Any, Any]) -> Any:
+    async def _try(query: Coroutine[Any, Any, Any]) -> Any:
         """Await a query, and return None if it fails. `_watch_status` reports the error."""
         try:
-            return await asking
+            return await query
         except CtdbpyError:
             return None

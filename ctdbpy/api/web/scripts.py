@@ -6,8 +6,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from ctdbpy.admin.commands.answers import Answer
-from ctdbpy.admin.commands.scripts import ScriptRun, runs_of
-from ctdbpy.admin.commands.targets import PATIENCE_S
+from ctdbpy.admin.commands.scripts import ScriptRun, to_script_runs
+from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.wire.controls import Control, decode_reply
 
@@ -28,13 +28,15 @@ class NodeRuns(Answer):
     runs: tuple[NodeRun, ...]
 
 
-def on_all_nodes(cluster: Cluster) -> NodeRuns:
+def monitor_results(cluster: Cluster) -> NodeRuns:
     """Ask all nodes for the results of the `monitor` event."""
     nodes = connected(cluster.nodes())
-    replies = cluster.connection.controls(Control.GET_SCRIPTS, "monitor", nodes=nodes, timeout_s=PATIENCE_S)
+    replies = cluster.connection.controls(
+        Control.GET_SCRIPTS, "monitor", nodes=nodes, timeout_s=SHORT_TIMEOUT_S
+    )
     return NodeRuns(
         tuple(
-            NodeRun(pnn, runs_of(decode_reply(Control.GET_SCRIPTS, reply.data)))
+            NodeRun(pnn, to_script_runs(decode_reply(Control.GET_SCRIPTS, reply.data)))
             for pnn, reply in sorted(replies.items())
             if reply.status == 0
         )

@@ -27,14 +27,14 @@ from typing import Any, Final, Self
 
 from aiohttp import web
 
-from ctdbpy.admin.access.login_links import use_link
-from ctdbpy.admin.commands.answers import Answer, record_of
+from ctdbpy.admin.access.login_links import redeem_link
+from ctdbpy.admin.commands.answers import Answer, to_json_data
 from ctdbpy.admin.commands.table import Role
-from ctdbpy.api.operations import Operations, fail_loudly
-from ctdbpy.api.web.actions import NotAllowed, Orders, WrongOrder, offered
-from ctdbpy.api.web.details import about_node, place_of
-from ctdbpy.api.web.live import Live, message
-from ctdbpy.api.web.sessions import SESSION_LIMIT_S, Grant, Session, Sessions
+from ctdbpy.api.operations import CommandRunner, exit_on_failure
+from ctdbpy.api.web.actions import ActionRunner, InvalidAction, NotAllowed, describe_actions
+from ctdbpy.api.web.details import address_details, node_details
+from ctdbpy.api.web.live import LiveFeed, encode_event
+from ctdbpy.api.web.sessions import SESSION_LIFETIME_S, Sessions, WebSession, WebUser
 from ctdbpy.client.tasks import spawn
 from ctdbpy.errors import CtdbpyError
 
@@ -43,7 +43,7 @@ log = logging.getLogger("ctdbpy.api")
 KEY_HEADER: Final = "X-Ctdbpy-Key"
 _BODY_MAX: Final = 16 * 1024
 #: A browser that reads nothing for this long is disconnected. It reconnects by itself.
-READ_LIMIT_S: Final = 10.0
+WRITE_TIMEOUT_S: Final = 10.0
 _TYPES: Final = {
     "html": "text/html",
     "css": "text/css",
@@ -63,43 +63,45 @@ _HEADERS: Final = {
 }
 
 #: Validates a token. Returns its user and a function that checks for revocation, or None if invalid.
-Check = Callable[[str], Awaitable[tuple[Grant, Callable[[], bool]] | None]]
+TokenValidator = Callable[[str], Awaitable[tuple[WebUser, Callable[[], bool]] | None]]
 
 
-def link_check(run: Path) -> Check:
+def link_validator(run_dir: Path) -> TokenValidator:
     """Accepts the links of `ctdbctl page`. run: the directory of the daemon's socket."""
 
-    async def check(token: str) -> tuple[Grant, Callable[[], bool]] | None:
-        found = use_link(run, token)
-        return None if found is None else (Grant(found[0], Role[found[1].upper()]), lambda: True)
+    async def check(token: str) -> tuple[WebUser, Callable[[], bool]] | None:
+        found = redeem_link(run_dir, token)
+        return None if found is None else (WebUser(found[0], Role[found[1].upper()]), lambda: True)
 
     return check
 
 
-class PageServer:
+class WebServer:
     """Serves the web UI on the sockets passed to `listen`, until the end of the `async with` block."""
 
-    def __init__(self, operations: Operations, check: Check, *, name: str | None = None) -> None:
-        self._operations = operations
-        self._check = check
+    def __init__(self, commands: CommandRunner, check: TokenValidator, *, name: str | None = None) -> None:
+        self._commands = commands
+        self._validate_token = check
         self._sessions = Sessions()
-        self._live = Live(operations)
-        self._orders = Orders(operations, lambda tasks: self._live.tell("tasks", {"tasks": record_of(tasks)}))
+        self._live = LiveFeed(commands)
+        self._actions = ActionRunner(
+            commands, lambda tasks: self._live.publish("tasks", {"tasks": to_json_data(tasks)})
+        )
         # Cookies are not scoped by port. Nodes that are tunneled to different ports of localhost therefore
         # need different cookie names.
         self._cookie = f"ctdbpy-{hashlib.sha256((name or socket.gethostname()).encode()).hexdigest()[:8]}"
         self._files = dict(_files())
         self._runner = web.AppRunner(self._application(), access_log=None)
-        self._watching: asyncio.Task[None] | None = None
+        self._feed_task: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:
         await self._runner.setup()
-        self._watching = spawn("what open pages show", self._live.run(), fail_loudly)
+        self._feed_task = spawn("what open pages show", self._live.run(), exit_on_failure)
         return self
 
     async def __aexit__(self, *_error: object) -> None:
-        assert self._watching is not None
-        self._watching.cancel()
+        assert self._feed_task is not None
+        self._feed_task.cancel()
         self._live.close()
         await self._runner.cleanup()
 
@@ -137,29 +139,29 @@ class PageServer:
 
     async def _log_in(self, request: web.Request) -> web.Response:
         token = (await _json(request)).get("token")
-        found = await self._check(token) if isinstance(token, str) else None
+        found = await self._validate_token(token) if isinstance(token, str) else None
         if found is None:
             return _error(401, "this link or token is not valid, or no longer; 'ctdbctl page' prints another")
-        session = self._sessions.begin(found[0], time.monotonic(), found[1])
-        log.info("%s has logged in to the page, role %s", session.grant.name, session.grant.role.name.lower())
-        answer = web.json_response({"key": session.key})
-        answer.set_cookie(
+        session = self._sessions.create(found[0], time.monotonic(), found[1])
+        log.info("%s has logged in to the page, role %s", session.user.name, session.user.role.name.lower())
+        response = web.json_response({"key": session.key})
+        response.set_cookie(
             self._cookie,
             session.cookie,
-            max_age=int(SESSION_LIMIT_S),
+            max_age=int(SESSION_LIFETIME_S),
             httponly=True,
             samesite="Strict",
             secure=_is_encrypted(request),
         )
-        return answer
+        return response
 
     async def _log_out(self, request: web.Request) -> web.Response:
         self._sessions.end(self._session(request))
-        answer = web.json_response({})
-        answer.del_cookie(self._cookie)
-        return answer
+        response = web.json_response({})
+        response.del_cookie(self._cookie)
+        return response
 
-    def _session(self, request: web.Request) -> Session:
+    def _session(self, request: web.Request) -> WebSession:
         """The session of a request. Raises HTTPUnauthorized."""
         cookie, key = request.cookies.get(self._cookie, ""), request.headers.get(KEY_HEADER, "")
         session = self._sessions.find(cookie, key, time.monotonic())
@@ -172,61 +174,63 @@ class PageServer:
 
     async def _follow(self, request: web.Request) -> web.StreamResponse:
         session = self._session(request)
-        grant = session.grant
-        answer = web.StreamResponse(headers={"Content-Type": "text/event-stream", "X-Accel-Buffering": "no"})
-        await answer.prepare(request)
+        user = session.user
+        response = web.StreamResponse(
+            headers={"Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
+        )
+        await response.prepare(request)
         try:
-            await answer.write(
-                message(
+            await response.write(
+                encode_event(
                     "hello",
                     {
-                        "session": {"name": grant.name, "role": grant.role.name.lower()},
-                        "actions": offered(grant.role),
+                        "session": {"name": user.name, "role": user.role.name.lower()},
+                        "actions": describe_actions(user.role),
                     },
                 )
             )
-            async for told in self._live.follow():
+            async for payload in self._live.subscribe():
                 if self._sessions.find(session.cookie, session.key, time.monotonic()) is None:
                     break
-                async with asyncio.timeout(READ_LIMIT_S):
-                    await answer.write(told)
+                async with asyncio.timeout(WRITE_TIMEOUT_S):
+                    await response.write(payload)
         except ConnectionError:
             pass
         except TimeoutError:
-            log.info("closed the page of %s: it does not read", grant.name)
+            log.info("closed the page of %s: it does not read", user.name)
             if request.transport is not None:
                 request.transport.abort()
-        return answer
+        return response
 
     async def _why(self, request: web.Request) -> web.Response:
         self._session(request)
         address = (await _json(request)).get("address")
         if not isinstance(address, str):
             return _error(400, "'address' is missing")
-        return await self._tell(place_of, address=address)
+        return await self._respond_with(address_details, address=address)
 
     async def _about_node(self, request: web.Request) -> web.Response:
         self._session(request)
         node = (await _json(request)).get("node")
         if type(node) is not int:
             return _error(400, "'node' is missing")
-        return await self._tell(about_node, node=node)
+        return await self._respond_with(node_details, node=node)
 
-    async def _tell(self, question: Callable[..., Answer], **facts: Any) -> web.Response:
+    async def _respond_with(self, query: Callable[..., Answer], **arguments: Any) -> web.Response:
         try:
-            return web.json_response(record_of(await self._operations.call(question, **facts)))
+            return web.json_response(to_json_data(await self._commands.run_uncached(query, **arguments)))
         except CtdbpyError as error:
             return _error(409, str(error))
 
     async def _act(self, request: web.Request) -> web.Response:
-        grant = self._session(request).grant
+        user = self._session(request).user
         try:
-            task = self._orders.begin(await _json(request), grant.role, grant.name)
+            task = self._actions.start(await _json(request), user.role, user.name)
         except NotAllowed as error:
             return _error(403, str(error))
-        except WrongOrder as error:
+        except InvalidAction as error:
             return _error(400, str(error))
-        return web.json_response(record_of(task))
+        return web.json_response(to_json_data(task))
 
 
 def _files() -> Mapping[str, tuple[str, bytes, str]]:
@@ -245,9 +249,9 @@ def _is_encrypted(request: web.Request) -> bool:
     return request.transport is not None and bool(request.transport.get_extra_info("peername"))
 
 
-async def _add_headers(_request: web.Request, answer: web.StreamResponse) -> None:
+async def _add_headers(_request: web.Request, response: web.StreamResponse) -> None:
     for name, value in _HEADERS.items():
-        answer.headers.setdefault(name, value)
+        response.headers.setdefault(name, value)
 
 
 async def _json(request: web.Request) -> Mapping[str, Any]:

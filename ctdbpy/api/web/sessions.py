@@ -17,13 +17,13 @@ from typing import Final
 from ctdbpy.admin.commands.table import Role
 
 #: A session ends after this time, however much it is used.
-SESSION_LIMIT_S: Final = 12 * 3600.0
+SESSION_LIFETIME_S: Final = 12 * 3600.0
 #: Above this limit, a login evicts the oldest session.
 SESSIONS_MAX: Final = 200
 
 
 @dataclass(frozen=True, slots=True)
-class Grant:
+class WebUser:
     """The name and role of a logged-in user."""
 
     name: str
@@ -31,11 +31,11 @@ class Grant:
 
 
 @dataclass(frozen=True, slots=True)
-class Session:
+class WebSession:
     """One browser that has logged in. is_valid: whether its token is still accepted."""
 
-    grant: Grant
-    until_s: float
+    user: WebUser
+    expires_s: float
     cookie: str = field(repr=False)
     key: str = field(repr=False)
     is_valid: Callable[[], bool] = lambda: True
@@ -46,28 +46,28 @@ class Sessions:
 
     def __init__(self) -> None:
         #: By cookie, the oldest first.
-        self._sessions: dict[str, Session] = {}
+        self._sessions: dict[str, WebSession] = {}
 
-    def begin(self, grant: Grant, now_s: float, is_valid: Callable[[], bool] = lambda: True) -> Session:
+    def create(self, user: WebUser, now_s: float, is_valid: Callable[[], bool] = lambda: True) -> WebSession:
         """Begin a session for a browser that has shown a valid token."""
-        session = Session(
-            grant, now_s + SESSION_LIMIT_S, secrets.token_urlsafe(32), secrets.token_urlsafe(32), is_valid
+        session = WebSession(
+            user, now_s + SESSION_LIFETIME_S, secrets.token_urlsafe(32), secrets.token_urlsafe(32), is_valid
         )
         self._sessions[session.cookie] = session
         while len(self._sessions) > SESSIONS_MAX:
             del self._sessions[next(iter(self._sessions))]
         return session
 
-    def find(self, cookie: str, key: str, now_s: float) -> Session | None:
+    def find(self, cookie: str, key: str, now_s: float) -> WebSession | None:
         """The session with both secrets, if it has not ended."""
         session = self._sessions.get(cookie)
         if session is None or not hmac.compare_digest(session.key.encode(), key.encode()):
             return None
-        if now_s >= session.until_s or not session.is_valid():
+        if now_s >= session.expires_s or not session.is_valid():
             del self._sessions[cookie]
             return None
         return session
 
-    def end(self, session: Session) -> None:
+    def end(self, session: WebSession) -> None:
         """Log out."""
         self._sessions.pop(session.cookie, None)

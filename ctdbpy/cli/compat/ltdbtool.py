@@ -13,7 +13,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from ctdbpy.cli.compat.ctdb.records import quoted
+from ctdbpy.cli.compat.ctdb.records import quote_bytes
 from ctdbpy.errors import StoreError
 from ctdbpy.store.tdb import Tdb
 
@@ -40,19 +40,19 @@ Commands:
   dump <db>                    print the records of a file
   convert <in_db> <out_db>     copy them into a new file, with other headers
 """
-_FAILED: Final = 255
+_EXIT_FAILED: Final = 255
 
 #: rsn, dmaster, reserved, flags. On 64 bit systems 4 bytes of padding follow.
 _HEADER: Final = struct.Struct("=QIII")
 _SIZES: Final = {"0": 0, "32": _HEADER.size, "64": _HEADER.size + 4}
-_DEFAULT: Final = _SIZES["64" if struct.calcsize("P") == 8 else "32"]
+_NATIVE_SIZE: Final = _SIZES["64" if struct.calcsize("P") == 8 else "32"]
 #: For a record from outside of a cluster: no node is its dmaster.
 _NEW_HEADER: Final = _HEADER.pack(0, 0xFFFFFFFF, 0, 0)
 
 
 class _Options(NamedTuple):
-    input_header_size: int = _DEFAULT
-    output_header_size: int = _DEFAULT
+    input_header_size: int = _NATIVE_SIZE
+    output_header_size: int = _NATIVE_SIZE
     with_empty: bool = False
     with_headers: bool = False
 
@@ -60,14 +60,14 @@ class _Options(NamedTuple):
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command. Returns its exit code."""
     try:
-        given, words = getopt.gnu_getopt(list(sys.argv[1:] if argv is None else argv), "s:S:o:O:eph")
-        options = _options(given)
+        flags_found, args = getopt.gnu_getopt(list(sys.argv[1:] if argv is None else argv), "s:S:o:O:eph")
+        options = _parse_options(flags_found)
     except (getopt.GetoptError, KeyError, ValueError):
         sys.stderr.write(USAGE)
-        return _FAILED
+        return _EXIT_FAILED
     try:
-        match words:
-            case _ if ("-h", "") in given:
+        match args:
+            case _ if ("-h", "") in flags_found:
                 sys.stdout.write(HELP)
             case ["help", *_]:
                 sys.stdout.write(HELP)
@@ -77,17 +77,17 @@ def main(argv: Sequence[str] | None = None) -> int:
                 _convert(source, target, options)
             case _:
                 sys.stderr.write(USAGE)
-                return _FAILED
+                return _EXIT_FAILED
     except StoreError as error:
         sys.stderr.write(f"{error}\n")
-        return _FAILED
+        return _EXIT_FAILED
     return 0
 
 
-def _options(given: list[tuple[str, str]]) -> _Options:
+def _parse_options(flags_found: list[tuple[str, str]]) -> _Options:
     """Raises KeyError and ValueError for sizes that are not valid."""
     options = _Options()
-    for name, value in given:
+    for name, value in flags_found:
         match name:
             case "-s":
                 options = options._replace(input_header_size=_SIZES[value])
@@ -112,7 +112,7 @@ def _records(source: str, options: _Options) -> Iterator[tuple[bytes, bytes, byt
         for key, data in tdb.traverse():
             header, value = data[: options.input_header_size], data[options.input_header_size :]
             if len(header) < options.input_header_size:
-                what = f"{quoted(key)} = {quoted(data)}"
+                what = f"{quote_bytes(key)} = {quote_bytes(data)}"
                 sys.stderr.write(f"Value too short to contain a ctdb header: {what}\n")
             elif value or options.with_empty:
                 yield key, header, value
@@ -120,11 +120,11 @@ def _records(source: str, options: _Options) -> Iterator[tuple[bytes, bytes, byt
 
 def _dump(source: str, options: _Options) -> None:
     for key, header, value in _records(source, options):
-        lines = [f"key({len(key)}) = {quoted(key)}"]
+        lines = [f"key({len(key)}) = {quote_bytes(key)}"]
         if options.with_headers and header:
             rsn, dmaster, _reserved, flags = _HEADER.unpack(header[: _HEADER.size].ljust(_HEADER.size, b"\0"))
             lines += [f"dmaster: {dmaster}", f"rsn: {rsn}", f"flags: 0x{flags:X}"]
-        lines.append(f"data({len(value)}) = {quoted(value)}")
+        lines.append(f"data({len(value)}) = {quote_bytes(value)}")
         print("{", *lines, "}", sep="\n")
 
 

@@ -34,7 +34,7 @@ Usage: onnode [OPTION] ... <NODES> <COMMAND> ...
     -v       print that even for a single node
     NODES    all, any, ok (healthy), con (connected), a number, a range such as 1-3, or a list with commas
 """
-_DEAD: Final = ""
+_DELETED: Final = ""
 
 
 class _Failed(Exception):
@@ -45,7 +45,7 @@ class _Failed(Exception):
 class _Options:
     flags: frozenset[str]
     nodes_file: str
-    which: str
+    nodespec: str
     command: tuple[str, ...]
 
     def has(self, letter: str) -> bool:
@@ -94,7 +94,7 @@ def _read_nodes(options: _Options) -> list[str]:
         path = _base() / path
     try:
         if not options.nodes_file and _has_nodes_elsewhere(path):
-            return [_DEAD if node.deleted else node.address for node in configured_nodes()]
+            return [_DELETED if node.deleted else node.address for node in configured_nodes()]
         lines = decode_text(path.read_bytes(), str(path)).splitlines()
     except CtdbpyError as error:
         raise _Failed(f"onnode: {error}") from None
@@ -113,24 +113,26 @@ def _has_nodes_elsewhere(nodes: Path) -> bool:
 def _select(options: _Options) -> list[str]:
     nodes = _read_nodes(options)
     selected: list[str] = []
-    for word in _words(options):
+    for word in _expand_nodespec(options):
         if word == "all":
-            selected += [node for node in nodes if node != _DEAD]
+            selected += [node for node in nodes if node != _DELETED]
         elif word == "any":
-            selected.append(_any(options, nodes))
+            selected.append(_first_responding(options, nodes))
         elif word in ("ok", "healthy", "con", "connected"):
-            selected += [_nth(nodes, pnn) for pnn in _with_status(is_well=word in ("ok", "healthy"))]
+            selected += [
+                _node_address(nodes, pnn) for pnn in _pnns_by_status(healthy_only=word in ("ok", "healthy"))
+            ]
         elif word.isdecimal() and len(word) <= 3:
-            selected.append(_nth(nodes, int(word)))
+            selected.append(_node_address(nodes, int(word)))
         else:
             selected.append(word)
     return selected
 
 
-def _words(options: _Options) -> list[str]:
+def _expand_nodespec(options: _Options) -> list[str]:
     """The parts of NODES, with ranges as single numbers. Raises _Failed if a part is not valid."""
     words: list[str] = []
-    for part in options.which.split(","):
+    for part in options.nodespec.split(","):
         first, dash, last = part.partition("-")
         if dash and first.isdecimal() and last.isdecimal():
             words += [str(number) for number in range(int(first), int(last) + 1)]
@@ -147,89 +149,89 @@ def _words(options: _Options) -> list[str]:
     return words
 
 
-def _nth(nodes: list[str], number: int) -> str:
-    if number >= len(nodes) or nodes[number] == _DEAD:
+def _node_address(nodes: list[str], number: int) -> str:
+    if number >= len(nodes) or nodes[number] == _DELETED:
         raise _Failed(f'onnode: "node {number}" does not exist')
     return nodes[number]
 
 
-def _with_status(*, is_well: bool) -> list[int]:
+def _pnns_by_status(*, healthy_only: bool) -> list[int]:
     """The healthy nodes, or the connected ones, as `ctdb status` prints them."""
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             ["ctdb", "-X", "status"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False
         )
     except OSError as error:
         raise _Failed(f"onnode: unable to get status of CTDB nodes\nctdb: {error.strerror}") from None
-    said = done.stdout.decode(errors="replace")
-    if done.returncode:
-        raise _Failed(f"onnode: unable to get status of CTDB nodes\n{said.rstrip()}")
+    output = result.stdout.decode(errors="replace")
+    if result.returncode:
+        raise _Failed(f"onnode: unable to get status of CTDB nodes\n{output.rstrip()}")
     found = []
-    for line in said.splitlines()[1:]:
+    for line in output.splitlines()[1:]:
         _empty, pnn, _address, *bits = line.split("|")
-        if "1" not in bits if is_well else bits[0] == "0":
+        if "1" not in bits if healthy_only else bits[0] == "0":
             found.append(int(pnn))
     return found
 
 
-def _any(options: _Options, nodes: list[str]) -> str:
+def _first_responding(options: _Options, nodes: list[str]) -> str:
     """The first node whose daemon answers."""
-    runs = [_start(_carrier(), node, "ctdb pnn", merged=True) for node in nodes if node != _DEAD]
-    said = [run.communicate()[0].decode(errors="replace") for run in runs]
-    for line in "\n".join(said).splitlines():
+    runs = [_start(_ssh_argv(), node, "ctdb pnn", merged=True) for node in nodes if node != _DELETED]
+    output = [run.communicate()[0].decode(errors="replace") for run in runs]
+    for line in "\n".join(output).splitlines():
         if line.isdecimal():
-            return _nth(nodes, int(line))
+            return _node_address(nodes, int(line))
     raise _Failed("onnode: no node answers")
 
 
 # -- running ------------------------------------------------------------------------------------------
 
 
-def _carrier() -> list[str]:
+def _ssh_argv() -> list[str]:
     """The program that reaches other nodes, with -n, which closes its standard input."""
     conf = _base() / "onnode.conf"
-    chosen = os.environ.get("ONNODE_SSH") or ""
+    program = os.environ.get("ONNODE_SSH") or ""
     if os.access(conf, os.R_OK):
         script = '. "$0"; printf %s "$ONNODE_SSH"'
-        done = subprocess.run(["sh", "-c", script, str(conf)], stdout=subprocess.PIPE, check=False)
-        chosen = done.stdout.decode(errors="replace")
-    return [*shlex.split(chosen or "ssh"), "-n"]
+        result = subprocess.run(["sh", "-c", script, str(conf)], stdout=subprocess.PIPE, check=False)
+        program = result.stdout.decode(errors="replace")
+    return [*shlex.split(program or "ssh"), "-n"]
 
 
-def _start(carrier: list[str], node: str, command: str, *, merged: bool = False) -> subprocess.Popen[bytes]:
+def _start(ssh: list[str], node: str, command: str, *, merged: bool = False) -> subprocess.Popen[bytes]:
     try:
         return subprocess.Popen(
-            [*carrier, node, command],
+            [*ssh, node, command],
             stdout=subprocess.PIPE if merged else None,
             stderr=subprocess.STDOUT if merged else None,
         )
     except OSError as error:
-        raise _Failed(f"onnode: {carrier[0]}: {error.strerror}") from None
+        raise _Failed(f"onnode: {ssh[0]}: {error.strerror}") from None
 
 
 def _run_all(options: _Options, nodes: list[str]) -> int:
     command = " ".join(options.command)
     if options.has("c"):
         command = f"cd {os.getcwd()} && {command}"
-    carrier = _carrier()
+    ssh = _ssh_argv()
     if options.has("i") and not options.has("p"):
-        carrier.remove("-n")
+        ssh.remove("-n")
     is_verbose = _is_verbose(options, nodes)
     if options.has("p"):
-        return _run_together(carrier, nodes, command, is_verbose=is_verbose)
+        return _run_parallel(ssh, nodes, command, is_verbose=is_verbose)
     code = 0
     for node in nodes:
-        _head(node, is_verbose)
-        code = _start(carrier, node, command).wait() or code
+        _print_header(node, is_verbose)
+        code = _start(ssh, node, command).wait() or code
     return code
 
 
-def _run_together(carrier: list[str], nodes: list[str], command: str, *, is_verbose: bool) -> int:
-    runs = [(node, _start(carrier, node, command, merged=is_verbose)) for node in nodes]
+def _run_parallel(ssh: list[str], nodes: list[str], command: str, *, is_verbose: bool) -> int:
+    runs = [(node, _start(ssh, node, command, merged=is_verbose)) for node in nodes]
     readers = []
     if is_verbose:
         for node, run in runs:
-            reader = threading.Thread(target=_repeat, args=(node, run), daemon=True)
+            reader = threading.Thread(target=_relay_output, args=(node, run), daemon=True)
             reader.start()
             readers.append(reader)
     code = 0
@@ -240,7 +242,7 @@ def _run_together(carrier: list[str], nodes: list[str], command: str, *, is_verb
     return code
 
 
-def _repeat(node: str, run: subprocess.Popen[bytes]) -> None:
+def _relay_output(node: str, run: subprocess.Popen[bytes]) -> None:
     """Print the command's output, with the node before each line."""
     assert run.stdout is not None
     for line in run.stdout:
@@ -255,13 +257,13 @@ def _push_all(options: _Options, nodes: list[str]) -> int:
     is_verbose = _is_verbose(options, nodes)
     code = 0
     for node in nodes:
-        _head(node, is_verbose)
+        _print_header(node, is_verbose)
         for name in options.command:
             path = os.path.join(os.getcwd(), name)
             if is_verbose:
                 print(f"Pushing {name}", flush=True)
-            done = subprocess.run(["rsync", path, f"[{node}]:{path}"], env=environ, check=False)
-            code = done.returncode or code
+            result = subprocess.run(["rsync", path, f"[{node}]:{path}"], env=environ, check=False)
+            code = result.returncode or code
     return code
 
 
@@ -269,7 +271,7 @@ def _is_verbose(options: _Options, nodes: list[str]) -> bool:
     return not options.has("q") and (options.has("v") or len(nodes) > 1)
 
 
-def _head(node: str, is_verbose: bool) -> None:
+def _print_header(node: str, is_verbose: bool) -> None:
     if is_verbose:
         sys.stdout.flush()
         sys.stderr.write(f"\n>> NODE: {node} <<\n")

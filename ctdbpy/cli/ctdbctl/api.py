@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from ctdbpy.admin.commands.table import Role
-from ctdbpy.cli.ctdbctl.framework.commands import Answer, answers, asks, group
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, prints_result, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.errors import ClientError
 
@@ -43,8 +43,8 @@ def grant(session: Session, name: str, role: str, days: int, token: bool, output
     from ctdbpy.admin.access import grants
 
     with session.cluster() as cluster:
-        made, credentials = grants.grant(cluster, name, Role[role.upper()], days, with_token=token)
-    about = f"API of a ctdbpy cluster: {name}, role {role}, until {made.ends_at}"
+        new_grant, credentials = grants.grant(cluster, name, Role[role.upper()], days, with_token=token)
+    comment = f"API of a ctdbpy cluster: {name}, role {role}, until {new_grant.ends_at}"
     file = output or Path(f"{name}.pem")
     try:
         # Create the file with mode 0600, so that other users can never read it.
@@ -52,16 +52,18 @@ def grant(session: Session, name: str, role: str, days: int, token: bool, output
             os.open(file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="utf-8"
         ) as stream:
             os.fchmod(stream.fileno(), 0o600)
-            stream.write(credentials.text(about))
+            stream.write(credentials.text(comment))
     except OSError as error:
         raise ClientError(
             f"cannot write '{file}': {error.strerror}; the grant is active, so revoke it"
         ) from error
-    session.done(f"{name} may {role} until {made.ends_at}; the credentials are in {file}", file=str(file))
+    session.done(
+        f"{name} may {role} until {new_grant.ends_at}; the credentials are in {file}", file=str(file)
+    )
 
 
 @api.command("list")
-@answers
+@prints_result
 def list_(session: Session) -> Answer:
     """Show all grants, and when they expire."""
     from ctdbpy.admin.access import grants
@@ -85,7 +87,7 @@ def list_(session: Session) -> Answer:
 
 @api.command("revoke")
 @click.argument("name")
-@asks
+@yes_option
 @click.pass_obj
 def revoke(session: Session, name: str) -> None:
     """Revoke all grants of NAME. This takes effect on all nodes within two seconds."""

@@ -10,7 +10,7 @@ import click
 from ctdbpy.admin.commands import fences
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, group
 from ctdbpy.cli.ctdbctl.framework.session import Session
-from ctdbpy.cli.ctdbctl.why import local
+from ctdbpy.cli.ctdbctl.why import format_local_time
 
 _Answer = dict[str, Any]
 
@@ -42,25 +42,25 @@ def test(session: Session, pnn: int) -> int:
 @click.pass_obj
 def history(session: Session) -> None:
     """Show which nodes were fenced, since the daemons started."""
-    session.show(session.run(fences.history), _history_text)
+    session.show(session.run(fences.history), _format_history)
 
 
 def _show(session: Session, report: fences.FenceReport) -> int:
-    session.show(report, _status_text)
+    session.show(report, _format_status)
     return int(any(device.error for device in report.devices))
 
 
-def _status_text(answer: _Answer) -> str:
+def _format_status(answer: _Answer) -> str:
     lines = []
     for device in answer["devices"]:
         asked_by = ", ".join(map(str, device["asked_by"]))
-        said = device["error"] or (
+        state = device["error"] or (
             "cannot be asked" if device["state"] == fences.UNKNOWN else device["state"]
         )
-        took = "" if device["seconds"] is None else f", took {device['seconds']:.1f} s"
+        duration = "" if device["seconds"] is None else f", took {device['seconds']:.1f} s"
         lines.append(
-            f"node {device['node']}, {device['order']}. {device['device']}: {said} "
-            f"[asked by node {asked_by}, {local(device['at'])}{took}]"
+            f"node {device['node']}, {device['order']}. {device['device']}: {state} "
+            f"[asked by node {asked_by}, {format_local_time(device['at'])}{duration}]"
         )
         if device["warning"]:
             lines.append(f"    WARNING: {device['warning']}")
@@ -71,9 +71,9 @@ def _status_text(answer: _Answer) -> str:
     return "".join(f"{line}\n" for line in lines or ["no fence device is configured, or none was asked yet"])
 
 
-def _history_text(answer: _Answer) -> str:
+def _format_history(answer: _Answer) -> str:
     lines = [
-        f"{local(each['at'])} node {each['node']}: {each['text']} [node {each['told_by']} says]"
+        f"{format_local_time(each['at'])} node {each['node']}: {each['text']} [node {each['told_by']} says]"
         for each in answer["fences"]
     ]
     return "".join(f"{line}\n" for line in lines or ["no node was fenced"])

@@ -11,12 +11,12 @@ from typing import Final
 import click
 
 from ctdbpy.admin.commands import configuration
-from ctdbpy.cli.ctdbctl.framework.commands import FormerlyN, about_node, answers, group
+from ctdbpy.cli.ctdbctl.framework.commands import LegacyNOption, group, node_option, prints_result
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, ConfigError
 
-_NEWEST_LIMIT_S: Final = 2.0
+_TAIL_TIMEOUT_S: Final = 2.0
 
 log = group("The daemon's log.")
 
@@ -25,7 +25,7 @@ log = group("The daemon's log.")
 @click.option(
     "-n",
     "--lines",
-    cls=FormerlyN,
+    cls=LegacyNOption,
     type=click.IntRange(1),
     default=50,
     show_default=True,
@@ -38,49 +38,49 @@ def show(session: Session, lines: int, follow: bool) -> int:
     from ctdbpy.config.configuration import load
 
     location = load(Paths.from_environment(os.environ)).settings.log_location
-    argv = _reader(location, lines, follow)
+    argv = _reader_argv(location, lines, follow)
     sys.stdout.flush()
     try:
-        done = subprocess.run(argv, stdout=subprocess.PIPE if session.as_json else None, check=False)
+        result = subprocess.run(argv, stdout=subprocess.PIPE if session.as_json else None, check=False)
     except OSError as error:
         raise ClientError(f"cannot read the log: '{argv[0]}': {error.strerror}") from error
     if session.as_json:
-        session.show({"location": location, "lines": done.stdout.decode(errors="replace").splitlines()})
-    return done.returncode
+        session.show({"location": location, "lines": result.stdout.decode(errors="replace").splitlines()})
+    return result.returncode
 
 
-def newest(count: int) -> list[str]:
+def tail_log(count: int) -> list[str]:
     """The last lines of this node's log; none if it cannot be read."""
     from ctdbpy.config.configuration import load
 
     try:
         location = load(Paths.from_environment(os.environ)).settings.log_location
-        done = subprocess.run(
-            _reader(location, count, False), capture_output=True, timeout=_NEWEST_LIMIT_S, check=False
+        result = subprocess.run(
+            _reader_argv(location, count, False), capture_output=True, timeout=_TAIL_TIMEOUT_S, check=False
         )
     except (ClientError, ConfigError, OSError, subprocess.TimeoutExpired):
         return []
-    return done.stdout.decode(errors="replace").splitlines()
+    return result.stdout.decode(errors="replace").splitlines()
 
 
-def _reader(location: str, lines: int, follow: bool) -> list[str]:
-    more = ["--follow"] if follow else []
+def _reader_argv(location: str, lines: int, follow: bool) -> list[str]:
+    options = ["--follow"] if follow else []
     kind, _, rest = location.partition(":")
     if kind == "file" and rest in ("", "-"):
         raise ClientError(
             "cannot read the log: the daemon writes to standard error; see journalctl -u ctdbpyd"
         )
     if kind == "file":
-        return ["tail", f"--lines={lines}", *more, "--", rest]
+        return ["tail", f"--lines={lines}", *options, "--", rest]
     if kind == "syslog":
-        return ["journalctl", "--no-pager", "--identifier=ctdbpyd", f"--lines={lines}", *more]
+        return ["journalctl", "--no-pager", "--identifier=ctdbpyd", f"--lines={lines}", *options]
     raise ClientError(f"cannot read the log: it goes to '{location}'")
 
 
 @log.command("level")
 @click.argument("level", required=False)
-@about_node
-@answers
+@node_option
+@prints_result
 def level(session: Session, level: str | None, node: int | None) -> configuration.LogLevel:
     """Show how much a node's daemon logs, or set it: ERROR, WARNING, NOTICE, INFO, DEBUG."""
     if level is not None:

@@ -12,8 +12,8 @@ from typing import Final
 
 import click
 
-from ctdbpy.admin.access.login_links import LINK_LIMIT_S, PAGE_SOCKET, make_link
-from ctdbpy.cli.ctdbctl.framework.commands import Command
+from ctdbpy.admin.access.login_links import LINK_LIFETIME_S, PAGE_SOCKET, make_link
+from ctdbpy.cli.ctdbctl.framework.commands import CtlCommand
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import ClientError
@@ -23,7 +23,7 @@ PORT: Final = 9386
 _READ_BYTES: Final = 64 * 1024
 
 
-@click.command(cls=Command)
+@click.command(cls=CtlCommand)
 @click.option(
     "--role",
     type=click.Choice(("view", "operate", "administer")),
@@ -43,30 +43,30 @@ def page(session: Session, role: str, port: int, here: bool) -> None:
 
     The web UI is served on a Unix socket that only root can open, so the browser needs an ssh tunnel.
     """
-    run = Path(session.socket).parent
-    path = run / PAGE_SOCKET
+    run_dir = Path(session.socket).parent
+    path = run_dir / PAGE_SOCKET
     if not path.is_socket():
         raise ClientError(
             "cannot open the page: ctdbpy-api does not run; 'systemctl enable --now ctdbpy-api' starts it"
         )
-    token = make_link(run, os.environ.get("SUDO_USER") or getpass.getuser(), role)
+    token = make_link(run_dir, os.environ.get("SUDO_USER") or getpass.getuser(), role)
     if here:
-        asyncio.run(_serve_here(session, path, token))
+        asyncio.run(_forward_local_port(session, path, token))
         return
     host = socket.gethostname()
     command = f"ssh -N -o ExitOnForwardFailure=yes -L {port}:{path} root@{host}"
     link = f"http://localhost:{port}/#login={token}"
     session.show(
-        {"command": command, "link": link, "seconds": int(LINK_LIMIT_S)},
+        {"command": command, "link": link, "seconds": int(LINK_LIFETIME_S)},
         lambda _answer: (
             f"On your computer, run this and leave it running:\n\n    {command}\n\n"
-            f"Then open this link in its browser, within {LINK_LIMIT_S / 60:g} minutes. It works once:\n\n"
+            f"Then open this link in its browser, within {LINK_LIFETIME_S / 60:g} minutes. It works once:\n\n"
             f"    {link}\n"
         ),
     )
 
 
-async def _serve_here(session: Session, path: Path, token: str) -> None:
+async def _forward_local_port(session: Session, path: Path, token: str) -> None:
     """Forward a free port of localhost to the web UI's socket, until Ctrl-C."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -23,11 +23,11 @@ from ctdbpy.errors import CtdbpyError
 
 EXIT_FAILED: Final = 1
 
-_CANNOT_WRITE: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
+_WRITE_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 
 #: Commands and groups: module, attribute and help text. The text is here so that --help need not import the
 #: modules.
-_ROWS: Final = {
+_COMMANDS: Final = {
     "status": ("ctdbpy.cli.ctdbctl.status", "status", "Show the cluster at a glance."),
     "why": ("ctdbpy.cli.ctdbctl.why", "why", "Explain the state of a node, or the placement of an address."),
     "events": ("ctdbpy.cli.ctdbctl.why", "events", "Show what happened to nodes."),
@@ -90,7 +90,7 @@ _ROWS: Final = {
 
 @click.group(
     cls=LazyGroup,
-    rows=_ROWS,
+    rows=_COMMANDS,
     aliases={"event": "script"},
     context_settings={"help_option_names": ["-h", "--help"]},
     epilog="Exit codes: 0 success, 1 failure, 2 wrong usage.",
@@ -151,13 +151,13 @@ def main(argv: Sequence[str] | None = None) -> int:
         sys.stdout.flush()
     except BrokenPipeError:
         # The reader, such as `head`, has closed the pipe. Python would fail again when it flushes at exit.
-        _give_up_output()
+        _discard_output()
         return EXIT_FAILED
     except OSError as error:
         # Only failures to write the answer are handled here. Commands report errors of their own files.
-        if error.errno not in _CANNOT_WRITE or error.filename is not None:
+        if error.errno not in _WRITE_ERRORS or error.filename is not None:
             raise
-        _give_up_output()
+        _discard_output()
         sys.stderr.write(f"ctdbctl: cannot write the answer: {error.strerror}\n")
         return EXIT_FAILED
     finally:
@@ -171,8 +171,8 @@ def _run(argv: Sequence[str] | None, session: Session) -> int:
         code = ctdbctl.main(argv, prog_name="ctdbctl", standalone_mode=False, obj=session)
     except CtdbpyError as error:
         sys.stdout.flush()
-        sys.stderr.write(f"ctdbctl: {session.named(str(error))}\n")
-        session.show_error(session.named(str(error)), EXIT_FAILED)
+        sys.stderr.write(f"ctdbctl: {session.add_node_names(str(error))}\n")
+        session.show_error(session.add_node_names(str(error)), EXIT_FAILED)
         return EXIT_FAILED
     except click.ClickException as error:
         error.show()
@@ -185,5 +185,5 @@ def _run(argv: Sequence[str] | None, session: Session) -> int:
     return code if isinstance(code, int) else 0
 
 
-def _give_up_output() -> None:
+def _discard_output() -> None:
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

@@ -10,8 +10,8 @@ from typing import Final
 import click
 
 from ctdbpy.admin.commands.scripts import event_paths
-from ctdbpy.cli.ctdbctl.framework.commands import Group, asks
-from ctdbpy.cli.ctdbctl.framework.other_hosts import HERE, ask_there
+from ctdbpy.cli.ctdbctl.framework.commands import Group, yes_option
+from ctdbpy.cli.ctdbctl.framework.other_hosts import LOCAL, query_ctdbctl
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import NodeFlag
@@ -29,7 +29,7 @@ def share() -> None:
 @click.option("--off", is_flag=True, help="Grant no persistent handles on it any more. Other settings stay.")
 @click.option("--this-node", is_flag=True, help="Change only this node. The others are reached by ssh.")
 @click.option("--step", type=click.Choice(["try", "on", "off"]), hidden=True)
-@asks
+@yes_option
 @click.pass_obj
 def continuous(session: Session, name: str, off: bool, this_node: bool, step: str | None) -> None:
     """Make a share continuously available: its open files and locks survive the loss of a node.
@@ -41,10 +41,10 @@ def continuous(session: Session, name: str, off: bool, this_node: bool, step: st
         return
     hosts = _hosts(session, this_node=this_node)
     if off:
-        _on_hosts(session, hosts, _step("off", name))
+        _run_on_hosts(session, hosts, _step_args("off", name))
         session.done(f"new connections to {name!r} get no persistent handles")
         return
-    kinds = _on_hosts(session, hosts, _step("try", name))
+    kinds = _run_on_hosts(session, hosts, _step_args("try", name))
     if len(kinds) > 1:
         raise ClientError(
             f"cannot change {name!r}: only some nodes have Samba 4.25; upgrade the others first"
@@ -55,10 +55,10 @@ def continuous(session: Session, name: str, off: bool, this_node: bool, step: st
         question += ". For the first such share smbd restarts, which ends all SMB connections"
     session.confirm(question)
     if kind == "persistent":
-        _on_hosts(session, hosts, _step("on", name), ["script", "enable", "47.samba-dcerpcd"])
+        _run_on_hosts(session, hosts, _step_args("on", name), ["script", "enable", "47.samba-dcerpcd"])
         text = f"{name!r} is continuously available for new connections"
     else:
-        _on_hosts(session, hosts, _step("on", name))
+        _run_on_hosts(session, hosts, _step_args("on", name))
         text = f"{name!r} has durable handles, which survive a drain; the loss of a node needs Samba 4.25"
     session.done(text, handles=kind)
 
@@ -71,24 +71,24 @@ def _hosts(session: Session, *, this_node: bool) -> dict[int, str]:
         if node.flags & NodeFlag.INACTIVE and not node.flags & NodeFlag.DELETED:
             raise ClientError(f"cannot change the share: node {node.pnn} is out of service; see --this-node")
     return {
-        node.pnn: HERE if node.pnn == own else node.address.host
+        node.pnn: LOCAL if node.pnn == own else node.address.host
         for node in nodes
         if not node.flags & NodeFlag.DELETED
     }
 
 
-def _step(step: str, name: str) -> list[str]:
+def _step_args(step: str, name: str) -> list[str]:
     return ["share", "continuous", "--step", step, "--", name]
 
 
-def _on_hosts(session: Session, hosts: dict[int, str], *commands: list[str]) -> set[object]:
+def _run_on_hosts(session: Session, hosts: dict[int, str], *commands: list[str]) -> set[object]:
     """Run idempotent commands on one node after the other, and return their answers."""
     answers = set()
     for pnn, address in hosts.items():
         session.progress(f"node {pnn}")
         try:
-            for words in commands:
-                answers.add(ask_there(address, ["--json", *words], limit_s=_TIMEOUT_S)["done"])
+            for args in commands:
+                answers.add(query_ctdbctl(address, ["--json", *args], timeout_s=_TIMEOUT_S)["done"])
         except ClientError as error:
             raise ClientError(f"node {pnn}: {error}; fix that, and run the command again") from None
     session.clear_progress()
@@ -101,15 +101,15 @@ def _run_step(step: str, name: str) -> str:
     script = paths.event_scripts / "50.samba.script"
     if not os.access(script, os.X_OK):
         raise ClientError(f"cannot change {name!r}: the event script 50.samba is not enabled")
-    done = subprocess.run(
+    result = subprocess.run(
         [script, "continuous", step, name],
         env={**os.environ, "CTDB_BASE": str(paths.etc)},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
     )
-    lines = (done.stdout or done.stderr).splitlines()
-    if done.returncode or not lines:
+    lines = (result.stdout or result.stderr).splitlines()
+    if result.returncode or not lines:
         reason = lines[-1] if lines else f"'{script}' is not the script of this release"
         raise ClientError(f"cannot change {name!r}: {reason}")
     return lines[0]

@@ -6,51 +6,51 @@ from __future__ import annotations
 import click
 
 from ctdbpy.admin.commands import configuration
-from ctdbpy.cli.ctdbctl.framework.commands import about_node, answers, group
+from ctdbpy.cli.ctdbctl.framework.commands import group, node_option, prints_result
 from ctdbpy.cli.ctdbctl.framework.session import Session
-from ctdbpy.config.parsing.quantities import spoken
+from ctdbpy.config.parsing.quantities import format_quantity
 from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 
 tunable = group("Settings that can be changed while the daemon runs.")
 
 
-def _complete(_context: click.Context, _param: click.Parameter, begun: str) -> list[str]:
+def _complete(_context: click.Context, _param: click.Parameter, prefix: str) -> list[str]:
     names = (spec.name for spec in (*TUNABLES, *OWN_TUNABLES) if not spec.obsolete)
-    return [name for name in names if name.lower().startswith(begun.lower())]
+    return [name for name in names if name.lower().startswith(prefix.lower())]
 
 
 @tunable.command("list")
 @click.option("--changed", is_flag=True, help="Show only tunables that do not have their default value.")
-@about_node
-@answers
+@node_option
+@prints_result
 def list_(session: Session, changed: bool, node: int | None) -> configuration.TunableList:
     """Show all tunables of a node, and what they mean."""
-    found = session.run(configuration.tunables, node=node).tunables
+    result = session.run(configuration.tunables, node=node).tunables
     return configuration.TunableList(
-        tuple(each for each in found if not changed or each.value != each.default)
+        tuple(each for each in result if not changed or each.value != each.default)
     )
 
 
 @tunable.command("get")
 @click.argument("name", shell_complete=_complete)
-@about_node
+@node_option
 @click.pass_obj
 def get(session: Session, name: str, node: int | None) -> None:
     """Show one tunable."""
-    found = session.run(configuration.get_tunable, tunable=name, node=node)
-    known, value, unit = found.tunable, found.value, found.unit
-    answer = {known: value, "tunable": known, "value": value, "unit": unit or None}
-    session.show(answer, lambda _answer: f"{known}: {spoken(value, unit)}\n")
+    result = session.run(configuration.get_tunable, tunable=name, node=node)
+    canonical, value, unit = result.tunable, result.value, result.unit
+    answer = {canonical: value, "tunable": canonical, "value": value, "unit": unit or None}
+    session.show(answer, lambda _answer: f"{canonical}: {format_quantity(value, unit)}\n")
 
 
 @tunable.command("set")
 @click.argument("name", shell_complete=_complete)
 @click.argument("value")
-@about_node
+@node_option
 @click.pass_obj
 def set_(session: Session, name: str, value: str, node: int | None) -> None:
     """Set a tunable on a node until its daemon exits. To keep it, use `config set` or ctdb.tunables.
 
     VALUE is a number in the tunable's unit, or a number with a unit (15s, 5min, 10MB), or yes or no.
     """
-    session.tell(session.run(configuration.set_tunable, tunable=name, value=value, node=node))
+    session.show_result(session.run(configuration.set_tunable, tunable=name, value=value, node=node))

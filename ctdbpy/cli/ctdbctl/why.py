@@ -11,14 +11,14 @@ from typing import Any, Final
 import click
 
 from ctdbpy.admin.commands import databases, reasons
-from ctdbpy.admin.commands.answers import record_of
+from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.admin.commands.reasons import Event
-from ctdbpy.cli.ctdbctl.db.records import data_of, escaped
-from ctdbpy.cli.ctdbctl.framework.commands import NODE, Command
+from ctdbpy.cli.ctdbctl.db.records import escape_bytes, parse_bytes
+from ctdbpy.cli.ctdbctl.framework.commands import NODE, CtlCommand
 from ctdbpy.cli.ctdbctl.framework.completers import complete_why
 from ctdbpy.cli.ctdbctl.framework.session import Session
-from ctdbpy.cli.ctdbctl.framework.verdicts import findings_text
-from ctdbpy.cli.ctdbctl.log import newest
+from ctdbpy.cli.ctdbctl.framework.verdicts import format_findings
+from ctdbpy.cli.ctdbctl.log import tail_log
 from ctdbpy.errors import ClientError
 
 LOG_LINES_SHOWN: Final = 5
@@ -26,14 +26,14 @@ LOG_LINES_SHOWN: Final = 5
 _Answer = dict[str, Any]
 
 #: Topics of `why` other than a node or an address.
-_MORE: Final = ("recovery", "record")
+_TOPICS: Final = ("recovery", "record")
 
 
-def _about(
+def _parse_subject(
     context: click.Context, param: click.Parameter, words: tuple[str, ...]
 ) -> int | str | tuple[str, ...] | None:
     """Parse the arguments: the number of a node, an address, or a topic with its arguments."""
-    if not words or words[0] in _MORE:
+    if not words or words[0] in _TOPICS:
         return words or None
     if len(words) > 1:
         raise click.BadParameter(
@@ -46,11 +46,11 @@ def _about(
         return NODE.convert(words[0], param, context)
 
 
-@click.command(cls=Command)
+@click.command(cls=CtlCommand)
 @click.argument(
     "about",
     nargs=-1,
-    callback=_about,
+    callback=_parse_subject,
     metavar="[NODE | ADDRESS | recovery | record DATABASE KEY]",
     shell_complete=complete_why,
 )
@@ -63,34 +63,34 @@ def why(session: Session, about: int | str | tuple[str, ...] | None) -> None:
     """
     match about:
         case ("recovery",):
-            session.show(session.run(reasons.why_recovery), _recoveries_text)
+            session.show(session.run(reasons.why_recovery), _format_recoveries)
         case ("record", database, key):
-            found = session.run(databases.why, database=database, key=data_of(key))
-            session.show({**record_of(found), "key": escaped(found.key)}, _record_text)
+            result = session.run(databases.why, database=database, key=parse_bytes(key))
+            session.show({**to_json_data(result), "key": escape_bytes(result.key)}, _format_record)
         case tuple():
             raise ClientError(
                 f"cannot explain '{' '.join(about)}': give a node's number, an address, "
                 "'recovery', or 'record DATABASE KEY'"
             )
         case str():
-            session.show(session.run(reasons.why_address, address=about), _address_text)
+            session.show(session.run(reasons.why_address, address=about), _format_address)
         case int() | None:
             _explain_nodes(session, about)
 
 
 def _explain_nodes(session: Session, node: int | None) -> None:
-    found = session.run(reasons.why, node=node)
-    answer = record_of(found)
+    result = session.run(reasons.why, node=node)
+    answer = to_json_data(result)
     if node is None:
         del answer["events"]
     else:
         # The logs of other nodes are on their hosts.
-        is_here = not session.api and found.nodes[0].this_node
-        answer["log"] = newest(LOG_LINES_SHOWN) if is_here else []
-    session.show(answer, _why_text)
+        is_local = not session.api and result.nodes[0].this_node
+        answer["log"] = tail_log(LOG_LINES_SHOWN) if is_local else []
+    session.show(answer, _format_nodes)
 
 
-@click.command(cls=Command)
+@click.command(cls=CtlCommand)
 @click.argument("node", type=NODE, required=False)
 @click.option("--last", type=click.IntRange(1), metavar="NUMBER", help="Show only the newest NUMBER events.")
 @click.option("-n", "--number", type=click.IntRange(1), hidden=True)
@@ -98,20 +98,20 @@ def _explain_nodes(session: Session, node: int | None) -> None:
 @click.pass_obj
 def events(session: Session, node: int | None, last: int | None, number: int | None, watch: bool) -> None:
     """Show the events of NODE (or of all nodes) that this node's daemon knows, the newest last."""
-    found = session.run(reasons.events, node=node).events
-    shown = found[-(last or number or len(found)) :]
-    session.show(reasons.EventList(shown), _events_text)
+    result = session.run(reasons.events, node=node).events
+    shown = result[-(last or number or len(result)) :]
+    session.show(reasons.EventList(shown), _format_events)
     if not watch:
         return
     from ctdbpy.cli.ctdbctl.framework.watch import follow
 
-    def look() -> tuple[Event, ...]:
+    def poll() -> tuple[Event, ...]:
         return session.run(reasons.events, node=node).events
 
-    def tell(new: Iterable[Event]) -> None:
-        session.show(reasons.EventList(tuple(new)), _events_text)
+    def show_new(new: Iterable[Event]) -> None:
+        session.show(reasons.EventList(tuple(new)), _format_events)
 
-    follow(session, look, tell, found)
+    follow(session, poll, show_new, result)
 
 
 COMMANDS: Final[tuple[click.Command, ...]] = (why, events)
@@ -120,15 +120,15 @@ COMMANDS: Final[tuple[click.Command, ...]] = (why, events)
 # -- as text --------------------------------------------------------------------------------------
 
 
-def _why_text(answer: _Answer) -> str:
-    lines = findings_text(answer["verdict"]["findings"]).splitlines()
+def _format_nodes(answer: _Answer) -> str:
+    lines = format_findings(answer["verdict"]["findings"]).splitlines()
     for node in answer["nodes"]:
         own = " (this node)" if node["this_node"] else ""
         link = f", {node['link']} link" if node["link"] else ""
         site = f" at {node['site']}" if node["site"] else ""
         lines.append(f"node {node['pnn']} {node['address']}{site}{own}: {node['state']}{link}")
         lines += [
-            f"    {reason['what']} since {local(reason['since'])}: {reason['reason']}"
+            f"    {reason['what']} since {format_local_time(reason['since'])}: {reason['reason']}"
             for reason in node["reasons"]
         ]
         if node["taken_back_s"] is not None:
@@ -146,7 +146,7 @@ def _why_text(answer: _Answer) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _address_text(answer: _Answer) -> str:
+def _format_address(answer: _Answer) -> str:
     """The answer as text."""
     where = "nowhere"
     if answer["pnn"] is not None:
@@ -159,8 +159,8 @@ def _address_text(answer: _Answer) -> str:
         lines.append("    no reason is known")
     else:
         to = "nowhere" if decision["pnn"] is None else f"on node {decision['pnn']}"
-        goes = "" if decision["pnn"] == answer["pnn"] else f"should be {to} "
-        since = f"{goes}since {local(decision['time'])}"
+        planned = "" if decision["pnn"] == answer["pnn"] else f"should be {to} "
+        since = f"{planned}since {format_local_time(decision['time'])}"
         lines.append(f"    {since}: {decision['reason']} [node {decision['told_by']} says]")
     if answer["hindrances"]:
         lines += [f"    because: {answer['hindrances']}", f"    repair: {answer['repair']}"]
@@ -170,14 +170,14 @@ def _address_text(answer: _Answer) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _recoveries_text(answer: _Answer) -> str:
+def _format_recoveries(answer: _Answer) -> str:
     lines = [
-        f"{local(each['time'])} recovery led by node {each['led_by']}: {each['reason']}"
+        f"{format_local_time(each['time'])} recovery led by node {each['led_by']}: {each['reason']}"
         for each in answer["recoveries"]
     ]
     lines = lines or ["no recovery is known to the nodes that answer"]
     lines += [
-        f"{local(each['time'])} fencing of node {each['node']}: {each['text']} [node {each['told_by']} says]"
+        f"{format_local_time(each['time'])} fencing of node {each['node']}: {each['text']} [node {each['told_by']} says]"
         for each in answer["fences"]
     ]
     if answer["recovering"]:
@@ -185,7 +185,7 @@ def _recoveries_text(answer: _Answer) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _record_text(answer: _Answer) -> str:
+def _format_record(answer: _Answer) -> str:
     lines = [f"record {answer['key']} of {answer['database']}"]
     if answer["dmaster"] is not None:
         flags = f", {' '.join(answer['flags'])}" if answer["flags"] else ""
@@ -197,20 +197,20 @@ def _record_text(answer: _Answer) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _events_text(answer: _Answer) -> str:
+def _format_events(answer: _Answer) -> str:
     return "".join(f"{line}\n" for line in _event_lines(answer["events"], with_node=True))
 
 
-def _event_lines(found: Iterable[_Answer], *, with_node: bool) -> Iterable[str]:
-    for event in found:
+def _event_lines(result: Iterable[_Answer], *, with_node: bool) -> Iterable[str]:
+    for event in result:
         node = f"node {event['pnn']} " if with_node else ""
-        teller = "" if event["told_by"] == event["pnn"] else f" [node {event['told_by']} says]"
+        reporter = "" if event["told_by"] == event["pnn"] else f" [node {event['told_by']} says]"
         state = f"{event['state']}: " if event["kind"] == "flags" else ""
-        yield f"{local(event['time'])} {node}{event['kind']}: {state}{event['text']}{teller}"
+        yield f"{format_local_time(event['time'])} {node}{event['kind']}: {state}{event['text']}{reporter}"
 
 
-def local(moment: str) -> str:
+def format_local_time(timestamp: str) -> str:
     """A time in this host's time zone."""
-    if moment.startswith("@"):
-        return moment
-    return datetime.fromisoformat(moment).astimezone().strftime("%Y-%m-%d %H:%M:%S.%f")[:-3]
+    if timestamp.startswith("@"):
+        return timestamp
+    return datetime.fromisoformat(timestamp).astimezone().strftime("%Y-%m-%d %H:%M:%S.%f")[:-3]

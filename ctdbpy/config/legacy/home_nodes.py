@@ -18,7 +18,7 @@ _PNN_MAX = 0xFFFFFFFE
 
 
 @dataclass(frozen=True, slots=True)
-class Home:
+class HomeNode:
     """The home node of a public IP, and the line of the file that names it."""
 
     address: str
@@ -37,7 +37,7 @@ def parse_home_nodes(text: str, source: str) -> dict[str, int]:
     return {home.address: home.pnn for home in read_homes(text, source)}
 
 
-def homes_without_effect(path: Path, nodes: Collection[int], addresses: Collection[str]) -> Iterator[str]:
+def home_node_warnings(path: Path, nodes: Collection[int], addresses: Collection[str]) -> Iterator[str]:
     """A warning for each home on a node that does not exist, or of an address that is not public.
 
     Raises ConfigError.
@@ -50,9 +50,9 @@ def homes_without_effect(path: Path, nodes: Collection[int], addresses: Collecti
             yield f"{where} is not a public address; list it in public_addresses, or remove the line"
 
 
-def read_homes(text: str, source: str) -> tuple[Home, ...]:
+def read_homes(text: str, source: str) -> tuple[HomeNode, ...]:
     """Like `parse_home_nodes`, but with line numbers."""
-    homes: dict[str, Home] = {}
+    homes: dict[str, HomeNode] = {}
     problems: list[str] = []
     for number, raw in enumerate(text.split("\n"), start=1):
         line = raw.strip(" \t\r")
@@ -70,7 +70,7 @@ def read_homes(text: str, source: str) -> tuple[Home, ...]:
         elif address in homes:
             problem = f"'{address}' has a home already"
         else:
-            homes[address] = Home(address, int(words[1]), number)
+            homes[address] = HomeNode(address, int(words[1]), number)
         if problem:
             problems.append(f"{source}:{number}: '{line}' is not valid: {problem}")
     if problems:

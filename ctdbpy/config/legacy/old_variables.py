@@ -13,13 +13,21 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.config.legacy.script_options import parse_plain_options, unread_options
-from ctdbpy.config.legacy.tunables_file import read_tunable
+from ctdbpy.config.legacy.script_options import parse_plain_options, skipped_options
+from ctdbpy.config.legacy.tunables_file import parse_tunable
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.parsing.inifile import Option, parse_items
-from ctdbpy.config.parsing.values import Context, Invalid, Value
+from ctdbpy.config.parsing.values import InvalidValue, ParseContext, Value
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.old_names import GONE, LIMITS, SCRIPTS, SETTINGS, TUNABLES, Today, advice
+from ctdbpy.config.schema.old_names import (
+    LIMITS,
+    REMOVED_VARIABLES,
+    SCRIPTS,
+    SETTINGS,
+    TUNABLES,
+    Replacement,
+    migration_hint,
+)
 from ctdbpy.config.schema.settings import Settings
 from ctdbpy.config.schema.table import SETTINGS as SPECS
 from ctdbpy.errors import ConfigError
@@ -31,7 +39,7 @@ _VARIABLE: Final = re.compile(r"^[^#\n]*\bCTDB_\w+[ \t]*=", re.MULTILINE)
 
 @dataclass(slots=True)
 class OldVariables:
-    """The values of the old files under their current names. `left_out` explains which ones are ignored."""
+    """The values of the old files under their current names. `skipped` explains which ones are ignored."""
 
     files: tuple[str, ...] = ()
     settings: dict[str, Value] = field(default_factory=dict)
@@ -41,30 +49,30 @@ class OldVariables:
     nodes: str = ""
     public_addresses: str = ""
     scripts: list[str] = field(default_factory=list)
-    left_out: list[str] = field(default_factory=list)
+    skipped: list[str] = field(default_factory=list)
 
-    def into(self, settings: Settings, tunables: Tunables) -> tuple[Settings, Tunables]:
+    def merge_into(self, settings: Settings, tunables: Tunables) -> tuple[Settings, Tunables]:
         """Add the old values to the current ones, unless those were changed from their defaults."""
-        default, plain = Settings(), Tunables()
+        default, default_tunables = Settings(), Tunables()
         new = {
             name: value
             for name, value in self.settings.items()
             if getattr(settings, name) == getattr(default, name)
         }
         for name, number in self.tunables.items():
-            if tunables.get(name) == plain.get(name):
+            if tunables.get(name) == default_tunables.get(name):
                 tunables = tunables.replaced(name, number)
         return replace(settings, **new), tunables  # type: ignore[arg-type]
 
 
 def old_files(paths: Paths) -> Iterator[tuple[Path, str]]:
     """The old files that set at least one variable, with their texts. Raises ConfigError."""
-    places = [paths.etc / "ctdbd.conf"]
+    candidates = [paths.etc / "ctdbd.conf"]
     if paths.etc == Path("/etc/ctdb"):
-        places += [Path("/etc/sysconfig/ctdb"), Path("/etc/default/ctdb")]
+        candidates += [Path("/etc/sysconfig/ctdb"), Path("/etc/default/ctdb")]
     else:
-        places += [paths.etc / "sysconfig" / "ctdb", paths.etc / "default" / "ctdb"]
-    for path in places:
+        candidates += [paths.etc / "sysconfig" / "ctdb", paths.etc / "default" / "ctdb"]
+    for path in candidates:
         text = read_text(path)
         if text is not None and _VARIABLE.search(text):
             yield path, text
@@ -75,44 +83,44 @@ def read_old_variables(paths: Paths, base: Path) -> OldVariables:
 
     base: The value of $CTDB_BASE in the files. Raises ConfigError.
     """
-    found = OldVariables()
-    if _is_used(paths.conf):
-        return found
+    variables = OldVariables()
+    if _has_options(paths.conf):
+        return variables
     for path, text in old_files(paths):
-        found.files += (str(path),)
-        found.left_out += (
+        variables.files += (str(path),)
+        variables.skipped += (
             f"{path}:{line}: '{words}' is ignored: {why}"
-            for line, words, why in unread_options(text, str(base))
+            for line, words, why in skipped_options(text, str(base))
         )
         for line, name, value in parse_plain_options(text, str(base)):
             try:
-                _take(found, name, value, Context(paths.etc, found.left_out.append))
-            except Invalid as error:
-                found.left_out.append(f"{path}:{line}: {name}='{value}' is ignored: {error}")
+                _import_variable(variables, name, value, ParseContext(paths.etc, variables.skipped.append))
+            except InvalidValue as error:
+                variables.skipped.append(f"{path}:{line}: {name}='{value}' is ignored: {error}")
     # Files of the configuration directory are in its copy, if this is one.
-    found.nodes, found.public_addresses = (
+    variables.nodes, variables.public_addresses = (
         str(paths.etc / Path(name).relative_to(base)) if Path(name).is_relative_to(base) else name
-        for name in (found.nodes, found.public_addresses)
+        for name in (variables.nodes, variables.public_addresses)
     )
     if Path(paths.nodes).exists():
-        if _differs(found.nodes, Path(paths.nodes)):
-            found.left_out.append(
-                f"CTDB_NODES='{found.nodes}' is ignored: copy that file to '{paths.nodes}' first"
+        if _differs(variables.nodes, Path(paths.nodes)):
+            variables.skipped.append(
+                f"CTDB_NODES='{variables.nodes}' is ignored: copy that file to '{paths.nodes}' first"
             )
-        found.nodes = ""
-    if found.public_addresses and (
-        not paths.public_addresses.exists() or _differs(found.public_addresses, paths.public_addresses)
+        variables.nodes = ""
+    if variables.public_addresses and (
+        not paths.public_addresses.exists() or _differs(variables.public_addresses, paths.public_addresses)
     ):
-        found.left_out.append(
-            f"CTDB_PUBLIC_ADDRESSES='{found.public_addresses}' is ignored: copy that file to "
+        variables.skipped.append(
+            f"CTDB_PUBLIC_ADDRESSES='{variables.public_addresses}' is ignored: copy that file to "
             f"'{paths.public_addresses}' first"
         )
-    return found
+    return variables
 
 
-def unread_warnings(paths: Paths) -> Iterator[str]:
+def old_file_warnings(paths: Paths) -> Iterator[str]:
     """Warnings about old files without an effect, if ctdb.conf is empty. Raises ConfigError."""
-    if _is_used(paths.conf):
+    if _has_options(paths.conf):
         return
     try:
         for path, _text in old_files(paths):
@@ -124,54 +132,56 @@ def unread_warnings(paths: Paths) -> Iterator[str]:
         yield f"{error}; the daemon does not need this file"
 
 
-def _differs(named: str, usual: Path) -> bool:
+def _differs(configured: str, default_path: Path) -> bool:
     """True if an old variable names a file in an unusual place, with another text than the usual file."""
-    if not named or Path(named) == Path("/etc/ctdb", usual.name):
+    if not configured or Path(configured) == Path("/etc/ctdb", default_path.name):
         return False
-    return read_text(Path(named)) not in (None, read_text(usual))
+    return read_text(Path(configured)) not in (None, read_text(default_path))
 
 
-def _is_used(conf: Path) -> bool:
+def _has_options(conf: Path) -> bool:
     """True if ctdb.conf sets anything. Packages install one with comments only."""
     return any(isinstance(item, Option) for item in parse_items(read_text(conf) or ""))
 
 
-def _take(found: OldVariables, name: str, value: str, context: Context) -> None:
+def _import_variable(variables: OldVariables, name: str, value: str, context: ParseContext) -> None:
     """Store one variable under its current name. Raises InvalidValue."""
     if name in SETTINGS:
-        _set(found, SETTINGS[name], value, context)
+        _import_setting(variables, SETTINGS[name], value, context)
     elif name.startswith("CTDB_SET_"):
         tunable = name.removeprefix("CTDB_SET_")
         if tunable.lower() in TUNABLES:
-            _set(found, TUNABLES[tunable.lower()], value, context)
+            _import_setting(variables, TUNABLES[tunable.lower()], value, context)
             return
-        read = read_tunable(tunable, value)
-        if isinstance(read, str):
-            raise Invalid(read)
-        found.tunables[read[0]] = read[1]
+        parsed = parse_tunable(tunable, value)
+        if isinstance(parsed, str):
+            raise InvalidValue(parsed)
+        variables.tunables[parsed[0]] = parsed[1]
     elif name == "CTDB_NODES":
-        found.nodes = value
+        variables.nodes = value
     elif name == "CTDB_PUBLIC_ADDRESSES":
-        found.public_addresses = value
+        variables.public_addresses = value
     elif name == "CTDB_MANAGED_SERVICES":
-        found.scripts += [_script(word) for word in value.split()]
+        variables.scripts += [_script_for(word) for word in value.split()]
     elif name.startswith("CTDB_MANAGES_"):
         if value.lower() == "yes":
-            found.scripts.append(_script(name.removeprefix("CTDB_MANAGES_").lower()))
-    elif name in GONE | LIMITS:
-        raise Invalid(advice(name))
+            variables.scripts.append(_script_for(name.removeprefix("CTDB_MANAGES_").lower()))
+    elif name in REMOVED_VARIABLES | LIMITS:
+        raise InvalidValue(migration_hint(name))
     elif name.startswith("CTDB_"):
-        found.options[name] = value
+        variables.options[name] = value
 
 
-def _set(found: OldVariables, today: Today, value: str, context: Context) -> None:
-    if today.only and value.lower() != today.only:
+def _import_setting(
+    variables: OldVariables, replacement: Replacement, value: str, context: ParseContext
+) -> None:
+    if replacement.old_value and value.lower() != replacement.old_value:
         return  # The old value means the same as today's default.
-    spec = _SPECS[today.section, today.option]
-    found.settings[spec.field] = spec.read(today.value or value, context)
+    spec = _SPECS[replacement.section, replacement.option]
+    variables.settings[spec.field] = spec.read(replacement.value or value, context)
 
 
-def _script(service: str) -> str:
+def _script_for(service: str) -> str:
     if service not in SCRIPTS:
-        raise Invalid(f"there is no event script for the service '{service}'")
+        raise InvalidValue(f"there is no event script for the service '{service}'")
     return SCRIPTS[service]

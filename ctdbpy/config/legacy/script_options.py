@@ -14,21 +14,23 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.config.parsing.values import Invalid
+from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.config.schema.cluster_file import EVERY_SCRIPT, ScriptOption
 from ctdbpy.errors import ConfigError
 
 _ASSIGNMENT: Final = re.compile(r"(?:export[ \t]+)?([A-Za-z_][A-Za-z0-9_]*)=(.*)")
 _BASE: Final = re.compile(r"\$(?:CTDB_BASE\b|\{CTDB_BASE\})")
-_SPACED: Final = re.compile(r"(?:export[ \t]+)?(CTDB_[A-Za-z0-9_]*)(?:[ \t]+=[ \t]*|=[ \t]+(?!#))(\S.*)")
+_SPACED_ASSIGNMENT: Final = re.compile(
+    r"(?:export[ \t]+)?(CTDB_[A-Za-z0-9_]*)(?:[ \t]+=[ \t]*|=[ \t]+(?!#))(\S.*)"
+)
 #: The text after a value is a command, not another assignment or the end of the command.
 _COMMAND: Final = re.compile(r"(?![A-Za-z_][A-Za-z0-9_]*=|[;&|])")
 #: A line that assigns an option somewhere, or reads another file.
-_SETS: Final = re.compile(r"\bCTDB_\w+:?=|(?:^|[;&|]|\bthen)[ \t]*(?:\.|source)[ \t]")
-_SHELLS_OWN: Final = frozenset("$`&|<>()!")
+_MAY_SET_OPTION: Final = re.compile(r"\bCTDB_\w+:?=|(?:^|[;&|]|\bthen)[ \t]*(?:\.|source)[ \t]")
+_SHELL_METACHARACTERS: Final = frozenset("$`&|<>()!")
 
 
-class Trailing(Invalid):
+class TrailingText(InvalidValue):
     """Unquoted text follows the value. `rest` is that text."""
 
     def __init__(self, rest: str) -> None:
@@ -48,12 +50,12 @@ def parse_script_options(text: str, source: str, base: str) -> tuple[tuple[int, 
     for number, line in _lines(text):
         match = _ASSIGNMENT.fullmatch(line)
         try:
-            if spaced := _SPACED.fullmatch(line):
-                raise Invalid(_why_spaced(spaced))
+            if spaced := _SPACED_ASSIGNMENT.fullmatch(line):
+                raise InvalidValue(_spacing_error(spaced))
             if match is None:
-                raise Invalid("only lines NAME=VALUE can be imported; keep the rest in an event script")
-            found.append((number, match.group(1), _value(match.group(2), base)))
-        except Invalid as error:
+                raise InvalidValue("only lines NAME=VALUE can be imported; keep the rest in an event script")
+            found.append((number, match.group(1), _parse_value(match.group(2), base)))
+        except InvalidValue as error:
             problems.append(f"{source}:{number}: '{line}': {error}")
     if problems:
         raise ConfigError("cannot import the script options: " + "\n".join(problems))
@@ -66,22 +68,22 @@ def parse_plain_options(text: str, base: str) -> Iterator[tuple[int, str, str]]:
         match = _ASSIGNMENT.fullmatch(line)
         if match is not None:
             try:
-                yield number, match.group(1), _value(match.group(2), base)
-            except Invalid:
+                yield number, match.group(1), _parse_value(match.group(2), base)
+            except InvalidValue:
                 continue
 
 
-def unread_options(text: str, base: str) -> Iterator[tuple[int, str, str]]:
+def skipped_options(text: str, base: str) -> Iterator[tuple[int, str, str]]:
     """Yield (line, its text, reason) where a line may set an option, but `parse_plain_options` skips it."""
     for number, line in _lines(text):
-        if spaced := _SPACED.fullmatch(line):
-            yield number, line, _why_spaced(spaced)
-        elif (match := _ASSIGNMENT.fullmatch(line)) and _SETS.search(line):
+        if spaced := _SPACED_ASSIGNMENT.fullmatch(line):
+            yield number, line, _spacing_error(spaced)
+        elif (match := _ASSIGNMENT.fullmatch(line)) and _MAY_SET_OPTION.search(line):
             try:
-                _value(match[2], base)
-            except Invalid as error:
+                _parse_value(match[2], base)
+            except InvalidValue as error:
                 yield number, line, str(error)
-        elif _SETS.search(line):
+        elif _MAY_SET_OPTION.search(line):
             yield number, line, "only lines NAME=VALUE can be imported"
 
 
@@ -92,27 +94,27 @@ def option_files(etc: Path) -> Iterator[tuple[str, Path]]:
         yield path.stem, path
 
 
-def option_slips(text: str, base: str) -> Iterator[tuple[int, str]]:
+def option_errors(text: str, base: str) -> Iterator[tuple[int, str]]:
     """Yield (line, problem) for lines that look like an option but do not set one in the shell."""
     for number, line in _lines(text):
-        spaced = _SPACED.fullmatch(line)
+        spaced = _SPACED_ASSIGNMENT.fullmatch(line)
         if spaced is not None:
-            yield number, _why_spaced(spaced)
+            yield number, _spacing_error(spaced)
             continue
         match = _ASSIGNMENT.fullmatch(line)
         if match is None or not match[1].startswith("CTDB_"):
             continue
         try:
-            _value(match[2], base)
-        except Trailing as error:
+            _parse_value(match[2], base)
+        except TrailingText as error:
             # In `NAME=VALUE COMMAND`, the shell sets the variable only for that command.
             if _COMMAND.match(error.rest):
                 yield number, str(error)
-        except Invalid:
+        except InvalidValue:
             continue
 
 
-def script_options_text(options: Iterable[ScriptOption]) -> str:
+def format_script_options(options: Iterable[ScriptOption]) -> str:
     """A shell script that sets the options. Those of a single script depend on its name in $_script."""
     lines = ["# Made by ctdbpyd from the cluster file. Change that file, not this one."]
     for option in options:
@@ -124,7 +126,7 @@ def script_options_text(options: Iterable[ScriptOption]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _why_spaced(found: re.Match[str]) -> str:
+def _spacing_error(found: re.Match[str]) -> str:
     return f"the shell allows no spaces around '='; write {found[1]}={found[2]}"
 
 
@@ -141,45 +143,45 @@ def _lines(text: str) -> Iterator[tuple[int, str]]:
         yield number, line
 
 
-def _value(text: str, base: str) -> str:
+def _parse_value(text: str, base: str) -> str:
     """The value as a shell would read it. Raises InvalidValue if only a shell can evaluate it."""
     value: list[str] = []
     quote = ""
     position = 0
     while position < len(text):
-        letter = text[position]
+        char = text[position]
         found = _BASE.match(text, position) if quote != "'" else None
         if found:
             value.append(base)
             position = found.end()
             continue
         position += 1
-        if letter == quote:
+        if char == quote:
             quote = ""
         elif quote == "'":
-            value.append(letter)
-        elif letter == "\\":
+            value.append(char)
+        elif char == "\\":
             following = text[position : position + 1]
             if quote and following not in '"\\$`':
-                value.append(letter)
+                value.append(char)
             value.append(following)
             position += 1
-        elif letter in "$`" or (not quote and (letter in _SHELLS_OWN or (letter == "~" and not value))):
-            raise Invalid(f"only a shell can evaluate '{letter}'; write the value itself")
+        elif char in "$`" or (not quote and (char in _SHELL_METACHARACTERS or (char == "~" and not value))):
+            raise InvalidValue(f"only a shell can evaluate '{char}'; write the value itself")
         elif quote:
-            value.append(letter)
-        elif letter in "'\"":
-            quote = letter
-        elif letter in " \t;":
+            value.append(char)
+        elif char in "'\"":
+            quote = char
+        elif char in " \t;":
             rest = text[position - 1 :].strip(" \t;")
             if rest and not rest.startswith("#"):
-                raise Trailing(text[position - 1 :].lstrip(" \t"))
+                raise TrailingText(text[position - 1 :].lstrip(" \t"))
             break
         else:
-            value.append(letter)
+            value.append(char)
     if quote:
-        raise Invalid(f"the quote {quote} is not closed on the line")
+        raise InvalidValue(f"the quote {quote} is not closed on the line")
     result = "".join(value)
     if not result.isprintable():
-        raise Invalid("the value has a character that cannot be printed")
+        raise InvalidValue("the value has a character that cannot be printed")
     return result

@@ -12,11 +12,11 @@ import locale
 import re
 from pathlib import Path
 
-from ctdbpy.config.parsing.files import check_link, read_text
-from ctdbpy.config.parsing.inifile import Malformed, Option, Section, parse_items
-from ctdbpy.config.parsing.quantities import whole_number
-from ctdbpy.config.parsing.values import Invalid, c_integer, octal_note
-from ctdbpy.config.schema.old_names import ALGORITHMS, FORGOTTEN_TUNABLES, advice
+from ctdbpy.config.parsing.files import check_symlink, read_text
+from ctdbpy.config.parsing.inifile import MalformedLine, Option, Section, parse_items
+from ctdbpy.config.parsing.quantities import parse_quantity
+from ctdbpy.config.parsing.values import InvalidValue, octal_warning, parse_c_integer
+from ctdbpy.config.schema.old_names import ALGORITHMS, REMOVED_TUNABLES, migration_hint
 from ctdbpy.config.schema.old_names import TUNABLES as TUNABLES_OF_OLD
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES, Tunables
@@ -47,7 +47,7 @@ def load_tunables(file: Path, directory: Path) -> tuple[Tunables, tuple[str, ...
 
 def _files_of(directory: Path, errors: list[str]) -> list[Path]:
     try:
-        check_link(directory)
+        check_symlink(directory)
         found = [path for path in directory.iterdir() if path.name.endswith(".tunables")]
     except FileNotFoundError:
         return []
@@ -63,44 +63,48 @@ def _files_of(directory: Path, errors: list[str]) -> list[Path]:
 def _apply(tunables: Tunables, text: str, source: str, errors: list[str]) -> Tunables:
     for item in parse_items(text):
         match item:
-            case Malformed(line, bad, reason):
+            case MalformedLine(line, bad, reason):
                 errors.append(f"{source}:{line}: '{bad}' is ignored: {reason}")
             case Section(line, name):
                 errors.append(
                     f"{source}:{line}: '[{name}]' is ignored: this file has no sections; remove the line"
                 )
             case Option(line, name, value):
-                found = read_tunable(name, value)
+                found = parse_tunable(name, value)
                 if isinstance(found, str):
                     errors.append(f"{source}:{line}: '{name}' is ignored: {found}")
                 else:
                     tunables = tunables.replaced(*found)
-                    if value and (note := octal_note(value.strip())):
+                    if value and (note := octal_warning(value.strip())):
                         errors.append(f"{source}:{line}: '{name}' {note}")
     return tunables
 
 
-def plain_number(name: str, text: str) -> str:
+def normalize_tunable(name: str, text: str) -> str:
     """Convert a YAML value, such as '5 min', to the form of ctdb.tunables. Raises InvalidValue."""
     spec = _SPECS.get(name.lower())
-    return str(whole_number(text, spec.unit)) if spec is not None and not spec.obsolete else text
+    return str(parse_quantity(text, spec.unit)) if spec is not None and not spec.obsolete else text
 
 
-def read_tunable(name: str, value: str | None) -> tuple[str, int] | str:
+def parse_tunable(name: str, value: str | None) -> tuple[str, int] | str:
     """Parse a line. Returns the tunable's exact name and number, or a text: the error and its remedy."""
     spec = _SPECS.get(name.lower())
-    if name.lower() in FORGOTTEN_TUNABLES:
+    if name.lower() in REMOVED_TUNABLES:
         return OBSOLETE
     if spec is None and name.startswith("CTDB_"):
-        return advice(name)
+        return migration_hint(name)
     if spec is None:
-        near = difflib.get_close_matches(name.lower(), sorted(_SPECS), n=1)
-        return "there is no such tunable" + (f"; did you mean '{_SPECS[near[0]].name}'?" if near else "")
+        similar = difflib.get_close_matches(name.lower(), sorted(_SPECS), n=1)
+        return "there is no such tunable" + (
+            f"; did you mean '{_SPECS[similar[0]].name}'?" if similar else ""
+        )
     if algorithm := ALGORITHMS.get((name.lower(), value or "")):
         return f"it is 'IPAllocAlgorithm={algorithm}' today"
     if spec.obsolete:
-        today = TUNABLES_OF_OLD.get(name.lower())
-        return advice(name) if today is not None and value == today.only else OBSOLETE
+        replacement = TUNABLES_OF_OLD.get(name.lower())
+        return (
+            migration_hint(name) if replacement is not None and value == replacement.old_value else OBSOLETE
+        )
     if not value:
         return "it has no value; write NAME=NUMBER"
     found = _NUMBER.fullmatch(value)
@@ -109,7 +113,7 @@ def read_tunable(name: str, value: str | None) -> tuple[str, int] | str:
             return f"'{value}' has a comment, which needs a line of its own"
         return f"'{value}' is not a whole number from 0 (0x for hexadecimal, a leading 0 for octal)"
     try:
-        number = c_integer(found.group())
-    except Invalid as error:
+        number = parse_c_integer(found.group())
+    except InvalidValue as error:
         return str(error)
     return spec.why_not(number) or (spec.name, number)

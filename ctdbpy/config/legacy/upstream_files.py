@@ -9,13 +9,24 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from ctdbpy.config.legacy.home_nodes import load_home_nodes
-from ctdbpy.config.legacy.old_variables import unread_warnings
+from ctdbpy.config.legacy.old_variables import old_file_warnings
 from ctdbpy.config.legacy.tunables_file import load_tunables
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.nodes import NodeAddress, address_not_listed, nodes_of_lines, nodes_text, remarks
-from ctdbpy.config.schema.public_addresses import PublicAddress, ignored_words, labels, valid_public_addresses
-from ctdbpy.config.schema.settings import Settings, place_of, valid_settings
+from ctdbpy.config.schema.nodes import (
+    ConfiguredNode,
+    address_not_listed,
+    nodes_file_warnings,
+    parse_nodes_leniently,
+    read_nodes_text,
+)
+from ctdbpy.config.schema.public_addresses import (
+    ConfiguredAddress,
+    label_warnings,
+    parse_addresses_leniently,
+    trailing_text_warnings,
+)
+from ctdbpy.config.schema.settings import Settings, load_settings_leniently, option_location
 from ctdbpy.errors import ConfigError
 
 
@@ -23,16 +34,16 @@ class UpstreamFiles:
     """The values of the valid lines. A daemon must not use it if there are `errors`."""
 
     def __init__(self, paths: Paths) -> None:
-        self.mistakes: list[str] = []
+        self.errors: list[str] = []
         self.warnings: list[str] = []
         self.settings = Settings()
-        self.nodes: tuple[NodeAddress, ...] = ()
-        self.public_addresses: tuple[PublicAddress, ...] = ()
+        self.nodes: tuple[ConfiguredNode, ...] = ()
+        self.public_addresses: tuple[ConfiguredAddress, ...] = ()
         self.homes: dict[str, int] = {}
         self._read_settings(paths)
         self.paths = paths.with_settings(self.settings)
-        with self._noting():
-            self.warnings += unread_warnings(self.paths)
+        with self._collect_errors():
+            self.warnings += old_file_warnings(self.paths)
         self._read_nodes()
         self._read_public_addresses()
         self.tunables, self.tunable_warnings = load_tunables(paths.tunables, paths.tunables_directory)
@@ -40,34 +51,36 @@ class UpstreamFiles:
         self._read_homes()
 
     def _read_settings(self, paths: Paths) -> None:
-        with self._noting():
-            self.settings, warnings, mistakes = valid_settings(paths.conf)
+        with self._collect_errors():
+            self.settings, warnings, errors = load_settings_leniently(paths.conf)
             self.warnings += warnings
-            self._note(mistakes)
+            self._add_errors(errors)
 
     def _read_nodes(self) -> None:
         paths, own = self.paths, self.settings.node_address
         # An invalid line of ctdb.conf may name another nodes file. So a missing one is not reported.
-        if self.mistakes and not os.path.exists(paths.nodes):
+        if self.errors and not os.path.exists(paths.nodes):
             return
-        set_by = f"{place_of(paths.conf, 'cluster', 'nodes list')}: " if self.settings.nodes_list else ""
-        with self._noting(set_by):
-            self.nodes, mistakes = nodes_of_lines(nodes_text(paths.nodes), paths.nodes)
-            self.warnings += remarks(self.nodes, paths.nodes)
-            if mistakes:
-                self._note(set_by + mistakes)
+        set_by = (
+            f"{option_location(paths.conf, 'cluster', 'nodes list')}: " if self.settings.nodes_list else ""
+        )
+        with self._collect_errors(set_by):
+            self.nodes, errors = parse_nodes_leniently(read_nodes_text(paths.nodes), paths.nodes)
+            self.warnings += nodes_file_warnings(self.nodes, paths.nodes)
+            if errors:
+                self._add_errors(set_by + errors)
             elif own is not None and all(own != node.address for node in self.nodes):
-                where = place_of(paths.conf, "cluster", "node address")
-                self._note(f"{where}: {address_not_listed(own, self.nodes)}")
+                where = option_location(paths.conf, "cluster", "node address")
+                self._add_errors(f"{where}: {address_not_listed(own, self.nodes)}")
 
     def _read_public_addresses(self) -> None:
         path = self.paths.public_addresses
-        with self._noting():
-            self.public_addresses, mistakes = valid_public_addresses(read_text(path) or "", str(path))
-            self._note(mistakes)
-        self.mistakes += private_problems(self.nodes, self.public_addresses, path)
-        self.warnings += ignored_words(self.public_addresses, str(path))
-        self.warnings += labels(self.public_addresses, str(path))
+        with self._collect_errors():
+            self.public_addresses, errors = parse_addresses_leniently(read_text(path) or "", str(path))
+            self._add_errors(errors)
+        self.errors += private_address_conflicts(self.nodes, self.public_addresses, path)
+        self.warnings += trailing_text_warnings(self.public_addresses, str(path))
+        self.warnings += label_warnings(self.public_addresses, str(path))
 
     def _read_homes(self) -> None:
         try:
@@ -75,20 +88,20 @@ class UpstreamFiles:
         except ConfigError as error:
             self.warnings += (f"{line}; the whole file is ignored" for line in str(error).split("\n"))
 
-    def _note(self, mistakes: str) -> None:
-        self.mistakes += [line for line in mistakes.split("\n") if line and line not in self.mistakes]
+    def _add_errors(self, errors: str) -> None:
+        self.errors += [line for line in errors.split("\n") if line and line not in self.errors]
 
     @contextmanager
-    def _noting(self, prefix: str = "") -> Iterator[None]:
+    def _collect_errors(self, prefix: str = "") -> Iterator[None]:
         """Record that a file cannot be read at all, and continue with the next one."""
         try:
             yield
         except ConfigError as error:
-            self._note(f"{prefix}{error}")
+            self._add_errors(f"{prefix}{error}")
 
 
-def private_problems(
-    nodes: tuple[NodeAddress, ...], public: tuple[PublicAddress, ...], source: Path
+def private_address_conflicts(
+    nodes: tuple[ConfiguredNode, ...], public: tuple[ConfiguredAddress, ...], source: Path
 ) -> list[str]:
     """Errors for public addresses that are also private ones. If one moved, a node would lose its links."""
     private = {node.address: node.pnn for node in nodes if not node.deleted}

@@ -50,7 +50,7 @@ KEYS: Final[Mapping[str, Mapping[str, str]]] = {
     },
 }
 
-_ABOUT: Final = """\
+_DESCRIPTION: Final = """\
 One YAML file configures the whole cluster. It is the same on every node. If it exists, upstream's files in
 /etc/ctdb are not read. If it cannot be read or has an error, the daemon does not start; it never falls back
 to upstream's files.
@@ -87,19 +87,19 @@ def _lines() -> Iterator[str]:
     yield ".SH NAME"
     yield "cluster.yaml \\- configuration of a ctdbpy cluster"
     yield ".SH DESCRIPTION"
-    for number, paragraph in enumerate(_ABOUT.strip().split("\n\n")):
+    for number, paragraph in enumerate(_DESCRIPTION.strip().split("\n\n")):
         if number:
             yield ".PP"
-        yield _roff(" ".join(paragraph.split()))
+        yield _escape_roff(" ".join(paragraph.split()))
     for title, keys in KEYS.items():
         yield f".SH {title}"
         for name, meaning in keys.items():
             yield ".TP"
             yield f".B {name}"
-            yield _roff(meaning)
+            yield _escape_roff(meaning)
     yield ".SH EXAMPLE"
     yield ".nf"
-    yield from map(_roff, _EXAMPLE.splitlines())
+    yield from map(_escape_roff, _EXAMPLE.splitlines())
     yield ".fi"
     yield ".SH FILES"
     yield ".TP"
@@ -114,7 +114,7 @@ def _lines() -> Iterator[str]:
     yield ".BR ctdbpy.conf (5)"
 
 
-def _roff(text: str) -> str:
+def _escape_roff(text: str) -> str:
     escaped = text.replace("\\", "\\e").replace("-", "\\-")
     return f"\\&{escaped}" if escaped.startswith((".", "'")) else escaped
 

@@ -46,8 +46,8 @@ def settings_markdown() -> str:
         lines += ["", f"### [{section}]", "", SECTIONS[section], ""]
         lines += ["| option | values | default | meaning |", "|---|---|---|---|"]
         lines += [
-            f"| `{row.option}`{_mark(row)} | "
-            + " | ".join(map(_cell, (row.values, row.default, row.meaning)))
+            f"| `{row.option}`{_badges(row)} | "
+            + " | ".join(map(_escape_cell, (row.values, row.default, row.meaning)))
             + " |"
             for row in rows
         ]
@@ -98,14 +98,14 @@ def settings_manual() -> str:
         "it is read instead of these files, with the same names: see docs/configuration.md.",
     ]
     for section, rows in _by_section():
-        lines += [f".SH SETTINGS IN [{section}]", _roff(SECTIONS[section])]
+        lines += [f".SH SETTINGS IN [{section}]", _escape_roff(SECTIONS[section])]
         for row in rows:
             lines += [
                 ".TP",
-                f'.BI "{row.option} = " "{_roff(row.values)}"',
-                f"{_roff(row.meaning)}{_origin(row)}",
+                f'.BI "{row.option} = " "{_escape_roff(row.values)}"',
+                f"{_escape_roff(row.meaning)}{_origin(row)}",
                 ".br",
-                f"Default: {_roff(row.default)}.",
+                f"Default: {_escape_roff(row.default)}.",
             ]
     for title, specs in (("TUNABLES", TUNABLES), ("OWN TUNABLES", OWN_TUNABLES)):
         lines += [f".SH {title}"]
@@ -116,8 +116,8 @@ def settings_manual() -> str:
                 unit = f" {spec.unit}" if spec.unit else ""
                 lines += [
                     ".TP",
-                    f'.BR {spec.name} " (default {spec.default}{_roff(unit)})"',
-                    _roff(_meaning(spec)),
+                    f'.BR {spec.name} " (default {spec.default}{_escape_roff(unit)})"',
+                    _escape_roff(_meaning(spec)),
                 ]
     lines += [".SH FILES", ".I /etc/ctdb/ctdb.conf", ".br", ".I /etc/ctdb/ctdb.tunables", ".br"]
     lines += [".I /etc/ctdb/tunables.d/*.tunables", ".SH SEE ALSO", ".BR ctdbpyd (8),", ".BR ctdb (7)"]
@@ -135,15 +135,15 @@ def _by_section() -> Iterator[tuple[str, tuple[SettingSpec, ...]]]:
         yield section, tuple(rows)
 
 
-def _mark(row: SettingSpec) -> str:
-    origin = " **ours**" if row.own else " *newest*" if row.newest else ""
-    return f"{origin} *shared*" if row.shared else origin
+def _badges(row: SettingSpec) -> str:
+    origin = " **ours**" if row.is_extension else " *newest*" if row.is_after_4_17 else ""
+    return f"{origin} *shared*" if row.must_match else origin
 
 
 def _origin(row: SettingSpec) -> str:
-    if row.own:
+    if row.is_extension:
         return " Exists only in this daemon."
-    return " Upstream has this only in releases after 4.17." if row.newest else ""
+    return " Upstream has this only in releases after 4.17." if row.is_after_4_17 else ""
 
 
 def _tunables_table(specs: tuple[TunableSpec, ...]) -> list[str]:
@@ -151,22 +151,22 @@ def _tunables_table(specs: tuple[TunableSpec, ...]) -> list[str]:
         "| name | default | unit | meaning |",
         "|---|---|---|---|",
         *(
-            f"| `{spec.name}` | {spec.default} | {_cell(spec.unit)} | {_cell(_meaning(spec))} |"
+            f"| `{spec.name}` | {spec.default} | {_escape_cell(spec.unit)} | {_escape_cell(_meaning(spec))} |"
             for spec in specs
         ),
     ]
 
 
 def _meaning(spec: TunableSpec) -> str:
-    most = f"to {spec.most}" if spec.most < 0xFFFFFFFF else "up"
-    return f"{spec.meaning} (from {spec.least} {most})" if spec.has_bounds else spec.meaning
+    maximum = f"to {spec.most}" if spec.most < 0xFFFFFFFF else "up"
+    return f"{spec.meaning} (from {spec.least} {maximum})" if spec.has_bounds else spec.meaning
 
 
-def _cell(text: str) -> str:
+def _escape_cell(text: str) -> str:
     return text.replace("|", "\\|").replace("*", "\\*").replace("<", "&lt;")
 
 
-def _roff(text: str) -> str:
+def _escape_roff(text: str) -> str:
     """Escape text for man(7): no requests at the start of a line, plain quotes and backslashes."""
     text = text.replace("\\", "\\e").replace('"', "\\(dq").replace("'", "\\(aq").replace("-", "\\-")
     return f"\\&{text}" if text.startswith(".") else text

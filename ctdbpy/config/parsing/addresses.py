@@ -9,7 +9,7 @@ import socket
 _MAPPED_PREFIX = b"\0" * 10 + b"\xff\xff"
 _QUOTES = tuple("\"'`\u2018\u2019\u201a\u201c\u201d\u201e")
 #: Leading zeros in the numbers of an IPv4 address.
-_ZEROS = re.compile(r"(?<![0-9a-fA-F:])0+(?=[0-9])")
+_LEADING_ZEROS = re.compile(r"(?<![0-9a-fA-F:])0+(?=[0-9])")
 
 
 def parse_address(text: str) -> str | None:
@@ -37,7 +37,7 @@ def _canonical(family: socket.AddressFamily, text: str) -> str | None:
         return None
 
 
-def host_has(address: str) -> bool:
+def is_local_address(address: str) -> bool:
     """True if an interface of this host has the address. In a loopback network, every address counts.
 
     Binding to the address is not enough as a test. The sysctl `ip_nonlocal_bind`, often set for keepalived
@@ -47,17 +47,17 @@ def host_has(address: str) -> bool:
     try:
         with (
             socket.socket(family, socket.SOCK_DGRAM) as bound,
-            socket.socket(family, socket.SOCK_DGRAM) as free,
+            socket.socket(family, socket.SOCK_DGRAM) as unbound,
         ):
             bound.bind((address, 0))
-            here = bound.getsockname()
+            local = bound.getsockname()
             if family == socket.AF_INET:
                 # This fails if the source address is not on this host: the kernel then finds no route.
-                bound.connect(here)
+                bound.connect(local)
                 return True
             # If the destination is on this host, the kernel also uses it as the source.
-            free.connect(here)
-            return bool(free.getsockname()[0] == here[0])
+            unbound.connect(local)
+            return bool(unbound.getsockname()[0] == local[0])
     except OSError:
         return False
 
@@ -72,8 +72,8 @@ def why_not_an_address(text: str) -> str:
         return "an address with a zone ('%') cannot be used; give a routable address"
     if text[:1] in _QUOTES:
         return "write it without quotes"
-    if _ZEROS.search(text) and parse_address(_ZEROS.sub("", text)) is not None:
-        return f"a leading 0 may mean an octal number; write '{_ZEROS.sub('', text)}'"
+    if _LEADING_ZEROS.search(text) and parse_address(_LEADING_ZEROS.sub("", text)) is not None:
+        return f"a leading 0 may mean an octal number; write '{_LEADING_ZEROS.sub('', text)}'"
     host, colon, port = text.rpartition(":")
     if colon and port.isdecimal() and parse_address(host) is not None:
         return (
@@ -81,6 +81,6 @@ def why_not_an_address(text: str) -> str:
         )
     if "/" in text:
         return "a prefix length cannot be given here; write the address alone"
-    if any(letter.isalpha() for letter in text) and ":" not in text:
+    if any(char.isalpha() for char in text) and ":" not in text:
         return "host names are not looked up; write the numeric address"
     return "it is not a numeric IPv4 or IPv6 address"

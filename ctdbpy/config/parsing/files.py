@@ -25,10 +25,10 @@ BYTE_ORDER_MARK: Final = "\ufeff"
 _UTF_16: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 #: Characters that look like a space, or are invisible. Joiners (U+200C, U+200D) are part of some languages.
-_BLANKS: Final = "\u00a0\u1680\u2000-\u200a\u202f\u205f\u3000"
-_NOTHING: Final = "\u00ad\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u206f\ufeff"
-_UNSEEN: Final = re.compile(f"[{_BLANKS}{_NOTHING}]")
-_IS_BLANK: Final = re.compile(f"[{_BLANKS}]")
+_SPACES: Final = "\u00a0\u1680\u2000-\u200a\u202f\u205f\u3000"
+_ZERO_WIDTH: Final = "\u00ad\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u206f\ufeff"
+_INVISIBLE: Final = re.compile(f"[{_SPACES}{_ZERO_WIDTH}]")
+_IS_SPACE: Final = re.compile(f"[{_SPACES}]")
 _NAMES: Final = {
     "\u00a0": "a non-breaking space",
     "\u202f": "a non-breaking space",
@@ -37,11 +37,13 @@ _NAMES: Final = {
     BYTE_ORDER_MARK: "a byte-order mark",
 }
 #: Quoted texts and comments. They may contain any character.
-_FREE: Final = re.compile(r""""(?:[^"\\]|\\.)*(?:"|$)|'[^']*(?:'|$)|^[ \t]*[#;].*|(?<=[ \t])#.*""")
+_QUOTED_OR_COMMENT: Final = re.compile(
+    r""""(?:[^"\\]|\\.)*(?:"|$)|'[^']*(?:'|$)|^[ \t]*[#;].*|(?<=[ \t])#.*"""
+)
 #: Bytes that are not UTF-8, and comments, in which they are harmless.
-_ALIEN: Final = re.compile("[\udc80-\udcff]")
+_NOT_UTF_8: Final = re.compile("[\udc80-\udcff]")
 _COMMENT: Final = re.compile(r"^[ \t]*[#;].*", re.MULTILINE)
-_WORD: Final = re.compile(f"[^\\s{_NOTHING}\"':=,;]+")
+_WORD: Final = re.compile(f"[^\\s{_ZERO_WIDTH}\"':=,;]+")
 
 
 def read_text(path: Path, *, any_bytes: bool = False) -> str | None:
@@ -50,13 +52,13 @@ def read_text(path: Path, *, any_bytes: bool = False) -> str | None:
     any_bytes: Accept bytes that are not UTF-8 and return them as surrogates. For files that other programs
         read, too, with comments in any encoding.
 
-    Raises ConfigError if the file cannot be read or is too large, and as `decode_text` and `check_link` do.
+    Raises ConfigError if the file cannot be read or is too large, and as `decode_text` and `check_symlink` do.
     """
     try:
         with path.open("rb") as file:
             data = file.read(FILE_BYTES_MAX + 1)
     except FileNotFoundError:
-        check_link(path)
+        check_symlink(path)
         return None
     except OSError as error:
         raise ConfigError(f"cannot read '{path}': {error.strerror}") from error
@@ -67,7 +69,7 @@ def read_text(path: Path, *, any_bytes: bool = False) -> str | None:
     return decode_text(data, str(path), any_bytes=any_bytes)
 
 
-def check_link(path: Path) -> None:
+def check_symlink(path: Path) -> None:
     """Raise ConfigError if `path` is missing only because a symbolic link on the way to it is dangling.
 
     The target is then often on a file system that is not mounted yet, and the file is not meant to be empty.
@@ -92,14 +94,14 @@ def read_secret(path: Path, name: str) -> bytes:
         raise ConfigError(f"cannot read {name} from '{path}': {error.strerror}") from None
     line = re.split(b"[\r\n]", data.removeprefix(codecs.BOM_UTF8))[0]
     if is_utf_16(data):
-        wrong = "the file is UTF-16; save it as UTF-8"
+        problem = "the file is UTF-16; save it as UTF-8"
     elif len(data) > _SECRET_BYTES_MAX:
-        wrong = f"it is larger than {_SECRET_BYTES_MAX} bytes; is this the right file?"
+        problem = f"it is larger than {_SECRET_BYTES_MAX} bytes; is this the right file?"
     elif not line:
-        wrong = "its first line is empty; write it there"
+        problem = "its first line is empty; write it there"
     else:
         return line
-    raise ConfigError(f"cannot read {name} from '{path}': {wrong}")
+    raise ConfigError(f"cannot read {name} from '{path}': {problem}")
 
 
 def is_utf_16(data: bytes) -> bool:
@@ -123,44 +125,44 @@ def decode_text(data: bytes, source: str, *, any_bytes: bool = False, is_secret:
             f"cannot read '{source}:{line}': it has NUL bytes, so it is damaged or not a text; restore it"
         )
     text = data.decode(errors="surrogateescape")
-    if not any_bytes and _ALIEN.search(text):
+    if not any_bytes and _NOT_UTF_8.search(text):
         # Old files may have comments in other encodings. Upstream's programs accept them.
-        text = _COMMENT.sub(lambda found: _ALIEN.sub("\ufffd", found.group()), text)
-        if alien := _ALIEN.search(text):
-            line = text.count("\n", 0, alien.start()) + 1
+        text = _COMMENT.sub(lambda match: _NOT_UTF_8.sub("\ufffd", match.group()), text)
+        if bad_byte := _NOT_UTF_8.search(text):
+            line = text.count("\n", 0, bad_byte.start()) + 1
             raise ConfigError(
-                f"cannot read '{source}:{line}': byte 0x{ord(alien.group()) & 0xFF:02x} is not UTF-8; "
+                f"cannot read '{source}:{line}': byte 0x{ord(bad_byte.group()) & 0xFF:02x} is not UTF-8; "
                 "save the file as UTF-8"
             )
     text = text.removeprefix(BYTE_ORDER_MARK).replace("\r\n", "\n").replace("\r", "\n")
     if problems := [
-        f"cannot read '{source}:{line}': {problem}" for line, problem in _unseen(text, is_secret)
+        f"cannot read '{source}:{line}': {problem}" for line, problem in _find_invisible(text, is_secret)
     ]:
         raise ConfigError("\n".join(problems))
     return text
 
 
-def _unseen(text: str, is_secret: bool) -> Iterator[tuple[int, str]]:
+def _find_invisible(text: str, is_secret: bool) -> Iterator[tuple[int, str]]:
     """For each line, the first invisible character that changes the meaning of the line."""
-    if _UNSEEN.search(text) is None:
+    if _INVISIBLE.search(text) is None:
         return
     for number, line in enumerate(text.split("\n"), start=1):
-        plain = _FREE.sub(lambda found: "." * len(found.group()), line)
-        found = _UNSEEN.search(plain)
-        if found is not None:
-            yield number, _named(line, found.start(), is_secret)
+        masked = _QUOTED_OR_COMMENT.sub(lambda match: "." * len(match.group()), line)
+        match = _INVISIBLE.search(masked)
+        if match is not None:
+            yield number, _describe_invisible(line, match.start(), is_secret)
 
 
-def _named(line: str, position: int, is_secret: bool) -> str:
-    letter = line[position]
-    is_blank = _IS_BLANK.match(letter) is not None
-    name = _NAMES.get(letter, "an unusual space" if is_blank else "a zero-width character")
+def _describe_invisible(line: str, position: int, is_secret: bool) -> str:
+    char = line[position]
+    is_space = _IS_SPACE.match(char) is not None
+    name = _NAMES.get(char, "an unusual space" if is_space else "a zero-width character")
     before, after = _WORD.findall(line[:position]), _WORD.search(line, position + 1)
     if is_secret:
-        place = ""
+        location = ""
     elif after is not None:
-        place = f" before '{after.group()}'"
+        location = f" before '{after.group()}'"
     else:
-        place = f" after '{before[-1]}'" if before else ""
-    remedy = "put an ordinary space there" if is_blank else "remove it"
-    return f"there is {name} (U+{ord(letter):04X}){place}; {remedy}"
+        location = f" after '{before[-1]}'" if before else ""
+    remedy = "put an ordinary space there" if is_space else "remove it"
+    return f"there is {name} (U+{ord(char):04X}){location}; {remedy}"

@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-_BLANKS = re.compile(r"[ \t\r\f\v]+")
+_WHITESPACE = re.compile(r"[ \t\r\f\v]+")
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class Option:
 
 
 @dataclass(frozen=True, slots=True)
-class Malformed:
+class MalformedLine:
     """Any other line. Upstream stops reading the file at such a line, without an error."""
 
     line: int
@@ -41,7 +41,7 @@ class Malformed:
     reason: str
 
 
-Item = Section | Option | Malformed
+Item = Section | Option | MalformedLine
 
 
 def parse_items(text: str) -> Iterator[Item]:
@@ -52,11 +52,11 @@ def parse_items(text: str) -> Iterator[Item]:
             if bracket:
                 yield Section(number, name)
             else:
-                yield Malformed(number, line, "a section needs a closing ']'")
+                yield MalformedLine(number, line, "a section needs a closing ']'")
             continue
         name, equals, value = line.partition("=")
         if not name.strip():
-            yield Malformed(number, line, "there is no name before the '='")
+            yield MalformedLine(number, line, "there is no name before the '='")
         else:
             yield Option(number, name.strip(), value.strip() if equals else None)
 
@@ -65,10 +65,10 @@ def _joined_lines(text: str) -> Iterator[tuple[int, str]]:
     """Yield (number, line), without comments and empty lines. Joins continued lines and collapses spaces."""
     lines = enumerate(text.split("\n"), start=1)
     for number, raw in lines:
-        line = _BLANKS.sub(" ", raw).lstrip(" ")
+        line = _WHITESPACE.sub(" ", raw).lstrip(" ")
         if not line or line[0] in "#;":
             continue
         while line.rstrip(" ").endswith("\\"):
             _, following = next(lines, (0, ""))
-            line = _BLANKS.sub(" ", line.rstrip(" ")[:-1] + following)
+            line = _WHITESPACE.sub(" ", line.rstrip(" ")[:-1] + following)
         yield number, line.strip(" ")

@@ -9,14 +9,14 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from ctdbpy.config.parsing.values import Invalid
+from ctdbpy.config.parsing.values import InvalidValue
 
-_FORM: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*([A-Za-zµ]*)")
+_QUANTITY: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*([A-Za-zµ]*)")
 #: Many languages write a thousand like this.
 _THOUSANDS: Final = re.compile(r"[1-9][0-9]{0,2}\.000")
 _HEXADECIMAL: Final = re.compile(r"0[xX][0-9a-fA-F]+")
 #: Units in microseconds.
-_TIMES: Final = {
+_TIME_UNITS: Final = {
     **dict.fromkeys(("us", "µs", "usec"), 1),
     **dict.fromkeys(("ms", "msec"), 1000),
     **dict.fromkeys(("s", "sec", "secs", "second", "seconds"), 1_000_000),
@@ -24,7 +24,7 @@ _TIMES: Final = {
     **dict.fromkeys(("h", "hour", "hours"), 3_600_000_000),
     **dict.fromkeys(("d", "day", "days"), 86_400_000_000),
 }
-_SIZES: Final = {
+_SIZE_UNITS: Final = {
     **dict.fromkeys(("b", "byte", "bytes"), 1),
     **{f"{prefix}b": 1000**power for power, prefix in enumerate("kmgt", start=1)},
     **{
@@ -33,54 +33,59 @@ _SIZES: Final = {
         for end in ("", "ib", "i")
     },
 }
-_WORDS: Final = {**dict.fromkeys(("true", "yes", "on"), True), **dict.fromkeys(("false", "no", "off"), False)}
+_BOOLEANS: Final = {
+    **dict.fromkeys(("true", "yes", "on"), True),
+    **dict.fromkeys(("false", "no", "off"), False),
+}
 
 
-def truth(text: str) -> bool:
+def parse_bool(text: str) -> bool:
     """Parse yes or no, also true, false, on, off, 1 and 0. Raises InvalidValue."""
-    found = {"1": True, "0": False}.get(text, _WORDS.get(text.lower()))
+    found = {"1": True, "0": False}.get(text, _BOOLEANS.get(text.lower()))
     if found is None:
-        raise Invalid("write yes or no")
+        raise InvalidValue("write yes or no")
     return found
 
 
-def whole_number(text: str, unit: str = "") -> int:
+def parse_quantity(text: str, unit: str = "") -> int:
     """Parse a quantity and convert it to `unit`: s, ms or us for times, bytes for sizes, flag for yes and no.
 
     Raises InvalidValue if the text is not a number, has a unit of another kind, or is not a whole number of
     `unit`.
     """
     text = text.strip()
-    if unit == "flag" and text.lower() in _WORDS:
-        return int(truth(text))
+    if unit == "flag" and text.lower() in _BOOLEANS:
+        return int(parse_bool(text))
     if _HEXADECIMAL.fullmatch(text):
         return int(text, 16)
-    found = _FORM.fullmatch(text)
-    units = _SIZES if unit == "bytes" else _TIMES if unit in ("s", "ms", "us") else {}
+    found = _QUANTITY.fullmatch(text)
+    units = _SIZE_UNITS if unit == "bytes" else _TIME_UNITS if unit in ("s", "ms", "us") else {}
     if found is None or (found[2] and found[2].lower() not in units):
-        raise Invalid(_RULES.get(unit, "write a whole number"))
+        raise InvalidValue(_FORMAT_HINTS.get(unit, "write a whole number"))
     if _THOUSANDS.fullmatch(text):
-        raise Invalid(f"it may mean {text.partition('.')[0]} or {text.replace('.', '')}; write one of them")
-    # Imported late: event scripts start often and only need `truth`.
+        raise InvalidValue(
+            f"it may mean {text.partition('.')[0]} or {text.replace('.', '')}; write one of them"
+        )
+    # Imported late: event scripts start often and only need `parse_bool`.
     from fractions import Fraction
 
     number = Fraction(found[1])
     if found[2]:
         number = number * units[found[2].lower()] / units[{"bytes": "b"}.get(unit, unit)]
     if number.denominator != 1:
-        raise Invalid(f"it is not a whole number of {_NAMES.get(unit, 'them')}")
+        raise InvalidValue(f"it is not a whole number of {_UNIT_NAMES.get(unit, 'them')}")
     return int(number)
 
 
-def spoken(value: int, unit: str) -> str:
+def format_quantity(value: int, unit: str) -> str:
     """Format a value with its unit."""
     if unit == "flag":
         return f"{value} ({'yes' if value else 'no'})"
     return f"{value} {unit}".rstrip()
 
 
-_NAMES: Final = {"s": "seconds", "ms": "milliseconds", "us": "microseconds", "bytes": "bytes"}
-_RULES: Final = {
+_UNIT_NAMES: Final = {"s": "seconds", "ms": "milliseconds", "us": "microseconds", "bytes": "bytes"}
+_FORMAT_HINTS: Final = {
     "s": "write a time, such as 15, 15 s or 5 min",
     "ms": "write a time, such as 500, 500 ms or 2 s",
     "us": "write a time, such as 300 or 300 us",

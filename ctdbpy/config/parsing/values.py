@@ -23,7 +23,7 @@ SYSLOG_METHODS = ("nonblocking", "udp", "udp-rfc5424")
 LOG_FORMATS = ("text", "json")
 
 
-class Quorum(Enum):
+class QuorumSetting(Enum):
     """What a node needs in order to serve."""
 
     AUTO = "auto"
@@ -32,71 +32,71 @@ class Quorum(Enum):
     NONE = "none"
 
 
-Value = bool | int | str | Path | Quorum | LinkSecurity | None
+Value = bool | int | str | Path | QuorumSetting | LinkSecurity | None
 
 
-class Invalid(Exception):
+class InvalidValue(Exception):
     """A value is not valid. The text says why and how to correct it. Callers in `config` always catch it."""
 
 
 @dataclass(frozen=True, slots=True)
-class Context:
+class ParseContext:
     """Used when a value is parsed: the directory of scripts, and a function that takes warnings."""
 
     etc: Path
     warn: Callable[[str], None]
 
 
-def read_string(text: str, _context: Context) -> str:
+def read_string(text: str, _context: ParseContext) -> str:
     return text
 
 
-def read_boolean(text: str, _context: Context) -> bool:
+def read_boolean(text: str, _context: ParseContext) -> bool:
     match text.lower():
         case "true" | "yes":
             return True
         case "false" | "no":
             return False
         case _:
-            raise Invalid("write true, yes, false or no")
+            raise InvalidValue("write true, yes, false or no")
 
 
-def read_automatic(text: str, context: Context) -> bool | None:
+def read_boolean_or_auto(text: str, context: ParseContext) -> bool | None:
     if text.lower() == "auto":
         return None
     try:
         return read_boolean(text, context)
-    except Invalid:
-        raise Invalid("write auto, true, yes, false or no") from None
+    except InvalidValue:
+        raise InvalidValue("write auto, true, yes, false or no") from None
 
 
-def read_integer(least: int) -> Callable[[str, Context], int]:
-    def read(text: str, context: Context) -> int:
+def read_integer(minimum: int) -> Callable[[str, ParseContext], int]:
+    def read(text: str, context: ParseContext) -> int:
         # Like C's strtol with base 0, with which ctdbd reads the same file.
-        found = re.match(r"0[xX][0-9a-fA-F]+|[+-]?[0-9]+", text)
-        if found is None:
-            raise Invalid("write a whole number")
-        number = c_integer(found.group())
-        if note := octal_note(found.group()):
+        match = re.match(r"0[xX][0-9a-fA-F]+|[+-]?[0-9]+", text)
+        if match is None:
+            raise InvalidValue("write a whole number")
+        number = parse_c_integer(match.group())
+        if note := octal_warning(match.group()):
             context.warn(note)
-        if found.end() < len(text):
+        if match.end() < len(text):
             context.warn(
-                f"reads {number} and ignores '{text[found.end() :].strip()}'; write the number alone"
+                f"reads {number} and ignores '{text[match.end() :].strip()}'; write the number alone"
             )
-        if not least <= number <= INT_MAX:
-            raise Invalid(f"write a number from {least} to {INT_MAX}")
+        if not minimum <= number <= INT_MAX:
+            raise InvalidValue(f"write a number from {minimum} to {INT_MAX}")
         return number
 
     return read
 
 
-def c_integer(digits: str) -> int:
+def parse_c_integer(digits: str) -> int:
     """Parse a number as C does: 0x begins a hexadecimal number, 0 an octal one (up to the first other digit).
 
     Raises InvalidValue for more digits than any setting can have.
     """
     if len(digits) > DIGITS_MAX:
-        raise Invalid("the number is far too long")
+        raise InvalidValue("the number is far too long")
     sign = -1 if digits.startswith("-") else 1
     digits = digits.lstrip("+-")
     if digits[:2].lower() == "0x":
@@ -107,95 +107,97 @@ def c_integer(digits: str) -> int:
     return sign * int(digits)
 
 
-def octal_note(digits: str) -> str:
+def octal_warning(digits: str) -> str:
     """A warning for a number that is octal because of its leading 0, probably by accident; "" for others."""
     digits = digits.lstrip("+-")
-    if not digits.isdecimal() or c_integer(digits) == int(digits):
+    if not digits.isdecimal() or parse_c_integer(digits) == int(digits):
         return ""
-    return f"reads {c_integer(digits)}, as ctdbd does: a leading 0 means octal; write the number without it"
+    return f"reads {parse_c_integer(digits)}, as ctdbd does: a leading 0 means octal; write the number without it"
 
 
-def read_port(text: str, context: Context) -> int:
+def read_port(text: str, context: ParseContext) -> int:
     number = read_integer(1)(text, context)
     if number > 65535:
-        raise Invalid("write a port from 1 to 65535")
+        raise InvalidValue("write a port from 1 to 65535")
     return number
 
 
-def read_log_level(text: str, _context: Context) -> int:
+def read_log_level(text: str, _context: ParseContext) -> int:
     level = parse_log_level(text)
     if level is None:
-        raise Invalid(f"write {', '.join(LOG_LEVELS)} or a number from 0 to 10")
+        raise InvalidValue(f"write {', '.join(LOG_LEVELS)} or a number from 0 to 10")
     return level
 
 
-def read_log_location(text: str, _context: Context) -> str:
+def read_log_location(text: str, _context: ParseContext) -> str:
     kind, colon, rest = text.partition(":")
     if kind == "file" and colon and rest not in ("", "-") and not Path(rest).parent.is_dir():
-        raise Invalid(f"the directory '{Path(rest).parent}' does not exist; create it or name another")
+        raise InvalidValue(f"the directory '{Path(rest).parent}' does not exist; create it or name another")
     if kind == "file" or (kind == "syslog" and (not colon or rest in SYSLOG_METHODS)):
         return text
-    raise Invalid(f"write file:PATH, syslog or syslog:METHOD, where METHOD is {', '.join(SYSLOG_METHODS)}")
+    raise InvalidValue(
+        f"write file:PATH, syslog or syslog:METHOD, where METHOD is {', '.join(SYSLOG_METHODS)}"
+    )
 
 
-def read_log_format(text: str, _context: Context) -> str:
+def read_log_format(text: str, _context: ParseContext) -> str:
     if text.lower() not in LOG_FORMATS:
-        raise Invalid(f"write {' or '.join(LOG_FORMATS)}")
+        raise InvalidValue(f"write {' or '.join(LOG_FORMATS)}")
     return text.lower()
 
 
-def read_command(text: str, _context: Context) -> str:
+def read_command(text: str, _context: ParseContext) -> str:
     program = text.split(maxsplit=1)[0]
     if not program.startswith("/"):
-        raise Invalid("write the full path of the program")
+        raise InvalidValue("write the full path of the program")
     if not os.path.isfile(program) or not os.access(program, os.X_OK):
-        raise Invalid(f"'{program}' is not there or not executable; install it or name another")
+        raise InvalidValue(f"'{program}' is not there or not executable; install it or name another")
     return text
 
 
-def read_device(text: str, _context: Context) -> str:
+def read_device(text: str, _context: ParseContext) -> str:
     if not text.startswith("/"):
-        raise Invalid("write the full path of the device")
+        raise InvalidValue("write the full path of the device")
     return text
 
 
-def read_address(text: str, _context: Context) -> str:
+def read_address(text: str, _context: ParseContext) -> str:
     address = parse_address(text)
     if address is None:
-        raise Invalid(why_not_an_address(text))
+        raise InvalidValue(why_not_an_address(text))
     return address
 
 
-def read_transport(text: str, _context: Context) -> str:
+def read_transport(text: str, _context: ParseContext) -> str:
     if text != "tcp":
-        raise Invalid("only 'tcp' exists; leave the line out")
+        raise InvalidValue("only 'tcp' exists; leave the line out")
     return text
 
 
-def read_directory(text: str, _context: Context) -> Path:
+def read_directory(text: str, _context: ParseContext) -> Path:
     if not Path(text).is_dir():
-        raise Invalid("this directory does not exist; create it or name another")
+        raise InvalidValue("this directory does not exist; create it or name another")
     return Path(text)
 
 
-def read_script(text: str, context: Context) -> Path:
+def read_script(text: str, context: ParseContext) -> Path:
     script = context.etc / Path(text).name
     if not script.is_file():
-        raise Invalid(f"'{script}' is not there; scripts live in '{context.etc}'")
+        raise InvalidValue(f"'{script}' is not there; scripts live in '{context.etc}'")
     if not os.access(script, os.X_OK):
-        raise Invalid(f"'{script}' is not executable; run chmod +x on it")
+        raise InvalidValue(f"'{script}' is not executable; run chmod +x on it")
     return script
 
 
-def read_quorum(text: str, _context: Context) -> Quorum:
+def read_quorum(text: str, _context: ParseContext) -> QuorumSetting:
     try:
-        return Quorum(text.lower())
+        return QuorumSetting(text.lower())
     except ValueError:
-        raise Invalid("write auto, majority, lock or none") from None
+        raise InvalidValue("write auto, majority, lock or none") from None
 
 
-def read_link_security(text: str, _context: Context) -> LinkSecurity:
+def read_link_security(text: str, _context: ParseContext) -> LinkSecurity:
     try:
         return LinkSecurity(text.lower())
     except ValueError:
-        raise Invalid("write allow, prefer or require") from None
+        raise InvalidValue("write allow, prefer or require") from None

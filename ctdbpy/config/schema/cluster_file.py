@@ -9,15 +9,15 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final
 
-from ctdbpy.config.schema.fence_devices import Levels
-from ctdbpy.config.schema.nodes import DELETED_ADDRESS, NodeAddress
+from ctdbpy.config.schema.fence_devices import FenceLevels
+from ctdbpy.config.schema.nodes import DELETED_ADDRESS, ConfiguredNode
 
 #: Stands for all event scripts in `ScriptOption.script`.
 EVERY_SCRIPT: Final = "all"
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class RawSetting:
     """A setting as written in the file, with its line number."""
 
     section: str
@@ -34,10 +34,10 @@ class ClusterNode:
     address: str
     name: str = ""
     deleted: bool = False
-    settings: tuple[Given, ...] = ()
+    settings: tuple[RawSetting, ...] = ()
     tunables: tuple[tuple[str, int], ...] = ()
     #: Its fence devices, in the order in which they are tried.
-    fences: Levels = ()
+    fences: FenceLevels = ()
     site: str = ""
     line: int = field(default=0, compare=False)
 
@@ -89,13 +89,13 @@ class ClusterFile:
     source: str
     nodes: tuple[ClusterNode, ...]
     addresses: tuple[ClusterAddress, ...] = ()
-    settings: tuple[Given, ...] = ()
+    settings: tuple[RawSetting, ...] = ()
     tunables: tuple[tuple[str, int], ...] = ()
     services: tuple[ScriptOption, ...] = ()
     main_site: str = ""
     digest: str = field(default="", compare=False)
     text: str = field(default="", compare=False, repr=False)
-    too_low: tuple[str, ...] = field(default=(), compare=False)
+    below_minimum: tuple[str, ...] = field(default=(), compare=False)
 
     @property
     def lock(self) -> str:
@@ -103,7 +103,7 @@ class ClusterFile:
         return next((each.text for each in self.settings if each.option == "cluster lock"), "")
 
     @property
-    def home_site(self) -> str:
+    def effective_main_site(self) -> str:
         """The main site, "" if nodes have none. Unless the file names it, it is that of the first node."""
         live = sorted((node for node in self.nodes if not node.deleted), key=lambda node: node.number)
         return self.main_site or next((node.site for node in live if node.site), "")
@@ -112,10 +112,10 @@ class ClusterFile:
         """The numbers of the nodes at this site."""
         return frozenset(node.number for node in self.nodes if node.site == site and not node.deleted)
 
-    def node_addresses(self) -> tuple[NodeAddress, ...]:
+    def node_addresses(self) -> tuple[ConfiguredNode, ...]:
         """The nodes by number, as in a nodes file. Missing numbers become deleted nodes."""
         by_number = {node.number: node for node in self.nodes}
-        main = self.home_site
+        main = self.effective_main_site
         return tuple(_address(number, by_number.get(number), main) for number in range(max(by_number) + 1))
 
     def node(self, number: int) -> ClusterNode | None:
@@ -124,10 +124,10 @@ class ClusterFile:
         return next(found, None)
 
 
-def _address(number: int, node: ClusterNode | None, main_site: str) -> NodeAddress:
+def _address(number: int, node: ClusterNode | None, main_site: str) -> ConfiguredNode:
     if node is None or node.deleted:
-        return NodeAddress(number, DELETED_ADDRESS, deleted=True, line=node.line if node else 0)
-    return NodeAddress(
+        return ConfiguredNode(number, DELETED_ADDRESS, deleted=True, line=node.line if node else 0)
+    return ConfiguredNode(
         number,
         node.address,
         line=node.line,

@@ -11,7 +11,7 @@ import os
 import shutil
 from typing import Final
 
-from ctdbpy.config.parsing.values import Context, Invalid
+from ctdbpy.config.parsing.values import InvalidValue, ParseContext
 from ctdbpy.config.schema.mounts import Mount, mount_of
 
 #: Words that mean that there is no lock.
@@ -19,7 +19,7 @@ NO_LOCK: Final = frozenset({"none", "null", "no", "off", "false", "~"})
 _QUOTES: Final = "\"'`\u2018\u2019\u201a\u201b\u201c\u201d\u201e\u201f\u00ab\u00bb"
 
 
-def read_lock(text: str, context: Context) -> str:
+def read_lock(text: str, context: ParseContext) -> str:
     """Parse the setting. Returns "" for no lock.
 
     A relative path is relative to the root directory, as for upstream's daemon when it runs as a service.
@@ -28,17 +28,17 @@ def read_lock(text: str, context: Context) -> str:
     if text.lower() in NO_LOCK:
         return ""
     if text[0] in _QUOTES:
-        raise Invalid(f"the quote {text[0]} would be part of the name; write the path without it")
+        raise InvalidValue(f"the quote {text[0]} would be part of the name; write the path without it")
     if text.startswith("!"):
         if not text[1:].strip():
-            raise Invalid("there is no program after the '!'")
+            raise InvalidValue("there is no program after the '!'")
         return text
     if text.startswith("/"):
         return text
     path = f"/{text}"
-    mount = own_disk(path)
+    mount = local_mount_of(path)
     if mount is not None:
-        raise Invalid(
+        raise InvalidValue(
             f"it does not begin with '/', so it is the file '{path}' on a disk of this host ({mount}), which "
             "other nodes cannot see; write the full path of a file on the cluster file system, or 'none'"
         )
@@ -46,16 +46,16 @@ def read_lock(text: str, context: Context) -> str:
     return path
 
 
-def read_deprecated_lock(text: str, context: Context) -> str:
+def read_deprecated_lock(text: str, context: ParseContext) -> str:
     """Parse the setting under its old name, with a warning."""
     context.warn("is the old name; write 'cluster lock'")
     return read_lock(text, context)
 
 
-def own_disk(lock: str) -> Mount | None:
+def local_mount_of(lock: str) -> Mount | None:
     """The file system of a lock file if certainly only this host can see it. None for a program."""
     mount = None if not lock or lock.startswith("!") else mount_of(lock)
-    return mount if mount is not None and mount.is_own else None
+    return mount if mount is not None and mount.is_local else None
 
 
 def lock_problem(lock: str) -> str:
@@ -68,6 +68,6 @@ def lock_problem(lock: str) -> str:
             "is not executable; run chmod +x on it" if os.path.isfile(program) else "is not there; install it"
         )
         return f"its program '{program}' {what}, or name another"
-    if lock.endswith("/") or (own_disk(lock) is not None and os.path.isdir(lock)):
+    if lock.endswith("/") or (local_mount_of(lock) is not None and os.path.isdir(lock)):
         return f"'{lock}' is a directory; name a file in it"
     return ""

@@ -20,7 +20,7 @@ AGENT_TIMEOUT_S: Final = 180
 _NEED_UNFENCING: Final = ("fence_scsi", "fence_mpath")
 
 
-class Kind(Enum):
+class FenceKind(Enum):
     """Kinds of fence devices. The value is the key in cluster.yaml.
 
     IPMI     the BMC of a host, built in
@@ -41,12 +41,12 @@ class Kind(Enum):
     @property
     def is_built_in(self) -> bool:
         """True if no program has to be started."""
-        return self in (Kind.IPMI, Kind.SNMP)
+        return self in (FenceKind.IPMI, FenceKind.SNMP)
 
     @property
     def timeout_s(self) -> int:
         """Timeout for a device of this kind if the file sets none."""
-        return {Kind.DISK: DISK_TIMEOUT_S, Kind.AGENT: AGENT_TIMEOUT_S}.get(self, TIMEOUT_S)
+        return {FenceKind.DISK: DISK_TIMEOUT_S, FenceKind.AGENT: AGENT_TIMEOUT_S}.get(self, TIMEOUT_S)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +58,7 @@ class FenceDevice:
     delay_s: wait this long before the device is used.
     """
 
-    kind: Kind
+    kind: FenceKind
     target: str
     options: tuple[tuple[str, str], ...] = ()
     secrets: tuple[tuple[str, str], ...] = ()
@@ -74,24 +74,24 @@ class FenceDevice:
             return self.name
         options = dict(self.options)
         match self.kind:
-            case Kind.AGENT:
+            case FenceKind.AGENT:
                 plug = options.get("plug") or options.get("port") or options.get("ip", "")
                 return f"{self.target} {plug}".rstrip()
-            case Kind.COMMAND:
+            case FenceKind.COMMAND:
                 return self.target.split()[0]
-            case Kind.SNMP:
+            case FenceKind.SNMP:
                 return f"snmp {self.target} outlet {options['outlet']}"
-            case Kind.IPMI:
+            case FenceKind.IPMI:
                 return f"ipmi {self.target}"
-            case Kind.DISK:
+            case FenceKind.DISK:
                 return "the shared disk"
-            case Kind.STORAGE:
+            case FenceKind.STORAGE:
                 return self.target
 
     @property
     def why_unsupported(self) -> str:
         """Why the cluster cannot rely on this device, "" if it can."""
-        if self.kind is Kind.AGENT and self.target.rpartition("/")[2] in _NEED_UNFENCING:
+        if self.kind is FenceKind.AGENT and self.target.rpartition("/")[2] in _NEED_UNFENCING:
             return (
                 "it needs unfencing before the cluster file system is mounted, which ctdbpyd does not do; "
                 "use a power fencing device, or let Pacemaker fence"
@@ -101,11 +101,11 @@ class FenceDevice:
 
 #: Devices in the order in which they are tried. Those of one level are used together, and all have to
 #: succeed: a host with two power supplies is off when both of its outlets are.
-Levels = tuple[tuple[FenceDevice, ...], ...]
+FenceLevels = tuple[tuple[FenceDevice, ...], ...]
 
 
 @dataclass(frozen=True, slots=True)
-class SwitchModel:
+class PduModel:
     """The SNMP interface of a PDU: `status` and `control` are object identifiers with {outlet} in them."""
 
     status: str
@@ -116,17 +116,17 @@ class SwitchModel:
 
 
 #: Source: the manufacturers' MIBs PowerNet-MIB (apc) and TRIPPLITE-PRODUCTS.
-SWITCH_MODELS: Final = {
-    "apc": SwitchModel(
+PDU_MODELS: Final = {
+    "apc": PduModel(
         "1.3.6.1.4.1.318.1.1.12.3.5.1.1.4.{outlet}", "1.3.6.1.4.1.318.1.1.12.3.3.1.1.4.{outlet}", 2, 2, 1
     ),
-    "apc-masterswitch": SwitchModel(
+    "apc-masterswitch": PduModel(
         "1.3.6.1.4.1.318.1.1.4.4.2.1.3.{outlet}", "1.3.6.1.4.1.318.1.1.4.4.2.1.3.{outlet}", 2, 2, 1
     ),
-    "tripplite": SwitchModel(
+    "tripplite": PduModel(
         "1.3.6.1.4.1.850.10.2.3.5.1.2.1.{outlet}", "1.3.6.1.4.1.850.10.2.3.5.1.4.1.{outlet}", 1, 1, 2
     ),
-    "tripplite-lx": SwitchModel(
+    "tripplite-lx": PduModel(
         "1.3.6.1.4.1.850.1.1.3.2.3.3.1.1.4.1.{outlet}",
         "1.3.6.1.4.1.850.1.1.3.2.3.3.1.1.6.1.{outlet}",
         1,
@@ -136,7 +136,7 @@ SWITCH_MODELS: Final = {
 }
 
 
-def device_text(device: FenceDevice) -> str:
+def format_device(device: FenceDevice) -> str:
     """Everything about a device on one line, to compare and to show it. Secrets are in files."""
     words = [device.kind.value, device.target]
     words += [f"{name}={value}" for name, value in device.options]
@@ -146,6 +146,6 @@ def device_text(device: FenceDevice) -> str:
     return " ".join((*words, f"timeout {device.timeout_s} s"))
 
 
-def levels_text(levels: Levels) -> str:
+def format_levels(levels: FenceLevels) -> str:
     """All devices of a node on one line."""
-    return "; ".join(" and ".join(map(device_text, level)) for level in levels)
+    return "; ".join(" and ".join(map(format_device, level)) for level in levels)

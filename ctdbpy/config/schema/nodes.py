@@ -18,12 +18,12 @@ from ctdbpy.errors import ConfigError
 
 PORT_DEFAULT = 4379
 DELETED_ADDRESS = "0.0.0.0"
-_NO_HOST = (DELETED_ADDRESS, "::")
+_UNSPECIFIED = (DELETED_ADDRESS, "::")
 NODES_COMMAND_TIMEOUT_S = 30.0
 
 
 @dataclass(frozen=True, slots=True)
-class NodeAddress:
+class ConfiguredNode:
     """A node. Its pnn is its position in the file. A deleted node keeps it, with the address 0.0.0.0."""
 
     pnn: int
@@ -37,22 +37,22 @@ class NodeAddress:
     """The site that it is at, according to the cluster file."""
     is_remote: bool = field(default=False, compare=False)
     """True if that is not the main site."""
-    remark: str = field(default="", compare=False)
+    comment: str = field(default="", compare=False)
     """The text of a deleted node's line if it is not an address."""
 
 
-def remarks(nodes: Sequence[NodeAddress], source: str) -> Iterator[str]:
+def nodes_file_warnings(nodes: Sequence[ConfiguredNode], source: str) -> Iterator[str]:
     """A warning for each line that is a node only by accident.
 
     For example, a comment counts as a deleted node and changes the numbers of all nodes below it.
     """
     for each in nodes:
-        if each.address in _NO_HOST and not each.deleted:
+        if each.address in _UNSPECIFIED and not each.deleted:
             yield (
                 f"{source}:{each.line}: no host has the address '{each.address}'; "
                 f"write '#' before it if node {each.pnn} is deleted"
             )
-        if each.remark:
+        if each.comment:
             advice = (
                 "No node follows it: remove the line on all nodes, unless a node once had this number"
                 if all(later.deleted for later in nodes[each.pnn :])
@@ -60,22 +60,22 @@ def remarks(nodes: Sequence[NodeAddress], source: str) -> Iterator[str]:
                 "cluster is down on all nodes"
             )
             yield (
-                f"{source}:{each.line}: '{each.remark}' counts as deleted node {each.pnn}, because this file "
+                f"{source}:{each.line}: '{each.comment}' counts as deleted node {each.pnn}, because this file "
                 f"has no comments. {advice}"
             )
 
 
-def load_nodes(source: str | Path) -> tuple[NodeAddress, ...]:
+def load_nodes(source: str | Path) -> tuple[ConfiguredNode, ...]:
     """Read the nodes file, or run `!command args` and read its output.
 
     A command may take up to NODES_COMMAND_TIMEOUT_S, so a running daemon must call this in a thread.
     Raises ConfigError if the file or command is missing, if no node is left, or if an address is wrong or
     listed twice.
     """
-    return parse_nodes(nodes_text(str(source)), str(source))
+    return parse_nodes(read_nodes_text(str(source)), str(source))
 
 
-def nodes_text(name: str) -> str:
+def read_nodes_text(name: str) -> str:
     """The text of the nodes file, or the output of `!command args`. Raises ConfigError."""
     if name.startswith("!"):
         return _output_of(name[1:])
@@ -89,17 +89,17 @@ def nodes_text(name: str) -> str:
     return text
 
 
-def parse_nodes(text: str, source: str) -> tuple[NodeAddress, ...]:
+def parse_nodes(text: str, source: str) -> tuple[ConfiguredNode, ...]:
     """Parse a nodes file; `source` is its name for errors. Raises ConfigError for invalid lines."""
-    nodes, mistakes = nodes_of_lines(text, source)
-    if mistakes:
-        raise ConfigError(mistakes)
+    nodes, errors = parse_nodes_leniently(text, source)
+    if errors:
+        raise ConfigError(errors)
     return nodes
 
 
-def nodes_of_lines(text: str, source: str) -> tuple[tuple[NodeAddress, ...], str]:
+def parse_nodes_leniently(text: str, source: str) -> tuple[tuple[ConfiguredNode, ...], str]:
     """A node for each line, also for an invalid one, and an error text for the invalid lines or ""."""
-    nodes: list[NodeAddress] = []
+    nodes: list[ConfiguredNode] = []
     problems: list[str] = []
     seen: dict[str, int] = {}
     for number, raw in enumerate(text.split("\n"), start=1):
@@ -109,13 +109,13 @@ def nodes_of_lines(text: str, source: str) -> tuple[tuple[NodeAddress, ...], str
         pnn = len(nodes)
         if line.startswith("#"):
             # No warning for a single word, such as #gone: it probably marks a deleted node.
-            remark = line if " " in line and not parse_address(line.lstrip("#").split()[0]) else ""
-            nodes.append(NodeAddress(pnn, DELETED_ADDRESS, deleted=True, line=number, remark=remark))
+            comment = line if " " in line and not parse_address(line.lstrip("#").split()[0]) else ""
+            nodes.append(ConfiguredNode(pnn, DELETED_ADDRESS, deleted=True, line=number, comment=comment))
             continue
         address = parse_address(line)
         if address is None:
-            trap = " (on a line of its own it would count as a deleted node)" if "#" in line else ""
-            problems.append(f"{source}:{number}: '{line}' is not valid: {why_not_an_address(line)}{trap}")
+            hint = " (on a line of its own it would count as a deleted node)" if "#" in line else ""
+            problems.append(f"{source}:{number}: '{line}' is not valid: {why_not_an_address(line)}{hint}")
         elif address in seen:
             problems.append(
                 f"{source}:{number}: '{address}' is on line {seen[address]} already; "
@@ -124,7 +124,7 @@ def nodes_of_lines(text: str, source: str) -> tuple[tuple[NodeAddress, ...], str
         else:
             seen[address] = number
         # An invalid line also gets a pnn, so that the numbers of later lines in messages are right.
-        nodes.append(NodeAddress(pnn, address or line, line=number))
+        nodes.append(ConfiguredNode(pnn, address or line, line=number))
     if not problems and not seen:
         problems.append(
             f"{source}:1: it names no node; write the private address of every node, one on a line"
@@ -132,7 +132,7 @@ def nodes_of_lines(text: str, source: str) -> tuple[tuple[NodeAddress, ...], str
     return tuple(nodes), "cannot load the nodes: " + "\n".join(problems) if problems else ""
 
 
-def address_not_listed(node_address: str | None, nodes: tuple[NodeAddress, ...]) -> str:
+def address_not_listed(node_address: str | None, nodes: tuple[ConfiguredNode, ...]) -> str:
     """The error text if the setting `node address` is not in the nodes file."""
     listed = ", ".join(node.address for node in nodes if not node.deleted)
     return (
@@ -159,7 +159,7 @@ def _output_of(command: str) -> str:
             "cannot load the nodes: '!' has no command after it; name it in '[cluster] nodes list'"
         )
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=NODES_COMMAND_TIMEOUT_S, check=False
         )
     except subprocess.TimeoutExpired:
@@ -168,10 +168,10 @@ def _output_of(command: str) -> str:
         ) from None
     except OSError as error:
         raise ConfigError(f"cannot load the nodes from '!{command}': {error.strerror}") from error
-    if done.returncode != 0:
-        said = done.stderr.decode(errors="replace").strip()
+    if result.returncode != 0:
+        stderr = result.stderr.decode(errors="replace").strip()
         raise ConfigError(
-            f"cannot load the nodes from '!{command}': it ended with status {done.returncode}"
-            + (f" and said '{said}'" if said else "")
+            f"cannot load the nodes from '!{command}': it ended with status {result.returncode}"
+            + (f" and said '{stderr}'" if stderr else "")
         )
-    return decode_text(done.stdout, f"!{command}")
+    return decode_text(result.stdout, f"!{command}")

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 
-class Today(NamedTuple):
+class Replacement(NamedTuple):
     """The current option in ctdb.conf for an old name.
 
     old_value: If set, the only value of the old name that had an effect. value: What to write for it today.
@@ -17,37 +17,37 @@ class Today(NamedTuple):
 
     section: str
     option: str
-    only: str = ""
+    old_value: str = ""
     value: str = ""
 
 
 SETTINGS: Final = {
-    "CTDB_NODE_ADDRESS": Today("cluster", "node address"),
-    "CTDB_RECOVERY_LOCK": Today("cluster", "cluster lock"),
-    "CTDB_TRANSPORT": Today("cluster", "transport"),
-    "CTDB_CAPABILITY_RECMASTER": Today("cluster", "leader capability", "no", "false"),
-    "CTDB_DEBUG_LOCKS": Today("database", "lock debug script"),
-    "CTDB_DBDIR": Today("database", "volatile database directory"),
-    "CTDB_DBDIR_PERSISTENT": Today("database", "persistent database directory"),
-    "CTDB_DBDIR_STATE": Today("database", "state database directory"),
-    "CTDB_DEBUG_HUNG_SCRIPT": Today("event", "debug script"),
-    "CTDB_CAPABILITY_LMASTER": Today("legacy", "lmaster capability", "no", "false"),
-    "CTDB_NOSETSCHED": Today("legacy", "realtime scheduling", "yes", "false"),
-    "CTDB_SCRIPT_LOG_LEVEL": Today("legacy", "script log level"),
-    "CTDB_START_AS_DISABLED": Today("legacy", "start as disabled", "yes", "true"),
-    "CTDB_START_AS_STOPPED": Today("legacy", "start as stopped", "yes", "true"),
-    "CTDB_LOGGING": Today("logging", "location"),
-    "CTDB_DEBUGLEVEL": Today("logging", "log level"),
+    "CTDB_NODE_ADDRESS": Replacement("cluster", "node address"),
+    "CTDB_RECOVERY_LOCK": Replacement("cluster", "cluster lock"),
+    "CTDB_TRANSPORT": Replacement("cluster", "transport"),
+    "CTDB_CAPABILITY_RECMASTER": Replacement("cluster", "leader capability", "no", "false"),
+    "CTDB_DEBUG_LOCKS": Replacement("database", "lock debug script"),
+    "CTDB_DBDIR": Replacement("database", "volatile database directory"),
+    "CTDB_DBDIR_PERSISTENT": Replacement("database", "persistent database directory"),
+    "CTDB_DBDIR_STATE": Replacement("database", "state database directory"),
+    "CTDB_DEBUG_HUNG_SCRIPT": Replacement("event", "debug script"),
+    "CTDB_CAPABILITY_LMASTER": Replacement("legacy", "lmaster capability", "no", "false"),
+    "CTDB_NOSETSCHED": Replacement("legacy", "realtime scheduling", "yes", "false"),
+    "CTDB_SCRIPT_LOG_LEVEL": Replacement("legacy", "script log level"),
+    "CTDB_START_AS_DISABLED": Replacement("legacy", "start as disabled", "yes", "true"),
+    "CTDB_START_AS_STOPPED": Replacement("legacy", "start as stopped", "yes", "true"),
+    "CTDB_LOGGING": Replacement("logging", "location"),
+    "CTDB_DEBUGLEVEL": Replacement("logging", "log level"),
 }
 #: Tunables that are settings today, in lower case.
 TUNABLES: Final = {
-    "tdbmutexenabled": Today("database", "tdb mutexes", "0", "false"),
-    "disableipfailover": Today("failover", "disabled", "1", "true"),
+    "tdbmutexenabled": Replacement("database", "tdb mutexes", "0", "false"),
+    "disableipfailover": Replacement("failover", "disabled", "1", "true"),
 }
 #: Old tunables that chose how addresses are distributed, and the IPAllocAlgorithm that does so today.
 ALGORITHMS: Final = {("deterministicips", "1"): "0"}
 #: Tunables that not even upstream's table has any more. A similar current name means something else.
-FORGOTTEN_TUNABLES: Final = frozenset({"noiptakeoverondisabled", "monitorretry"})
+REMOVED_TUNABLES: Final = frozenset({"noiptakeoverondisabled", "monitorretry"})
 #: Names that ctdb.conf had from 4.9 to 4.15, and names that users often write by mistake.
 RENAMED: Final = {
     "recmaster capability": "[cluster] leader capability",
@@ -66,7 +66,7 @@ SCRIPTS: Final = {
     "nfs": "60.nfs",
     "vsftpd": "40.vsftpd",
 }
-GONE: Final = frozenset(
+REMOVED_VARIABLES: Final = frozenset(
     {
         "CTDB_BASE",
         "CTDB_PIDFILE",
@@ -84,7 +84,7 @@ GONE: Final = frozenset(
 LIMITS: Final = frozenset({"CTDB_MAX_OPEN_FILES", "CTDB_SUPPRESS_COREFILE"})
 
 
-def advice(name: str) -> str:
+def migration_hint(name: str) -> str:
     """How to write an old name today, for the message that it is ignored; "" for other names."""
     if name in RENAMED:
         return f"it is '{RENAMED[name]}' today"
@@ -93,14 +93,14 @@ def advice(name: str) -> str:
         return f"'ctdbctl script enable {script}' does it today"
     if name in ("CTDB_NODES", "CTDB_PUBLIC_ADDRESSES"):
         return f"the file is always '{name.removeprefix('CTDB_').lower()}' beside this one today"
-    if name in GONE:
+    if name in REMOVED_VARIABLES:
         return "there is no such option any more"
     if name in LIMITS:
         return "limits of the daemon are set in its systemd unit"
-    today = SETTINGS.get(name) or TUNABLES.get(name.removeprefix("CTDB_SET_").lower())
-    if today is not None:
-        value = f" = {today.value}" if today.value else ""
-        return f"it is '[{today.section}] {today.option}{value}' of ctdb.conf today"
+    replacement = SETTINGS.get(name) or TUNABLES.get(name.removeprefix("CTDB_SET_").lower())
+    if replacement is not None:
+        value = f" = {replacement.value}" if replacement.value else ""
+        return f"it is '[{replacement.section}] {replacement.option}{value}' of ctdb.conf today"
     if name.startswith("CTDB_SET_"):
         return f"it is '{name.removeprefix('CTDB_SET_')}' in ctdb.tunables today"
     return "it belongs in script.options" if name.startswith("CTDB_") else ""

@@ -19,7 +19,7 @@ from ctdbpy.wire.names import why_not_interface
 
 
 @dataclass(frozen=True, slots=True)
-class PublicAddress:
+class ConfiguredAddress:
     """A public IP with its prefix length, and the interfaces that may carry it, in order of preference."""
 
     address: str
@@ -31,7 +31,7 @@ class PublicAddress:
     """The text after the interfaces. It has no effect: as in ctdbd, only two words of a line are read."""
 
 
-def ignored_words(addresses: Iterable[PublicAddress], source: str) -> Iterator[str]:
+def trailing_text_warnings(addresses: Iterable[ConfiguredAddress], source: str) -> Iterator[str]:
     """A warning for each line with more than two words. A comment is meant to have no effect."""
     for each in addresses:
         if each.ignored and not each.ignored.startswith("#"):
@@ -42,7 +42,7 @@ def ignored_words(addresses: Iterable[PublicAddress], source: str) -> Iterator[s
             )
 
 
-def labels(addresses: Iterable[PublicAddress], source: str) -> Iterator[str]:
+def label_warnings(addresses: Iterable[ConfiguredAddress], source: str) -> Iterator[str]:
     """A warning for each interface such as `eth0:1`. The kernel reads a name only up to its colon."""
     for each in addresses:
         for name in each.interfaces:
@@ -54,23 +54,23 @@ def labels(addresses: Iterable[PublicAddress], source: str) -> Iterator[str]:
                 )
 
 
-def load_public_addresses(path: Path) -> tuple[PublicAddress, ...]:
+def load_public_addresses(path: Path) -> tuple[ConfiguredAddress, ...]:
     """Read the file. Returns () if it is missing or empty. Raises ConfigError with all invalid lines."""
     text = read_text(path)
     return parse_public_addresses(text, str(path)) if text is not None else ()
 
 
-def parse_public_addresses(text: str, source: str) -> tuple[PublicAddress, ...]:
+def parse_public_addresses(text: str, source: str) -> tuple[ConfiguredAddress, ...]:
     """Parse the file's text; `source` is its name for errors. Raises ConfigError for all invalid lines."""
-    addresses, mistakes = valid_public_addresses(text, source)
-    if mistakes:
-        raise ConfigError(mistakes)
+    addresses, errors = parse_addresses_leniently(text, source)
+    if errors:
+        raise ConfigError(errors)
     return addresses
 
 
-def valid_public_addresses(text: str, source: str) -> tuple[tuple[PublicAddress, ...], str]:
+def parse_addresses_leniently(text: str, source: str) -> tuple[tuple[ConfiguredAddress, ...], str]:
     """The addresses of the valid lines, and an error text for the invalid lines or ""."""
-    found: dict[str, PublicAddress] = {}
+    found: dict[str, ConfiguredAddress] = {}
     problems: list[str] = []
     for number, raw in enumerate(text.split("\n"), start=1):
         line = raw.strip(" \t\r")
@@ -85,8 +85,8 @@ def valid_public_addresses(text: str, source: str) -> tuple[tuple[PublicAddress,
             )
         else:
             found[result.address] = replace(result, line=number)
-    mistakes = "cannot load the public addresses: " + "\n".join(problems) if problems else ""
-    return tuple(found.values()), mistakes
+    errors = "cannot load the public addresses: " + "\n".join(problems) if problems else ""
+    return tuple(found.values()), errors
 
 
 def parse_address_with_prefix(text: str) -> tuple[str, int] | str:
@@ -99,7 +99,7 @@ def parse_address_with_prefix(text: str) -> tuple[str, int] | str:
         return f"'{host}': {why_not_an_address(host)}"
     bits_max = 128 if ":" in address else 32
     if not re.fullmatch("[0-9]{1,3}", bits) or int(bits) > bits_max:
-        if (length := _length_of(bits)) is not None:
+        if (length := _prefix_length(bits)) is not None:
             return f"'{bits}' is a netmask; write {host}/{length}"
         if length_alone := re.match("([0-9]{1,3})[,;]", bits):
             return f"a space is missing after '{host}/{length_alone[1]}'"
@@ -107,7 +107,7 @@ def parse_address_with_prefix(text: str) -> tuple[str, int] | str:
     return address, int(bits)
 
 
-def _length_of(mask: str) -> int | None:
+def _prefix_length(mask: str) -> int | None:
     """The prefix length for a netmask, None if it is not one."""
     packed = parse_address(mask)
     if packed is None or ":" in packed:
@@ -124,7 +124,7 @@ def why_not_interfaces(names: tuple[str, ...]) -> str | None:
     return "an interface is named twice" if len(set(names)) < len(names) else None
 
 
-def _parse_line(line: str) -> PublicAddress | str:
+def _parse_line(line: str) -> ConfiguredAddress | str:
     """Parse a line. Returns a text with the error and its remedy if the line is wrong."""
     words = line.split()
     parsed = parse_address_with_prefix(words[0])
@@ -138,4 +138,4 @@ def _parse_line(line: str) -> PublicAddress | str:
         case _:
             raise AssertionError(words)
     problem = why_not_interfaces(interfaces) if interfaces else "the interface is missing"
-    return problem if problem is not None else PublicAddress(*parsed, interfaces, ignored=" ".join(rest))
+    return problem if problem is not None else ConfiguredAddress(*parsed, interfaces, ignored=" ".join(rest))

@@ -13,9 +13,9 @@ from collections.abc import Callable
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from typing import Final, NamedTuple
 
-from ctdbpy.config.parsing.quantities import truth
-from ctdbpy.config.parsing.values import Invalid
-from ctdbpy.config.schema.old_names import advice
+from ctdbpy.config.parsing.quantities import parse_bool
+from ctdbpy.config.parsing.values import InvalidValue
+from ctdbpy.config.schema.old_names import migration_hint
 
 PORT_MAX: Final = 65535
 PERCENT_MAX: Final = 100
@@ -23,30 +23,30 @@ PERCENT_MAX: Final = 100
 LOAD_MAX: Final = 10_000
 
 
-class Rule(NamedTuple):
+class ValueRule(NamedTuple):
     """A description of the valid values, and a function that raises ValueError or InvalidValue for others."""
 
-    words: str
+    description: str
     read: Callable[[str], object]
 
 
-def number(least: int = 0, most: int | None = None) -> Rule:
-    """A whole number from `least` to `most`."""
+def number(minimum: int = 0, maximum: int | None = None) -> ValueRule:
+    """A whole number from `minimum` to `maximum`."""
 
     def read(text: str) -> None:
-        if int(text) < least or (most is not None and int(text) > most):
+        if int(text) < minimum or (maximum is not None and int(text) > maximum):
             raise ValueError
 
-    return Rule(f"a whole number from {least}" + ("" if most is None else f" to {most}"), read)
+    return ValueRule(f"a whole number from {minimum}" + ("" if maximum is None else f" to {maximum}"), read)
 
 
-def read_limits(text: str, most: int) -> tuple[int | None, int | None]:
+def read_limits(text: str, maximum: int) -> tuple[int | None, int | None]:
     """Parse WARN[:UNHEALTHY]: the limits for a warning and for an unhealthy node. None means no limit.
 
     Raises ValueError.
     """
     warn, _, unhealthy = text.partition(":")
-    return _limit(warn, most), _limit(unhealthy, most)
+    return _parse_limit(warn, maximum), _parse_limit(unhealthy, maximum)
 
 
 def read_directory_limits(word: str) -> tuple[str, int | None, int | None]:
@@ -57,51 +57,51 @@ def read_directory_limits(word: str) -> tuple[str, int | None, int | None]:
     return directory, *read_limits(limits, PERCENT_MAX)
 
 
-def _limit(text: str, most: int) -> int | None:
-    if text and not 0 <= int(text) <= most:
+def _parse_limit(text: str, maximum: int) -> int | None:
+    if text and not 0 <= int(text) <= maximum:
         raise ValueError
     return int(text) if text else None
 
 
-def _choice(*words: str) -> Rule:
+def _choice(*words: str) -> ValueRule:
     def read(text: str) -> None:
         if text not in words:
             raise ValueError
 
-    return Rule(" or ".join(f"'{word}'" for word in words), read)
+    return ValueRule(" or ".join(f"'{word}'" for word in words), read)
 
 
-def _each(read: Callable[[str], object]) -> Callable[[str], object]:
+def _list_of(read: Callable[[str], object]) -> Callable[[str], object]:
     return lambda text: [read(word) for word in text.split()]
 
 
-def _interface_of(text: str) -> IPv4Interface:
+def _parse_cidr(text: str) -> IPv4Interface:
     if "/" not in text:
         raise ValueError
     return IPv4Interface(text)
 
 
-def _route(text: str) -> None:
+def _check_route(text: str) -> None:
     destination, at, gateway = text.partition("@")
     IPv4Network(destination)
     if at:
         IPv4Address(gateway)
 
 
-def _thresholds(text: str) -> None:
+def _check_thresholds(text: str) -> None:
     if re.fullmatch(r"[0-9]*(:[0-9]*)?", text) is None:
         raise ValueError
 
 
-def _absolute(text: str) -> None:
+def _check_absolute(text: str) -> None:
     if not text.startswith("/"):
         raise ValueError
 
 
-_FLAG: Final = Rule("'yes' or 'no'", truth)
-_TEXT: Final = Rule("", str)
+_FLAG: Final = ValueRule("'yes' or 'no'", parse_bool)
+_TEXT: Final = ValueRule("", str)
 _PORT: Final = number(1, PORT_MAX)
-_TABLE: Final = number(1, 0xFFFFFFFF)
+_ROUTING_TABLE: Final = number(1, 0xFFFFFFFF)
 
 VARIABLES: Final = {
     "CTDB_CLAMD_SOCKET": _TEXT,
@@ -111,27 +111,29 @@ VARIABLES: Final = {
     "CTDB_ISCSI_TIMEOUT": number(1, 20),
     "CTDB_LVS_NODES": _TEXT,
     "CTDB_LVS_PUBLIC_IFACE": _TEXT,
-    "CTDB_LVS_PUBLIC_IP": Rule("an IPv4 address", IPv4Address),
+    "CTDB_LVS_PUBLIC_IP": ValueRule("an IPv4 address", IPv4Address),
     "CTDB_MAX_CORRUPT_DB_BACKUPS": number(),
-    "CTDB_MONITOR_FILESYSTEM_USAGE": Rule(
-        "DIRECTORY:WARN[:UNHEALTHY] in percent, several with spaces between", _each(read_directory_limits)
+    "CTDB_MONITOR_FILESYSTEM_USAGE": ValueRule(
+        "DIRECTORY:WARN[:UNHEALTHY] in percent, several with spaces between", _list_of(read_directory_limits)
     ),
     "CTDB_MONITOR_HOSTS": _TEXT,
-    "CTDB_MONITOR_LOAD": Rule(
+    "CTDB_MONITOR_LOAD": ValueRule(
         f"WARN[:UNHEALTHY] in percent, each up to {LOAD_MAX}", lambda text: read_limits(text, LOAD_MAX)
     ),
-    "CTDB_MONITOR_MEMORY_USAGE": Rule(
+    "CTDB_MONITOR_MEMORY_USAGE": ValueRule(
         "WARN[:UNHEALTHY] in percent", lambda text: read_limits(text, PERCENT_MAX)
     ),
     "CTDB_MONITOR_MPDEVICES": _TEXT,
-    "CTDB_NATGW_DEFAULT_GATEWAY": Rule("an IPv4 address", IPv4Address),
+    "CTDB_NATGW_DEFAULT_GATEWAY": ValueRule("an IPv4 address", IPv4Address),
     "CTDB_NATGW_NODES": _TEXT,
-    "CTDB_NATGW_PRIVATE_NETWORK": Rule(
+    "CTDB_NATGW_PRIVATE_NETWORK": ValueRule(
         "a network as 192.168.1.0/24", lambda text: IPv4Network(text, strict=False)
     ),
     "CTDB_NATGW_PUBLIC_IFACE": _TEXT,
-    "CTDB_NATGW_PUBLIC_IP": Rule("an address with its mask, as 10.0.0.227/24", _interface_of),
-    "CTDB_NATGW_STATIC_ROUTES": Rule("NETWORK/MASK[@GATEWAY], several with spaces between", _each(_route)),
+    "CTDB_NATGW_PUBLIC_IP": ValueRule("an address with its mask, as 10.0.0.227/24", _parse_cidr),
+    "CTDB_NATGW_STATIC_ROUTES": ValueRule(
+        "NETWORK/MASK[@GATEWAY], several with spaces between", _list_of(_check_route)
+    ),
     "CTDB_NFS_CALLOUT": _TEXT,
     "CTDB_NFS_CHECKS_DIR": _TEXT,
     "CTDB_NFS_LOCK_PORT": _PORT,
@@ -144,16 +146,16 @@ VARIABLES: Final = {
     "CTDB_NFS_STATUS_PORT": _PORT,
     "CTDB_NFS_THREADS": number(1, 10000),
     "CTDB_PARTIALLY_ONLINE_INTERFACES": _FLAG,
-    "CTDB_PERSISTENT_DB_BACKUP_DIR": Rule("an absolute path", _absolute),
+    "CTDB_PERSISTENT_DB_BACKUP_DIR": ValueRule("an absolute path", _check_absolute),
     "CTDB_PERSISTENT_DB_BACKUP_LIMIT": number(1),
-    "CTDB_PERSISTENT_DB_BACKUP_MODE": Rule("an octal mode, as 0700", lambda text: int(text, 8)),
+    "CTDB_PERSISTENT_DB_BACKUP_MODE": ValueRule("an octal mode, as 0700", lambda text: int(text, 8)),
     "CTDB_PER_IP_ROUTING_CONF": _TEXT,
     "CTDB_PER_IP_ROUTING_RULE_PREF": number(1, 32765),
-    "CTDB_PER_IP_ROUTING_TABLE_ID_HIGH": _TABLE,
-    "CTDB_PER_IP_ROUTING_TABLE_ID_LOW": _TABLE,
+    "CTDB_PER_IP_ROUTING_TABLE_ID_HIGH": _ROUTING_TABLE,
+    "CTDB_PER_IP_ROUTING_TABLE_ID_LOW": _ROUTING_TABLE,
     "CTDB_RPCINFO_LOCALHOST": _TEXT,
     "CTDB_RPCINFO_LOCALHOST6": _TEXT,
-    "CTDB_SAMBA_CHECK_PORTS": Rule("TCP ports, separated by spaces", _each(_PORT.read)),
+    "CTDB_SAMBA_CHECK_PORTS": ValueRule("TCP ports, separated by spaces", _list_of(_PORT.read)),
     "CTDB_SAMBA_CHECK_SESSION": _FLAG,
     "CTDB_SAMBA_CHECK_TIMEOUT": number(1),
     "CTDB_SAMBA_INTERFACES_EXTRA": _TEXT,
@@ -171,7 +173,7 @@ VARIABLES: Final = {
     "CTDB_START_ISCSI_SCRIPTS": _TEXT,
     "CTDB_SYS_ETCDIR": _TEXT,
     "CTDB_VARDIR": _TEXT,
-    "CTDB_VSFTPD_MONITOR_THRESHOLDS": Rule("WARN:UNHEALTHY, two numbers", _thresholds),
+    "CTDB_VSFTPD_MONITOR_THRESHOLDS": ValueRule("WARN:UNHEALTHY, two numbers", _check_thresholds),
 }
 #: Options of upstream's scripts and callouts that are not needed here.
 WITHOUT_EFFECT: Final = frozenset(
@@ -194,15 +196,15 @@ WITHOUT_EFFECT: Final = frozenset(
 )
 
 
-def why_not_value(name: str, value: str) -> str:
+def why_invalid(name: str, value: str) -> str:
     """What the option's value must be, "" if `value` is valid or the option is unknown."""
     rule = VARIABLES.get(name)
     if rule is None or not value:
         return ""
     try:
         rule.read(value)
-    except (ValueError, Invalid):
-        return f"it must be {rule.words}"
+    except (ValueError, InvalidValue):
+        return f"it must be {rule.description}"
     return ""
 
 
@@ -210,8 +212,8 @@ def why_unknown(name: str) -> str:
     """Why the option has no effect, "" if a script reads it or its name does not begin with CTDB_."""
     if not name.startswith("CTDB_") or name in VARIABLES or name in WITHOUT_EFFECT:
         return ""
-    near = difflib.get_close_matches(name, VARIABLES, n=1, cutoff=0.85)
-    if near:
-        return f"no event script knows it; did you mean '{near[0]}'?"
-    old = advice(name)
+    similar = difflib.get_close_matches(name, VARIABLES, n=1, cutoff=0.85)
+    if similar:
+        return f"no event script knows it; did you mean '{similar[0]}'?"
+    old = migration_hint(name)
     return old if "script.options" not in old else "no event script knows it"

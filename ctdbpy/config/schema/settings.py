@@ -10,10 +10,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ctdbpy.config.parsing.files import read_text
-from ctdbpy.config.parsing.inifile import Malformed, Option, Section, parse_items
+from ctdbpy.config.parsing.inifile import MalformedLine, Option, Section, parse_items
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS
-from ctdbpy.config.parsing.values import Context, Invalid, Quorum, Value
-from ctdbpy.config.schema.old_names import advice
+from ctdbpy.config.parsing.values import InvalidValue, ParseContext, QuorumSetting, Value
+from ctdbpy.config.schema.old_names import migration_hint
 from ctdbpy.config.schema.table import SETTINGS, SettingSpec
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.link_security import LinkSecurity
@@ -34,7 +34,7 @@ class Settings:
     node_address: str | None = None
     transport: str = "tcp"
     nodes_list: str | None = None
-    quorum: Quorum = Quorum.AUTO
+    quorum: QuorumSetting = QuorumSetting.AUTO
     fence_command: str | None = None
     fence_timeout_s: int = 20
     storage_driver: str | None = None
@@ -67,16 +67,16 @@ class Settings:
         """The cluster lock: a file, or `!` and a command. Uses the old setting if the new one is not set."""
         return (self.cluster_lock if self.cluster_lock is not None else self.recovery_lock) or None
 
-    def quorum_for(self, nodes: int, remote: int = 0) -> Quorum:
+    def quorum_for(self, nodes: int, remote: int = 0) -> QuorumSetting:
         """The quorum for this number of nodes. AUTO: majority from three nodes up, else the lock if set.
 
         remote: How many of them are at remote sites. They do not count, and never go without a quorum.
         """
-        if self.quorum is not Quorum.AUTO:
+        if self.quorum is not QuorumSetting.AUTO:
             return self.quorum
         if nodes - remote >= 3 or (remote and self.lock is None):
-            return Quorum.MAJORITY
-        return Quorum.LOCK if self.lock is not None else Quorum.NONE
+            return QuorumSetting.MAJORITY
+        return QuorumSetting.LOCK if self.lock is not None else QuorumSetting.NONE
 
 
 _SECTIONS = {spec.section for spec in SETTINGS}
@@ -91,13 +91,13 @@ def load_ctdb_conf(path: Path) -> tuple[Settings, tuple[str, ...]]:
     As in upstream's daemon, unknown sections and options only cause warnings. Scripts have to be in the
     file's own directory. Raises ConfigError that lists all invalid lines.
     """
-    settings, warnings, mistakes = valid_settings(path)
-    if mistakes:
-        raise ConfigError(mistakes)
+    settings, warnings, errors = load_settings_leniently(path)
+    if errors:
+        raise ConfigError(errors)
     return settings, warnings
 
 
-def valid_settings(path: Path) -> tuple[Settings, tuple[str, ...], str]:
+def load_settings_leniently(path: Path) -> tuple[Settings, tuple[str, ...], str]:
     """The settings of the valid lines, the warnings, and an error text for the invalid lines or "".
 
     Raises ConfigError if the file cannot be read.
@@ -115,27 +115,27 @@ def valid_settings(path: Path) -> tuple[Settings, tuple[str, ...], str]:
             continue
         if _COMMENT.search(raw):
             warnings.append(f"{where}: '#' does not begin a comment after a value, so the value is '{raw}'")
-        context = Context(path.parent, lambda note, where=where: warnings.append(f"{where}: {note}"))  # type: ignore[misc]
+        context = ParseContext(path.parent, lambda note, where=where: warnings.append(f"{where}: {note}"))  # type: ignore[misc]
         try:
             values[spec.field] = spec.read(raw, context)
-        except Invalid as error:
+        except InvalidValue as error:
             problems.append(f"{where}: '{raw}' is not valid: {error}")
     settings = replace(Settings(), **values)  # type: ignore[arg-type]
-    if settings.quorum is Quorum.LOCK and settings.lock is None:
-        where = place_of(path, "cluster", "quorum")
+    if settings.quorum is QuorumSetting.LOCK and settings.lock is None:
+        where = option_location(path, "cluster", "quorum")
         problems.append(f"{where}: 'lock' needs a lock; set 'cluster lock' too")
     return settings, tuple(warnings), "cannot load the settings: " + "\n".join(problems) if problems else ""
 
 
-def place_of(path: Path, section: str, option: str) -> str:
+def option_location(path: Path, section: str, option: str) -> str:
     """File, line, section and option for messages. If several lines set the option, the last one is valid."""
     text = read_text(path) or ""
-    places = [
+    locations = [
         f"{path}:{line}: [{section}] {option}"
         for line, spec, _raw in _known_options(text, str(path), [], [])
         if (spec.section, spec.option) == (section, option)
     ]
-    return places[-1] if places else f"{path}: [{section}] {option}"
+    return locations[-1] if locations else f"{path}: [{section}] {option}"
 
 
 def _known_options(
@@ -145,30 +145,30 @@ def _known_options(
     section: str | None = None
     for item in parse_items(text):
         match item:
-            case Malformed(line, bad, reason):
+            case MalformedLine(line, bad, reason):
                 problems.append(f"{path}:{line}: '{bad}': {reason}")
             case Section(line, name):
                 section = name.lower() if name.lower() in _SECTIONS else None
                 if section is None:
                     warnings.append(
-                        f"{path}:{line}: unknown section '[{name}]' is ignored{_like(name, _SECTIONS)}"
+                        f"{path}:{line}: unknown section '[{name}]' is ignored{_did_you_mean(name, _SECTIONS)}"
                     )
             case Option(line, name, None):
                 warnings.append(f"{path}:{line}: '{name}' is ignored: it has no '='")
             case Option(line, name, str(raw)):
                 if section is None:
-                    reason = advice(name) or "it is in no known section"
+                    reason = migration_hint(name) or "it is in no known section"
                     warnings.append(f"{path}:{line}: '{name}' is ignored: {reason}")
                 elif (spec := _BY_NAME.get((section, name))) is not None:
                     yield line, spec, raw
                 else:
                     options = {option for of, option in _BY_NAME if of == section}
-                    hint = f"; {old}" if (old := advice(name)) else _like(name, options)
+                    hint = f"; {old}" if (old := migration_hint(name)) else _did_you_mean(name, options)
                     warnings.append(f"{path}:{line}: unknown option '{name}' in [{section}] is ignored{hint}")
             case _:
                 raise AssertionError(item)
 
 
-def _like(name: str, known: set[str]) -> str:
-    near = difflib.get_close_matches(name.lower(), sorted(known), n=1)
-    return f"; did you mean '{near[0]}'?" if near else ""
+def _did_you_mean(name: str, known: set[str]) -> str:
+    similar = difflib.get_close_matches(name.lower(), sorted(known), n=1)
+    return f"; did you mean '{similar[0]}'?" if similar else ""

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.config.parsing.values import Context, Invalid, read_command
+from ctdbpy.config.parsing.values import InvalidValue, ParseContext, read_command
 from ctdbpy.config.schema import mounts
 
 CEPHFS: Final = "cephfs"
@@ -36,19 +36,19 @@ FILE_SYSTEMS: Final[Mapping[str, FileSystem]] = {
 }
 
 
-def read_storage_driver(text: str, context: Context) -> str:
+def read_storage_driver(text: str, context: ParseContext) -> str:
     """Return the setting with its names in lower case. Raises InvalidValue."""
     if text.startswith("/"):
         return read_command(text, context)
     name, *words = text.split() or [""]
     name = name.lower()
     if name not in (*FILE_SYSTEMS, NONE):
-        raise Invalid(f"write {', '.join(FILE_SYSTEMS)}, {NONE}, or the full path of a program")
+        raise InvalidValue(f"write {', '.join(FILE_SYSTEMS)}, {NONE}, or the full path of a program")
     known = FILE_SYSTEMS[name].options if name in FILE_SYSTEMS else ()
     options = options_of(text)
     if len(options) < len(words) or not all(key in known and value for key, value in options.items()):
         listed = ", ".join(f"{key}=VALUE" for key in known)
-        raise Invalid(f"'{name}' takes {f'{listed}, each at most once' if known else 'no options'}")
+        raise InvalidValue(f"'{name}' takes {f'{listed}, each at most once' if known else 'no options'}")
     return " ".join((name, *(f"{key}={value}" for key, value in options.items())))
 
 
@@ -65,20 +65,20 @@ def options_of(setting: str) -> dict[str, str]:
 def mount_points(driver: str, table: Path = mounts.MOUNTS) -> list[str]:
     """Where this host has mounted the file system of a built-in driver."""
     kinds = FILE_SYSTEMS[driver].mount_kinds
-    return [place for place, mount in mounts.table(table).items() if mount.kind in kinds]
+    return [mount_point for mount_point, mount in mounts.read_mounts(table).items() if mount.kind in kinds]
 
 
-def fitting_driver(table: Path = mounts.MOUNTS) -> str:
+def detect_driver(table: Path = mounts.MOUNTS) -> str:
     """The driver for a file system that this host has mounted, "" if there is none."""
     return next((driver for driver in FILE_SYSTEMS if mount_points(driver, table)), "")
 
 
-def failover_cost(setting: str | None, deciding_lock: str, table: Path = mounts.MOUNTS) -> str:
+def failover_delay_note(setting: str | None, quorum_lock: str, table: Path = mounts.MOUNTS) -> str:
     """Why the file system will delay a failover, and what to do. "" if it will not, or if that is accepted.
 
     deciding_lock: the cluster lock if it is the quorum, else "".
     """
-    driver = driver_of(setting) or fitting_driver(table)
+    driver = driver_of(setting) or detect_driver(table)
     if setting == NONE or driver not in FILE_SYSTEMS:
         return ""
     known = FILE_SYSTEMS[driver]
@@ -88,7 +88,7 @@ def failover_cost(setting: str | None, deciding_lock: str, table: Path = mounts.
             f"if a node loses power, {waits}; set 'storage driver' to '{driver}' to shorten that, "
             f"or to '{NONE}' to accept it"
         )
-    mount = mounts.mount_of(deciding_lock, table) if deciding_lock.startswith("/") else None
+    mount = mounts.mount_of(quorum_lock, table) if quorum_lock.startswith("/") else None
     if mount is None or mount.kind not in known.mount_kinds:
         return ""
     return (

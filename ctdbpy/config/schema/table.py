@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from ctdbpy.config.parsing.quantities import truth, whole_number
+from ctdbpy.config.parsing.quantities import parse_bool, parse_quantity
 from ctdbpy.config.parsing.values import (
-    Context,
+    ParseContext,
     Value,
     read_address,
-    read_automatic,
     read_boolean,
+    read_boolean_or_auto,
     read_command,
     read_device,
     read_directory,
@@ -45,20 +45,20 @@ class SettingSpec:
     values: str
     default: str
     meaning: str
-    read: Callable[[str, Context], Value]
-    own: bool = False
-    newest: bool = False
+    read: Callable[[str, ParseContext], Value]
+    is_extension: bool = False
+    is_after_4_17: bool = False
     """Upstream has this option only in releases after 4.17."""
-    shared: bool = False
+    must_match: bool = False
     """The value must be the same on all nodes."""
     unit: str = ""
-    """The unit of a number, for `quantities.whole_number`."""
+    """The unit of a number, for `quantities.parse_quantity`."""
 
-    def plain(self, text: str) -> str:
+    def normalize(self, text: str) -> str:
         """Convert a YAML value, such as '5 min', to the form of ctdb.conf. Raises InvalidValue."""
-        if self.read is read_boolean or (self.read is read_automatic and text.lower() != "auto"):
-            return "true" if truth(text) else "false"
-        return str(whole_number(text, self.unit)) if self.unit else text
+        if self.read is read_boolean or (self.read is read_boolean_or_auto and text.lower() != "auto"):
+            return "true" if parse_bool(text) else "false"
+        return str(parse_quantity(text, self.unit)) if self.unit else text
 
 
 _BOOL = "true, yes, false, no"
@@ -98,7 +98,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "(docs/operations.md). It has no effect on syslog."
         ),
         read_log_format,
-        own=True,
+        is_extension=True,
     ),
     SettingSpec(
         "cluster",
@@ -115,7 +115,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "it holds the lock, and releases it on SIGTERM."
         ),
         read_lock,
-        shared=True,
+        must_match=True,
     ),
     SettingSpec(
         "cluster",
@@ -154,7 +154,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "If a node receives nothing from the leader for this time, it calls an election.",
         read_integer(1),
         unit="s",
-        shared=True,
+        must_match=True,
     ),
     SettingSpec(
         "cluster",
@@ -173,7 +173,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "tcp",
         "How nodes communicate with each other.",
         read_transport,
-        shared=True,
+        must_match=True,
     ),
     SettingSpec(
         "cluster",
@@ -184,7 +184,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "The nodes file, or a command that prints its contents (full path, arguments separated by spaces, no "
         "quoting).",
         read_string,
-        newest=True,
+        is_after_4_17=True,
     ),
     SettingSpec(
         "cluster",
@@ -199,8 +199,8 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "previous quorum applies."
         ),
         read_quorum,
-        own=True,
-        shared=True,
+        is_extension=True,
+        must_match=True,
     ),
     SettingSpec(
         "cluster",
@@ -216,8 +216,8 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "FILE is a full path, and spaces separate the arguments. Needs a quorum."
         ),
         read_command,
-        own=True,
-        shared=True,
+        is_extension=True,
+        must_match=True,
     ),
     SettingSpec(
         "cluster",
@@ -228,8 +228,8 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "Timeout for the fence command and for the storage driver.",
         read_integer(1),
         unit="s",
-        own=True,
-        shared=True,
+        is_extension=True,
+        must_match=True,
     ),
     SettingSpec(
         "cluster",
@@ -244,8 +244,8 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "release PNN ADDRESS'. Needs a quorum."
         ),
         read_storage_driver,
-        own=True,
-        shared=True,
+        is_extension=True,
+        must_match=True,
     ),
     SettingSpec(
         "cluster",
@@ -259,7 +259,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "certainly off, and need no fence device for it. Needs quorum = majority."
         ),
         read_device,
-        own=True,
+        is_extension=True,
     ),
     SettingSpec(
         "cluster",
@@ -273,7 +273,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         ),
         read_integer(5),
         unit="s",
-        own=True,
+        is_extension=True,
     ),
     SettingSpec(
         "cluster",
@@ -287,7 +287,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "is dead or only cut off, and it can be asked to give up its records and addresses."
         ),
         read_device,
-        own=True,
+        is_extension=True,
     ),
     SettingSpec(
         "cluster",
@@ -301,8 +301,8 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "a node gives its addresses to nodes that reach the disk. If none does, all go on."
         ),
         read_integer(7),
-        own=True,
-        shared=True,
+        is_extension=True,
+        must_match=True,
     ),
     SettingSpec(
         "cluster",
@@ -313,8 +313,8 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "TCP port of the links between nodes. It must be the same on all nodes.",
         read_port,
         unit="number",
-        own=True,
-        shared=True,
+        is_extension=True,
+        must_match=True,
     ),
     SettingSpec(
         "cluster",
@@ -327,7 +327,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "connects from lower ports; Debian's ctdbd and ctdbpyd 0.1.0 do not."
         ),
         read_boolean,
-        own=True,
+        is_extension=True,
     ),
     SettingSpec(
         "cluster",
@@ -342,7 +342,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "links (docs/security.md)."
         ),
         read_link_security,
-        own=True,
+        is_extension=True,
     ),
     SettingSpec(
         "database",
@@ -392,7 +392,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "true",
         "Use robust mutexes instead of file locks for volatile databases.",
         read_boolean,
-        shared=True,
+        must_match=True,
     ),
     SettingSpec(
         "event",
@@ -411,7 +411,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "false",
         "Never move public addresses.",
         read_boolean,
-        shared=True,
+        must_match=True,
     ),
     SettingSpec(
         "failover",
@@ -422,8 +422,8 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "Whether the daemon adds public addresses to interfaces. If false, other software has to do it; "
         "events and `ctdbctl ip list` say on which node each address belongs.",
         read_boolean,
-        own=True,
-        shared=True,
+        is_extension=True,
+        must_match=True,
     ),
     SettingSpec(
         "failover",
@@ -433,9 +433,9 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "auto",
         "Whether event scripts run before addresses move, not afterwards. auto means true if an NFS event "
         "script is enabled.",
-        read_automatic,
-        own=True,
-        shared=True,
+        read_boolean_or_auto,
+        is_extension=True,
+        must_match=True,
     ),
     SettingSpec(
         "failover",
@@ -446,7 +446,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "How long a node that shuts down waits until other nodes have taken over its addresses.",
         read_integer(0),
         unit="s",
-        newest=True,
+        is_after_4_17=True,
     ),
     SettingSpec(
         "failover",
@@ -458,7 +458,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "that clients can reclaim their open files.",
         read_integer(0),
         unit="s",
-        newest=True,
+        is_after_4_17=True,
     ),
     SettingSpec(
         "legacy",

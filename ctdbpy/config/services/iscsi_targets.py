@@ -19,9 +19,9 @@ from typing import Any, Final
 
 from ctdbpy.config.parsing.addresses import parse_address, why_not_an_address
 from ctdbpy.config.parsing.files import decode_text, read_text
-from ctdbpy.config.parsing.quantities import truth
-from ctdbpy.config.parsing.values import Invalid
-from ctdbpy.config.yaml.parser import Mapping, Scalar, Sequence, Tree, kind_of, parse_yaml
+from ctdbpy.config.parsing.quantities import parse_bool
+from ctdbpy.config.parsing.values import InvalidValue
+from ctdbpy.config.yaml.parser import Mapping, Scalar, Sequence, Tree, describe_value, parse_yaml
 from ctdbpy.errors import ConfigError
 
 #: SCSI has one byte for the number. LUN 0 is the controller that tgtd creates itself.
@@ -30,7 +30,7 @@ SERIAL_MAX: Final = 36
 #: tgtd stores the target's number in 28 bits of an identifier.
 _NUMBER_BITS: Final = 28
 
-_OF_TARGET: Final = (
+_TARGET_KEYS: Final = (
     "name",
     "address",
     "initiators",
@@ -39,7 +39,7 @@ _OF_TARGET: Final = (
     "reservations",
     "luns",
 )
-_OF_LUN: Final = ("number", "file", "write cache", "read only", "sparse", "serial", "identifier")
+_LUN_KEYS: Final = ("number", "file", "write cache", "read only", "sparse", "serial", "identifier")
 _NAME: Final = re.compile(r"(iqn\.[0-9]{4}-[0-9]{2}\.[a-z0-9.-]+(:[^\s,'\"]+)?|eui\.[0-9A-F]{16})")
 _NAME_MAX: Final = 223
 _SERIAL: Final = re.compile(r"[A-Za-z0-9._-]+")
@@ -75,7 +75,7 @@ class Target:
 
 
 @dataclass(frozen=True, slots=True)
-class Declaration:
+class IscsiConfig:
     """All targets of the cluster."""
 
     targets: tuple[Target, ...] = ()
@@ -92,7 +92,7 @@ class Declaration:
         return json.dumps([asdict(target) for target in self.targets], indent=1)
 
     @classmethod
-    def from_json(cls, text: str) -> Declaration:
+    def from_json(cls, text: str) -> IscsiConfig:
         """Parse the output of `to_json`."""
         return cls(tuple(_target(fields) for fields in json.loads(text)))
 
@@ -102,13 +102,13 @@ def _target(fields: dict[str, Any]) -> Target:
     return Target(**{**fields, "initiators": tuple(fields["initiators"]), "luns": luns})
 
 
-def load(path: Path) -> Declaration | None:
+def load(path: Path) -> IscsiConfig | None:
     """Read the file, None if it does not exist. Raises ConfigError that lists all invalid lines."""
     text = read_text(path)
     return None if text is None else parse(text, str(path))
 
 
-def parse(text: str, source: str) -> Declaration:
+def parse(text: str, source: str) -> IscsiConfig:
     """Parse the file's text; `source` is its name for errors. Raises ConfigError for all invalid lines."""
     return _Reader(source).read(parse_yaml(text, source))
 
@@ -137,45 +137,47 @@ class _Reader:
         self._identities: dict[str, int] = {}
         self._passwords: dict[tuple[str, str], str] = {}
 
-    def read(self, tree: Tree) -> Declaration:
+    def read(self, tree: Tree) -> IscsiConfig:
         top = self._fields(tree, "the file", ("targets",))
         targets = [self._target(item) for item in self._items(top.get("targets"), "targets")]
         if self._problems:
             lines = (f"{self._source}:{line}: {text}" for line, text in sorted(set(self._problems)))
             raise ConfigError("cannot load the iSCSI targets: " + "\n".join(lines))
-        return Declaration(tuple(target for target in targets if target is not None))
+        return IscsiConfig(tuple(target for target in targets if target is not None))
 
     # -- targets -----------------------------------------------------------------------------------
 
     def _target(self, tree: Tree) -> Target | None:
-        fields = self._fields(tree, "a target", _OF_TARGET)
+        fields = self._fields(tree, "a target", _TARGET_KEYS)
         if not isinstance(tree, Mapping):
             return None
         name = self._name(fields.get("name"), tree.line)
         address = self._address(fields.get("address"), tree.line)
         initiators = tuple(self._initiators(fields.get("initiators"), tree.line))
-        self._sharing(fields.get("reservations"), name, initiators, tree.line)
-        user, password = self._login(fields, address, tree.line)
+        self._check_reservations(fields.get("reservations"), name, initiators, tree.line)
+        user, password = self._credentials(fields, address, tree.line)
         luns = tuple(self._luns(fields.get("luns"), name, tree.line))
         return Target(name, number_of(name), address, initiators, user, password, luns)
 
     def _name(self, tree: Tree | None, line: int) -> str:
         text = self._text(tree, "name")
         if text is None:
-            self._miss(tree, line, "the target has no name; write 'name: iqn.YEAR-MONTH.DOMAIN:WORD'")
+            self._report_missing(
+                tree, line, "the target has no name; write 'name: iqn.YEAR-MONTH.DOMAIN:WORD'"
+            )
             return ""
         assert tree is not None
         if _NAME.fullmatch(text) is None or len(text) > _NAME_MAX:
-            self._say(
+            self._add_error(
                 tree.line,
                 f"'{text}' is not the name of a target; write it as iqn.YEAR-MONTH.DOMAIN:WORD, "
                 "in lower case, with a domain that was yours in that month, reversed",
             )
             return text
-        self._once(self._names, text, tree.line, f"target '{text}'", "give one of them another name")
+        self._check_unique(self._names, text, tree.line, f"target '{text}'", "give one of them another name")
         number = number_of(text)
         if self._numbers.setdefault(number, text) != text:
-            self._say(
+            self._add_error(
                 tree.line,
                 f"'{text}' has the same number in tgtd as '{self._numbers[number]}'; change one of the names",
             )
@@ -184,27 +186,27 @@ class _Reader:
     def _address(self, tree: Tree | None, line: int) -> str:
         text = self._text(tree, "address")
         if text is None:
-            self._miss(
+            self._report_missing(
                 tree, line, "the target has no address; write 'address:' and one of the public addresses"
             )
             return ""
         assert tree is not None
         address = parse_address(text)
         if address is None:
-            self._say(tree.line, f"'{text}' is not valid: {why_not_an_address(text)}")
+            self._add_error(tree.line, f"'{text}' is not valid: {why_not_an_address(text)}")
         return address or ""
 
     def _initiators(self, tree: Tree | None, line: int) -> Iterator[str]:
         if tree is None:
-            self._say(
+            self._add_error(
                 line,
                 "it does not say which initiators may log in; write 'initiators:' and their names or "
                 "addresses, or 'any'",
             )
             return
         # A single initiator needs no list.
-        alone = isinstance(tree, Scalar) and not tree.is_null
-        for item in (tree,) if alone else self._items(tree, "initiators"):
+        is_single = isinstance(tree, Scalar) and not tree.is_null
+        for item in (tree,) if is_single else self._items(tree, "initiators"):
             text = self._text(item, "an initiator")
             if text is None:
                 continue
@@ -215,53 +217,55 @@ class _Reader:
                 network = ipaddress.ip_network(text)
                 yield str(network if network.num_addresses > 1 else network.network_address)
             except ValueError:
-                self._say(
+                self._add_error(
                     item.line,
                     f"'{text}' is not an initiator; write its name (iqn...), address or network, or 'any'",
                 )
 
-    def _sharing(self, tree: Tree | None, name: str, initiators: tuple[str, ...], line: int) -> None:
+    def _check_reservations(
+        self, tree: Tree | None, name: str, initiators: tuple[str, ...], line: int
+    ) -> None:
         """Check that a target for several initiators says `reservations: lost`.
 
         Persistent reservations are lost when the address moves, so the administrator has to confirm this.
         """
         text = self._text(tree, "reservations")
         if tree is not None and text is not None and text != _LOST:
-            self._say(
+            self._add_error(
                 tree.line,
                 f"reservations cannot be '{text}': they are in tgtd's memory; write '{_LOST}', or nothing",
             )
-        alone = len(initiators) == 1 and initiators[0] != "any" and not _is_network(initiators[0])
-        if tree is None and initiators and not alone:
-            self._say(
+        is_single = len(initiators) == 1 and initiators[0] != "any" and not _is_network(initiators[0])
+        if tree is None and initiators and not is_single:
+            self._add_error(
                 line,
                 f"several initiators may share '{name}', but persistent reservations, with which they could "
                 f"keep each other out, are lost when the address moves; write 'reservations: {_LOST}' if "
                 "none of them relies on them, or leave one initiator",
             )
 
-    def _login(self, fields: dict[str, Tree], address: str, line: int) -> tuple[str, str]:
+    def _credentials(self, fields: dict[str, Tree], address: str, line: int) -> tuple[str, str]:
         user = self._text(fields.get("user"), "user")
         path = self._text(fields.get("password file"), "password file")
         if (user is None) != (path is None):
-            self._say(line, "'user' and 'password file' go together; write both, or none")
+            self._add_error(line, "'user' and 'password file' go together; write both, or none")
         if user is None or path is None:
             return "", ""
         where = fields["password file"].line
         try:
             secret = decode_text(Path(path).read_bytes(), path, is_secret=True).strip()
         except OSError as error:
-            self._say(where, f"the password cannot be read from '{path}': {error.strerror}")
+            self._add_error(where, f"the password cannot be read from '{path}': {error.strerror}")
             return user, ""
         except ConfigError as error:
-            self._say(where, str(error))
+            self._add_error(where, str(error))
             return user, ""
         if _SECRET.fullmatch(secret) is None:
-            self._say(
+            self._add_error(
                 where, f"'{path}' has no password of 12 to 16 printable ASCII characters; write one there"
             )
         if self._passwords.setdefault((address, user), secret) != secret:
-            self._say(
+            self._add_error(
                 where,
                 f"user '{user}' has two passwords at '{address}'; use one password, or two user names",
             )
@@ -272,24 +276,26 @@ class _Reader:
     def _luns(self, tree: Tree | None, target: str, line: int) -> Iterator[Lun]:
         numbers: dict[str, int] = {}
         if tree is None:
-            self._say(line, "the target has no LUNs; list them under 'luns', each with number and file")
+            self._add_error(line, "the target has no LUNs; list them under 'luns', each with number and file")
             return
         for item in self._items(tree, "luns"):
-            fields = self._fields(item, "a LUN", _OF_LUN)
+            fields = self._fields(item, "a LUN", _LUN_KEYS)
             if not isinstance(item, Mapping):
                 continue
             number = self._number(fields.get("number"), item.line)
-            self._once(numbers, str(number), item.line, f"LUN {number}", "give one of them another number")
+            self._check_unique(
+                numbers, str(number), item.line, f"LUN {number}", "give one of them another number"
+            )
             file = self._file(fields.get("file"), item.line)
             identifier = self._matching(
                 fields, "identifier", _IDENTIFIER, "32 hexadecimal digits in lower case, the first a 6"
             ) or identifier_of(target, number)
             serial = self._matching(fields, "serial", _SERIAL, "letters, digits, '.', '_' and '-'")
             if serial is not None and len(serial) > SERIAL_MAX:
-                self._say(
+                self._add_error(
                     fields["serial"].line, f"'{serial}' is too long; write at most {SERIAL_MAX} letters"
                 )
-            self._once(
+            self._check_unique(
                 self._identities,
                 identifier,
                 item.line,
@@ -309,30 +315,32 @@ class _Reader:
     def _number(self, tree: Tree | None, line: int) -> int:
         text = self._text(tree, "number")
         if text is None:
-            self._miss(
+            self._report_missing(
                 tree, line, "the LUN has no number; write 'number: 1' for the first, and never change it"
             )
             return 0
         if not text.isdecimal() or not 1 <= int(text) <= LUN_MAX:
             assert tree is not None
-            self._say(tree.line, f"'{text}' is not the number of a LUN; write one from 1 to {LUN_MAX}")
+            self._add_error(tree.line, f"'{text}' is not the number of a LUN; write one from 1 to {LUN_MAX}")
             return 0
         return int(text)
 
     def _file(self, tree: Tree | None, line: int) -> str:
         text = self._text(tree, "file")
         if text is None:
-            self._miss(tree, line, "the LUN has no file; write 'file:' and a path on the cluster file system")
+            self._report_missing(
+                tree, line, "the LUN has no file; write 'file:' and a path on the cluster file system"
+            )
             return ""
         assert tree is not None
         if not text.startswith("/") or "," in text or not text.isprintable():
-            self._say(
+            self._add_error(
                 tree.line,
                 f"'{text}' cannot be used: tgtd needs absolute paths (/...) without commas; rename the file",
             )
             return text
         path = os.path.normpath(text)
-        self._once(
+        self._check_unique(
             self._files, path, tree.line, f"'{path}'", "a file can be only one LUN; remove one of them"
         )
         return path
@@ -344,15 +352,15 @@ class _Reader:
     ) -> str | None:
         text = self._text(fields.get(name), name)
         if text is not None and pattern.fullmatch(text) is None:
-            self._say(fields[name].line, f"'{text}' is not valid: {name} is {rule}")
+            self._add_error(fields[name].line, f"'{text}' is not valid: {name} is {rule}")
         return text
 
     def _flag(self, fields: dict[str, Tree], name: str) -> bool:
         text = self._text(fields.get(name), name)
         try:
-            return text is not None and truth(text)
-        except Invalid:
-            self._say(fields[name].line, f"'{text}' cannot be used for '{name}'; write 'yes' or 'no'")
+            return text is not None and parse_bool(text)
+        except InvalidValue:
+            self._add_error(fields[name].line, f"'{text}' cannot be used for '{name}'; write 'yes' or 'no'")
             return False
 
     def _text(self, tree: Tree | None, what: str) -> str | None:
@@ -360,7 +368,7 @@ class _Reader:
             return None
         if isinstance(tree, Scalar) and not tree.is_null and tree.text:
             return tree.text
-        self._say(tree.line, f"'{what}' is {kind_of(tree)}; write one word or number")
+        self._add_error(tree.line, f"'{what}' is {describe_value(tree)}; write one word or number")
         return None
 
     def _items(self, tree: Tree | None, what: str) -> tuple[Tree, ...]:
@@ -368,31 +376,35 @@ class _Reader:
             return ()
         if isinstance(tree, Sequence) and tree.items:
             return tree.items
-        self._say(tree.line, f"'{what}' is {kind_of(tree)}; write a list, each entry after a '-'")
+        self._add_error(
+            tree.line, f"'{what}' is {describe_value(tree)}; write a list, each entry after a '-'"
+        )
         return ()
 
     def _fields(self, tree: Tree, what: str, known: tuple[str, ...]) -> dict[str, Tree]:
         if not isinstance(tree, Mapping):
-            self._say(tree.line, f"{what} is {kind_of(tree)}; write names with values: {', '.join(known)}")
+            self._add_error(
+                tree.line, f"{what} is {describe_value(tree)}; write names with values: {', '.join(known)}"
+            )
             return {}
         found: dict[str, Tree] = {}
         for key, value in tree:
             if key.text in known:
                 found[key.text] = value
             else:
-                self._say(key.line, f"{what}: '{key.text}' is not known; known are {', '.join(known)}")
+                self._add_error(key.line, f"{what}: '{key.text}' is not known; known are {', '.join(known)}")
         return found
 
-    def _once(self, seen: dict[str, int], key: str, line: int, what: str, mend: str) -> None:
+    def _check_unique(self, seen: dict[str, int], key: str, line: int, what: str, remedy: str) -> None:
         if seen.setdefault(key, line) != line:
-            self._say(line, f"{what} is on line {seen[key]} already; {mend}")
+            self._add_error(line, f"{what} is on line {seen[key]} already; {remedy}")
 
-    def _miss(self, tree: Tree | None, line: int, text: str) -> None:
+    def _report_missing(self, tree: Tree | None, line: int, text: str) -> None:
         """Report a missing value. An invalid value in its place (`tree`) has been reported already."""
         if tree is None:
-            self._say(line, text)
+            self._add_error(line, text)
 
-    def _say(self, line: int, text: str) -> None:
+    def _add_error(self, line: int, text: str) -> None:
         self._problems.append((line, text))
 
 

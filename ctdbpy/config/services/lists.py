@@ -18,7 +18,7 @@ _FOLLOWER_ONLY: Final = "follower-only"
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class GroupMember:
     """A node of a group (NAT gateway or LVS), by its private address."""
 
     address: str
@@ -33,7 +33,7 @@ class Route:
     gateway: str
 
 
-def read_members(path: Path, option: str) -> list[Member]:
+def read_members(path: Path, option: str) -> list[GroupMember]:
     """Read the nodes of a group. `option` is the option that names the file. Raises ServiceError."""
     members = []
     for number, words in _lines(path, option):
@@ -42,7 +42,7 @@ def read_members(path: Path, option: str) -> list[Member]:
                 f"cannot use line {number} of {option}='{path}': "
                 f"after the address comes nothing or '{_FOLLOWER_ONLY}'"
             )
-        members.append(Member(words[0], len(words) == 1))
+        members.append(GroupMember(words[0], len(words) == 1))
     return members
 
 

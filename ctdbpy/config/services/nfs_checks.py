@@ -15,13 +15,13 @@ from ctdbpy.config.parsing.files import read_text
 from ctdbpy.errors import ConfigError
 
 #: RPC services that 60.nfs can check without a command.
-KNOWN: Final = ("portmapper", "status", "nfs", "mountd", "nlockmgr", "rquotad")
+BUILT_IN_SERVICES: Final = ("portmapper", "status", "nfs", "mountd", "nlockmgr", "rquotad")
 _FAMILIES: Final = ("tcp", "tcp6", "udp", "udp6")
 _CALLOUT: Final = "CTDB_NFS_CALLOUT"
 
 
 @dataclass(frozen=True, slots=True)
-class Check:
+class NfsCheck:
     """The check of one service.
 
     unhealthy_after, restart_every: Numbers of failures in a row, 0 for never.
@@ -45,57 +45,57 @@ class Check:
     @property
     def program(self) -> str:
         """The RPC service to check: `service`, or the one that the file tells upstream's callout to check."""
-        if self.service in KNOWN:
+        if self.service in BUILT_IN_SERVICES:
             return self.service
         words = dict(self.commands).get("service_check_cmd", "").split()
         return words[-1] if len(words) == 3 and _CALLOUT in words[0] and words[1] == "check" else ""
 
 
-def check_files(directory: Path) -> list[Path]:
+def list_check_files(directory: Path) -> list[Path]:
     """The check files in order, [] if the directory does not exist."""
     return sorted(directory.glob("[0-9][0-9].*.check"))
 
 
-def read_check(file: Path) -> Check:
+def read_check(file: Path) -> NfsCheck:
     """Read a check file. Raises ConfigError that lists all invalid lines."""
     service = file.name.split(".", 2)[1]
-    check = Check(service)
-    own: list[tuple[str, str]] = []
+    check = NfsCheck(service)
+    commands: list[tuple[str, str]] = []
     problems: list[str] = []
     for number, line in enumerate((read_text(file) or "").split("\n"), start=1):
         try:
             words = shlex.split(line, comments=True)
             if words:
                 name, equals, value = " ".join(words).partition("=")
-                check = _with(check, own, name.strip(), value.strip() if equals else None)
+                check = _apply_option(check, commands, name.strip(), value.strip() if equals else None)
         except ValueError as error:
             problems.append(f"{file}:{number}: '{line.strip()}' is not valid: {error}")
-    check = replace(check, commands=tuple(own))
-    if not problems and check.program not in KNOWN and not check.command("check"):
+    check = replace(check, commands=tuple(commands))
+    if not problems and check.program not in BUILT_IN_SERVICES and not check.command("check"):
         problems.append(
-            f"{file}:1: '{service}' needs a service_check_cmd, for only these are known: {', '.join(KNOWN)}"
+            f"{file}:1: '{service}' needs a service_check_cmd, for only these are known: {', '.join(BUILT_IN_SERVICES)}"
         )
     if problems:
         raise ConfigError("cannot load the NFS checks: " + "\n".join(problems))
     return check
 
 
-def _with(check: Check, own: list[tuple[str, str]], name: str, value: str | None) -> Check:
+def _apply_option(check: NfsCheck, commands: list[tuple[str, str]], name: str, value: str | None) -> NfsCheck:
     if value is None:
         raise ValueError("it must be NAME=VALUE")
     match name:
         case "family":
             families = tuple(value.split())
-            strange = [family for family in families if family not in _FAMILIES]
-            if strange or not families:
+            unknown = [family for family in families if family not in _FAMILIES]
+            if unknown or not families:
                 raise ValueError(f"family must be of {', '.join(_FAMILIES)}")
             return replace(check, families=families)
         case "version":
-            return replace(check, versions=tuple(_number(word) for word in value.split()))
+            return replace(check, versions=tuple(_parse_number(word) for word in value.split()))
         case "unhealthy_after":
-            return replace(check, unhealthy_after=_number(value))
+            return replace(check, unhealthy_after=_parse_number(value))
         case "restart_every":
-            return replace(check, restart_every=_number(value))
+            return replace(check, restart_every=_parse_number(value))
         case (
             "service_check_cmd"
             | "service_stop_cmd"
@@ -103,15 +103,15 @@ def _with(check: Check, own: list[tuple[str, str]], name: str, value: str | None
             | "service_debug_cmd"
             | "service_stats_cmd"
         ):
-            if any(letter.isspace() and letter not in " \t" for letter in value):
+            if any(char.isspace() and char not in " \t" for char in value):
                 raise ValueError("it has a character that only looks like a space; type the spaces again")
-            own.append((name, value))
+            commands.append((name, value))
             return check
         case _:
             raise ValueError(f"'{name}' is unknown")
 
 
-def _number(value: str) -> int:
+def _parse_number(value: str) -> int:
     if not (value.isascii() and value.isdigit()):
         raise ValueError("it must be a whole number")
     return int(value)

@@ -18,7 +18,7 @@ from ctdbpy.config.parsing.addresses import parse_address
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.errors import ConfigError
 
-CLUSTERS: Final = Path("/etc/ocfs2/cluster.conf")
+CLUSTER_CONF: Final = Path("/etc/ocfs2/cluster.conf")
 PORT_DEFAULT: Final = 7777
 #: The kernel has one heartbeat block for each number below this.
 NODES_MAX: Final = 255
@@ -34,24 +34,24 @@ STACK: Final = "O2CB_STACK"
 CLUSTER: Final = "O2CB_BOOTCLUSTER"
 THRESHOLD: Final = "O2CB_HEARTBEAT_THRESHOLD"
 #: A node writes its disk heartbeat at this interval.
-LOOP_S: Final = 2
+HEARTBEAT_INTERVAL_S: Final = 2
 
 
 @dataclass(frozen=True, slots=True)
-class Number:
+class NumericSetting:
     """A numeric setting. attribute: its file below the cluster in configfs."""
 
     variable: str
     title: str
     default: int
-    least: int
+    minimum: int
     attribute: str
     meaning: str
 
 
 #: In the order of the questions of the original init script.
-NUMBERS: Final = (
-    Number(
+NUMERIC_SETTINGS: Final = (
+    NumericSetting(
         THRESHOLD,
         "heartbeat dead threshold",
         31,
@@ -59,7 +59,7 @@ NUMBERS: Final = (
         "heartbeat/dead_threshold",
         "A node is dead after this many heartbeats (2 s each) without a write to the disk.",
     ),
-    Number(
+    NumericSetting(
         "O2CB_IDLE_TIMEOUT_MS",
         "network idle timeout in ms",
         30000,
@@ -67,7 +67,7 @@ NUMBERS: Final = (
         "idle_timeout_ms",
         "A silent connection counts as broken after this time.",
     ),
-    Number(
+    NumericSetting(
         "O2CB_KEEPALIVE_DELAY_MS",
         "network keepalive delay in ms",
         2000,
@@ -75,7 +75,7 @@ NUMBERS: Final = (
         "keepalive_delay_ms",
         "A packet is sent over a connection that was silent for this time.",
     ),
-    Number(
+    NumericSetting(
         "O2CB_RECONNECT_DELAY_MS",
         "network reconnect delay in ms",
         2000,
@@ -89,20 +89,20 @@ _MEANINGS: Final = {
     ENABLED: "'true': bring the cluster online when the host starts.",
     STACK: "The cluster stack: o2cb, or pcmk for Pacemaker.",
     CLUSTER: "The cluster to bring online, from /etc/ocfs2/cluster.conf.",
-    **{each.variable: each.meaning for each in NUMBERS},
+    **{each.variable: each.meaning for each in NUMERIC_SETTINGS},
 }
 
 Settings = Mapping[str, str]
 
 
-def limit_s(threshold: int) -> int:
+def timeout_for(threshold: int) -> int:
     """After this many seconds without a write to its disk, a node resets itself."""
-    return (threshold - 1) * LOOP_S
+    return (threshold - 1) * HEARTBEAT_INTERVAL_S
 
 
 def threshold_for(wait_s: float) -> int:
     """The lowest threshold with which a node survives a disk stall of this length."""
-    return int(wait_s // LOOP_S) + 2
+    return int(wait_s // HEARTBEAT_INTERVAL_S) + 2
 
 
 # -- the settings of this host ------------------------------------------------------------------------
@@ -123,24 +123,24 @@ def read_settings(path: Path) -> dict[str, str]:
     return {name: found.get(name, "") for name in _MEANINGS} | {STACK: found.get(STACK) or OWN_STACK}
 
 
-def number_of(settings: Settings, number: Number) -> int:
+def effective_value(settings: Settings, number: NumericSetting) -> int:
     """The effective value: the kernel's default, if none is set or if it is not a number."""
     text = settings.get(number.variable, "")
     return int(text) if text.isascii() and text.isdecimal() else number.default
 
 
-def number_mistakes(settings: Settings) -> Iterator[str]:
+def setting_errors(settings: Settings) -> Iterator[str]:
     """Numbers that the kernel refuses, alone or together."""
-    for number in NUMBERS:
+    for number in NUMERIC_SETTINGS:
         text = settings[number.variable]
-        if text and (not text.isdecimal() or int(text) < number.least):
-            yield f"{number.variable} is '{text}': write a number from {number.least} up"
-    idle, keepalive = (number_of(settings, each) for each in NUMBERS[1:3])
+        if text and (not text.isdecimal() or int(text) < number.minimum):
+            yield f"{number.variable} is '{text}': write a number from {number.minimum} up"
+    idle, keepalive = (effective_value(settings, each) for each in NUMERIC_SETTINGS[1:3])
     if keepalive >= idle:
         yield f"the keepalive delay has to be shorter than the idle timeout of {idle} ms"
 
 
-def settings_text(old: str, settings: Settings) -> str:
+def format_settings(old: str, settings: Settings) -> str:
     """The file with new settings. Other lines stay as they are."""
     lines = old.splitlines() or [
         "# Settings of OCFS2's cluster stack o2cb. 'ctdbctl o2cb configure' asks for them."
@@ -148,10 +148,10 @@ def settings_text(old: str, settings: Settings) -> str:
     for name, value in settings.items():
         assignment = f"{name}={shlex.quote(value) if value else ''}"
         pattern = re.compile(rf"[ \t]*(?:export[ \t]+)?{name}=.*")
-        places = [number for number, line in enumerate(lines) if pattern.fullmatch(line)]
-        if not places:
+        indexes = [number for number, line in enumerate(lines) if pattern.fullmatch(line)]
+        if not indexes:
             lines += ["", f"# {_MEANINGS[name]}", assignment]
-        for number in places:
+        for number in indexes:
             lines[number] = assignment
     return "".join(f"{line}\n" for line in lines)
 
@@ -193,7 +193,7 @@ class StackCluster:
 _Stanza = tuple[str, int, dict[str, tuple[str, int]]]
 
 
-def read_clusters(path: Path = CLUSTERS) -> tuple[StackCluster, ...]:
+def read_clusters(path: Path = CLUSTER_CONF) -> tuple[StackCluster, ...]:
     """All clusters of the file, none if there is no file. Raises ConfigError with all errors."""
     text = read_text(path)
     return () if text is None else parse_clusters(text, str(path))
@@ -205,49 +205,51 @@ def parse_clusters(text: str, source: str) -> tuple[StackCluster, ...]:
     stanzas = list(_stanzas(text, problems))
     clusters: dict[str, StackCluster] = {}
     for kind, line, fields in stanzas:
-        if kind == "cluster" and (name := _text(fields, "name", kind, line, problems)):
+        if kind == "cluster" and (name := _text_field(fields, "name", kind, line, problems)):
             count = (
-                _number(fields, "node_count", line, NODES_MAX, problems) if "node_count" in fields else None
+                _number_field(fields, "node_count", line, NODES_MAX, problems)
+                if "node_count" in fields
+                else None
             )
             mode = fields.get("heartbeat_mode", (LOCAL, 0))[0]
             clusters[name] = StackCluster(name, mode=mode, count=count, line=line)
     for kind, line, fields in stanzas:
-        if kind == "cluster" or not (name := _text(fields, "cluster", kind, line, problems)):
+        if kind == "cluster" or not (name := _text_field(fields, "cluster", kind, line, problems)):
             continue
         if name not in clusters:
             problems.append(f"{line}: it belongs to cluster '{name}', which the file does not define")
             continue
         found = clusters[name]
         if kind == "heartbeat":
-            region = _text(fields, "region", kind, line, problems)
+            region = _text_field(fields, "region", kind, line, problems)
             clusters[name] = replace(found, regions=(*found.regions, region))
-        elif (node := _node(fields, line, problems)) is not None:
+        elif (node := _parse_node(fields, line, problems)) is not None:
             clusters[name] = replace(found, nodes=(*found.nodes, node))
     if problems:
         raise ConfigError("\n".join(f"{source}:{problem}" for problem in problems))
     return tuple(clusters.values())
 
 
-def clusters_text(clusters: Iterable[StackCluster]) -> str:
+def format_clusters(clusters: Iterable[StackCluster]) -> str:
     """The text of cluster.conf, in the order in which ocfs2-tools writes it."""
     clusters = tuple(clusters)
     stanzas: list[tuple[str, dict[str, object]]] = []
     for cluster in clusters:
-        facts = {"name": cluster.name, "heartbeat_mode": cluster.mode, "node_count": len(cluster.nodes)}
-        stanzas.append(("cluster", facts))
+        fields = {"name": cluster.name, "heartbeat_mode": cluster.mode, "node_count": len(cluster.nodes)}
+        stanzas.append(("cluster", fields))
     for cluster in clusters:
         for node in cluster.nodes:
-            place = {"ip_port": node.port, "ip_address": node.address, "name": node.name}
-            stanzas.append(("node", {"cluster": cluster.name, "number": node.number, **place}))
+            endpoint = {"ip_port": node.port, "ip_address": node.address, "name": node.name}
+            stanzas.append(("node", {"cluster": cluster.name, "number": node.number, **endpoint}))
     for cluster in clusters:
         stanzas += [("heartbeat", {"cluster": cluster.name, "region": each}) for each in cluster.regions]
     return "".join(
-        f"{kind}:\n" + "".join(f"\t{name} = {value}\n" for name, value in facts.items()) + "\n"
-        for kind, facts in stanzas
+        f"{kind}:\n" + "".join(f"\t{name} = {value}\n" for name, value in fields.items()) + "\n"
+        for kind, fields in stanzas
     )
 
 
-def cluster_slips(cluster: StackCluster) -> Iterator[str]:
+def cluster_errors(cluster: StackCluster) -> Iterator[str]:
     """Errors within one cluster, each with its line."""
     if cluster.count is not None and cluster.count != len(cluster.nodes):
         counted = (
@@ -256,8 +258,8 @@ def cluster_slips(cluster: StackCluster) -> Iterator[str]:
         yield f"{cluster.line}: {counted}"
     seen: dict[tuple[str, object], StackNode] = {}
     for node in cluster.nodes:
-        facts = (("number", node.number), ("name", node.name.lower()), ("address", node.address))
-        for what, value in facts:
+        fields = (("number", node.number), ("name", node.name.lower()), ("address", node.address))
+        for what, value in fields:
             if (other := seen.setdefault((what, value), node)) is not node:
                 yield f"{node.line}: node '{node.name}' has the same {what} as node '{other.name}'"
 
@@ -288,12 +290,12 @@ def _stanzas(text: str, problems: list[str]) -> Iterator[_Stanza]:
         yield current
 
 
-def _node(fields: dict[str, tuple[str, int]], line: int, problems: list[str]) -> StackNode | None:
+def _parse_node(fields: dict[str, tuple[str, int]], line: int, problems: list[str]) -> StackNode | None:
     before = len(problems)
-    name = _text(fields, "name", "node", line, problems)
-    address = _text(fields, "ip_address", "node", line, problems)
-    number = _number(fields, "number", line, NODES_MAX - 1, problems)
-    port = _number(fields, "ip_port", line, 65535, problems)
+    name = _text_field(fields, "name", "node", line, problems)
+    address = _text_field(fields, "ip_address", "node", line, problems)
+    number = _number_field(fields, "number", line, NODES_MAX - 1, problems)
+    port = _number_field(fields, "ip_port", line, 65535, problems)
     if address and (problem := address_problem(address)):
         problems.append(f"{fields['ip_address'][1]}: {problem}")
     return None if len(problems) > before else StackNode(number, name, address, port, line)
@@ -306,16 +308,20 @@ def address_problem(text: str) -> str:
     return ""
 
 
-def _text(fields: dict[str, tuple[str, int]], name: str, kind: str, line: int, problems: list[str]) -> str:
+def _text_field(
+    fields: dict[str, tuple[str, int]], name: str, kind: str, line: int, problems: list[str]
+) -> str:
     value = fields.get(name, ("", 0))[0]
     if not value:
         problems.append(f"{line}: this {kind} has no '{name}'")
     return value
 
 
-def _number(fields: dict[str, tuple[str, int]], name: str, line: int, most: int, problems: list[str]) -> int:
+def _number_field(
+    fields: dict[str, tuple[str, int]], name: str, line: int, maximum: int, problems: list[str]
+) -> int:
     text, where = fields.get(name, ("", line))
-    if text.isascii() and text.isdecimal() and len(text) < 10 and int(text) <= most:
+    if text.isascii() and text.isdecimal() and len(text) < 10 and int(text) <= maximum:
         return int(text)
-    problems.append(f"{where}: '{name}' has to be a number up to {most}")
+    problems.append(f"{where}: '{name}' has to be a number up to {maximum}")
     return 0

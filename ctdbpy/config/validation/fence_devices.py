@@ -11,25 +11,25 @@ from typing import Final
 
 from ctdbpy.config.parsing.addresses import parse_address
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
-from ctdbpy.config.schema.fence_devices import FenceDevice, Kind
+from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind
 
-_PORTS: Final = {Kind.IPMI: "623", Kind.SNMP: "161"}
+_PORTS: Final = {FenceKind.IPMI: "623", FenceKind.SNMP: "161"}
 #: Options that name the machine for a fence agent. Without them, the agent gets the node's address.
-_PLUGS: Final = frozenset({"nodename", "plug", "port", "uuid"})
+_PLUG_OPTIONS: Final = frozenset({"nodename", "plug", "port", "uuid"})
 #: Agents for the BMC of one host. They fence that host, whatever name they get.
-_CONTROLLERS: Final = re.compile(
+_BMC_AGENTS: Final = re.compile(
     r"fence_(ipmilan(plus)?|idrac|ilo\d?(_ssh|_mp)?|imm|redfish|amt(_ws)?|rs[ab])"
 )
-_LOGINS: Final = frozenset({"username", "login"})
+_LOGIN_OPTIONS: Final = frozenset({"username", "login"})
 #: Debian installs agents here, and the PATH of an ordinary user does not have it.
-_AGENTS: Final = "/usr/sbin"
+_AGENT_DIRECTORY: Final = "/usr/sbin"
 
 
 def shared_devices(file: ClusterFile) -> Iterator[str]:
     """An error for each device that fences the same machine as a device of another node."""
     owners: dict[tuple[object, ...], tuple[ClusterNode, FenceDevice]] = {}
     for node, device in _devices(file):
-        if (machine := _machine(device)) is not None:
+        if (machine := _machine_key(device)) is not None:
             owner, first = owners.setdefault(machine, (node, device))
             if owner is not node:
                 yield (
@@ -48,10 +48,10 @@ def unsupported_devices(file: ClusterFile) -> Iterator[str]:
 
 def missing_programs(file: ClusterFile, own_address: str | None) -> list[str]:
     """An error for each agent or command that this host needs to fence another node, and does not have."""
-    path = f"{_AGENTS}:{os.environ.get('PATH', os.defpath)}"
+    path = f"{_AGENT_DIRECTORY}:{os.environ.get('PATH', os.defpath)}"
     missing: dict[str, str] = {}
     for node, device in _devices(file):
-        is_needed = device.kind in (Kind.AGENT, Kind.COMMAND) and node.address != own_address
+        is_needed = device.kind in (FenceKind.AGENT, FenceKind.COMMAND) and node.address != own_address
         if is_needed and shutil.which(device.target, path=path) is None:
             missing.setdefault(
                 device.target,
@@ -67,14 +67,14 @@ def _devices(file: ClusterFile) -> Iterator[tuple[ClusterNode, FenceDevice]]:
             yield from ((node, device) for level in node.fences for device in level)
 
 
-def _machine(device: FenceDevice) -> tuple[object, ...] | None:
+def _machine_key(device: FenceDevice) -> tuple[object, ...] | None:
     """What identifies the machine that a device fences. None if that depends on the node to be fenced."""
     options = dict(device.options)
     if device.kind.is_built_in:
         port = int(options.get("port", _PORTS[device.kind]))
         return (device.kind, parse_address(device.target), port, options.get("outlet"))
     agent = os.path.basename(device.target)
-    is_controller = _CONTROLLERS.fullmatch(agent) and not options.keys().isdisjoint(("ip", "ipaddr"))
-    if device.kind is Kind.AGENT and (is_controller or not _PLUGS.isdisjoint(options)):
-        return (agent, *sorted(each for each in device.options if each[0] not in _LOGINS))
+    is_bmc = _BMC_AGENTS.fullmatch(agent) and not options.keys().isdisjoint(("ip", "ipaddr"))
+    if device.kind is FenceKind.AGENT and (is_bmc or not _PLUG_OPTIONS.isdisjoint(options)):
+        return (agent, *sorted(each for each in device.options if each[0] not in _LOGIN_OPTIONS))
     return None

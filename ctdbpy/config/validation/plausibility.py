@@ -12,20 +12,20 @@ from typing import Final
 
 from ctdbpy.config.cluster_settings import tunables_for
 from ctdbpy.config.configuration import Configuration
-from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.schema.cluster_file import ClusterAddress, ClusterFile
-from ctdbpy.config.schema.public_addresses import PublicAddress
+from ctdbpy.config.schema.public_addresses import ConfiguredAddress
 from ctdbpy.config.validation.fence_devices import missing_programs, shared_devices, unsupported_devices
 
 #: No network of clients is larger. A shorter prefix has lost a digit, and its route hides other networks.
 PREFIX_MIN: Final = 8
 
 
-def file_mistakes(file: ClusterFile) -> list[str]:
+def file_errors(file: ClusterFile) -> list[str]:
     """The errors that can be found in a cluster file on any host."""
     conflicts = (tunables_for(file, node).conflict() for node in file.nodes if not node.deleted)
     return [
-        *file.too_low,
+        *file.below_minimum,
         *(f"{file.source}: {text}" for text in dict.fromkeys(conflicts) if text),
         *_short_prefixes(file.addresses, file.source),
         *shared_devices(file),
@@ -33,17 +33,17 @@ def file_mistakes(file: ClusterFile) -> list[str]:
     ]
 
 
-def mistakes_of(configuration: Configuration) -> list[str]:
+def configuration_errors(configuration: Configuration) -> list[str]:
     """The errors in a node's configuration, and the programs that this host lacks for it."""
     if (file := configuration.cluster) is not None:
-        return [*file_mistakes(file), *missing_programs(file, configuration.settings.node_address)]
+        return [*file_errors(file), *missing_programs(file, configuration.settings.node_address)]
     found = list(_short_prefixes(configuration.public_addresses, configuration.public_addresses_source))
     if conflict := configuration.tunables.conflict():
         found.append(f"{configuration.paths.tunables}: {conflict}")
     return found
 
 
-def fixed_addresses(configuration: Configuration, public: Collection[str]) -> list[str]:
+def static_address_conflicts(configuration: Configuration, public: Collection[str]) -> list[str]:
     """An error for each public address that is an address of this host itself.
 
     public: The addresses that the cluster may have put on this host.
@@ -52,16 +52,16 @@ def fixed_addresses(configuration: Configuration, public: Collection[str]) -> li
     if configuration.paths.test_mode or settings.failover_disabled or not settings.puts_addresses:
         return []
     # Addresses for other nodes count, too: two hosts would answer for them.
-    wanted = configuration.public_addresses if file is None else file.addresses
+    configured = configuration.public_addresses if file is None else file.addresses
     return [
         f"{configuration.public_addresses_source}:{each.line}: '{each.address}' is an address of this host "
         "itself, which would lose it; choose another public address, or remove this one from the host first"
-        for each in wanted
-        if each.address not in public and host_has(each.address)
+        for each in configured
+        if each.address not in public and is_local_address(each.address)
     ]
 
 
-def _short_prefixes(addresses: Iterable[PublicAddress | ClusterAddress], source: str) -> Iterator[str]:
+def _short_prefixes(addresses: Iterable[ConfiguredAddress | ClusterAddress], source: str) -> Iterator[str]:
     for each in addresses:
         if each.prefix < PREFIX_MIN:
             yield (

@@ -18,7 +18,7 @@ from ctdbpy.config.facts import FENCE, SERVICE, Facts, changes
 _LOG: Final = "[logging] location"
 _LOCK: Final = "[cluster] cluster lock"
 #: Settings that name a program, or a directory in which the daemon creates files.
-_SETTINGS: Final = frozenset(
+_PRIVILEGED_SETTINGS: Final = frozenset(
     {
         "[cluster] fence command",
         "[cluster] watchdog",
@@ -31,29 +31,33 @@ _SETTINGS: Final = frozenset(
     }
 )
 #: Names of variables that event scripts only use as text, not to find programs or files.
-_OPTION: Final = re.compile(
+_SAFE_VARIABLE: Final = re.compile(
     r"CTDB_(?!\w*(?:BASE|BIN|CALLOUT|COMMAND|CONF|DIR|ETC|EXEC|FILE|HELPER|HOOK|MANAGER|PATH|PROG"
     r"|SCRIPT|SERVICE|SOCKET|STYLE))\w+"
 )
 #: Values that no shell treats as more than words, even if a script does not quote them.
-_PLAIN: Final = re.compile(r"[\w ,.:%+@=/-]*", re.ASCII)
+_SAFE_VALUE: Final = re.compile(r"[\w ,.:%+@=/-]*", re.ASCII)
 
 
 def needs_administrator(before: Facts, after: Facts) -> list[str]:
     """Names of the facts whose new value only an administrator of the host may set."""
-    return [name for name, _old, new in changes(before, after) if new is not None and _decides(name, new)]
+    return [
+        name for name, _old, new in changes(before, after) if new is not None and _is_privileged(name, new)
+    ]
 
 
-def _decides(name: str, value: str) -> bool:
+def _is_privileged(name: str, value: str) -> bool:
     if name.startswith(SERVICE):
-        return _OPTION.fullmatch(name.rpartition(" ")[2]) is None or _PLAIN.fullmatch(value) is None
+        return (
+            _SAFE_VARIABLE.fullmatch(name.rpartition(" ")[2]) is None or _SAFE_VALUE.fullmatch(value) is None
+        )
     if name.startswith(FENCE):
         return True
     if name == _LOCK:
         return value.startswith("!")
     if name == _LOG:
-        return any(_is_odd_log(path) for path in _paths(value))
-    return name in _SETTINGS and value not in ("default", "none")
+        return any(_is_suspicious_log_path(path) for path in _paths(value))
+    return name in _PRIVILEGED_SETTINGS and value not in ("default", "none")
 
 
 def _paths(location: str) -> Iterator[PurePosixPath]:
@@ -62,7 +66,7 @@ def _paths(location: str) -> Iterator[PurePosixPath]:
         yield PurePosixPath(path)
 
 
-def _is_odd_log(path: PurePosixPath) -> bool:
+def _is_suspicious_log_path(path: PurePosixPath) -> bool:
     """True if the path does not look like a log, or is a system path. The daemon appends to it as root."""
-    looks_like_one = path.name.startswith("log") or path.suffix == ".log"
-    return not looks_like_one or ".." in path.parts or path.parts[1:2] in (("etc",), ("root",), ("usr",))
+    looks_like_log = path.name.startswith("log") or path.suffix == ".log"
+    return not looks_like_log or ".." in path.parts or path.parts[1:2] in (("etc",), ("root",), ("usr",))

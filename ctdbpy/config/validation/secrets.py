@@ -10,8 +10,8 @@ from typing import Final
 from ctdbpy.config.configuration import Configuration
 from ctdbpy.config.schema.cluster_file import ClusterFile
 
-_OTHERS: Final = 0o007
-_NAME: Final = re.compile(r"PASS|PWD|SECRET|TOKEN|CRED|KEY|COMMUNITY", re.I)
+_WORLD_BITS: Final = 0o007
+_SECRET_NAME: Final = re.compile(r"PASS|PWD|SECRET|TOKEN|CRED|KEY|COMMUNITY", re.I)
 
 
 def has_secrets(file: ClusterFile) -> bool:
@@ -22,21 +22,21 @@ def has_secrets(file: ClusterFile) -> bool:
     settings = (*file.settings, *(each for node in file.nodes for each in node.settings))
     commands = [each.text for each in settings if each.option == "fence command"]
     names = [option.name for option in file.services] + file.lock.split()[1:]
-    return any(len(command.split()) > 1 for command in commands) or any(map(_NAME.search, names))
+    return any(len(command.split()) > 1 for command in commands) or any(map(_SECRET_NAME.search, names))
 
 
 def file_mode(configuration: Configuration, mode: int) -> int:
     """The mode for a cluster file: `mode`, but not readable for others if it has secrets."""
     file = configuration.cluster
-    return mode & ~_OTHERS if file is not None and has_secrets(file) else mode
+    return mode & ~_WORLD_BITS if file is not None and has_secrets(file) else mode
 
 
-def open_to_all(configuration: Configuration, path: Path) -> str:
+def world_readable_warning(configuration: Configuration, path: Path) -> str:
     """What to do if other users can read secrets in this file, "" if they cannot."""
     try:
-        is_open = bool(path.stat().st_mode & _OTHERS)
+        is_world_accessible = bool(path.stat().st_mode & _WORLD_BITS)
     except OSError:
         return ""
-    if not (is_open and configuration.cluster is not None and has_secrets(configuration.cluster)):
+    if not (is_world_accessible and configuration.cluster is not None and has_secrets(configuration.cluster)):
         return ""
     return f"every user of this host can read '{path}', which may contain a password: run chmod 640 on it"

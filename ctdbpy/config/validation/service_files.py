@@ -13,28 +13,28 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ctdbpy.config.configuration import Configuration
-from ctdbpy.config.legacy.home_nodes import homes_without_effect
-from ctdbpy.config.legacy.script_options import option_files, option_slips, parse_plain_options
+from ctdbpy.config.legacy.home_nodes import home_node_warnings
+from ctdbpy.config.legacy.script_options import option_errors, option_files, parse_plain_options
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.paths import ISCSI_FILE, Paths
 from ctdbpy.config.schema.cluster_file import EVERY_SCRIPT, ClusterFile
-from ctdbpy.config.schema.script_variables import why_not_value, why_unknown
+from ctdbpy.config.schema.script_variables import why_invalid, why_unknown
 from ctdbpy.config.services import iscsi_targets
 from ctdbpy.config.services.lists import AUTO, read_members, read_routes
-from ctdbpy.config.services.nfs_checks import check_files, read_check
+from ctdbpy.config.services.nfs_checks import list_check_files, read_check
 from ctdbpy.errors import ConfigError, ServiceError
 
 _ETC: Final = "/etc/ctdb/"
-_SHELL_LIMIT_S: Final = 10.0
-_SYNTAX: Final = re.compile(r"\S+: (?:line )?([0-9]+): (.*)")
-_CURLY: Final = "\u2018\u2019\u201a\u201b\u201c\u201d\u201e\u201f\u00ab\u00bb"
+_SHELL_TIMEOUT_S: Final = 10.0
+_SYNTAX_ERROR: Final = re.compile(r"\S+: (?:line )?([0-9]+): (.*)")
+_CURLY_QUOTES: Final = "\u2018\u2019\u201a\u201b\u201c\u201d\u201e\u201f\u00ab\u00bb"
 
 
-class Remark(NamedTuple):
+class FileProblem(NamedTuple):
     """An error or a warning about a file."""
 
     text: str
-    is_mistake: bool = True
+    is_error: bool = True
 
 
 class _Option(NamedTuple):
@@ -48,7 +48,7 @@ class _Option(NamedTuple):
 
 def check_service_files(
     paths: Paths, cluster: ClusterFile | None, configuration: Configuration | None
-) -> Iterator[Remark]:
+) -> Iterator[FileProblem]:
     """Check the options and files of all services.
 
     cluster: The cluster file, None if upstream's files are used. configuration: None if it has errors;
@@ -66,31 +66,31 @@ def check_service_files(
     scripts = _texts_of_scripts(paths.event_scripts)
     for option in options:
         yield from _check_option(option, scripts)
-    named = _Named({(each.script, each.name): each.value for each in options}, paths.etc)
-    yield from _check_nfs(named.file("60.nfs", "CTDB_NFS_CHECKS_DIR") or paths.etc / "nfs-checks.d")
-    yield from _check_lists(named, configuration)
-    yield from _check_iscsi(named, configuration)
+    file_options = _FileOptions({(each.script, each.name): each.value for each in options}, paths.etc)
+    yield from _check_nfs(file_options.file("60.nfs", "CTDB_NFS_CHECKS_DIR") or paths.etc / "nfs-checks.d")
+    yield from _check_lists(file_options, configuration)
+    yield from _check_iscsi(file_options, configuration)
     if configuration is not None and cluster is None and configuration.home_nodes:
         nodes = {node.pnn for node in configuration.nodes if not node.deleted}
         addresses = {each.address for each in configuration.public_addresses}
-        for line in homes_without_effect(paths.home_nodes, nodes, addresses):
-            yield Remark(line, is_mistake=False)
+        for line in home_node_warnings(paths.home_nodes, nodes, addresses):
+            yield FileProblem(line, is_error=False)
 
 
 # -- options ----------------------------------------------------------------------------------------
 
 
-def _read_options(script: str, path: Path, base: str, options: list[_Option]) -> Iterator[Remark]:
+def _read_options(script: str, path: Path, base: str, options: list[_Option]) -> Iterator[FileProblem]:
     """Add the file's options to `options`. Yields an error for each line that the shell reads differently."""
     try:
         text = read_text(path, any_bytes=True)
     except ConfigError as error:
-        yield from map(Remark, str(error).split("\n"))
+        yield from map(FileProblem, str(error).split("\n"))
         return
     if text is None:
         return
-    yield from map(Remark, _syntax_errors(text, path))
-    yield from (Remark(f"{path}:{line}: {problem}") for line, problem in option_slips(text, base))
+    yield from map(FileProblem, _syntax_errors(text, path))
+    yield from (FileProblem(f"{path}:{line}: {problem}") for line, problem in option_errors(text, base))
     options += (
         _Option(script, name, value, f"{path}:{line}")
         for line, name, value in parse_plain_options(text, base)
@@ -100,43 +100,43 @@ def _read_options(script: str, path: Path, base: str, options: list[_Option]) ->
 def _syntax_errors(text: str, path: Path) -> Iterator[str]:
     """Syntax errors according to `sh -n`, which runs nothing. Such a file makes every event script fail."""
     try:
-        read = subprocess.run(
+        result = subprocess.run(
             ["/bin/sh", "-n"],
             input=text.encode(errors="surrogateescape"),
             capture_output=True,
-            timeout=_SHELL_LIMIT_S,
+            timeout=_SHELL_TIMEOUT_S,
             check=False,
         )
     except (OSError, subprocess.TimeoutExpired):
         return
-    if read.returncode:
-        said = (read.stderr.decode(errors="replace").splitlines() or ["it is not shell text"])[0]
-        found = _SYNTAX.fullmatch(said)
-        line, reason = (found[1], found[2]) if found else ("1", said)
+    if result.returncode:
+        message = (result.stderr.decode(errors="replace").splitlines() or ["it is not shell text"])[0]
+        found = _SYNTAX_ERROR.fullmatch(message)
+        line, reason = (found[1], found[2]) if found else ("1", message)
         yield f"{path}:{line}: the shell cannot read it, so no event script runs: {reason}"
 
 
-def _check_scripts(options: Iterable[_Option], paths: Paths) -> Iterator[Remark]:
+def _check_scripts(options: Iterable[_Option], paths: Paths) -> Iterator[FileProblem]:
     """Warnings about options for event scripts that do not exist."""
-    brought = {path.stem for path in (paths.data / "events" / "legacy").glob("*.script")}
-    if not brought:
+    packaged = {path.stem for path in (paths.data / "events" / "legacy").glob("*.script")}
+    if not packaged:
         return  # The package's scripts are not installed, so it is unknown which ones exist.
-    known = brought | {path.stem for path in paths.event_scripts.glob("*.script")} | {EVERY_SCRIPT}
+    known = packaged | {path.stem for path in paths.event_scripts.glob("*.script")} | {EVERY_SCRIPT}
     for script, where in {each.script: each.where for each in options}.items():
         if script not in known:
-            near = difflib.get_close_matches(script, sorted(known), n=1)
-            hint = f"; did you mean '{near[0]}'?" if near else ""
-            yield Remark(f"{where}: there is no event script '{script}'{hint}", is_mistake=False)
+            similar = difflib.get_close_matches(script, sorted(known), n=1)
+            hint = f"; did you mean '{similar[0]}'?" if similar else ""
+            yield FileProblem(f"{where}: there is no event script '{script}'{hint}", is_error=False)
 
 
-def _check_option(option: _Option, scripts: str) -> Iterator[Remark]:
+def _check_option(option: _Option, scripts: str) -> Iterator[FileProblem]:
     where = f"{option.where}: {option.name}='{option.value}'"
-    if option.value[:1] and option.value[0] in _CURLY:
-        yield Remark(f'{where}: the quote {option.value[0]} is part of the value; write " instead')
-    elif problem := why_not_value(option.name, option.value):
-        yield Remark(f"{where} is not valid: {problem}")
+    if option.value[:1] and option.value[0] in _CURLY_QUOTES:
+        yield FileProblem(f'{where}: the quote {option.value[0]} is part of the value; write " instead')
+    elif problem := why_invalid(option.name, option.value):
+        yield FileProblem(f"{where} is not valid: {problem}")
     elif (problem := why_unknown(option.name)) and option.name not in scripts:
-        yield Remark(f"{option.where}: '{option.name}' has no effect: {problem}", is_mistake=False)
+        yield FileProblem(f"{option.where}: '{option.name}' has no effect: {problem}", is_error=False)
 
 
 def _texts_of_scripts(directory: Path) -> str:
@@ -154,7 +154,7 @@ def _texts_of_scripts(directory: Path) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class _Named:
+class _FileOptions:
     """Options that name files."""
 
     values: Mapping[tuple[str, str], str]
@@ -169,51 +169,51 @@ class _Named:
         return copied if value.startswith(_ETC) and copied.exists() else Path(value)
 
 
-def _check_lists(named: _Named, configuration: Configuration | None) -> Iterator[Remark]:
+def _check_lists(file_options: _FileOptions, configuration: Configuration | None) -> Iterator[FileProblem]:
     for script, name in (("11.natgw", "CTDB_NATGW_NODES"), ("91.lvs", "CTDB_LVS_NODES")):
-        path = named.file(script, name)
+        path = file_options.file(script, name)
         if path is None:
             continue
         try:
             members = read_members(path, name)
         except ServiceError as error:
-            yield Remark(str(error))
+            yield FileProblem(str(error))
             continue
         private = {node.address for node in configuration.nodes} if configuration else set()
         for member in members if private else ():
             if member.address not in private:
-                yield Remark(f"{path}: '{member.address}' is not a node's private address")
+                yield FileProblem(f"{path}: '{member.address}' is not a node's private address")
     name = "CTDB_PER_IP_ROUTING_CONF"
-    path = named.file("13.per_ip_routing", name)
+    path = file_options.file("13.per_ip_routing", name)
     if path is not None and str(path) != AUTO:
         try:
             read_routes(path, name)
         except ServiceError as error:
-            yield Remark(str(error))
+            yield FileProblem(str(error))
 
 
-def _check_nfs(directory: Path) -> Iterator[Remark]:
-    files = check_files(directory)
+def _check_nfs(directory: Path) -> Iterator[FileProblem]:
+    files = list_check_files(directory)
     for path in files:
         try:
             read_check(path)
         except ConfigError as error:
-            yield from map(Remark, str(error).split("\n"))
+            yield from map(FileProblem, str(error).split("\n"))
     for path in sorted(set(directory.glob("*.check")) - set(files)):
-        yield Remark(f"'{path}' is not read: its name must be NN.SERVICE.check", is_mistake=False)
+        yield FileProblem(f"'{path}' is not read: its name must be NN.SERVICE.check", is_error=False)
 
 
-def _check_iscsi(named: _Named, configuration: Configuration | None) -> Iterator[Remark]:
-    given = named.file("70.iscsi", "CTDB_ISCSI_TARGETS")
-    path = given or named.etc / ISCSI_FILE
+def _check_iscsi(file_options: _FileOptions, configuration: Configuration | None) -> Iterator[FileProblem]:
+    configured = file_options.file("70.iscsi", "CTDB_ISCSI_TARGETS")
+    path = configured or file_options.etc / ISCSI_FILE
     try:
         declaration = iscsi_targets.load(path)
     except ConfigError as error:
-        yield from map(Remark, str(error).split("\n"))
+        yield from map(FileProblem, str(error).split("\n"))
         return
     if declaration is None:
-        if given is not None:
-            yield Remark(f"cannot read CTDB_ISCSI_TARGETS='{path}': {os.strerror(2)}")
+        if configured is not None:
+            yield FileProblem(f"cannot read CTDB_ISCSI_TARGETS='{path}': {os.strerror(2)}")
         return
     if configuration is None:
         return
@@ -222,8 +222,8 @@ def _check_iscsi(named: _Named, configuration: Configuration | None) -> Iterator
         public = {each.address for each in configuration.cluster.addresses}
     for target in declaration.targets:
         if target.address not in public:
-            yield Remark(
+            yield FileProblem(
                 f"{path}: target '{target.name}' is at '{target.address}', which is none of the public "
                 f"addresses in '{configuration.public_addresses_source}'",
-                is_mistake=False,
+                is_error=False,
             )

@@ -8,17 +8,17 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from ctdbpy.config.schema.cluster_file import EVERY_SCRIPT, ClusterFile
-from ctdbpy.config.schema.script_variables import VARIABLES, why_not_value
+from ctdbpy.config.schema.script_variables import VARIABLES, why_invalid
 from ctdbpy.config.schema.table import SETTINGS
-from ctdbpy.config.yaml.reader import AT_THE_TOP, ELSEWHERE, read_cluster
-from ctdbpy.config.yaml.text_edits import Keys, texts_of, with_value
+from ctdbpy.config.yaml.reader import MISPLACED_SETTINGS, TOP_LEVEL_SETTINGS, read_cluster
+from ctdbpy.config.yaml.text_edits import Keys, load_as_strings, with_value
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 
 #: Each name that can be set, and the headings above it.
 HEADINGS: Final[Mapping[str, tuple[str, ...]]] = {
-    **{row.option: ("settings", row.section) for row in SETTINGS if row.option not in ELSEWHERE},
-    **dict.fromkeys(AT_THE_TOP, ()),
+    **{row.option: ("settings", row.section) for row in SETTINGS if row.option not in MISPLACED_SETTINGS},
+    **dict.fromkeys(TOP_LEVEL_SETTINGS, ()),
     **{spec.name: ("tunables",) for spec in (*TUNABLES, *OWN_TUNABLES) if not spec.obsolete},
     **dict.fromkeys(VARIABLES, ("services",)),
 }
@@ -32,7 +32,7 @@ def with_setting(
     node: Set it for this node alone. script: `name` is an option of this event script, and may be any name.
     """
     file = read_cluster(text, source)
-    name = name if script else _known_name(name)
+    name = name if script else _resolve_name(name)
     headings = ("services",) if script else HEADINGS[name]
     keys: Keys = (*headings, name)
     if node is not None:
@@ -42,24 +42,26 @@ def with_setting(
             raise ConfigError(f"cannot set '{name}' for node {node}: '{source}' has no such node")
         keys = ("nodes", file.nodes.index(found), *keys)
     elif headings == ("services",):
-        if problem := why_not_value(name, value):
+        if problem := why_invalid(name, value):
             raise ConfigError(f"cannot set '{name}' to '{value}': {problem}")
         keys = ("services", script.removesuffix(".script") if script else _script_with(name, file), name)
-    return with_value(text, _as_written(keys, texts_of(text)), value, source)
+    return with_value(text, _as_written(keys, load_as_strings(text)), value, source)
 
 
-def _known_name(given: str) -> str:
-    names = {_plain(name): name for name in HEADINGS}
-    if _plain(given) in names:
-        return names[_plain(given)]
-    near = difflib.get_close_matches(_plain(given), names, n=1)
-    hint = f"did you mean '{names[near[0]]}'?" if near else "ctdbpy.conf(5) lists the names"
-    if given.isupper():
+def _resolve_name(requested: str) -> str:
+    names = {_normalize(name): name for name in HEADINGS}
+    if _normalize(requested) in names:
+        return names[_normalize(requested)]
+    similar = difflib.get_close_matches(_normalize(requested), names, n=1)
+    hint = f"did you mean '{names[similar[0]]}'?" if similar else "ctdbpy.conf(5) lists the names"
+    if requested.isupper():
         hint = f"give --script if a script of your own reads it; else, {hint}"
-    raise ConfigError(f"cannot set '{given}': {ELSEWHERE.get(_plain(given)) or f'it is not known; {hint}'}")
+    raise ConfigError(
+        f"cannot set '{requested}': {MISPLACED_SETTINGS.get(_normalize(requested)) or f'it is not known; {hint}'}"
+    )
 
 
-def _plain(name: str) -> str:
+def _normalize(name: str) -> str:
     """With this form, `log-level` needs no quotes in a shell."""
     return name.lower().replace("-", " ").replace("_", " ")
 

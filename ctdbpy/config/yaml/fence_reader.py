@@ -9,26 +9,29 @@ from contextlib import suppress
 from typing import Final
 
 from ctdbpy.config.parsing.addresses import parse_address, why_not_an_address
-from ctdbpy.config.parsing.quantities import truth, whole_number
-from ctdbpy.config.parsing.values import Invalid
-from ctdbpy.config.schema.fence_devices import SWITCH_MODELS, FenceDevice, Kind, Levels
+from ctdbpy.config.parsing.quantities import parse_bool, parse_quantity
+from ctdbpy.config.parsing.values import InvalidValue
+from ctdbpy.config.schema.fence_devices import PDU_MODELS, FenceDevice, FenceKind, FenceLevels
 from ctdbpy.config.yaml.parser import Mapping, Sequence, Tree
 from ctdbpy.config.yaml.tree_reader import TreeReader
 
-_ANY_KIND: Final = ("delay", "timeout")
+_COMMON_KEYS: Final = ("delay", "timeout")
 #: The other keys of each kind. A key that ends in " file" names a file with a secret.
 _KEYS: Final = {
-    Kind.IPMI: ("username", "password file", "key file", "privilege", "port"),
-    Kind.SNMP: ("outlet", "community file", "model", "port"),
-    Kind.AGENT: ("options", "secrets"),
-    Kind.COMMAND: ("status",),
-    Kind.DISK: (),
+    FenceKind.IPMI: ("username", "password file", "key file", "privilege", "port"),
+    FenceKind.SNMP: ("outlet", "community file", "model", "port"),
+    FenceKind.AGENT: ("options", "secrets"),
+    FenceKind.COMMAND: ("status",),
+    FenceKind.DISK: (),
 }
-_NEEDED: Final = {Kind.IPMI: ("username", "password file"), Kind.SNMP: ("outlet", "community file")}
+_REQUIRED_KEYS: Final = {
+    FenceKind.IPMI: ("username", "password file"),
+    FenceKind.SNMP: ("outlet", "community file"),
+}
 _FILE: Final = " file"
 _AGENT: Final = re.compile(r"(/[^\s]*/)?fence_\w+")
 #: This agent waits for an answer at a terminal, and then for a daemon of another cluster manager.
-_MANUAL: Final = "fence_ack_manual"
+_MANUAL_AGENT: Final = "fence_ack_manual"
 _SECRET: Final = re.compile(r"(passw|pwd|community|token|secret)(?!.*_(script|file)$)", re.I)
 _DELAY_S_MAX: Final = 300
 _TIMEOUT_S_MAX: Final = 3600
@@ -39,7 +42,7 @@ _USERNAME_MAX: Final = 16
 class FenceReader(TreeReader):
     """Reads the value of `fence`: a list of devices, or of lists whose devices are used together."""
 
-    def levels(self, tree: Tree | None) -> Levels:
+    def levels(self, tree: Tree | None) -> FenceLevels:
         """The devices by level. Invalid ones are reported and skipped."""
         found = []
         for item in self._items(tree, "fence", "a list of devices"):
@@ -51,24 +54,26 @@ class FenceReader(TreeReader):
 
     def _device(self, tree: Tree) -> FenceDevice | None:
         if not isinstance(tree, Mapping):
-            self._say(tree.line, "a fence device needs names with values, such as '- ipmi: 10.0.9.1'")
+            self._add_error(tree.line, "a fence device needs names with values, such as '- ipmi: 10.0.9.1'")
             return None
         names = [key.text for key, _value in tree]
         kinds = [kind for kind in _KEYS if kind.value in names]
         if len(kinds) != 1:
             known = ", ".join(kind.value for kind in _KEYS)
-            self._say(tree.line, f"a fence device has exactly one of the keys {known}")
+            self._add_error(tree.line, f"a fence device has exactly one of the keys {known}")
             return None
         (kind,) = kinds
         before = len(self._problems)
-        fields = self._fields(tree, f"a fence device '{kind.value}'", (kind.value, *_KEYS[kind], *_ANY_KIND))
+        fields = self._fields(
+            tree, f"a fence device '{kind.value}'", (kind.value, *_KEYS[kind], *_COMMON_KEYS)
+        )
         target = self._text(fields[kind.value], kind.value)
         if target is not None and (problem := _target_problem(kind, target)):
-            self._say(fields[kind.value].line, f"{kind.value}: '{target}' is not valid: {problem}")
-        for name in _NEEDED.get(kind, ()):
+            self._add_error(fields[kind.value].line, f"{kind.value}: '{target}' is not valid: {problem}")
+        for name in _REQUIRED_KEYS.get(kind, ()):
             if name not in fields:
-                self._say(tree.line, f"the fence device '{kind.value}' needs '{name}'")
-        options, secrets = self._agent(fields) if kind is Kind.AGENT else self._built_in(kind, fields)
+                self._add_error(tree.line, f"the fence device '{kind.value}' needs '{name}'")
+        options, secrets = self._agent(fields) if kind is FenceKind.AGENT else self._built_in(kind, fields)
         device = FenceDevice(
             kind=kind,
             target=target or "",
@@ -81,7 +86,7 @@ class FenceReader(TreeReader):
         return device if len(self._problems) == before else None
 
     def _built_in(
-        self, kind: Kind, fields: dict[str, Tree]
+        self, kind: FenceKind, fields: dict[str, Tree]
     ) -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:
         options: list[tuple[str, str]] = []
         secrets: list[tuple[str, str]] = []
@@ -94,8 +99,8 @@ class FenceReader(TreeReader):
                 continue
             try:
                 options.append((name, _CHECKS[name](text)))
-            except Invalid as error:
-                self._say(fields[name].line, f"'{name}': '{text}' is not valid: {error}")
+            except InvalidValue as error:
+                self._add_error(fields[name].line, f"'{name}': '{text}' is not valid: {error}")
         return options, secrets
 
     def _agent(self, fields: dict[str, Tree]) -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:
@@ -103,9 +108,9 @@ class FenceReader(TreeReader):
         for key, value in self._pairs(fields.get("options"), "options"):
             text = self._text(value, key.text)
             if key.text == "action":
-                self._say(key.line, f"the daemon sets the option '{key.text}' itself; remove it")
+                self._add_error(key.line, f"the daemon sets the option '{key.text}' itself; remove it")
             elif _SECRET.search(key.text):
-                self._say(
+                self._add_error(
                     key.line,
                     f"'{key.text}' is a secret: write it into a file that only root can read, and name the "
                     f"file: 'secrets: {{{key.text}: /etc/ctdbpy/secrets/NAME}}'",
@@ -121,42 +126,42 @@ class FenceReader(TreeReader):
 
     def _path(self, tree: Tree, name: str, text: str) -> str:
         if not text.startswith("/"):
-            self._say(tree.line, f"'{name}': write the full path of a file that contains the secret")
+            self._add_error(tree.line, f"'{name}': write the full path of a file that contains the secret")
         return text
 
-    def _seconds(self, fields: dict[str, Tree], name: str, default: int, least: int, most: int) -> int:
+    def _seconds(self, fields: dict[str, Tree], name: str, default: int, minimum: int, maximum: int) -> int:
         text = self._text(fields.get(name), name)
         if text is None:
             return default
         try:
-            seconds = whole_number(text, "s")
-            if not least <= seconds <= most:
-                raise Invalid(f"write a time from {least} to {most} s")
-        except Invalid as error:
-            self._say(fields[name].line, f"'{name}': '{text}' is not valid: {error}")
+            seconds = parse_quantity(text, "s")
+            if not minimum <= seconds <= maximum:
+                raise InvalidValue(f"write a time from {minimum} to {maximum} s")
+        except InvalidValue as error:
+            self._add_error(fields[name].line, f"'{name}': '{text}' is not valid: {error}")
             return default
         return seconds
 
 
-def _target_problem(kind: Kind, text: str) -> str:
+def _target_problem(kind: FenceKind, text: str) -> str:
     match kind:
-        case Kind.IPMI | Kind.SNMP:
+        case FenceKind.IPMI | FenceKind.SNMP:
             if parse_address(text) is None:
                 # A host name would need a name server while nodes are lost.
                 return why_not_an_address(text)
-        case Kind.AGENT:
+        case FenceKind.AGENT:
             if _AGENT.fullmatch(text) is None:
                 return "write the name of a fence agent, such as fence_virsh"
-            if text.endswith(_MANUAL):
+            if text.endswith(_MANUAL_AGENT):
                 return "it only asks a person; leave it out, and run 'ctdbctl node confirm-off NODE' instead"
-        case Kind.DISK:
-            with suppress(Invalid):
-                if truth(text):
+        case FenceKind.DISK:
+            with suppress(InvalidValue):
+                if parse_bool(text):
                     return ""
             return "write 'disk: yes', or leave the device out; the setting 'disk heartbeat' names the disk"
-        case Kind.STORAGE:
+        case FenceKind.STORAGE:
             raise AssertionError("it has no key")
-        case Kind.COMMAND:
+        case FenceKind.COMMAND:
             if not text.startswith("/") or len(text.split()) > 1:
                 return "write the full path of a program, without arguments"
     return ""
@@ -164,20 +169,20 @@ def _target_problem(kind: Kind, text: str) -> str:
 
 def _port(text: str) -> str:
     if not text.isdecimal() or not 0 < int(text) < 65536:
-        raise Invalid("write a port from 1 to 65535")
+        raise InvalidValue("write a port from 1 to 65535")
     return text
 
 
 def _outlet(text: str) -> str:
     if re.fullmatch(r"[0-9]{1,5}(\.[0-9]{1,5})*", text) is None:
-        raise Invalid("write the number of an outlet")
+        raise InvalidValue("write the number of an outlet")
     return text
 
 
-def _word_of(*known: str) -> Callable[[str], str]:
+def _one_of(*known: str) -> Callable[[str], str]:
     def check(text: str) -> str:
         if text.lower() not in known:
-            raise Invalid(f"write one of {', '.join(known)}")
+            raise InvalidValue(f"write one of {', '.join(known)}")
         return text.lower()
 
     return check
@@ -185,15 +190,15 @@ def _word_of(*known: str) -> Callable[[str], str]:
 
 def _username(text: str) -> str:
     if len(text.encode()) > _USERNAME_MAX:
-        raise Invalid(f"controllers accept names of up to {_USERNAME_MAX} letters")
+        raise InvalidValue(f"controllers accept names of up to {_USERNAME_MAX} letters")
     return text
 
 
 _CHECKS: Final[dict[str, Callable[[str], str]]] = {
     "username": _username,
-    "privilege": _word_of("operator", "administrator"),
+    "privilege": _one_of("operator", "administrator"),
     "port": _port,
     "outlet": _outlet,
-    "model": _word_of(*SWITCH_MODELS),
-    "status": lambda text: "yes" if truth(text) else "no",
+    "model": _one_of(*PDU_MODELS),
+    "status": lambda text: "yes" if parse_bool(text) else "no",
 }

@@ -61,9 +61,9 @@ def parse_yaml(text: str, source: str) -> Tree:
     """Parse a file's text. `source` is its name for errors. "" is an empty mapping. Raises ConfigError."""
     try:
         node = _Loader(text).get_single_node()
-        return Mapping(1, ()) if node is None else _tree(node, source)
+        return Mapping(1, ()) if node is None else _to_tree(node, source)
     except yaml.MarkedYAMLError as error:
-        line, reason = _own(error) or explain(error, text)
+        line, reason = _explain_unsupported(error) or explain(error, text)
         raise ConfigError(f"cannot read '{source}:{line}': {reason}") from None
     except yaml.reader.ReaderError as error:
         line = text[: error.position].count("\n") + 1
@@ -74,7 +74,7 @@ def parse_yaml(text: str, source: str) -> Tree:
         raise ConfigError(f"cannot read '{source}:1': lists are nested too deeply") from None
 
 
-def kind_of(tree: Tree) -> str:
+def describe_value(tree: Tree) -> str:
     """A short description of the value for messages."""
     match tree:
         case Scalar(_, text, is_null):
@@ -86,7 +86,7 @@ def kind_of(tree: Tree) -> str:
             return "names with values"
 
 
-class _Refused(yaml.composer.ComposerError):
+class _UnsupportedYaml(yaml.composer.ComposerError):
     """Valid YAML that is not allowed here, because users rarely mean it."""
 
 
@@ -99,7 +99,7 @@ class _Loader(yaml.SafeLoader):
 
     def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
         if self.check_event(yaml.AliasEvent):
-            raise _Refused(
+            raise _UnsupportedYaml(
                 None,
                 None,
                 "an alias ('*') cannot be used; write the value out, in quotes if it begins with '*'",
@@ -107,20 +107,20 @@ class _Loader(yaml.SafeLoader):
             )
         event = self.peek_event()  # type: ignore[no-untyped-call]
         if getattr(event, "tag", None) not in (None, _TEXT):
-            raise _Refused(None, None, _NO_TAGS, event.start_mark)
+            raise _UnsupportedYaml(None, None, _NO_TAGS, event.start_mark)
         # An anchor on a list or a mapping is harmless: it takes nothing away from a value.
         if hasattr(event, "value") and event.anchor is not None:
-            raise _Refused(None, None, _NO_ANCHORS, event.start_mark)
+            raise _UnsupportedYaml(None, None, _NO_ANCHORS, event.start_mark)
         return super().compose_node(parent, index)
 
 
-def _tree(node: yaml.Node, source: str) -> Tree:
+def _to_tree(node: yaml.Node, source: str) -> Tree:
     line = node.start_mark.line + 1
     match node:
         case yaml.ScalarNode():
             return Scalar(line, node.value, node.tag == _NULL)
         case yaml.SequenceNode():
-            return Sequence(line, tuple(_tree(each, source) for each in node.value))
+            return Sequence(line, tuple(_to_tree(each, source) for each in node.value))
         case yaml.MappingNode():
             return Mapping(line, tuple(_entries(node, source)))
         case _:
@@ -130,10 +130,10 @@ def _tree(node: yaml.Node, source: str) -> Tree:
 def _entries(node: yaml.MappingNode, source: str) -> Iterator[tuple[Scalar, Tree]]:
     seen: dict[str, int] = {}
     for key_node, value_node in node.value:
-        key = _tree(key_node, source)
+        key = _to_tree(key_node, source)
         if not isinstance(key, Scalar):
             raise ConfigError(
-                f"cannot read '{source}:{key.line}': {kind_of(key)} cannot be a name; write one"
+                f"cannot read '{source}:{key.line}': {describe_value(key)} cannot be a name; write one"
             )
         if key.text in seen:
             raise ConfigError(
@@ -141,12 +141,12 @@ def _entries(node: yaml.MappingNode, source: str) -> Iterator[tuple[Scalar, Tree
                 "remove one of them"
             )
         seen[key.text] = key.line
-        yield key, _tree(value_node, source)
+        yield key, _to_tree(value_node, source)
 
 
-def _own(error: yaml.MarkedYAMLError) -> tuple[int, str] | None:
+def _explain_unsupported(error: yaml.MarkedYAMLError) -> tuple[int, str] | None:
     """Line and text for valid YAML that is not allowed here, and for invalid tags. None for other errors."""
     line = error.problem_mark.line + 1 if error.problem_mark is not None else 1
-    if isinstance(error, _Refused):
+    if isinstance(error, _UnsupportedYaml):
         return line, error.problem or ""
     return (line, _NO_TAGS) if "tag" in f"{error.problem} {error.context}" else None

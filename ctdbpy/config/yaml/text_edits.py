@@ -25,7 +25,7 @@ def with_value(text: str, keys: Keys, value: str, source: str) -> str:
     assert top is not None, "a valid cluster file is not empty"
     changed = _edit(text, top, keys, quoted(value))
     try:
-        if texts_of(changed) == _changed_data(texts_of(text), keys, value):
+        if load_as_strings(changed) == _changed_data(load_as_strings(text), keys, value):
             return changed
     except yaml.YAMLError:
         pass  # reported below
@@ -35,7 +35,7 @@ def with_value(text: str, keys: Keys, value: str, source: str) -> str:
     )
 
 
-def texts_of(text: str) -> Any:
+def load_as_strings(text: str) -> Any:
     """The file as dictionaries and lists, with every value as a text."""
     return yaml.load(text, yaml.BaseLoader)
 
@@ -63,8 +63,8 @@ def _edit(text: str, node: yaml.Node, keys: Keys, value: str) -> str:
     start, end = old.start_mark.index, _end_of(text, old)
     if start == end and rest and not node.flow_style:
         # A heading without entries, such as `tunables:`.
-        return _below(text, end, _lines(rest, value, name.start_mark.column + 2))
-    return f"{text[:start]}{' ' if start == end else ''}{_in_braces(rest, value)}{text[end:]}"
+        return _insert_below(text, end, _block_style(rest, value, name.start_mark.column + 2))
+    return f"{text[:start]}{' ' if start == end else ''}{_flow_style(rest, value)}{text[end:]}"
 
 
 def _add(text: str, mapping: yaml.MappingNode, keys: Keys, value: str) -> str:
@@ -73,9 +73,9 @@ def _add(text: str, mapping: yaml.MappingNode, keys: Keys, value: str) -> str:
         column = mapping.value[0][0].start_mark.column
         # At the top level, comments after the last entry stay with that entry.
         end = _end_of(text, mapping) if column else mapping.end_mark.index - 1
-        return _below(text, end, _lines(keys, value, column))
+        return _insert_below(text, end, _block_style(keys, value, column))
     end = _end_of(text, mapping.value[-1][1]) if mapping.value else mapping.end_mark.index - 1
-    return f"{text[:end]}{', ' if mapping.value else ''}{_in_braces(keys, value)[1:-1]}{text[end:]}"
+    return f"{text[:end]}{', ' if mapping.value else ''}{_flow_style(keys, value)[1:-1]}{text[end:]}"
 
 
 def _end_of(text: str, node: yaml.Node) -> int:
@@ -86,15 +86,15 @@ def _end_of(text: str, node: yaml.Node) -> int:
     return len(text[: node.end_mark.index].rstrip())
 
 
-def _below(text: str, position: int, lines: str) -> str:
+def _insert_below(text: str, position: int, lines: str) -> str:
     after = text.index("\n", position) + 1
     return text[:after] + lines + text[after:]
 
 
-def _lines(keys: Keys, value: str, column: int) -> str:
+def _block_style(keys: Keys, value: str, column: int) -> str:
     names = (f"{' ' * (column + 2 * depth)}{quoted(str(key))}:" for depth, key in enumerate(keys))
     return "\n".join(names) + f" {value}\n"
 
 
-def _in_braces(keys: Keys, value: str) -> str:
-    return f"{{{quoted(str(keys[0]))}: {_in_braces(keys[1:], value)}}}" if keys else value
+def _flow_style(keys: Keys, value: str) -> str:
+    return f"{{{quoted(str(keys[0]))}: {_flow_style(keys[1:], value)}}}" if keys else value

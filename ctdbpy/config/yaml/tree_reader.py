@@ -7,9 +7,9 @@ import difflib
 import re
 from collections.abc import Iterable, Iterator
 
-from ctdbpy.config.parsing.quantities import truth
-from ctdbpy.config.parsing.values import Invalid
-from ctdbpy.config.yaml.parser import Mapping, Scalar, Sequence, Tree, kind_of
+from ctdbpy.config.parsing.quantities import parse_bool
+from ctdbpy.config.parsing.values import InvalidValue
+from ctdbpy.config.yaml.parser import Mapping, Scalar, Sequence, Tree, describe_value
 
 
 class TreeReader:
@@ -18,14 +18,16 @@ class TreeReader:
     def __init__(self, problems: list[tuple[int, str]]) -> None:
         self._problems = problems
 
-    def _say(self, line: int, text: str) -> None:
+    def _add_error(self, line: int, text: str) -> None:
         self._problems.append((line, text))
 
     def _pairs(self, tree: Tree | None, what: str) -> Iterable[tuple[Scalar, Tree]]:
         if tree is None or (isinstance(tree, Scalar) and tree.is_null):
             return ()
         if not isinstance(tree, Mapping):
-            self._say(tree.line, f"{what}: there is {kind_of(tree)}; write names with values ('NAME: VALUE')")
+            self._add_error(
+                tree.line, f"{what}: there is {describe_value(tree)}; write names with values ('NAME: VALUE')"
+            )
             return ()
         return tree
 
@@ -35,15 +37,17 @@ class TreeReader:
             if key.text in known:
                 found[key.text] = value
             else:
-                hint = like(key.text, known) or f"; known are {', '.join(known)}"
-                self._say(key.line, f"{what}: '{key.text}' is not known{hint}")
+                hint = did_you_mean(key.text, known) or f"; known are {', '.join(known)}"
+                self._add_error(key.line, f"{what}: '{key.text}' is not known{hint}")
         return found
 
     def _items(self, tree: Tree | None, name: str, what: str) -> tuple[Tree, ...]:
         if tree is None or (isinstance(tree, Scalar) and tree.is_null):
             return ()
         if not isinstance(tree, Sequence):
-            self._say(tree.line, f"'{name}' has {kind_of(tree)}; write {what}, each item after a '-'")
+            self._add_error(
+                tree.line, f"'{name}' has {describe_value(tree)}; write {what}, each item after a '-'"
+            )
             return ()
         return tree.items
 
@@ -60,13 +64,15 @@ class TreeReader:
         if tree is None:
             return None
         if not isinstance(tree, Scalar):
-            self._say(tree.line, f"'{name}' has {kind_of(tree)}; write one value")
+            self._add_error(tree.line, f"'{name}' has {describe_value(tree)}; write one value")
             return None
         if not tree.text.strip() and not (may_be_empty and not tree.is_null):
-            self._say(tree.line, f"'{name}' has no value; give one or leave the line out")
+            self._add_error(tree.line, f"'{name}' has no value; give one or leave the line out")
             return None
         if not tree.text.isprintable():
-            self._say(tree.line, f"'{name}' has more than one line, or a character that cannot be printed")
+            self._add_error(
+                tree.line, f"'{name}' has more than one line, or a character that cannot be printed"
+            )
             return None
         return tree.text if may_be_empty else tree.text.strip()
 
@@ -75,13 +81,13 @@ class TreeReader:
         if tree is None or text is None:
             return False
         try:
-            return truth(text)
-        except Invalid as error:
-            self._say(tree.line, f"'{name}': '{text}' is not valid: {error}")
+            return parse_bool(text)
+        except InvalidValue as error:
+            self._add_error(tree.line, f"'{name}': '{text}' is not valid: {error}")
             return False
 
 
-def like(name: str, known: Iterable[str]) -> str:
+def did_you_mean(name: str, known: Iterable[str]) -> str:
     """A hint with the most similar known name, "" if none is similar."""
-    near = difflib.get_close_matches(name.lower(), sorted(known), n=1)
-    return f"; did you mean '{near[0]}'?" if near else ""
+    similar = difflib.get_close_matches(name.lower(), sorted(known), n=1)
+    return f"; did you mean '{similar[0]}'?" if similar else ""

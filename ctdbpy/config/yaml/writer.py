@@ -11,13 +11,19 @@ from typing import Any, Final
 
 import yaml
 
-from ctdbpy.config.schema.cluster_file import ClusterAddress, ClusterFile, ClusterNode, Given, ScriptOption
-from ctdbpy.config.schema.fence_devices import FenceDevice, Kind
-from ctdbpy.config.yaml.reader import AT_THE_TOP
+from ctdbpy.config.schema.cluster_file import (
+    ClusterAddress,
+    ClusterFile,
+    ClusterNode,
+    RawSetting,
+    ScriptOption,
+)
+from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind
+from ctdbpy.config.yaml.reader import TOP_LEVEL_SETTINGS
 
 _PLAIN: Final = re.compile(r"[A-Za-z0-9/][A-Za-z0-9_/.+@%-]*(?: [A-Za-z0-9_/.+@%-]+)*")
 #: Plain words that YAML reads as null.
-_NOTHING: Final = frozenset({"null", "Null", "NULL"})
+_NULL_WORDS: Final = frozenset({"null", "Null", "NULL"})
 
 HEADING: Final = (
     "# Configuration of the whole cluster, the same on every node. `ctdbctl config check` finds errors,",
@@ -25,14 +31,14 @@ HEADING: Final = (
 )
 
 
-def cluster_text(file: ClusterFile) -> str:
+def format_cluster(file: ClusterFile) -> str:
     """The YAML text. Parsing it gives `file` again."""
     return "\n".join((*HEADING, *_lines(file))) + "\n"
 
 
 def cluster_data(file: ClusterFile) -> dict[str, Any]:
     """The same as a tree, as other programs read the YAML: numbers are numbers."""
-    data: dict[str, Any] = yaml.safe_load(cluster_text(file))
+    data: dict[str, Any] = yaml.safe_load(format_cluster(file))
     return data
 
 
@@ -40,8 +46,8 @@ def _lines(file: ClusterFile) -> Iterator[str]:
     yield "nodes:"
     for node in file.nodes:
         yield from _node(node)
-    top = {(section, option): name for name, (section, option) in AT_THE_TOP.items()}
-    at_top = [given for given in file.settings if (given.section, given.option) in top]
+    top = {(section, option): name for name, (section, option) in TOP_LEVEL_SETTINGS.items()}
+    at_top = [setting for setting in file.settings if (setting.section, setting.option) in top]
     if at_top:
         yield ""
         yield from (f"{top[each.section, each.option]}: {quoted(each.text)}" for each in at_top)
@@ -51,7 +57,7 @@ def _lines(file: ClusterFile) -> Iterator[str]:
         yield from ("", "addresses:")
         for address in file.addresses:
             yield from _address(address, file.at_site(address.site))
-    settings = [given for given in file.settings if (given.section, given.option) not in top]
+    settings = [setting for setting in file.settings if (setting.section, setting.option) not in top]
     if settings:
         yield from ("", "settings:", *_settings(settings, "  "))
     if file.tunables:
@@ -83,7 +89,7 @@ def _level(level: tuple[FenceDevice, ...]) -> str:
 
 def _device(device: FenceDevice) -> Iterator[str]:
     yield f"{device.kind.value}: {quoted(device.target)}"
-    if device.kind is Kind.AGENT:
+    if device.kind is FenceKind.AGENT:
         for name, pairs in (("options", device.options), ("secrets", device.secrets)):
             if pairs:
                 yield f"{name}: {{{', '.join(f'{quoted(key)}: {quoted(text)}' for key, text in pairs)}}}"
@@ -107,7 +113,7 @@ def _address(address: ClusterAddress, at_site: frozenset[int]) -> Iterator[str]:
         yield f"    home: {address.home}"
 
 
-def _settings(settings: Iterable[Given], indent: str) -> Iterator[str]:
+def _settings(settings: Iterable[RawSetting], indent: str) -> Iterator[str]:
     by_section = sorted(settings, key=lambda each: each.section)
     for section, rows in groupby(by_section, key=lambda each: each.section):
         yield f"{indent}{section}:"
@@ -130,6 +136,6 @@ def _services(options: Iterable[ScriptOption]) -> Iterator[str]:
 
 def quoted(text: str) -> str:
     """A value as YAML: in quotes, unless it means the same without them."""
-    if _PLAIN.fullmatch(text) and text not in _NOTHING:
+    if _PLAIN.fullmatch(text) and text not in _NULL_WORDS:
         return text
     return json.dumps(text, ensure_ascii=False)

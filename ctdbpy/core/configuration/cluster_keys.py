@@ -14,119 +14,119 @@ from __future__ import annotations
 
 from typing import Final
 
-from ctdbpy.core.effects import ChangeKeys, GiveKeys, LogLevel, RenewLink
-from ctdbpy.core.inputs import KeysChanged, KeysGiven, KeysRead, LinkRenewed
-from ctdbpy.core.messaging.routing import Routing
-from ctdbpy.core.procedures import Pending, Promise, Runner
+from ctdbpy.core.effects import ChangeKeys, ExportKeys, LogLevel, RenewLink
+from ctdbpy.core.inputs import KeysChanged, KeysExported, KeysRead, LinkRenewed
+from ctdbpy.core.messaging.routing import ControlRouter
+from ctdbpy.core.procedures import PendingRequests, Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.wire.cluster_keys import next_ids, order
 from ctdbpy.wire.controls import Control
 
 #: After a failure, wait this long before the next try.
-AGAIN_S: Final = 5.0
+RETRY_S: Final = 5.0
 #: The key for `State.set_warning`.
-_TROUBLE: Final = "cluster key"
+_WARNING_KEY: Final = "cluster key"
 
 
-class Keys:
+class ClusterKeys:
     """Keeps this node's keys up to date, and those of all nodes if this node leads."""
 
-    def __init__(self, state: State, runner: Runner, routing: Routing) -> None:
+    def __init__(self, state: State, runner: Runner, routing: ControlRouter) -> None:
         self._state = state
         self._runner = runner
         self._routing = routing
-        self._gifts: Pending[KeysGiven] = Pending()
-        self._changes: Pending[KeysChanged] = Pending()
-        self._renewals: Pending[LinkRenewed] = Pending()
+        self._exports: PendingRequests[KeysExported] = PendingRequests()
+        self._changes: PendingRequests[KeysChanged] = PendingRequests()
+        self._renewals: PendingRequests[LinkRenewed] = PendingRequests()
         #: The inputs of the last `reconcile`.
-        self._facts: object = None
+        self._last_inputs: object = None
         self._is_busy = False
         self._file_error = ""
         self._failure = ""
 
-    def read(self, seen: KeysRead) -> None:
+    def on_read(self, event: KeysRead) -> None:
         """The key file was read."""
-        self._state.keys = seen.ids
-        self._file_error = seen.error
-        self._tell_trouble()
+        self._state.keys = event.ids
+        self._file_error = event.error
+        self._update_warning()
 
-    def give(self, pnn: int) -> Promise[KeysGiven]:
+    def export(self, pnn: int) -> Promise[KeysExported]:
         """Read the key file on behalf of another node."""
-        give_id, promise = self._gifts.new()
-        self._state.emit(GiveKeys(give_id, pnn))
+        request_id, promise = self._exports.new()
+        self._state.emit(ExportKeys(request_id, pnn))
         return promise
 
-    def given(self, answer: KeysGiven) -> None:
-        """The pump has answered `give`."""
-        self._gifts.resolve(answer.give_id, answer)
+    def on_exported(self, event: KeysExported) -> None:
+        """The pump has answered `export`."""
+        self._exports.resolve(event.request_id, event)
 
-    def changed(self, answer: KeysChanged) -> None:
+    def on_changed(self, event: KeysChanged) -> None:
         """The pump has changed the keys, or could not."""
-        self._changes.resolve(answer.change_id, answer)
+        self._changes.resolve(event.change_id, event)
 
-    def renew(self, pnn: int) -> Promise[LinkRenewed]:
+    def renew_link(self, pnn: int) -> Promise[LinkRenewed]:
         """Reconnect to another node with the current key."""
         renew_id, promise = self._renewals.new()
         self._state.emit(RenewLink(renew_id, pnn))
         return promise
 
-    def renewed(self, answer: LinkRenewed) -> None:
-        """The pump has answered `renew`."""
-        self._renewals.resolve(answer.renew_id, answer)
+    def on_link_renewed(self, event: LinkRenewed) -> None:
+        """The pump has answered `renew_link`."""
+        self._renewals.resolve(event.renew_id, event)
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Start to fetch or rotate keys if that is needed."""
         state = self._state
-        facts = (state.keys, state.leader, state.profile_changes)
-        if self._is_busy or facts == self._facts:
+        inputs = (state.keys, state.leader, state.profile_changes)
+        if self._is_busy or inputs == self._last_inputs:
             return
-        self._facts = facts
-        if self._newer() or self._next():
+        self._last_inputs = inputs
+        if self._nodes_with_newer_keys() or self._next_rotation_step():
             self._is_busy = True
-            self._runner.spawn("cluster keys", self._work())
+            self._runner.spawn("cluster keys", self._synchronize())
         else:
-            self._fail("")
+            self._set_failure("")
 
-    async def _work(self) -> None:
+    async def _synchronize(self) -> None:
         try:
             while True:
-                if pnns := self._newer():
+                if pnns := self._nodes_with_newer_keys():
                     failure = await self._fetch(pnns[0])
-                elif ids := self._next():
+                elif ids := self._next_rotation_step():
                     failure = await self._change(ids)
                 else:
                     break
-                self._fail(failure)
+                self._set_failure(failure)
                 if failure:
-                    await self._runner.sleep(AGAIN_S)
+                    await self._runner.sleep(RETRY_S)
         finally:
             # A later change of the facts starts this procedure again.
-            self._is_busy, self._facts = False, None
+            self._is_busy, self._last_inputs = False, None
 
     # -- decisions ----------------------------------------------------------------------------------
 
-    def _newer(self) -> list[int]:
+    def _nodes_with_newer_keys(self) -> list[int]:
         """Connected nodes with newer keys than this one, those with the newest first."""
-        own, orders = order(self._state.keys), {}
+        own, versions = order(self._state.keys), {}
         for node in self._state.others():
             profile = self._state.profiles.get(node.pnn)
             if node.is_connected and profile is not None and (theirs := order(profile.keys)) > own:
-                orders[node.pnn] = theirs
-        return sorted(orders, key=lambda pnn: orders[pnn], reverse=True)
+                versions[node.pnn] = theirs
+        return sorted(versions, key=lambda pnn: versions[pnn], reverse=True)
 
-    def _next(self) -> tuple[str, ...]:
+    def _next_rotation_step(self) -> tuple[str, ...]:
         """The keys for the next step of a rotation; () at its end, and while a node lacks the last step."""
         state = self._state
         if not state.is_leader:
             return ()
-        following = next_ids(state.keys)
-        if following == state.keys:
+        next_keys = next_ids(state.keys)
+        if next_keys == state.keys:
             return ()
         for node in state.others():
             profile = state.profiles.get(node.pnn)
             if not node.is_connected or profile is None or profile.keys != state.keys:
                 return ()
-        return following
+        return next_keys
 
     # -- actions --------------------------------------------------------------------------------------
 
@@ -147,11 +147,11 @@ class Keys:
         error = (await promise).error
         return error or ("" if self._state.keys == ids else "the key file has changed meanwhile")
 
-    def _fail(self, failure: str) -> None:
+    def _set_failure(self, failure: str) -> None:
         if failure and failure != self._failure:
             self._state.log(LogLevel.WARNING, failure)
         self._failure = failure
-        self._tell_trouble()
+        self._update_warning()
 
-    def _tell_trouble(self) -> None:
-        self._state.trouble(_TROUBLE, self._file_error or self._failure)
+    def _update_warning(self) -> None:
+        self._state.set_warning(_WARNING_KEY, self._file_error or self._failure)

@@ -6,87 +6,89 @@ Tools ask for this before they change anything.
 
 from __future__ import annotations
 
-from ctdbpy.core.effects import LogLevel, LookAtConfiguration
-from ctdbpy.core.inputs import ConfigurationSeen, NodeAddress, PublicAddress
-from ctdbpy.core.procedures import Pending, Promise
-from ctdbpy.core.state import HEARD, State
+from ctdbpy.core.effects import InspectConfiguration, LogLevel
+from ctdbpy.core.inputs import ConfigurationInspected, NodesFileEntry, PublicAddressEntry
+from ctdbpy.core.procedures import PendingRequests, Promise
+from ctdbpy.core.state import ALIVE, State
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.extensions import TrialStep
 from ctdbpy.wire.structures import ConfigurationAction, ConfigurationReport, ConfigurationRequest
 
 
-class Configuration:
+class ConfigurationDrift:
     """Passes inspection requests to the daemon, which reads the files."""
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._looks: Pending[ConfigurationSeen] = Pending()
+        self._pending: PendingRequests[ConfigurationInspected] = PendingRequests()
 
     def begin(self) -> None:
         """Report the configuration errors found at startup, until the node gets a new cluster file."""
-        for text in self._state.config.mistakes:
+        for text in self._state.config.errors:
             self._state.log(LogLevel.ERROR, text)
-        self._state.trouble("configuration", "; ".join(self._state.config.mistakes))
+        self._state.set_warning("configuration", "; ".join(self._state.config.errors))
 
-    def look(
+    def inspect(
         self,
-        wanted: ConfigurationRequest,
-        addresses: tuple[PublicAddress, ...],
+        request: ConfigurationRequest,
+        addresses: tuple[PublicAddressEntry, ...],
         *,
         is_trusted: bool,
         step: TrialStep | None = None,
-    ) -> Promise[ConfigurationSeen]:
-        """Inspect the configuration (`effects.LookAtConfiguration`).
+    ) -> Promise[ConfigurationInspected]:
+        """Inspect the configuration (`effects.InspectConfiguration`).
 
         addresses: the public addresses that this node knows.
         is_trusted: a client on this host asks, or a node over a secure link.
         """
         state = self._state
-        look_id, promise = self._looks.new()
+        request_id, promise = self._pending.new()
         nodes = tuple(
-            NodeAddress(
+            NodesFileEntry(
                 node.pnn,
                 node.address,
                 bool(node.flags & NodeFlag.DELETED),
                 site=node.site,
-                is_remote=state.lines[node.pnn].is_remote,
+                is_remote=state.node_entries[node.pnn].is_remote,
             )
             for node in state.nodes
         )
-        unheard = tuple(
+        without_heartbeats = tuple(
             node.pnn
             for node in state.others()
             if node.is_connected
-            and (state.hearing.peers.get(node.pnn) not in HEARD or node.pnn in state.hearing.blocked)
+            and (state.liveness.peers.get(node.pnn) not in ALIVE or node.pnn in state.liveness.blocked)
         )
         state.emit(
-            LookAtConfiguration(
-                look_id,
-                ConfigurationAction(wanted.action),
-                wanted.text,
+            InspectConfiguration(
+                request_id,
+                ConfigurationAction(request.action),
+                request.text,
                 nodes,
                 addresses,
-                state.given_tunables,
+                state.configured_tunables,
                 state.log_level,
-                unheard,
-                wanted.replaces,
+                without_heartbeats,
+                request.replaces,
                 is_trusted,
-                state.agreement.rule.quorum,
+                state.quorum_config.rule.quorum,
                 step,
             )
         )
         return promise
 
-    async def step_files(self, step: TrialStep) -> tuple[str, bool]:
+    async def apply_step(self, step: TrialStep) -> tuple[str, bool]:
         """Apply a commit-confirm step. Returns an error or "", and whether a file was restored."""
-        seen = await self.look(ConfigurationRequest(ConfigurationAction.READ), (), is_trusted=True, step=step)
-        return ConfigurationReport.unpack(seen.report).problems.strip(), seen.names is not None
+        result = await self.inspect(
+            ConfigurationRequest(ConfigurationAction.READ), (), is_trusted=True, step=step
+        )
+        return ConfigurationReport.unpack(result.report).problems.strip(), result.names is not None
 
-    def seen(self, seen: ConfigurationSeen) -> None:
+    def on_inspected(self, result: ConfigurationInspected) -> None:
         """The pump has answered."""
-        if seen.names is not None:
-            self._state.trouble("configuration", "; ".join(seen.mistakes))
-            names = dict(seen.names)
+        if result.names is not None:
+            self._state.set_warning("configuration", "; ".join(result.errors))
+            names = dict(result.names)
             for node in self._state.nodes:
                 node.name = names.get(node.pnn, "")
-        self._looks.resolve(seen.look_id, seen)
+        self._pending.resolve(result.request_id, result)

@@ -46,7 +46,7 @@ TABLE: Final[Mapping[Control, Handler]] = MappingProxyType(
 )
 
 #: Controls whose data is not decoded. It may be megabytes of records, which only a worker reads.
-RAW: Final = frozenset(
+UNDECODED: Final = frozenset(
     {Control.TRANS3_COMMIT, Control.COMMIT_HERE, Control.UPDATE_RECORD, Control.TRAVERSE_DATA}
 )
 

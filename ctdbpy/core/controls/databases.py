@@ -8,11 +8,11 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
 from ctdbpy.core.components import Components
-from ctdbpy.core.controls.handlers import Handler, no_database, of_client, of_database
+from ctdbpy.core.controls.handlers import Handler, local_clients_only, no_database, with_database
 from ctdbpy.core.effects import JobKind, SetHealth
-from ctdbpy.core.messaging.requests import OK, Reply, Request, refuse
-from ctdbpy.core.records.commit_numbers import number_in, read_number
-from ctdbpy.core.state import Database, Freeze
+from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
+from ctdbpy.core.records.commit_numbers import decode_commit_number, read_commit_number
+from ctdbpy.core.state import Database, FreezeState
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import I32, U32, U64, Str0
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, BROADCASTS, ControlFlag, DbFlag
@@ -23,7 +23,7 @@ from ctdbpy.wire.structures import DbIdEntry, DbIdMap, DbVacuum, KeyData, PushRe
 
 _BUFFER_HEAD: Final = struct.Struct("=II")
 
-_ATTACHES: Final = {
+_ATTACH_FLAGS: Final = {
     Control.DB_ATTACH: DbFlag(0),
     Control.DB_ATTACH_PERSISTENT: DbFlag.PERSISTENT,
     Control.DB_ATTACH_REPLICATED: DbFlag.REPLICATED,
@@ -33,7 +33,7 @@ _ATTACHES: Final = {
 # -- attach and detach ----------------------------------------------------------------------------
 
 
-async def _attach(components: Components, request: Request, name: str) -> Reply:
+async def _attach(components: Components, request: ControlRequest, name: str) -> ControlReply:
     """Attach a database, and have other nodes attach it, too.
 
     Local clients wait during a recovery (`Attaches.admit`). Other daemons do not: they may be leading it.
@@ -54,10 +54,10 @@ async def _attach(components: Components, request: Request, name: str) -> Reply:
         if request.control.flags & ControlFlag.ATTACH_RECOVERY:
             if not state.is_recovering:
                 return refuse(f"cannot attach {name!r} for a recovery: none is active")
-        elif not await components.attaches.admit(name, _ATTACHES[opcode]):
+        elif not await components.attaches.admit(name, _ATTACH_FLAGS[opcode]):
             return refuse(f"cannot attach {name!r}: recovery took longer than DeferredAttachTO")
     before = len(state.databases)
-    database = components.attaches.attach(name, _ATTACHES[opcode])
+    database = components.attaches.attach(name, _ATTACH_FLAGS[opcode])
     if request.client is not None and database.unhealthy and not state.tunables.allow_unhealthy_db_read:
         # Samba would take the empty database for a new one and fill it again.
         return refuse(
@@ -65,23 +65,23 @@ async def _attach(components: Components, request: Request, name: str) -> Reply:
             "wipe it (ctdb wipedb) and restore a backup (ctdb restoredb)"
         )
     if len(state.databases) > before:
-        components.routing.tell(BROADCAST_CONNECTED, opcode, Str0.pack(name), others_only=True)
-    return Reply(data=U32.pack(database.db_id))
+        components.routing.send_noreply(BROADCAST_CONNECTED, opcode, Str0.pack(name), others_only=True)
+    return ControlReply(data=U32.pack(database.db_id))
 
 
-def _detach(components: Components, request: Request, database: Database) -> Reply:
+def _detach(components: Components, request: ControlRequest, database: Database) -> ControlReply:
     """Detach a database. A request from a local client is sent to every node, which then detaches it."""
     state = components.state
     if state.tunables.allow_client_db_attach:
         return refuse(f"cannot detach {database.name!r}: AllowClientDBAttach is not 0")
     if not database.is_volatile:
         return refuse(f"cannot detach {database.name!r}: it is not volatile")
-    if database.freeze is not Freeze.THAWED:
+    if database.freeze is not FreezeState.THAWED:
         return refuse(f"cannot detach {database.name!r}: it is frozen")
     if state.is_recovering:
         return refuse(f"cannot detach {database.name!r}: recovery is active")
     if request.client is not None:
-        components.routing.tell(BROADCAST_CONNECTED, Control.DB_DETACH, U32.pack(database.db_id))
+        components.routing.send_noreply(BROADCAST_CONNECTED, Control.DB_DETACH, U32.pack(database.db_id))
         return OK
     components.attaches.detach(database)
     return OK
@@ -90,27 +90,27 @@ def _detach(components: Components, request: Request, database: Database) -> Rep
 # -- names, modes and health ------------------------------------------------------------------------
 
 
-def _dbmap(components: Components, _request: Request, _value: None) -> Reply:
+def _get_dbmap(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
     # The newest first, as upstream's tool shows them.
     databases = reversed(components.state.databases.values())
     entries = (DbIdEntry(each.db_id, int(each.flags)) for each in databases)
-    return Reply(data=DbIdMap(tuple(entries)).pack())
+    return ControlReply(data=DbIdMap(tuple(entries)).pack())
 
 
-def _name(_components: Components, _request: Request, database: Database) -> Reply:
-    return Reply(data=Str0.pack(database.name))
+def _get_name(_components: Components, _request: ControlRequest, database: Database) -> ControlReply:
+    return ControlReply(data=Str0.pack(database.name))
 
 
-def _path(components: Components, _request: Request, database: Database) -> Reply:
-    return Reply(data=Str0.pack(components.state.records.path(database.db_id)))
+def _get_path(components: Components, _request: ControlRequest, database: Database) -> ControlReply:
+    return ControlReply(data=Str0.pack(components.state.records.path(database.db_id)))
 
 
-def _open_flags(components: Components, _request: Request, database: Database) -> Reply:
-    return Reply(data=I32.pack(components.state.records.open_flags(database.db_id)))
+def _open_flags(components: Components, _request: ControlRequest, database: Database) -> ControlReply:
+    return ControlReply(data=I32.pack(components.state.records.open_flags(database.db_id)))
 
 
-def _set_mode(mode: DbFlag) -> Callable[[Components, Request, Database], Reply]:
-    def handle(components: Components, _request: Request, database: Database) -> Reply:
+def _set_mode(mode: DbFlag) -> Callable[[Components, ControlRequest, Database], ControlReply]:
+    def handle(components: Components, _request: ControlRequest, database: Database) -> ControlReply:
         if database.flags & mode:
             return OK
         if not database.is_volatile:
@@ -122,31 +122,31 @@ def _set_mode(mode: DbFlag) -> Callable[[Components, Request, Database], Reply]:
     return handle
 
 
-def _set_healthy(components: Components, _request: Request, database: Database) -> Reply:
+def _set_healthy(components: Components, _request: ControlRequest, database: Database) -> ControlReply:
     if database.is_persistent:
         database.unhealthy = ""
         components.state.emit(SetHealth(database.name, ""))
     return OK
 
 
-def _health(_components: Components, _request: Request, database: Database) -> Reply:
-    return Reply(data=encode_reply(Control.DB_GET_HEALTH, database.unhealthy or None))
+def _get_health(_components: Components, _request: ControlRequest, database: Database) -> ControlReply:
+    return ControlReply(data=encode_reply(Control.DB_GET_HEALTH, database.unhealthy or None))
 
 
 # -- sequence numbers -----------------------------------------------------------------------------
 
 
-def _enable_seqnum(components: Components, _request: Request, database: Database) -> Reply:
+def _enable_seqnum(components: Components, _request: ControlRequest, database: Database) -> ControlReply:
     components.seqnums.enable(database)
     return OK
 
 
-def _update_seqnum(components: Components, _request: Request, database: Database) -> Reply:
+def _update_seqnum(components: Components, _request: ControlRequest, database: Database) -> ControlReply:
     components.seqnums.update(database)
     return OK
 
 
-async def _seqnum(components: Components, _request: Request, database: Database) -> Reply:
+async def _get_seqnum(components: Components, _request: ControlRequest, database: Database) -> ControlReply:
     """The sequence number that clients keep in a record of the database; 0 if there is no such record."""
     if database.is_frozen:
         if database.transaction is None:
@@ -155,10 +155,10 @@ async def _seqnum(components: Components, _request: Request, database: Database)
         outcome = await job.ended
         if not outcome.is_good:
             return refuse(f"cannot read {database.name!r}: {outcome.error}")
-        return Reply(data=U64.pack(number_in(outcome.data)))
-    number = await read_number(components.state, components.runner, database)
+        return ControlReply(data=U64.pack(decode_commit_number(outcome.data)))
+    number = await read_commit_number(components.state, components.runner, database)
     if number is not None:
-        return Reply(data=U64.pack(number))
+        return ControlReply(data=U64.pack(number))
     if database.db_id not in components.state.databases:
         return no_database(database.db_id)
     return refuse(f"cannot read {database.name!r}: its sequence number stays locked")
@@ -167,32 +167,38 @@ async def _seqnum(components: Components, _request: Request, database: Database)
 # -- persistent databases -------------------------------------------------------------------------
 
 
-def _commit(components: Components, request: Request, data: bytes) -> Reply | Coroutine[Any, Any, Reply]:
+def _commit(
+    components: Components, request: ControlRequest, data: bytes
+) -> ControlReply | Coroutine[Any, Any, ControlReply]:
     assert request.client is not None
-    db_id = _head(data)[0]
+    db_id = _parse_buffer_header(data)[0]
     database = components.state.databases.get(db_id)
     if database is None:
         return no_database(db_id)
     return components.commits.commit(request.client, database, data)
 
 
-def _commit_here(components: Components, request: Request, data: bytes) -> Reply | Coroutine[Any, Any, Reply]:
-    db_id = _head(data)[0]
+def _commit_here(
+    components: Components, request: ControlRequest, data: bytes
+) -> ControlReply | Coroutine[Any, Any, ControlReply]:
+    db_id = _parse_buffer_header(data)[0]
     database = components.state.databases.get(db_id)
     if database is None:
         return no_database(db_id)
     return components.commits.commit_for(request.pnn, database, data)
 
 
-def _update(components: Components, request: Request, data: bytes) -> Reply | Coroutine[Any, Any, Reply]:
-    db_id, count = _head(data)
+def _update(
+    components: Components, request: ControlRequest, data: bytes
+) -> ControlReply | Coroutine[Any, Any, ControlReply]:
+    db_id, count = _parse_buffer_header(data)
     database = components.state.databases.get(db_id)
     if database is None:
         return no_database(db_id)
-    return components.commits.update(database, data, request.control.generation, counts=count)
+    return components.commits.update(database, data, request.control.generation, record_count=count)
 
 
-def _head(data: bytes) -> tuple[int, int]:
+def _parse_buffer_header(data: bytes) -> tuple[int, int]:
     """The database id and the number of records at the start of a buffer. Only a worker reads the records."""
     if len(data) < _BUFFER_HEAD.size:
         raise ProtocolError(f"cannot decode 'RecBuffer': {len(data)} bytes are too few")
@@ -202,7 +208,7 @@ def _head(data: bytes) -> tuple[int, int]:
     return db_id, count
 
 
-def _start_update(_components: Components, request: Request, database: Database) -> Reply:
+def _start_update(_components: Components, request: ControlRequest, database: Database) -> ControlReply:
     if request.client is None:
         return refuse("only a local client may ask for this")
     if database.is_volatile:
@@ -211,7 +217,7 @@ def _start_update(_components: Components, request: Request, database: Database)
     return OK
 
 
-def _cancel_update(_components: Components, request: Request, database: Database) -> Reply:
+def _cancel_update(_components: Components, request: ControlRequest, database: Database) -> ControlReply:
     if request.client is None:
         return refuse("only a local client may ask for this")
     number = request.client.updates.get(database.db_id, 0)
@@ -220,7 +226,7 @@ def _cancel_update(_components: Components, request: Request, database: Database
     return OK
 
 
-def _push_record(components: Components, request: Request, pushed: PushRecord) -> Reply:
+def _push_record(components: Components, request: ControlRequest, pushed: PushRecord) -> ControlReply:
     """Refuse a push that the record engine has not accepted (`engine.pushes`)."""
     database = components.state.databases.get(pushed.db_id)
     if database is None:
@@ -234,19 +240,19 @@ def _push_record(components: Components, request: Request, pushed: PushRecord) -
 # -- vacuum ---------------------------------------------------------------------------------------
 
 
-def _schedule_deletion(components: Components, _request: Request, wanted: KeyData) -> Reply:
-    if wanted.db_id not in components.state.databases:
-        return no_database(wanted.db_id)
-    components.state.records.schedule_deletion(wanted.db_id, wanted.header.pack(), wanted.key)
+def _schedule_deletion(components: Components, _request: ControlRequest, args: KeyData) -> ControlReply:
+    if args.db_id not in components.state.databases:
+        return no_database(args.db_id)
+    components.state.records.schedule_deletion(args.db_id, args.header.pack(), args.key)
     return OK
 
 
-def _try_delete(components: Components, _request: Request, buffer: RecBuffer) -> Reply:
+def _try_delete(components: Components, _request: ControlRequest, buffer: RecBuffer) -> ControlReply:
     database = components.state.databases.get(buffer.db_id)
     return no_database(buffer.db_id) if database is None else components.vacuum.try_delete(buffer, database)
 
 
-def _vacuum_fetch(components: Components, _request: Request, buffer: RecBuffer) -> Reply:
+def _vacuum_fetch(components: Components, _request: ControlRequest, buffer: RecBuffer) -> ControlReply:
     database = components.state.databases.get(buffer.db_id)
     if database is None:
         return no_database(buffer.db_id)
@@ -255,35 +261,33 @@ def _vacuum_fetch(components: Components, _request: Request, buffer: RecBuffer) 
 
 
 def _vacuum(
-    components: Components, _request: Request, wanted: DbVacuum
-) -> Reply | Coroutine[Any, Any, Reply]:
-    database = components.state.databases.get(wanted.db_id)
-    return (
-        no_database(wanted.db_id) if database is None else components.vacuum.run(database, full=wanted.full)
-    )
+    components: Components, _request: ControlRequest, args: DbVacuum
+) -> ControlReply | Coroutine[Any, Any, ControlReply]:
+    database = components.state.databases.get(args.db_id)
+    return no_database(args.db_id) if database is None else components.vacuum.run(database, full=args.full)
 
 
 HANDLERS: dict[Control, Handler] = {
     Control.DB_ATTACH: _attach,
     Control.DB_ATTACH_PERSISTENT: _attach,
     Control.DB_ATTACH_REPLICATED: _attach,
-    Control.DB_DETACH: of_database(_detach),
-    Control.GET_DBMAP: _dbmap,
-    Control.GET_DBNAME: of_database(_name),
-    Control.GETDBPATH: of_database(_path),
-    Control.DB_OPEN_FLAGS: of_database(_open_flags),
-    Control.SET_DB_READONLY: of_database(_set_mode(DbFlag.READONLY)),
-    Control.SET_DB_STICKY: of_database(_set_mode(DbFlag.STICKY)),
-    Control.DB_SET_HEALTHY: of_database(_set_healthy),
-    Control.DB_GET_HEALTH: of_database(_health),
-    Control.ENABLE_SEQNUM: of_database(_enable_seqnum),
-    Control.UPDATE_SEQNUM: of_database(_update_seqnum),
-    Control.GET_DB_SEQNUM: of_database(_seqnum),
-    Control.TRANS3_COMMIT: of_client(_commit),
+    Control.DB_DETACH: with_database(_detach),
+    Control.GET_DBMAP: _get_dbmap,
+    Control.GET_DBNAME: with_database(_get_name),
+    Control.GETDBPATH: with_database(_get_path),
+    Control.DB_OPEN_FLAGS: with_database(_open_flags),
+    Control.SET_DB_READONLY: with_database(_set_mode(DbFlag.READONLY)),
+    Control.SET_DB_STICKY: with_database(_set_mode(DbFlag.STICKY)),
+    Control.DB_SET_HEALTHY: with_database(_set_healthy),
+    Control.DB_GET_HEALTH: with_database(_get_health),
+    Control.ENABLE_SEQNUM: with_database(_enable_seqnum),
+    Control.UPDATE_SEQNUM: with_database(_update_seqnum),
+    Control.GET_DB_SEQNUM: with_database(_get_seqnum),
+    Control.TRANS3_COMMIT: local_clients_only(_commit),
     Control.COMMIT_HERE: _commit_here,
     Control.UPDATE_RECORD: _update,
-    Control.START_PERSISTENT_UPDATE: of_database(_start_update),
-    Control.CANCEL_PERSISTENT_UPDATE: of_database(_cancel_update),
+    Control.START_PERSISTENT_UPDATE: with_database(_start_update),
+    Control.CANCEL_PERSISTENT_UPDATE: with_database(_cancel_update),
     Control.PUSH_RECORD: _push_record,
     Control.PUSH_RECORD_STORE: _push_record,
     Control.SCHEDULE_FOR_DELETION: _schedule_deletion,

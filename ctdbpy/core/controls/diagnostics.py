@@ -4,51 +4,51 @@
 from __future__ import annotations
 
 from ctdbpy.core.components import Components
-from ctdbpy.core.controls.handlers import Handler, of_database
+from ctdbpy.core.controls.handlers import Handler, with_database
 from ctdbpy.core.effects import SetLogLevel
-from ctdbpy.core.messaging.requests import OK, Reply, Request
+from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest
 from ctdbpy.core.state import Database
 from ctdbpy.wire.codecs import I32
 from ctdbpy.wire.controls import Control
 
 
-def _level(components: Components, _request: Request, _value: None) -> Reply:
-    return Reply(data=I32.pack(components.state.log_level))
+def _get_log_level(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
+    return ControlReply(data=I32.pack(components.state.log_level))
 
 
-def _set_level(components: Components, _request: Request, level: int) -> Reply:
+def _set_log_level(components: Components, _request: ControlRequest, level: int) -> ControlReply:
     components.state.log_level = level
     components.state.emit(SetLogLevel(level))
     return OK
 
 
-def _statistics(components: Components, _request: Request, _value: None) -> Reply:
-    return Reply(data=components.statistics_collector.current(components.memory().total).pack())
+def _get_statistics(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
+    return ControlReply(data=components.statistics_collector.current(components.memory().total).pack())
 
 
-def _reset(components: Components, _request: Request, _value: None) -> Reply:
+def _reset_statistics(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
     components.statistics_collector.reset()
     return OK
 
 
-def _of_database(components: Components, _request: Request, database: Database) -> Reply:
-    return Reply(data=components.statistics_collector.of_database(database).pack())
+def _get_db_statistics(components: Components, _request: ControlRequest, database: Database) -> ControlReply:
+    return ControlReply(data=components.statistics_collector.for_database(database).pack())
 
 
-def _history(components: Components, _request: Request, _value: None) -> Reply:
-    return Reply(data=components.statistics_collector.history().pack())
+def _get_stat_history(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
+    return ControlReply(data=components.statistics_collector.history().pack())
 
 
-def _memory(components: Components, _request: Request, _value: None) -> Reply:
-    return Reply(data=components.memory().text.encode())
+def _dump_memory(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
+    return ControlReply(data=components.memory().text.encode())
 
 
 HANDLERS: dict[Control, Handler] = {
-    Control.GET_DEBUG: _level,
-    Control.SET_DEBUG: _set_level,
-    Control.STATISTICS: _statistics,
-    Control.STATISTICS_RESET: _reset,
-    Control.GET_DB_STATISTICS: of_database(_of_database),
-    Control.GET_STAT_HISTORY: _history,
-    Control.DUMP_MEMORY: _memory,
+    Control.GET_DEBUG: _get_log_level,
+    Control.SET_DEBUG: _set_log_level,
+    Control.STATISTICS: _get_statistics,
+    Control.STATISTICS_RESET: _reset_statistics,
+    Control.GET_DB_STATISTICS: with_database(_get_db_statistics),
+    Control.GET_STAT_HISTORY: _get_stat_history,
+    Control.DUMP_MEMORY: _dump_memory,
 }

@@ -34,38 +34,38 @@ from ctdbpy.wire.srvids import (
 from ctdbpy.wire.structures import DisableMessage, NodeFlagChange, SrvidMessage
 
 #: The answer if recoveries cannot be disabled now, because one is in progress: -EAGAIN.
-_AGAIN: Final = -11
+_EAGAIN: Final = -11
 
 
 def listen(components: Components) -> None:
     """Start to listen for these messages."""
     components.state.listen(
-        SRVID_RECOVERY_WANTED, lambda pnn, _words: components.leader_loop.wanted_elsewhere(pnn)
+        SRVID_RECOVERY_WANTED, lambda pnn, _words: components.monitor.on_recovery_request(pnn)
     )
     members.listen(components.state)
     components.continuity.begin()
-    for srvid, (codec, act) in _TABLE.items():
-        components.state.listen(srvid, _decoding(components, srvid, codec, act))
+    for srvid, (codec, handler) in _HANDLERS.items():
+        components.state.listen(srvid, _make_listener(components, srvid, codec, handler))
 
 
-def _decoding(
-    components: Components, srvid: int, codec: Codec[Any] | None, act: Callable[[Components, Any], None]
+def _make_listener(
+    components: Components, srvid: int, codec: Codec[Any] | None, handler: Callable[[Components, Any], None]
 ) -> Callable[[int, bytes], None]:
-    def arrived(pnn: int, data: bytes) -> None:
+    def on_message(pnn: int, data: bytes) -> None:
         try:
             value = None if codec is None else codec.unpack(data)
         except ProtocolError as reason:
             components.state.log(LogLevel.WARNING, f"message {srvid:#x} of node {pnn} dropped: {reason}")
             return
-        act(components, value)
+        handler(components, value)
 
-    return arrived
+    return on_message
 
 
 def _banning(components: Components, pnn: int) -> None:
     """A node that leads a takeover run reports the node that made it fail."""
     if components.state.is_leader:
-        components.bans.blame(pnn, components.bans.many, "a takeover run failed on it")
+        components.bans.add_credits(pnn, components.bans.severe_credits, "a takeover run failed on it")
 
 
 def _takeover_run(components: Components, message: SrvidMessage) -> None:
@@ -74,13 +74,13 @@ def _takeover_run(components: Components, message: SrvidMessage) -> None:
 
 def _disable_takeover_runs(components: Components, message: DisableMessage) -> None:
     components.takeovers.disable(message.timeout_s)
-    _answer(components, message, components.state.pnn)
+    _send_reply(components, message, components.state.pnn)
 
 
 def _disable_recoveries(components: Components, message: DisableMessage) -> None:
     async def disable() -> None:
-        done = await components.leader_loop.disable_recoveries(message.timeout_s)
-        _answer(components, message, components.state.pnn if done else _AGAIN)
+        done = await components.monitor.disable_recoveries(message.timeout_s)
+        _send_reply(components, message, components.state.pnn if done else _EAGAIN)
 
     components.runner.spawn("disable recoveries", disable())
 
@@ -100,11 +100,11 @@ def _push_flags(components: Components, change: NodeFlagChange) -> None:
         return
     if change.pnn == components.state.pnn:
         change = NodeFlagChange(change.pnn, int(node.flags), change.old_flags)
-    components.routing.tell(BROADCAST_CONNECTED, Control.MODIFY_FLAGS, change.pack())
+    components.routing.send_noreply(BROADCAST_CONNECTED, Control.MODIFY_FLAGS, change.pack())
 
 
 def _reload_nodes(components: Components, _nothing: None) -> None:
-    components.routing.tell(components.state.pnn, Control.RELOAD_NODES_FILE)
+    components.routing.send_noreply(components.state.pnn, Control.RELOAD_NODES_FILE)
 
 
 def _rebalance(components: Components, pnn: int) -> None:
@@ -114,15 +114,15 @@ def _rebalance(components: Components, pnn: int) -> None:
 
 
 def _remote_lost(components: Components, pnn: int) -> None:
-    components.remote_nodes.lost(pnn, "its link to another member broke")
+    components.remote_nodes.on_lost(pnn, "its link to another member broke")
 
 
-def _answer(components: Components, message: DisableMessage, result: int) -> None:
+def _send_reply(components: Components, message: DisableMessage, result: int) -> None:
     if message.srvid:
         components.state.send_message(message.pnn, message.srvid, I32.pack(result))
 
 
-_TABLE: Final[dict[int, tuple[Codec[Any] | None, Callable[[Components, Any], None]]]] = {
+_HANDLERS: Final[dict[int, tuple[Codec[Any] | None, Callable[[Components, Any], None]]]] = {
     SRVID_BANNING: (U32, _banning),
     SRVID_TAKEOVER_RUN: (StructureCodec[Any](SrvidMessage), _takeover_run),
     SRVID_DISABLE_TAKEOVER_RUNS: (StructureCodec[Any](DisableMessage), _disable_takeover_runs),

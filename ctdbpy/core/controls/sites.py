@@ -11,9 +11,9 @@ from typing import Final
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler
 from ctdbpy.core.effects import JobKind
-from ctdbpy.core.messaging.requests import OK, Reply, Request, refuse
-from ctdbpy.core.records.commit_numbers import number_in
-from ctdbpy.core.records.transaction_locks import end_transactions, note_transactions
+from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
+from ctdbpy.core.records.commit_numbers import decode_commit_number
+from ctdbpy.core.records.transaction_locks import abort_transactions, record_lock_owners
 from ctdbpy.core.state import Database, State
 from ctdbpy.errors import StoreError
 from ctdbpy.wire.codecs import U32, U64
@@ -27,7 +27,7 @@ from ctdbpy.wire.structures import VnnMap
 _NOT_LEADER: Final = "only the leader may ask for this"
 
 
-async def _stand_by(components: Components, request: Request, srvid: int) -> Reply:
+async def _stand_by(components: Components, request: ControlRequest, srvid: int) -> ControlReply:
     """Freeze all databases until RESUME, and describe them. Send volatile records to `srvid`, if not 0."""
     state = components.state
     if not state.own.is_remote or request.pnn in state.sites.remote:
@@ -35,7 +35,7 @@ async def _stand_by(components: Components, request: Request, srvid: int) -> Rep
     if request.control.client_id:
         return refuse(_NOT_LEADER)
     components.election.follow(request.pnn)
-    state.recovery_wanted = ""
+    state.recovery_reason = ""
     state.membership.drop_map()
     state.set_recmode(RecoveryMode.ACTIVE, f"node {request.pnn} asks for it")
     copies = [_describe(components, each, request.pnn, srvid) for each in state.databases.values()]
@@ -43,29 +43,31 @@ async def _stand_by(components: Components, request: Request, srvid: int) -> Rep
     if not srvid:
         components.cluster_lock.begin_check()
         was_left_out = state.lease.suspended or any(each.is_invalid for each in state.databases.values())
-        await note_transactions(state, components.jobs)
+        await record_lock_owners(state, components.jobs)
         if was_left_out:
-            end_transactions(state)
-    return Reply(data=RemoteCopies(tuple(described)).pack())
+            abort_transactions(state)
+    return ControlReply(data=RemoteCopies(tuple(described)).pack())
 
 
 async def _describe(components: Components, database: Database, leader: int, srvid: int) -> RemoteCopy:
     """Freeze a database, and describe this copy for the leader. Raises StoreError."""
-    reply = await components.freezes.in_turn(
+    reply = await components.freezes.run_in_order(
         database, lambda: _freeze_and_send(components, database, leader, srvid)
     )
     if not reply.is_good:
         raise StoreError(reply.error)
     generation = database.generation
-    if database.left_generation != INVALID_GENERATION:
-        generation = database.left_generation
-    if database.unhealthy or components.remote_commits.is_in_doubt(database):
+    if database.inactive_generation != INVALID_GENERATION:
+        generation = database.inactive_generation
+    if database.unhealthy or components.remote_commits.is_suspect(database):
         generation = INVALID_GENERATION
     number = (U32 if database.is_volatile else U64).unpack(reply.data)
     return RemoteCopy(database.db_id, int(database.flags), generation, number, database.name)
 
 
-async def _freeze_and_send(components: Components, database: Database, leader: int, srvid: int) -> Reply:
+async def _freeze_and_send(
+    components: Components, database: Database, leader: int, srvid: int
+) -> ControlReply:
     """Freeze a database. The reply contains `RemoteCopy.number`."""
     freezes = components.freezes
     reply = await freezes.freeze(database)
@@ -76,53 +78,53 @@ async def _freeze_and_send(components: Components, database: Database, leader: i
         outcome = await job.ended
         if not outcome.is_good:
             return refuse(f"cannot read {database.name!r}: {outcome.error}")
-        return Reply(data=U64.pack(number_in(outcome.data)))
+        return ControlReply(data=U64.pack(decode_commit_number(outcome.data)))
     if not srvid:
-        return Reply(data=U32.pack(0))
-    pull = freezes.pull if database.left_generation == INVALID_GENERATION else freezes.pull_left
+        return ControlReply(data=U32.pack(0))
+    pull = freezes.pull if database.inactive_generation == INVALID_GENERATION else freezes.pull_inactive_copy
     return await pull(database, LMASTER_ANY, leader, srvid)
 
 
-async def _set_remote_members(components: Components, request: Request, wanted: VnnMap) -> Reply:
+async def _set_remote_members(components: Components, request: ControlRequest, args: VnnMap) -> ControlReply:
     state = components.state
     if not _is_from_leader(state, request):
         return refuse(_NOT_LEADER)
-    new = sorted(set(wanted.map) - state.sites.members)
-    reason = components.sites.set_members(wanted.generation, wanted.map)
-    reason = reason or await components.remote_commits.announce_all(new)
+    new_members = sorted(set(args.map) - state.sites.members)
+    reason = components.sites.set_members(args.generation, args.map)
+    reason = reason or await components.remote_commits.announce_all(new_members)
     return refuse(reason) if reason else OK
 
 
-async def _reclaim(components: Components, request: Request, wanted: Reclaim) -> Reply:
+async def _reclaim(components: Components, request: ControlRequest, args: Reclaim) -> ControlReply:
     if not _is_from_leader(components.state, request):
         return refuse(_NOT_LEADER)
-    if wanted.step not in set(ReclaimStep):
-        return refuse(f"there is no step {wanted.step}")
-    reason = await components.reclaims.do(ReclaimStep(wanted.step), wanted.generation)
+    if args.step not in set(ReclaimStep):
+        return refuse(f"there is no step {args.step}")
+    reason = await components.reclaims.run_step(ReclaimStep(args.step), args.generation)
     return refuse(reason) if reason else OK
 
 
-async def _resume(components: Components, request: Request, members: VnnMap) -> Reply:
+async def _resume(components: Components, request: ControlRequest, members: VnnMap) -> ControlReply:
     """Serve again, together with these members."""
     state = components.state
-    await components.serve_lease.lasting_obstacle(components.runner)
-    if reason := await components.cluster_lock.check() or _obstacle(components, request, members):
+    await components.lease.wait_for_lease(components.runner)
+    if reason := await components.cluster_lock.check() or _why_not_serve(components, request, members):
         return refuse(reason)
     # Earlier reasons for a recovery no longer apply, because this node begins without volatile records.
-    state.recovery_wanted = ""
+    state.recovery_reason = ""
     await components.freezes.thaw_all()
-    if reason := state.recovery_wanted or _obstacle(components, request, members):
+    if reason := state.recovery_reason or _why_not_serve(components, request, members):
         await components.freezes.freeze_all_keeping_records()
         return refuse(reason)
-    state.records.begin_anew()
+    state.records.reset_peer_state()
     state.sites.members = state.sites.remote.intersection(members.map)
     state.membership.begin_map(members.generation, set(members.map) - state.sites.remote)
     state.set_recmode(RecoveryMode.NORMAL, f"node {request.pnn} admits this node")
-    components.serve_lease.recovered()
+    components.lease.on_recovered()
     return OK
 
 
-def _obstacle(components: Components, request: Request, members: VnnMap) -> str:
+def _why_not_serve(components: Components, request: ControlRequest, members: VnnMap) -> str:
     """Why this remote node must not serve, "" if it may."""
     state = components.state
     if not state.own.is_remote or not _is_from_leader(state, request):
@@ -136,14 +138,14 @@ def _obstacle(components: Components, request: Request, members: VnnMap) -> str:
         if database.generation != state.generation:
             return f"{database.name!r} was attached meanwhile"
     # A node that sees a different cluster lock may have a different cluster file system, too.
-    return (is_free(state.lock.view) and state.lock.doubt) or components.serve_lease.obstacle()
+    return (is_free(state.lock.view) and state.lock.doubt) or components.lease.obstacle_to_serving()
 
 
-def _is_from_leader(state: State, request: Request) -> bool:
+def _is_from_leader(state: State, request: ControlRequest) -> bool:
     return request.pnn == state.leader and request.client is None and not request.control.client_id
 
 
-async def _promote(components: Components, _request: Request, _value: None) -> Reply:
+async def _promote(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
     reason = await components.sites.promote()
     return refuse(reason) if reason else OK
 

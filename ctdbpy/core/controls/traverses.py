@@ -4,22 +4,24 @@
 from __future__ import annotations
 
 from ctdbpy.core.components import Components
-from ctdbpy.core.controls.handlers import Handler, no_database, of_client
-from ctdbpy.core.messaging.requests import OK, Reply, Request, refuse
+from ctdbpy.core.controls.handlers import Handler, local_clients_only, no_database
+from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import TraverseAll, TraverseAllExt, TraverseStart, TraverseStartExt
 
 
-def _start(components: Components, request: Request, start: TraverseStart) -> Reply:
+def _start(components: Components, request: ControlRequest, start: TraverseStart) -> ControlReply:
     return _begin(components, request, start, False)
 
 
-def _start_ext(components: Components, request: Request, wanted: TraverseStartExt) -> Reply:
-    start = TraverseStart(wanted.db_id, wanted.reqid, wanted.srvid)
-    return _begin(components, request, start, wanted.with_empty)
+def _start_ext(components: Components, request: ControlRequest, args: TraverseStartExt) -> ControlReply:
+    start = TraverseStart(args.db_id, args.reqid, args.srvid)
+    return _begin(components, request, start, args.with_empty)
 
 
-def _begin(components: Components, request: Request, start: TraverseStart, with_empty: bool) -> Reply:
+def _begin(
+    components: Components, request: ControlRequest, start: TraverseStart, with_empty: bool
+) -> ControlReply:
     assert request.client is not None
     database = components.state.databases.get(start.db_id)
     if database is None:
@@ -30,41 +32,41 @@ def _begin(components: Components, request: Request, start: TraverseStart, with_
     return OK
 
 
-def _all(components: Components, _request: Request, wanted: TraverseAll) -> Reply:
-    return _serve(components, wanted, False)
+def _traverse_all(components: Components, _request: ControlRequest, args: TraverseAll) -> ControlReply:
+    return _serve(components, args, False)
 
 
-def _all_ext(components: Components, _request: Request, wanted: TraverseAllExt) -> Reply:
-    plain = TraverseAll(wanted.db_id, wanted.reqid, wanted.pnn, wanted.client_reqid, wanted.srvid)
-    return _serve(components, plain, wanted.with_empty)
+def _traverse_all_ext(components: Components, _request: ControlRequest, args: TraverseAllExt) -> ControlReply:
+    plain = TraverseAll(args.db_id, args.reqid, args.pnn, args.client_reqid, args.srvid)
+    return _serve(components, plain, args.with_empty)
 
 
-def _serve(components: Components, wanted: TraverseAll, with_empty: bool) -> Reply:
-    database = components.state.databases.get(wanted.db_id)
+def _serve(components: Components, args: TraverseAll, with_empty: bool) -> ControlReply:
+    database = components.state.databases.get(args.db_id)
     if database is None:
-        return no_database(wanted.db_id)
-    if components.state.peer(wanted.pnn) is None:
-        return refuse(f"there is no node {wanted.pnn}")
+        return no_database(args.db_id)
+    if components.state.peer(args.pnn) is None:
+        return refuse(f"there is no node {args.pnn}")
     if database.unhealthy and not components.state.tunables.allow_unhealthy_db_read:
         return refuse(f"{database.name!r} is unhealthy: {database.unhealthy}")
-    components.traverses.serve(database, wanted, with_empty)
+    components.traverses.serve(database, args, with_empty)
     return OK
 
 
-def _data(components: Components, request: Request, data: bytes) -> Reply:
-    return OK if components.traverses.data(request.pnn, data) else refuse("no such traverse is under way")
+def _traverse_data(components: Components, request: ControlRequest, data: bytes) -> ControlReply:
+    return OK if components.traverses.on_data(request.pnn, data) else refuse("no such traverse is under way")
 
 
-def _kill(components: Components, request: Request, start: TraverseStart) -> Reply:
+def _kill(components: Components, request: ControlRequest, start: TraverseStart) -> ControlReply:
     components.traverses.kill(request.pnn, start)
     return OK
 
 
 HANDLERS: dict[Control, Handler] = {
-    Control.TRAVERSE_START: of_client(_start),
-    Control.TRAVERSE_START_EXT: of_client(_start_ext),
-    Control.TRAVERSE_ALL: _all,
-    Control.TRAVERSE_ALL_EXT: _all_ext,
-    Control.TRAVERSE_DATA: _data,
+    Control.TRAVERSE_START: local_clients_only(_start),
+    Control.TRAVERSE_START_EXT: local_clients_only(_start_ext),
+    Control.TRAVERSE_ALL: _traverse_all,
+    Control.TRAVERSE_ALL_EXT: _traverse_all_ext,
+    Control.TRAVERSE_DATA: _traverse_data,
     Control.TRAVERSE_KILL: _kill,
 }

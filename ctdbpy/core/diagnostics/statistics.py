@@ -23,7 +23,7 @@ from ctdbpy.wire.structures import (
     Timeouts,
 )
 
-HISTORY: Final = 100
+HISTORY_LENGTH: Final = 100
 
 _NODE_KINDS: Final = (
     "req_call",
@@ -38,7 +38,7 @@ _NODE_KINDS: Final = (
 )
 _CLIENT_KINDS: Final = ("req_call", "req_message", "req_control", "req_tunnel")
 #: Cumulative counters. A history interval has their increase, and the last value of all other fields.
-_COUNTED: Final = (
+_CUMULATIVE_FIELDS: Final = (
     "client_packets_sent",
     "client_packets_recv",
     "node_packets_sent",
@@ -63,7 +63,7 @@ class StatisticsCollector:
         self._reclock = LatencyCounter()
         self._reclock_check = LatencyCounter()
         #: The readings before and after each interval. `history` subtracts them when a client asks.
-        self._history: deque[tuple[Statistics, Statistics]] = deque(maxlen=HISTORY)
+        self._history: deque[tuple[Statistics, Statistics]] = deque(maxlen=HISTORY_LENGTH)
         self._last = Statistics()
         self._timeouts = (0, 0)
         self._timeouts_before = (0, 0)
@@ -76,17 +76,17 @@ class StatisticsCollector:
         self._last = self.current(0)
         self._arm()
 
-    def note_timeouts(self, control: int, traverse: int) -> None:
+    def record_timeouts(self, control: int, traverse: int) -> None:
         """Numbers of controls and traverses that have timed out since the start."""
         self._timeouts = (control, traverse)
 
-    def note_reclock(self, seconds: float) -> None:
+    def record_reclock_latency(self, seconds: float) -> None:
         """How long taking the cluster lock took (RECD_RECLOCK_LATENCY)."""
-        self._reclock = _counted_one(self._reclock, seconds)
+        self._reclock = _add_sample(self._reclock, seconds)
 
-    def note_reclock_check(self, seconds: float) -> None:
+    def record_reclock_check_latency(self, seconds: float) -> None:
         """How long it took to see that another node holds the cluster lock."""
-        self._reclock_check = _counted_one(self._reclock_check, seconds)
+        self._reclock_check = _add_sample(self._reclock_check, seconds)
 
     def current(self, memory: int) -> Statistics:
         """All counters since the start or the last reset."""
@@ -118,12 +118,12 @@ class StatisticsCollector:
             ),
             reclock_ctdbd=self._reclock_check,
             reclock_recd=self._reclock,
-            locks=_locks(counters, latencies, buckets),
+            locks=_lock_statistics(counters, latencies, buckets),
             total_calls=count("total_calls"),
             pending_calls=count("pending_calls"),
             memory_used=memory & _U32,
             max_hop_count=count("max_hop_count"),
-            hop_count_bucket=_sixteen(buckets.get("hop_count", ())),
+            hop_count_bucket=_pad_buckets(buckets.get("hop_count", ())),
             call_latency=_latency(latencies.get("call")),
             num_recoveries=state.recoveries - self._recoveries_before,
             start=state.timeval(self._since_s),
@@ -132,7 +132,7 @@ class StatisticsCollector:
             total_ro_revokes=count("total_ro_revokes"),
         )
 
-    def of_database(self, database: Database) -> DbStatistics:
+    def for_database(self, database: Database) -> DbStatistics:
         """The counters of one database."""
         records = self._state.records
         counters = records.db_counters(database.db_id)
@@ -140,18 +140,18 @@ class StatisticsCollector:
         buckets = records.db_buckets(database.db_id)
         hot = sorted(records.hot_keys(database.db_id))[-10:]
         return DbStatistics(
-            locks=_locks(counters, latencies, buckets),
+            locks=_lock_statistics(counters, latencies, buckets),
             vacuum=_latency(latencies.get("vacuum")),
             db_ro_delegations=counters.get("db_ro_delegations", 0) & _U32,
             db_ro_revokes=counters.get("db_ro_revokes", 0) & _U32,
-            hop_count_bucket=_sixteen(buckets.get("hop_count", ())),
+            hop_count_bucket=_pad_buckets(buckets.get("hop_count", ())),
             hot_keys=tuple(HotKey(number, key) for number, key in hot),
         )
 
     def history(self) -> StatisticsList:
         """The last hundred intervals, newest first. Missing ones are padded with a start time of zero."""
-        entries = [_since(before, after) for before, after in self._history]
-        return StatisticsList(tuple(entries + [Statistics()] * (HISTORY - len(entries))))
+        entries = [_difference(before, after) for before, after in self._history]
+        return StatisticsList(tuple(entries + [Statistics()] * (HISTORY_LENGTH - len(entries))))
 
     def reset(self) -> None:
         """Set all counters to zero."""
@@ -176,7 +176,7 @@ class StatisticsCollector:
         self.deadline_s = self._state.now_s + max(self._state.tunables.stat_history_interval, 1)
 
 
-def _locks(
+def _lock_statistics(
     counters: dict[str, int],
     latencies: dict[str, tuple[int, float, float, float]],
     buckets: dict[str, tuple[int, ...]],
@@ -190,11 +190,11 @@ def _locks(
         pending,
         failed,
         _latency(latencies.get("lock")),
-        _sixteen(buckets.get("locks", ())),
+        _pad_buckets(buckets.get("locks", ())),
     )
 
 
-def _counted_one(before: LatencyCounter, seconds: float) -> LatencyCounter:
+def _add_sample(before: LatencyCounter, seconds: float) -> LatencyCounter:
     return LatencyCounter(
         before.num + 1,
         seconds if not before.num else min(before.min, seconds),
@@ -207,17 +207,17 @@ def _latency(numbers: tuple[int, float, float, float] | None) -> LatencyCounter:
     return LatencyCounter() if numbers is None else LatencyCounter(*numbers)
 
 
-def _sixteen(buckets: tuple[int, ...]) -> tuple[int, ...]:
+def _pad_buckets(buckets: tuple[int, ...]) -> tuple[int, ...]:
     return tuple(number & _U32 for number in (*buckets, *(0,) * 16)[:16])
 
 
-def _since(before: Statistics, after: Statistics) -> Statistics:
+def _difference(before: Statistics, after: Statistics) -> Statistics:
     """The difference of two readings. Gauges have their later value."""
 
     hops = zip(before.hop_count_bucket, after.hop_count_bucket, strict=True)
     return replace(
         after,
-        **_counted(before, after),
+        **_cumulative_deltas(before, after),
         node=NodePackets(*(max(_field(after.node, k) - _field(before.node, k), 0) for k in _NODE_KINDS)),
         client=ClientPackets(
             *(max(_field(after.client, k) - _field(before.client, k), 0) for k in _CLIENT_KINDS)
@@ -228,8 +228,8 @@ def _since(before: Statistics, after: Statistics) -> Statistics:
     )
 
 
-def _counted(before: Statistics, after: Statistics) -> dict[str, Any]:
-    return {name: max(getattr(after, name) - getattr(before, name), 0) for name in _COUNTED}
+def _cumulative_deltas(before: Statistics, after: Statistics) -> dict[str, Any]:
+    return {name: max(getattr(after, name) - getattr(before, name), 0) for name in _CUMULATIVE_FIELDS}
 
 
 def _field(group: NodePackets | ClientPackets, name: str) -> int:

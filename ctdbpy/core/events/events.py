@@ -10,14 +10,14 @@ import errno
 from dataclasses import dataclass
 from typing import Final
 
-from ctdbpy.core.effects import LogLevel, LookAtScripts, RunEvent, StopEvent
-from ctdbpy.core.inputs import EventEnded, ScriptsSeen
-from ctdbpy.core.procedures import Pending, Promise
+from ctdbpy.core.effects import GetScriptStatus, LogLevel, RunEvent, StopEvent
+from ctdbpy.core.inputs import EventEnded, ScriptStatusRead
+from ctdbpy.core.procedures import PendingRequests, Promise
 from ctdbpy.core.state import State
 
 
 @dataclass(frozen=True, slots=True)
-class Event:
+class EventSpec:
     """The fixed properties of an event.
 
     args: The number of its arguments.
@@ -27,23 +27,23 @@ class Event:
 
     args: int = 0
     in_recovery: bool = False
-    forgives_timeout: bool = False
+    ignores_timeout: bool = False
 
 
 EVENTS: Final = {
-    "init": Event(in_recovery=True),
-    "setup": Event(in_recovery=True),
-    "startup": Event(),
-    "startrecovery": Event(in_recovery=True, forgives_timeout=True),
-    "startrelease": Event(in_recovery=True),
-    "recovered": Event(forgives_timeout=True),
-    "takeip": Event(args=3, forgives_timeout=True),
-    "releaseip": Event(args=3, in_recovery=True, forgives_timeout=True),
-    "updateip": Event(args=4),
-    "monitor": Event(),
-    "shutdown": Event(in_recovery=True),
-    "startipreallocate": Event(in_recovery=True),
-    "ipreallocated": Event(in_recovery=True),
+    "init": EventSpec(in_recovery=True),
+    "setup": EventSpec(in_recovery=True),
+    "startup": EventSpec(),
+    "startrecovery": EventSpec(in_recovery=True, ignores_timeout=True),
+    "startrelease": EventSpec(in_recovery=True),
+    "recovered": EventSpec(ignores_timeout=True),
+    "takeip": EventSpec(args=3, ignores_timeout=True),
+    "releaseip": EventSpec(args=3, in_recovery=True, ignores_timeout=True),
+    "updateip": EventSpec(args=4),
+    "monitor": EventSpec(),
+    "shutdown": EventSpec(in_recovery=True),
+    "startipreallocate": EventSpec(in_recovery=True),
+    "ipreallocated": EventSpec(in_recovery=True),
 }
 
 
@@ -78,7 +78,7 @@ class Events:
         self._state = state
         self._last_id = 0
         self._running: dict[int, tuple[str, Promise[EventResult]]] = {}
-        self._looks: Pending[ScriptsSeen] = Pending()
+        self._status_requests: PendingRequests[ScriptStatusRead] = PendingRequests()
 
     def run(self, name: str, *args: str) -> Promise[EventResult]:
         """Run an event with these arguments.
@@ -103,29 +103,29 @@ class Events:
             if running == name:
                 self._state.emit(StopEvent(event_id))
 
-    def ended(self, ended: EventEnded) -> None:
+    def on_ended(self, ended: EventEnded) -> None:
         """Handle the result of an event's scripts."""
         name, promise = self._running.pop(ended.event_id)
         if ended.has_nfs and self._state.config.scripts_first is None:
             # NFS clients reclaim their locks in a grace period, which scripts begin before an address moves.
             self._state.scripts_first = True
         result = EventResult(ended.status, ended.text, ended.is_empty)
-        if result.timed_out and EVENTS[name].forgives_timeout:
+        if result.timed_out and EVENTS[name].ignores_timeout:
             self._state.log(LogLevel.ERROR, f"{ended.text}; treating the event as successful")
             result = EventResult(0)
         if promise.done and not result.is_good:
             self._state.log(LogLevel.ERROR, f"{result.text}; this node had stopped waiting for the event")
         promise.resolve(result)
 
-    def look(self, name: str) -> Promise[ScriptsSeen]:
+    def script_status(self, name: str) -> Promise[ScriptStatusRead]:
         """Find out how each script ended when the event last ran."""
-        look_id, promise = self._looks.new()
-        self._state.emit(LookAtScripts(look_id, name))
+        request_id, promise = self._status_requests.new()
+        self._state.emit(GetScriptStatus(request_id, name))
         return promise
 
-    def seen(self, seen: ScriptsSeen) -> None:
+    def on_script_status(self, result: ScriptStatusRead) -> None:
         """Handle the daemon's reply to `script_status`."""
-        self._looks.resolve(seen.look_id, seen)
+        self._status_requests.resolve(result.request_id, result)
 
     @property
     def running(self) -> int:

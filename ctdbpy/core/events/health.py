@@ -12,9 +12,9 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
-from ctdbpy.core.effects import LogLevel, NotifyServiceManager, TellAdministrator
+from ctdbpy.core.effects import LogLevel, NotifyServiceManager, RunNotifyScript
 from ctdbpy.core.events.events import EventResult, Events
-from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RunState
@@ -29,19 +29,19 @@ FIRST_INTERVAL_S: Final = 2.0
 CHANGED_INTERVAL_S: Final = 5.0
 #: Retry delay after an event was cancelled. The event that preempted it ends soon, and the health
 #: is not known yet.
-CANCELLED_INTERVAL_S: Final = 0.5
+CANCELLED_RETRY_S: Final = 0.5
 #: The shortest timeout that a script's check can have. A quicker failure is not caused by a pause.
 SLOW_FAILURE_S: Final = 1.0
 #: Replaces CANCELLED_RETRY_S while the leader waits for the result.
-ASKED_INTERVAL_S: Final = 0.1
+URGENT_RETRY_S: Final = 0.1
 #: A check counts as delayed if it takes twice as long as the last good one, plus this margin.
 DELAYED_S: Final = 1.0
 
 #: Why a node is healthy.
-_ALL_WELL: Final = "no event script reports a problem"
+_HEALTHY_REASON: Final = "no event script reports a problem"
 
 
-class Health:
+class HealthMonitor:
     """Runs `startup` and `monitor`, and sets this node's flag UNHEALTHY.
 
     change_flags(add, remove, reason): sets and clears flags of this node.
@@ -51,22 +51,22 @@ class Health:
         self,
         state: State,
         runner: Runner,
-        routing: Routing,
+        routing: ControlRouter,
         events: Events,
-        change_own: Callable[[NodeFlag, NodeFlag, str], bool],
+        change_flags: Callable[[NodeFlag, NodeFlag, str], bool],
         is_releasing: Callable[[], bool],
     ) -> None:
         self._state = state
         self._runner = runner
         self._routing = routing
         self._events = events
-        self._change_own = change_own
+        self._change_flags = change_flags
         self._is_releasing = is_releasing
         self._is_busy = False
         self._due_s: float | None = None
         self._interval_s = FIRST_INTERVAL_S
         self._timeouts = 0
-        self._complaint = ""
+        self._unhealthy_reason = ""
         self._disk_lost = ""
         self._storage_fault = ""
         #: Since when `monitor` has failed slowly each time, None if the last one did not.
@@ -74,36 +74,36 @@ class Health:
         #: The node has been healthy at some time since its start.
         self.was_healthy = False
         #: How long the last good check took.
-        self._usual_s = 0.0
+        self._usual_duration_s = 0.0
         #: The result that `check_now` has promised, and when it was last asked for.
-        self._asked: Promise[CheckResult] | None = None
-        self._asked_s = 0.0
+        self._request: Promise[CheckResult] | None = None
+        self._requested_s = 0.0
         #: The check that is running began before that request.
         self._is_outdated = False
 
     def check_now(self) -> Promise[CheckResult]:
         """The result of a check that begins after this call. A check that is running is cancelled."""
         state = self._state
-        if self._asked is None or self._asked.done:
-            self._asked = Promise()
-        asked, self._asked_s = self._asked, state.now_s
+        if self._request is None or self._request.done:
+            self._request = Promise()
+        request, self._requested_s = self._request, state.now_s
         if state.runstate is not RunState.RUNNING or self._is_out_of_service:
-            asked.resolve(CheckResult.UNKNOWN)
+            request.resolve(CheckResult.UNKNOWN)
         elif self._is_busy:
             self._is_outdated = True
             self._events.stop("monitor")
         else:
             self._due_s = state.now_s
-        return asked
+        return request
 
-    def _answer(self, result: CheckResult) -> None:
-        if self._asked is not None:
-            self._asked.resolve(result)
-            self._asked = None
+    def _resolve_request(self, result: CheckResult) -> None:
+        if self._request is not None:
+            self._request.resolve(result)
+            self._request = None
 
     # -- timing -------------------------------------------------------------------------------
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Run the event that is due. `startup` is due as soon as the node reaches that state."""
         state = self._state
         if state.runstate is RunState.STARTUP and not self._is_busy and self._due_s is None:
@@ -113,7 +113,7 @@ class Health:
             if state.storage.fault:
                 # At once, because the leader would give this node addresses before a `monitor` ends.
                 self._interval_s = FIRST_INTERVAL_S
-                self._fail(state.storage.fault)
+                self._mark_unhealthy(state.storage.fault)
             if state.runstate is RunState.RUNNING and not self._is_busy:
                 self._due_s = state.now_s
         self.wake(state.now_s)
@@ -128,12 +128,12 @@ class Health:
         if self._due_s is None or now_s < self._due_s or not self._may_run:
             return
         if self._state.runstate is RunState.STARTUP:
-            self._begin("startup event", self._start_up())
+            self._spawn("startup event", self._run_startup())
         elif self._is_out_of_service:
-            self._answer(CheckResult.UNKNOWN)
+            self._resolve_request(CheckResult.UNKNOWN)
             self._due_s = now_s + self._interval_s
         else:
-            self._begin("monitor event", self._look())
+            self._spawn("monitor event", self._run_monitor())
 
     @property
     def _may_run(self) -> bool:
@@ -150,78 +150,78 @@ class Health:
         is_frozen = bool(databases) and all(database.is_frozen for database in databases)
         return state.is_recovering or state.is_inactive or bool(state.lease.suspended) or is_frozen
 
-    def _begin(self, name: str, procedure: Coroutine[Any, Any, None]) -> None:
+    def _spawn(self, name: str, procedure: Coroutine[Any, Any, None]) -> None:
         self._due_s = None
         self._is_busy = True
         self._runner.spawn(name, procedure)
 
     # -- startup --------------------------------------------------------------------------------
 
-    async def _start_up(self) -> None:
+    async def _run_startup(self) -> None:
         state = self._state
         result = await self._events.run("startup")
         self._is_busy = False
         if state.runstate is not RunState.STARTUP:
             return
         if result.was_cancelled:
-            self._due_s = state.now_s + CANCELLED_INTERVAL_S
+            self._due_s = state.now_s + CANCELLED_RETRY_S
             return
         if not result.is_good:
             self._due_s = state.now_s + STARTUP_RETRY_S
             text = f"cannot start up, trying again in {STARTUP_RETRY_S:g} s: {result.text}"
             state.log(LogLevel.ERROR, text)
-            self._complain(text)
+            self._update_reason(text)
             return
         state.runstate = RunState.RUNNING
         state.log(LogLevel.INFO, "runstate RUNNING")
         state.emit(NotifyServiceManager("running", True))
-        state.emit(TellAdministrator("startup"))
-        self._routing.tell(BROADCAST_CONNECTED, Control.STARTUP, others_only=True)
+        state.emit(RunNotifyScript("startup"))
+        self._routing.send_noreply(BROADCAST_CONNECTED, Control.STARTUP, others_only=True)
         self._due_s = state.now_s
 
     # -- monitor --------------------------------------------------------------------------------
 
-    async def _look(self) -> None:
+    async def _run_monitor(self) -> None:
         state = self._state
         began_s, suspensions = state.now_s, state.lease.suspensions
         self._is_outdated = False
         result = await self._events.run("monitor")
         self._is_busy = False
         if state.runstate is not RunState.RUNNING:
-            self._answer(CheckResult.UNKNOWN)
+            self._resolve_request(CheckResult.UNKNOWN)
             return
         if self._is_outdated:
             self._due_s = state.now_s
             return
         # An address that is being released accepts no connections, and services of a suspended node wait for
         # its databases. A script may then wrongly report its service as dead.
-        was_hindered = self._is_releasing() or state.lease.suspensions != suspensions
-        if result.was_cancelled or (not result.is_good and was_hindered):
+        was_disturbed = self._is_releasing() or state.lease.suspensions != suspensions
+        if result.was_cancelled or (not result.is_good and was_disturbed):
             state.log(LogLevel.INFO, result.text)
-            self._due_s = state.now_s + (CANCELLED_INTERVAL_S if self._asked is None else ASKED_INTERVAL_S)
+            self._due_s = state.now_s + (CANCELLED_RETRY_S if self._request is None else URGENT_RETRY_S)
             return
         if self._may_be_pause(result, began_s):
             state.log(LogLevel.NOTICE, f"{result.text} (checking again, because of PauseTolerance)")
-            self._due_s = state.now_s + CANCELLED_INTERVAL_S
+            self._due_s = state.now_s + CANCELLED_RETRY_S
             return
-        if self._judge(result):
+        if self._update_health(result):
             self._interval_s = CHANGED_INTERVAL_S
             # Upstream's leader moves addresses at this request. Ours also reacts to the changed flag.
             run = SrvidMessage(state.pnn, 0)
             state.send_message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, run.pack())
         self._due_s = state.now_s + self._interval_s
         self._interval_s = min(2 * self._interval_s, max(state.tunables.monitor_interval, 1))
-        self._answer(self._summary(result))
+        self._resolve_request(self._classify(result))
         if result.is_good:
-            self._usual_s = state.now_s - began_s
+            self._usual_duration_s = state.now_s - began_s
 
-    def _summary(self, result: EventResult) -> CheckResult:
+    def _classify(self, result: EventResult) -> CheckResult:
         state = self._state
         if state.own.flags & NodeFlag.UNHEALTHY:
             return CheckResult.BAD
         if not result.is_good:
             return CheckResult.UNKNOWN
-        is_delayed = state.now_s - self._asked_s > 2 * self._usual_s + DELAYED_S
+        is_delayed = state.now_s - self._requested_s > 2 * self._usual_duration_s + DELAYED_S
         return CheckResult.DELAYED if is_delayed else CheckResult.GOOD
 
     def _may_be_pause(self, result: EventResult, began_s: float) -> bool:
@@ -234,7 +234,7 @@ class Health:
             self._slow_since_s = state.now_s
         return state.now_s - self._slow_since_s < state.link_allowance_s
 
-    def _judge(self, result: EventResult) -> bool:
+    def _update_health(self, result: EventResult) -> bool:
         """Set this node's health by the result of `monitor`. Returns True if it has changed."""
         state = self._state
         self._timeouts = self._timeouts + 1 if result.timed_out else 0
@@ -246,32 +246,34 @@ class Health:
             state.log(LogLevel.WARNING, text)
             return False
         if state.storage.fault or not result.is_good:
-            return self._fail(state.storage.fault or result.text)
+            return self._mark_unhealthy(state.storage.fault or result.text)
         if state.disk.lost:
-            return self._fail(state.disk.lost)
-        state.trouble("event scripts", result.text)
-        return self._recover("no event script is enabled" if result.is_empty else _ALL_WELL)
+            return self._mark_unhealthy(state.disk.lost)
+        state.set_warning("event scripts", result.text)
+        return self._mark_healthy("no event script is enabled" if result.is_empty else _HEALTHY_REASON)
 
-    def _recover(self, reason: str) -> bool:
-        self._complaint = ""
+    def _mark_healthy(self, reason: str) -> bool:
+        self._unhealthy_reason = ""
         self.was_healthy = True
-        if not self._change_own(NodeFlag(0), NodeFlag.UNHEALTHY, reason):
+        if not self._change_flags(NodeFlag(0), NodeFlag.UNHEALTHY, reason):
             return False
-        self._state.emit(TellAdministrator("healthy"))
+        self._state.emit(RunNotifyScript("healthy"))
         return True
 
-    def _fail(self, reason: str) -> bool:
-        if self._change_own(NodeFlag.UNHEALTHY, NodeFlag(0), reason):
-            self._complaint = reason
-            self._state.emit(TellAdministrator("unhealthy"))
+    def _mark_unhealthy(self, reason: str) -> bool:
+        if self._change_flags(NodeFlag.UNHEALTHY, NodeFlag(0), reason):
+            self._unhealthy_reason = reason
+            self._state.emit(RunNotifyScript("unhealthy"))
             return True
-        if reason != self._complaint:
+        if reason != self._unhealthy_reason:
             self._state.log(LogLevel.NOTICE, f"still unhealthy: {reason}")
-            self._complain(reason)
+            self._update_reason(reason)
         return False
 
-    def _complain(self, reason: str) -> None:
+    def _update_reason(self, reason: str) -> None:
         """The node is unhealthy already: make this the reason that `ctdbctl why` shows."""
         state = self._state
-        self._complaint = reason
-        state.history.renew(state.wall_us, "health", state.pnn, NodeFlag.UNHEALTHY, state.own.flags, reason)
+        self._unhealthy_reason = reason
+        state.history.replace_reason(
+            state.wall_us, "health", state.pnn, NodeFlag.UNHEALTHY, state.own.flags, reason
+        )

@@ -11,9 +11,9 @@ from __future__ import annotations
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.failover.addresses import OTHER_ORDER, Addresses, full
-from ctdbpy.core.failover.table import Entry
-from ctdbpy.core.inputs import HostSeen, RivalSeen
+from ctdbpy.core.failover.addresses import SUPERSEDED, LocalAddresses, cidr
+from ctdbpy.core.failover.table import AddressEntry
+from ctdbpy.core.inputs import DuplicateIpDetected, InterfacesChanged
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.wire.constants import BROADCAST_CONNECTED
@@ -21,56 +21,56 @@ from ctdbpy.wire.srvids import SRVID_TAKEOVER_RUN
 from ctdbpy.wire.structures import SrvidMessage
 
 #: A node repeats its request for a run at this interval while no node serves an address that it could serve.
-ASK_AGAIN_S: Final = 30.0
+REQUEST_INTERVAL_S: Final = 30.0
 #: Shortest time between two repairs of the same address. Another program may undo each repair.
-MEND_AGAIN_S: Final = 1.0
+REPAIR_INTERVAL_S: Final = 1.0
 
 
 class AddressRepair:
     """Compares the host with the table whenever the host changes, and checks the table after each step."""
 
-    def __init__(self, state: State, runner: Runner, addresses: Addresses) -> None:
+    def __init__(self, state: State, runner: Runner, addresses: LocalAddresses) -> None:
         self._state = state
         self._runner = runner
         self._addresses = addresses
         self._table = addresses.table
-        self._deeds = addresses.operations
-        self._mended_s: dict[str, float] = {}
-        self._mends: set[str] = set()
+        self._operations = addresses.operations
+        self._repaired_s: dict[str, float] = {}
+        self._scheduled: set[str] = set()
         #: Addresses that no node served at the last check, although this node could serve them.
-        self._asked: frozenset[str] = frozenset()
-        self._seen = (0, False)
+        self._unserved: frozenset[str] = frozenset()
+        self._last_inputs = (0, False)
         #: Interfaces for which this node has reported a warning.
-        self._troubled: frozenset[str] = frozenset()
-        self._ask_again_s: float | None = None
+        self._faulty_interfaces: frozenset[str] = frozenset()
+        self._next_request_s: float | None = None
 
     # -- host and table --------------------------------------------------------------------------
 
-    def see(self, seen: HostSeen) -> None:
+    def on_host_changed(self, report: InterfacesChanged) -> None:
         """The host has changed: remove addresses that should not be there, and put missing ones back."""
-        if not self._state.config.puts_addresses:
+        if not self._state.config.manages_interfaces:
             return
-        self._deeds.see(seen)
-        for change in self._table.see(seen):
+        self._operations.update_from_host(report)
+        for change in self._table.update_from_host(report):
             self._state.log(LogLevel.WARNING, change)
             self._addresses.run_reason = change
             for entry in self._table.entries.values():
                 # With changed interfaces the host may be able to assign addresses that failed before.
-                entry.refusals, entry.refused_until_s = 0, 0.0
+                entry.failures, entry.backoff_until_s = 0, 0.0
         if self._state.config.moves_addresses:
             for entry in list(self._table.entries.values()):
-                self._compare(entry)
+                self._check(entry)
 
-    def rival_seen(self, seen: RivalSeen) -> None:
+    def on_duplicate_ip(self, report: DuplicateIpDetected) -> None:
         """Another machine uses an address that this node serves, or has stopped using it."""
         text = ""
-        if seen.hardware_address:
+        if report.hardware_address:
             text = (
-                f"another machine, with MAC address {seen.hardware_address}, has {seen.address} too: "
+                f"another machine, with MAC address {report.hardware_address}, has {report.address} too: "
                 "clients may reach either of them"
             )
             self._state.log(LogLevel.ERROR, text)
-        self._state.trouble(f"address {seen.address}", text)
+        self._state.set_warning(f"address {report.address}", text)
 
     def mark_interface(self, name: str, is_up: bool) -> bool:
         """A script or an administrator marks an interface up or down. Returns False if no address uses it."""
@@ -80,124 +80,128 @@ class AddressRepair:
         if self._table.mark(interface, is_up):
             self._addresses.run_reason = f"interface {name} is marked {'up' if is_up else 'down'}"
             self._state.log(LogLevel.WARNING, self._addresses.run_reason)
-            for entry in list(self._table.here.values()):
-                self._compare(entry)
+            for entry in list(self._table.local.values()):
+                self._check(entry)
         return True
 
-    def _compare(self, entry: Entry) -> None:
-        if self._deeds.is_busy(entry.address) or not self._is_wrong(entry):
+    def _check(self, entry: AddressEntry) -> None:
+        if self._operations.is_busy(entry.address) or not self._needs_repair(entry):
             return
-        if entry.is_here and self._state.lease.suspended and not self._deeds.carriers(entry.address):
+        if (
+            entry.is_local
+            and self._state.lease.suspended
+            and not self._operations.interfaces_with(entry.address)
+        ):
             # The address helper removes addresses by itself when the lease ends.
-            self._state.log(LogLevel.WARNING, f"{full(entry)} has left this host: this node is suspended")
+            self._state.log(LogLevel.WARNING, f"{cidr(entry)} has left this host: this node is suspended")
             self._addresses.drop(entry)
         else:
-            self._mend(entry)
+            self._schedule_repair(entry)
 
-    def _is_wrong(self, entry: Entry) -> bool:
-        carriers = self._deeds.carriers(entry.address)
-        if not entry.is_here:
-            return bool(carriers)
-        if not entry.is_put or entry.is_releasing:
+    def _needs_repair(self, entry: AddressEntry) -> bool:
+        interfaces = self._operations.interfaces_with(entry.address)
+        if not entry.is_local:
+            return bool(interfaces)
+        if not entry.is_assigned or entry.is_releasing:
             return False
         if not self._table.interfaces[entry.interface].is_up and self._table.better_interface(entry):
             return True
-        return self._state.config.puts_addresses and carriers != {entry.interface}
+        return self._state.config.manages_interfaces and interfaces != {entry.interface}
 
-    def _mend(self, entry: Entry) -> None:
-        if entry.address not in self._mends:
-            self._mends.add(entry.address)
-            self._runner.spawn(f"mend {entry.address}", self._mend_later(entry))
+    def _schedule_repair(self, entry: AddressEntry) -> None:
+        if entry.address not in self._scheduled:
+            self._scheduled.add(entry.address)
+            self._runner.spawn(f"mend {entry.address}", self._repair_when_due(entry))
 
-    async def _mend_later(self, entry: Entry) -> None:
+    async def _repair_when_due(self, entry: AddressEntry) -> None:
         """Repair an address now, or REPAIR_INTERVAL_S after its last repair: other software may undo it."""
-        again_s = self._mended_s.get(entry.address, 0.0) + MEND_AGAIN_S - self._state.now_s
-        if entry.address in self._mended_s and again_s > 0:
-            await self._runner.sleep(again_s)
-        self._mends.discard(entry.address)
-        if self._deeds.is_busy(entry.address) or not self._is_wrong(entry):
+        delay_s = self._repaired_s.get(entry.address, 0.0) + REPAIR_INTERVAL_S - self._state.now_s
+        if entry.address in self._repaired_s and delay_s > 0:
+            await self._runner.sleep(delay_s)
+        self._scheduled.discard(entry.address)
+        if self._operations.is_busy(entry.address) or not self._needs_repair(entry):
             return
-        self._mended_s[entry.address] = self._state.now_s
-        error = await self._mend_now(entry)
-        if error and error != OTHER_ORDER:
+        self._repaired_s[entry.address] = self._state.now_s
+        error = await self._repair(entry)
+        if error and error != SUPERSEDED:
             self._state.log(LogLevel.ERROR, f"{error}; trying again")
-            self._mend(entry)
+            self._schedule_repair(entry)
         elif self._table.find(entry.address) is not entry:
-            self._mended_s.pop(entry.address, None)
+            self._repaired_s.pop(entry.address, None)
 
-    async def _mend_now(self, entry: Entry) -> str:
-        carriers = self._deeds.carriers(entry.address)
-        where = " and ".join(sorted(carriers)) or "no interface"
-        if not entry.is_here:
+    async def _repair(self, entry: AddressEntry) -> str:
+        interfaces = self._operations.interfaces_with(entry.address)
+        where = " and ".join(sorted(interfaces)) or "no interface"
+        if not entry.is_local:
             self._state.log(
-                LogLevel.WARNING, f"removes {full(entry)} from {where}: this node does not serve it"
+                LogLevel.WARNING, f"removes {cidr(entry)} from {where}: this node does not serve it"
             )
-            return await self._deeds.remove(entry)
+            return await self._operations.remove(entry)
         if not self._table.interfaces[entry.interface].is_up:
             better = self._table.better_interface(entry)
             if better:
-                return await self._addresses.update(entry, better)
-        text = f"{full(entry)} is on {where}: restoring it on {entry.interface}"
+                return await self._addresses.change_interface(entry, better)
+        text = f"{cidr(entry)} is on {where}: restoring it on {entry.interface}"
         self._state.log(LogLevel.WARNING, text)
-        order_number = entry.order_number
-        error = await self._deeds.put(entry)
-        if not error and entry.order_number == order_number:
-            self._deeds.announce(entry, tuple(entry.connections))
-            if entry.interface not in carriers:
+        request_serial = entry.request_serial
+        error = await self._operations.assign(entry)
+        if not error and entry.request_serial == request_serial:
+            self._operations.announce(entry, tuple(entry.connections))
+            if entry.interface not in interfaces:
                 # The kernel removed the routes with the address. Scripts add them at `takeip` and
                 # `ipreallocated`, and a takeover run triggers both events.
-                entry.owes_scripts = True
+                entry.needs_takeip = True
                 self._addresses.run_reason = f"{entry.address} was put back on {entry.interface}"
         return error
 
     # -- asking for takeover runs ------------------------------------------------------------------
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Ask for a takeover run after each change, and every REQUEST_INTERVAL_S while one is needed.
 
         A run is needed while no node serves some address that this node could serve.
         """
         state = self._state
-        if not self._addresses.is_settled or not state.config.moves_addresses:
+        if not self._addresses.is_stable or not state.config.moves_addresses:
             return
-        is_due = self._ask_again_s is not None and state.now_s >= self._ask_again_s
-        facts = (self._table.changes, self._addresses.is_well)
-        if is_due or facts != self._seen:
-            self._seen = facts
-            self._say_troubles()
-            nowhere = (entry for entry in self._addresses.available() if entry.pnn == NOBODY)
-            wanted = frozenset(entry.address for entry in nowhere)
+        is_due = self._next_request_s is not None and state.now_s >= self._next_request_s
+        inputs = (self._table.changes, self._addresses.may_serve)
+        if is_due or inputs != self._last_inputs:
+            self._last_inputs = inputs
+            self._report_interfaces()
+            unassigned = (entry for entry in self._addresses.available() if entry.pnn == NOBODY)
+            unserved = frozenset(entry.address for entry in unassigned)
             # During a run the set shrinks as addresses are taken. That is no reason for another request.
-            if wanted and (is_due or not wanted <= self._asked):
-                why = f"no node serves {len(wanted)} of the addresses that this node could serve"
-                self._addresses.run_reason = self._addresses.run_reason or why
-                self._ask_again_s = state.now_s + ASK_AGAIN_S
-            elif not wanted:
-                self._ask_again_s = None
-            self._asked = wanted
+            if unserved and (is_due or not unserved <= self._unserved):
+                reason = f"no node serves {len(unserved)} of the addresses that this node could serve"
+                self._addresses.run_reason = self._addresses.run_reason or reason
+                self._next_request_s = state.now_s + REQUEST_INTERVAL_S
+            elif not unserved:
+                self._next_request_s = None
+            self._unserved = unserved
         if self._addresses.run_reason:
-            self._ask_for_run(self._addresses.run_reason)
+            self._request_run(self._addresses.run_reason)
             self._addresses.run_reason = ""
 
-    def _say_troubles(self) -> None:
-        troubles = self._table.troubles()
-        for name in self._troubled - troubles.keys():
-            self._state.trouble(f"interface {name}", "")
-        for name, text in troubles.items():
-            self._state.trouble(f"interface {name}", text)
-        self._troubled = frozenset(troubles)
+    def _report_interfaces(self) -> None:
+        faults = self._table.interface_faults()
+        for name in self._faulty_interfaces - faults.keys():
+            self._state.set_warning(f"interface {name}", "")
+        for name, text in faults.items():
+            self._state.set_warning(f"interface {name}", text)
+        self._faulty_interfaces = frozenset(faults)
 
-    def _ask_for_run(self, why: str) -> None:
+    def _request_run(self, reason: str) -> None:
         """Ask the leader for a takeover run. Every node gets the request, because the leader may change."""
-        self._state.log(LogLevel.INFO, f"requesting a takeover run: {why}")
+        self._state.log(LogLevel.INFO, f"requesting a takeover run: {reason}")
         run = SrvidMessage(self._state.pnn, 0)
         self._state.send_message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, run.pack())
 
     @property
     def deadline_s(self) -> float | None:
         """When the request for a run is repeated."""
-        return self._ask_again_s if self._addresses.is_settled else None
+        return self._next_request_s if self._addresses.is_stable else None
 
     def wake(self, now_s: float) -> None:
         """Repeat the request, if it is time."""
-        self.settle()
+        self.reconcile()

@@ -14,8 +14,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel, SendTickles
-from ctdbpy.core.failover.table import AddressTable, Entry
-from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.failover.table import AddressEntry, AddressTable
+from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.state import Client, State
 from ctdbpy.wire.constants import BROADCAST_CONNECTED
@@ -23,15 +23,15 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import Connection, SockAddr, TickleList
 
 #: Maximum number of connections that one local server may register. More than this is a bug in the server.
-CLIENT_MAX: Final = 10_000
+PER_CLIENT_MAX: Final = 10_000
 #: Maximum number of connections that are kept for one address. Clients beyond that get no tickle.
-ADDRESS_MAX: Final = 20_000
+PER_ADDRESS_MAX: Final = 20_000
 
 
-class Connections:
+class TickleLists:
     """Changes the lists of connections, which are in the table's entries, and sends them to other nodes."""
 
-    def __init__(self, state: State, routing: Routing, table: AddressTable) -> None:
+    def __init__(self, state: State, routing: ControlRouter, table: AddressTable) -> None:
         self._state = state
         self._routing = routing
         self._table = table
@@ -40,7 +40,7 @@ class Connections:
 
     # -- programs of this node ------------------------------------------------------------------
 
-    def opened(self, client: Client, connection: Connection) -> str:
+    def on_opened(self, client: Client, connection: Connection) -> str:
         """A local server serves this connection from now on. Returns why it must not, or ""."""
         if not self._table.entries:
             # Without public addresses there is no node that could send a tickle for it.
@@ -52,25 +52,25 @@ class Connections:
                 LogLevel.INFO, f"{connection.dst.host} is not a public address: its clients get no tickles"
             )
             return ""
-        if not self._is_ours(entry):
+        if not self._is_local(entry):
             # smbd closes the connection when it gets this error.
             return f"{entry.address} is not on this node"
-        if len(client.connections) >= CLIENT_MAX:
-            return f"this client has {CLIENT_MAX} connections, and cannot have more"
+        if len(client.connections) >= PER_CLIENT_MAX:
+            return f"this client has {PER_CLIENT_MAX} connections, and cannot have more"
         client.connections.append(connection)
         self._change.resolve(None)
-        self._routing.tell(BROADCAST_CONNECTED, Control.TCP_ADD, connection.pack())
+        self._routing.send_noreply(BROADCAST_CONNECTED, Control.TCP_ADD, connection.pack())
         return ""
 
-    def closed(self, client: Client, connection: Connection) -> str:
+    def on_closed(self, client: Client, connection: Connection) -> str:
         """A local server's connection has ended. Returns an error if it had not registered it."""
         connection = canonical(connection)
-        if problem := self.passed(client, connection):
+        if problem := self.on_passed(client, connection):
             return problem
-        self._ended(connection)
+        self._on_ended(connection)
         return ""
 
-    def passed(self, client: Client, connection: Connection) -> str:
+    def on_passed(self, client: Client, connection: Connection) -> str:
         """A local server has handed its connection to another.
 
         Returns an error if it had not registered it.
@@ -90,7 +90,7 @@ class Connections:
         Connections to an address that this node is releasing stay listed, for the next node to send tickles.
         """
         for connection in client.connections:
-            self._ended(connection)
+            self._on_ended(connection)
         client.connections.clear()
         self._change.resolve(None)
 
@@ -98,23 +98,23 @@ class Connections:
         """Connections to public addresses that processes on this node serve."""
         return [each for client in self._state.clients.values() for each in client.connections]
 
-    def changes(self) -> Promise[None]:
+    def next_change(self) -> Promise[None]:
         """A promise that is done when a local server's connections change."""
         if self._change.done:
             self._change = Promise()
         return self._change
 
-    def _ended(self, connection: Connection) -> None:
+    def _on_ended(self, connection: Connection) -> None:
         entry = self._table.find(connection.dst.host)
-        if entry is not None and self._is_ours(entry) and not entry.is_releasing:
+        if entry is not None and self._is_local(entry) and not entry.is_releasing:
             self.remove(connection)
 
-    def _is_ours(self, entry: Entry) -> bool:
+    def _is_local(self, entry: AddressEntry) -> bool:
         return entry.pnn == self._state.pnn
 
     # -- the lists --------------------------------------------------------------------------------
 
-    def add(self, connection: Connection, *, tell_later: bool) -> str:
+    def add(self, connection: Connection, *, delayed_update: bool) -> str:
         """List a connection to a public address. Returns why it cannot be kept, or "".
 
         With `delayed_update`, other nodes get the changed list at the next TickleUpdateInterval.
@@ -127,28 +127,28 @@ class Connections:
             return f"{connection.dst.host} is not a public address of this node"
         if connection in entry.connections:
             return ""
-        if len(entry.connections) >= ADDRESS_MAX:
-            return f"{ADDRESS_MAX} connections to {entry.address} are known, and no more are kept"
+        if len(entry.connections) >= PER_ADDRESS_MAX:
+            return f"{PER_ADDRESS_MAX} connections to {entry.address} are known, and no more are kept"
         entry.connections[connection] = None
-        if tell_later and self._is_ours(entry):
+        if delayed_update and self._is_local(entry):
             self._table.unsent_connections.add(entry.address)
         return ""
 
-    def heard(self, connection: Connection) -> str:
+    def add_from_peer(self, connection: Connection) -> str:
         """Another node reports a connection that it has or had. Returns why it cannot be kept, or ""."""
         connection = canonical(connection)
         entry = self._table.find(connection.dst.host)
-        if entry is None or not self._is_ours(entry) or self._table.is_silent:
-            return self.add(connection, tell_later=False)
+        if entry is None or not self._is_local(entry) or self._table.is_silent:
+            return self.add(connection, delayed_update=False)
         # This node has taken the address since, so only this node can still send a tickle to the client.
-        if entry.is_put:
+        if entry.is_assigned:
             self._state.emit(SendTickles((connection,)))
             self._table.unsent_connections.add(entry.address)
         else:
             entry.orphans.append(connection)
         return ""
 
-    def orphaned(self, ended: Iterable[Connection]) -> None:
+    def add_orphans(self, ended: Iterable[Connection]) -> None:
         """The host reset these connections when it released their address. Broadcast the unlisted ones.
 
         Servers register a connection some time after the client has opened it. Without this, the next node
@@ -160,8 +160,10 @@ class Connections:
                 connection in entry.connections and entry.address not in self._table.unsent_connections
             ):
                 continue
-            if not self.add(connection, tell_later=False):
-                self._routing.tell(BROADCAST_CONNECTED, Control.TCP_ADD, connection.pack(), others_only=True)
+            if not self.add(connection, delayed_update=False):
+                self._routing.send_noreply(
+                    BROADCAST_CONNECTED, Control.TCP_ADD, connection.pack(), others_only=True
+                )
 
     def remove(self, connection: Connection) -> None:
         """Take a connection off the list."""
@@ -169,7 +171,7 @@ class Connections:
         entry = self._table.find(connection.dst.host)
         if entry is not None and connection in entry.connections:
             del entry.connections[connection]
-            if self._is_ours(entry):
+            if self._is_local(entry):
                 self._table.unsent_connections.add(entry.address)
 
     def tickles(self, address: SockAddr) -> TickleList | None:
@@ -191,32 +193,32 @@ class Connections:
         entry = self._table.find(tickles.address.canonical().host)
         if entry is None:
             return False
-        if not self._is_ours(entry) or self._table.is_silent:
-            kept = tickles.connections[:ADDRESS_MAX]
+        if not self._is_local(entry) or self._table.is_silent:
+            kept = tickles.connections[:PER_ADDRESS_MAX]
             entry.connections = {canonical(each): None for each in kept}
         return True
 
     # -- telling other nodes ------------------------------------------------------------------------
 
-    def tell_all(self) -> None:
+    def broadcast_all(self) -> None:
         """Send all lists to all nodes: one has just started and knows no connections yet."""
-        for entry in self._table.here.values():
-            self._tell(entry)
+        for entry in self._table.local.values():
+            self._send_list(entry)
 
     def link_up(self, pnn: int) -> None:
         """Send all lists to a node that has just connected: it has missed the changes meanwhile."""
-        for entry in self._table.here.values():
-            self._tell(entry, pnn)
+        for entry in self._table.local.values():
+            self._send_list(entry, pnn)
 
-    def _tell(self, entry: Entry, destnode: int = BROADCAST_CONNECTED) -> None:
+    def _send_list(self, entry: AddressEntry, destnode: int = BROADCAST_CONNECTED) -> None:
         if destnode == BROADCAST_CONNECTED:
             self._table.unsent_connections.discard(entry.address)
         if self._table.is_silent:
             return
         tickles = TickleList(SockAddr(entry.address), tuple(entry.connections))
-        self._routing.tell(destnode, Control.SET_TCP_TICKLE_LIST, tickles.pack(), others_only=True)
+        self._routing.send_noreply(destnode, Control.SET_TCP_TICKLE_LIST, tickles.pack(), others_only=True)
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Schedule the next update if lists have changed."""
         if self._update_s is None and self._table.unsent_connections:
             interval_s = max(self._state.tunables.tickle_update_interval, 1)
@@ -232,7 +234,7 @@ class Connections:
         if self._update_s is not None and now_s >= self._update_s:
             self._update_s = None
             for address in sorted(self._table.unsent_connections):
-                self._tell(self._table.entries[address])
+                self._send_list(self._table.entries[address])
 
 
 def canonical(connection: Connection) -> Connection:

@@ -13,21 +13,21 @@ from typing import Final
 from ctdbpy.core.effects import LogLevel, ReadHomeNodes
 from ctdbpy.core.failover.allocation import Algorithm
 from ctdbpy.core.inputs import HomeNodesRead
-from ctdbpy.core.procedures import Pending, Runner
+from ctdbpy.core.procedures import PendingRequests, Runner
 from ctdbpy.core.state import State
 
 #: Timeout for reading the file: addresses must move even if the disk hangs.
-_LIMIT_S: Final = 1.0
+_READ_TIMEOUT_S: Final = 1.0
 
 
-class Homes:
+class HomeNodes:
     """Reads the home nodes. If the file cannot be read, the homes read before stay in force."""
 
     def __init__(self, state: State, runner: Runner) -> None:
         self._state = state
         self._runner = runner
-        self._known: Mapping[str, int] = {}
-        self._reads: Pending[HomeNodesRead] = Pending()
+        self._homes: Mapping[str, int] = {}
+        self._reads: PendingRequests[HomeNodesRead] = PendingRequests()
 
     async def read(self) -> Mapping[str, int]:
         """The home node of each listed address; empty unless the allocation is deterministic."""
@@ -36,15 +36,15 @@ class Homes:
             return {}
         read_id, promise = self._reads.new()
         state.emit(ReadHomeNodes(read_id))
-        late = HomeNodesRead(read_id, (), f"the file was not read within {_LIMIT_S:g} s")
-        read = await self._runner.limit(promise, _LIMIT_S, late)
-        self._reads.resolve(read_id, read)
-        if read.error:
-            state.log(LogLevel.ERROR, f"the previous home nodes stay in force: {read.error}")
+        timed_out = HomeNodesRead(read_id, (), f"the file was not read within {_READ_TIMEOUT_S:g} s")
+        result = await self._runner.with_timeout(promise, _READ_TIMEOUT_S, timed_out)
+        self._reads.resolve(read_id, result)
+        if result.error:
+            state.log(LogLevel.ERROR, f"the previous home nodes stay in force: {result.error}")
         else:
-            self._known = dict(read.homes)
-        return self._known
+            self._homes = dict(result.homes)
+        return self._homes
 
-    def file_read(self, read: HomeNodesRead) -> None:
+    def on_file_read(self, result: HomeNodesRead) -> None:
         """Handle the result of `ReadHomeNodes`."""
-        self._reads.resolve(read.read_id, read)
+        self._reads.resolve(result.read_id, result)

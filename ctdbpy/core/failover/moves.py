@@ -17,13 +17,13 @@ from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
-from ctdbpy.core.failover.allocation import Address, Plan
-from ctdbpy.core.failover.slices import DECODED, Sliced, at_once
+from ctdbpy.core.failover.allocation import AddressState, AllocationPlan
+from ctdbpy.core.failover.slices import DECODE_COST, Sliced, run_to_end
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.structures import PublicIp, SockAddr
 
 #: Flags that keep a node from serving addresses, with a phrase for "node 2 is ...". The first one set counts.
-_WORDS: Final = (
+_FLAG_REASONS: Final = (
     (NodeFlag.DELETED, "deleted"),
     (NodeFlag.DISCONNECTED, "disconnected"),
     (NodeFlag.BANNED, "banned"),
@@ -34,7 +34,7 @@ _WORDS: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class NodeAddresses:
     """A connected node's answers to GET_PUBLIC_IPS: all addresses it knows, and those it could serve now.
 
     fallback: Those that it would keep or take if no other node can serve them.
@@ -50,7 +50,7 @@ class Answer:
 class Survey:
     """All answers together. `holders` has, for each address, the nodes that say that they have it."""
 
-    addresses: tuple[Address, ...]
+    addresses: tuple[AddressState, ...]
     holders: Mapping[str, frozenset[int]]
 
     @property
@@ -62,18 +62,18 @@ class Survey:
         return not any(address.available_on or self.holders[address.ip] for address in self.addresses)
 
     @property
-    def is_wrong(self) -> bool:
+    def needs_repair(self) -> bool:
         """True if several nodes have the same address, or if no node has one that some node could serve."""
         return any(
             len(self.holders[address.ip]) != 1 and bool(self.holders[address.ip] or address.available_on)
             for address in self.addresses
         )
 
-    def leaving(self, pnns: Container[int]) -> list[Address]:
+    def leaving(self, pnns: Container[int]) -> list[AddressState]:
         """The addresses that could stay on one of these nodes, but that a plan would move to another."""
         return [each for each in self.addresses if each.may_stay and each.available_on and each.pnn in pnns]
 
-    def limited(self, targets: Mapping[str, frozenset[int]]) -> Survey:
+    def restricted_to(self, targets: Mapping[str, frozenset[int]]) -> Survey:
         """The same survey, in which the addresses in `targets` may go only to the nodes named there."""
         addresses = (
             replace(each, available_on=each.available_on & targets[each.ip]) if each.ip in targets else each
@@ -94,7 +94,7 @@ class Transfer:
         is_kept: The address stays on a node that cannot serve it well. That node gets no request.
     """
 
-    order: PublicIp
+    request: PublicIp
     holders: tuple[int, ...]
     others: tuple[int, ...]
     is_urgent: bool
@@ -102,15 +102,15 @@ class Transfer:
     is_kept: bool = False
 
     @property
-    def taker(self) -> int | None:
+    def target(self) -> int | None:
         """The node that is told to take the address, even if it has it already.
 
         None if no node is to have it.
         """
-        return None if self.order.pnn == UNKNOWN_PNN else self.order.pnn
+        return None if self.request.pnn == UNKNOWN_PNN else self.request.pnn
 
 
-def survey_of(answers: Iterable[Answer], flags: Mapping[int, NodeFlag]) -> Survey:
+def survey_of(answers: Iterable[NodeAddresses], flags: Mapping[int, NodeFlag]) -> Survey:
     """Combine the answers of all nodes. `flags` are those of all nodes, also of those that did not answer.
 
     Only a node's statements about itself count. If two nodes say that they have an address, both are holders,
@@ -119,82 +119,82 @@ def survey_of(answers: Iterable[Answer], flags: Mapping[int, NodeFlag]) -> Surve
     An address that can neither stay nor go to a healthy node is available on the nodes that offer it as a
     fallback.
     """
-    return at_once(survey_in_slices(answers, flags))
+    return run_to_end(survey_in_slices(answers, flags))
 
 
-def survey_in_slices(answers: Iterable[Answer], flags: Mapping[int, NodeFlag]) -> Sliced[Survey]:
+def survey_in_slices(answers: Iterable[NodeAddresses], flags: Mapping[int, NodeFlag]) -> Sliced[Survey]:
     """`survey_of` in slices."""
     known: dict[str, set[int]] = {}
-    able: dict[str, set[int]] = {}
-    willing: dict[str, set[int]] = {}
+    eligible: dict[str, set[int]] = {}
+    fallback: dict[str, set[int]] = {}
     holders: dict[str, set[int]] = {}
     for answer in sorted(answers, key=lambda answer: answer.pnn):
         for ip in answer.known:
             known.setdefault(ip.address.host, set()).add(answer.pnn)
             if ip.pnn == answer.pnn:
                 holders.setdefault(ip.address.host, set()).add(answer.pnn)
-        own = flags.get(answer.pnn, NodeFlag.DISCONNECTED)
-        if not own:
+        node_flags = flags.get(answer.pnn, NodeFlag.DISCONNECTED)
+        if not node_flags:
             for ip in answer.available:
-                able.setdefault(ip.address.host, set()).add(answer.pnn)
+                eligible.setdefault(ip.address.host, set()).add(answer.pnn)
                 known.setdefault(ip.address.host, set()).add(answer.pnn)
-        if not own & ~NodeFlag.UNHEALTHY:
-            for ip in (*answer.fallback, *(answer.available if own else ())):
-                willing.setdefault(ip.address.host, set()).add(answer.pnn)
+        if not node_flags & ~NodeFlag.UNHEALTHY:
+            for ip in (*answer.fallback, *(answer.available if node_flags else ())):
+                fallback.setdefault(ip.address.host, set()).add(answer.pnn)
         yield 2 * (len(answer.known) + len(answer.available) + len(answer.fallback))
     addresses = []
     for host, pnns in known.items():
         holder = max(holders.get(host, ()), default=None)
-        may_stay = holder in willing.get(host, ())
-        available_on = able.get(host, () if may_stay else willing.get(host, ()))
-        addresses.append(Address(host, holder, frozenset(pnns), frozenset(available_on), may_stay))
+        may_stay = holder in fallback.get(host, ())
+        available_on = eligible.get(host, () if may_stay else fallback.get(host, ()))
+        addresses.append(AddressState(host, holder, frozenset(pnns), frozenset(available_on), may_stay))
         yield 2
     return Survey(tuple(addresses), {ip: frozenset(holders.get(ip, ())) for ip in known})
 
 
-def hindrances_of(flags: Mapping[int, NodeFlag]) -> dict[int, str]:
+def unavailable_reasons(flags: Mapping[int, NodeFlag]) -> dict[int, str]:
     """Why nodes may not serve addresses, for `Rules.unavailable_reasons`."""
-    words = {}
-    for pnn, own in flags.items():
-        for flag, word in _WORDS:
-            if own & flag:
-                words[pnn] = word
+    reasons = {}
+    for pnn, node_flags in flags.items():
+        for flag, reason in _FLAG_REASONS:
+            if node_flags & flag:
+                reasons[pnn] = reason
                 break
-    return words
+    return reasons
 
 
-def transfers_of(survey: Survey, plan: Plan) -> tuple[Transfer, ...]:
+def transfers_of(survey: Survey, plan: AllocationPlan) -> tuple[Transfer, ...]:
     """The requests for every address: first the urgent ones, then the others, both in the plan's order.
 
     Addresses that stay get requests, too, as upstream's do. They correct nodes with a stale view.
     """
-    return at_once(transfers_in_slices(survey, plan))
+    return run_to_end(transfers_in_slices(survey, plan))
 
 
-def transfers_in_slices(survey: Survey, plan: Plan) -> Sliced[tuple[Transfer, ...]]:
+def transfers_in_slices(survey: Survey, plan: AllocationPlan) -> Sliced[tuple[Transfer, ...]]:
     """`transfers_of` in slices."""
     addresses = {address.ip: address for address in survey.addresses}
     transfers = []
     for ip, placement in plan.placements.items():
-        taker = placement.pnn
+        target = placement.pnn
         holders = survey.holders[ip]
-        releasers = sorted(addresses[ip].known_by - {taker})
+        releasers = sorted(addresses[ip].known_by - {target})
         transfers.append(
             Transfer(
-                order=PublicIp(UNKNOWN_PNN if taker is None else taker, SockAddr(ip)),
+                request=PublicIp(UNKNOWN_PNN if target is None else target, SockAddr(ip)),
                 holders=tuple(pnn for pnn in releasers if pnn in holders),
                 others=tuple(pnn for pnn in releasers if pnn not in holders),
-                is_urgent=holders != (frozenset() if taker is None else {taker}),
+                is_urgent=holders != (frozenset() if target is None else {target}),
                 reason=placement.reason,
-                is_kept=taker is not None and taker not in addresses[ip].available_on,
+                is_kept=target is not None and target not in addresses[ip].available_on,
             )
         )
-        yield DECODED + len(releasers)
+        yield DECODE_COST + len(releasers)
     return tuple(sorted(transfers, key=lambda transfer: not transfer.is_urgent))
 
 
 def may_take(transfer: Transfer, released_by: Iterable[int]) -> bool:
     """Release before takeover: True once every node that had the address has released it."""
-    if transfer.taker is None or transfer.is_kept:
+    if transfer.target is None or transfer.is_kept:
         return False
     return frozenset(transfer.holders) <= frozenset(released_by)

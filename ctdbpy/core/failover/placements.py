@@ -20,7 +20,7 @@ from itertools import islice
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.failover.allocation import Plan
+from ctdbpy.core.failover.allocation import AllocationPlan
 from ctdbpy.core.failover.table import ADDRESSES_MAX
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.errors import ProtocolError
@@ -29,7 +29,7 @@ from ctdbpy.wire.structures import Placement, Placements, Reason, SockAddr, reas
 
 KIND: Final = "address"
 #: Maximum number of reasons in one message.
-PART: Final = 500
+BATCH_SIZE: Final = 500
 
 
 class PlacementReasons:
@@ -37,35 +37,35 @@ class PlacementReasons:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._known: dict[str, Reason] = {}
+        self._reasons: dict[str, Reason] = {}
         #: Reasons from this node that the others have not been sent yet.
-        self._news: dict[str, Reason] = {}
+        self._unsent: dict[str, Reason] = {}
         #: Nodes to which this node, as leader, has sent all reasons.
-        self._told: set[int] = set()
+        self._synced_nodes: set[int] = set()
         #: The leader that this node has told of addresses that are not on their owner.
-        self._told_leader = NOBODY
+        self._synced_leader = NOBODY
 
     def begin(self) -> None:
         """Listen for the reasons of other nodes."""
-        self._state.listen(SRVID_PLACEMENTS, self._heard)
+        self._state.listen(SRVID_PLACEMENTS, self._on_message)
 
     # -- reasons of this node -----------------------------------------------------------------------
 
-    def planned(self, plan: Plan) -> None:
+    def record_plan(self, plan: AllocationPlan) -> None:
         """Record the reason for every address that this node's plan moves."""
         for address, placement in plan.placements.items():
             pnn = NOBODY if placement.pnn is None else placement.pnn
-            known = self._known.get(address)
+            known = self._reasons.get(address)
             owner = placement.address.pnn if known is None else _owner(known)
             if owner in placement.address.available_on and placement.pnn is not None:
                 # The owner could have served it, so the address belongs where the plan puts it.
                 owner = pnn
             if known is None or known.pnn != pnn or placement.is_move:
-                self.decided(address, pnn, placement.reason, owner)
+                self.record_move(address, pnn, placement.reason, owner)
             elif owner != _owner(known):
-                self.decided(address, pnn, known.text, owner)
+                self.record_move(address, pnn, known.text, owner)
 
-    def decided(self, address: str, pnn: int, why: str, owner: int | None = None) -> None:
+    def record_move(self, address: str, pnn: int, why: str, owner: int | None = None) -> None:
         """Record why an address goes to node `pnn`, or to no node (`NOBODY`).
 
         By default that is its owner.
@@ -73,38 +73,38 @@ class PlacementReasons:
         state = self._state
         flags = 0 if owner is None or owner == pnn else owner + 1
         reason = Reason(state.wall_us, pnn, state.pnn, flags, KIND, reason_text(why))
-        self._keep(address, reason)
-        self._news[address] = reason
+        self._store(address, reason)
+        self._unsent[address] = reason
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Send new reasons to all nodes, and all reasons to newly connected nodes."""
         state = self._state
         others = state.linked
-        self._told &= others
-        late = others - self._told if state.is_leader else set()
-        if late:
-            self._tell(late, self._known, is_news=False)
-        self._told |= late
+        self._synced_nodes &= others
+        unsynced = others - self._synced_nodes if state.is_leader else set()
+        if unsynced:
+            self._send(unsynced, self._reasons, is_news=False)
+        self._synced_nodes |= unsynced
         if not state.is_leader:
-            self._told.clear()
-        if state.leader != self._told_leader:
-            self._told_leader = state.leader
-            displaced = {address: reason for address, reason in self._known.items() if reason.flags}
-            self._tell(others & {state.leader}, displaced, is_news=False)
-        if self._news:
-            self._tell(others - late, self._news, is_news=True)
-            self._news = {}
+            self._synced_nodes.clear()
+        if state.leader != self._synced_leader:
+            self._synced_leader = state.leader
+            displaced = {address: reason for address, reason in self._reasons.items() if reason.flags}
+            self._send(others & {state.leader}, displaced, is_news=False)
+        if self._unsent:
+            self._send(others - unsynced, self._unsent, is_news=True)
+            self._unsent = {}
 
-    def _tell(self, pnns: AbstractSet[int], reasons: dict[str, Reason], *, is_news: bool) -> None:
-        for part in _parts(reasons.items()):
-            entries = tuple(Placement(SockAddr(address), reason) for address, reason in part)
+    def _send(self, pnns: AbstractSet[int], reasons: dict[str, Reason], *, is_news: bool) -> None:
+        for batch in _batches(reasons.items()):
+            entries = tuple(Placement(SockAddr(address), reason) for address, reason in batch)
             data = Placements(is_news, entries).pack()
             for pnn in sorted(pnns):
                 self._state.send_message(pnn, SRVID_PLACEMENTS, data)
 
     # -- reasons of other nodes -----------------------------------------------------------------------
 
-    def _heard(self, pnn: int, data: bytes) -> None:
+    def _on_message(self, pnn: int, data: bytes) -> None:
         if self._state.peer(pnn) is None or pnn == self._state.pnn:
             return
         try:
@@ -115,41 +115,41 @@ class PlacementReasons:
         for each in placements.entries:
             reason = replace(each.reason, kind=KIND, text=reason_text(each.reason.text))
             address = each.address.canonical().host
-            known = self._known.get(address)
+            known = self._reasons.get(address)
             if placements.is_news or known is None or known.wall_us < reason.wall_us:
-                self._keep(address, reason)
+                self._store(address, reason)
 
-    def _keep(self, address: str, reason: Reason) -> None:
+    def _store(self, address: str, reason: Reason) -> None:
         """Keep a reason as the newest. If there are too many, forget the oldest."""
-        self._known.pop(address, None)
-        if len(self._known) >= ADDRESSES_MAX:
-            del self._known[next(iter(self._known))]
-        self._known[address] = reason
+        self._reasons.pop(address, None)
+        if len(self._reasons) >= ADDRESSES_MAX:
+            del self._reasons[next(iter(self._reasons))]
+        self._reasons[address] = reason
 
     def set_clock(self, ahead_s: float) -> None:
         """This host's wall clock was set ahead by `ahead_s`: shift the times of this node's reasons."""
         ahead_us = round(ahead_s * 1_000_000)
-        for address, reason in self._known.items():
+        for address, reason in self._reasons.items():
             if reason.source == self._state.pnn:
-                self._known[address] = replace(reason, wall_us=max(reason.wall_us + ahead_us, 0))
+                self._reasons[address] = replace(reason, wall_us=max(reason.wall_us + ahead_us, 0))
 
     # -- answers ----------------------------------------------------------------------------------------
 
     def why(self, address: str) -> str:
         """Why an address is where it is, "" if no reason is known."""
-        reason = self._known.get(address)
+        reason = self._reasons.get(address)
         return reason.text if reason else ""
 
     def owners(self) -> Mapping[str, int]:
         """By address, its owner, if one is known."""
         return {
-            address: pnn for address, reason in self._known.items() if (pnn := _owner(reason)) is not None
+            address: pnn for address, reason in self._reasons.items() if (pnn := _owner(reason)) is not None
         }
 
     def report(self, address: str | None) -> Placements:
         """The reason for one address, or for all (None)."""
-        chosen = self._known if address is None else {address} & self._known.keys()
-        return Placements(False, tuple(Placement(SockAddr(each), self._known[each]) for each in chosen))
+        addresses = self._reasons if address is None else {address} & self._reasons.keys()
+        return Placements(False, tuple(Placement(SockAddr(each), self._reasons[each]) for each in addresses))
 
 
 def _owner(reason: Reason) -> int | None:
@@ -158,7 +158,7 @@ def _owner(reason: Reason) -> int | None:
     return None if reason.pnn == NOBODY else reason.pnn
 
 
-def _parts(items: Iterable[tuple[str, Reason]]) -> Iterator[list[tuple[str, Reason]]]:
+def _batches(items: Iterable[tuple[str, Reason]]) -> Iterator[list[tuple[str, Reason]]]:
     rest = iter(items)
-    while part := list(islice(rest, PART)):
-        yield part
+    while batch := list(islice(rest, BATCH_SIZE)):
+        yield batch

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ctdbpy.core.effects import LogLevel, PausePrograms, ResumeAddresses
+from ctdbpy.core.effects import LogLevel, PauseProcesses, ResumeAddresses
 from ctdbpy.core.failover.address_operations import AddressOperations
 from ctdbpy.core.failover.table import AddressTable
 from ctdbpy.core.procedures import Promise
@@ -23,7 +23,7 @@ from ctdbpy.core.state import State
 SILENT_MAX_S: Final = 60.0
 
 
-class Silence:
+class AddressSilence:
     """Silences all addresses of this node together, and lets them answer again."""
 
     def __init__(self, state: State, table: AddressTable, operations: AddressOperations) -> None:
@@ -32,16 +32,16 @@ class Silence:
         self._operations = operations
         self._since_s = 0.0
         #: While this node is silent: the result of `AddressOperations.silence`.
-        self._answer: Promise[str] | None = None
-        self._paused: tuple[int, ...] = ()
+        self._result: Promise[str] | None = None
+        self._paused_pids: tuple[int, ...] = ()
 
     def begin(self, reason: str) -> None:
         """Go silent, unless this node already is."""
         state = self._state
-        if self._answer is None:
-            self._since_s, self._answer = state.now_s, self._operations.silence()
+        if self._result is None:
+            self._since_s, self._result = state.now_s, self._operations.silence()
             self._table.is_silent = True
-            if self._table.here:
+            if self._table.local:
                 state.log(LogLevel.WARNING, f"public addresses are silent, sessions are kept: {reason}")
 
     def reason_to_begin(self) -> str:
@@ -56,54 +56,58 @@ class Silence:
     def reason_to_drop(self) -> str:
         """Why the sessions of this silent node cannot resume, "" if they still can."""
         state = self._state
-        if self._answer is None:
+        if self._result is None:
             return ""
-        if state.own.is_remote or not state.config.puts_addresses:
+        if state.own.is_remote or not state.config.manages_interfaces:
             # A remote node rejoins without its records. Addresses that other software manages are not
             # silenced.
             return self.reason_to_begin()
-        if self._answer.done and self._answer.result():
-            return f"cannot silence them: {self._answer.result()}"
+        if self._result.done and self._result.result():
+            return f"cannot silence them: {self._result.result()}"
         if state.now_s >= self._since_s + SILENT_MAX_S:
             return f"this node has been silent for {SILENT_MAX_S:g} s"
-        return state.lease.left_out
+        return state.lease.exclusion_reason
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Pause the server processes while this node is silent. Resume after a recovery."""
-        if self._answer is None:
+        if self._result is None:
             return
-        if (pids := self._programs_to_pause()) != self._paused:
-            self._paused = pids
-            self._state.emit(PausePrograms(pids))
-        if not self._state.lease.suspended and not self._state.is_inactive and not self._operations.are_busy:
+        if (pids := self._pids_to_pause()) != self._paused_pids:
+            self._paused_pids = pids
+            self._state.emit(PauseProcesses(pids))
+        if (
+            not self._state.lease.suspended
+            and not self._state.is_inactive
+            and not self._operations.has_pending
+        ):
             self._end()
 
     @property
     def deadline_s(self) -> float | None:
         """When the addresses are dropped at the latest."""
-        return self._since_s + SILENT_MAX_S if self._answer is not None and self._table.here else None
+        return self._since_s + SILENT_MAX_S if self._result is not None and self._table.local else None
 
     def _end(self) -> None:
         state, table = self._state, self._table
-        self._answer, table.is_silent = None, False
-        if state.config.puts_addresses:
+        self._result, table.is_silent = None, False
+        if state.config.manages_interfaces:
             state.emit(ResumeAddresses())
-        for entry in table.here.values():
+        for entry in table.local.values():
             # ARP requests may have gone unanswered, and other nodes have missed connections.
             self._operations.announce(entry, ())
             table.unsent_connections.add(entry.address)
-        if table.here:
+        if table.local:
             text = f"public addresses answer again after {state.now_s - self._since_s:.1f} s"
             state.log(LogLevel.NOTICE, f"{text}: no recovery went on without this node")
 
-    def _programs_to_pause(self) -> tuple[int, ...]:
+    def _pids_to_pause(self) -> tuple[int, ...]:
         """The servers to pause. smbd would otherwise process the requests in its socket buffers.
 
         A process that holds a record is not paused, because the next recovery has to wait for it.
         """
         state = self._state
-        is_taken_in = state.membership.map_is_new and not state.recovery_wanted
-        if not self._table.here or not state.lease.suspended or is_taken_in:
+        is_admitted = state.membership.map_is_new and not state.recovery_reason
+        if not self._table.local or not state.lease.suspended or is_admitted:
             return ()
         if not all(each.is_closed for each in state.databases.values()):
             return ()

@@ -16,13 +16,13 @@ T = TypeVar("T")
 Sliced = Generator[int, None, T]
 
 #: Units of work in a slice, about 2 ms. The daemon checks its lease between slices; a lease is far longer.
-SLICE: Final = 10_000
+SLICE_BUDGET: Final = 10_000
 #: Units of work for decoding or building one address entry, and for sending one request to a node.
-DECODED: Final = 10
-ORDERED: Final = 150
+DECODE_COST: Final = 10
+REQUEST_COST: Final = 150
 
 
-def at_once(work: Sliced[T]) -> T:
+def run_to_end(work: Sliced[T]) -> T:
     """Run the calculation to its end without a pause."""
     while True:
         try:
@@ -36,16 +36,16 @@ class Slicer:
 
     def __init__(self, runner: Runner) -> None:
         self._runner = runner
-        self._done = 0
+        self._spent = 0
 
     async def spend(self, work: int) -> None:
         """Count this much work; pause if the slice is full."""
-        self._done += work
-        if self._done >= SLICE:
-            self._done = 0
+        self._spent += work
+        if self._spent >= SLICE_BUDGET:
+            self._spent = 0
             await self._runner.sleep(0)
 
-    async def do(self, work: Sliced[T]) -> T:
+    async def run(self, work: Sliced[T]) -> T:
         """Run the calculation to its end, with a pause after each slice."""
         while True:
             try:

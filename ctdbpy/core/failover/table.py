@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
-from ctdbpy.core.inputs import HostSeen, PublicAddress
+from ctdbpy.core.inputs import InterfacesChanged, PublicAddressEntry
 from ctdbpy.core.state import NOBODY
 from ctdbpy.wire.names import why_not_interface
 from ctdbpy.wire.structures import (
@@ -34,7 +34,7 @@ _GAIN_MIN: Final = 2
 
 
 @dataclass(slots=True)
-class Interface:
+class InterfaceState:
     """An interface that some public address may use.
 
     Attributes:
@@ -43,7 +43,7 @@ class Interface:
     """
 
     name: str
-    is_linked: bool = True
+    has_link: bool = True
     is_marked_up: bool = True
     #: It was marked down although it had a link. That is a request to release its addresses, not a fault.
     is_withdrawn: bool = False
@@ -52,11 +52,11 @@ class Interface:
 
     @property
     def is_up(self) -> bool:
-        return self.is_linked and self.is_marked_up
+        return self.has_link and self.is_marked_up
 
 
 @dataclass(slots=True)
-class Entry:
+class AddressEntry:
     """A public address. `pnn` is the node that has it, as far as this node knows.
 
     `interface` is the interface that carries it on this node, or "".
@@ -69,27 +69,27 @@ class Entry:
     interface: str = ""
     #: Deleted from the configuration while this node had it: the entry is removed when the address is
     #: released.
-    is_leaving: bool = False
+    is_deleted: bool = False
     #: This node is releasing it. Connections that end meanwhile stay listed, so that the next node sends
     #: tickles to their clients.
     is_releasing: bool = False
     #: It has been assigned to the interface.
-    is_put: bool = False
+    is_assigned: bool = False
     #: Counts the requests to take or release it. A procedure that finds another number after an `await`
     #: stops, because a newer request has superseded it.
-    order_number: int = 0
+    request_serial: int = 0
     #: How many times in a row this host has failed to assign it to an interface. This host then retries only
     #: while no other node has the address, and not before `backoff_until_s`.
-    refusals: int = 0
-    refused_until_s: float = 0.0
+    failures: int = 0
+    backoff_until_s: float = 0.0
     #: The event `takeip` for this address has not run yet, or has failed.
-    owes_scripts: bool = False
+    needs_takeip: bool = False
     connections: dict[Connection, None] = field(default_factory=dict)
     #: Connections to the previous node that are reported while this node assigns the address.
     orphans: list[Connection] = field(default_factory=list)
 
     @property
-    def is_here(self) -> bool:
+    def is_local(self) -> bool:
         """True if this node serves the address or is taking it."""
         return bool(self.interface)
 
@@ -101,11 +101,11 @@ class AddressTable:
         self._pnn = pnn
         self._moves_addresses = moves_addresses
         #: Addresses of the host itself. As public ones they would be removed from it.
-        self._fixed: set[str] = set()
-        self.entries: dict[str, Entry] = {}
-        self.interfaces: dict[str, Interface] = {}
+        self._static_addresses: set[str] = set()
+        self.entries: dict[str, AddressEntry] = {}
+        self.interfaces: dict[str, InterfaceState] = {}
         #: The addresses that this node serves or is taking.
-        self.here: dict[str, Entry] = {}
+        self.local: dict[str, AddressEntry] = {}
         #: Traffic to the local addresses is blocked: another node may serve them by now.
         self.is_silent = False
         #: Addresses of this node whose lists of connections have changed since they were sent to other nodes.
@@ -117,88 +117,88 @@ class AddressTable:
 
     # -- adding and removing --------------------------------------------------------------------
 
-    def find(self, host: str) -> Entry | None:
+    def find(self, host: str) -> AddressEntry | None:
         """The entry for this address, or None."""
         return self.entries.get(host)
 
-    def add(self, wanted: PublicAddress) -> str:
+    def add(self, configured: PublicAddressEntry) -> str:
         """Add an address. Returns why it cannot be added, or ""."""
-        host = SockAddr.of(wanted.address).host
+        host = SockAddr.of(configured.address).host
         if not host:
             return "an address is missing"
         if host in self.entries:
             return f"{host} is already a public address of this node"
         if len(self.entries) >= ADDRESSES_MAX:
             return f"this node has {ADDRESSES_MAX} public addresses, and cannot have more"
-        if problem := self._problem(wanted, 128 if ":" in host else 32):
+        if problem := self._check(configured, 128 if ":" in host else 32):
             return problem
-        self.entries[host] = Entry(host, wanted.prefix, wanted.interfaces)
+        self.entries[host] = AddressEntry(host, configured.prefix, configured.interfaces)
         self.changes += 1
-        self._meet(wanted.interfaces)
+        self._add_interfaces(configured.interfaces)
         return ""
 
-    def change(self, entry: Entry, wanted: PublicAddress) -> None:
+    def change(self, entry: AddressEntry, configured: PublicAddressEntry) -> None:
         """Set other interfaces, or another prefix, for an address. They apply at the next takeover."""
-        entry.prefix = wanted.prefix
-        entry.interfaces = wanted.interfaces
+        entry.prefix = configured.prefix
+        entry.interfaces = configured.interfaces
         self.changes += 1
-        self._meet(wanted.interfaces)
-        self._forget_interfaces()
+        self._add_interfaces(configured.interfaces)
+        self._prune_interfaces()
 
-    def forget(self, entry: Entry) -> None:
+    def remove(self, entry: AddressEntry) -> None:
         """Remove an address, and the interfaces that no other address uses."""
-        self.vacate(entry)
+        self.clear_local(entry)
         del self.entries[entry.address]
-        self._forget_interfaces()
+        self._prune_interfaces()
 
-    def _problem(self, wanted: PublicAddress, prefix_max: int) -> str:
-        if not 0 <= wanted.prefix <= prefix_max:
-            return f"{wanted.prefix} is not a valid prefix length for {wanted.address}"
-        if not wanted.interfaces:
-            return f"{wanted.address} has no interface"
-        for name in wanted.interfaces:
+    def _check(self, configured: PublicAddressEntry, prefix_max: int) -> str:
+        if not 0 <= configured.prefix <= prefix_max:
+            return f"{configured.prefix} is not a valid prefix length for {configured.address}"
+        if not configured.interfaces:
+            return f"{configured.address} has no interface"
+        for name in configured.interfaces:
             if problem := why_not_interface(name):
                 return problem
-        return self.stranger(wanted)
+        return self.check_against_host(configured)
 
-    def stranger(self, wanted: PublicAddress) -> str:
+    def check_against_host(self, configured: PublicAddressEntry) -> str:
         """Check a new or changed address against the host. Returns an error, or ""."""
-        host = SockAddr.of(wanted.address).host
-        if host in self._fixed:
+        host = SockAddr.of(configured.address).host
+        if host in self._static_addresses:
             return (
                 f"{host} is an address of this host itself; to make it public, remove it from the host first"
             )
         known = self.entries.get(host)
-        if self._links is None or (known is not None and known.interfaces == wanted.interfaces):
+        if self._links is None or (known is not None and known.interfaces == configured.interfaces):
             return ""
-        missing = [name for name in wanted.interfaces if name not in self._links]
-        return f"this host has no interface '{missing[0]}' for {wanted.address}" if missing else ""
+        missing = [name for name in configured.interfaces if name not in self._links]
+        return f"this host has no interface '{missing[0]}' for {configured.address}" if missing else ""
 
-    def _meet(self, names: Iterable[str]) -> None:
+    def _add_interfaces(self, names: Iterable[str]) -> None:
         for name in names:
             if name not in self.interfaces:
                 links = self._links
-                is_linked = True if links is None else links.get(name, False)
-                self.interfaces[name] = Interface(name, is_linked)
+                has_link = True if links is None else links.get(name, False)
+                self.interfaces[name] = InterfaceState(name, has_link)
 
-    def _forget_interfaces(self) -> None:
+    def _prune_interfaces(self) -> None:
         used = {name for entry in self.entries.values() for name in (*entry.interfaces, entry.interface)}
         for name in self.interfaces.keys() - used:
             del self.interfaces[name]
 
     # -- where an address is ------------------------------------------------------------------------
 
-    def occupy(self, entry: Entry, interface: str) -> None:
+    def set_local(self, entry: AddressEntry, interface: str) -> None:
         """Record that this node has the address, on this interface."""
-        self.vacate(entry)
+        self.clear_local(entry)
         entry.interface = interface
         entry.pnn = self._pnn
         entry.is_releasing = False
         self.interfaces[interface].references += 1
-        self.here[entry.address] = entry
+        self.local[entry.address] = entry
         self.changes += 1
 
-    def vacate(self, entry: Entry) -> None:
+    def clear_local(self, entry: AddressEntry) -> None:
         """Record that this node no longer has the address."""
         if entry.interface:
             self.interfaces[entry.interface].references -= 1
@@ -206,99 +206,101 @@ class AddressTable:
         entry.is_releasing = False
         if entry.pnn == self._pnn:
             entry.pnn = NOBODY
-        self.here.pop(entry.address, None)
+        self.local.pop(entry.address, None)
         self.unsent_connections.discard(entry.address)
         self.changes += 1
 
-    def place(self, entry: Entry, pnn: int) -> None:
+    def set_holder(self, entry: AddressEntry, pnn: int) -> None:
         """Record that another node has the address, or no node (`NOBODY`)."""
         entry.pnn = pnn
         self.changes += 1
 
-    def mark(self, interface: Interface, is_up: bool) -> bool:
+    def mark(self, interface: InterfaceState, is_up: bool) -> bool:
         """A script or an administrator marks an interface up or down. Returns True if that is a change."""
-        is_new = interface.is_marked_up is not is_up
+        changed = interface.is_marked_up is not is_up
         interface.is_marked_up = is_up
-        if is_new:
-            interface.is_withdrawn = not is_up and interface.is_linked
+        if changed:
+            interface.is_withdrawn = not is_up and interface.has_link
         self.changes += 1
-        return is_new
+        return changed
 
-    def best_interface(self, entry: Entry) -> str:
+    def best_interface(self, entry: AddressEntry) -> str:
         """The interface that should carry an address: up, and with the fewest addresses. "" if none is up."""
         up = [name for name in entry.interfaces if self.interfaces[name].is_up]
         return min(up, key=lambda name: self.interfaces[name].references, default="")
 
-    def better_interface(self, entry: Entry) -> str:
+    def better_interface(self, entry: AddressEntry) -> str:
         """The interface to which an address of this node should move, "" if it should stay."""
         best = self.best_interface(entry)
         if not entry.interface or best in ("", entry.interface):
             return ""
-        now = self.interfaces[entry.interface]
-        if entry.interface not in entry.interfaces or not now.is_up:
+        current = self.interfaces[entry.interface]
+        if entry.interface not in entry.interfaces or not current.is_up:
             return best
-        return best if now.references - self.interfaces[best].references >= _GAIN_MIN else ""
+        return best if current.references - self.interfaces[best].references >= _GAIN_MIN else ""
 
-    def can_carry(self, entry: Entry) -> bool:
+    def can_host(self, entry: AddressEntry) -> bool:
         """True if an interface for the address is up, and the address was not deleted."""
-        return not entry.is_leaving and any(self.interfaces[name].is_up for name in entry.interfaces)
+        return not entry.is_deleted and any(self.interfaces[name].is_up for name in entry.interfaces)
 
-    def may_keep(self, entry: Entry) -> bool:
+    def may_keep(self, entry: AddressEntry) -> bool:
         """False if an administrator has taken this node's address, or its interface, out of service."""
-        if self.can_carry(entry):
+        if self.can_host(entry):
             return True
-        is_wanted = not entry.is_leaving and entry.interface in entry.interfaces
-        return is_wanted and not self.interfaces[entry.interface].is_withdrawn
+        is_configured = not entry.is_deleted and entry.interface in entry.interfaces
+        return is_configured and not self.interfaces[entry.interface].is_withdrawn
 
     # -- interfaces -----------------------------------------------------------------------------------
 
-    def see(self, seen: HostSeen) -> list[str]:
+    def update_from_host(self, snapshot: InterfacesChanged) -> list[str]:
         """Record the state of the host's interfaces. Returns a text for each change."""
-        self._links = {link.name: link.is_up for link in seen.links}
+        self._links = {link.name: link.is_up for link in snapshot.links}
         if self._moves_addresses:
-            self._fixed = {SockAddr.of(each.address).host for each in seen.addresses} - self.entries.keys()
+            self._static_addresses = {
+                SockAddr.of(each.address).host for each in snapshot.addresses
+            } - self.entries.keys()
         changes = []
         for interface in self.interfaces.values():
-            is_linked = self._links.get(interface.name, False)
-            if interface.is_linked is not is_linked:
-                interface.is_linked = is_linked
+            has_link = self._links.get(interface.name, False)
+            if interface.has_link is not has_link:
+                interface.has_link = has_link
                 self.changes += 1
-                how = (
+                status = (
                     "has a link"
-                    if is_linked
+                    if has_link
                     else "has no link"
                     if interface.name in self._links
                     else "is gone"
                 )
-                changes.append(f"interface {interface.name} {how}")
+                changes.append(f"interface {interface.name} {status}")
         return changes
 
-    def troubles(self) -> dict[str, str]:
+    def interface_faults(self) -> dict[str, str]:
         """What is wrong with interfaces of public addresses, by interface name."""
-        found = {}
+        faults = {}
         for interface in self.interfaces.values():
             if self._links is not None and interface.name not in self._links:
-                found[interface.name] = f"interface {interface.name} does not exist"
-            elif not interface.is_linked:
-                found[interface.name] = f"interface {interface.name} has no link"
+                faults[interface.name] = f"interface {interface.name} does not exist"
+            elif not interface.has_link:
+                faults[interface.name] = f"interface {interface.name} has no link"
             elif not interface.is_marked_up:
-                found[interface.name] = (
+                faults[interface.name] = (
                     f"interface {interface.name} was marked down by an event script or an administrator"
                 )
-        if self.here and not any(self.interfaces[each.interface].is_linked for each in self.here.values()):
-            found["of each address"] = "none of its public addresses has a link"
-        return found
+        if self.local and not any(self.interfaces[each.interface].has_link for each in self.local.values()):
+            faults["of each address"] = "none of its public addresses has a link"
+        return faults
 
     # -- replies to controls -----------------------------------------------------------------------------
 
-    def public_ips(self, only: Iterable[Entry] | None = None) -> PublicIpList:
+    def public_ips(self, only: Iterable[AddressEntry] | None = None) -> PublicIpList:
         """The reply to GET_PUBLIC_IPS: all entries, or `only` these."""
-        chosen = self.entries.values() if only is None else only
+        entries = self.entries.values() if only is None else only
         return PublicIpList(
-            tuple(PublicIp(entry.pnn, SockAddr(entry.address)) for entry in reversed(list(chosen)))
+            tuple(PublicIp(entry.pnn, SockAddr(entry.address)) for entry in reversed(list(entries)))
         )
 
-    def info(self, entry: Entry) -> PublicIpInfo:
+    def info(self, entry: AddressEntry) -> PublicIpInfo:
         """The reply to GET_PUBLIC_IP_INFO."""
         names = entry.interfaces
         active = names.index(entry.interface) if entry.interface in names else NOBODY
@@ -310,5 +312,5 @@ class AddressTable:
         return IfaceList(tuple(_iface(each) for each in reversed(list(self.interfaces.values()))))
 
 
-def _iface(interface: Interface) -> Iface:
+def _iface(interface: InterfaceState) -> Iface:
     return Iface(interface.name, int(interface.is_up), interface.references)

@@ -15,21 +15,21 @@ from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.addresses import ADDRESS_REFUSED, IN_RECOVERY
-from ctdbpy.core.failover.allocation import Algorithm, Plan, Rules, allocate_in_slices
-from ctdbpy.core.failover.health_comparison import Comparison
+from ctdbpy.core.failover.allocation import Algorithm, AllocationPlan, Rules, allocate_in_slices
+from ctdbpy.core.failover.health_comparison import HealthComparison
 from ctdbpy.core.failover.moves import (
-    Answer,
+    NodeAddresses,
     Survey,
     Transfer,
-    hindrances_of,
     may_take,
     survey_in_slices,
     transfers_in_slices,
+    unavailable_reasons,
 )
 from ctdbpy.core.failover.placements import PlacementReasons
-from ctdbpy.core.failover.slices import DECODED, ORDERED, SLICE, Slicer
-from ctdbpy.core.messaging.requests import Reply
-from ctdbpy.core.messaging.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, Routing
+from ctdbpy.core.failover.slices import DECODE_COST, REQUEST_COST, SLICE_BUDGET, Slicer
+from ctdbpy.core.messaging.requests import ControlReply
+from ctdbpy.core.messaging.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
@@ -38,7 +38,7 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import PublicIpList
 
 #: The node's history keeps the reasons for at most this many moved addresses of a run; the log has all.
-NOTES_MAX: Final = 20
+HISTORY_MAX: Final = 20
 #: At most this many surveys per run if something keeps changing. Later changes get their own run.
 SURVEYS_MAX: Final = 3
 
@@ -48,12 +48,12 @@ class _Decision:
     """The nodes that were asked, their answers, and the plan made from these."""
 
     nodes: list[int]
-    answers: list[Answer]
+    answers: list[NodeAddresses]
     survey: Survey
-    plan: Plan
+    plan: AllocationPlan
 
 
-class Run:
+class TakeoverRun:
     """One takeover run and its results.
 
     Args:
@@ -72,38 +72,38 @@ class Run:
         self,
         state: State,
         runner: Runner,
-        routing: Routing,
-        may_go_on: Callable[[], bool],
-        take_up: Callable[[], frozenset[int]],
-        has_news: Callable[[], bool],
+        routing: ControlRouter,
+        may_continue: Callable[[], bool],
+        consume_requests: Callable[[], frozenset[int]],
+        has_new_requests: Callable[[], bool],
         reasons: PlacementReasons,
-        comparison: Comparison,
+        comparison: HealthComparison,
         homes: Callable[[], Awaitable[Mapping[str, int]]],
         *,
-        only_looks: bool = False,
+        verify_only: bool = False,
     ) -> None:
         self._state = state
         self._runner = runner
         self._routing = routing
-        self._may_go_on = may_go_on
-        self._take_up = take_up
-        self._has_news = has_news
+        self._may_continue = may_continue
+        self._consume_requests = consume_requests
+        self._has_new_requests = has_new_requests
         self._reasons = reasons
         self._comparison = comparison
         self._homes = homes
-        self._only_looks = only_looks
-        self._until_s = state.now_s + 3 * max(state.tunables.takeover_timeout, 1)
-        self._told: list[tuple[int, Control, Promise[Reply]]] = []
+        self._verify_only = verify_only
+        self._deadline_s = state.now_s + 3 * max(state.tunables.takeover_timeout, 1)
+        self._notifications: list[tuple[int, Control, Promise[ControlReply]]] = []
         #: The first error of each node that failed.
         self.failures: dict[int, str] = {}
         #: Nodes that refused individual addresses, or whose scripts failed for them. They get no ban credits.
-        self._choosy: set[int] = set()
+        self._partly_failed: set[int] = set()
         self._slicer = Slicer(runner)
         self.was_stopped = False
         #: A node did not say which addresses it has, so none may move.
-        self.is_blind = False
+        self.survey_failed = False
         #: `verify_only` was set, and every address was where it should be.
-        self.is_needless = False
+        self.was_unnecessary = False
         #: The plan moves at least one address.
         self.has_moves = False
         #: Suspended nodes that have addresses. These stay: the node resumes with them, or drops them itself.
@@ -116,92 +116,96 @@ class Run:
 
         Nodes that fail are in `failures`.
         """
-        decision = await self._decide()
+        decision = await self._survey_and_plan()
         if decision is None:
             return
-        self._reasons.planned(decision.plan)
+        self._reasons.record_plan(decision.plan)
         if decision.survey.is_idle:
             return
-        transfers = await self._slicer.do(transfers_in_slices(decision.survey, decision.plan))
+        transfers = await self._slicer.run(transfers_in_slices(decision.survey, decision.plan))
         urgent = [each for each in transfers if each.is_urgent]
         if urgent:
             self.has_moves = True
-            self._explain(urgent)
+            self._log_moves(urgent)
             await self._announce(
-                decision.nodes, {pnn for each in urgent for pnn in (each.taker, *each.holders)}
+                decision.nodes, {pnn for each in urgent for pnn in (each.target, *each.holders)}
             )
-        says: dict[int, dict[str, int]] = {}
+        views: dict[int, dict[str, int]] = {}
         for answer in decision.answers:
-            says[answer.pnn] = {ip.address.host: ip.pnn for ip in answer.known}
+            views[answer.pnn] = {ip.address.host: ip.pnn for ip in answer.known}
             await self._slicer.spend(len(answer.known))
-        await self._order(transfers, says)
-        for pnn, opcode, promise in self._told:
-            self._note(pnn, opcode, await promise)
+        await self._run_transfers(transfers, views)
+        for pnn, opcode, promise in self._notifications:
+            self._check_reply(pnn, opcode, await promise)
 
-    async def _decide(self) -> _Decision | None:
+    async def _survey_and_plan(self) -> _Decision | None:
         """Ask all nodes, and plan.
 
         If a run was requested meanwhile, the answers may be outdated: ask again.
         """
         state = self._state
-        for rounds in count(1):
+        for attempt in count(1):
             # Another round means that a run was requested, and that run may move addresses.
-            self._only_looks &= rounds == 1
-            rebalance = self._take_up()
+            self._verify_only &= attempt == 1
+            rebalance = self._consume_requests()
             nodes = state.connected()
             homes = await self._homes()
             unhealthy = {pnn for pnn in nodes if state.nodes[pnn].flags & NodeFlag.UNHEALTHY}
-            answers = await self._ask(nodes, unhealthy)
+            answers = await self._collect_addresses(nodes, unhealthy)
             if answers is None:
-                self.is_blind = True
+                self.survey_failed = True
                 return None
-            if not self._goes_on():
+            if not self._check_continue():
                 return None
-            is_last = rounds == SURVEYS_MAX
-            if self._has_news() and not is_last:
+            is_last = attempt == SURVEYS_MAX
+            if self._has_new_requests() and not is_last:
                 continue
             flags = {node.pnn: node.flags for node in state.nodes}
             # A node that has recovered only after its answer has offered no address.
             flags |= {pnn: flags[pnn] | NodeFlag.UNHEALTHY for pnn in unhealthy & flags.keys()}
-            survey = await self._slicer.do(survey_in_slices(answers, flags))
-            if self._only_looks and not survey.is_wrong:
-                self.is_needless = True
+            survey = await self._slicer.run(survey_in_slices(answers, flags))
+            if self._verify_only and not survey.needs_repair:
+                self.was_unnecessary = True
                 return None
-            survey = self._only_to_better(survey, flags)
-            plan = await self._slicer.do(
+            survey = self._restrict_to_healthier(survey, flags)
+            plan = await self._slicer.run(
                 allocate_in_slices(survey.addresses, self._rules(rebalance, homes, flags))
             )
-            if not self._goes_on():
+            if not self._check_continue():
                 return None
-            if is_last or not self._has_news():
+            if is_last or not self._has_new_requests():
                 return _Decision(nodes, answers, survey, plan)
         raise AssertionError("the last survey always ends the loop")
 
-    def _only_to_better(self, survey: Survey, flags: Mapping[int, NodeFlag]) -> Survey:
+    def _restrict_to_healthier(self, survey: Survey, flags: Mapping[int, NodeFlag]) -> Survey:
         """Let an address leave an unhealthy node only for one that is shown to be better."""
-        unhealthy = {pnn for pnn, own in flags.items() if own == NodeFlag.UNHEALTHY} - self.suspended
+        unhealthy = {
+            pnn for pnn, node_flags in flags.items() if node_flags == NodeFlag.UNHEALTHY
+        } - self.suspended
         targets = self._comparison.targets(survey.leaving(unhealthy))
-        return survey.limited(targets | {each.ip: frozenset() for each in survey.leaving(self.suspended)})
+        return survey.restricted_to(
+            targets | {each.ip: frozenset() for each in survey.leaving(self.suspended)}
+        )
 
-    async def _order(self, transfers: Iterable[Transfer], says: dict[int, dict[str, int]]) -> None:
+    async def _run_transfers(self, transfers: Iterable[Transfer], views: dict[int, dict[str, int]]) -> None:
         """Send the requests for all addresses concurrently. The daemon can do other work between batches."""
         batches = []
-        for batch in _batches(transfers, says):
-            if not self._goes_on():
+        for batch in _batches(transfers, views):
+            if not self._check_continue():
                 # No node would take an address that is released now.
                 break
             coros = [self._transfer(transfer, unaware) for transfer, unaware in batch]
             batches.append(self._runner.spawn("transfers", self._runner.gather("transfer", coros)))
-            await self._slicer.spend(sum(_work(transfer, unaware) for transfer, unaware in batch))
+            await self._slicer.spend(sum(_cost(transfer, unaware) for transfer, unaware in batch))
         for each in batches:
             await each
 
-    async def tell(self) -> None:
+    async def send_ipreallocated(self) -> None:
         """Tell the scripts and clients of every node that the run is over (IPREALLOCATED)."""
         nodes = self._state.connected()
         replies = [(pnn, self._call(pnn, Control.IPREALLOCATED)) for pnn in nodes]
         for pnn, promise in replies:
-            self._note(pnn, Control.IPREALLOCATED, await promise)
+            self._check_reply(pnn, Control.IPREALLOCATED, await promise)
 
     def _rules(
         self, rebalance: frozenset[int], homes: Mapping[str, int], flags: dict[int, NodeFlag]
@@ -214,33 +218,33 @@ class Run:
             no_failback=bool(state.tunables.no_ip_failback),
             rebalance=rebalance,
             homes=homes,
-            hindrances=hindrances_of(flags),
+            unavailable_reasons=unavailable_reasons(flags),
             owners=self._reasons.owners(),
         )
 
     # -- step by step -----------------------------------------------------------------------------------
 
-    async def _ask(self, nodes: list[int], unhealthy: set[int]) -> list[Answer] | None:
+    async def _collect_addresses(self, nodes: list[int], unhealthy: set[int]) -> list[NodeAddresses] | None:
         """Ask which addresses each node knows, has and could serve.
 
         Returns None if a node does not answer: it might have any address.
         """
-        only = int(ControlFlag.PUBLIC_IP_ONLY_AVAILABLE)
-        asked = [
+        only_available = int(ControlFlag.PUBLIC_IP_ONLY_AVAILABLE)
+        pending = [
             (
                 pnn,
                 self._call(pnn, Control.GET_PUBLIC_IPS),
-                self._call(pnn, Control.GET_PUBLIC_IPS, flags=only),
+                self._call(pnn, Control.GET_PUBLIC_IPS, flags=only_available),
             )
             for pnn in nodes
         ]
         answers = []
         self.suspended.clear()
-        for pnn, known, available in asked:
-            lists = [self._ips(pnn, await each) for each in (known, available)]
-            await self._slicer.spend(sum(DECODED * len(each.ips) for each in lists if each is not None))
+        for pnn, known, available in pending:
+            lists = [self._decode_ips(pnn, await each) for each in (known, available)]
+            await self._slicer.spend(sum(DECODE_COST * len(each.ips) for each in lists if each is not None))
             if lists[0] is not None and lists[1] is not None:
-                answers.append(Answer(pnn, lists[0].ips, lists[1].ips))
+                answers.append(NodeAddresses(pnn, lists[0].ips, lists[1].ips))
         if len(answers) < len(nodes):
             return None
         completed = await self._runner.gather(
@@ -249,7 +253,7 @@ class Run:
         answers = [each for each in completed if each is not None]
         return answers if len(answers) == len(nodes) else None
 
-    async def _with_fallback(self, answer: Answer, is_unhealthy: bool) -> Answer | None:
+    async def _with_fallback(self, answer: NodeAddresses, is_unhealthy: bool) -> NodeAddresses | None:
         """If a node is unhealthy, or cannot serve an address that it has, ask what it would keep or take."""
         state, pnn = self._state, answer.pnn
         held = tuple(ip for ip in answer.known if ip.pnn == pnn)
@@ -258,22 +262,24 @@ class Run:
             return answer
         if not is_unhealthy and len(held) <= sum(ip.pnn == pnn for ip in answer.available):
             return answer
-        if not self._comparison.can_ask(pnn):
+        if not self._comparison.supports_check(pnn):
             return replace(answer, fallback=held if node.flags or is_unhealthy else ())
         reply = await self._call(pnn, Control.GET_FALLBACK_IPS)
         if reply.error == IN_RECOVERY:
-            if not held or pnn not in state.sharing():
+            if not held or pnn not in state.record_holders():
                 return answer
             self.suspended.add(pnn)
             return replace(answer, fallback=held)
-        fallback = self._ips(pnn, reply, Control.GET_FALLBACK_IPS)
+        fallback = self._decode_ips(pnn, reply, Control.GET_FALLBACK_IPS)
         if fallback is None:
             return None
-        await self._slicer.spend(DECODED * len(fallback.ips))
+        await self._slicer.spend(DECODE_COST * len(fallback.ips))
         return replace(answer, fallback=fallback.ips)
 
-    def _ips(self, pnn: int, reply: Reply, opcode: Control = Control.GET_PUBLIC_IPS) -> PublicIpList | None:
-        if not self._note(pnn, opcode, reply):
+    def _decode_ips(
+        self, pnn: int, reply: ControlReply, opcode: Control = Control.GET_PUBLIC_IPS
+    ) -> PublicIpList | None:
+        if not self._check_reply(pnn, opcode, reply):
             return None
         try:
             return PublicIpList.unpack(reply.data)
@@ -281,7 +287,7 @@ class Run:
             self.failures.setdefault(pnn, f"{opcode.name}: {error}")
             return None
 
-    async def _announce(self, nodes: list[int], concerned: set[int | None]) -> None:
+    async def _announce(self, nodes: list[int], involved: set[int | None]) -> None:
         """Tell all nodes that addresses are about to move, and wait until they are ready.
 
         With `scripts first` they run their event scripts before they answer. Remote nodes are waited for
@@ -289,41 +295,43 @@ class Run:
         """
         replies = [(pnn, self._call(pnn, Control.START_IPREALLOCATE)) for pnn in nodes]
         for pnn, promise in replies:
-            if pnn in self._state.sites.remote and pnn not in concerned:
+            if pnn in self._state.sites.remote and pnn not in involved:
                 continue
             reply = await promise
             if reply.error:
-                self._note(pnn, Control.START_IPREALLOCATE, reply)
+                self._check_reply(pnn, Control.START_IPREALLOCATE, reply)
             # Upstream's daemons before 4.21 do not know this control. They answer with a bad status and no
             # error text, which is no failure.
 
     async def _transfer(self, transfer: Transfer, unaware: list[int]) -> None:
-        order = transfer.order.pack()
-        releases = [(pnn, self._call(pnn, Control.RELEASE_IP, order)) for pnn in transfer.holders]
+        request = transfer.request.pack()
+        releases = [(pnn, self._call(pnn, Control.RELEASE_IP, request)) for pnn in transfer.holders]
         for pnn in unaware:
-            self._told.append((pnn, Control.RELEASE_IP, self._call(pnn, Control.RELEASE_IP, order)))
-        released = [pnn for pnn, each in releases if self._note(pnn, Control.RELEASE_IP, await each)]
-        if not may_take(transfer, released) or not self._goes_on():
+            self._notifications.append(
+                (pnn, Control.RELEASE_IP, self._call(pnn, Control.RELEASE_IP, request))
+            )
+        released = [pnn for pnn, each in releases if self._check_reply(pnn, Control.RELEASE_IP, await each)]
+        if not may_take(transfer, released) or not self._check_continue():
             return
-        assert transfer.taker is not None
-        reply = await self._call(transfer.taker, Control.TAKEOVER_IP, order)
-        self._note(transfer.taker, Control.TAKEOVER_IP, reply)
+        assert transfer.target is not None
+        reply = await self._call(transfer.target, Control.TAKEOVER_IP, request)
+        self._check_reply(transfer.target, Control.TAKEOVER_IP, reply)
 
     # -- helpers ------------------------------------------------------------------------------------------
 
-    def _call(self, pnn: int, opcode: Control, data: bytes = b"", *, flags: int = 0) -> Promise[Reply]:
+    def _call(self, pnn: int, opcode: Control, data: bytes = b"", *, flags: int = 0) -> Promise[ControlReply]:
         # All steps of the run share one timeout.
-        left_s = max(self._until_s - self._state.now_s, 0.1)
-        promise = self._routing.call(pnn, opcode, data, flags=flags, timeout_s=left_s)
+        remaining_s = max(self._deadline_s - self._state.now_s, 0.1)
+        promise = self._routing.call(pnn, opcode, data, flags=flags, timeout_s=remaining_s)
         # The timeout applies to this node's own scripts, too.
-        return self._runner.limit(promise, left_s, Reply(-1, b"", TIMED_OUT))
+        return self._runner.with_timeout(promise, remaining_s, ControlReply(-1, b"", TIMED_OUT))
 
-    def _goes_on(self) -> bool:
-        if not self._may_go_on():
+    def _check_continue(self) -> bool:
+        if not self._may_continue():
             self.was_stopped = True
         return not self.was_stopped
 
-    def _note(self, pnn: int, opcode: Control, reply: Reply) -> bool:
+    def _check_reply(self, pnn: int, opcode: Control, reply: ControlReply) -> bool:
         if reply.is_good:
             return True
         text = f"{opcode.name}: {reply.error or f'status {reply.status}'}"
@@ -331,7 +339,7 @@ class Run:
             # A recovery follows, and the leader makes another run after it.
             self.was_stopped = True
         if reply.status == ADDRESS_REFUSED or (opcode is Control.TAKEOVER_IP and reply.error != TIMED_OUT):
-            self._choosy.add(pnn)
+            self._partly_failed.add(pnn)
         self.failures.setdefault(pnn, text)
         return False
 
@@ -343,24 +351,26 @@ class Run:
         """
         if self.was_stopped or self._state.is_recovering:
             return None
-        return next((pnn for pnn in self.failures if pnn not in self._choosy), None)
+        return next((pnn for pnn in self.failures if pnn not in self._partly_failed), None)
 
-    def _explain(self, urgent: Iterable[Transfer]) -> None:
+    def _log_moves(self, urgent: Iterable[Transfer]) -> None:
         state = self._state
         for number, transfer in enumerate(urgent):
-            come = " and ".join(f"node {pnn}" for pnn in transfer.holders) or "nowhere"
-            go = "nowhere" if transfer.taker is None else f"node {transfer.taker}"
-            text = f"{transfer.order.address.host} goes from {come} to {go}: {transfer.reason}"
-            state.log(LogLevel.ERROR if transfer.taker is None else LogLevel.NOTICE, text)
-            if number < NOTES_MAX:
-                about = (
-                    transfer.taker if transfer.taker is not None else next(iter(transfer.holders), state.pnn)
+            source = " and ".join(f"node {pnn}" for pnn in transfer.holders) or "nowhere"
+            target = "nowhere" if transfer.target is None else f"node {transfer.target}"
+            text = f"{transfer.request.address.host} goes from {source} to {target}: {transfer.reason}"
+            state.log(LogLevel.ERROR if transfer.target is None else LogLevel.NOTICE, text)
+            if number < HISTORY_MAX:
+                subject = (
+                    transfer.target
+                    if transfer.target is not None
+                    else next(iter(transfer.holders), state.pnn)
                 )
-                state.note("address", about, text)
+                state.record_event("address", subject, text)
 
 
 def _batches(
-    transfers: Iterable[Transfer], says: dict[int, dict[str, int]]
+    transfers: Iterable[Transfer], views: dict[int, dict[str, int]]
 ) -> Iterator[list[tuple[Transfer, list[int]]]]:
     """Split the transfers into batches, each about one slice of work.
 
@@ -369,16 +379,16 @@ def _batches(
     batch: list[tuple[Transfer, list[int]]] = []
     work = 0
     for transfer in transfers:
-        host, taker = transfer.order.address.host, transfer.order.pnn
-        unaware = [pnn for pnn in transfer.others if says[pnn].get(host) != taker]
+        host, target = transfer.request.address.host, transfer.request.pnn
+        unaware = [pnn for pnn in transfer.others if views[pnn].get(host) != target]
         batch.append((transfer, unaware))
-        work += _work(transfer, unaware)
-        if work >= SLICE:
+        work += _cost(transfer, unaware)
+        if work >= SLICE_BUDGET:
             yield batch
             batch, work = [], 0
     if batch:
         yield batch
 
 
-def _work(transfer: Transfer, unaware: list[int]) -> int:
-    return ORDERED * (1 + len(transfer.holders) + len(unaware)) + len(transfer.others)
+def _cost(transfer: Transfer, unaware: list[int]) -> int:
+    return REQUEST_COST * (1 + len(transfer.holders) + len(unaware)) + len(transfer.others)

@@ -17,11 +17,11 @@ from typing import Final
 
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel, Unlisten
-from ctdbpy.core.failover.health_comparison import Comparison
+from ctdbpy.core.failover.health_comparison import HealthComparison
 from ctdbpy.core.failover.placements import PlacementReasons
-from ctdbpy.core.failover.takeover_run import Run
+from ctdbpy.core.failover.takeover_run import TakeoverRun
 from ctdbpy.core.inputs import PeerState
-from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import I32
@@ -30,24 +30,24 @@ from ctdbpy.wire.srvids import SRVID_SERVER_RANGE, SRVID_TAKEOVER_RUN, in_range,
 from ctdbpy.wire.structures import SrvidMessage
 
 #: The answer to a request if the run failed: -EAGAIN.
-_AGAIN: Final = -11
-_FAILED: Final = I32.pack(_AGAIN)
+_EAGAIN: Final = -11
+_FAILED: Final = I32.pack(_EAGAIN)
 #: Maximum number of requests that wait for an answer. Further ones are ignored: nodes and tools ask again.
 REQUESTS_MAX: Final = 1000
 #: A node that does not lead forgets a request after this time. By then an election and its recovery are over.
-REQUEST_KEPT_S: Final = 3.0
+REQUEST_TTL_S: Final = 3.0
 #: `ctdb moveip` disables runs for 20 s and never enables them. If a node changes meanwhile, the pause lasts
 #: only this long.
 SOFTLY_DISABLED_S: Final = 1.0
 #: If a recovery stops a run, another run follows that recovery. If anything else stops it, another run
 #: follows after this time.
-STOPPED_AGAIN_S: Final = 0.1
+STOPPED_RETRY_S: Final = 0.1
 #: A failed run is retried after RecoverInterval. After this many failures in a row the wait doubles each
 #: time, up to BACKOFF_FACTOR_MAX times RecoverInterval.
-PROMPT_RUNS: Final = 5
-AGAIN_MAX_S: Final = 30.0
+BACKOFF_AFTER_RUNS: Final = 5
+BACKOFF_FACTOR_MAX: Final = 30.0
 #: A node that shuts down repeats its request for a takeover run at this interval.
-HAND_OVER_AGAIN_S: Final = 0.5
+HAND_OVER_RETRY_S: Final = 0.5
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,36 +72,36 @@ class Takeovers:
         self,
         state: State,
         runner: Runner,
-        routing: Routing,
+        routing: ControlRouter,
         blame: Callable[[int, str], None],
         reasons: PlacementReasons,
         homes: Callable[[], Awaitable[Mapping[str, int]]],
-        can_ask: Callable[[int], bool],
+        supports_check: Callable[[int], bool],
     ) -> None:
         self._state = state
         self._runner = runner
         self._routing = routing
         self._blame = blame
         self._reasons = reasons
-        self._comparison = Comparison(state, runner, routing, can_ask, self.want)
+        self._comparison = HealthComparison(state, runner, routing, supports_check, self.schedule)
         self._homes = homes
         self._requests: deque[_Request] = deque()
         self._disabled_since_s = 0.0
         self._disabled_until_s: float | None = None
         self._is_softly_disabled = False
         #: Runs were disabled, and a tool may have moved addresses. Check that each is on one node.
-        self._has_to_look = False
+        self._needs_verify = False
         self._retry_s: float | None = None
-        self._hold_s: float | None = None
+        self._lease_expiry_s: float | None = None
         self._busy = False
         self._rebalance: set[int] = set()
-        self._seen: tuple[NodeFlag, ...] = ()
+        self._last_flags: tuple[NodeFlag, ...] = ()
         self._last_srvid = 0
         #: Number of failed runs in a row.
         self._failed_runs = 0
         #: By pnn: when the node last got ban credits for a failed run.
         self._blamed_s: dict[int, float] = {}
-        self.wanted = False
+        self.is_scheduled = False
 
     # -- requests -------------------------------------------------------------------------------------
 
@@ -115,35 +115,35 @@ class Takeovers:
             self._retry_s = min(self._retry_s, soon_s)
         if in_range(message.srvid, SRVID_SERVER_RANGE):
             # The node shuts down, and has dropped its addresses already.
-            self.want()
+            self.schedule()
         elif not message.srvid:
             # Daemons ask without wanting an answer, when their interfaces or addresses have changed.
-            self.wanted = True
+            self.is_scheduled = True
 
-    def want(self) -> None:
+    def schedule(self) -> None:
         """Request a run at once, because addresses may be misplaced."""
         self._retry_s = None
-        self.wanted = True
+        self.is_scheduled = True
 
     def rebalance(self, pnn: int) -> None:
         """A node has new addresses configured: the next run may move addresses to it although it has some."""
         self._rebalance.add(pnn)
-        self.want()
+        self.schedule()
 
     def disable(self, seconds: int, *, softly: bool = False) -> None:
         """Disable runs for this time; 0 enables them at once.
 
         With `softly`, the pause lasts only SOFTLY_DISABLED_S if a node, its interfaces or addresses change.
         """
-        self._has_to_look |= not seconds and self._disabled_until_s is not None
+        self._needs_verify |= not seconds and self._disabled_until_s is not None
         self._disabled_since_s = self._state.now_s
         self._disabled_until_s = self._state.now_s + seconds if seconds else None
         self._is_softly_disabled = softly
 
     @property
-    def _allowed_s(self) -> float | None:
+    def _reenable_s(self) -> float | None:
         """When disabled runs are enabled again; None if they are enabled."""
-        if self._disabled_until_s is None or not (self.wanted and self._is_softly_disabled):
+        if self._disabled_until_s is None or not (self.is_scheduled and self._is_softly_disabled):
             return self._disabled_until_s
         return min(self._disabled_until_s, self._disabled_since_s + SOFTLY_DISABLED_S)
 
@@ -155,22 +155,22 @@ class Takeovers:
         records.
         """
         state = self._state
-        until_s = state.now_s + state.config.shutdown_wait_s
+        deadline_s = state.now_s + state.config.shutdown_wait_s
         self._last_srvid += 1
         srvid = srvid_of_server(state.pnn, self._last_srvid)
         answer: Promise[bool] = Promise()
 
-        def answered(_pnn: int, data: bytes) -> None:
+        def on_reply(_pnn: int, data: bytes) -> None:
             if data[: len(_FAILED)] != _FAILED:
                 answer.resolve(True)
 
-        state.listen(srvid, answered)
-        while not answer.done and state.now_s < until_s and len(state.active()) > 1:
+        state.listen(srvid, on_reply)
+        while not answer.done and state.now_s < deadline_s and len(state.active()) > 1:
             run = SrvidMessage(state.pnn, srvid)
             state.send_message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, run.pack())
             again: Promise[bool] = Promise()
             answer.when_done(lambda again=again: again.resolve(True))  # type: ignore[misc]
-            await self._runner.limit(again, HAND_OVER_AGAIN_S, False)
+            await self._runner.with_timeout(again, HAND_OVER_RETRY_S, False)
         state.unlisten(srvid)
         state.emit(Unlisten(srvid))
         if answer.done and state.config.shutdown_extra_s:
@@ -181,94 +181,94 @@ class Takeovers:
     @property
     def deadline_s(self) -> float | None:
         """When `wake` is due: to enable runs, to retry a failed one, or because a node's last lease ends."""
-        return earliest(self._allowed_s, self._retry_s, self._hold_s)
+        return earliest(self._reenable_s, self._retry_s, self._lease_expiry_s)
 
     def wake(self, now_s: float) -> None:
         """Enable runs again, and retry a failed one, if it is time."""
-        self._allow_again()
-        if self._hold_s is not None and now_s >= self._hold_s:
-            self._hold_s = None
+        self._reenable_if_due()
+        if self._lease_expiry_s is not None and now_s >= self._lease_expiry_s:
+            self._lease_expiry_s = None
         if self._retry_s is not None and now_s >= self._retry_s:
             self._retry_s = None
-            self.wanted = True
+            self.is_scheduled = True
 
-    def _allow_again(self) -> None:
+    def _reenable_if_due(self) -> None:
         """Clear the pause completely once it is over.
 
         The run resets `is_scheduled`, and a remaining timeout would then stop the run itself.
         """
-        if self._allowed_s is not None and self._state.now_s >= self._allowed_s:
+        if self._reenable_s is not None and self._state.now_s >= self._reenable_s:
             self._disabled_until_s = None
-            self._has_to_look = True
+            self._needs_verify = True
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """As leader, start a run if one is scheduled and allowed. On other nodes, forget old requests."""
         state = self._state
         if not state.is_leader:
-            self._lead_no_more()
+            self._reset_as_follower()
             return
-        self._look_at_flags()
-        self._allow_again()
+        self._check_flags()
+        self._reenable_if_due()
         if self._busy or self._retry_s is not None:
             return
-        if not (self._requests or self.wanted or self._has_to_look):
+        if not (self._requests or self.is_scheduled or self._needs_verify):
             return
         if not self._may_run() or state.runstate < RunState.STARTUP:
             return
-        wait_s = self._wait_s()
+        wait_s = self._lease_wait_s()
         if wait_s > 0:
-            self._hold_s = state.now_s + wait_s
+            self._lease_expiry_s = state.now_s + wait_s
             return
         self._busy = True
         self._runner.spawn("takeover run", self._run())
 
-    def _lead_no_more(self) -> None:
+    def _reset_as_follower(self) -> None:
         state = self._state
         self._retry_s = None
-        self._hold_s = None
-        self.wanted = False
-        self._has_to_look = False
-        if self._seen:
+        self._lease_expiry_s = None
+        self.is_scheduled = False
+        self._needs_verify = False
+        if self._last_flags:
             self._comparison.flags_changed((), ())
-        self._seen = ()
+        self._last_flags = ()
         self._rebalance.clear()
         if not state.active():
             # No node is active, so there is no leader and no address can move. Answer at once.
-            self._answer(self._requests, state.pnn)
+            self._send_replies(self._requests, state.pnn)
             self._requests.clear()
             return
         # The leader may have failed before it answered a request. This node may lead next, and answers then.
-        while self._requests and self._requests[0].at_s + REQUEST_KEPT_S <= state.now_s:
+        while self._requests and self._requests[0].at_s + REQUEST_TTL_S <= state.now_s:
             self._requests.popleft()
 
-    def _look_at_flags(self) -> None:
+    def _check_flags(self) -> None:
         state = self._state
         flags = tuple(node.flags for node in state.nodes)
-        if flags != self._seen:
-            self._comparison.flags_changed(self._seen, flags)
-            self._seen = flags
-            self.want()
+        if flags != self._last_flags:
+            self._comparison.flags_changed(self._last_flags, flags)
+            self._last_flags = flags
+            self.schedule()
 
     def _may_run(self) -> bool:
         """True if this node leads, runs are enabled, and the last recovery's map matches the active nodes."""
         state = self._state
         if not state.is_leader or state.is_recovering:
             return False
-        if self._allowed_s is not None and state.now_s < self._allowed_s:
+        if self._reenable_s is not None and state.now_s < self._reenable_s:
             return False
         active = {node.pnn for node in state.nodes if not node.flags & NodeFlag.INACTIVE}
-        are_all_taken_in = state.membership.taken_in.issuperset(state.main_active())
-        return are_all_taken_in and active.issuperset(state.lmasters) and state.sites.members <= active
+        are_all_admitted = state.membership.admitted.issuperset(state.main_active())
+        return are_all_admitted and active.issuperset(state.lmasters) and state.sites.members <= active
 
-    def _wait_s(self) -> float:
+    def _lease_wait_s(self) -> float:
         """Seconds until no unreachable node can have a lease from this node any more."""
         state = self._state
         if not state.policy.uses_leases:
             return 0.0
         waits = [
-            state.hearing.link_broken_since_s.get(node.pnn, 0.0) + state.silence_s - state.now_s
+            state.liveness.link_broken_since_s.get(node.pnn, 0.0) + state.heartbeat_timeout_s - state.now_s
             for node in state.main_others()
-            if not node.is_connected and state.hearing.peers.get(node.pnn) is PeerState.LIVE
+            if not node.is_connected and state.liveness.peers.get(node.pnn) is PeerState.LIVE
         ]
         waits += map(state.remote_lease_s, state.sites.remote - state.linked)
         return max(waits, default=0.0)
@@ -280,30 +280,30 @@ class Takeovers:
         requests: list[_Request] = []
         rebalance: set[int] = set()
 
-        def take_up() -> frozenset[int]:
-            self.wanted = False
+        def consume_requests() -> frozenset[int]:
+            self.is_scheduled = False
             requests.extend(self._requests)
             self._requests.clear()
             rebalance.update(self._rebalance)
             return frozenset(rebalance)
 
-        def has_news() -> bool:
-            return self.wanted or bool(self._requests)
+        def has_new_requests() -> bool:
+            return self.is_scheduled or bool(self._requests)
 
-        only_looks = not (self.wanted or self._requests)
-        self._has_to_look = False
-        take_up()
-        run = Run(
+        verify_only = not (self.is_scheduled or self._requests)
+        self._needs_verify = False
+        consume_requests()
+        run = TakeoverRun(
             state,
             self._runner,
             self._routing,
             self._may_run,
-            take_up,
-            has_news,
+            consume_requests,
+            has_new_requests,
             self._reasons,
             self._comparison,
             self._homes,
-            only_looks=only_looks,
+            verify_only=verify_only,
         )
         try:
             if state.config.moves_addresses:
@@ -313,40 +313,40 @@ class Takeovers:
             self._busy = False
         if run.was_stopped:
             self._requests.extendleft(reversed(requests))
-            if not self.wanted:
-                self._retry_s = state.now_s + STOPPED_AGAIN_S
+            if not self.is_scheduled:
+                self._retry_s = state.now_s + STOPPED_RETRY_S
         else:
             if not run.failures:
                 self._rebalance -= rebalance
-            self._runner.spawn("end of takeover run", self._end(run, requests))
+            self._runner.spawn("end of takeover run", self._finish_run(run, requests))
 
-    async def _end(self, run: Run, requests: list[_Request]) -> None:
+    async def _finish_run(self, run: TakeoverRun, requests: list[_Request]) -> None:
         state = self._state
         # The event `ipreallocated` would cancel the checks that the nodes are running for the comparison.
-        if not run.has_moves and not run.failures and await self._comparison.ends_soon():
+        if not run.has_moves and not run.failures and await self._comparison.wait_for_result():
             self._requests.extendleft(reversed(requests))
-            self.want()
+            self.schedule()
             return
-        if not run.is_blind and not run.is_needless:
-            await run.tell()
+        if not run.survey_failed and not run.was_unnecessary:
+            await run.send_ipreallocated()
         if run.failures:
-            words = "; ".join(f"node {pnn}: {why}" for pnn, why in sorted(run.failures.items()))
-            state.log(LogLevel.ERROR, f"takeover run failed: {words}")
-            self._retry_s = state.now_s + self._again_s()
+            errors = "; ".join(f"node {pnn}: {why}" for pnn, why in sorted(run.failures.items()))
+            state.log(LogLevel.ERROR, f"takeover run failed: {errors}")
+            self._retry_s = state.now_s + self._retry_delay_s()
             self._failed_runs += 1
-            self._find_fault(run)
+            self._blame_culprit(run)
         else:
             self._failed_runs = 0
-            if run.suspended and not self.wanted:
-                self._retry_s = state.now_s + self._again_s()
-        self._answer(requests, _AGAIN if run.failures else state.pnn)
+            if run.suspended and not self.is_scheduled:
+                self._retry_s = state.now_s + self._retry_delay_s()
+        self._send_replies(requests, _EAGAIN if run.failures else state.pnn)
 
-    def _again_s(self) -> float:
+    def _retry_delay_s(self) -> float:
         """Seconds until a failed run is retried: longer after many failures in a row."""
-        patient_s = min(2.0 ** max(self._failed_runs - PROMPT_RUNS, 0), AGAIN_MAX_S)
-        return max(self._state.tunables.recover_interval, 1) * patient_s
+        backoff = min(2.0 ** max(self._failed_runs - BACKOFF_AFTER_RUNS, 0), BACKOFF_FACTOR_MAX)
+        return max(self._state.tunables.recover_interval, 1) * backoff
 
-    def _find_fault(self, run: Run) -> None:
+    def _blame_culprit(self, run: TakeoverRun) -> None:
         """Give ban credits to the node that made the run fail, at most once in each RecoverInterval."""
         state = self._state
         culprit = run.culprit()
@@ -357,7 +357,7 @@ class Takeovers:
             self._blamed_s[culprit] = state.now_s
             self._blame(culprit, f"a takeover run failed: {run.failures[culprit]}")
 
-    def _answer(self, requests: Iterable[_Request], result: int) -> None:
+    def _send_replies(self, requests: Iterable[_Request], result: int) -> None:
         for request in requests:
             if request.message.srvid:
                 self._state.send_message(request.message.pnn, request.message.srvid, I32.pack(result))

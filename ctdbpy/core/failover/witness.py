@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ctdbpy.core.effects import DropClient
-from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.state import Client, State
 from ctdbpy.wire.constants import BROADCAST_ACTIVE
@@ -37,24 +37,24 @@ class _Listener:
     #: When the handler times out. None until the message is sent.
     deadline_s: float | None = None
     #: The nodes that the handler has yet to ask. None until it has begun.
-    unasked: set[int] | None = None
+    remaining_nodes: set[int] | None = None
     #: The last request that was attributed to the handler.
-    last: ReqControl | None = None
+    last_request: ReqControl | None = None
 
 
-class Witness:
+class WitnessNotifier:
     """Notifies local clients of takeover runs.
 
     Runs that end while a message is handled share the next one.
     """
 
-    def __init__(self, state: State, runner: Runner, routing: Routing) -> None:
+    def __init__(self, state: State, runner: Runner, routing: ControlRouter) -> None:
         self._state = state
         self._runner = runner
         self._routing = routing
         self._listeners: dict[int, _Listener] = {}
         #: The clients that may not have read the last message yet.
-        self._silent: set[int] = set()
+        self._unresponsive: set[int] = set()
         self._is_due = False
 
     def announce(self) -> None:
@@ -63,33 +63,33 @@ class Witness:
         self._is_due = bool(self._listeners)
         if self._is_due:
             return
-        for client_id in sorted(self._silent.intersection(state.clients)):
+        for client_id in sorted(self._unresponsive.intersection(state.clients)):
             # Two unread messages would make it hang. Once disconnected it exits, and its clients register
             # again.
             state.emit(DropClient(client_id, f"{_PROGRAM} has not reacted to the last takeover run"))
-        self._silent.clear()
+        self._unresponsive.clear()
         self._add_listeners()
         if self._listeners:
             self._runner.spawn("tell the witness service", self._send())
         else:
             state.send_message(state.pnn, SRVID_IPREALLOCATED, b"")
 
-    def defers(self, client: Client, control: ReqControl) -> bool:
+    def try_defer(self, client: Client, control: ReqControl) -> bool:
         """Keep a client's control for later, and return True, if its answer would be discarded now."""
-        self._silent.discard(client.client_id)
+        self._unresponsive.discard(client.client_id)
         listener = self._listeners.get(client.client_id)
         if listener is None:
             return False
         if listener.deadline_s is not None and control.opcode == Control.GET_NODEMAP:
-            if listener.last is not None and listener.last.opcode == Control.GET_NODEMAP:
-                listener.deferred.append(listener.last)  # That one had crossed the message.
-            listener.unasked = set(self._state.members(BROADCAST_ACTIVE))
-        elif listener.unasked is not None:
-            listener.unasked.discard(control.destnode)
+            if listener.last_request is not None and listener.last_request.opcode == Control.GET_NODEMAP:
+                listener.deferred.append(listener.last_request)  # That one had crossed the message.
+            listener.remaining_nodes = set(self._state.resolve_destination(BROADCAST_ACTIVE))
+        elif listener.remaining_nodes is not None:
+            listener.remaining_nodes.discard(control.destnode)
         else:
             listener.deferred.append(control)
             return True
-        listener.last = control
+        listener.last_request = control
         listener.deadline_s = self._state.now_s + HANDLER_TIMEOUT_S
         return False
 
@@ -111,7 +111,7 @@ class Witness:
             listener.deadline_s = state.now_s + HANDLER_TIMEOUT_S
         while self._listeners:
             await self._runner.sleep(_POLL_S)
-            for listener in list(filter(self._has_returned, self._listeners.values())):
+            for listener in list(filter(self._handler_finished, self._listeners.values())):
                 self._resume(listener)
         if self._is_due:
             self.announce()
@@ -119,18 +119,18 @@ class Witness:
     def _awaits_answer(self, client: Client) -> bool:
         state = self._state
         return client.client_id in state.clients and (
-            client.unanswered > 0 or state.records.awaits_call(client.client_id)
+            client.pending_controls > 0 or state.records.awaits_call(client.client_id)
         )
 
-    def _has_returned(self, listener: _Listener) -> bool:
+    def _handler_finished(self, listener: _Listener) -> bool:
         assert listener.deadline_s is not None
         if listener.client.client_id not in self._state.clients:
             return True
         # The handler gives up at the first node that does not answer.
-        asked = self._state.peer(listener.last.destnode) if listener.last else None
+        target = self._state.peer(listener.last_request.destnode) if listener.last_request else None
         is_over = (
-            listener.unasked == set()
-            or (asked is not None and not asked.is_connected)
+            listener.remaining_nodes == set()
+            or (target is not None and not target.is_connected)
             or self._state.now_s >= listener.deadline_s
         )
         return is_over and not self._awaits_answer(listener.client)
@@ -141,7 +141,7 @@ class Witness:
         state.records.resume_calls(client.client_id)
         if client.client_id not in state.clients:
             return
-        if listener.last is None and not listener.deferred:
-            self._silent.add(client.client_id)
+        if listener.last_request is None and not listener.deferred:
+            self._unresponsive.add(client.client_id)
         for control in listener.deferred:
-            self._routing.client_control(client, control)
+            self._routing.on_client_control(client, control)

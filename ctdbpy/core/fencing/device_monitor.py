@@ -11,7 +11,7 @@ from typing import Final
 
 from ctdbpy.core.effects import CheckFence
 from ctdbpy.core.inputs import DeviceState, FenceChecked
-from ctdbpy.core.procedures import Pending, Promise, Runner
+from ctdbpy.core.procedures import PendingRequests, Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.wire.constants import Capability, NodeFlag
 from ctdbpy.wire.extensions import reason_text
@@ -20,44 +20,44 @@ from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime
 #: Time between two probes of a device.
 INTERVAL_S: Final = 3600.0
 #: If a device has failed, it is probed again sooner: the administrator may be repairing it.
-AGAIN_S: Final = 300.0
+RETRY_S: Final = 300.0
 
 
-class FenceChecks:
+class FenceDeviceMonitor:
     """The states of the fence devices of all other nodes."""
 
     def __init__(self, state: State, runner: Runner) -> None:
         self._state = state
         self._runner = runner
-        self._pending: Pending[FenceChecked] = Pending()
+        self._pending: PendingRequests[FenceChecked] = PendingRequests()
         self._running: dict[int, Promise[FenceStates]] = {}
-        self._found: dict[int, FenceStates] = {}
+        self._results: dict[int, FenceStates] = {}
         #: Ends the wait for the next round. None until the first round begins.
-        self._again: Promise[None] | None = None
+        self._wakeup: Promise[None] | None = None
 
     def begin(self) -> None:
         """Probe all devices now, and then regularly. Call it again when the devices may have changed."""
-        if self._again is not None:
-            self._again.resolve(None)
-        elif self._state.fences:
-            self._again = Promise()
-            self._runner.spawn("check fence devices", self._regularly())
+        if self._wakeup is not None:
+            self._wakeup.resolve(None)
+        elif self._state.has_fence_devices:
+            self._wakeup = Promise()
+            self._runner.spawn("check fence devices", self._monitor_loop())
 
-    def seen(self, checked: FenceChecked) -> None:
+    def on_checked(self, checked: FenceChecked) -> None:
         """Handle the result of a probe."""
         self._pending.resolve(checked.check_id, checked)
 
     def states(self) -> FenceStates:
         """What is known about the devices of all nodes."""
-        known = [self._found[pnn] for pnn in sorted(self._found)]
+        known = [self._results[pnn] for pnn in sorted(self._results)]
         return FenceStates(
             tuple(entry for each in known for entry in each.entries),
             tuple(time for each in known for time in each.times),
         )
 
-    def titles(self, pnn: int) -> list[str]:
+    def device_names(self, pnn: int) -> list[str]:
         """The names of a node's devices that have been probed."""
-        return [each.device for each in self._found.get(pnn, FenceStates()).entries]
+        return [each.device for each in self._results.get(pnn, FenceStates()).entries]
 
     async def check(self, pnn: int) -> FenceStates:
         """Probe the devices of a node. If that is in progress, wait for its end."""
@@ -67,19 +67,19 @@ class FenceChecks:
 
     # -- helpers ----------------------------------------------------------------------------------------
 
-    async def _regularly(self) -> None:
+    async def _monitor_loop(self) -> None:
         state = self._state
         while True:
-            again = self._again = Promise[None]()
+            wakeup = self._wakeup = Promise[None]()
             if state.capabilities & Capability.RECMASTER:
                 for pnn in [node.pnn for node in state.others()]:
                     if self._exists(pnn):
                         await self.check(pnn)
-            for pnn in [pnn for pnn in self._found if not self._exists(pnn)]:
-                del self._found[pnn]
-                state.trouble(f"fence {pnn}", "")
-            is_bad = any(entry.error for entry in self.states().entries)
-            await self._runner.limit(again, AGAIN_S if is_bad else INTERVAL_S, None)
+            for pnn in [pnn for pnn in self._results if not self._exists(pnn)]:
+                del self._results[pnn]
+                state.set_warning(f"fence {pnn}", "")
+            has_failure = any(entry.error for entry in self.states().entries)
+            await self._runner.with_timeout(wakeup, RETRY_S if has_failure else INTERVAL_S, None)
 
     def _exists(self, pnn: int) -> bool:
         node = self._state.peer(pnn)
@@ -91,18 +91,18 @@ class FenceChecks:
         state.emit(CheckFence(check_id, pnn, state.nodes[pnn].address))
         devices = (await promise).devices
         self._running.pop(pnn, None)
-        is_here = state.peer(pnn) is not None and state.nodes[pnn].is_connected
-        found = FenceStates(
-            tuple(self._judge(pnn, each, is_here) for each in devices),
+        is_connected = state.peer(pnn) is not None and state.nodes[pnn].is_connected
+        result = FenceStates(
+            tuple(self._evaluate(pnn, each, is_connected) for each in devices),
             tuple(FenceTime(_milliseconds(each.took_s), _milliseconds(each.timeout_s)) for each in devices),
         )
-        self._found[pnn] = found
-        self._state.trouble(f"fence {pnn}", _trouble(pnn, found.entries))
-        return found
+        self._results[pnn] = result
+        self._state.set_warning(f"fence {pnn}", _format_warning(pnn, result.entries))
+        return result
 
-    def _judge(self, pnn: int, device: DeviceState, is_here: bool) -> FenceState:
+    def _evaluate(self, pnn: int, device: DeviceState, is_connected: bool) -> FenceState:
         error = device.error
-        if device.state == "off" and is_here:
+        if device.state == "off" and is_connected:
             error = f"it says that node {pnn} is off, but the node runs: does it belong to another host?"
         state = "" if device.error else device.state
         return FenceState(
@@ -114,12 +114,12 @@ def _milliseconds(seconds: float) -> int:
     return min(round(seconds * 1000), 0xFFFFFFFF)
 
 
-def _trouble(pnn: int, devices: Sequence[FenceState]) -> str:
+def _format_warning(pnn: int, devices: Sequence[FenceState]) -> str:
     """The warning for the administrator, "" if all devices work."""
-    bad = [each for each in devices if each.error]
-    if not bad:
+    failed = [each for each in devices if each.error]
+    if not failed:
         return ""
-    text = "; ".join(f"{each.device}: {each.error}" for each in bad)
-    if {each.level for each in devices} > {each.level for each in bad}:
+    text = "; ".join(f"{each.device}: {each.error}" for each in failed)
+    if {each.level for each in devices} > {each.level for each in failed}:
         return f"a fence device of node {pnn} does not work, another one does: {text}"
     return f"node {pnn} could not be fenced if it were lost: {text}"

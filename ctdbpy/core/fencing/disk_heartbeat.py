@@ -17,59 +17,59 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from ctdbpy.core.inputs import DiskSight, DiskState
+from ctdbpy.core.inputs import DiskPeerState, DiskState
 from ctdbpy.wire.disk_slots import GivenUp, GiveUp, Slot, SlotFlag
 
 #: A node writes its block this often, as OCFS2's nodes do. It writes at once if the content changes.
-WRITE_S: Final = 2.0
-READ_S: Final = 0.5
+WRITE_INTERVAL_S: Final = 2.0
+READ_INTERVAL_S: Final = 0.5
 #: A block that has not changed for this time belongs to a node that is off, hangs, or has lost the disk.
-QUIET_S: Final = 5.0
+PEER_TIMEOUT_S: Final = 5.0
 #: If a node that has no lease is asked to self-fence, and its daemon does not within this time, the daemon is
 #: killed.
-GIVE_UP_S: Final = 3.0
+SELF_FENCE_TIMEOUT_S: Final = 3.0
 #: Disk I/O that takes longer causes a warning.
 SLOW_S: Final = 6.0
 
 
-def limit_s(threshold: int) -> float:
+def disk_timeout_s(threshold: int) -> float:
     """How long a disk may take before it counts as lost, for a threshold as OCFS2 counts it."""
-    return (threshold - 1) * WRITE_S
+    return (threshold - 1) * WRITE_INTERVAL_S
 
 
-def judge(silent_s: float, threshold: int) -> DiskState:
+def path_state(silent_s: float, threshold: int) -> DiskState:
     """The state of a node's own path to the disk, which has last worked `silent_s` ago."""
-    if silent_s >= limit_s(threshold):
+    if silent_s >= disk_timeout_s(threshold):
         return DiskState.LOST
     return DiskState.SLOW if silent_s >= SLOW_S else DiskState.WORKS
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class PeerChanged:
     """Another node's state on the disk has changed."""
 
     pnn: int
-    sight: DiskSight
+    state: DiskPeerState
 
 
 @dataclass(frozen=True, slots=True)
-class Confirmed:
+class SelfFenceConfirmed:
     """A node has self-fenced, as request `number` asked."""
 
     number: int
 
 
 @dataclass(frozen=True, slots=True)
-class Rival:
+class SlotConflict:
     """Another host writes into this node's block."""
 
 
 @dataclass(frozen=True, slots=True)
-class EndDaemon:
+class KillDaemon:
     """Others have asked this node to self-fence, and its daemon does not."""
 
 
-Event = Seen | Confirmed | Rival | EndDaemon
+Event = PeerChanged | SelfFenceConfirmed | SlotConflict | KillDaemon
 
 
 @dataclass(slots=True)
@@ -78,15 +78,15 @@ class _Peer:
     changed_s: float
     #: One sample does not show whether the node runs: its block may be years old.
     has_changed: bool = False
-    sight: DiskSight = DiskSight.UNKNOWN
+    state: DiskPeerState = DiskPeerState.UNKNOWN
 
 
-class DiskBeats:
+class DiskHeartbeatProtocol:
     """Call `read` with all blocks every READ_INTERVAL_S, then write what `to_write` returns."""
 
-    def __init__(self, pnn: int, boot: int) -> None:
+    def __init__(self, pnn: int, boot_id: int) -> None:
         self._pnn = pnn
-        self._boot = boot
+        self._boot_id = boot_id
         self._flags = SlotFlag(0)
         self._sequence = 0
         self._written: Slot | None = None
@@ -95,24 +95,24 @@ class DiskBeats:
         #: By number: the node that was asked to self-fence.
         self._requests: dict[int, int] = {}
         #: Since when others ask this node, and it has not self-fenced.
-        self._asked_s: float | None = None
-        self._has_rival = False
+        self._requested_s: float | None = None
+        self._has_conflict = False
 
     # -- what the daemon says ---------------------------------------------------------------------------
 
-    def tell(self, *, still: bool) -> None:
+    def set_state(self, *, quiesced: bool) -> None:
         """Publish whether this node is quiesced, that is, serves no records or addresses."""
-        self._flags = SlotFlag.STILL if still else SlotFlag(0)
+        self._flags = SlotFlag.STILL if quiesced else SlotFlag(0)
 
-    def end(self) -> None:
+    def mark_exited(self) -> None:
         """The daemon has exited."""
         self._flags |= SlotFlag.GONE
 
-    def ask(self, number: int, pnn: int) -> None:
+    def request_self_fence(self, number: int, pnn: int) -> None:
         """Ask a node to self-fence. `SelfFenceConfirmed` follows if it does."""
         self._requests[number] = pnn
 
-    def drop(self, number: int) -> None:
+    def cancel_request(self, number: int) -> None:
         """The answer is not needed any more."""
         self._requests.pop(number, None)
 
@@ -126,39 +126,39 @@ class DiskBeats:
         events: list[Event] = []
         for pnn, slot in enumerate(slots):
             if pnn == self._pnn:
-                events += self._look_at_own(slot)
+                events += self._check_own_slot(slot)
             else:
-                events += self._look_at(now_s, pnn, slot)
-        if not self._is_asked(now_s) or has_lease or self._flags:
-            self._asked_s = None
-        elif self._asked_s is None:
-            self._asked_s = now_s
-        elif now_s - self._asked_s >= GIVE_UP_S:
-            self._asked_s = now_s
-            events.append(EndDaemon())
+                events += self._check_peer_slot(now_s, pnn, slot)
+        if not self._is_self_fence_requested(now_s) or has_lease or self._flags:
+            self._requested_s = None
+        elif self._requested_s is None:
+            self._requested_s = now_s
+        elif now_s - self._requested_s >= SELF_FENCE_TIMEOUT_S:
+            self._requested_s = now_s
+            events.append(KillDaemon())
         return events
 
     def to_write(self, now_s: float) -> Slot | None:
         """This node's block, if it has to be written now."""
         slot = Slot(
             self._pnn,
-            self._boot,
+            self._boot_id,
             self._sequence,
             self._flags,
             tuple(GiveUp(target, number) for number, target in self._requests.items()),
             tuple(self._answers()),
         )
-        if slot == self._written and now_s - self._written_s < WRITE_S:
+        if slot == self._written and now_s - self._written_s < WRITE_INTERVAL_S:
             return None
         self._sequence += 1
         self._written = replace(slot, sequence=self._sequence)
         self._written_s = now_s
         return self._written
 
-    def sight(self, pnn: int) -> DiskSight:
+    def peer_state(self, pnn: int) -> DiskPeerState:
         """Another node's state according to the disk."""
         peer = self._peers.get(pnn)
-        return peer.sight if peer is not None else DiskSight.UNKNOWN
+        return peer.state if peer is not None else DiskPeerState.UNKNOWN
 
     # -- helpers ------------------------------------------------------------------------------------------
 
@@ -172,7 +172,7 @@ class DiskBeats:
             if request.target == self._pnn
         ]
 
-    def _is_asked(self, now_s: float) -> bool:
+    def _is_self_fence_requested(self, now_s: float) -> bool:
         """True if a node that still writes asks this one to self-fence.
 
         A dead one may have left its request.
@@ -180,17 +180,17 @@ class DiskBeats:
         return any(
             request.target == self._pnn
             for peer in self._peers.values()
-            if now_s - peer.changed_s < QUIET_S
+            if now_s - peer.changed_s < PEER_TIMEOUT_S
             for request in peer.slot.requests
         )
 
-    def _look_at_own(self, slot: Slot | None) -> list[Event]:
-        is_foreign = slot is not None and self._written is not None and slot.boot != self._boot
+    def _check_own_slot(self, slot: Slot | None) -> list[Event]:
+        is_foreign = slot is not None and self._written is not None and slot.boot != self._boot_id
         # The first time, this may be a leftover of the previous process.
-        has_rival, self._has_rival = self._has_rival, is_foreign
-        return [Rival()] if is_foreign and has_rival else []
+        had_conflict, self._has_conflict = self._has_conflict, is_foreign
+        return [SlotConflict()] if is_foreign and had_conflict else []
 
-    def _look_at(self, now_s: float, pnn: int, slot: Slot | None) -> list[Event]:
+    def _check_peer_slot(self, now_s: float, pnn: int, slot: Slot | None) -> list[Event]:
         peer = self._peers.get(pnn)
         if peer is None:
             if slot is None:
@@ -198,21 +198,21 @@ class DiskBeats:
             peer = self._peers[pnn] = _Peer(slot, now_s)
         elif slot is not None and (slot.boot, slot.sequence) != (peer.slot.boot, peer.slot.sequence):
             peer.slot, peer.changed_s, peer.has_changed = slot, now_s, True
-        before, peer.sight = peer.sight, self._judge(now_s, peer)
-        events: list[Event] = [Seen(pnn, peer.sight)] if peer.sight is not before else []
+        before, peer.state = peer.state, self._evaluate(now_s, peer)
+        events: list[Event] = [PeerChanged(pnn, peer.state)] if peer.state is not before else []
         for answer in peer.slot.answers:
-            is_mine = (answer.asker, answer.boot) == (self._pnn, self._boot)
+            is_mine = (answer.asker, answer.boot) == (self._pnn, self._boot_id)
             if is_mine and self._requests.get(answer.number) == pnn:
                 del self._requests[answer.number]
-                events.append(Confirmed(answer.number))
+                events.append(SelfFenceConfirmed(answer.number))
         return events
 
-    def _judge(self, now_s: float, peer: _Peer) -> DiskSight:
-        is_quiet = now_s - peer.changed_s >= QUIET_S
+    def _evaluate(self, now_s: float, peer: _Peer) -> DiskPeerState:
+        is_quiet = now_s - peer.changed_s >= PEER_TIMEOUT_S
         if not (is_quiet or peer.has_changed):
-            return DiskSight.UNKNOWN
+            return DiskPeerState.UNKNOWN
         if peer.slot.flags & SlotFlag.GONE:
-            return DiskSight.GONE
+            return DiskPeerState.GONE
         if is_quiet:
-            return DiskSight.SILENT
-        return DiskSight.STILL if peer.slot.flags else DiskSight.ALIVE
+            return DiskPeerState.SILENT
+        return DiskPeerState.QUIESCED if peer.slot.flags else DiskPeerState.ALIVE

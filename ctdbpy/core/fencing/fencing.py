@@ -19,8 +19,8 @@ from dataclasses import replace
 from typing import Final
 
 from ctdbpy.core.effects import Fence, LogLevel, StopFence
-from ctdbpy.core.fencing.device_monitor import FenceChecks
-from ctdbpy.core.fencing.indirect_isolation import ThirdNodes
+from ctdbpy.core.fencing.device_monitor import FenceDeviceMonitor
+from ctdbpy.core.fencing.indirect_isolation import IndirectIsolation
 from ctdbpy.core.fencing.watchdogs import Watchdogs
 from ctdbpy.core.inputs import Fenced, PeerState
 from ctdbpy.core.procedures import Promise, Runner
@@ -30,140 +30,145 @@ from ctdbpy.wire.fences import WAITS_FOR_FENCING, LeftOut
 
 #: If all devices of a node have failed, they are retried after this time.
 RETRY_S: Final = 2.0
-#: The heartbeats of a powered-off node must stop within this long after `State.silence_s`.
-DOUBT_S: Final = 0.2
-#: A node that other nodes still reach has this long after `State.silence_s` to self-fence. Then it is fenced.
-GIVE_UP_S: Final = 2.0
-_LOOK_S: Final = 0.05
+#: The heartbeats of a powered-off node must stop within this long after `State.heartbeat_timeout_s`.
+VERIFY_TIMEOUT_S: Final = 0.2
+#: A node that other nodes still reach has this long after `State.heartbeat_timeout_s` to self-fence. Then it is fenced.
+SELF_FENCE_TIMEOUT_S: Final = 2.0
+_POLL_S: Final = 0.05
 #: In these states a lost node can no longer write: its databases are frozen, or its daemon has exited.
-_HARMLESS: Final = (PeerState.STILL, PeerState.GONE)
+_HARMLESS: Final = (PeerState.QUIESCED, PeerState.GONE)
 #: In these states its heartbeats arrive, so it has power.
-_HEARD: Final = (PeerState.LIVE, PeerState.STALLED)
+_SENDING_HEARTBEATS: Final = (PeerState.LIVE, PeerState.STALLED)
 _KIND: Final = "fence"
 
 #: Identifies one loss of a node: a counter that grows when this node stops leading, and when the link to the
 #: lost node broke (None: there was no link since this daemon started).
-_Loss = tuple[int, float | None]
+_LossId = tuple[int, float | None]
 
 
-def is_unaccounted(state: State, pnn: int) -> bool:
+def is_unclean(state: State, pnn: int) -> bool:
     """True if this other node has no link, and has not reported that it has stopped."""
     node = state.peer(pnn)
     if pnn == state.pnn or node is None or node.flags & NodeFlag.DELETED or node.is_connected:
         return False
-    return state.hearing.peers.get(pnn) not in _HARMLESS
+    return state.liveness.peers.get(pnn) not in _HARMLESS
 
 
 class Fencing:
     """Decides which nodes are lost, and has them fenced."""
 
     def __init__(
-        self, state: State, runner: Runner, watchdogs: Watchdogs, third_nodes: ThirdNodes, checks: FenceChecks
+        self,
+        state: State,
+        runner: Runner,
+        watchdogs: Watchdogs,
+        isolation: IndirectIsolation,
+        monitor: FenceDeviceMonitor,
     ) -> None:
         self._state = state
         self._runner = runner
         self._watchdogs = watchdogs
-        self._third_nodes = third_nodes
-        self._checks = checks
+        self._isolation = isolation
+        self._monitor = monitor
         #: By pnn: the loss for which devices have failed, and by attempt the last error of each.
-        self._errors: dict[int, tuple[_Loss, dict[int, str]]] = {}
+        self._errors: dict[int, tuple[_LossId, dict[int, str]]] = {}
         #: The nodes whose fencing is reported as a warning.
         self._reported: set[int] = set()
         #: By pnn: the loss for which the node has had its time to self-fence.
-        self._asked: dict[int, _Loss] = {}
+        self._self_fence_tried: dict[int, _LossId] = {}
         #: By pnn: the loss after which the node was fenced.
-        self._fenced: dict[int, _Loss] = {}
+        self._fenced: dict[int, _LossId] = {}
         #: By pnn: the loss for which a device is in use.
-        self._running: dict[int, _Loss] = {}
+        self._running: dict[int, _LossId] = {}
         #: Nodes whose fence action is no longer needed, and has been cancelled.
-        self._stopped: set[int] = set()
+        self._cancelled: set[int] = set()
         #: By pnn: the loss for which a device has failed, when to use the next one, and its number.
-        self._again: dict[int, tuple[_Loss, float, int]] = {}
+        self._retries: dict[int, tuple[_LossId, float, int]] = {}
         #: By pnn: the loss for which the log says that the node's watchdog is waited for.
-        self._waits: dict[int, _Loss] = {}
+        self._logged_waits: dict[int, _LossId] = {}
         self._change: Promise[None] = Promise()
-        self._waited_for: tuple[int, ...] = ()
-        #: The flags of all nodes when `fence` began to wait for `_waited_for`.
+        self._awaited: tuple[int, ...] = ()
+        #: The flags of all nodes when `fence` began to wait for `_awaited`.
         self._flags: tuple[NodeFlag, ...] = ()
-        self._leads = 0
+        self._term = 0
 
     def lost(self, serving: Iterable[int]) -> tuple[int, ...]:
         """Returns those of the nodes in `serving` that have to be fenced before a recovery without them."""
         state = self._state
         # Without a quorum, both sides of a split cluster would fence each other. Such a configuration is
         # refused at the start, but a cluster of one node needs no quorum, and may have grown since.
-        if not (state.fences or state.config.watchdog_ms) or not state.policy.uses_leases:
+        if not (state.has_fence_devices or state.config.watchdog_ms) or not state.policy.uses_leases:
             return ()
         lost = tuple(sorted(pnn for pnn in serving if self._is_lost(pnn)))
         if not lost:
-            self._waited_for = ()
+            self._awaited = ()
         return lost
 
-    async def let_give_up(self, lost: tuple[int, ...]) -> None:
+    async def wait_for_self_fence(self, lost: tuple[int, ...]) -> None:
         """Give lost nodes that other nodes still reach the time to self-fence. Call before `fence`.
 
         For nodes that no other node reaches, this takes one round trip each.
         """
         state = self._state
-        until_s = state.now_s + state.silence_s + GIVE_UP_S
-        losses = {pnn: self._loss(pnn) for pnn in lost}
+        deadline_s = state.now_s + state.heartbeat_timeout_s + SELF_FENCE_TIMEOUT_S
+        losses = {pnn: self._loss_id(pnn) for pnn in lost}
         while losses:
             for pnn, loss in list(losses.items()):
-                may_give_up = await self._may_give_up(pnn, loss)
-                if not may_give_up or state.now_s >= until_s or self._asked.get(pnn) == loss:
-                    self._asked[pnn] = losses.pop(pnn)
+                may_self_fence = await self._may_self_fence(pnn, loss)
+                if not may_self_fence or state.now_s >= deadline_s or self._self_fence_tried.get(pnn) == loss:
+                    self._self_fence_tried[pnn] = losses.pop(pnn)
             if losses:
-                await self._runner.sleep(_LOOK_S)
+                await self._runner.sleep(_POLL_S)
 
     async def fence(self, lost: tuple[int, ...]) -> None:
         """Fence these nodes. Done when a node has changed, but at the latest after RETRY_S."""
         for pnn in lost:
-            if self._state.fences and self._is_due(pnn):
-                self._begin(pnn)
+            if self._state.has_fence_devices and self._is_due(pnn):
+                self._start_attempt(pnn)
         # Kept until `lost` finds no lost node: `ctdbctl node confirm-off` may come between two calls.
-        self._waited_for = lost
+        self._awaited = lost
         self._flags = self._flags_now()
         if self._change.done:
             self._change = Promise()
         wait_s = RETRY_S
-        for pnn, left_s in (await self._watchdogs.off_in(lost)).items():
+        for pnn, remaining_s in (await self._watchdogs.time_until_reset(lost)).items():
             if self._is_lost(pnn):
-                wait_s = min(wait_s, self._wait_for_watchdog(pnn, left_s))
+                wait_s = min(wait_s, self._wait_for_watchdog(pnn, remaining_s))
         if wait_s > 0:
-            await self._runner.limit(self._change, wait_s, None)
+            await self._runner.with_timeout(self._change, wait_s, None)
 
-    def done(self, fenced: Fenced) -> None:
+    def on_result(self, fenced: Fenced) -> None:
         """Handle the result of a fence action."""
-        if fenced.error or fenced.keeps_running or not self._is_heard(fenced.pnn):
-            self._end(fenced)
+        if fenced.error or fenced.keeps_running or not self._sends_heartbeats(fenced.pnn):
+            self._finish_attempt(fenced)
         else:
-            self._runner.spawn(f"doubt that node {fenced.pnn} is off", self._doubt(fenced))
+            self._runner.spawn(f"doubt that node {fenced.pnn} is off", self._verify_off(fenced))
 
-    def confirm(self, pnn: int, who: str) -> str:
+    def confirm(self, pnn: int, requester: str) -> str:
         """An administrator says that a node is off. Returns why this is not accepted, or ""."""
-        if self._is_here(pnn):
+        if self._is_connected(pnn):
             return f"node {pnn} is connected: it runs"
-        if pnn not in self._waited_for:
+        if pnn not in self._awaited:
             return f"nothing waits for node {pnn} to be fenced"
-        self._count(pnn, f"considered fenced: {who}")
+        self._mark_fenced(pnn, f"considered fenced: {requester}")
         self._change.resolve(None)
         return ""
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Cancel fencing that is no longer needed; wake `fence` when a node has changed."""
-        if not (self._running or self._fenced or self._again or self._waited_for or self._reported):
+        if not (self._running or self._fenced or self._retries or self._awaited or self._reported):
             return
-        is_out = not self._state.is_leader
-        if is_out:
-            self._forget()
-        for pnn in self._running.keys() - self._stopped:
+        is_follower = not self._state.is_leader
+        if is_follower:
+            self._reset()
+        for pnn in self._running.keys() - self._cancelled:
             # Otherwise a slow device could power off a node that serves again.
-            if is_out or self._state.peer(pnn) is None or self._is_here(pnn):
-                self._stopped.add(pnn)
+            if is_follower or self._state.peer(pnn) is None or self._is_connected(pnn):
+                self._cancelled.add(pnn)
                 self._state.emit(StopFence(pnn))
-        if self._waited_for:
+        if self._awaited:
             has_changed = self._flags_now() != self._flags
-            if has_changed or any(not self._is_lost(pnn) for pnn in self._waited_for):
+            if has_changed or any(not self._is_lost(pnn) for pnn in self._awaited):
                 self._change.resolve(None)
         self._report()
 
@@ -171,140 +176,142 @@ class Fencing:
 
     def _report(self) -> None:
         """Tell all nodes what the cluster waits for, so that `ctdbctl status` can name it."""
-        waited = {pnn for pnn in self._waited_for if self._is_lost(pnn)}
+        waited = {pnn for pnn in self._awaited if self._is_lost(pnn)}
         for pnn in sorted(waited | self._reported):
             text = f"{WAITS_FOR_FENCING.format(pnn=pnn)}: {self._progress(pnn)}" if pnn in waited else ""
-            self._state.trouble(f"fencing {pnn}", text, is_urgent=True)
+            self._state.set_warning(f"fencing {pnn}", text, is_urgent=True)
         self._reported = waited
 
     def _progress(self, pnn: int) -> str:
         loss, errors = self._errors.get(pnn, (None, {}))
-        if loss == self._loss(pnn):
+        if loss == self._loss_id(pnn):
             return "; ".join(errors.values())
-        if not self._state.fences:
+        if not self._state.has_fence_devices:
             return "no fence device is configured, so only a watchdog can do that"
-        return f"no result yet from {', '.join(self._checks.titles(pnn)) or 'its fence device'}"
+        return f"no result yet from {', '.join(self._monitor.device_names(pnn)) or 'its fence device'}"
 
-    def _forget(self) -> None:
+    def _reset(self) -> None:
         # While this node does not lead, another leader may readmit a node that this one had fenced, and
         # this node would not notice. So each term as leader begins with no node fenced.
-        self._leads += 1
+        self._term += 1
         self._fenced.clear()
-        self._again.clear()
-        self._waits.clear()
-        self._waited_for = ()
+        self._retries.clear()
+        self._logged_waits.clear()
+        self._awaited = ()
 
     def _is_lost(self, pnn: int) -> bool:
-        return is_unaccounted(self._state, pnn) and self._fenced.get(pnn) != self._loss(pnn)
+        return is_unclean(self._state, pnn) and self._fenced.get(pnn) != self._loss_id(pnn)
 
-    async def _may_give_up(self, pnn: int, loss: _Loss) -> bool:
+    async def _may_self_fence(self, pnn: int, loss: _LossId) -> bool:
         """Ask the other nodes about a lost one. True if they reach it, and it has not self-fenced yet."""
-        heard = await self._third_nodes.ask(pnn) if self._is_lost(pnn) else {}
-        if not self._is_lost(pnn) or self._loss(pnn) != loss:
+        reports = await self._isolation.isolate(pnn) if self._is_lost(pnn) else {}
+        if not self._is_lost(pnn) or self._loss_id(pnn) != loss:
             return False
-        for teller, answer in heard.items():
+        for reporter, answer in reports.items():
             if answer is LeftOut.GIVEN_UP:
-                self._count(pnn, f"spared: node {teller} reports that it has self-fenced")
+                self._mark_fenced(pnn, f"spared: node {reporter} reports that it has self-fenced")
                 return False
-        return bool(heard)
+        return bool(reports)
 
     def _is_due(self, pnn: int) -> bool:
-        loss, again_s, _attempt = self._again.get(pnn, (None, 0.0, 0))
-        return pnn not in self._running and (loss != self._loss(pnn) or again_s <= self._state.now_s)
+        loss, retry_s, _attempt = self._retries.get(pnn, (None, 0.0, 0))
+        return pnn not in self._running and (loss != self._loss_id(pnn) or retry_s <= self._state.now_s)
 
-    def _is_here(self, pnn: int) -> bool:
+    def _is_connected(self, pnn: int) -> bool:
         # A connected node is not lost, even if it is stopped or banned: the recovery can ask it, and waits
         # until its databases are frozen.
         return self._state.nodes[pnn].is_connected
 
-    def _is_heard(self, pnn: int) -> bool:
-        return self._state.hearing.peers.get(pnn) in _HEARD
+    def _sends_heartbeats(self, pnn: int) -> bool:
+        return self._state.liveness.peers.get(pnn) in _SENDING_HEARTBEATS
 
-    def _loss(self, pnn: int) -> _Loss:
+    def _loss_id(self, pnn: int) -> _LossId:
         """Identifies the current loss. It changes when the node reconnects, or when another node may lead."""
-        return self._leads, self._state.hearing.link_broken_since_s.get(pnn)
+        return self._term, self._state.liveness.link_broken_since_s.get(pnn)
 
     def _flags_now(self) -> tuple[NodeFlag, ...]:
         return tuple(node.flags for node in self._state.nodes)
 
-    def _begin(self, pnn: int) -> None:
+    def _start_attempt(self, pnn: int) -> None:
         state = self._state
-        loss = self._running[pnn] = self._loss(pnn)
-        failed, _again_s, attempt = self._again.get(pnn, (None, 0.0, 0))
+        loss = self._running[pnn] = self._loss_id(pnn)
+        failed, _retry_s, attempt = self._retries.get(pnn, (None, 0.0, 0))
         if failed != loss or not attempt:
             attempt = 0
-            self._tell(LogLevel.NOTICE, pnn, "is lost, and may still run: it is fenced before the recovery")
+            self._log(LogLevel.NOTICE, pnn, "is lost, and may still run: it is fenced before the recovery")
         state.emit(Fence(pnn, state.nodes[pnn].address, attempt, state.storage.peers.get(pnn, ())))
 
-    async def _doubt(self, fenced: Fenced) -> None:
+    async def _verify_off(self, fenced: Fenced) -> None:
         """A device says that a node is off, but its heartbeats still arrive: wait until they stop."""
         state, pnn = self._state, fenced.pnn
-        until_s = state.now_s + state.silence_s + DOUBT_S
-        while self._is_heard(pnn) and state.now_s < until_s:
-            await self._runner.sleep(_LOOK_S)
-        if self._is_heard(pnn):
+        deadline_s = state.now_s + state.heartbeat_timeout_s + VERIFY_TIMEOUT_S
+        while self._sends_heartbeats(pnn) and state.now_s < deadline_s:
+            await self._runner.sleep(_POLL_S)
+        if self._sends_heartbeats(pnn):
             why = "says that it is off, but its heartbeats arrive: does the device belong to another host?"
-            fenced = replace(fenced, error=f"{fenced.by or 'the fence command'} {why}")
-        self._end(fenced)
+            fenced = replace(fenced, error=f"{fenced.device or 'the fence command'} {why}")
+        self._finish_attempt(fenced)
 
-    def _end(self, fenced: Fenced) -> None:
+    def _finish_attempt(self, fenced: Fenced) -> None:
         state, pnn = self._state, fenced.pnn
         loss = self._running.pop(pnn, None)
-        is_stopped = pnn in self._stopped
-        self._stopped.discard(pnn)
+        is_cancelled = pnn in self._cancelled
+        self._cancelled.discard(pnn)
         if loss is None or state.peer(pnn) is None:
             # The node has been removed from the nodes file.
             return
-        if fenced.error and is_stopped:
+        if fenced.error and is_cancelled:
             text = f"the fence command for node {pnn} was no longer needed: {fenced.error}"
             state.log(LogLevel.NOTICE, text)
         elif fenced.error:
-            self._fail(fenced, loss)
-        elif loss == self._loss(pnn) and not self._is_here(pnn):
-            self._count(pnn, f"fenced: {fenced.by or 'the fence command'} says {fenced.says}")
+            self._handle_failure(fenced, loss)
+        elif loss == self._loss_id(pnn) and not self._is_connected(pnn):
+            self._mark_fenced(
+                pnn, f"fenced: {fenced.device or 'the fence command'} says {fenced.confirmation}"
+            )
         self._change.resolve(None)
 
-    def _fail(self, fenced: Fenced, loss: _Loss) -> None:
+    def _handle_failure(self, fenced: Fenced, loss: _LossId) -> None:
         pnn, now_s = fenced.pnn, self._state.now_s
         text = f"cannot fence node {pnn}: {fenced.error}"
-        before, _again_s, attempt = self._again.get(pnn, (None, 0.0, 0))
+        before, _retry_s, attempt = self._retries.get(pnn, (None, 0.0, 0))
         if before != loss:
             attempt, self._errors[pnn] = 0, (loss, {})
         self._errors[pnn][1][attempt] = fenced.error
         if not fenced.is_last:
-            self._again[pnn] = (loss, now_s, attempt + 1)
-            self._tell(LogLevel.WARNING, pnn, f"{text}; the next device is tried")
+            self._retries[pnn] = (loss, now_s, attempt + 1)
+            self._log(LogLevel.WARNING, pnn, f"{text}; the next device is tried")
             return
-        self._again[pnn] = (loss, now_s + RETRY_S, 0)
-        self._tell(
+        self._retries[pnn] = (loss, now_s + RETRY_S, 0)
+        self._log(
             LogLevel.ERROR,
             pnn,
             f"{text}; its records and addresses wait, and it is tried again. If the node is "
             f"certainly off, run 'ctdbctl node confirm-off {pnn}'",
         )
 
-    def _wait_for_watchdog(self, pnn: int, left_s: float | None) -> float:
+    def _wait_for_watchdog(self, pnn: int, remaining_s: float | None) -> float:
         """Count the node as fenced if its watchdog has certainly reset it. Returns the seconds until then."""
-        if left_s is not None and left_s <= 0:
-            self._count(pnn, "certainly off: its watchdog has had the time to reset it")
+        if remaining_s is not None and remaining_s <= 0:
+            self._mark_fenced(pnn, "certainly off: its watchdog has had the time to reset it")
             return 0.0
-        if self._waits.get(pnn) != self._loss(pnn) and not self._state.fences:
-            self._waits[pnn] = self._loss(pnn)
-            if left_s is None:
+        if self._logged_waits.get(pnn) != self._loss_id(pnn) and not self._state.has_fence_devices:
+            self._logged_waits[pnn] = self._loss_id(pnn)
+            if remaining_s is None:
                 why = "it has no watchdog, and no fence device is configured"
                 hint = f"if it is certainly off, run 'ctdbctl node confirm-off {pnn}'"
-                self._tell(LogLevel.ERROR, pnn, f"cannot fence node {pnn}: {why}; {hint}")
+                self._log(LogLevel.ERROR, pnn, f"cannot fence node {pnn}: {why}; {hint}")
             else:
-                text = f"is lost, and may still run: its watchdog resets it within {left_s:.1f} s"
-                self._tell(LogLevel.NOTICE, pnn, f"{text}, before the recovery")
-        return RETRY_S if left_s is None else left_s
+                text = f"is lost, and may still run: its watchdog resets it within {remaining_s:.1f} s"
+                self._log(LogLevel.NOTICE, pnn, f"{text}, before the recovery")
+        return RETRY_S if remaining_s is None else remaining_s
 
-    def _count(self, pnn: int, text: str) -> None:
-        self._fenced[pnn] = self._loss(pnn)
-        self._again.pop(pnn, None)
-        self._tell(LogLevel.NOTICE, pnn, f"is {text}")
+    def _mark_fenced(self, pnn: int, text: str) -> None:
+        self._fenced[pnn] = self._loss_id(pnn)
+        self._retries.pop(pnn, None)
+        self._log(LogLevel.NOTICE, pnn, f"is {text}")
 
-    def _tell(self, level: LogLevel, pnn: int, text: str) -> None:
+    def _log(self, level: LogLevel, pnn: int, text: str) -> None:
         state = self._state
         state.log(level, text if text.startswith("cannot") else f"node {pnn} {text}")
-        state.note(_KIND, pnn, text)
+        state.record_event(_KIND, pnn, text)

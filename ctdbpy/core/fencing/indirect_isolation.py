@@ -14,37 +14,37 @@ from __future__ import annotations
 from typing import Final
 
 from ctdbpy.core.inputs import PeerState
-from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.fences import LeftOut
 
 #: How long the other nodes have to answer.
-ANSWER_S: Final = 0.5
+REPLY_TIMEOUT_S: Final = 0.5
 
 
-class ThirdNodes:
+class IndirectIsolation:
     """Both sides of the control LEAVE_OUT."""
 
-    def __init__(self, state: State, routing: Routing) -> None:
+    def __init__(self, state: State, routing: ControlRouter) -> None:
         self._state = state
         self._routing = routing
 
-    async def ask(self, lost: int) -> dict[int, LeftOut]:
+    async def isolate(self, lost: int) -> dict[int, LeftOut]:
         """Have the main site isolate a lost node. Returns by pnn the replies of the nodes that reach it."""
-        asked = {
-            pnn: self._routing.call(pnn, Control.LEAVE_OUT, U32.pack(lost), timeout_s=ANSWER_S)
+        pending = {
+            pnn: self._routing.call(pnn, Control.LEAVE_OUT, U32.pack(lost), timeout_s=REPLY_TIMEOUT_S)
             for pnn in self._state.connected()
             if pnn not in (self._state.pnn, lost, *self._state.sites.remote)
         }
-        heard = {}
-        for pnn, answer in asked.items():
+        reports = {}
+        for pnn, answer in pending.items():
             # An older release refuses the control, which counts as not reaching the node.
             status = (await answer).status
             if status in (LeftOut.HEARD, LeftOut.GIVEN_UP):
-                heard[pnn] = LeftOut(status)
-        return heard
+                reports[pnn] = LeftOut(status)
+        return reports
 
     def leave_out(self, pnn: int) -> LeftOut:
         """Stop confirming the heartbeats of a node, until the next map or the next leader."""
@@ -52,11 +52,13 @@ class ThirdNodes:
         if not state.nodes[pnn].is_connected:
             return LeftOut.UNHEARD
         membership.exclude({*membership.excluded_since_s, pnn}, state.now_s)
-        sight = state.hearing.peers.get(pnn)
-        if sight not in (PeerState.LIVE, PeerState.STILL):
+        peer_state = state.liveness.peers.get(pnn)
+        if peer_state not in (PeerState.LIVE, PeerState.QUIESCED):
             return LeftOut.UNHEARD
-        # The last heartbeat may be from before the node's last recovery. After `silence_s` a newer one has
+        # The last heartbeat may be from before the node's last recovery. After `heartbeat_timeout_s` a newer one has
         # arrived, or the node would count as silent.
         since_s = max(membership.excluded_since_s[pnn], state.lease.last_pause_s)
-        is_recent = state.now_s - since_s > state.silence_s + state.sites.extra_s.get(pnn, 0.0)
-        return LeftOut.GIVEN_UP if sight is PeerState.STILL and is_recent else LeftOut.HEARD
+        is_recent = state.now_s - since_s > state.heartbeat_timeout_s + state.sites.extra_timeout_s.get(
+            pnn, 0.0
+        )
+        return LeftOut.GIVEN_UP if peer_state is PeerState.QUIESCED and is_recent else LeftOut.HEARD

@@ -12,23 +12,23 @@ from __future__ import annotations
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.inputs import DiskChanged, DiskSeen, DiskSight, DiskState
+from ctdbpy.core.inputs import DiskChanged, DiskPeerChanged, DiskPeerState, DiskState
 from ctdbpy.core.state import State
 from ctdbpy.wire.constants import NodeFlag
 
 _KIND: Final = "disk"
 #: A node that loses its lease self-fences at once, a little before the others declare it silent.
-JUST_S: Final = 3.0
+SELF_FENCE_LEAD_S: Final = 3.0
 #: A node that has stopped writing counts as silent within this time. So any other node still writes.
-SURE_S: Final = 7.0
+DETECTION_MAX_S: Final = 7.0
 #: What the disk says about a node that cannot be reached.
-_WORDS: Final = {
-    DiskSight.ALIVE: "its network is cut: it still writes to the shared disk",
-    DiskSight.STILL: (
+_EXPLANATIONS: Final = {
+    DiskPeerState.ALIVE: "its network is cut: it still writes to the shared disk",
+    DiskPeerState.QUIESCED: (
         "its network is cut: it still writes to the shared disk, and has given up its records and addresses"
     ),
-    DiskSight.GONE: "its daemon has ended, as it has written to the shared disk",
-    DiskSight.SILENT: "it is off or hangs: it does not write to the shared disk either",
+    DiskPeerState.GONE: "its daemon has ended, as it has written to the shared disk",
+    DiskPeerState.SILENT: "it is off or hangs: it does not write to the shared disk either",
 }
 
 
@@ -38,45 +38,45 @@ class SharedDisk:
     def __init__(self, state: State) -> None:
         self._state = state
         #: By pnn: the disk state that was last reported as the reason for its flags.
-        self._given: dict[int, DiskSight] = {}
+        self._reported_states: dict[int, DiskPeerState] = {}
         #: By pnn: since when its disk state has been the same.
-        self._seen_s: dict[int, float] = {}
+        self._changed_s: dict[int, float] = {}
         #: What is wrong with the disk, "" if nothing is.
-        self._text = ""
+        self._error = ""
         self._is_reported = True
 
-    def changed(self, changed: DiskChanged) -> None:
+    def on_path_changed(self, changed: DiskChanged) -> None:
         """This node's path to the disk has changed."""
         state = self._state
         before, state.disk.state = state.disk.state, changed.state
         if changed.state is DiskState.WORKS and before in (DiskState.SLOW, DiskState.LOST):
             state.log(LogLevel.NOTICE, "the shared disk answers again")
-        self._text = changed.text
+        self._error = changed.text
         self._is_reported = False
 
-    def seen(self, seen: DiskSeen) -> None:
+    def on_peer_changed(self, report: DiskPeerChanged) -> None:
         """Another node's state on the disk has changed."""
-        self._state.disk.peers[seen.pnn] = seen.sight
-        self._seen_s[seen.pnn] = self._state.now_s
+        self._state.disk.peers[report.pnn] = report.state
+        self._changed_s[report.pnn] = self._state.now_s
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Find out whether this node alone has lost the disk, and explain lost nodes."""
         disk = self._state.disk
         if disk.state is None:
             return
-        is_alone = disk.state is DiskState.LOST and self._others_have_it()
+        is_alone = disk.state is DiskState.LOST and self._peers_reach_disk()
         if is_alone != bool(disk.lost):
-            disk.lost = f"{self._text}, but other nodes reach it" if is_alone else ""
+            disk.lost = f"{self._error}, but other nodes reach it" if is_alone else ""
             self._is_reported = False
         if not self._is_reported:
             self._is_reported = True
             self._report()
-        for pnn, sight in disk.peers.items():
-            self._explain(pnn, sight)
+        for pnn, peer_state in disk.peers.items():
+            self._explain(pnn, peer_state)
 
     # -- helpers --------------------------------------------------------------------------------------
 
-    def _others_have_it(self) -> bool:
+    def _peers_reach_disk(self) -> bool:
         state = self._state
         if not state.lease.is_held:
             return False  # What is known about the others may be old.
@@ -84,7 +84,7 @@ class SharedDisk:
         return any(profile is not None and profile.disk == DiskState.WORKS.value for profile in profiles)
 
     def _report(self) -> None:
-        disk, text = self._state.disk, self._text
+        disk, text = self._state.disk, self._error
         if disk.state is DiskState.LOST:
             text += (
                 "; its addresses go to other nodes"
@@ -93,21 +93,23 @@ class SharedDisk:
             )
         if text:
             self._state.log(LogLevel.WARNING, text)
-        self._state.trouble("shared disk", text)
+        self._state.set_warning("shared disk", text)
 
-    def _explain(self, pnn: int, sight: DiskSight) -> None:
+    def _explain(self, pnn: int, peer_state: DiskPeerState) -> None:
         state = self._state
         node = state.peer(pnn)
         if node is None or node.flags & NodeFlag.DELETED:
             return
         if node.is_connected:
-            self._given.pop(pnn, None)
+            self._reported_states.pop(pnn, None)
             return
-        broken_s = state.hearing.link_broken_since_s.get(pnn, state.started_s)
-        is_newer = self._seen_s[pnn] >= broken_s - JUST_S or state.now_s >= broken_s + SURE_S
-        if is_newer and self._given.get(pnn) is not sight:
-            self._given[pnn] = sight
-            if (words := _WORDS.get(sight)) is not None:
-                state.log(LogLevel.NOTICE, f"node {pnn}: {words}")
+        broken_s = state.liveness.link_broken_since_s.get(pnn, state.started_s)
+        is_newer = (
+            self._changed_s[pnn] >= broken_s - SELF_FENCE_LEAD_S or state.now_s >= broken_s + DETECTION_MAX_S
+        )
+        if is_newer and self._reported_states.get(pnn) is not peer_state:
+            self._reported_states[pnn] = peer_state
+            if (explanation := _EXPLANATIONS.get(peer_state)) is not None:
+                state.log(LogLevel.NOTICE, f"node {pnn}: {explanation}")
                 flag = NodeFlag.DISCONNECTED
-                state.history.renew(state.wall_us, _KIND, pnn, flag, node.flags, words)
+                state.history.replace_reason(state.wall_us, _KIND, pnn, flag, node.flags, explanation)

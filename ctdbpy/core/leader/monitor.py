@@ -12,28 +12,28 @@ from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.fencing.fencing import Fencing
-from ctdbpy.core.leader.reachability import Reachability, wait_for_links
+from ctdbpy.core.leader.reachability import Reachability, reconnect_wait_s
 from ctdbpy.core.leader.recovery_triggers import (
     Action,
+    BanFlapping,
     ClusterView,
     FenceNodes,
-    HoldBack,
     Idle,
     NodeView,
     ReclaimRecords,
     Recover,
+    RetryAfter,
     StopRemoteNodes,
-    Wait,
     next_action,
 )
-from ctdbpy.core.membership.flap_damping import Returns
-from ctdbpy.core.messaging.requests import Reply
-from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.membership.flap_damping import FlapDamping
+from ctdbpy.core.messaging.requests import ControlReply
+from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.model.roles import Term
 from ctdbpy.core.procedures import Procedure, Promise, Runner
-from ctdbpy.core.recovery.control_round import Failed
+from ctdbpy.core.recovery.control_round import RecoveryError
 from ctdbpy.core.recovery.generations import latest
-from ctdbpy.core.recovery.joint_quorum import Agreeing
+from ctdbpy.core.recovery.joint_quorum import JointQuorum
 from ctdbpy.core.recovery.run import Recovery
 from ctdbpy.core.state import NOBODY, Peer, State
 from ctdbpy.errors import ProtocolError
@@ -45,48 +45,48 @@ from ctdbpy.wire.structures import NodeFlagChange, NodeMap, VnnMap
 
 #: A request to disable recoveries waits this long for the one in progress. Upstream's tools want an answer
 #: within 10 s.
-END_WAIT_S: Final = 5.0
+DISABLE_WAIT_S: Final = 5.0
 #: A node that wants a recovery sends its leader at most this many bytes of the reason.
-WORDS_MAX: Final = 512
+REASON_BYTES_MAX: Final = 512
 #: If the lock is the quorum: after this time a leader has learned whether its host was paused or its lock
 #: lost.
-NOTICE_S: Final = 0.1
-_ASKED = (Control.GET_NODEMAP, Control.GET_RECMODE, Control.GETVNNMAP, Control.GET_CAPABILITIES)
+PAUSE_DETECTION_S: Final = 0.1
+_POLL_CONTROLS = (Control.GET_NODEMAP, Control.GET_RECMODE, Control.GETVNNMAP, Control.GET_CAPABILITIES)
 
 
-class LeaderLoop:
+class ClusterMonitor:
     """Polls all nodes and starts recoveries, while this node leads."""
 
     def __init__(
         self,
         state: State,
         runner: Runner,
-        routing: Routing,
+        routing: ControlRouter,
         recovery: Recovery,
-        returns: Returns,
+        flap_damping: FlapDamping,
         reachability: Reachability,
         fencing: Fencing,
-        agreeing: Agreeing,
+        joint_quorum: JointQuorum,
     ) -> None:
         self._state = state
         self._runner = runner
         self._routing = routing
         self._recovery = recovery
         self._remote = recovery.remote
-        self._returns = returns
-        self._looking: Procedure[None] | None = None
+        self._flap_damping = flap_damping
+        self._poll_procedure: Procedure[None] | None = None
         self._term: Term | None = None
-        self._seen: object = None
+        self._last_inputs: object = None
         self._disabled_until_s: float | None = None
         self._due_s: float | None = None
         self._recovering = False
         #: Done when the recovery in progress has ended.
-        self._end: Promise[None] = Promise()
+        self._recovery_done: Promise[None] = Promise()
         #: This node's last request for a recovery: to which leader, why, and in which generation.
-        self._told: tuple[int, str, int] = (NOBODY, "", INVALID_GENERATION)
+        self._last_request: tuple[int, str, int] = (NOBODY, "", INVALID_GENERATION)
         self._reachability = reachability
         self._fencing = fencing
-        self._agreeing = agreeing
+        self._joint_quorum = joint_quorum
 
     # -- disabling recoveries ---------------------------------------------------------------------
 
@@ -97,20 +97,20 @@ class LeaderLoop:
         """
         if seconds and self._recovering:
             # Recoveries are frequent while nodes flap. Tools would otherwise have to ask repeatedly.
-            await self._runner.limit(self._end, END_WAIT_S, None)
+            await self._runner.with_timeout(self._recovery_done, DISABLE_WAIT_S, None)
             if self._recovering:
                 return False
         self._disabled_until_s = self._state.now_s + seconds if seconds else None
-        self._seen = None
+        self._last_inputs = None
         return True
 
     @property
-    def may_compare(self) -> bool:
+    def recoveries_enabled(self) -> bool:
         return self._disabled_until_s is None or self._state.now_s >= self._disabled_until_s
 
     # -- when to poll -----------------------------------------------------------------------------
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Poll again if this node's state has changed. Stop if this node no longer leads."""
         state = self._state
         term = state.leadership.term if state.is_leader else None
@@ -119,115 +119,117 @@ class LeaderLoop:
             self._term = term
             self._stop()
         if term is None:
-            self._tell_leader()
+            self._forward_recovery_request()
             return
-        self._remote.settle(leads=True)
-        facts = (
+        self._remote.reconcile(is_leader=True)
+        inputs = (
             state.recmode,
-            state.recovery_wanted,
+            state.recovery_reason,
             tuple(node.flags for node in state.nodes),
-            tuple(state.hearing.peers.items()),
+            tuple(state.liveness.peers.items()),
             state.capabilities,
             state.generation,
             state.runstate,
-            state.lock_is_unshown,
+            state.lock_is_unverified,
             self._remote.reason,
         )
-        if facts != self._seen:
-            self._seen = facts
+        if inputs != self._last_inputs:
+            self._last_inputs = inputs
             self._due_s = state.now_s
         if self._due_s is not None and self._due_s <= state.now_s:
-            self._look()
+            self._start_poll()
 
     def _stop(self) -> None:
-        self._due_s = self._seen = None
-        self._remote.settle(leads=False)
-        self._reachability.forget()
-        self._agreeing.forget()
-        if self._looking is not None:
-            self._looking.cancel()
-            self._looking = None
-            self._recovery_over()
+        self._due_s = self._last_inputs = None
+        self._remote.reconcile(is_leader=False)
+        self._reachability.reset()
+        self._joint_quorum.reset()
+        if self._poll_procedure is not None:
+            self._poll_procedure.cancel()
+            self._poll_procedure = None
+            self._finish_recovery()
 
-    def _tell_leader(self) -> None:
+    def _forward_recovery_request(self) -> None:
         """Tell the leader if this node wants a recovery, so that it need not wait for its next poll."""
         state = self._state
-        wanted = (state.leader, state.recovery_wanted, state.generation)
-        if wanted == self._told:
+        request = (state.leader, state.recovery_reason, state.generation)
+        if request == self._last_request:
             return
-        self._told = wanted
+        self._last_request = request
         leader = state.peer(state.leader)
-        if state.recovery_wanted and leader is not None and leader.pnn != state.pnn and leader.is_connected:
-            state.send_message(leader.pnn, SRVID_RECOVERY_WANTED, state.recovery_wanted.encode()[:WORDS_MAX])
+        if state.recovery_reason and leader is not None and leader.pnn != state.pnn and leader.is_connected:
+            state.send_message(
+                leader.pnn, SRVID_RECOVERY_WANTED, state.recovery_reason.encode()[:REASON_BYTES_MAX]
+            )
 
-    def wanted_elsewhere(self, pnn: int) -> None:
+    def on_recovery_request(self, pnn: int) -> None:
         """A node asks for a recovery. Poll at once: its recovery mode is then a reason to recover."""
-        self._remote.asks_for_recovery(pnn)
-        self._recovery.wanted_by(pnn)
+        self._remote.on_recovery_request(pnn)
+        self._recovery.on_request(pnn)
         if self._state.is_leader and not self._recovering:
-            self._seen = None
+            self._last_inputs = None
         self._state.log(LogLevel.INFO, f"node {pnn} asks for a recovery")
 
     @property
     def deadline_s(self) -> float | None:
         """When to poll next."""
-        return None if self._looking is not None else self._due_s
+        return None if self._poll_procedure is not None else self._due_s
 
     def wake(self, now_s: float) -> None:
         """Start a poll if one is due."""
         if self._due_s is not None and now_s >= self._due_s:
-            self._look()
+            self._start_poll()
 
-    def _look(self) -> None:
-        if self._looking is None:
+    def _start_poll(self) -> None:
+        if self._poll_procedure is None:
             self._due_s = None
-            self._looking = self._runner.spawn("look at the cluster", self._work())
+            self._poll_procedure = self._runner.spawn("look at the cluster", self._poll())
 
-    async def _work(self) -> None:
+    async def _poll(self) -> None:
         state = self._state
-        members, remote = self._members(), self._remote.reason
-        again_s = state.now_s + self._interval_s
-        if (nodes := await self._views()) is not None:
-            again_s = await self._carry_out(next_action(self._cluster_view(nodes)), nodes) + state.now_s
-        self._looking = None
+        members, remote = self._node_flags(), self._remote.reason
+        next_poll_s = state.now_s + self._interval_s
+        if (nodes := await self._collect_views()) is not None:
+            next_poll_s = await self._execute(next_action(self._cluster_view(nodes)), nodes) + state.now_s
+        self._poll_procedure = None
         # If the members changed during this poll, poll again at once.
-        is_same = self._members() == members and self._remote.reason in ("", remote)
-        self._due_s = max(again_s, state.now_s) if is_same else state.now_s
+        is_same = self._node_flags() == members and self._remote.reason in ("", remote)
+        self._due_s = max(next_poll_s, state.now_s) if is_same else state.now_s
 
     def _cluster_view(self, nodes: tuple[NodeView, ...]) -> ClusterView:
         state = self._state
-        held_back = self._returns.due([node.pnn for node in nodes if node.is_active])
+        flapping = self._flap_damping.required_waits([node.pnn for node in nodes if node.is_active])
         return ClusterView(
             leader=state.pnn,
             nodes=nodes,
             active=frozenset(state.main_active()),
-            members=frozenset(state.membership.taken_in),
-            held_back=tuple(held_back.items()),
-            may_compare=self.may_compare,
-            wanted=state.recovery_wanted,
+            members=frozenset(state.membership.admitted),
+            flapping=tuple(flapping.items()),
+            recoveries_enabled=self.recoveries_enabled,
+            requested_reason=state.recovery_reason,
             remote_reason=self._remote.reason,
-            agreement_reason=self._agreeing.reason() if self.may_compare else "",
-            mesh_wait_s=0.0 if held_back else self._reachability.look(nodes),
-            relink_wait_s=wait_for_links(state),
+            quorum_reason=self._joint_quorum.recovery_reason() if self.recoveries_enabled else "",
+            mesh_wait_s=0.0 if flapping else self._reachability.check(nodes),
+            relink_wait_s=reconnect_wait_s(state),
             remotes_are_stopped=self._remote.are_stopped,
-            remote_lease_s=self._remote.wait_s(),
+            remote_lease_s=self._remote.lease_wait_s(),
             reclaim_reason=self._remote.reclaim_reason(),
-            unfenced=self._fencing.lost(self._serving(nodes)),
+            unfenced=self._fencing.lost(self._possibly_serving(nodes)),
             # Only a recovery shows whether ctdbd, which sends no profile, finds the lock held.
-            lock_is_unshown=state.lock_is_unshown and state.profiles.keys() >= set(state.main_active()),
+            lock_is_unverified=state.lock_is_unverified and state.profiles.keys() >= set(state.main_active()),
             may_be_stale=bool(self._recovery.stale.why_wait()),
             knows_members=state.has_majority or bool(state.membership.trusted_generations),
         )
 
-    async def _carry_out(self, action: Action, nodes: tuple[NodeView, ...]) -> float:
+    async def _execute(self, action: Action, nodes: tuple[NodeView, ...]) -> float:
         """Execute the action. Returns the seconds until the next poll."""
         match action:
             case Idle():
                 return self._interval_s
-            case Wait(seconds):
+            case RetryAfter(seconds):
                 return seconds
-            case HoldBack(waits):
-                await self._returns.hold(dict(waits))
+            case BanFlapping(waits):
+                await self._flap_damping.ban_nodes(dict(waits))
             case StopRemoteNodes(reason):
                 await self._remote.stop(reason)
             case FenceNodes(pnns):
@@ -235,25 +237,25 @@ class LeaderLoop:
             case ReclaimRecords():
                 await self._remote.reclaim()
             case Recover(reason, lmasters):
-                self._recovering, self._end = True, Promise()
-                self._state.membership.begin_recovery(self._serving(nodes))
-                seen = {node.pnn: node.generation for node in nodes if node.is_active}
-                is_done = await self._recovery.run(reason, lmasters, seen)
-                self._recovery_over()
-                if is_done or not self._returns.due(self._state.main_active()):
+                self._recovering, self._recovery_done = True, Promise()
+                self._state.membership.begin_recovery(self._possibly_serving(nodes))
+                generations = {node.pnn: node.generation for node in nodes if node.is_active}
+                is_done = await self._recovery.run(reason, lmasters, generations)
+                self._finish_recovery()
+                if is_done or not self._flap_damping.required_waits(self._state.main_active()):
                     return self._interval_s
         return 0.0
 
     async def _fence(self, lost: tuple[int, ...]) -> None:
-        await self._fencing.let_give_up(lost)
+        await self._fencing.wait_for_self_fence(lost)
         # The storage driver may be the fence device.
         await self._recovery.storage.announce(self._fencing.lost(lost))
         state, began_s = self._state, float("-inf")
-        while state.policy.lock_decides and state.now_s - began_s >= state.silence_s:
+        while state.policy.lock_is_quorum and state.now_s - began_s >= state.heartbeat_timeout_s:
             # This leader has no lease that ends while its host is paused. If it learns of a pause meanwhile,
             # it steps down, which cancels this procedure. A pause during this wait needs another one.
             began_s = state.now_s
-            await self._runner.sleep(NOTICE_S)
+            await self._runner.sleep(PAUSE_DETECTION_S)
         if lost := self._fencing.lost(lost):
             await self._fencing.fence(lost)
 
@@ -261,40 +263,42 @@ class LeaderLoop:
     def _interval_s(self) -> float:
         return max(self._state.tunables.recover_interval, 1)
 
-    def _recovery_over(self) -> None:
+    def _finish_recovery(self) -> None:
         self._recovering = False
-        self._end.resolve(None)
+        self._recovery_done.resolve(None)
 
-    def _members(self) -> tuple[NodeFlag, ...]:
+    def _node_flags(self) -> tuple[NodeFlag, ...]:
         return tuple(node.flags for node in self._state.nodes)
 
     # -- what the nodes report ------------------------------------------------------------------------
 
-    async def _views(self) -> tuple[NodeView, ...] | None:
+    async def _collect_views(self) -> tuple[NodeView, ...] | None:
         """Ask the main site's nodes for their state. None if one does not answer: its link soon shows why."""
         state = self._state
-        asked = [node for node in state.main_others() if node.is_connected]
+        peers = [node for node in state.main_others() if node.is_connected]
         before = {node.pnn: node.flags for node in state.nodes}
         timeout_s = state.tunables.recover_timeout
         answers = {
-            node.pnn: [self._routing.call(node.pnn, each, timeout_s=timeout_s) for each in _ASKED]
-            for node in asked
+            node.pnn: [self._routing.call(node.pnn, each, timeout_s=timeout_s) for each in _POLL_CONTROLS]
+            for node in peers
         }
         views = [self._own_view()]
         maps: dict[int, NodeMap] = {}
-        for node in asked:
-            replies = await _replies(answers[node.pnn])
+        for node in peers:
+            replies = await _await_replies(answers[node.pnn])
             try:
                 nodemap, recmode, vnnmap, capabilities = replies
                 if not (nodemap.is_good and vnnmap.is_good and capabilities.is_good) or recmode.status < 0:
                     raise ProtocolError(next((each.error for each in replies if each.error), "it refused"))
                 maps[node.pnn] = NodeMap.unpack(nodemap.data)
-                views.append(_view(node, maps[node.pnn], recmode.status, vnnmap.data, capabilities.data))
+                views.append(
+                    _parse_view(node, maps[node.pnn], recmode.status, vnnmap.data, capabilities.data)
+                )
             except (ProtocolError, ValueError) as reason:
                 state.log(LogLevel.WARNING, f"cannot get the state of node {node.pnn}: {reason}")
                 if state.is_recovering:
                     text = f"node {node.pnn} does not report its state: {reason}"
-                    self._recovery.fitness.failed(Failed(text, node.pnn))
+                    self._recovery.step_down.on_failure(RecoveryError(text, node.pnn))
                 return None
         if [node.pnn for node in state.nodes] != list(before):
             # The nodes file has been loaded again meanwhile.
@@ -302,8 +306,8 @@ class LeaderLoop:
         for view in views[1:]:
             state.nodes[view.pnn].capabilities = view.capabilities
         # Skip a node if its flags have changed since it was asked: its answer is out of date.
-        same = [view for view in views if state.nodes[view.pnn].flags == before[view.pnn]]
-        self._spread_flags(same, maps)
+        unchanged = [view for view in views if state.nodes[view.pnn].flags == before[view.pnn]]
+        self._propagate_flags(unchanged, maps)
         return tuple(views)
 
     def _own_view(self) -> NodeView:
@@ -319,7 +323,7 @@ class LeaderLoop:
             frozenset(state.connected()),
         )
 
-    def _serving(self, views: tuple[NodeView, ...]) -> set[int]:
+    def _possibly_serving(self, views: tuple[NodeView, ...]) -> set[int]:
         """Nodes that may serve by the newest map that any node has. A leader that has just started has none.
 
         Older maps do not count. They name nodes that were excluded later, and may be off for good reasons.
@@ -328,17 +332,17 @@ class LeaderLoop:
         state = self._state
         # A leader that has served without a break also knows the members outside the map: nodes without the
         # LMASTER role.
-        found = (
+        serving = (
             set(state.membership.may_serve)
             if state.membership.trusted_generations or state.generation == newest
             else set()
         )
         for view in views:
             if view.is_active and view.generation == newest != INVALID_GENERATION:
-                found.update(view.lmasters)
-        return found
+                serving.update(view.lmasters)
+        return serving
 
-    def _spread_flags(self, views: list[NodeView], maps: dict[int, NodeMap]) -> None:
+    def _propagate_flags(self, views: list[NodeView], maps: dict[int, NodeMap]) -> None:
         """Adopt the flags that each node reports for itself, and correct the nodes that disagree."""
         state = self._state
         for view in views:
@@ -353,7 +357,7 @@ class LeaderLoop:
                         self._routing.call(pnn, Control.MODIFY_FLAGS, change)
 
 
-def _view(node: Peer, nodemap: NodeMap, recmode: int, vnnmap: bytes, capabilities: bytes) -> NodeView:
+def _parse_view(node: Peer, nodemap: NodeMap, recmode: int, vnnmap: bytes, capabilities: bytes) -> NodeView:
     own = next((each for each in nodemap.nodes if each.pnn == node.pnn), None)
     if own is None:
         raise ProtocolError("it is not in its own node map")
@@ -370,7 +374,7 @@ def _view(node: Peer, nodemap: NodeMap, recmode: int, vnnmap: bytes, capabilitie
     )
 
 
-async def _replies(answers: list[Promise[Reply]]) -> list[Reply]:
+async def _await_replies(answers: list[Promise[ControlReply]]) -> list[ControlReply]:
     # A node answers in order. Waiting for its last answer first lets the procedure run once, not for each.
     await answers[-1]
     return [await answer for answer in answers]

@@ -31,7 +31,7 @@ class NodeView:
     #: (pnn, address) of every node in its nodes file.
     nodes: tuple[tuple[int, str], ...]
     #: Nodes that it is linked to, itself included.
-    reaches: frozenset[int]
+    connected: frozenset[int]
 
     @property
     def is_active(self) -> bool:
@@ -50,13 +50,13 @@ class ClusterView:
     #: The nodes that completed the last recovery.
     members: frozenset[int] = frozenset()
     #: Flapping nodes, and for how many seconds to ban each.
-    held_back: tuple[tuple[int, int], ...] = ()
+    flapping: tuple[tuple[int, int], ...] = ()
     #: False while an administrator has disabled recoveries.
-    may_compare: bool = True
+    recoveries_enabled: bool = True
     #: Why the leader itself, the remote nodes and the quorum config need a recovery; "" if they do not.
-    wanted: str = ""
+    requested_reason: str = ""
     remote_reason: str = ""
-    agreement_reason: str = ""
+    quorum_reason: str = ""
     #: How long to wait for missing links: between other nodes, and from the leader to live nodes.
     mesh_wait_s: float = 0.0
     relink_wait_s: float = 0.0
@@ -68,7 +68,7 @@ class ClusterView:
     #: Lost nodes that may still serve, and have to be fenced.
     unfenced: tuple[int, ...] = ()
     #: The leader cannot verify that its cluster lock is the shared one.
-    lock_is_unshown: bool = False
+    lock_is_unverified: bool = False
     #: An absent node may have newer persistent databases than all connected ones.
     may_be_stale: bool = False
     #: The leader has served without a break, or has learned from a majority which nodes may serve.
@@ -81,14 +81,14 @@ class Idle:
 
 
 @dataclass(frozen=True, slots=True)
-class Wait:
+class RetryAfter:
     """Poll again after this time."""
 
     seconds: float
 
 
 @dataclass(frozen=True, slots=True)
-class HoldBack:
+class BanFlapping:
     """Ban these nodes for so many seconds each."""
 
     waits: tuple[tuple[int, int], ...]
@@ -115,56 +115,60 @@ class Recover:
     lmasters: tuple[int, ...]
 
 
-Action = Idle | Wait | HoldBack | StopRemoteNodes | FenceNodes | ReclaimRecords | Recover
+Action = Idle | RetryAfter | BanFlapping | StopRemoteNodes | FenceNodes | ReclaimRecords | Recover
 
 
 def next_action(view: ClusterView) -> Action:
     """The leader's next action. Each rule applies only if none above it does."""
-    if view.held_back:
+    if view.flapping:
         # First, because a recovery would interrupt all other nodes for these.
-        return HoldBack(view.held_back)
+        return BanFlapping(view.flapping)
     if {node.pnn for node in view.nodes if node.is_active} != view.active:
         # The map and the members have to come from the same poll.
-        return Wait(0.0)
+        return RetryAfter(0.0)
     reason = (
         reason_to_recover(
-            view.leader, view.nodes, view.wanted, may_compare=view.may_compare, members=view.members
+            view.leader,
+            view.nodes,
+            view.requested_reason,
+            recoveries_enabled=view.recoveries_enabled,
+            members=view.members,
         )
         or view.remote_reason
-        or view.agreement_reason
+        or view.quorum_reason
     )
     if (wait_s := max(view.mesh_wait_s, view.relink_wait_s if reason else 0.0)) > 0:
-        return Wait(wait_s)
+        return RetryAfter(wait_s)
     if not reason:
         return Idle()
-    if view.lock_is_unshown or view.may_be_stale:
-        return Wait(POLL_S)
+    if view.lock_is_unverified or view.may_be_stale:
+        return RetryAfter(POLL_S)
     if not view.remotes_are_stopped:
         return StopRemoteNodes(reason)
     if view.remote_lease_s > 0:
-        return Wait(view.remote_lease_s)
+        return RetryAfter(view.remote_lease_s)
     if view.unfenced:
         return FenceNodes(view.unfenced)
     if reason == view.reclaim_reason:
         return ReclaimRecords()
     if not view.knows_members:
         # Its map would look like the newest, and the next leader would forget a node that is to be fenced.
-        return Wait(POLL_S)
+        return RetryAfter(POLL_S)
     return Recover(reason, lmasters_of(view.nodes, view.leader))
 
 
 def lmasters_of(views: tuple[NodeView, ...], leader: int) -> tuple[int, ...]:
     """Which nodes should be in the map: active ones with the LMASTER role, or the leader if there is none."""
-    willing = tuple(view.pnn for view in views if view.is_active and view.capabilities & Capability.LMASTER)
-    return tuple(sorted(willing)) or (leader,)
+    capable = tuple(view.pnn for view in views if view.is_active and view.capabilities & Capability.LMASTER)
+    return tuple(sorted(capable)) or (leader,)
 
 
 def reason_to_recover(
     leader: int,
     views: tuple[NodeView, ...],
-    wanted: str,
+    requested_reason: str,
     *,
-    may_compare: bool,
+    recoveries_enabled: bool,
     members: Collection[int] = (),
 ) -> str:
     """Why the cluster has to be recovered, "" if it need not be.
@@ -174,14 +178,14 @@ def reason_to_recover(
     recoveries_enabled: False while recoveries are disabled. Then only a recovery in progress is finished.
     members: the nodes that completed the last recovery.
     """
-    if wanted:
-        return wanted
+    if requested_reason:
+        return requested_reason
     active = [view for view in views if view.is_active]
     for view in active:
         if view.recmode is RecoveryMode.ACTIVE:
             joins = bool(members) and view.pnn not in members
             return f"node {view.pnn} joins" if joins else f"node {view.pnn} is in recovery mode"
-    if not may_compare:
+    if not recoveries_enabled:
         return ""
     own = next((view for view in views if view.pnn == leader), None)
     if own is None:

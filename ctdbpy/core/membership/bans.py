@@ -9,9 +9,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.membership.flag_reasons import SelfReports
-from ctdbpy.core.messaging.requests import Reply
-from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.membership.flag_reasons import FlagReasons
+from ctdbpy.core.messaging.requests import ControlReply
+from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.state import State
 from ctdbpy.wire.controls import Control
@@ -20,63 +20,63 @@ from ctdbpy.wire.structures import BanState
 
 @dataclass(slots=True)
 class _Credits:
-    number: int
-    given_s: float
-    why: str
+    count: int
+    updated_s: float
+    reason: str
 
 
 class Bans:
     """Ban credits per node. The leader bans a node with twice as many credits as there are nodes."""
 
-    def __init__(self, state: State, routing: Routing, self_reports: SelfReports) -> None:
+    def __init__(self, state: State, routing: ControlRouter, flag_reasons: FlagReasons) -> None:
         self._state = state
         self._routing = routing
-        self._accounts = self_reports
+        self._flag_reasons = flag_reasons
         self._credits: dict[int, _Credits] = {}
 
     @property
     def limit(self) -> int:
         """A node with this many credits is banned."""
-        return 2 * self.many
+        return 2 * self.severe_credits
 
     @property
-    def many(self) -> int:
+    def severe_credits(self) -> int:
         """Credits for a failure that delays all nodes, such as a missing answer.
 
         Two of those lead to a ban.
         """
         return len(self._state.others()) + 1
 
-    def blame(self, pnn: int, credits: int, why: str) -> None:
+    def add_credits(self, pnn: int, credits: int, reason: str) -> None:
         """Give a node ban credits. An inactive node gives none: its view of others does not count."""
         state = self._state
         if state.is_inactive or state.peer(pnn) is None:
             return
         before = self._credits.get(pnn)
-        if before is not None and state.now_s - before.given_s > state.tunables.recovery_grace_period:
+        if before is not None and state.now_s - before.updated_s > state.tunables.recovery_grace_period:
             before = None
-        number = credits + (before.number if before else 0)
-        self._credits[pnn] = _Credits(number, state.now_s, why)
-        text = f"{number} of {self.limit} ban credits: {why}"
+        count = credits + (before.count if before else 0)
+        self._credits[pnn] = _Credits(count, state.now_s, reason)
+        text = f"{count} of {self.limit} ban credits: {reason}"
         state.log(LogLevel.NOTICE, f"node {pnn} has {text}")
-        state.note("blame", pnn, text)
+        state.record_event("blame", pnn, text)
 
-    def forgive(self) -> None:
+    def clear_credits(self) -> None:
         """Drop all credits: a recovery has succeeded."""
         self._credits.clear()
 
     def credits_of(self, pnn: int) -> int:
         """How many credits a node has now."""
         credits = self._credits.get(pnn)
-        return credits.number if credits else 0
+        return credits.count if credits else 0
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """If this node leads: ban nodes with too many credits."""
         state = self._state
         if not self._credits or not state.is_leader or not state.can_lead():
             return
         for pnn, credits in list(self._credits.items()):
-            if credits.number < self.limit:
+            if credits.count < self.limit:
                 continue
             node = state.peer(pnn)
             del self._credits[pnn]
@@ -84,12 +84,12 @@ class Bans:
                 # It is inactive already, so a ban would change nothing.
                 continue
             if not state.tunables.enable_bans:
-                state.log(LogLevel.WARNING, f"node {pnn} is not banned, as EnableBans is 0: {credits.why}")
+                state.log(LogLevel.WARNING, f"node {pnn} is not banned, as EnableBans is 0: {credits.reason}")
                 continue
-            why = f"{credits.number} ban credits, the last for: {credits.why}"
-            self.order(pnn, state.tunables.recovery_ban_period, why)
+            reason = f"{credits.count} ban credits, the last for: {credits.reason}"
+            self.ban(pnn, state.tunables.recovery_ban_period, reason)
 
-    def order(self, pnn: int, seconds: int, why: str, *, waits: bool = False) -> Promise[Reply]:
+    def ban(self, pnn: int, seconds: int, reason: str, *, is_damping: bool = False) -> Promise[ControlReply]:
         """Ban a node, this one included, for this many seconds; 0 ends its ban.
 
         is_damping: a ban for flapping. The node may end the ban itself when it cannot reach this node any
@@ -97,8 +97,8 @@ class Bans:
         """
         state = self._state
         what = f"banned for {seconds} s" if seconds else "no longer banned"
-        level = LogLevel.WARNING if waits else LogLevel.ERROR
-        state.log(level if seconds else LogLevel.NOTICE, f"node {pnn} is {what}: {why}")
-        state.note("ban", pnn, f"{what}: {why}")
-        self._accounts.order(pnn, f"node {state.pnn}: {why}", waits=waits)
+        level = LogLevel.WARNING if is_damping else LogLevel.ERROR
+        state.log(level if seconds else LogLevel.NOTICE, f"node {pnn} is {what}: {reason}")
+        state.record_event("ban", pnn, f"{what}: {reason}")
+        self._flag_reasons.send_attribution(pnn, f"node {state.pnn}: {reason}", is_damping=is_damping)
         return self._routing.call(pnn, Control.SET_BAN_STATE, BanState(pnn, seconds).pack())

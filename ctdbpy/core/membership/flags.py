@@ -12,8 +12,8 @@ from typing import Final
 
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.messaging.routing import Routing
-from ctdbpy.core.model.node_history import SAYS_SO
+from ctdbpy.core.messaging.routing import ControlRouter
+from ctdbpy.core.model.node_history import SELF_REPORTED
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control
@@ -27,13 +27,13 @@ LEADERLESS_S: Final = 1.0
 class Flags:
     """This node's own flags, and reported flags of others."""
 
-    def __init__(self, state: State, routing: Routing) -> None:
+    def __init__(self, state: State, routing: ControlRouter) -> None:
         self._state = state
         self._routing = routing
         self._ban: BanState | None = None
-        self._ban_over_s: float | None = None
+        self._ban_expires_s: float | None = None
         #: The leader that has banned this node for flapping, if any.
-        self._waits_for: int | None = None
+        self._damped_by: int | None = None
         #: If that leader is lost: how long another node may take to become leader.
         self._leaderless_until_s: float | None = None
 
@@ -49,7 +49,9 @@ class Flags:
         if changed:
             # Tell all nodes at once. The leader would notice by itself, but only within a second.
             change = NodeFlagChange(state.pnn, int(state.own.flags), int(old))
-            self._routing.tell(BROADCAST_CONNECTED, Control.MODIFY_FLAGS, change.pack(), others_only=True)
+            self._routing.send_noreply(
+                BROADCAST_CONNECTED, Control.MODIFY_FLAGS, change.pack(), others_only=True
+            )
         return changed
 
     def modify(self, change: NodeFlagChange, source: int) -> bool:
@@ -62,39 +64,39 @@ class Flags:
             return False
         if node.flags & NodeFlag.DISCONNECTED:
             return True
-        flags = NodeFlag(change.new_flags & _KNOWN & ~NodeFlag.DISCONNECTED)
-        says = SAYS_SO if source == change.pnn else f"node {source} says so"
-        changed = state.set_flags(change.pnn, flags, says)
-        is_near = not (node.is_remote or state.own.is_remote)
-        if changed and is_near and not flags and state.runstate < RunState.STARTUP:
-            state.want_recovery(f"node {change.pnn} became healthy while this node starts")
+        flags = NodeFlag(change.new_flags & _KNOWN_FLAGS & ~NodeFlag.DISCONNECTED)
+        reason = SELF_REPORTED if source == change.pnn else f"node {source} says so"
+        changed = state.set_flags(change.pnn, flags, reason)
+        both_at_main_site = not (node.is_remote or state.own.is_remote)
+        if changed and both_at_main_site and not flags and state.runstate < RunState.STARTUP:
+            state.request_recovery(f"node {change.pnn} became healthy while this node starts")
         return True
 
     # -- bans -----------------------------------------------------------------------------------
 
-    def ban(self, seconds: int, reason: str, *, waits_for: int | None = None) -> None:
+    def ban(self, seconds: int, reason: str, *, damped_by: int | None = None) -> None:
         """Ban this node for this many seconds; 0 ends the ban. With EnableBans 0, a ban in progress stays.
 
         damped_by: the leader, if the ban is for flapping. If that leader is lost, this node may be needed.
         """
         state = self._state
         if seconds == 0:
-            self._waits_for = self._leaderless_until_s = None
+            self._damped_by = self._leaderless_until_s = None
             self._ban = None
-            self._ban_over_s = None
+            self._ban_expires_s = None
             self.change_own(NodeFlag(0), NodeFlag.BANNED, f"not banned any more: {reason}")
         elif not state.tunables.enable_bans:
             state.log(LogLevel.WARNING, f"not banned, as EnableBans is 0: {reason}")
         else:
-            self._waits_for, self._leaderless_until_s = waits_for, None
-            self._keep_out(seconds, reason)
+            self._damped_by, self._leaderless_until_s = damped_by, None
+            self._start_ban(seconds, reason)
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """End a ban for flapping if this node may be needed, or if the leader has changed."""
         state = self._state
-        if self._waits_for is None:
+        if self._damped_by is None:
             return
-        if state.leader == self._waits_for or not self._is_frozen:
+        if state.leader == self._damped_by or not self._is_frozen:
             self._leaderless_until_s = None
         elif not any(node.is_active for node in state.main_others()):
             self.ban(0, "no other node is active")
@@ -109,14 +111,16 @@ class Flags:
     def _is_frozen(self) -> bool:
         return all(database.is_frozen for database in self._state.databases.values())
 
-    def _keep_out(self, seconds: int, reason: str) -> None:
+    def _start_ban(self, seconds: int, reason: str) -> None:
         state = self._state
         self._ban = BanState(state.pnn, seconds)
-        self._ban_over_s = state.now_s + seconds
+        self._ban_expires_s = state.now_s + seconds
         reason = f"banned for {seconds} s: {reason}"
         if not self.change_own(NodeFlag.BANNED, NodeFlag(0), reason):
             state.log(LogLevel.NOTICE, reason)
-            state.history.renew(state.wall_us, "ban", state.pnn, NodeFlag.BANNED, state.own.flags, reason)
+            state.history.replace_reason(
+                state.wall_us, "ban", state.pnn, NodeFlag.BANNED, state.own.flags, reason
+            )
 
     @property
     def ban_state(self) -> BanState:
@@ -126,18 +130,18 @@ class Flags:
     @property
     def deadline_s(self) -> float | None:
         """When a ban ends, or when a waiting node gives up its lost leader."""
-        return earliest(self._ban_over_s, self._leaderless_until_s)
+        return earliest(self._ban_expires_s, self._leaderless_until_s)
 
     def wake(self, now_s: float) -> None:
         """End a ban after its time, but only if all databases are frozen.
 
         Others could get old records from a copy that still changes.
         """
-        if self._ban_over_s is None or now_s < self._ban_over_s:
+        if self._ban_expires_s is None or now_s < self._ban_expires_s:
             return
         if not self._is_frozen:
             self._state.departures += 1
-            self._keep_out(
+            self._start_ban(
                 self._state.tunables.recovery_ban_period,
                 "the last ban is over, but not all databases are frozen",
             )
@@ -145,7 +149,7 @@ class Flags:
             self.ban(0, "the ban is over")
 
 
-_KNOWN = (
+_KNOWN_FLAGS = (
     NodeFlag.DISCONNECTED
     | NodeFlag.UNHEALTHY
     | NodeFlag.PERMANENTLY_DISABLED

@@ -13,7 +13,7 @@ from typing import Final
 
 from ctdbpy.core.effects import LogLevel, Unlisten
 from ctdbpy.core.membership.flags import Flags
-from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.errors import ProtocolError
@@ -23,24 +23,24 @@ from ctdbpy.wire.srvids import SRVID_RECONFIGURE
 from ctdbpy.wire.structures import VnnMap
 
 #: The longest wait for the others. An election and a recovery usually take a tenth of it.
-LIMIT_S: Final = 3.0
+TIMEOUT_S: Final = 3.0
 #: How often to check whether another node is still active.
-LOOK_S: Final = 0.2
-_ASKED: Final = (Control.GETVNNMAP, Control.GET_RECMODE)
+POLL_S: Final = 0.2
+_POLL_CONTROLS: Final = (Control.GETVNNMAP, Control.GET_RECMODE)
 
 
-class Farewell:
+class GracefulLeave:
     """Takes this node out of the cluster before it exits."""
 
-    def __init__(self, state: State, runner: Runner, routing: Routing, flags: Flags) -> None:
+    def __init__(self, state: State, runner: Runner, routing: ControlRouter, flags: Flags) -> None:
         self._state = state
         self._runner = runner
         self._routing = routing
         self._flags = flags
         self._recovered: Promise[None] = Promise()
-        self._was_told = False
+        self._got_reconfigure = False
 
-    async def say(self) -> None:
+    async def leave(self) -> None:
         """Become inactive, and wait until the others have recovered without this node."""
         state = self._state
         if state.is_inactive or state.generation == INVALID_GENERATION or not self._has_successors():
@@ -48,17 +48,17 @@ class Farewell:
         if state.own.is_remote and state.is_recovering and state.membership.map_is_new:
             # The leader is still admitting this node. It has no records, and no recovery would follow.
             return
-        until_s = state.now_s + LIMIT_S
-        state.listen(SRVID_RECONFIGURE, self._heard)
+        until_s = state.now_s + TIMEOUT_S
+        state.listen(SRVID_RECONFIGURE, self._on_reconfigure)
         self._flags.change_own(NodeFlag.STOPPED, NodeFlag(0), "it shuts down")
         try:
             while self._has_successors():
                 if state.now_s >= until_s:
-                    text = f"the others did not recover within {LIMIT_S:g} s"
+                    text = f"the others did not recover within {TIMEOUT_S:g} s"
                     state.log(LogLevel.WARNING, f"what clients changed here last may be lost: {text}")
                     return
-                await self._runner.limit(self._recovered, LOOK_S, None)
-                if self._recovered.done and await self._is_left_out():
+                await self._runner.with_timeout(self._recovered, POLL_S, None)
+                if self._recovered.done and await self._is_excluded():
                     return
         finally:
             state.unlisten(SRVID_RECONFIGURE)
@@ -67,21 +67,21 @@ class Farewell:
     def _has_successors(self) -> bool:
         return any(node.is_active for node in self._state.main_others())
 
-    def _heard(self, _pnn: int, _data: bytes) -> None:
-        self._was_told = True
+    def _on_reconfigure(self, _pnn: int, _data: bytes) -> None:
+        self._got_reconfigure = True
         self._recovered.resolve(None)
 
-    async def _is_left_out(self) -> bool:
+    async def _is_excluded(self) -> bool:
         """True if a recovery without this node is done. An earlier one may have ended last."""
         self._recovered = Promise()
         if self._state.own.is_remote:
             # It is in no map. The leader fetches its records before each recovery.
-            return self._was_told
+            return self._got_reconfigure
         if self._state.leader in (NOBODY, self._state.pnn):
             return False
         # The leader has the new map before it fetches any record. So it must also have left recovery mode.
-        asked = [self._routing.call(self._state.leader, each, timeout_s=LOOK_S) for each in _ASKED]
-        reply, recmode = [await answer for answer in asked]
+        requests = [self._routing.call(self._state.leader, each, timeout_s=POLL_S) for each in _POLL_CONTROLS]
+        reply, recmode = [await answer for answer in requests]
         if recmode.status != RecoveryMode.NORMAL:
             return False
         try:

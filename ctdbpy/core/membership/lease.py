@@ -15,37 +15,37 @@ from typing import Final
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import Exit, LogLevel, UpdateGuard
 from ctdbpy.core.inputs import PeerState
-from ctdbpy.core.model.roles import SERVICE_TRANSITIONS, Service
+from ctdbpy.core.model.roles import SERVICE_TRANSITIONS, ServiceState
 from ctdbpy.core.procedures import Promise, Runner
-from ctdbpy.core.state import LEAVING, NOBODY, Freeze, Peer, State
+from ctdbpy.core.state import LEAVING, NOBODY, FreezeState, Peer, State
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S
 
 #: A suspended node exits if databases are not frozen after this time. Freezing needs all record
 #: locks, and local clients hold those only for moments.
-FROZEN_WITHIN_S: Final = 2.0
+FREEZE_TIMEOUT_S: Final = 2.0
 #: How long a node in a recovery may take to get its lease.
-PATIENCE_S: Final = 0.3
+LEASE_WAIT_S: Final = 0.3
 #: Exit code if databases cannot be frozen. The service manager restarts the daemon, which then gets its
 #: databases from the other nodes.
-EXIT_NOT_STILL: Final = 75
-#: Reason until the guard says which nodes do not confirm. The log line waits `_WORDS_WITHIN_S` for it.
+EXIT_CANNOT_FREEZE: Final = 75
+#: Reason until the guard says which nodes do not confirm. The log line waits `_REASON_WAIT_S` for it.
 _NO_LEASE: Final = "no lease: too few nodes have acknowledged this node's heartbeats in time"
-_WORDS_WITHIN_S: Final = 0.05
+_REASON_WAIT_S: Final = 0.05
 
 
-class ServeLease:
+class NodeLease:
     """This node's right to serve. It keeps `state.lease`."""
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._told: UpdateGuard | None = None
-        #: The facts from which `_told` was made.
-        self._facts: tuple[object, ...] = ()
-        self._leaderless_s: float | None = None
-        self._frozen_by_s: float | None = None
+        self._last_update: UpdateGuard | None = None
+        #: The facts from which `_last_update` was made.
+        self._last_inputs: tuple[object, ...] = ()
+        self._leaderless_deadline_s: float | None = None
+        self._freeze_deadline_s: float | None = None
         #: When a suspension is logged at the latest, even if the guard has not said why.
-        self._say_by_s: float | None = None
+        self._log_deadline_s: float | None = None
         self._change: Promise[None] = Promise()
         #: Stopped or banned nodes with databases that are not frozen yet: since when the recovery waits for
         #: each node.
@@ -53,7 +53,7 @@ class ServeLease:
 
     # -- what the guard says ----------------------------------------------------------------------
 
-    def lease_lost(self, text: str) -> None:
+    def on_lease_lost(self, text: str) -> None:
         """Suspend: others may continue without this node. `text` is "" if the guard has not said yet why."""
         state = self._state
         state.lease.is_held = False
@@ -63,36 +63,36 @@ class ServeLease:
             text = "no leader of the main site has renewed it in time"
         if text and state.lease.suspended == _NO_LEASE:
             state.lease.suspended = f"no lease: {text}"
-            if state.recovery_wanted == _NO_LEASE:
-                state.recovery_wanted = state.lease.suspended
+            if state.recovery_reason == _NO_LEASE:
+                state.recovery_reason = state.lease.suspended
         else:
             self.suspend(f"no lease: {text}" if text else _NO_LEASE)
         if text:
-            self._say_why()
+            self._log_suspension()
 
-    def lease_held(self) -> None:
+    def on_lease_held(self) -> None:
         """Enough other nodes acknowledge this node's heartbeats."""
         self._state.lease.is_held = True
-        self.seen()
+        self.notify_change()
 
-    def paused(self, seconds: float) -> None:
+    def on_paused(self, seconds: float) -> None:
         """This host was paused.
 
-        After `State.silence_s` the others have declared it dead, whatever the quorum.
+        After `State.heartbeat_timeout_s` the others have declared it dead, whatever the quorum.
         """
         text = f"this host was paused for {seconds:.2f} s"
-        if seconds < self._state.silence_s:
+        if seconds < self._state.heartbeat_timeout_s:
             self._state.log(LogLevel.NOTICE, text)
         else:
             self._state.lease.presumed_dead = text
             self._state.lease.last_pause_s = self._state.now_s
             self.suspend(text)
 
-    def addresses_silenced(self, dropped: str) -> None:
+    def on_addresses_silenced(self, dropped: str) -> None:
         """The host has silenced the public addresses by itself. dropped: why it has removed them, or ""."""
         lease = self._state.lease
         lease.presumed_dead = lease.presumed_dead or "the lease on them has ended"
-        lease.left_out = dropped or lease.left_out
+        lease.exclusion_reason = dropped or lease.exclusion_reason
         self.suspend(_NO_LEASE)
 
     # -- suspension ---------------------------------------------------------------------------------
@@ -106,44 +106,46 @@ class ServeLease:
         if state.is_inactive:
             return
         # Other nodes may now recover without this one. A node that still starts may have copies, too.
-        state.membership.distrust()
-        if state.lease.service is Service.STARTING and not state.own.is_remote:
+        state.membership.distrust_copies()
+        if state.lease.service is ServiceState.STARTING and not state.own.is_remote:
             return
-        if not self._serves_nothing():
+        if not self._is_quiesced():
             # Needed again if a recovery thawed databases and then failed.
             state.lease.suspensions += 1
-            self._frozen_by_s = state.now_s + FROZEN_WITHIN_S
-        if state.lease.service is Service.SUSPENDED:
-            if any(each.freeze in (Freeze.THAWED, Freeze.THAWING) for each in state.databases.values()):
+            self._freeze_deadline_s = state.now_s + FREEZE_TIMEOUT_S
+        if state.lease.service is ServiceState.SUSPENDED:
+            if any(
+                each.freeze in (FreezeState.THAWED, FreezeState.THAWING) for each in state.databases.values()
+            ):
                 # A recovery has thawed databases and is about to end. Ask for another one, or this node would
                 # serve without a lease.
-                state.want_recovery(reason)
+                state.request_recovery(reason)
             return
-        self._enter(Service.SUSPENDED, reason)
-        self._say_by_s = state.now_s + _WORDS_WITHIN_S
+        self._enter(ServiceState.SUSPENDED, reason)
+        self._log_deadline_s = state.now_s + _REASON_WAIT_S
         if reason != _NO_LEASE:
-            self._say_why()
-        state.want_recovery(reason)
+            self._log_suspension()
+        state.request_recovery(reason)
 
-    def _enter(self, service: Service, reason: str = "") -> None:
+    def _enter(self, service: ServiceState, reason: str = "") -> None:
         lease = self._state.lease
         assert service in SERVICE_TRANSITIONS[lease.service], f"{lease.service} cannot become {service}"
         lease.service, lease.suspended = service, reason
 
-    def _say_why(self) -> None:
-        if self._say_by_s is not None and self._state.lease.suspended:
+    def _log_suspension(self) -> None:
+        if self._log_deadline_s is not None and self._state.lease.suspended:
             text = f"suspended until the next recovery, databases are frozen: {self._state.lease.suspended}"
             # A node that shuts down gives up serving anyway.
-            is_ending = self._state.runstate is RunState.SHUTDOWN
-            self._state.log(LogLevel.INFO if is_ending else LogLevel.WARNING, text)
-        self._say_by_s = None
+            is_shutting_down = self._state.runstate is RunState.SHUTDOWN
+            self._state.log(LogLevel.INFO if is_shutting_down else LogLevel.WARNING, text)
+        self._log_deadline_s = None
 
-    def leader_unreachable(self, pnn: int, reason: str) -> None:
+    def link_down(self, pnn: int, reason: str) -> None:
         """The link to a node broke. If it was the leader, suspend: it will recover without this node."""
         if pnn == self._state.leader and self._state.policy.uses_leases:
             self.suspend(f"leader {pnn} cannot be reached: {reason}")
 
-    def obstacle(self) -> str:
+    def obstacle_to_serving(self) -> str:
         """Why this node must not serve now, "" if it may."""
         state = self._state
         if not state.policy.uses_leases:
@@ -156,76 +158,82 @@ class ServeLease:
             return f"leader {state.leader} cannot be reached"
         return ""
 
-    async def lasting_obstacle(self, runner: Runner) -> str:
-        """Wait up to `PATIENCE_S` for a lease. Returns why this node still may not serve, or "".
+    async def wait_for_lease(self, runner: Runner) -> str:
+        """Wait up to `LEASE_WAIT_S` for a lease. Returns why this node still may not serve, or "".
 
         A node that has just returned gets its leases within that time. The wait ends with the leader, because
         the next one's recovery would have to wait for it.
         """
         state, leader = self._state, self._state.leader
-        until_s = state.now_s + PATIENCE_S + state.sites.extra_s.get(leader, 0.0)
-        while (obstacle := self.obstacle()) and state.now_s < until_s and leader in (state.leader, NOBODY):
-            await runner.limit(self.sight_changes(), until_s - state.now_s, None)
+        until_s = state.now_s + LEASE_WAIT_S + state.sites.extra_timeout_s.get(leader, 0.0)
+        while (
+            (obstacle := self.obstacle_to_serving())
+            and state.now_s < until_s
+            and leader in (state.leader, NOBODY)
+        ):
+            await runner.with_timeout(self.next_change(), until_s - state.now_s, None)
         return obstacle
 
-    def recovered(self) -> None:
+    def on_recovered(self) -> None:
         """A recovery that included this node has ended: it may serve again."""
         state = self._state
-        self._say_why()
+        self._log_suspension()
         if state.lease.suspended:
             state.log(LogLevel.NOTICE, f"resumed service after a suspension: {state.lease.suspended}")
-        self._enter(Service.MEMBER)
-        state.lease.presumed_dead = state.lease.left_out = ""
+        self._enter(ServiceState.MEMBER)
+        state.lease.presumed_dead = state.lease.exclusion_reason = ""
         participants = state.membership.participants
         state.membership.end_map(state.generation, participants | {*state.active(), *state.lmasters})
 
     # -- leader and guard -----------------------------------------------------------------------------
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Send changed facts to the guard, and note since when no node has led."""
         state = self._state
         if state.leader != NOBODY or not state.policy.uses_leases or state.lease.suspended:
-            self._leaderless_s = None
-        elif self._leaderless_s is None:
-            self._leaderless_s = state.now_s + state.silence_s
-            if state.policy.lock_decides and (rival := state.absent_rival()) is not None:
+            self._leaderless_deadline_s = None
+        elif self._leaderless_deadline_s is None:
+            self._leaderless_deadline_s = state.now_s + state.heartbeat_timeout_s
+            if state.policy.lock_is_quorum and (contender := state.unreachable_contender()) is not None:
                 # That node has had no heartbeat from this one for some time, so it would not wait for its
                 # lease to end.
-                self.suspend(f"no node leads, and node {rival}, which cannot be reached, may lead next")
-        is_still = self._serves_nothing()
-        far = self._far() if state.sites.extra_s else ()
+                self.suspend(f"no node leads, and node {contender}, which cannot be reached, may lead next")
+        is_quiesced = self._is_quiesced()
+        remote_peers = self._remote_peers() if state.sites.extra_timeout_s else ()
         # The core calls this after each step. Comparing facts is quicker than building an `UpdateGuard`.
-        # `facts` must hold every input of that update. Otherwise the guard misses a change.
-        facts = (
+        # `inputs` must hold every input of that update. Otherwise the guard misses a change.
+        inputs = (
             *(state.leader, state.lock.is_stalled, state.policy, state.generation, state.capabilities),
-            *(state.linked, state.is_inactive, state.sites.remote, is_still, far),
+            *(state.linked, state.is_inactive, state.sites.remote, is_quiesced, remote_peers),
             *state.membership.excluded_since_s,
         )
-        if facts == self._facts:
+        if inputs == self._last_inputs:
             return
-        self._facts = facts
-        self.seen()
-        leased = self._leased()
-        told = UpdateGuard(
-            needed=self._needed(leased),
-            leader=state.leader if state.policy.uses_leases and state.is_led else NOBODY,
+        self._last_inputs = inputs
+        self.notify_change()
+        leased = self._confirmed_peers()
+        update = UpdateGuard(
+            needed=self._confirmations_needed(leased),
+            leader=state.leader if state.policy.uses_leases and state.is_following else NOBODY,
             linked=leased,
-            still=is_still,
+            quiesced=is_quiesced,
             generation=state.generation,
-            keeps=state.keeps_addresses,
-            far=far,
+            keeps_addresses=state.keeps_addresses,
+            remote_peers=remote_peers,
         )
-        if told != self._told:
-            self._told = told
-            if not told.needed and told.leader == NOBODY:
+        if update != self._last_update:
+            self._last_update = update
+            if not update.needed and update.leader == NOBODY:
                 state.lease.is_held = True
-            state.emit(told)
+            state.emit(update)
 
-    def _far(self) -> tuple[tuple[int, int, bool], ...]:
+    def _remote_peers(self) -> tuple[tuple[int, int, bool], ...]:
         sites = self._state.sites
-        return tuple((pnn, round(1000 * each), pnn in sites.leased) for pnn, each in sites.extra_s.items())
+        return tuple(
+            (pnn, round(1000 * each), pnn in sites.leased) for pnn, each in sites.extra_timeout_s.items()
+        )
 
-    def _needed(self, leased: tuple[int, ...]) -> int:
+    def _confirmations_needed(self, leased: tuple[int, ...]) -> int:
         """How many other nodes have to acknowledge this node's heartbeats."""
         state, remote = self._state, self._state.sites.remote
         return state.policy.confirmations_needed(
@@ -234,7 +242,7 @@ class ServeLease:
             has_leader=state.leader != NOBODY and not state.lock.is_stalled,
         )
 
-    def _leased(self) -> tuple[int, ...]:
+    def _confirmed_peers(self) -> tuple[int, ...]:
         """Nodes whose heartbeats the guard acknowledges: connected ones that the map does not omit."""
         state = self._state
         leader = state.peer(state.leader)
@@ -249,7 +257,7 @@ class ServeLease:
 
     # -- nodes outside a new map --------------------------------------------------------------------
 
-    def leave_out(self, members: set[int]) -> float:
+    def revoke_leases_except(self, members: set[int]) -> float:
         """Stop confirming leases to all but the new members; returns the seconds until the last one ends.
 
         Every member does so before it accepts the map, so no other node keeps a majority. Stopped
@@ -264,41 +272,41 @@ class ServeLease:
         self._leaving_s = {
             pnn: self._leaving_s.get(pnn, state.now_s)
             for pnn in leaving
-            if state.hearing.peers.get(pnn) is PeerState.LIVE
+            if state.liveness.peers.get(pnn) is PeerState.LIVE
         }
-        out = [
+        excluded = [
             node
             for node in state.main_others()
             # The leader takes part even if it is in no map and announces no members, as ctdbd.
             if node.pnn not in members and node.pnn != state.leader and not node.flags & LEAVING
         ]
-        state.membership.exclude({node.pnn for node in out if node.is_connected}, state.now_s)
-        left_s = [self._lease_left_s(node) for node in out]
-        left_s += [since_s + state.silence_s - state.now_s for since_s in self._leaving_s.values()]
+        state.membership.exclude({node.pnn for node in excluded if node.is_connected}, state.now_s)
+        left_s = [self._lease_left_s(node) for node in excluded]
+        left_s += [since_s + state.heartbeat_timeout_s - state.now_s for since_s in self._leaving_s.values()]
         return max(left_s, default=0.0)
 
-    def sight_changes(self) -> Promise[None]:
+    def next_change(self) -> Promise[None]:
         """A promise that is done when the leader changes, or the guard reports a change of some node."""
         if self._change.done:
             self._change = Promise()
         return self._change
 
-    def seen(self) -> None:
-        """End the waits for `sight_changes`."""
+    def notify_change(self) -> None:
+        """End the waits for `next_change`."""
         self._change.resolve(None)
 
     def _lease_left_s(self, node: Peer) -> float:
         state = self._state
-        if state.hearing.peers.get(node.pnn) is not PeerState.LIVE:
+        if state.liveness.peers.get(node.pnn) is not PeerState.LIVE:
             # It has no lease: its databases are frozen, it has ended, it was silent for too long, or it has
             # no guard at all.
             return 0.0
         since_s = state.membership.excluded_since_s.get(
-            node.pnn, state.hearing.link_broken_since_s.get(node.pnn, 0.0)
+            node.pnn, state.liveness.link_broken_since_s.get(node.pnn, 0.0)
         )
-        return max(0.0, since_s + state.silence_s - state.now_s)
+        return max(0.0, since_s + state.heartbeat_timeout_s - state.now_s)
 
-    def _serves_nothing(self) -> bool:
+    def _is_quiesced(self) -> bool:
         state = self._state
         if not state.lease.suspended and not state.is_inactive:
             return False
@@ -306,61 +314,61 @@ class ServeLease:
             return False
         return all(database.is_frozen for database in state.databases.values())
 
-    def _end_unless_frozen(self) -> None:
+    def _exit_unless_frozen(self) -> None:
         """Exit if a database cannot be frozen: local clients could still change it.
 
         Those clients exit with the daemon. A freeze that keeps out all but the holders of some records is
         enough: these usually wait for another database, which the next recovery gives them.
         """
         state = self._state
-        moving = [each.name for each in state.databases.values() if not each.is_closed]
-        if state.lease.suspended and not state.membership.map_is_new and moving:
-            text = f"cannot suspend: {len(moving)} databases are not frozen after {FROZEN_WITHIN_S:g} s"
+        unfrozen = [each.name for each in state.databases.values() if not each.is_closed]
+        if state.lease.suspended and not state.membership.map_is_new and unfrozen:
+            text = f"cannot suspend: {len(unfrozen)} databases are not frozen after {FREEZE_TIMEOUT_S:g} s"
             state.log(
                 LogLevel.ERROR,
-                f"{text} ({', '.join(sorted(moving)[:3])} …); see which programs lock their files",
+                f"{text} ({', '.join(sorted(unfrozen)[:3])} …); see which programs lock their files",
             )
-            state.emit(Exit(EXIT_NOT_STILL, text))
+            state.emit(Exit(EXIT_CANNOT_FREEZE, text))
 
-    def lock_lost(self, reason: str) -> None:
+    def on_lock_lost(self, reason: str) -> None:
         """Suspend if the cluster lock is the quorum: its next holder does not wait for this node."""
-        if self._state.policy.lock_decides:
+        if self._state.policy.lock_is_quorum:
             self.suspend(f"the cluster lock is lost: {reason}")
 
     def validate(self) -> None:
         """Assert that this node serves only as a member, with its leases and a leader."""
         state, lease = self._state, self._state.lease
-        assert bool(lease.suspended) is (lease.service is Service.SUSPENDED), lease
-        if lease.service is not Service.MEMBER:
+        assert bool(lease.suspended) is (lease.service is ServiceState.SUSPENDED), lease
+        if lease.service is not ServiceState.MEMBER:
             assert not state.membership.trusted_generations, lease
         if state.is_recovering:
             return
-        assert lease.service is Service.MEMBER, lease
+        assert lease.service is ServiceState.MEMBER, lease
         assert not state.is_inactive
         assert state.generation in state.membership.trusted_generations
-        assert state.membership.taken_in <= state.membership.may_serve | state.sites.remote
+        assert state.membership.admitted <= state.membership.may_serve | state.sites.remote
         if state.policy.uses_leases:
             assert lease.is_held
-            assert state.leader != NOBODY or self._leaderless_s is not None
+            assert state.leader != NOBODY or self._leaderless_deadline_s is not None
 
     @property
     def deadline_s(self) -> float | None:
         """When `wake` has something to do."""
-        return earliest(self._leaderless_s, self._frozen_by_s, self._say_by_s)
+        return earliest(self._leaderless_deadline_s, self._freeze_deadline_s, self._log_deadline_s)
 
     def wake(self, now_s: float) -> None:
         """Log a suspension that is not logged yet, check that databases are frozen, suspend if no node leads.
 
         A new leader would not count on a node that has been without a leader for so long.
         """
-        if self._say_by_s is not None and now_s >= self._say_by_s:
-            self._say_why()
-        if self._frozen_by_s is not None and now_s >= self._frozen_by_s:
+        if self._log_deadline_s is not None and now_s >= self._log_deadline_s:
+            self._log_suspension()
+        if self._freeze_deadline_s is not None and now_s >= self._freeze_deadline_s:
             # If this host was paused, its workers have had no time to freeze.
-            was_paused = now_s - self._frozen_by_s > REPORT_INTERVAL_S
-            self._frozen_by_s = now_s + FROZEN_WITHIN_S if was_paused else None
+            was_paused = now_s - self._freeze_deadline_s > REPORT_INTERVAL_S
+            self._freeze_deadline_s = now_s + FREEZE_TIMEOUT_S if was_paused else None
             if not was_paused:
-                self._end_unless_frozen()
-        if self._leaderless_s is not None and now_s >= self._leaderless_s:
-            self._leaderless_s = None
+                self._exit_unless_frozen()
+        if self._leaderless_deadline_s is not None and now_s >= self._leaderless_deadline_s:
+            self._leaderless_deadline_s = None
             self.suspend("no node leads")

@@ -13,7 +13,7 @@ from typing import Final
 from ctdbpy.core.inputs import LeaseHeld, LeaseLost
 
 #: While the core believes that there is no lease, check this often for a new one.
-LOOK_S: Final = 0.05
+POLL_S: Final = 0.05
 
 
 class LeaseWatch:
@@ -25,17 +25,17 @@ class LeaseWatch:
     def __init__(
         self,
         has_lease: Callable[[], bool],
-        later: Callable[[float, Callable[[], None]], None],
-        tell: Callable[[LeaseHeld | LeaseLost], None],
+        call_later: Callable[[float, Callable[[], None]], None],
+        notify: Callable[[LeaseHeld | LeaseLost], None],
     ) -> None:
         self._has_lease = has_lease
-        self._later = later
-        self._tell = tell
+        self._call_later = call_later
+        self._notify = notify
         #: The core waits to be told of a lease.
         self._core_lost = False
         #: The current guard has not reported a lease, or has reported its loss.
         self._guard_lost = True
-        self._will_look = False
+        self._is_poll_scheduled = False
 
     def guard_started(self) -> None:
         """A new guard runs. Until it reports a lease, there is none."""
@@ -48,8 +48,8 @@ class LeaseWatch:
     def expired(self, reason: str = "") -> None:
         """The lease has expired. The engine has served nothing since."""
         self._core_lost = True
-        self._look_later()
-        self._tell(LeaseLost(reason))
+        self._schedule_poll()
+        self._notify(LeaseLost(reason))
 
     def guard_lost(self, reason: str) -> None:
         """The guard reports that there is no lease."""
@@ -60,22 +60,22 @@ class LeaseWatch:
         """The guard reports a lease. It may have run out since."""
         self._guard_lost = False
         self._core_lost = True
-        self._look()
+        self._poll()
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         if not self._core_lost:
             return
         if self._guard_lost or not self._has_lease():
-            self._look_later()
+            self._schedule_poll()
             return
         self._core_lost = False
-        self._tell(LeaseHeld())
+        self._notify(LeaseHeld())
 
-    def _look_later(self) -> None:
-        if not self._will_look:
-            self._will_look = True
-            self._later(LOOK_S, self._look_again)
+    def _schedule_poll(self) -> None:
+        if not self._is_poll_scheduled:
+            self._is_poll_scheduled = True
+            self._call_later(POLL_S, self._on_timer)
 
-    def _look_again(self) -> None:
-        self._will_look = False
-        self._look()
+    def _on_timer(self) -> None:
+        self._is_poll_scheduled = False
+        self._poll()

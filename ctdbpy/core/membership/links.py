@@ -12,16 +12,16 @@ from ctdbpy.core.effects import Connect, Disconnect, LogLevel, ReadNodes, SendKe
 from ctdbpy.core.inputs import (
     HeartbeatsBlocked,
     KeepaliveArrived,
-    MtuFaultSeen,
+    MtuFaultChanged,
     NodesRead,
     PeerState,
     PeerStateChanged,
 )
-from ctdbpy.core.membership.flap_damping import Returns
-from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.membership.flap_damping import FlapDamping
+from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.model.node_history import FLAGS
-from ctdbpy.core.procedures import Pending, Promise
-from ctdbpy.core.state import DEAD, HEARD, State
+from ctdbpy.core.procedures import PendingRequests, Promise
+from ctdbpy.core.state import ALIVE, DEAD, State
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.link_security import LinkStates
@@ -31,20 +31,20 @@ from ctdbpy.wire.srvids import SRVID_REMOTE_LOST
 #: A link that was refused because of the node's version is retried after this time, or when it restarts.
 REFUSED_S: Final = 60.0
 
-_MTU_REPAIR: Final = "set the same MTU on the private interfaces of the nodes and on their switch ports"
+_MTU_HINT: Final = "set the same MTU on the private interfaces of the nodes and on their switch ports"
 
 
-class Links:
+class PeerLinks:
     """The links to all other nodes. One without any packet for KeepaliveLimit intervals is closed."""
 
-    def __init__(self, state: State, routing: Routing, returns: Returns) -> None:
+    def __init__(self, state: State, routing: ControlRouter, flap_damping: FlapDamping) -> None:
         self._state = state
-        self._returns = returns
+        self._flap_damping = flap_damping
         self._routing = routing
         self._keepalive_s: float | None = None
-        self._reads: Pending[NodesRead] = Pending()
+        self._reads: PendingRequests[NodesRead] = PendingRequests()
         #: By pnn: number of packets at the last check, and for how many intervals it has not changed.
-        self._heard: dict[int, tuple[int, int]] = {}
+        self._packet_counts: dict[int, tuple[int, int]] = {}
         #: Nodes that were refused because they run another version.
         self._refused: set[int] = set()
 
@@ -54,104 +54,104 @@ class Links:
             self._state.emit(Connect(node.pnn, node.address))
         self._arm()
 
-    def up(self, pnn: int) -> None:
+    def link_up(self, pnn: int) -> None:
         """The link to a node is up."""
         node = self._state.peer(pnn)
         if node is None or node.flags & NodeFlag.DELETED:
             return
         state = self._state
-        state.hearing.was_ever_linked = True
-        state.hearing.link_broken_since_s.pop(pnn, None)
-        if state.hearing.peers.get(pnn) in DEAD:
+        state.liveness.was_ever_linked = True
+        state.liveness.link_broken_since_s.pop(pnn, None)
+        if state.liveness.peers.get(pnn) in DEAD:
             # What the guard saw before is out of date: the node was restarted, or the network was repaired.
-            state.hearing.peers[pnn] = PeerState.UNKNOWN
+            state.liveness.peers[pnn] = PeerState.UNKNOWN
         state.set_flags(pnn, node.flags & ~NodeFlag.DISCONNECTED, "its link is up")
         state.leaving.discard(pnn)
-        self._returns.up(pnn)
-        self._weigh_mtu_faults()
+        self._flap_damping.link_up(pnn)
+        self._locate_mtu_fault()
         if (
             node.is_active
             and not state.is_inactive
             and not state.is_recovering
-            and pnn in state.membership.taken_in
+            and pnn in state.membership.admitted
         ):
             # Packets between the two nodes were lost since the last recovery, so another one is needed. If
             # the node only joins, the leader begins one when it is ready, and interrupts no node before.
-            state.want_recovery(f"the link to node {pnn} is up again")
+            state.request_recovery(f"the link to node {pnn} is up again")
 
-    def down(self, pnn: int, reason: str) -> None:
+    def link_down(self, pnn: int, reason: str) -> None:
         """The link to a node broke: fail the controls sent to it, and mark it disconnected and unhealthy."""
         node = self._state.peer(pnn)
         if node is None or node.flags & (NodeFlag.DISCONNECTED | NodeFlag.DELETED):
             return
         was_active = node.is_active
-        self._state.hearing.link_broken_since_s[pnn] = self._state.now_s
-        self._returns.down(pnn)
+        self._state.liveness.link_broken_since_s[pnn] = self._state.now_s
+        self._flap_damping.link_down(pnn)
         flags = node.flags | NodeFlag.DISCONNECTED | NodeFlag.UNHEALTHY
         if pnn in self._state.leaving:
-            # It was stopped only for the end of its shutdown (`Farewell`), and will not be after a restart.
+            # It was stopped only for the end of its shutdown (`GracefulLeave`), and will not be after a restart.
             flags &= ~NodeFlag.STOPPED
         self._state.set_flags(pnn, flags, reason)
-        self._weigh_mtu_faults()
-        self._heard.pop(pnn, None)
+        self._locate_mtu_fault()
+        self._packet_counts.pop(pnn, None)
         self._routing.node_gone(pnn)
         if node.is_remote or self._state.own.is_remote:
-            self._far_link_broke(pnn, reason)
+            self._on_wan_link_down(pnn, reason)
             return
-        takes_part = self._state.is_recovering or pnn in self._state.membership.taken_in
-        if was_active and takes_part and not self._state.is_inactive and not self._is_left_out(pnn):
+        takes_part = self._state.is_recovering or pnn in self._state.membership.admitted
+        if was_active and takes_part and not self._state.is_inactive and not self._is_excluded(pnn):
             # Packets in flight are lost, however quickly the link returns. Calls that wait for them are
             # repeated only in a new generation.
-            self._state.want_recovery(f"the link to node {pnn} broke: {reason}")
+            self._state.request_recovery(f"the link to node {pnn} broke: {reason}")
 
-    def _far_link_broke(self, pnn: int, reason: str) -> None:
+    def _on_wan_link_down(self, pnn: int, reason: str) -> None:
         """A remote member has lost packets. The main site serves on until the leader is ready to recover."""
         state = self._state
         text = f"the link between nodes {state.pnn} and {pnn} broke: {reason}"
         if state.own.is_remote:
-            if not state.is_recovering and pnn in state.sites.members | state.membership.taken_in:
-                state.want_recovery(text)
-        elif pnn in state.sites.members and state.is_led:
+            if not state.is_recovering and pnn in state.sites.members | state.membership.admitted:
+                state.request_recovery(text)
+        elif pnn in state.sites.members and state.is_following:
             state.send_message(state.leader, SRVID_REMOTE_LOST, U32.pack(pnn))
 
-    def _is_left_out(self, pnn: int) -> bool:
+    def _is_excluded(self, pnn: int) -> bool:
         """True if the recovery in progress already continues without this node."""
         state = self._state
         return state.is_recovering and state.membership.map_is_new and pnn not in state.membership.members
 
-    def seen(self, seen: PeerStateChanged) -> str:
+    def on_peer_state(self, event: PeerStateChanged) -> str:
         """The guard reports a new state of a node. Returns why the link to it has to be closed, or ""."""
         state = self._state
-        node = state.peer(seen.pnn)
-        if node is None or seen.pnn == state.pnn or node.flags & NodeFlag.DELETED:
+        node = state.peer(event.pnn)
+        if node is None or event.pnn == state.pnn or node.flags & NodeFlag.DELETED:
             return ""
-        before = state.hearing.peers.get(seen.pnn, PeerState.UNKNOWN)
-        state.hearing.peers[seen.pnn] = seen.sight
-        is_dead = seen.sight in DEAD
-        if before not in HEARD and seen.sight in HEARD:
-            state.hearing.since_s[seen.pnn] = state.now_s
-            if seen.pnn in self._refused:
+        before = state.liveness.peers.get(event.pnn, PeerState.UNKNOWN)
+        state.liveness.peers[event.pnn] = event.state
+        is_dead = event.state in DEAD
+        if before not in ALIVE and event.state in ALIVE:
+            state.liveness.live_since_s[event.pnn] = state.now_s
+            if event.pnn in self._refused:
                 # It may have been restarted with another version.
-                state.emit(Connect(seen.pnn, node.address))
-        if seen.sight is not before:
+                state.emit(Connect(event.pnn, node.address))
+        if event.state is not before:
             level = LogLevel.WARNING if is_dead else LogLevel.INFO
-            state.log(level, f"node {seen.pnn} is {seen.sight.value}: {seen.text}")
+            state.log(level, f"node {event.pnn} is {event.state.value}: {event.text}")
         if not is_dead or not node.is_connected:
             return ""
-        return f"it is {seen.sight.value}: {seen.text}"
+        return f"it is {event.state.value}: {event.text}"
 
-    def blocked(self, found: HeartbeatsBlocked) -> None:
+    def on_heartbeats_blocked(self, event: HeartbeatsBlocked) -> None:
         """UDP heartbeats of a node are blocked, or arrive again."""
         state = self._state
-        port = f"UDP port {found.port}"
-        if found.is_blocked:
-            state.hearing.blocked.add(found.pnn)
-            state.log(LogLevel.WARNING, self._blocked_text(port, [found.pnn]))
-        elif found.pnn in state.hearing.blocked:
-            state.hearing.blocked.discard(found.pnn)
-            state.log(LogLevel.NOTICE, f"{port} is open again between node {found.pnn} and node {state.pnn}")
-        text = self._blocked_text(port, sorted(state.hearing.blocked)) if state.hearing.blocked else ""
-        state.trouble("heartbeats", text)
+        port = f"UDP port {event.port}"
+        if event.is_blocked:
+            state.liveness.blocked.add(event.pnn)
+            state.log(LogLevel.WARNING, self._blocked_text(port, [event.pnn]))
+        elif event.pnn in state.liveness.blocked:
+            state.liveness.blocked.discard(event.pnn)
+            state.log(LogLevel.NOTICE, f"{port} is open again between node {event.pnn} and node {state.pnn}")
+        text = self._blocked_text(port, sorted(state.liveness.blocked)) if state.liveness.blocked else ""
+        state.set_warning("heartbeats", text)
 
     def _blocked_text(self, port: str, pnns: list[int]) -> str:
         own = self._state.pnn
@@ -162,7 +162,7 @@ class Links:
             "the rule"
         )
 
-    def seen_states(self, states: LinkStates) -> None:
+    def on_security_changed(self, states: LinkStates) -> None:
         """The TLS state of links has changed. Warn about links that are refused for lack of TLS."""
         state = self._state
         before = dict(state.link_states.refused)
@@ -171,68 +171,74 @@ class Links:
         for pnn in sorted(before.keys() | now.keys()):
             why = now.get(pnn)
             text = f"the link with node {pnn} is refused: {why}; 'link security' is 'require'"
-            state.trouble(f"link with node {pnn}", text if why else "")
+            state.set_warning(f"link with node {pnn}", text if why else "")
 
     # -- large packets ------------------------------------------------------------------------------
 
-    def mtu_fault(self, seen: MtuFaultSeen) -> None:
+    def on_mtu_fault(self, event: MtuFaultChanged) -> None:
         """Large packets between a node and this one are lost, or pass again."""
-        state, pnn, faults = self._state, seen.pnn, self._state.hearing.mtu_faults
+        state, pnn, faults = self._state, event.pnn, self._state.liveness.mtu_faults
         node = state.peer(pnn)
         if node is None:
             return
         before = self._mtu_text([pnn]) if pnn in faults else ""
-        if seen.fault is None:
+        if event.fault is None:
             faults.pop(pnn, None)
         else:
-            faults[pnn] = seen.fault
+            faults[pnn] = event.fault
         text = self._mtu_text([pnn]) if pnn in faults else ""
         if text != before:
-            over = f"probes no longer show that large packets between nodes {state.pnn} and {pnn} are lost"
-            state.log(LogLevel.ERROR if text else LogLevel.NOTICE, f"{text}; {_MTU_REPAIR}" if text else over)
+            resolved = (
+                f"probes no longer show that large packets between nodes {state.pnn} and {pnn} are lost"
+            )
+            state.log(
+                LogLevel.ERROR if text else LogLevel.NOTICE, f"{text}; {_MTU_HINT}" if text else resolved
+            )
             if not node.is_connected:
                 reason = text or "its link is down"
-                state.history.renew(state.wall_us, FLAGS, pnn, NodeFlag.DISCONNECTED, node.flags, reason)
-            if text and state.recovery_wanted.startswith(broke := f"the link to node {pnn} broke: "):
+                state.history.replace_reason(
+                    state.wall_us, FLAGS, pnn, NodeFlag.DISCONNECTED, node.flags, reason
+                )
+            if text and state.recovery_reason.startswith(broke := f"the link to node {pnn} broke: "):
                 # The other node closed the link, and has said why only now.
-                state.recovery_wanted = broke + text
-            state.trouble("MTU", self._mtu_text(sorted(faults)) if faults else "")
-        self._weigh_mtu_faults()
+                state.recovery_reason = broke + text
+            state.set_warning("MTU", self._mtu_text(sorted(faults)) if faults else "")
+        self._locate_mtu_fault()
 
     def _mtu_text(self, pnns: list[int]) -> str:
-        faults = [self._state.hearing.mtu_faults[pnn] for pnn in pnns]
+        faults = [self._state.liveness.mtu_faults[pnn] for pnn in pnns]
         size = min(size for fault in faults for size in (fault.outbound, fault.inbound) if size)
         own = f"node {self._state.pnn}"
         others = f"node{'s' if len(pnns) > 1 else ''} {', '.join(map(str, pnns))}"
         if not any(fault.inbound for fault in faults):
-            way = f"from {own} to {others}"
+            direction = f"from {own} to {others}"
         elif not any(fault.outbound for fault in faults):
-            way = f"from {others} to {own}"
+            direction = f"from {others} to {own}"
         else:
-            way = f"between {own} and {others}"
-        return loss_text(size, way)
+            direction = f"between {own} and {others}"
+        return loss_text(size, direction)
 
-    def _weigh_mtu_faults(self) -> None:
+    def _locate_mtu_fault(self) -> None:
         """Decide whether the fault is on this node's side. A node without any link is no better off."""
-        state, hearing = self._state, self._state.hearing
-        beyond, here = 0, 1
-        for node in state.main_others() if hearing.mtu_faults else ():
-            if node.pnn in hearing.mtu_faults:
-                beyond += not hearing.mtu_faults[node.pnn].is_alone
+        state, liveness = self._state, self._state.liveness
+        other_side, this_side = 0, 1
+        for node in state.main_others() if liveness.mtu_faults else ():
+            if node.pnn in liveness.mtu_faults:
+                other_side += not liveness.mtu_faults[node.pnn].is_alone
             else:
-                here += node.is_connected
-        hearing.has_wrong_mtu = beyond > here
+                this_side += node.is_connected
+        liveness.has_wrong_mtu = other_side > this_side
 
     # -- versions -----------------------------------------------------------------------------------
 
-    def is_on_trial(self, pnn: int) -> bool:
+    def needs_version_check(self, pnn: int) -> bool:
         """True if the node's version was refused before. Its link then counts only after a good keepalive."""
         if pnn not in self._refused:
             return False
         self._send_keepalive(pnn)
         return True
 
-    def keepalive(self, heard: KeepaliveArrived) -> str:
+    def on_keepalive(self, keepalive: KeepaliveArrived) -> str:
         """Check a node's version. Returns why its link is refused, or "".
 
         A node of another version might answer in unknown ways. Upstream's daemon exits if the other
@@ -240,19 +246,23 @@ class Links:
         """
         state = self._state
         major, minor = state.config.version
-        if state.tunables.allow_mixed_versions or heard.version == major << 16 | minor:
+        if state.tunables.allow_mixed_versions or keepalive.version == major << 16 | minor:
             return ""
-        theirs = f"{heard.version >> 16}.{heard.version & 0xFFFF}" if heard.version else "too old to say so"
+        theirs = (
+            f"{keepalive.version >> 16}.{keepalive.version & 0xFFFF}"
+            if keepalive.version
+            else "too old to say so"
+        )
         reason = (
             f"its link is refused: its version is {theirs}, ours {major}.{minor}; "
             "run one version on all nodes, or set AllowMixedVersions"
         )
-        if heard.pnn not in self._refused:
-            state.log(LogLevel.ERROR, f"node {heard.pnn}: {reason}")
+        if keepalive.pnn not in self._refused:
+            state.log(LogLevel.ERROR, f"node {keepalive.pnn}: {reason}")
         # The other node gets our version too, and can log the same reason.
-        self._send_keepalive(heard.pnn)
-        state.emit(Disconnect(heard.pnn, reason, refused_s=REFUSED_S))
-        self._refused.add(heard.pnn)
+        self._send_keepalive(keepalive.pnn)
+        state.emit(Disconnect(keepalive.pnn, reason, refused_s=REFUSED_S))
+        self._refused.add(keepalive.pnn)
         return reason
 
     def admit(self, pnn: int) -> bool:
@@ -272,7 +282,7 @@ class Links:
         self._state.emit(ReadNodes(read_id, is_reload))
         return promise
 
-    def file_read(self, read: NodesRead) -> None:
+    def on_file_read(self, read: NodesRead) -> None:
         """The nodes file was read, or could not be: resolve the promise of `read_file`."""
         self._reads.resolve(read.read_id, read)
 
@@ -291,12 +301,14 @@ class Links:
         after = {node.pnn: node.address for node in nodes if not node.deleted and node.pnn != state.pnn}
         for pnn, address in before.items():
             if after.get(pnn) != address:
-                self.down(pnn, "it was removed from the nodes file")
+                self.link_down(pnn, "it was removed from the nodes file")
                 state.emit(Disconnect(pnn, "it was removed from the nodes file", forget=True))
                 self._refused.discard(pnn)
-                self.mtu_fault(MtuFaultSeen(pnn, None))
-        state.rebuild_nodes(nodes, read.quorum or state.wanted.quorum)
-        state.fences = state.fences if read.fences is None else read.fences
+                self.on_mtu_fault(MtuFaultChanged(pnn, None))
+        state.rebuild_nodes(nodes, read.quorum or state.configured_rule.quorum)
+        state.has_fence_devices = (
+            state.has_fence_devices if read.has_fence_devices is None else read.has_fence_devices
+        )
         for pnn, address in after.items():
             if before.get(pnn) != address:
                 state.log(LogLevel.NOTICE, f"the nodes file has a new node {pnn} at {address}")
@@ -316,16 +328,16 @@ class Links:
         for node in self._state.others():
             if node.is_connected:
                 self._send_keepalive(node.pnn)
-                self._look(node.pnn)
+                self._check_idle(node.pnn)
         self._arm()
 
-    def _look(self, pnn: int) -> None:
+    def _check_idle(self, pnn: int) -> None:
         packets = self._state.records.packets_from(pnn)
-        before, silent = self._heard.get(pnn, (-1, 0))
+        before, silent = self._packet_counts.get(pnn, (-1, 0))
         silent = 0 if packets != before else silent + 1
-        self._heard[pnn] = (packets, silent)
+        self._packet_counts[pnn] = (packets, silent)
         if silent >= max(self._state.tunables.keepalive_limit, 1):
-            del self._heard[pnn]
+            del self._packet_counts[pnn]
             self._state.emit(Disconnect(pnn, f"no packet in {silent} keepalive intervals"))
 
     def _arm(self) -> None:

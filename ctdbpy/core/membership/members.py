@@ -31,10 +31,10 @@ def announce(state: State, vnnmap: VnnMap, nodes: Collection[int]) -> None:
 
 def listen(state: State) -> None:
     """Start to listen for the announcements of leaders."""
-    state.listen(SRVID_MEMBERS, partial(_store, state))
+    state.listen(SRVID_MEMBERS, partial(_on_announcement, state))
 
 
-def named(state: State, leader: int, vnnmap: VnnMap) -> set[int]:
+def announced_members(state: State, leader: int, vnnmap: VnnMap) -> set[int]:
     """The nodes that `leader` has named as members. No other node may keep its lease."""
     members = set(vnnmap.map)
     announced = state.membership.announced.get(leader)
@@ -43,7 +43,7 @@ def named(state: State, leader: int, vnnmap: VnnMap) -> set[int]:
     return members
 
 
-def presumed(state: State, leader: int) -> set[int]:
+def presumed_members(state: State, leader: int) -> set[int]:
     """The nodes that may be members although `leader` has not named them.
 
     A leader without a profile runs ctdbd or release 0.1.0: it recovers all active nodes, and announces
@@ -55,7 +55,7 @@ def presumed(state: State, leader: int) -> set[int]:
     return set(state.main_active()) - lmasters
 
 
-def _store(state: State, source: int, data: bytes) -> None:
+def _on_announcement(state: State, source: int, data: bytes) -> None:
     if state.peer(source) is None:
         return
     try:

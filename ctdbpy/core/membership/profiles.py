@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.quorum import AGREES
+from ctdbpy.core.quorum import QUORUM_CONFIGS
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import Capability
@@ -31,7 +31,7 @@ LOCK_VALUE: Final = "lock-value"
 HEALTH_CHECKS: Final = "health-checks"
 #: What this release can do and older ones cannot, one word each.
 FEATURES: Final = (
-    AGREES,
+    QUORUM_CONFIGS,
     EMPTY_COPIES,
     EARLY_COMMITS,
     HISTORIES,
@@ -44,33 +44,33 @@ FEATURES: Final = (
 def own_profile(state: State) -> Profile:
     """This node's profile. See `wire.profiles` for how to add a field."""
     generation, shut_out = state.sites.shut_out
-    rare = {
+    optional = {
         "term": state.leadership.term.text if state.leadership.term else "",
         "lmaster": "" if state.capabilities & Capability.LMASTER else "no",
         "shut_out": " ".join(map(str, (generation, *sorted(shut_out)))) if shut_out else "",
         "storage": " ".join(state.storage.addresses),
-        "storage_cost": state.storage.cost,
+        "storage_cost": state.storage.delay_reason,
     }
     return Profile.of(
         state.pnn,
         version=state.config.release,
         features=" ".join(FEATURES),
         quorum=state.quorum.value,
-        agreement=state.agreement.text,
-        wanted=state.wanted.text,
-        waits=state.agreement_waits if state.is_leader else "",
+        agreement=state.quorum_config.text,
+        wanted=state.configured_rule.text,
+        waits=state.quorum_change_blocker if state.is_leader else "",
         lock=state.lock.view,
         lock_doubt=state.lock.doubt,
         lock_disk=state.lock.disk,
-        recovery=state.failing or state.unfit,
+        recovery=state.recovery_failure or state.step_down_reason,
         security=state.link_states.setting,
         links=state.link_states.text,
         keys=" ".join(state.keys),
         watchdog=str(state.config.watchdog_ms or ""),
-        holding=state.holding,
+        holding=state.data_status,
         kernel=state.config.kernel,
         disk=state.disk.state.value if state.disk.state is not None else "",
-        **{name: text for name, text in rare.items() if text},
+        **{name: text for name, text in optional.items() if text},
     )
 
 
@@ -80,52 +80,64 @@ class NodeProfiles:
     def __init__(self, state: State) -> None:
         self._state = state
         #: The facts from which the current profile was made.
-        self._facts: object = None
+        self._last_inputs: object = None
         #: Nodes that have received the current profile.
-        self._told: set[int] = set()
+        self._sent_to: set[int] = set()
 
     def begin(self) -> None:
         """Listen to profiles of other nodes."""
-        self._state.listen(SRVID_PROFILES, self._heard)
+        self._state.listen(SRVID_PROFILES, self._on_profiles)
 
     def has_feature(self, pnn: int, feature: str) -> bool:
         """True if this node knows that node `pnn` has the feature."""
         profile = self._state.profiles.get(pnn)
         return profile is not None and feature in profile.features
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Send the current profile to connected nodes that do not have it yet."""
         state = self._state
         # This runs after each step, so compare the facts first: making a profile takes longer.
-        facts = (
-            *(state.agreement, state.wanted, state.agreement_waits, state.is_leader, state.leadership.term),
-            *(state.lock.view, state.lock.doubt, state.lock.disk, state.failing, state.unfit),
+        inputs = (
+            *(
+                state.quorum_config,
+                state.configured_rule,
+                state.quorum_change_blocker,
+                state.is_leader,
+                state.leadership.term,
+            ),
+            *(
+                state.lock.view,
+                state.lock.doubt,
+                state.lock.disk,
+                state.recovery_failure,
+                state.step_down_reason,
+            ),
             *(state.link_states, state.keys, state.disk.state, state.capabilities, state.sites.shut_out),
-            *(state.holding, state.storage.addresses, state.storage.cost),
+            *(state.data_status, state.storage.addresses, state.storage.delay_reason),
         )
-        if facts != self._facts:
-            self._facts = facts
+        if inputs != self._last_inputs:
+            self._last_inputs = inputs
             own = own_profile(state)
             if own != state.profiles.get(state.pnn):
                 state.profiles[state.pnn] = own
-                self._told.clear()
+                self._sent_to.clear()
             # `recovery.joint_quorum` may have changed the stored profile already. Remote nodes learn of a new
             # quorum config only from this message.
-            self._told -= state.sites.remote
-        if state.linked != self._told:
+            self._sent_to -= state.sites.remote
+        if state.linked != self._sent_to:
             data = Profiles((state.profiles[state.pnn],)).pack()
-            for pnn in sorted(state.linked - self._told):
+            for pnn in sorted(state.linked - self._sent_to):
                 state.send_message(pnn, SRVID_PROFILES, data)
-            self._told = set(state.linked)
+            self._sent_to = set(state.linked)
 
     def link_down(self, pnn: int) -> None:
         """Drop a lost node's profile: it may return with another release."""
-        self._told.discard(pnn)
+        self._sent_to.discard(pnn)
         if pnn != self._state.pnn:
             self._state.profiles.pop(pnn, None)
             self._state.profile_changes += 1
 
-    def _heard(self, source: int, data: bytes) -> None:
+    def _on_profiles(self, source: int, data: bytes) -> None:
         state = self._state
         if source == state.pnn or state.peer(source) is None:
             return
@@ -145,11 +157,11 @@ class NodeProfiles:
 
 def was_shut_out(state: State, pnn: int, generation: int) -> bool:
     """True if some node says that this generation continued without the remote node `pnn`."""
-    said = (profile.get("shut_out").split() for profile in state.profiles.values())
-    return any(words[:1] == [str(generation)] and str(pnn) in words[1:] for words in said)
+    reports = (profile.get("shut_out").split() for profile in state.profiles.values())
+    return any(words[:1] == [str(generation)] and str(pnn) in words[1:] for words in reports)
 
 
-def pass_on(state: State, nodes: Iterable[int]) -> None:
+def forward_profiles(state: State, nodes: Iterable[int]) -> None:
     """Before a recovery: tell these nodes what this leader knows of each node."""
     known = Profiles(tuple(state.profiles[pnn] for pnn in sorted(state.profiles))).pack()
     for pnn in nodes:

@@ -11,74 +11,74 @@ from __future__ import annotations
 
 from typing import Final
 
-from ctdbpy.core.effects import KeepAgreement, LogLevel
-from ctdbpy.core.inputs import AgreementKept
-from ctdbpy.core.procedures import Pending, Promise
-from ctdbpy.core.quorum import Agreement
+from ctdbpy.core.effects import LogLevel, StoreQuorumConfig
+from ctdbpy.core.inputs import QuorumConfigStored
+from ctdbpy.core.procedures import PendingRequests, Promise
+from ctdbpy.core.quorum import QuorumConfig
 from ctdbpy.core.state import State
 
 #: After a failed write, the quorum config is written again after this time.
-AGAIN_S: Final = 10.0
+RETRY_S: Final = 10.0
 
 
-class Agreements:
+class QuorumStore:
     """Accepts and persists new quorum configurations."""
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._writes: Pending[str] = Pending()
-        self._again_s: float | None = None
+        self._writes: PendingRequests[str] = PendingRequests()
+        self._retry_s: float | None = None
 
-    def refusal(self, agreement: Agreement) -> str:
+    def rejection_reason(self, config: QuorumConfig) -> str:
         """Why this node must not accept the quorum config, "" if it may.
 
         It may accept a higher version, and the one that it has already.
         """
-        own = self._state.agreement
-        if agreement.number > own.number or agreement == own:
+        own = self._state.quorum_config
+        if config.version > own.version or config == own:
             return ""
-        return f"it has quorum configuration {own.text!r} already, and {agreement.text!r} is not newer"
+        return f"it has quorum configuration {own.text!r} already, and {config.text!r} is not newer"
 
-    async def take(self, agreement: Agreement) -> str:
+    async def accept(self, config: QuorumConfig) -> str:
         """Write the quorum config to disk, then apply it. Returns an error, or ""."""
         state = self._state
-        if agreement == state.agreement or (reason := self.refusal(agreement)):
-            return "" if agreement == state.agreement else reason
-        error = await self._keep(agreement)
-        if reason := self.refusal(agreement):
+        if config == state.quorum_config or (reason := self.rejection_reason(config)):
+            return "" if config == state.quorum_config else reason
+        error = await self._store(config)
+        if reason := self.rejection_reason(config):
             return reason
         if error:
             # Apply it anyway, or the recovery would never end. The missing file matters only if this
             # node restarts before it is written.
             state.log(LogLevel.ERROR, f"cannot write the quorum configuration: {error}; trying again")
-            self._again_s = state.now_s + AGAIN_S
-        if agreement != state.agreement:
-            state.agree(agreement)
-            state.log(LogLevel.NOTICE, f"new quorum: to serve, nodes need {agreement}")
-            state.note("quorum", state.pnn, f"to serve, nodes need {agreement}")
+            self._retry_s = state.now_s + RETRY_S
+        if config != state.quorum_config:
+            state.set_quorum_config(config)
+            state.log(LogLevel.NOTICE, f"new quorum: to serve, nodes need {config}")
+            state.record_event("quorum", state.pnn, f"to serve, nodes need {config}")
         return ""
 
-    def follow(self, agreement: Agreement) -> None:
+    def adopt(self, config: QuorumConfig) -> None:
         """Apply a quorum config that is in force already, and write it to disk afterwards."""
-        self._state.agree(agreement)
-        self._again_s = self._state.now_s
+        self._state.set_quorum_config(config)
+        self._retry_s = self._state.now_s
 
-    def kept(self, kept: AgreementKept) -> None:
+    def on_stored(self, event: QuorumConfigStored) -> None:
         """A quorum config was written to disk, or could not be."""
-        self._writes.resolve(kept.keep_id, kept.error)
+        self._writes.resolve(event.request_id, event.error)
 
     @property
     def deadline_s(self) -> float | None:
         """When a failed write is repeated."""
-        return self._again_s
+        return self._retry_s
 
     def wake(self, now_s: float) -> None:
         """Repeat a failed write."""
-        if self._again_s is not None and now_s >= self._again_s:
-            self._again_s = None
-            self._keep(self._state.agreement).when_done(lambda: None)
+        if self._retry_s is not None and now_s >= self._retry_s:
+            self._retry_s = None
+            self._store(self._state.quorum_config).when_done(lambda: None)
 
-    def _keep(self, agreement: Agreement) -> Promise[str]:
-        keep_id, promise = self._writes.new()
-        self._state.emit(KeepAgreement(keep_id, agreement.text))
+    def _store(self, config: QuorumConfig) -> Promise[str]:
+        request_id, promise = self._writes.new()
+        self._state.emit(StoreQuorumConfig(request_id, config.text))
         return promise

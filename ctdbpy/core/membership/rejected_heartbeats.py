@@ -9,15 +9,15 @@ from __future__ import annotations
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.inputs import HeartbeatsRefused, SignaturesSeen
+from ctdbpy.core.inputs import HeartbeatSigningChanged, HeartbeatsRejected
 from ctdbpy.core.state import State
 from ctdbpy.wire.constants import UNKNOWN_PNN
 from ctdbpy.wire.structures import Profile, Profiles
 
 #: A continuing rejection is logged again after this time.
-AGAIN_S: Final = 3600.0
+LOG_INTERVAL_S: Final = 3600.0
 #: A few old heartbeats are just late. This many within a second mean that a host replays recorded ones.
-OLD_MIN: Final = 20
+REPLAY_THRESHOLD: Final = 20
 
 _TEXTS: Final = {
     "unsigned": "are not signed, and 'link security' is 'require'; run 'ctdbctl cluster key push'",
@@ -28,7 +28,7 @@ _TEXTS: Final = {
 }
 
 
-class Refusals:
+class RejectedHeartbeats:
     """What is known about the senders of heartbeats."""
 
     def __init__(self, state: State) -> None:
@@ -38,38 +38,38 @@ class Refusals:
         #: By sender and reason: the guard's last count, and the sum over all guards of this daemon.
         self._counts: dict[tuple[int, str], tuple[int, int]] = {}
         #: By sender and reason: when it may be logged again.
-        self._again_s: dict[tuple[int, str], float] = {}
+        self._next_log_s: dict[tuple[int, str], float] = {}
 
-    def signatures(self, seen: SignaturesSeen) -> None:
+    def on_signing_changed(self, event: HeartbeatSigningChanged) -> None:
         """A node signs its heartbeats from now on, or does not."""
-        was_signed = self._signed.get(seen.pnn)
-        self._signed[seen.pnn] = seen.is_signed
-        if seen.is_signed != was_signed and not (seen.is_signed and was_signed is None):
-            how = "are signed from now on" if seen.is_signed else "are not signed with a key of this node"
-            self._state.log(LogLevel.NOTICE, f"heartbeats of node {seen.pnn} {how}")
+        was_signed = self._signed.get(event.pnn)
+        self._signed[event.pnn] = event.is_signed
+        if event.is_signed != was_signed and not (event.is_signed and was_signed is None):
+            how = "are signed from now on" if event.is_signed else "are not signed with a key of this node"
+            self._state.log(LogLevel.NOTICE, f"heartbeats of node {event.pnn} {how}")
 
-    def refused(self, seen: HeartbeatsRefused) -> None:
+    def on_rejected(self, event: HeartbeatsRejected) -> None:
         """The guard reports a new count."""
         state = self._state
-        if any(node.address == seen.source for node in state.nodes):
+        if any(node.address == event.source for node in state.nodes):
             # A guard that has just started does not know all nodes yet.
             return
-        pnn = seen.source if isinstance(seen.source, int) else UNKNOWN_PNN
-        sender = (pnn, seen.reason)
+        pnn = event.source if isinstance(event.source, int) else UNKNOWN_PNN
+        sender = (pnn, event.reason)
         before, total = self._counts.get(sender, (0, 0))
         # A guard that was started again counts from 0.
-        more = seen.count - before if seen.count >= before else seen.count
-        self._counts[sender] = (seen.count, total + more)
-        if seen.reason == "old" and more < OLD_MIN:
+        increase = event.count - before if event.count >= before else event.count
+        self._counts[sender] = (event.count, total + increase)
+        if event.reason == "old" and increase < REPLAY_THRESHOLD:
             return
-        if state.now_s < self._again_s.get(sender, 0.0):
+        if state.now_s < self._next_log_s.get(sender, 0.0):
             return
-        self._again_s[sender] = state.now_s + AGAIN_S
+        self._next_log_s[sender] = state.now_s + LOG_INTERVAL_S
         if pnn == UNKNOWN_PNN:
-            host = f"a host that is not a node ({seen.source or 'unknown'})"
+            host = f"a host that is not a node ({event.source or 'unknown'})"
             text = f"{host} sends datagrams to the port for heartbeats"
         else:
-            text = f"refused heartbeats from the address of node {pnn}: they {_TEXTS[seen.reason]}"
+            text = f"refused heartbeats from the address of node {pnn}: they {_TEXTS[event.reason]}"
         state.log(LogLevel.WARNING, text)
 
     def report(self) -> Profiles:

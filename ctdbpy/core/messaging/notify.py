@@ -11,11 +11,11 @@ from ctdbpy.wire.constants import BROADCAST_CONNECTED
 from ctdbpy.wire.structures import NotifyData
 
 
-def register(client: Client, wanted: NotifyData) -> bool:
+def register(client: Client, notification: NotifyData) -> bool:
     """Register a message for this srvid. Returns False if the client has one for it already."""
-    if wanted.srvid in client.notifications:
+    if notification.srvid in client.notifications:
         return False
-    client.notifications[wanted.srvid] = wanted.data
+    client.notifications[notification.srvid] = notification.data
     return True
 
 

@@ -14,7 +14,7 @@ FAILED: Final = -1
 
 
 @dataclass(frozen=True, slots=True)
-class Reply:
+class ControlReply:
     """The answer to a control. The text of an error is sent, too, though most clients ignore it."""
 
     status: int = 0
@@ -26,16 +26,16 @@ class Reply:
         return self.status == 0
 
 
-OK: Final = Reply()
+OK: Final = ControlReply()
 
 
-def refuse(reason: str, status: int = FAILED) -> Reply:
+def refuse(reason: str, status: int = FAILED) -> ControlReply:
     """An answer that says why the control was refused."""
-    return Reply(status, b"", reason)
+    return ControlReply(status, b"", reason)
 
 
 @dataclass(frozen=True, slots=True)
-class ClientAsker:
+class ClientRequester:
     """A local client waits for the answer."""
 
     client_id: int
@@ -43,7 +43,7 @@ class ClientAsker:
 
 
 @dataclass(frozen=True, slots=True)
-class NodeAsker:
+class NodeRequester:
     """Another node waits for the answer."""
 
     pnn: int
@@ -51,17 +51,17 @@ class NodeAsker:
 
 
 @dataclass(frozen=True, slots=True)
-class OwnAsker:
+class LocalRequester:
     """A procedure of this node waits for the answer."""
 
     reqid: int
 
 
-Asker = ClientAsker | NodeAsker | OwnAsker | None
+Requester = ClientRequester | NodeRequester | LocalRequester | None
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class ControlRequest:
     """A control for this node.
 
     pnn: The node that sent it; this node for local clients and its own procedures.
@@ -72,4 +72,4 @@ class Request:
     control: ReqControl
     pnn: int
     client: Client | None
-    asker: Asker
+    requester: Requester

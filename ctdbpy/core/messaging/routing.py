@@ -14,7 +14,16 @@ from functools import partial
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel, ReplyToClient, ReplyToNode, SendControl
-from ctdbpy.core.messaging.requests import OK, Asker, ClientAsker, NodeAsker, OwnAsker, Reply, Request, refuse
+from ctdbpy.core.messaging.requests import (
+    OK,
+    ClientRequester,
+    ControlReply,
+    ControlRequest,
+    LocalRequester,
+    NodeRequester,
+    Requester,
+    refuse,
+)
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.state import Client, State
 from ctdbpy.wire.constants import BROADCASTS, CONTROL_TIMED_OUT, CURRENT_NODE, ControlFlag
@@ -27,7 +36,7 @@ DISCONNECTED: Final = "node is disconnected"
 
 # A plain number, because testing an IntFlag takes ten times as long.
 _NOREPLY: Final = int(ControlFlag.NOREPLY)
-_ABOUT_PROCESSES: Final = (Control.PROCESS_EXISTS, Control.CHECK_PID_SRVID)
+_PROCESS_CHECKS: Final = (Control.PROCESS_EXISTS, Control.CHECK_PID_SRVID)
 
 # Request ids start and wrap as upstream's do, so that network traces of mixed clusters look alike.
 _FIRST_REQID: Final = 0x7FFFFFFF - 200
@@ -36,51 +45,51 @@ _LAST_REQID: Final = 0x7FFFFFFF
 
 @dataclass(frozen=True, slots=True)
 class _Pending:
-    """A control sent to another node. `answered` is called with the reply."""
+    """A control sent to another node. `on_reply` is called with the reply."""
 
     pnn: int
     opcode: int
-    answered: Callable[[Reply], None]
+    on_reply: Callable[[ControlReply], None]
     #: Where the answer goes in this node; None if a client sent the control.
-    promise: Promise[Reply] | None
+    promise: Promise[ControlReply] | None
 
 
-class Routing:
+class ControlRouter:
     """All controls that wait for an answer. Those for this node wait in `inbox` until `Node` serves them."""
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self.inbox: deque[Request] = deque()
+        self.inbox: deque[ControlRequest] = deque()
         self._pending: dict[int, _Pending] = {}
-        self._own: dict[int, Promise[Reply]] = {}
+        self._local: dict[int, Promise[ControlReply]] = {}
         self._deadlines: list[tuple[float, int]] = []
         self._last_reqid = _FIRST_REQID
         self.timeouts = 0
 
     # -- in -------------------------------------------------------------------------------------
 
-    def client_control(self, client: Client, control: ReqControl) -> None:
+    def on_client_control(self, client: Client, control: ReqControl) -> None:
         """A local client has sent a control, for any node."""
         state = self._state
         wants_reply = not control.flags & _NOREPLY
         destnode = state.pnn if control.destnode == CURRENT_NODE else control.destnode
-        asker = ClientAsker(client.client_id, control.reqid) if wants_reply else None
-        client.unanswered += wants_reply
+        requester = ClientRequester(client.client_id, control.reqid) if wants_reply else None
+        client.pending_controls += wants_reply
         if destnode in BROADCASTS:
             if wants_reply:
-                self.answer(asker, refuse("cannot broadcast a control that wants a reply"))
+                self.send_reply(requester, refuse("cannot broadcast a control that wants a reply"))
                 return
-            for pnn in state.members(destnode):
-                self._pass_on(pnn, control, client, None)
+            for pnn in state.resolve_destination(destnode):
+                self._forward(pnn, control, client, None)
             return
-        self._pass_on(destnode, control, client, asker)
+        self._forward(destnode, control, client, requester)
 
-    def node_control(self, pnn: int, control: ReqControl) -> None:
+    def on_node_control(self, pnn: int, control: ReqControl) -> None:
         """Another node has sent a control to this one."""
-        asker = None if control.flags & _NOREPLY else NodeAsker(pnn, control.reqid)
-        self.inbox.append(Request(control, pnn, None, asker))
+        requester = None if control.flags & _NOREPLY else NodeRequester(pnn, control.reqid)
+        self.inbox.append(ControlRequest(control, pnn, None, requester))
 
-    def reply_arrived(self, pnn: int, reply: ReplyControl) -> bool:
+    def on_reply(self, pnn: int, reply: ReplyControl) -> bool:
         """Another node has answered. Returns True if nothing in this node is waiting for it now."""
         pending = self._pending.get(reply.reqid)
         if pending is None or pending.pnn != pnn:
@@ -91,7 +100,7 @@ class Routing:
             return True
         del self._pending[reply.reqid]
         is_awaited = pending.promise is not None and pending.promise.awaited
-        pending.answered(Reply(reply.status, bytes(reply.data), reply.error))
+        pending.on_reply(ControlReply(reply.status, bytes(reply.data), reply.error))
         return not is_awaited
 
     def node_gone(self, pnn: int) -> None:
@@ -99,7 +108,7 @@ class Routing:
         for reqid, pending in list(self._pending.items()):
             if pending.pnn == pnn:
                 del self._pending[reqid]
-                pending.answered(refuse(DISCONNECTED))
+                pending.on_reply(refuse(DISCONNECTED))
 
     # -- out ------------------------------------------------------------------------------------
 
@@ -113,43 +122,45 @@ class Routing:
         client_id: int = 0,
         flags: int = 0,
         timeout_s: float | None = None,
-    ) -> Promise[Reply]:
+    ) -> Promise[ControlReply]:
         """Send a control to a node, this one included. The promise always gets a reply, if only a failure."""
-        promise: Promise[Reply] = Promise()
+        promise: Promise[ControlReply] = Promise()
         state = self._state
         reqid = self._new_reqid()
-        control = self._control(pnn, opcode, data, reqid, srvid, client_id, flags)
+        control = self._build_control(pnn, opcode, data, reqid, srvid, client_id, flags)
         if pnn == state.pnn:
-            self._own[reqid] = promise
-            self.inbox.append(Request(control, pnn, state.clients.get(client_id), OwnAsker(reqid)))
+            self._local[reqid] = promise
+            self.inbox.append(
+                ControlRequest(control, pnn, state.clients.get(client_id), LocalRequester(reqid))
+            )
         else:
             self._send(pnn, control, reqid, promise.resolve, timeout_s, promise)
         return promise
 
-    def tell(
+    def send_noreply(
         self, destnode: int, opcode: Control, data: bytes = b"", *, srvid: int = 0, others_only: bool = False
     ) -> None:
         """Send a control that needs no answer, to a node or a broadcast address."""
         state = self._state
-        for pnn in state.members(destnode):
+        for pnn in state.resolve_destination(destnode):
             flags = ControlFlag.NOREPLY
             if pnn != state.pnn:
                 state.emit(SendControl(pnn, 0, opcode, srvid, 0, flags, data))
             elif not others_only:
-                control = self._control(pnn, opcode, data, 0, srvid, 0, flags)
-                self.inbox.append(Request(control, pnn, None, None))
+                control = self._build_control(pnn, opcode, data, 0, srvid, 0, flags)
+                self.inbox.append(ControlRequest(control, pnn, None, None))
 
-    def answer(self, asker: Asker, reply: Reply) -> None:
+    def send_reply(self, requester: Requester, reply: ControlReply) -> None:
         """Deliver the answer to a control."""
-        match asker:
-            case ClientAsker(client_id, reqid):
+        match requester:
+            case ClientRequester(client_id, reqid):
                 if client := self._state.clients.get(client_id):
-                    client.unanswered -= 1
+                    client.pending_controls -= 1
                     self._state.emit(ReplyToClient(client_id, reqid, reply.status, reply.data, reply.error))
-            case NodeAsker(pnn, reqid):
+            case NodeRequester(pnn, reqid):
                 self._state.emit(ReplyToNode(pnn, reqid, reply.status, reply.data, reply.error))
-            case OwnAsker(reqid):
-                promise = self._own.pop(reqid, None)
+            case LocalRequester(reqid):
+                promise = self._local.pop(reqid, None)
                 if promise is not None:
                     promise.resolve(reply)
             case None:
@@ -173,7 +184,7 @@ class Routing:
                 self._state.log(
                     LogLevel.WARNING, f"node {pending.pnn} did not answer control {pending.opcode} in time"
                 )
-                pending.answered(refuse(TIMED_OUT))
+                pending.on_reply(refuse(TIMED_OUT))
 
     @property
     def outstanding(self) -> int:
@@ -182,11 +193,11 @@ class Routing:
 
     # -- internals ------------------------------------------------------------------------------
 
-    def _pass_on(self, pnn: int, control: ReqControl, client: Client, asker: Asker) -> None:
+    def _forward(self, pnn: int, control: ReqControl, client: Client, requester: Requester) -> None:
         state = self._state
         if pnn == state.pnn:
-            self.inbox.append(Request(control, pnn, client, asker))
-        elif asker is None:
+            self.inbox.append(ControlRequest(control, pnn, client, requester))
+        elif requester is None:
             peer = state.peer(pnn)
             if peer is not None and peer.is_connected:
                 state.emit(
@@ -202,7 +213,7 @@ class Routing:
                 )
         else:
             reqid = self._new_reqid()
-            forwarded = self._control(
+            forwarded = self._build_control(
                 pnn,
                 control.opcode,
                 bytes(control.data),
@@ -211,38 +222,38 @@ class Routing:
                 client.client_id,
                 control.flags,
             )
-            answered = partial(self._pass_back, pnn, control.opcode, asker)
-            self._send(pnn, forwarded, reqid, answered, None, None)
+            on_reply = partial(self._forward_reply, pnn, control.opcode, requester)
+            self._send(pnn, forwarded, reqid, on_reply, None, None)
 
-    def _pass_back(self, pnn: int, opcode: int, asker: Asker, reply: Reply) -> None:
+    def _forward_reply(self, pnn: int, opcode: int, requester: Requester, reply: ControlReply) -> None:
         """Give a client the answer of another node.
 
         After any error, smbd considers a process dead and removes its locks. A broken link between sites does
         not stop both ends at once. So processes there count as alive until the leader continues without them.
         """
         state = self._state
-        if opcode in _ABOUT_PROCESSES and reply.error in (NOT_CONNECTED, DISCONNECTED):
-            is_behind_line = state.own.is_remote and pnn in state.membership.taken_in
-            if is_behind_line or pnn in state.sites.members:
+        if opcode in _PROCESS_CHECKS and reply.error in (NOT_CONNECTED, DISCONNECTED):
+            is_across_wan = state.own.is_remote and pnn in state.membership.admitted
+            if is_across_wan or pnn in state.sites.members:
                 reply = OK
-        self.answer(asker, reply)
+        self.send_reply(requester, reply)
 
     def _send(
         self,
         pnn: int,
         control: ReqControl,
         reqid: int,
-        answered: Callable[[Reply], None],
+        on_reply: Callable[[ControlReply], None],
         timeout_s: float | None,
-        promise: Promise[Reply] | None,
+        promise: Promise[ControlReply] | None,
     ) -> None:
         state = self._state
         peer = state.peer(pnn)
         if peer is None or not peer.is_connected:
-            answered(refuse(NOT_CONNECTED))
+            on_reply(refuse(NOT_CONNECTED))
             return
         limit_s = state.tunables.control_timeout if timeout_s is None else timeout_s
-        self._pending[reqid] = _Pending(pnn, control.opcode, answered, promise)
+        self._pending[reqid] = _Pending(pnn, control.opcode, on_reply, promise)
         heapq.heappush(self._deadlines, (state.now_s + limit_s, reqid))
         state.emit(
             SendControl(
@@ -250,7 +261,7 @@ class Routing:
             )
         )
 
-    def _control(
+    def _build_control(
         self, pnn: int, opcode: int, data: bytes, reqid: int, srvid: int, client_id: int, flags: int
     ) -> ReqControl:
         state = self._state
@@ -269,5 +280,5 @@ class Routing:
     def _new_reqid(self) -> int:
         while True:
             self._last_reqid = 1 if self._last_reqid >= _LAST_REQID else self._last_reqid + 1
-            if self._last_reqid not in self._pending and self._last_reqid not in self._own:
+            if self._last_reqid not in self._pending and self._last_reqid not in self._local:
                 return self._last_reqid

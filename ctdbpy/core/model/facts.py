@@ -6,18 +6,18 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from ctdbpy.core.inputs import DiskSight, DiskState, PeerState
-from ctdbpy.core.model.roles import Service
+from ctdbpy.core.inputs import DiskPeerState, DiskState, PeerState
+from ctdbpy.core.model.roles import ServiceState
 from ctdbpy.wire.constants import INVALID_GENERATION
 from ctdbpy.wire.mtu import MtuFault
 from ctdbpy.wire.structures import VnnMap
 
 
 @dataclass(slots=True)
-class Lease:
+class LeaseFacts:
     """This node's permission to serve. `membership.lease` changes it."""
 
-    service: Service = Service.STARTING
+    service: ServiceState = ServiceState.STARTING
     #: Enough nodes acknowledge this node's heartbeats (`inputs.LeaseHeld`), or none has to.
     is_held: bool = False
     #: Why this node is suspended, "" if it is not.
@@ -27,13 +27,13 @@ class Lease:
     #: Why others may have taken over this node's addresses, "" if they have not. A recovery clears it.
     presumed_dead: str = ""
     #: Why the connections on silenced addresses must be reset, "" if they may stay. A recovery clears it.
-    left_out: str = ""
+    exclusion_reason: str = ""
     #: When this host was last found to have been paused for longer than a lease lasts.
     last_pause_s: float = 0.0
 
 
 @dataclass(slots=True)
-class Hearing:
+class PeerLiveness:
     """The liveness of the other nodes, from heartbeats and links. `membership.links` changes it."""
 
     #: By pnn: how the guard sees each other node. Nodes that never sent a heartbeat are missing.
@@ -45,7 +45,7 @@ class Hearing:
     #: These nodes outnumber this one and those that it has links to, so the fault is on this side.
     has_wrong_mtu: bool = False
     #: By pnn: since when the guard has received its heartbeats without a break.
-    since_s: dict[int, float] = field(default_factory=dict)
+    live_since_s: dict[int, float] = field(default_factory=dict)
     #: By pnn: since when its link has been broken. This node has not confirmed its lease since then.
     link_broken_since_s: dict[int, float] = field(default_factory=dict)
     #: This node has had a link to another one: other nodes may have copies of its records, or own them.
@@ -67,8 +67,8 @@ class SiteFacts:
     shut_out: tuple[int, frozenset[int]] = (INVALID_GENERATION, frozenset())
     #: By pnn, from `sites.rtt`: the RTT, and how much longer than other nodes that node may
     #: be silent at most.
-    round_trip_s: dict[int, float] = field(default_factory=dict)
-    extra_s: dict[int, float] = field(default_factory=dict)
+    rtt_s: dict[int, float] = field(default_factory=dict)
+    extra_timeout_s: dict[int, float] = field(default_factory=dict)
     #: On the leader, from `sites.remote_nodes`: remote nodes that get leases. By pnn: when the last lease
     #: ends that this leader has given, and the last from an earlier leader or for a longer RTT.
     leased: set[int] = field(default_factory=set)
@@ -88,20 +88,20 @@ class LockFacts:
     #: Such a file system, on which two nodes have seen one and the same lock: they run on one host.
     shared_disk: str = ""
     #: The last attempt or check has failed. It is no failure if the lock is held elsewhere, or hangs.
-    fails: bool = False
+    is_failing: bool = False
     #: This node wants the lock, and its last attempt has found it held elsewhere.
     is_contended: bool = False
     #: This node holds the lock, but its file system does not answer, and may have released it.
     is_stalled: bool = False
 
     @property
-    def is_shown_shared(self) -> bool:
+    def is_verified_shared(self) -> bool:
         """False if the lock is on a disk of this host, and no other node has been seen to use it."""
         return self.disk in ("", self.shared_disk)
 
 
 @dataclass(slots=True)
-class Disk:
+class DiskFacts:
     """What the disk heartbeat says. `fencing.shared_disk` changes it."""
 
     #: This node's path to the shared disk. None: there is no disk heartbeat, or nothing is known yet.
@@ -109,7 +109,7 @@ class Disk:
     #: Why this node gives up its addresses: it alone has lost the disk. "" if that is not so.
     lost: str = ""
     #: By pnn: what other nodes write to the disk.
-    peers: dict[int, DiskSight] = field(default_factory=dict)
+    peers: dict[int, DiskPeerState] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -132,7 +132,7 @@ class Membership:
     #: By leader: the generation and the members that it has announced last (`membership.members`).
     announced: dict[int, VnnMap] = field(default_factory=dict)
     #: Nodes that took part in the last recovery together with this one. All others have to join.
-    taken_in: set[int] = field(default_factory=set)
+    admitted: set[int] = field(default_factory=set)
     #: Connected nodes that the map leaves out, and since when. Their leases are not confirmed either.
     excluded_since_s: dict[int, float] = field(default_factory=dict)
 
@@ -162,7 +162,7 @@ class Membership:
         """A recovery has ended on this node: only the nodes of its map may serve now."""
         self.trusted_generations = {generation}
         self.may_serve = serving
-        self.taken_in = set(self.members)
+        self.admitted = set(self.members)
 
     def admit(self, pnns: Iterable[int]) -> None:
         """These remote nodes may serve, too."""
@@ -174,7 +174,7 @@ class Membership:
         """These remote nodes have certainly stopped."""
         self.may_serve.difference_update(pnns)
 
-    def distrust(self) -> None:
+    def distrust_copies(self) -> None:
         """Other nodes may have recovered without this node: no copy here counts as current."""
         self.trusted_generations.clear()
 
@@ -193,4 +193,4 @@ class StorageFacts:
     #: Why this node cannot use the file system, "" if it can.
     fault: str = ""
     #: Why the file system will delay a failover, "" if no reason is known.
-    cost: str = ""
+    delay_reason: str = ""

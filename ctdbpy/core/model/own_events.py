@@ -14,32 +14,32 @@ from ctdbpy.core.procedures import Promise
 from ctdbpy.wire.extensions import EVENTS_TOLD_MAX, NodeEvent, NodeEvents
 from ctdbpy.wire.structures import Reason
 
-OWN_EVENTS_MAX: Final = 1000
+EVENT_LOG_MAX: Final = 1000
 
 
-class OwnEvents:
+class NodeEventLog:
     """The newest events that this node has noted itself, oldest first."""
 
     def __init__(self, first_number: int) -> None:
         self._next_number = first_number
         self._events: deque[NodeEvent] = deque()
-        self._forgotten = 0
+        self._last_dropped = 0
         self._change: Promise[None] = Promise()
 
     def add(self, event: Reason) -> None:
         """Give an event its number."""
         self._events.append(NodeEvent(self._next_number, event))
         self._next_number += 1
-        if len(self._events) > OWN_EVENTS_MAX:
-            self._forgotten = self._events.popleft().number
+        if len(self._events) > EVENT_LOG_MAX:
+            self._last_dropped = self._events.popleft().number
         self._change.resolve(None)
 
     def after(self, number: int) -> NodeEvents:
         """The events with higher numbers, from the lowest on. There may be more than fit into one answer."""
         later = [each for each in self._events if each.number > number]
-        return NodeEvents(self._forgotten, tuple(later[:EVENTS_TOLD_MAX]))
+        return NodeEvents(self._last_dropped, tuple(later[:EVENTS_TOLD_MAX]))
 
-    def changes(self) -> Promise[None]:
+    def next_change(self) -> Promise[None]:
         """A promise that is done when there is a new event."""
         if self._change.done:
             self._change = Promise()

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from ctdbpy.core.model.facts import Hearing, Lease, LockFacts
-from ctdbpy.core.quorum import Agreement, Quorum
+from ctdbpy.core.model.facts import LeaseFacts, LockFacts, PeerLiveness
+from ctdbpy.core.quorum import Quorum, QuorumConfig
 
 
 @dataclass(frozen=True)
@@ -22,19 +22,19 @@ class Policy:
     has_lock: its configuration names a cluster lock.
     """
 
-    agreement: Agreement
+    quorum_config: QuorumConfig
     pnn: int
     has_lock: bool
 
     #: The node takes part in elections.
-    votes = True
+    is_voter = True
     #: Whichever node takes the cluster lock may continue without the others.
-    lock_decides = False
+    lock_is_quorum = False
 
     @property
     def uses_leases(self) -> bool:
         """True if a node serves only while others acknowledge its heartbeats, and may be fenced otherwise."""
-        return self.agreement.quorum is not Quorum.NONE
+        return self.quorum_config.quorum is not Quorum.NONE
 
     @property
     def leases_from_majority(self) -> bool:
@@ -48,7 +48,7 @@ class Policy:
 
     def is_elected_by(self, voters: Collection[int]) -> bool:
         """Whether the best claim among these nodes wins an election."""
-        return self.agreement.is_met_by(voters)
+        return self.quorum_config.is_met_by(voters)
 
     def confirmations_needed(self, confirming: Collection[int], linked: int, *, has_leader: bool) -> int:
         """How many nodes have to acknowledge this node's heartbeats, beside its leader.
@@ -56,20 +56,20 @@ class Policy:
         confirming: the nodes of the main site whose confirmations count. linked: how many have a link.
         has_leader: a node leads, and can show that it holds the lock if it needs that.
         """
-        return self.agreement.others_needed(self.pnn, confirming)
+        return self.quorum_config.others_needed(self.pnn, confirming)
 
     def obstacle_to_leading(
-        self, lease: Lease, lock: LockFacts, hearing: Hearing, *, is_cut_off: bool
+        self, lease: LeaseFacts, lock: LockFacts, liveness: PeerLiveness, *, is_cut_off: bool
     ) -> str:
         """Why this node must not lead, "" if it may.
 
         is_cut_off: the main site has other nodes, and this one has no link to any of them.
         """
-        if not self.agreement.may_lead(self.pnn):
+        if not self.quorum_config.may_lead(self.pnn):
             return "it does not count for the quorum yet"
-        if hearing.has_wrong_mtu:
+        if liveness.has_wrong_mtu:
             return "large packets between it and most other nodes are lost (wrong MTU)"
-        if self.agreement.needs_majority and not lease.is_held:
+        if self.quorum_config.needs_majority and not lease.is_held:
             return NO_MAJORITY
         return ""
 
@@ -78,11 +78,11 @@ class Policy:
 NO_MAJORITY = "no majority acknowledges its heartbeats"
 
 
-class NoQuorum(Policy):
+class NoQuorumPolicy(Policy):
     """Any node may lead and serve, as with ctdbd."""
 
 
-class Majority(Policy):
+class MajorityPolicy(Policy):
     """A node needs more than half of the nodes, but no lock that hangs or is held elsewhere."""
 
     @property
@@ -92,46 +92,46 @@ class Majority(Policy):
     @property
     def needs_lock(self) -> bool:
         # Nodes that have never agreed on a quorum cannot know whether the lock's holder uses the same one.
-        return self.has_lock and not self.agreement.number
+        return self.has_lock and not self.quorum_config.version
 
 
-class Lock(Policy):
+class LockPolicy(Policy):
     """The holder of the cluster lock leads. During a change of the quorum it may need a majority, too."""
 
-    lock_decides = True
+    lock_is_quorum = True
 
     def confirmations_needed(self, confirming: Collection[int], linked: int, *, has_leader: bool) -> int:
         # Without a leader any node may take the lock next, and would continue without those it cannot reach.
-        return max(self.agreement.others_needed(self.pnn, confirming), 0 if has_leader else linked)
+        return max(self.quorum_config.others_needed(self.pnn, confirming), 0 if has_leader else linked)
 
     def obstacle_to_leading(
-        self, lease: Lease, lock: LockFacts, hearing: Hearing, *, is_cut_off: bool
+        self, lease: LeaseFacts, lock: LockFacts, liveness: PeerLiveness, *, is_cut_off: bool
     ) -> str:
         if not self.has_lock:
             return "the cluster lock decides, and this node's configuration names none"
-        if is_cut_off and not lock.is_shown_shared:
+        if is_cut_off and not lock.is_verified_shared:
             return "no other node can be reached, and its cluster lock lies on a disk of this host"
-        if is_cut_off and not hearing.reaches_clients:
+        if is_cut_off and not liveness.reaches_clients:
             return "it reaches neither other nodes nor clients"
-        return super().obstacle_to_leading(lease, lock, hearing, is_cut_off=is_cut_off)
+        return super().obstacle_to_leading(lease, lock, liveness, is_cut_off=is_cut_off)
 
 
-class RemoteSite(Policy):
+class RemoteSitePolicy(Policy):
     """A node at a remote site never leads. Only its leader gives it a lease."""
 
-    votes = False
+    is_voter = False
 
     def confirmations_needed(self, confirming: Collection[int], linked: int, *, has_leader: bool) -> int:
         # No other node confirms a remote one, so without a leader 1 is never reached.
         return 0 if has_leader else 1
 
     def obstacle_to_leading(
-        self, lease: Lease, lock: LockFacts, hearing: Hearing, *, is_cut_off: bool
+        self, lease: LeaseFacts, lock: LockFacts, liveness: PeerLiveness, *, is_cut_off: bool
     ) -> str:
         return "it is at a remote site"
 
 
-def policy_for(agreement: Agreement, pnn: int, *, has_lock: bool, is_remote: bool) -> Policy:
+def policy_for(quorum_config: QuorumConfig, pnn: int, *, has_lock: bool, is_remote: bool) -> Policy:
     """The policy of a node that follows this quorum config."""
-    kinds = {Quorum.NONE: NoQuorum, Quorum.MAJORITY: Majority, Quorum.LOCK: Lock}
-    return (RemoteSite if is_remote else kinds[agreement.quorum])(agreement, pnn, has_lock)
+    kinds = {Quorum.NONE: NoQuorumPolicy, Quorum.MAJORITY: MajorityPolicy, Quorum.LOCK: LockPolicy}
+    return (RemoteSitePolicy if is_remote else kinds[quorum_config.quorum])(quorum_config, pnn, has_lock)

@@ -34,21 +34,22 @@ class Role(Enum):
     CUT_OFF = "cut off from the leader"
 
 
-_LED: Final = frozenset({Role.FOLLOWER, Role.CUT_OFF})
+_FOLLOWING: Final = frozenset({Role.FOLLOWER, Role.CUT_OFF})
 
 #: By role: the roles that may come next. Any node may learn of a leader, but only an election makes one.
 ROLE_TRANSITIONS: Final[Mapping[Role, frozenset[Role]]] = {
-    Role.LEADERLESS: _LED | {Role.LEADERLESS, Role.ELECTING},
-    Role.ELECTING: _LED | {Role.LEADERLESS, Role.AWAITING_WINNER, Role.ACQUIRING_LOCK},
-    Role.ACQUIRING_LOCK: _LED | {Role.LEADERLESS, Role.ELECTING, Role.LEADER},
-    Role.LEADER: _LED | {Role.LEADERLESS, Role.ELECTING},
-    Role.AWAITING_WINNER: _LED | {Role.LEADERLESS, Role.ELECTING, Role.AWAITING_WINNER, Role.ACQUIRING_LOCK},
-    Role.FOLLOWER: _LED | {Role.LEADERLESS, Role.ELECTING, Role.AWAITING_WINNER},
-    Role.CUT_OFF: _LED | {Role.LEADERLESS, Role.ELECTING, Role.AWAITING_WINNER},
+    Role.LEADERLESS: _FOLLOWING | {Role.LEADERLESS, Role.ELECTING},
+    Role.ELECTING: _FOLLOWING | {Role.LEADERLESS, Role.AWAITING_WINNER, Role.ACQUIRING_LOCK},
+    Role.ACQUIRING_LOCK: _FOLLOWING | {Role.LEADERLESS, Role.ELECTING, Role.LEADER},
+    Role.LEADER: _FOLLOWING | {Role.LEADERLESS, Role.ELECTING},
+    Role.AWAITING_WINNER: _FOLLOWING
+    | {Role.LEADERLESS, Role.ELECTING, Role.AWAITING_WINNER, Role.ACQUIRING_LOCK},
+    Role.FOLLOWER: _FOLLOWING | {Role.LEADERLESS, Role.ELECTING, Role.AWAITING_WINNER},
+    Role.CUT_OFF: _FOLLOWING | {Role.LEADERLESS, Role.ELECTING, Role.AWAITING_WINNER},
 }
 
 
-class Service(Enum):
+class ServiceState(Enum):
     """Whether a node may serve."""
 
     #: It has not been through a recovery since its daemon started.
@@ -60,10 +61,10 @@ class Service(Enum):
 
 
 #: By service state: the states that may come next. Only the end of a recovery makes a member.
-SERVICE_TRANSITIONS: Final[Mapping[Service, frozenset[Service]]] = {
-    Service.STARTING: frozenset({Service.MEMBER, Service.SUSPENDED}),
-    Service.MEMBER: frozenset({Service.MEMBER, Service.SUSPENDED}),
-    Service.SUSPENDED: frozenset({Service.MEMBER}),
+SERVICE_TRANSITIONS: Final[Mapping[ServiceState, frozenset[ServiceState]]] = {
+    ServiceState.STARTING: frozenset({ServiceState.MEMBER, ServiceState.SUSPENDED}),
+    ServiceState.MEMBER: frozenset({ServiceState.MEMBER, ServiceState.SUSPENDED}),
+    ServiceState.SUSPENDED: frozenset({ServiceState.MEMBER}),
 }
 
 

@@ -53,7 +53,7 @@ def compare(one: Copy, other: Copy) -> Relation:
         return Relation.EMPTY
     if is_empty(other):
         return Relation.DESCENDANT
-    fork = _last_common(one.history, other.history)
+    fork = _last_common_epoch(one.history, other.history)
     if one.content == other.content and not fork:
         return Relation.SAME
     is_covered, covers = _covers(other, one, fork), _covers(one, other, fork)
@@ -78,8 +78,8 @@ def choose(copies: Mapping[int, Copy]) -> int:
     """The node whose copy all nodes get: the one of the highest rank, or a descendant of that."""
     ranked = sorted(copies, key=lambda pnn: (_rank(copies[pnn], copies), -pnn), reverse=True)
     best = ranked.pop(0)
-    while heirs := [pnn for pnn in ranked if compare(copies[pnn], copies[best]) is Relation.DESCENDANT]:
-        best = heirs[0]
+    while descendants := [pnn for pnn in ranked if compare(copies[pnn], copies[best]) is Relation.DESCENDANT]:
+        best = descendants[0]
         ranked.remove(best)
     return best
 
@@ -91,11 +91,11 @@ def is_empty(copy: Copy) -> bool:
 
 def knows_replacements(copy: Copy, other: Copy) -> bool:
     """True if `other` was not restored or wiped after the two copies forked."""
-    fork = _last_common(copy.history, other.history)
-    return not any(each.flags & REPLACED for each in _after(other.history, fork))
+    fork = _last_common_epoch(copy.history, other.history)
+    return not any(each.flags & REPLACED for each in _epochs_after(other.history, fork))
 
 
-def fitted(history: History, content: Content) -> History:
+def validated_history(history: History, content: Content) -> History:
     """A history from disk, without its epochs if commits cannot have led from them to this content.
 
     That is so if the file was replaced, or if a daemon that keeps no history has changed it.
@@ -108,7 +108,7 @@ def fitted(history: History, content: Content) -> History:
     return replace(history, epochs=())
 
 
-def continued(copy: Copy, generation: int, content: Content, width: int, flags: int = 0) -> History:
+def with_new_epoch(copy: Copy, generation: int, content: Content, width: int, flags: int = 0) -> History:
     """The history of `copy` with a new epoch, which begins with `content`.
 
     All nodes that are given the same generation and content calculate the same id for the epoch.
@@ -117,21 +117,21 @@ def continued(copy: Copy, generation: int, content: Content, width: int, flags: 
     # Several restores can take place in one generation.
     before = history.epochs[-1].epoch_id if history.epochs and flags & REPLACED else 0
     epoch_id = _hash(generation, content.digest, before)
-    ended = _exit(copy, history.epochs[-1].epoch_id) if history.epochs else None
+    ended = _epoch_end(copy, history.epochs[-1].epoch_id) if history.epochs else None
     # Without a history, the content still identifies nodes that have left with it.
     ended = ended or Epoch(_hash(epoch_id), copy.content.number, copy.content.digest)
     epochs = [*history.epochs[:-1], ended, Epoch(epoch_id, content.number, content.digest, flags)]
     if len(epochs) > EPOCHS_MAX:
         idle = (
-            at
-            for at in range(1, EPOCHS_MAX // 2)
-            if epochs[at].digest == epochs[at - 1].digest and not epochs[at].flags & REPLACED
+            index
+            for index in range(1, EPOCHS_MAX // 2)
+            if epochs[index].digest == epochs[index - 1].digest and not epochs[index].flags & REPLACED
         )
         del epochs[next(idle, 0)]
     return History(history.origin or epoch_id, max(history.width, width), tuple(epochs))
 
 
-def finished(history: History, content: Content) -> History:
+def final_history(history: History, content: Content) -> History:
     """The history of a copy that has this content when its daemon exits."""
     if not history.epochs:
         return history
@@ -142,10 +142,10 @@ def finished(history: History, content: Content) -> History:
 
 def _covers(copy: Copy, other: Copy, fork: int) -> bool:
     """True if `copy` has passed through every acknowledged commit of `other`. fork: last common epoch."""
-    later = _after(other.history, fork)
+    later = _epochs_after(other.history, fork)
     if any(each.flags & REPLACED for each in later):
         return False
-    ours, theirs = _exit(copy, fork), _exit(other, fork)
+    ours, theirs = _epoch_end(copy, fork), _epoch_end(other, fork)
     if ours is not None and theirs is not None and theirs.digest == other.content.digest:
         # `other` has not changed since it left the common epoch. Within an epoch, commits are in one order.
         ahead = ours.number - theirs.number
@@ -155,11 +155,11 @@ def _covers(copy: Copy, other: Copy, fork: int) -> bool:
         if ours.flags & SEALED and not later and (ahead >= -1 or other.is_live):
             return True
     # `other` may have got its content without the history, from a recovery of which it knows nothing.
-    passed = _after(copy.history, fork)
+    passed = _epochs_after(copy.history, fork)
     return bool(passed) and any(each and each.digest == other.content.digest for each in (ours, *passed))
 
 
-def _exit(copy: Copy, epoch_id: int) -> Epoch | None:
+def _epoch_end(copy: Copy, epoch_id: int) -> Epoch | None:
     """The copy's state at the end of an epoch, or now for the current one. None if it lacks the epoch."""
     epochs = copy.history.epochs
     if not epochs or epochs[-1].epoch_id != epoch_id:
@@ -170,7 +170,7 @@ def _exit(copy: Copy, epoch_id: int) -> Epoch | None:
     return Epoch(epoch_id, copy.content.number, copy.content.digest, flags)
 
 
-def _last_common(one: History, other: History) -> int:
+def _last_common_epoch(one: History, other: History) -> int:
     """The id of the last epoch that both have, 0 if there is none."""
     if one.epochs and other.epochs and one.epochs[-1].epoch_id == other.epochs[-1].epoch_id:
         return one.epochs[-1].epoch_id
@@ -178,16 +178,16 @@ def _last_common(one: History, other: History) -> int:
     return next((each.epoch_id for each in reversed(one.epochs) if each.epoch_id in known), 0)
 
 
-def _after(history: History, epoch_id: int) -> tuple[Epoch, ...]:
+def _epochs_after(history: History, epoch_id: int) -> tuple[Epoch, ...]:
     """The epochs that follow this one; all if it is not among them."""
-    for at in range(len(history.epochs), 0, -1):
-        if history.epochs[at - 1].epoch_id == epoch_id:
-            return history.epochs[at:]
+    for index in range(len(history.epochs), 0, -1):
+        if history.epochs[index - 1].epoch_id == epoch_id:
+            return history.epochs[index:]
     return history.epochs
 
 
 def _progress(copy: Copy, fork: int) -> tuple[bool, bool, int]:
-    return bool(_after(copy.history, fork)), copy.is_live, copy.content.number
+    return bool(_epochs_after(copy.history, fork)), copy.is_live, copy.content.number
 
 
 def _rank(copy: Copy, copies: Mapping[int, Copy]) -> tuple[int, ...]:
@@ -196,11 +196,19 @@ def _rank(copy: Copy, copies: Mapping[int, Copy]) -> tuple[int, ...]:
     if any(not each.history.epochs and not is_empty(each) for each in copies.values()):
         # Without a history, the sequence number decides, as upstream.
         return (not is_empty(copy), copy.is_unbroken, *last)
-    kin = sum(each.history.origin == copy.history.origin for each in copies.values())
+    same_origin = sum(each.history.origin == copy.history.origin for each in copies.values())
     served = [each.generation for each in copies.values() if each.has_served]
     # Generations wrap around: count those that this one is not behind.
-    lead = sum((copy.generation - each) % (1 << 32) < 1 << 31 for each in served) * copy.has_served
-    return (not is_empty(copy), copy.is_unbroken, copy.has_served, kin, copy.history.width, lead, *last)
+    recency = sum((copy.generation - each) % (1 << 32) < 1 << 31 for each in served) * copy.has_served
+    return (
+        not is_empty(copy),
+        copy.is_unbroken,
+        copy.has_served,
+        same_origin,
+        copy.history.width,
+        recency,
+        *last,
+    )
 
 
 def _hash(*numbers: int) -> int:

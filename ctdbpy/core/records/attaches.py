@@ -7,7 +7,7 @@ Source: docs/reference 7.6.
 from __future__ import annotations
 
 from ctdbpy.core.effects import LogLevel, SetHealth
-from ctdbpy.core.records.serving import Serving
+from ctdbpy.core.records.serving import EarlyServing
 from ctdbpy.core.state import Database, State
 from ctdbpy.errors import StoreError
 from ctdbpy.wire.constants import INVALID_GENERATION, DbFlag, RunState
@@ -17,11 +17,11 @@ from ctdbpy.wire.records import db_id_of
 class Attaches:
     """The attached databases, and the clients that wait to attach one."""
 
-    def __init__(self, state: State, serving: Serving) -> None:
+    def __init__(self, state: State, serving: EarlyServing) -> None:
         self._state = state
         self._serving = serving
         #: The number of clients that wait to attach.
-        self.parked = 0
+        self.waiting = 0
 
     async def admit(self, name: str, flags: DbFlag) -> bool:
         """Wait until a local client may attach this database. Returns False after DeferredAttachTO.
@@ -34,22 +34,22 @@ class Attaches:
             StoreError: as `attach`.
         """
         state, db_id = self._state, db_id_of(name)
-        until_s = state.now_s + state.tunables.deferred_attach_timeout
-        self.parked += 1
+        deadline_s = state.now_s + state.tunables.deferred_attach_timeout
+        self.waiting += 1
         try:
-            while await self._serving.until(
-                lambda: self._is_open(db_id) or self._is_urgent(db_id), until_s - state.now_s
+            while await self._serving.wait_until(
+                lambda: self._may_attach(db_id) or self._is_urgent(db_id), deadline_s - state.now_s
             ):
-                if self._is_open(db_id):
+                if self._may_attach(db_id):
                     return True
                 if self._is_urgent(db_id):
                     self.attach(name, flags)
-                    state.want_recovery(f"a client needs the new database {name!r} while a freeze waits")
+                    state.request_recovery(f"a client needs the new database {name!r} while a freeze waits")
         finally:
-            self.parked -= 1
+            self.waiting -= 1
         return False
 
-    def _is_open(self, db_id: int) -> bool:
+    def _may_attach(self, db_id: int) -> bool:
         state = self._state
         database = state.databases.get(db_id)
         is_served = not state.is_recovering if database is None else self._serving.serves(database)
@@ -89,7 +89,7 @@ class Attaches:
         self._state.log(LogLevel.NOTICE, f"attached {name!r} ({', '.join(kinds)}), id {db_id:#010x}")
         return database
 
-    def attach_found(self) -> None:
+    def attach_existing(self) -> None:
         """At startup: attach the persistent databases found on disk.
 
         A corrupt one is replaced by an empty one that is marked unhealthy. Clients may not use it until a
@@ -97,22 +97,22 @@ class Attaches:
         cannot be opened at all is skipped.
         """
         state = self._state
-        for found in state.config.databases:
-            unhealthy = found.unhealthy
+        for stored in state.config.databases:
+            unhealthy = stored.unhealthy
             try:
-                database = self.attach(found.name, DbFlag.PERSISTENT)
+                database = self.attach(stored.name, DbFlag.PERSISTENT)
             except StoreError as reason:
                 unhealthy = str(reason)
                 state.log(LogLevel.ERROR, f"{reason}; the other databases are attached without it")
-                state.emit(SetHealth(found.name, unhealthy))
+                state.emit(SetHealth(stored.name, unhealthy))
                 try:
                     # If the file was corrupt, it has been moved away by now, and this creates a new one.
-                    database = self.attach(found.name, DbFlag.PERSISTENT)
+                    database = self.attach(stored.name, DbFlag.PERSISTENT)
                 except StoreError:
                     continue
             if unhealthy:
                 database.unhealthy = unhealthy
-                state.log(LogLevel.ERROR, f"{found.name!r} is unhealthy: {unhealthy}")
+                state.log(LogLevel.ERROR, f"{stored.name!r} is unhealthy: {unhealthy}")
 
     def detach(self, database: Database) -> None:
         """Close a volatile database and forget it."""

@@ -11,14 +11,14 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Final
 
-from ctdbpy.core.ports import Busy
+from ctdbpy.core.ports import RecordLocked
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.state import Database, State
 from ctdbpy.wire.codecs import U64
 from ctdbpy.wire.records import SEQNUM_KEY, RecordHeader
 
 #: If the record is locked, reading it is retried at this interval, at most this many times: 5 s together.
-BUSY_S: Final = 0.02
+BUSY_RETRY_S: Final = 0.02
 _BUSY_TRIES: Final = 250
 #: Of a larger commit only the last records are compared, because the daemon's loop reads them.
 _COMPARED_MAX: Final = 1000
@@ -26,7 +26,7 @@ _BUFFER_HEAD: Final = struct.Struct("=II")
 _RECORD_HEAD: Final = struct.Struct("=IIII")
 
 
-def number_in(stored: bytes | None) -> int:
+def decode_commit_number(stored: bytes | None) -> int:
     """The number in the stored record, 0 if there is none."""
     value = (stored or b"")[RecordHeader.SIZE :]
     return int(U64.unpack(value)) if len(value) == U64.size else 0
@@ -34,14 +34,16 @@ def number_in(stored: bytes | None) -> int:
 
 def number_after(buffer: bytes) -> int | None:
     """The number that the database has after this commit. None if the commit does not change it."""
-    return next((number_in(data) for key, data in _records(buffer) if key == SEQNUM_KEY), None)
+    return next(
+        (decode_commit_number(data) for key, data in _iter_records(buffer) if key == SEQNUM_KEY), None
+    )
 
 
 def is_number_taken(state: State, database: Database, buffer: bytes) -> bool:
     """True if this node's copy has the number of this commit, but from another transaction. Raises Busy."""
-    sent = dict(deque(_records(buffer), maxlen=_COMPARED_MAX))
+    sent = dict(deque(_iter_records(buffer), maxlen=_COMPARED_MAX))
     stored = state.records.fetch(database.db_id, SEQNUM_KEY)
-    if not stored or number_in(stored) != number_after(buffer):
+    if not stored or decode_commit_number(stored) != number_after(buffer):
         return False
     # The header names the client's node. Only that tells two transactions apart that increase one counter.
     if (
@@ -55,30 +57,30 @@ def is_number_taken(state: State, database: Database, buffer: bytes) -> bool:
     )
 
 
-async def read_number(state: State, runner: Runner, database: Database) -> int | None:
+async def read_commit_number(state: State, runner: Runner, database: Database) -> int | None:
     """This node's current number of a database that is not frozen. None if its record stays locked."""
     for _ in range(_BUSY_TRIES):
         if database.db_id not in state.databases:
             return None
         try:
-            return number_in(state.records.fetch(database.db_id, SEQNUM_KEY))
-        except Busy:
-            await runner.sleep(BUSY_S)
+            return decode_commit_number(state.records.fetch(database.db_id, SEQNUM_KEY))
+        except RecordLocked:
+            await runner.sleep(BUSY_RETRY_S)
     return None
 
 
-def _records(buffer: bytes) -> Iterator[tuple[bytes, bytes]]:
+def _iter_records(buffer: bytes) -> Iterator[tuple[bytes, bytes]]:
     """The keys of a commit, each with header and value. Ends at a record that is malformed."""
     if len(buffer) < _BUFFER_HEAD.size:
         return
     _db_id, count = _BUFFER_HEAD.unpack_from(buffer)
-    at = _BUFFER_HEAD.size
+    offset = _BUFFER_HEAD.size
     for _ in range(count):
-        if at + _RECORD_HEAD.size > len(buffer):
+        if offset + _RECORD_HEAD.size > len(buffer):
             return
-        length, _reqid, keylen, datalen = _RECORD_HEAD.unpack_from(buffer, at)
+        length, _reqid, keylen, datalen = _RECORD_HEAD.unpack_from(buffer, offset)
         if length < _RECORD_HEAD.size:
             return
-        data_at = at + _RECORD_HEAD.size + keylen
-        yield buffer[data_at - keylen : data_at], buffer[data_at : data_at + datalen]
-        at += length
+        data_offset = offset + _RECORD_HEAD.size + keylen
+        yield buffer[data_offset - keylen : data_offset], buffer[data_offset : data_offset + datalen]
+        offset += length

@@ -16,16 +16,16 @@ from collections.abc import Callable
 from typing import Final
 
 from ctdbpy.core.effects import DropClient, JobKind
-from ctdbpy.core.jobs import Jobs, Outcome
-from ctdbpy.core.messaging.requests import OK, Reply, refuse
-from ctdbpy.core.messaging.routing import Routing
-from ctdbpy.core.ports import Busy
+from ctdbpy.core.jobs import JobResult, Jobs
+from ctdbpy.core.messaging.requests import OK, ControlReply, refuse
+from ctdbpy.core.messaging.routing import ControlRouter
+from ctdbpy.core.ports import RecordLocked
 from ctdbpy.core.procedures import Promise, Runner
-from ctdbpy.core.records.commit_numbers import BUSY_S, is_number_taken, number_after, read_number
+from ctdbpy.core.records.commit_numbers import BUSY_RETRY_S, is_number_taken, number_after, read_commit_number
 from ctdbpy.core.records.histories import Histories
-from ctdbpy.core.records.pushes import Pushes
+from ctdbpy.core.records.pushes import PushPolicy
 from ctdbpy.core.records.remote_commits import RemoteCommits
-from ctdbpy.core.records.serving import Serving
+from ctdbpy.core.records.serving import EarlyServing
 from ctdbpy.core.state import Client, Database, State
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecBuffer
@@ -43,7 +43,7 @@ _REMOTE_CLIENT: Final = -1
 UPDATE_REFUSED: Final = 1
 _DISK_RETRY_S: Final = 1.0
 _IN_RECOVERY: Final = "recovery is active"
-_LATE: Final = Outcome(status=-1, error="the worker took longer than ControlTimeout")
+_TIMED_OUT: Final = JobResult(status=-1, error="the worker took longer than ControlTimeout")
 
 
 class Commits:
@@ -53,13 +53,13 @@ class Commits:
         self,
         state: State,
         runner: Runner,
-        routing: Routing,
+        routing: ControlRouter,
         jobs: Jobs,
-        pushes: Pushes,
+        pushes: PushPolicy,
         histories: Histories,
         remote: RemoteCommits,
-        serving: Serving,
-        commits_early: Callable[[int], bool],
+        serving: EarlyServing,
+        commits_in_recovery: Callable[[int], bool],
     ) -> None:
         """commits_in_recovery: whether a node stores commits during a recovery. ctdbd does not."""
         self._state = state
@@ -70,36 +70,38 @@ class Commits:
         self._histories = histories
         self._remote = remote
         self._serving = serving
-        self._commits_early = commits_early
+        self._commits_in_recovery = commits_in_recovery
         #: On a remote node: commits that wait until it is readmitted, or until another commit has ended.
-        self._turns: list[tuple[Database, Promise[None]]] = []
+        self._waiters: list[tuple[Database, Promise[None]]] = []
 
-    async def commit(self, client: Client, database: Database, buffer: bytes) -> Reply:
+    async def commit(self, client: Client, database: Database, buffer: bytes) -> ControlReply:
         """Make every node store these records. The commit is certain only with status 0."""
         state = self._state
         if state.own.is_remote and not database.is_volatile:
-            return await self._commit_by_leader(client, database, buffer)
+            return await self._commit_via_leader(client, database, buffer)
         if database.committing and number_after(buffer) is not None:
             # The lock's last holder has died during its commit, which may have the same number.
-            await self._serving.until(lambda: not database.committing, 2 * state.tunables.control_timeout)
+            await self._serving.wait_until(
+                lambda: not database.committing, 2 * state.tunables.control_timeout
+            )
             return await self._answer_after_recovery(client, database, buffer)
-        reason = self._cannot(client.client_id, database)
+        reason = self._why_not_commit(client.client_id, database)
         if reason == _IN_RECOVERY and number_after(buffer) is not None:
             return await self._answer_after_recovery(client, database, buffer)
         if reason:
             return refuse(f"cannot commit to {database.name!r}: {reason}")
-        failed = await self._store_on_main_site(database, buffer, client.client_id)
+        error = await self._store_on_main_site(database, buffer, client.client_id)
         if client.client_id not in state.clients:
             # No client is left that could repeat the commit, and nodes may now have different copies.
-            state.want_recovery(f"client {client.pid} vanished while committing to {database.name!r}")
+            state.request_recovery(f"client {client.pid} vanished while committing to {database.name!r}")
             return refuse("the client is gone")
-        if not failed and self._serving.serves(database):
+        if not error and self._serving.serves(database):
             return OK
-        if failed:
-            state.want_recovery(f"commit to {database.name!r} failed on {failed}")
+        if error:
+            state.request_recovery(f"commit to {database.name!r} failed on {error}")
         return await self._answer_after_recovery(client, database, buffer)
 
-    async def _answer_after_recovery(self, client: Client, database: Database, buffer: bytes) -> Reply:
+    async def _answer_after_recovery(self, client: Client, database: Database, buffer: bytes) -> ControlReply:
         """Answer a commit that a recovery has interrupted, as soon as the answer cannot mislead the client.
 
         After any error, the client assumes that its commit was stored if this node's copy has the commit's
@@ -108,10 +110,10 @@ class Commits:
         """
         state = self._state
         while client.client_id in state.clients and database.db_id in state.databases:
-            if not await self._is_rebuilt_everywhere(database):
+            if not await self._wait_until_rebuilt(database):
                 continue
             thaws = database.thaws
-            if await self._histories.written(database):
+            if await self._histories.sync(database):
                 # As in `_write`: the commit would look unfinished after a crash.
                 await self._runner.sleep(_DISK_RETRY_S)
                 continue
@@ -119,8 +121,8 @@ class Commits:
                 continue
             try:
                 is_taken = is_number_taken(state, database, buffer)
-            except Busy:
-                await self._runner.sleep(BUSY_S)
+            except RecordLocked:
+                await self._runner.sleep(BUSY_RETRY_S)
                 continue
             if is_taken and client.client_id in state.clients:
                 reason = (
@@ -130,24 +132,26 @@ class Commits:
             break
         return refuse(ENDED_BY_RECOVERY, COMMIT_ENDED_BY_RECOVERY)
 
-    async def _is_rebuilt_everywhere(self, database: Database) -> bool:
+    async def _wait_until_rebuilt(self, database: Database) -> bool:
         """Wait until a recovery has given all nodes the same copy. Returns False after ControlTimeout.
 
         That this node's copy is thawed is not enough: the node could die before any other has stored it.
         """
         state, serving = self._state, self._serving
-        until_s = state.now_s + max(state.tunables.control_timeout, 1)
-        asked_in: int | None = None
+        deadline_s = state.now_s + max(state.tunables.control_timeout, 1)
+        probed_generation: int | None = None
 
         def is_due() -> bool:
-            return not state.is_recovering or (serving.serves(database) and state.generation != asked_in)
+            return not state.is_recovering or (
+                serving.serves(database) and state.generation != probed_generation
+            )
 
-        while await serving.until(is_due, until_s - state.now_s) and state.is_recovering:
-            asked_in = state.generation
+        while await serving.wait_until(is_due, deadline_s - state.now_s) and state.is_recovering:
+            probed_generation = state.generation
             # A node answers an update without records when it serves the database.
-            nothing = RecBuffer(database.db_id, ()).pack()
+            empty_update = RecBuffer(database.db_id, ()).pack()
             answers = [
-                self._routing.call(pnn, Control.UPDATE_RECORD, nothing) for pnn in state.storing_nodes()
+                self._routing.call(pnn, Control.UPDATE_RECORD, empty_update) for pnn in state.storing_nodes()
             ]
             if all([(await answer).is_good for answer in answers]):
                 return True
@@ -162,30 +166,32 @@ class Commits:
                 self._routing.call(pnn, Control.UPDATE_RECORD, buffer, client_id=max(client_id, 0))
                 for pnn in nodes
             ]
-            failed = ""
+            error = ""
             for pnn, answer in zip(nodes, answers, strict=True):
                 reply = await answer
                 if not reply.is_good:
-                    failed = failed or f"node {pnn}: {reply.error or f'status {reply.status}'}"
+                    error = error or f"node {pnn}: {reply.error or f'status {reply.status}'}"
         finally:
             database.committing = 0
-        return failed
+        return error
 
-    async def _commit_by_leader(self, client: Client, database: Database, buffer: bytes) -> Reply:
+    async def _commit_via_leader(self, client: Client, database: Database, buffer: bytes) -> ControlReply:
         """Have the leader commit, and wait until this remote node has the commit, too."""
         state = self._state
-        until_s = state.now_s + state.tunables.control_timeout
+        deadline_s = state.now_s + state.tunables.control_timeout
         reply = refuse("this node does not take part", NOT_BEGUN)
-        while reply.status == NOT_BEGUN and state.now_s < until_s and client.client_id in state.clients:
+        while reply.status == NOT_BEGUN and state.now_s < deadline_s and client.client_id in state.clients:
             if state.is_recovering or database.committing:
-                turn: Promise[None] = Promise()
-                self._turns.append((database, turn))
-                await self._runner.limit(turn, until_s - state.now_s, None)
+                waiter: Promise[None] = Promise()
+                self._waiters.append((database, waiter))
+                await self._runner.with_timeout(waiter, deadline_s - state.now_s, None)
                 continue
             database.committing, generation = client.client_id, state.generation
             try:
                 reply = await self._routing.call(state.leader, Control.COMMIT_HERE, buffer)
-                if reply.is_good and await self._arrives(database, number_after(buffer) or 0, generation):
+                if reply.is_good and await self._wait_for_commit(
+                    database, number_after(buffer) or 0, generation
+                ):
                     client.transactions.discard(database.db_id)
                     return OK
             finally:
@@ -198,37 +204,39 @@ class Commits:
             state.emit(DropClient(client.client_id, reason))
         return refuse(reason)
 
-    async def _arrives(self, database: Database, number: int, generation: int) -> bool:
+    async def _wait_for_commit(self, database: Database, number: int, generation: int) -> bool:
         """Wait for a commit that the main site has. If a recovery interrupts it, the new copy brings it."""
-        if await self._remote.arrives(database, number, generation):
+        if await self._remote.wait_for_commit(database, number, generation):
             return True
-        now = self._state.generation
-        return now != generation and await self._remote.arrives(database, number, now)
+        current = self._state.generation
+        return current != generation and await self._remote.wait_for_commit(database, number, current)
 
-    async def commit_for(self, pnn: int, database: Database, buffer: bytes) -> Reply:
+    async def commit_for(self, pnn: int, database: Database, buffer: bytes) -> ControlReply:
         """As leader, commit for a client of the remote node `pnn`."""
         state = self._state
         what = f"commit to {database.name!r} for node {pnn}"
-        present = None if state.is_recovering else await read_number(state, self._runner, database)
+        current = None if state.is_recovering else await read_commit_number(state, self._runner, database)
         if not state.is_leader or pnn not in state.sites.members:
             return refuse(f"cannot {what}: that node does not take part under this leader")
-        if state.is_recovering or present is None:
+        if state.is_recovering or current is None:
             return refuse(f"cannot {what}: it is frozen", NOT_BEGUN)
-        if reason := self._cannot(_REMOTE_CLIENT, database):
+        if reason := self._why_not_commit(_REMOTE_CLIENT, database):
             return refuse(f"cannot {what}: {reason}")
-        if (number := number_after(buffer)) not in (None, present + 1):
-            return refuse(f"cannot {what}: commit {number} does not follow commit {present}")
-        if failed := await self._store_on_main_site(database, buffer, _REMOTE_CLIENT):
-            state.want_recovery(f"{what} failed on {failed}")
-        return refuse(ENDED_BY_RECOVERY) if failed else OK
+        if (number := number_after(buffer)) not in (None, current + 1):
+            return refuse(f"cannot {what}: commit {number} does not follow commit {current}")
+        if error := await self._store_on_main_site(database, buffer, _REMOTE_CLIENT):
+            state.request_recovery(f"{what} failed on {error}")
+        return refuse(ENDED_BY_RECOVERY) if error else OK
 
-    async def update(self, database: Database, buffer: bytes, generation: int, *, counts: int) -> Reply:
+    async def update(
+        self, database: Database, buffer: bytes, generation: int, *, record_count: int
+    ) -> ControlReply:
         """Store records on this node: all or none, and on disk if the database is persistent.
 
         generation: that of the sender. It may have thawed the database a moment before this node.
         """
         state, serving = self._state, self._serving
-        await serving.until(
+        await serving.wait_until(
             lambda: serving.serves(database) or not serving.is_rebuilding(generation),
             state.tunables.control_timeout,
         )
@@ -236,27 +244,27 @@ class Commits:
             return refuse(f"cannot update {database.name!r}: recovery is active")
         if database.unhealthy:
             return refuse(f"cannot update {database.name!r}: it is unhealthy: {database.unhealthy}")
-        if not counts:
+        if not record_count:
             return OK
         if state.sites.remote and not database.is_volatile:
             return await self._remote.store(database, buffer, lambda: self._write(database, buffer))
         return await self._write(database, buffer)
 
-    async def _write(self, database: Database, buffer: bytes) -> Reply:
+    async def _write(self, database: Database, buffer: bytes) -> ControlReply:
         state = self._state
         thaws = database.thaws
         kind = JobKind.UPDATE
         if self._pushes.may_prune(database):
             kind, state.handles_changed_s = JobKind.HANDLES_UPDATE, state.now_s
         job = self._jobs.start(kind, database.db_id, buffer)
-        outcome = await self._runner.limit(job.ended, state.tunables.control_timeout, _LATE)
-        if outcome is _LATE:
+        outcome = await self._runner.with_timeout(job.ended, state.tunables.control_timeout, _TIMED_OUT)
+        if outcome is _TIMED_OUT:
             self._jobs.stop(job.job_id)
             return refuse(f"cannot update {database.name!r}: {outcome.error}")
         if not outcome.is_good:
             return refuse(f"cannot update {database.name!r}: {outcome.error}", UPDATE_REFUSED)
         # After a crash, a commit in an epoch that is not on disk would look like one that was never finished.
-        if problem := await self._histories.written(database):
+        if problem := await self._histories.sync(database):
             return refuse(f"cannot update {database.name!r}: {problem}")
         if database.thaws != thaws:
             # While this update waited, the database was frozen and perhaps restored. Other nodes may have
@@ -264,24 +272,25 @@ class Commits:
             return refuse(f"cannot update {database.name!r}: it was frozen meanwhile")
         return OK
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Let waiting commits begin."""
-        if self._turns:
-            for database, turn in self._turns:
+        if self._waiters:
+            for database, waiter in self._waiters:
                 if not self._state.is_recovering and not database.committing:
-                    turn.resolve(None)
-            self._turns = [(database, turn) for database, turn in self._turns if not turn.done]
+                    waiter.resolve(None)
+            self._waiters = [(database, waiter) for database, waiter in self._waiters if not waiter.done]
 
     def client_gone(self, client: Client) -> None:
         """A client is lost. If it had an old-style persistent update open, copies may differ: recover."""
         for db_id, number in client.updates.items():
             database = self._state.databases.get(db_id)
             if number and database is not None:
-                self._state.want_recovery(f"client {client.pid} vanished while updating {database.name!r}")
+                self._state.request_recovery(f"client {client.pid} vanished while updating {database.name!r}")
 
-    def _cannot(self, client_id: int, database: Database) -> str:
+    def _why_not_commit(self, client_id: int, database: Database) -> str:
         if self._state.is_recovering and not (
-            self._serving.serves(database) and all(map(self._commits_early, self._state.storing_nodes()))
+            self._serving.serves(database)
+            and all(map(self._commits_in_recovery, self._state.storing_nodes()))
         ):
             return _IN_RECOVERY
         if database.is_volatile:

@@ -16,12 +16,12 @@ from typing import Any, Final
 
 from ctdbpy.core.effects import HoldJob, JobKind, LogLevel, SetHealth, Unlisten
 from ctdbpy.core.inputs import SessionLost
-from ctdbpy.core.jobs import Job, Jobs, Outcome
-from ctdbpy.core.messaging.requests import OK, Reply, refuse
+from ctdbpy.core.jobs import Job, JobResult, Jobs
+from ctdbpy.core.messaging.requests import OK, ControlReply, refuse
 from ctdbpy.core.procedures import Procedure, Promise, Runner
 from ctdbpy.core.records.histories import Histories
-from ctdbpy.core.records.lock_holders import Holders
-from ctdbpy.core.state import Database, Freeze, State
+from ctdbpy.core.records.lock_holders import FreezeBlockers
+from ctdbpy.core.state import Database, FreezeState, State
 from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag
 from ctdbpy.wire.lock_holders import LockHolders
 from ctdbpy.wire.records import EMPTY_COPY
@@ -31,16 +31,16 @@ _PULL: Final = struct.Struct("=II")
 _U32: Final = struct.Struct("=I")
 _NO_RECORDS: Final = _U32.pack(0)
 #: How many pushed buffers may wait for a database's worker before the sender has to wait, too.
-BUFFERS_AHEAD: Final = 8
+BACKLOG_MAX: Final = 8
 #: Flow control, sent by the receiver of a pull. A pause ends after `PACE_PAUSE_S` unless it is
 #: repeated, because the receiver may have died.
-PACE_HOLD: Final = b"\1"
-PACE_GO_ON: Final = b"\0"
-PACE_HOLD_S: Final = 1.0
+PACE_PAUSE: Final = b"\1"
+PACE_RESUME: Final = b"\0"
+PACE_PAUSE_S: Final = 1.0
 #: How long a banned or stopped node waits for its databases to freeze before it offers their copies.
-LEFT_S: Final = 0.15
+INACTIVE_FREEZE_TIMEOUT_S: Final = 0.15
 #: How long a node that shuts down waits until its history file has the last content of its databases.
-FINISH_S: Final = 1.0
+SHUTDOWN_TIMEOUT_S: Final = 1.0
 _NO_HEALTHY_NODES: Final = "NO-HEALTHY-NODES - "
 
 
@@ -51,14 +51,14 @@ class _Push:
     srvid: int
     stored: int = 0
     error: str = ""
-    waiting: list[Promise[Outcome]] = field(default_factory=list)
+    waiting: list[Promise[JobResult]] = field(default_factory=list)
 
 
 class Freezes:
     """Freezes databases, and works on them while they are frozen."""
 
     def __init__(
-        self, state: State, runner: Runner, jobs: Jobs, holders: Holders, histories: Histories
+        self, state: State, runner: Runner, jobs: Jobs, holders: FreezeBlockers, histories: Histories
     ) -> None:
         self._state = state
         self._runner = runner
@@ -66,19 +66,19 @@ class Freezes:
         self._holders = holders
         self._histories = histories
         #: By database: the freeze or thaw in progress.
-        self._changes: dict[int, Procedure[Reply]] = {}
+        self._transitions: dict[int, Procedure[ControlReply]] = {}
         self._pushes: dict[int, _Push] = {}
         #: By database: the commit in progress.
-        self._commits: dict[int, Promise[Outcome]] = {}
+        self._commits: dict[int, Promise[JobResult]] = {}
         #: By database: the end of the last operation requested with `run_in_order`.
-        self._turns: dict[int, Promise[None]] = {}
+        self._queue_tails: dict[int, Promise[None]] = {}
         #: Frozen volatile databases that certainly have no record.
         self._empty: set[int] = set()
         self._departures_seen = 0
         self._suspensions_seen = 0
         self._attaches_seen = 0
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Freeze all databases if this node has just been banned, stopped or suspended."""
         state = self._state
         if self._departures_seen != state.departures:
@@ -90,9 +90,9 @@ class Freezes:
             self._runner.spawn("suspend", self.freeze_all_keeping_records())
         if self._attaches_seen != state.attaches:
             self._attaches_seen = state.attaches
-            self._freeze_late_ones()
+            self._freeze_newly_attached()
 
-    def _freeze_late_ones(self) -> None:
+    def _freeze_newly_attached(self) -> None:
         """Freeze databases that another node attached just as this one left.
 
         Otherwise this node would never count as quiesced, and recoveries would wait for it.
@@ -100,67 +100,67 @@ class Freezes:
         state = self._state
         if state.departures and state.is_inactive:
             for database in state.databases.values():
-                if database.freeze is Freeze.THAWED:
+                if database.freeze is FreezeState.THAWED:
                     database.is_invalid = database.is_volatile
                     self._runner.spawn("freeze", self.freeze(database))
 
-    async def in_turn(
-        self, database: Database, act: Callable[[], Reply | Coroutine[Any, Any, Reply]]
-    ) -> Reply:
+    async def run_in_order(
+        self, database: Database, action: Callable[[], ControlReply | Coroutine[Any, Any, ControlReply]]
+    ) -> ControlReply:
         """Run an operation on a database after all that were requested before.
 
         A ctdbpy leader pipelines requests that depend on each other.
         """
-        before = self._turns.get(database.db_id)
-        mine: Promise[None] = Promise()
-        self._turns[database.db_id] = mine
+        previous = self._queue_tails.get(database.db_id)
+        finished: Promise[None] = Promise()
+        self._queue_tails[database.db_id] = finished
         try:
-            if before is not None:
-                await before
-            answer = act()
-            return answer if isinstance(answer, Reply) else await answer
+            if previous is not None:
+                await previous
+            answer = action()
+            return answer if isinstance(answer, ControlReply) else await answer
         finally:
-            if self._turns.get(database.db_id) is mine:
-                del self._turns[database.db_id]
-            mine.resolve(None)
+            if self._queue_tails.get(database.db_id) is finished:
+                del self._queue_tails[database.db_id]
+            finished.resolve(None)
 
     # -- freeze and thaw ------------------------------------------------------------------------
 
-    async def freeze(self, database: Database) -> Reply:
+    async def freeze(self, database: Database) -> ControlReply:
         """Make a worker take every lock of the database. Returns when it has them all."""
-        while database.freeze is not Freeze.FROZEN:
-            if database.freeze is Freeze.THAWED:
-                self._change(database, Freeze.FREEZING, self._freeze(database))
-            reply = await self._changes[database.db_id]
+        while database.freeze is not FreezeState.FROZEN:
+            if database.freeze is FreezeState.THAWED:
+                self._start_transition(database, FreezeState.FREEZING, self._freeze(database))
+            reply = await self._transitions[database.db_id]
             if not reply.is_good:
                 return reply
         # A lost leader may have left a transaction in which the database is wiped. Undo that.
         return await self.cancel(database)
 
-    async def freeze_all(self) -> Reply:
+    async def freeze_all(self) -> ControlReply:
         """After this node became inactive: freeze every database, and declare volatile records invalid."""
         for database in self._state.databases.values():
             if database.is_volatile:
                 database.is_invalid = True
         return await self.freeze_all_keeping_records()
 
-    async def freeze_all_keeping_records(self) -> Reply:
+    async def freeze_all_keeping_records(self) -> ControlReply:
         """Freeze every database and keep its records. The next recovery decides whether they are current."""
         databases = list(self._state.databases.values())
         replies = await self._runner.gather("freeze", [self.freeze(database) for database in databases])
         return next((reply for reply in replies if not reply.is_good), OK)
 
-    async def thaw(self, database: Database) -> Reply:
+    async def thaw(self, database: Database) -> ControlReply:
         """Thaw the database. An open transaction is cancelled, and calls that waited are repeated."""
-        while database.freeze is not Freeze.THAWED:
-            if database.freeze is Freeze.FROZEN:
-                self._change(database, Freeze.THAWING, self._thaw(database))
-            await self._changes[database.db_id]
+        while database.freeze is not FreezeState.THAWED:
+            if database.freeze is FreezeState.FROZEN:
+                self._start_transition(database, FreezeState.THAWING, self._thaw(database))
+            await self._transitions[database.db_id]
         return OK
 
     async def thaw_all(self) -> None:
         """Thaw all databases."""
-        frozen = [each for each in self._state.databases.values() if each.freeze is not Freeze.THAWED]
+        frozen = [each for each in self._state.databases.values() if each.freeze is not FreezeState.THAWED]
         await self._runner.gather("thaw", [self.thaw(database) for database in frozen])
 
     async def finish_histories(self) -> None:
@@ -171,7 +171,9 @@ class Freezes:
             await self._runner.gather("freeze", [self.freeze(each) for each in databases])
             await self._histories.finish(databases)
 
-        await self._runner.limit(self._runner.spawn("finish histories", finish()), FINISH_S, None)
+        await self._runner.with_timeout(
+            self._runner.spawn("finish histories", finish()), SHUTDOWN_TIMEOUT_S, None
+        )
 
     def session_lost(self, lost: SessionLost) -> None:
         """The worker that kept a database frozen has died, and its locks are gone."""
@@ -179,15 +181,15 @@ class Freezes:
         if database is None or database.session != lost.session:
             return
         self._state.log(LogLevel.ERROR, f"{database.name!r} is not frozen any more: {lost.reason}")
-        if database.freeze is Freeze.FROZEN:
-            self._thawed(database)
+        if database.freeze is FreezeState.FROZEN:
+            self._mark_thawed(database)
         else:
             # The freeze or thaw in progress fails, and completes the change.
             database.session = 0
 
     # -- transactions ---------------------------------------------------------------------------
 
-    async def begin(self, database: Database, transaction: int, *, by_client: bool = False) -> Reply:
+    async def begin(self, database: Database, transaction: int, *, by_client: bool = False) -> ControlReply:
         """Begin a transaction on a frozen database. An open one is cancelled first. Raises StoreError."""
         # The recovery helper of ctdbd is a client, too.
         is_replacement = by_client and not self._state.is_recovering
@@ -201,24 +203,24 @@ class Freezes:
             await self.cancel(database)
         if not database.is_volatile:
             await self._histories.begin_transaction(database, is_replacement=is_replacement)
-        outcome = await self._do(JobKind.BEGIN, database)
+        outcome = await self._run_job(JobKind.BEGIN, database)
         if not outcome.is_good:
             return refuse(f"cannot begin a transaction on {database.name!r}: {outcome.error}")
         database.transaction = transaction
         return OK
 
-    async def commit(self, database: Database, transaction: int) -> Reply:
+    async def commit(self, database: Database, transaction: int) -> ControlReply:
         """Write the transaction's changes to disk. The database then has this generation.
 
         Raises StoreError.
         """
         copy = None
-        if not (database.is_volatile or self._cannot(database, transaction)):
+        if not (database.is_volatile or self._check_transaction(database, transaction)):
             session = database.session
             copy = await self._histories.prepare_commit(database, transaction)
             if database.session != session:
                 return refuse(f"cannot commit on {database.name!r}: it was thawed meanwhile")
-        reason = self._cannot(database, transaction)
+        reason = self._check_transaction(database, transaction)
         if reason:
             return refuse(f"cannot commit on {database.name!r}: {reason}")
         self._empty.discard(database.db_id)
@@ -231,8 +233,10 @@ class Freezes:
             return refuse(f"cannot commit on {database.name!r}: {outcome.error}")
         self._state.set_db_generation(database, transaction)
         if database.is_persistent and database.unhealthy:
-            self._mend(database, is_filled=copy is not None and copy.is_live and bool(copy.content.digest))
-        if copy is not None and (problem := await self._histories.committed(database, copy)):
+            self._update_health(
+                database, is_filled=copy is not None and copy.is_live and bool(copy.content.digest)
+            )
+        if copy is not None and (problem := await self._histories.on_committed(database, copy)):
             return refuse(f"cannot commit on {database.name!r}: {problem}")
         return OK
 
@@ -240,7 +244,7 @@ class Freezes:
         """True if this volatile database is frozen, and certainly has no record."""
         return database.db_id in self._empty and database.is_frozen and database.transaction is None
 
-    def keep_empty(self, database: Database, generation: int) -> Reply:
+    def keep_empty(self, database: Database, generation: int) -> ControlReply:
         """Set the generation of a database that is empty on all nodes, without a transaction."""
         if not self.is_empty(database):
             return refuse(f"cannot keep {database.name!r} as it is: it is not frozen and empty")
@@ -249,72 +253,76 @@ class Freezes:
         self._state.set_db_generation(database, generation)
         return OK
 
-    async def finish_commits(self) -> None:
+    async def wait_for_commits(self) -> None:
         """Wait for commits in progress, even if the leader that asked for them is gone."""
         for ended in list(self._commits.values()):
             await ended
 
-    async def cancel(self, database: Database) -> Reply:
+    async def cancel(self, database: Database) -> ControlReply:
         """Undo the transaction's changes."""
         if database.transaction is None:
             return OK
         outcome = await self._drop_transaction(database)
         return OK if outcome.is_good else refuse(f"cannot cancel on {database.name!r}: {outcome.error}")
 
-    async def wipe(self, database: Database, transaction: int) -> Reply:
+    async def wipe(self, database: Database, transaction: int) -> ControlReply:
         """Delete every record, as part of the transaction."""
-        reason = self._cannot(database, transaction)
+        reason = self._check_transaction(database, transaction)
         if reason:
             return refuse(f"cannot wipe {database.name!r}: {reason}")
-        outcome = await self._do(JobKind.WIPE, database)
+        outcome = await self._run_job(JobKind.WIPE, database)
         return OK if outcome.is_good else refuse(f"cannot wipe {database.name!r}: {outcome.error}")
 
     # -- pull and push --------------------------------------------------------------------------
 
-    async def pull(self, database: Database, lmaster: int, asker: int, srvid: int) -> Reply:
+    async def pull(self, database: Database, lmaster: int, requester: int, srvid: int) -> ControlReply:
         """Send the records to node `requester` as messages to `srvid`. The reply has their count."""
         if not database.is_frozen:
             return refuse(f"cannot pull {database.name!r}: it is not frozen")
         if database.is_invalid:
-            return Reply(data=_NO_RECORDS)
-        return await self._send(database, lmaster, asker, srvid)
+            return ControlReply(data=_NO_RECORDS)
+        return await self._send(database, lmaster, requester, srvid)
 
-    async def left(self) -> list[Database]:
+    async def inactive_copies(self) -> list[Database]:
         """Frozen volatile databases that have not changed since this node was banned or stopped.
 
         Other nodes wait for this, so a database that is not frozen within `INACTIVE_FREEZE_TIMEOUT_S` is
         missing.
         """
-        left = [each for each in self._state.databases.values() if each.left_generation != INVALID_GENERATION]
-        freezing = [self.freeze(each) for each in left if each.freeze is Freeze.FREEZING]
-        await self._runner.limit(
-            self._runner.spawn("left", self._runner.gather("left", freezing)), LEFT_S, []
+        databases = [
+            each for each in self._state.databases.values() if each.inactive_generation != INVALID_GENERATION
+        ]
+        freezing = [self.freeze(each) for each in databases if each.freeze is FreezeState.FREEZING]
+        await self._runner.with_timeout(
+            self._runner.spawn("left", self._runner.gather("left", freezing)), INACTIVE_FREEZE_TIMEOUT_S, []
         )
-        return [each for each in left if each.is_frozen]
+        return [each for each in databases if each.is_frozen]
 
-    async def pull_left(self, database: Database, lmaster: int, asker: int, srvid: int) -> Reply:
+    async def pull_inactive_copy(
+        self, database: Database, lmaster: int, requester: int, srvid: int
+    ) -> ControlReply:
         """Like `pull`, for a volatile database that this node had when it was banned or stopped.
 
         Only this node has the latest changes of its clients, and its copy has not changed since.
         """
-        if database.left_generation == INVALID_GENERATION:
+        if database.inactive_generation == INVALID_GENERATION:
             return refuse(
                 f"cannot pull {database.name!r}: this node was not banned or stopped with this copy"
             )
         reply = await self.freeze(database)
-        return await self._send(database, lmaster, asker, srvid) if reply.is_good else reply
+        return await self._send(database, lmaster, requester, srvid) if reply.is_good else reply
 
-    async def _send(self, database: Database, lmaster: int, asker: int, srvid: int) -> Reply:
+    async def _send(self, database: Database, lmaster: int, requester: int, srvid: int) -> ControlReply:
         state = self._state
         job = self._jobs.start(
             JobKind.PULL,
             database.db_id,
             _PULL.pack(lmaster, state.tunables.rec_buffer_size_limit),
             session=database.session,
-            on_part=lambda part: state.send_message(asker, srvid, part),
+            on_part=lambda part: state.send_message(requester, srvid, part),
         )
         pace = srvid_of_pace(srvid)
-        state.listen(pace, self._pacing(job))
+        state.listen(pace, self._flow_control_handler(job))
         try:
             outcome = await job.ended
         finally:
@@ -322,29 +330,29 @@ class Freezes:
             state.emit(Unlisten(pace))
         if not outcome.is_good or len(outcome.data) != _U32.size:
             return refuse(f"cannot pull {database.name!r}: {outcome.error}")
-        return Reply(data=outcome.data)
+        return ControlReply(data=outcome.data)
 
-    def _pacing(self, job: Job) -> Callable[[int, bytes], None]:
+    def _flow_control_handler(self, job: Job) -> Callable[[int, bytes], None]:
         """Return a listener that pauses and resumes the job at the receiver's request."""
-        times = 0
+        serial = 0
 
-        def go_on(number: int) -> None:
-            if number == times and not job.ended.done:
+        def resume(number: int) -> None:
+            if number == serial and not job.ended.done:
                 self._state.emit(HoldJob(job.job_id, False))
 
-        def told(_pnn: int, data: bytes) -> None:
-            nonlocal times
-            times += 1
-            if data == PACE_GO_ON:
-                go_on(times)
+        def on_message(_pnn: int, data: bytes) -> None:
+            nonlocal serial
+            serial += 1
+            if data == PACE_RESUME:
+                resume(serial)
             else:
                 self._state.emit(HoldJob(job.job_id, True))
-                number = times
-                self._runner.sleep(PACE_HOLD_S).when_done(lambda: go_on(number))
+                number = serial
+                self._runner.sleep(PACE_PAUSE_S).when_done(lambda: resume(number))
 
-        return told
+        return on_message
 
-    def push_start(self, database: Database, srvid: int) -> Reply:
+    def push_start(self, database: Database, srvid: int) -> ControlReply:
         """Store records that arrive as messages to `srvid`, until `push_confirm`."""
         if not database.is_frozen:
             return refuse(f"cannot push to {database.name!r}: it is not frozen")
@@ -353,33 +361,33 @@ class Freezes:
         push = _Push(srvid)
         self._pushes[database.db_id] = push
 
-        def arrived(_pnn: int, data: bytes) -> None:
+        def on_buffer(_pnn: int, data: bytes) -> None:
             # A backup of one database may be restored into another one, so replace the buffer's database id.
             db_id = _U32.pack(database.db_id)
             buffer = data if data[: _U32.size] == db_id else db_id + data[_U32.size :]
             job = self._jobs.start(JobKind.PUSH, database.db_id, buffer, session=database.session)
             push.waiting.append(job.ended)
 
-        self._state.listen(srvid, arrived)
+        self._state.listen(srvid, on_buffer)
         return OK
 
     @property
-    def is_behind(self) -> bool:
+    def has_backlog(self) -> bool:
         """True while more than `BACKLOG_MAX` pushed buffers of a database are not stored yet."""
-        return next(self._unstored(), None) is not None
+        return next(self._backlog(), None) is not None
 
     async def catch_up(self) -> None:
         """Wait until no more than the last `BACKLOG_MAX` buffers pushed so far are left to store."""
-        for ended in list(self._unstored()):
+        for ended in list(self._backlog()):
             await ended
 
-    def _unstored(self) -> Iterator[Promise[Outcome]]:
+    def _backlog(self) -> Iterator[Promise[JobResult]]:
         for push in self._pushes.values():
-            for ended in push.waiting[:-BUFFERS_AHEAD]:
+            for ended in push.waiting[:-BACKLOG_MAX]:
                 if not ended.done:
                     yield ended
 
-    async def push_confirm(self, database: Database) -> Reply:
+    async def push_confirm(self, database: Database) -> ControlReply:
         """End a push. The answer has the number of records stored since `push_start`."""
         push = self._pushes.get(database.db_id)
         if push is None:
@@ -395,55 +403,59 @@ class Freezes:
         self._end_push(database)
         if push.error:
             return refuse(f"cannot push to {database.name!r}: {push.error}")
-        return Reply(data=_U32.pack(push.stored))
+        return ControlReply(data=_U32.pack(push.stored))
 
     # -- helpers --------------------------------------------------------------------------------
 
-    def _change(self, database: Database, to: Freeze, work: Coroutine[Any, Any, Reply]) -> None:
-        database.freeze = to
-        if to is Freeze.FREEZING:
+    def _start_transition(
+        self, database: Database, target: FreezeState, work: Coroutine[Any, Any, ControlReply]
+    ) -> None:
+        database.freeze = target
+        if target is FreezeState.FREEZING:
             database.session = self._jobs.new_session()
             self._state.records.set_frozen(database.db_id, True)
-        self._changes[database.db_id] = self._runner.spawn(f"{to.value} {database.name}", work)
+        self._transitions[database.db_id] = self._runner.spawn(f"{target.value} {database.name}", work)
 
-    async def _freeze(self, database: Database) -> Reply:
+    async def _freeze(self, database: Database) -> ControlReply:
         session, began_s = database.session, self._state.now_s
 
-        def waits(report: bytes) -> None:
-            self._holders.reported(database, LockHolders.unpack(report), self._state.now_s - began_s)
+        def on_blocked(report: bytes) -> None:
+            self._holders.on_report(database, LockHolders.unpack(report), self._state.now_s - began_s)
 
-        outcome = await self._jobs.start(JobKind.FREEZE, database.db_id, session=session, on_part=waits).ended
-        self._holders.released(database)
-        del self._changes[database.db_id]
+        outcome = await self._jobs.start(
+            JobKind.FREEZE, database.db_id, session=session, on_part=on_blocked
+        ).ended
+        self._holders.on_released(database)
+        del self._transitions[database.db_id]
         if outcome.is_good and database.session == session:
-            database.freeze = Freeze.FROZEN
+            database.freeze = FreezeState.FROZEN
             if outcome.data == EMPTY_COPY:
                 self._empty.add(database.db_id)
             return OK
-        self._thawed(database)
+        self._mark_thawed(database)
         return refuse(f"cannot freeze {database.name!r}: {outcome.error or 'its worker died'}")
 
-    async def _thaw(self, database: Database) -> Reply:
+    async def _thaw(self, database: Database) -> ControlReply:
         if database.transaction is not None:
             await self._drop_transaction(database)
         outcome = await self._jobs.start(JobKind.THAW, database.db_id, session=database.session).ended
-        del self._changes[database.db_id]
+        del self._transitions[database.db_id]
         if not outcome.is_good:
             self._state.log(LogLevel.WARNING, f"cannot thaw {database.name!r}: {outcome.error}")
-        self._thawed(database)
+        self._mark_thawed(database)
         return OK
 
-    async def _drop_transaction(self, database: Database) -> Outcome:
+    async def _drop_transaction(self, database: Database) -> JobResult:
         database.transaction = None
-        return await self._do(JobKind.CANCEL, database)
+        return await self._run_job(JobKind.CANCEL, database)
 
-    async def _do(self, kind: JobKind, database: Database) -> Outcome:
+    async def _run_job(self, kind: JobKind, database: Database) -> JobResult:
         return await self._jobs.start(kind, database.db_id, session=database.session).ended
 
-    def _thawed(self, database: Database) -> None:
+    def _mark_thawed(self, database: Database) -> None:
         self._end_push(database)
         self._empty.discard(database.db_id)
-        database.freeze = Freeze.THAWED
+        database.freeze = FreezeState.THAWED
         database.thaws += 1
         database.session = 0
         database.transaction = None
@@ -452,7 +464,7 @@ class Freezes:
         if database.db_id in self._state.databases:
             self._state.records.set_frozen(database.db_id, False)
 
-    def _cannot(self, database: Database, transaction: int) -> str:
+    def _check_transaction(self, database: Database, transaction: int) -> str:
         if not database.is_frozen:
             return "it is not frozen"
         if database.transaction is None:
@@ -467,7 +479,7 @@ class Freezes:
             self._state.unlisten(push.srvid)
             self._state.emit(Unlisten(push.srvid))
 
-    def _mend(self, database: Database, *, is_filled: bool) -> None:
+    def _update_health(self, database: Database, *, is_filled: bool) -> None:
         """A recovery has replaced the records. The database is healthy if it got any, or a node is healthy.
 
         Otherwise it stays unhealthy, with a reason that says so.
@@ -480,11 +492,11 @@ class Freezes:
 
     def invalidate(self) -> None:
         """This node has left the cluster: its map and its databases lose their generation."""
-        self._state.membership.distrust()
+        self._state.membership.distrust_copies()
         self._state.set_map(INVALID_GENERATION, self._state.lmasters)
         for database in self._state.databases.values():
-            left = database.left_generation
+            last_generation = database.inactive_generation
             if database.is_volatile and database.generation != INVALID_GENERATION:
-                left = database.generation
+                last_generation = database.generation
             self._state.set_db_generation(database, INVALID_GENERATION)
-            database.left_generation = left
+            database.inactive_generation = last_generation

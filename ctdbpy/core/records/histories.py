@@ -17,12 +17,20 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from ctdbpy.core.effects import JobKind, KeepHistory, ListKeptCopies, LogLevel
-from ctdbpy.core.inputs import HistoryKept, KeptCopiesListed
+from ctdbpy.core.effects import JobKind, ListKeptCopies, LogLevel, StoreHistory
+from ctdbpy.core.inputs import HistoryStored, KeptCopiesListed
 from ctdbpy.core.jobs import Jobs
-from ctdbpy.core.procedures import Pending, Procedure, Promise, Runner
-from ctdbpy.core.records.ancestry import Relation, compare, continued, finished, fitted
-from ctdbpy.core.records.rosters import Holding, Roster, Standing, following, holdings, newest, parse_roster
+from ctdbpy.core.procedures import PendingRequests, Procedure, Promise, Runner
+from ctdbpy.core.records.ancestry import Relation, compare, final_history, validated_history, with_new_epoch
+from ctdbpy.core.records.rosters import (
+    DataCondition,
+    DataStatus,
+    Roster,
+    data_statuses,
+    newest_roster,
+    next_roster,
+    parse_roster,
+)
 from ctdbpy.core.state import Database, State
 from ctdbpy.errors import ProtocolError, StoreError
 from ctdbpy.wire.codecs import Str0
@@ -30,7 +38,7 @@ from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag
 from ctdbpy.wire.histories import REPLACED, Content, Copy, History
 
 #: After a failed write, the history file is written again after this time.
-AGAIN_S: Final = 10.0
+RETRY_S: Final = 10.0
 #: `status` names at most this many kept files of a node.
 _NAMED_MAX: Final = 3
 
@@ -59,53 +67,53 @@ class Histories:
         self._jobs = jobs
         self._entries: dict[str, _Entry] = {}
         self._missing: dict[str, History] = {}
-        self._holding = Holding()
+        self._status = DataStatus()
         self._has_served = False
         #: The last generation in which this node has served.
-        self._served = INVALID_GENERATION
-        self._seen = (0, 0)
+        self._served_generation = INVALID_GENERATION
+        self._last_counters = (0, 0)
         #: The file lacks a change that no write has been started for.
-        self._is_changed = False
+        self._is_dirty = False
         self._writing: Procedure[str] | None = None
         #: The write that adds joining nodes to the roster.
-        self._noting: Procedure[str] | None = None
-        self._again_s = 0.0
-        self._writes: Pending[str] = Pending()
-        self._listings: Pending[KeptCopiesListed] = Pending()
+        self._roster_write: Procedure[str] | None = None
+        self._retry_s = 0.0
+        self._writes: PendingRequests[str] = PendingRequests()
+        self._listings: PendingRequests[KeptCopiesListed] = PendingRequests()
         #: Database ids and digests of the copies that were kept since this node last served.
         self._kept: set[tuple[int, int]] = set()
 
     def begin(self) -> None:
         """Read the history file, after the databases on disk have been attached."""
         state = self._state
-        roster, stored = _parse(state.config.history)
-        sound = {each.name for each in state.databases.values() if not each.unhealthy}
-        self._entries = {name: _Entry(history) for name, history in stored.items() if name in sound}
+        roster, stored = _parse_history_file(state.config.history)
+        healthy = {each.name for each in state.databases.values() if not each.unhealthy}
+        self._entries = {name: _Entry(history) for name, history in stored.items() if name in healthy}
         # Only files with such names are found at the start.
-        is_lacking = any(name.endswith(".tdb") for name in stored.keys() - sound)
-        if is_lacking or len(sound) < len(state.databases) or not (roster or sound):
-            self._hold(Standing.LACKING, roster)
+        is_incomplete = any(name.endswith(".tdb") for name in stored.keys() - healthy)
+        if is_incomplete or len(healthy) < len(state.databases) or not (roster or healthy):
+            self._set_status(DataCondition.LACKING, roster)
         else:
-            self._hold(Standing.STORED if roster else Standing.UNKNOWN, roster)
+            self._set_status(DataCondition.STORED if roster else DataCondition.UNKNOWN, roster)
         # The names stay in the file until a recovery has brought these databases back.
-        self._missing = {name: History() for name in stored.keys() - sound}
+        self._missing = {name: History() for name in stored.keys() - healthy}
         self.list_kept()
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Give new databases a history, update the roster, and write changes."""
         state = self._state
-        if self._seen != (state.attaches, state.profile_changes):
-            self._seen = (state.attaches, state.profile_changes)
-            self._begin_new_ones()
-            self._witness()
+        if self._last_counters != (state.attaches, state.profile_changes):
+            self._last_counters = (state.attaches, state.profile_changes)
+            self._init_new_databases()
+            self._adopt_newer_roster()
         if state.is_recovering:
-            self._note_joining()
-            if self._holding.standing is Standing.RUNNING and state.own.flags & NodeFlag.STOPPED:
-                self._hold(Standing.STORED, self._holding.roster)
+            self._record_joining()
+            if self._status.condition is DataCondition.RUNNING and state.own.flags & NodeFlag.STOPPED:
+                self._set_status(DataCondition.STORED, self._status.roster)
             return
-        if self._served != state.generation:
-            self._serves()
-        if self._is_changed and state.now_s >= self._again_s:
+        if self._served_generation != state.generation:
+            self._on_recovered()
+        if self._is_dirty and state.now_s >= self._retry_s:
             self._write()
 
     def is_live(self, database: Database) -> bool:
@@ -127,12 +135,12 @@ class Histories:
             entry.session = session
         return Copy(
             entry.content,
-            entry.history if entry.is_live else fitted(entry.history, entry.content),
+            entry.history if entry.is_live else validated_history(entry.history, entry.content),
             entry.is_live,
             entry.is_complete,
             is_unbroken=bool(state.membership.trusted_generations) and not state.is_inactive,
             has_served=self._has_served,
-            generation=self._served,
+            generation=self._served_generation,
         )
 
     async def read_content(self, database: Database, records: bytes = b"") -> Content:
@@ -163,30 +171,30 @@ class Histories:
         """
         state, entry = self._state, self._entry(database)
         own, content = await self.describe(database), await self.read_content(database)
-        if self._noting is not None:
+        if self._roster_write is not None:
             # The write began with the recovery. If it fails, that is reported, and the recovery continues.
-            await self._noting
+            await self._roster_write
         width = len(state.membership.members)
         if entry.is_replacement:
-            return Copy(content, continued(own, generation, content, width, REPLACED))
-        coming = Copy(content, entry.announced or History(), is_live=True)
-        relation = compare(own, coming)
+            return Copy(content, with_new_epoch(own, generation, content, width, REPLACED))
+        incoming = Copy(content, entry.announced or History(), is_live=True)
+        relation = compare(own, incoming)
         if entry.announced is None and self._seems_outdated(own, content):
             relation = Relation.ANCESTOR
         if relation.is_loss and content != own.content:
-            await self.keep(database, state.pnn, own.content, relation)
+            await self.keep_copy(database, state.pnn, own.content, relation)
         if entry.announced is not None:
-            return coming
-        past = Copy(content) if relation.is_loss or relation is Relation.EMPTY else own
-        return Copy(content, continued(past, generation, content, width))
+            return incoming
+        base = Copy(content) if relation.is_loss or relation is Relation.EMPTY else own
+        return Copy(content, with_new_epoch(base, generation, content, width))
 
-    async def committed(self, database: Database, copy: Copy) -> str:
+    async def on_committed(self, database: Database, copy: Copy) -> str:
         """The transaction has made the copy that `prepare_commit` returned. Returns an error text, or ""."""
         entry = self._entry(database)
         entry.content = copy.content
         self._begin_epoch(database, copy.history)
         # Without the history on disk, a copy from before the restore could win after a power cut.
-        return await self.written(database) if entry.is_replacement else ""
+        return await self.sync(database) if entry.is_replacement else ""
 
     async def finish(self, databases: Sequence[Database]) -> None:
         """Before the daemon exits: store what these frozen databases hold, to notice later changes."""
@@ -195,12 +203,12 @@ class Histories:
             if entry.is_live:
                 with suppress(StoreError):
                     content = (await self.describe(database)).content
-                    entry.history, self._is_changed = finished(entry.history, content), True
+                    entry.history, self._is_dirty = final_history(entry.history, content), True
         await self._flush()
 
     def _seems_outdated(self, own: Copy, content: Content) -> bool:
         """Whether a copy is merely older than one that comes without a history: by sequence number."""
-        ahead, roster = content.number - own.content.number, self._holding.roster
+        ahead, roster = content.number - own.content.number, self._status.roster
         others = self._state.membership.members - {self._state.pnn}
         if own.is_live and abs(ahead) == 1 and own.is_unbroken:
             return True
@@ -208,7 +216,7 @@ class Histories:
 
     # -- kept copies ----------------------------------------------------------------------------
 
-    async def keep(
+    async def keep_copy(
         self, database: Database, pnn: int, content: Content, relation: Relation, records: bytes = b""
     ) -> None:
         """Save a losing copy to a separate file. Raises StoreError.
@@ -217,15 +225,15 @@ class Histories:
         """
         if not database.is_persistent or (database.db_id, content.digest) in self._kept:
             return
-        word = "diverged" if relation is Relation.DESCENDANT else relation.value
-        data = Str0.pack(f"{database.name}.{pnn}.{word}") + records
+        kind = "diverged" if relation is Relation.DESCENDANT else relation.value
+        data = Str0.pack(f"{database.name}.{pnn}.{kind}") + records
         outcome = await self._jobs.start(JobKind.KEEP, database.db_id, data, session=database.session).ended
         if not outcome.is_good:
             raise StoreError(f"cannot keep the copy of {database.name!r} that loses: {outcome.error}")
         self._kept.add((database.db_id, content.digest))
         self._state.log(
             LogLevel.ERROR,
-            f"the copy of {database.name!r} on node {pnn} ({word}, {content.number} commits) is replaced, "
+            f"the copy of {database.name!r} on node {pnn} ({kind}, {content.number} commits) is replaced, "
             f"and its changes may be missing; it is kept as '{Str0.unpack(outcome.data)}'",
         )
         self.list_kept()
@@ -236,36 +244,36 @@ class Histories:
         self._state.emit(ListKeptCopies(list_id, dismiss))
         return promise
 
-    def listed(self, listed: KeptCopiesListed) -> None:
+    def on_listed(self, listed: KeptCopiesListed) -> None:
         """Report the kept copies until an administrator dismisses them."""
         names = [path.rpartition("/")[2] for path in listed.paths]
         more = f" and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
         named = ", ".join(names[:_NAMED_MAX]) + more
         text = f"changes may be missing from databases; replaced copies are kept: {named}"
-        self._state.trouble("kept copies", text if names else "")
+        self._state.set_warning("kept copies", text if names else "")
         self._listings.resolve(listed.list_id, listed)
 
     # -- the history file -----------------------------------------------------------------------
 
-    async def written(self, database: Database) -> str:
+    async def sync(self, database: Database) -> str:
         """Wait until the database's history is on disk. Returns why it is not, or ""."""
         return await self._flush() if database.is_persistent else ""
 
-    def kept(self, kept: HistoryKept) -> None:
+    def on_written(self, kept: HistoryStored) -> None:
         """Handle the result of a write of the history file."""
-        self._writes.resolve(kept.keep_id, kept.error)
+        self._writes.resolve(kept.request_id, kept.error)
 
     async def _flush(self) -> str:
-        writing = self._write() if self._is_changed else self._writing
+        writing = self._write() if self._is_dirty else self._writing
         if writing is None or writing.done:
             return ""
         waiting: Promise[str] = Promise()
         writing.when_done(lambda: waiting.resolve(writing.result()))
-        late = "writing the history file takes longer than ControlTimeout"
-        return await self._runner.limit(waiting, self._state.tunables.control_timeout, late)
+        timeout_error = "writing the history file takes longer than ControlTimeout"
+        return await self._runner.with_timeout(waiting, self._state.tunables.control_timeout, timeout_error)
 
     def _write(self) -> Procedure[str]:
-        self._is_changed = False
+        self._is_dirty = False
         self._writing = self._runner.spawn("write the history", self._write_after(self._writing))
         return self._writing
 
@@ -276,12 +284,12 @@ class Histories:
         persistent = (each for each in state.databases.values() if each.is_persistent)
         histories = {each.name: self.history(each) for each in persistent if self.history(each).origin}
         keep_id, promise = self._writes.new()
-        state.emit(KeepHistory(keep_id, history_text(self._holding.roster, self._missing | histories)))
+        state.emit(StoreHistory(keep_id, format_history_file(self._status.roster, self._missing | histories)))
         error = await promise
         if error:
-            self._is_changed, self._again_s = True, state.now_s + AGAIN_S
+            self._is_dirty, self._retry_s = True, state.now_s + RETRY_S
             error = f"cannot write the history file: {error}"
-        state.trouble("history file", error)
+        state.set_warning("history file", error)
         return error
 
     # -- helpers --------------------------------------------------------------------------------
@@ -295,9 +303,9 @@ class Histories:
         state, entry = self._state, self._entry(database)
         entry.history, entry.is_live = history, True
         entry.is_complete = state.pnn in state.lmasters
-        self._is_changed |= database.is_persistent
+        self._is_dirty |= database.is_persistent
 
-    def _begin_new_ones(self) -> None:
+    def _init_new_databases(self) -> None:
         """A database that is created while nodes serve gets the same first epoch on all of them."""
         state = self._state
         for database in state.databases.values():
@@ -305,49 +313,49 @@ class Histories:
                 database.is_volatile or database.generation == INVALID_GENERATION or self.is_live(database)
             ):
                 width = len(state.membership.members)
-                self._begin_epoch(database, continued(Copy(), database.generation, Content(), width))
+                self._begin_epoch(database, with_new_epoch(Copy(), database.generation, Content(), width))
 
-    def _serves(self) -> None:
+    def _on_recovered(self) -> None:
         """A recovery has ended on this node."""
         state = self._state
-        self._served, self._has_served = state.generation, True
-        self._is_changed |= bool(self._missing)
+        self._served_generation, self._has_served = state.generation, True
+        self._is_dirty |= bool(self._missing)
         self._missing = {}
         self._kept.clear()
         members = state.membership.members - state.sites.remote or {state.pnn}
-        self._hold(Standing.RUNNING, following(holdings(state), members, state.generation))
+        self._set_status(DataCondition.RUNNING, next_roster(data_statuses(state), members, state.generation))
 
-    def _note_joining(self) -> None:
+    def _record_joining(self) -> None:
         """A node that joins may keep serving if this one dies before the next roster is on its disk."""
-        state, roster = self._state, self._holding.roster
+        state, roster = self._state, self._status.roster
         if roster is None or not state.membership.map_is_new:
             return
         if new := state.membership.members - roster.members - roster.joining - {state.pnn}:
-            self._hold(self._holding.standing, replace(roster, joining=roster.joining | new))
-            self._noting = self._write()
+            self._set_status(self._status.condition, replace(roster, joining=roster.joining | new))
+            self._roster_write = self._write()
 
-    def _witness(self) -> None:
+    def _adopt_newer_roster(self) -> None:
         """Store a roster that excludes this node.
 
         After a power cut, it shows which nodes have the last commits.
         """
-        state, own = self._state, self._holding
+        state, own = self._state, self._status
         if not state.is_recovering or state.own.is_remote:
             return
-        last = newest(holdings(state))
+        last = newest_roster(data_statuses(state))
         if last is None or state.pnn in last.members:
             return
         if own.roster is None or (own.roster.cluster == last.cluster and own.roster.serial < last.serial):
-            self._hold(own.standing, last)
+            self._set_status(own.condition, last)
             self._write()
 
-    def _hold(self, standing: Standing, roster: Roster | None) -> None:
-        self._is_changed |= self._has_served and roster != self._holding.roster
-        self._holding = Holding(standing, roster)
-        self._state.holding = self._holding.text
+    def _set_status(self, condition: DataCondition, roster: Roster | None) -> None:
+        self._is_dirty |= self._has_served and roster != self._status.roster
+        self._status = DataStatus(condition, roster)
+        self._state.data_status = self._status.text
 
 
-def history_text(roster: Roster | None, histories: dict[str, History]) -> str:
+def format_history_file(roster: Roster | None, histories: dict[str, History]) -> str:
     """The history file: a line for the roster, and one for each database. Unknown lines are skipped."""
     lines = [f"roster {roster.text}"] if roster else []
     lines += [
@@ -356,13 +364,13 @@ def history_text(roster: Roster | None, histories: dict[str, History]) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _parse(text: str) -> tuple[Roster | None, dict[str, History]]:
+def _parse_history_file(text: str) -> tuple[Roster | None, dict[str, History]]:
     roster, histories = None, {}
     for line in text.split("\n"):
-        word, _, rest = line.partition(" ")
-        if word == "roster":
+        kind, _, rest = line.partition(" ")
+        if kind == "roster":
             roster = parse_roster(rest)
-        elif word == "database":
+        elif kind == "database":
             packed, _, name = rest.partition(" ")
             with suppress(ValueError, ProtocolError):
                 histories[name] = History.unpack(bytes.fromhex(packed))

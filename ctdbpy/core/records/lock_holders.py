@@ -17,50 +17,50 @@ from ctdbpy.core.state import Database, State
 from ctdbpy.wire.lock_holders import LockHolder, LockHolders
 
 #: The log names the holders when a freeze has waited for this long.
-NAME_AFTER_S: Final = 5.0
+LOG_AFTER_S: Final = 5.0
 
 
-class Holders:
+class FreezeBlockers:
     """Keeps `Database.holders`, names the holders in the log, and kills them if this node is left out."""
 
     def __init__(self, state: State) -> None:
         self._state = state
         #: This node's generation when a leader with another one last asked it to freeze a database.
-        self._outdated: int | None = None
+        self._stale_generation: int | None = None
         #: By database: the holders that the log has named.
-        self._named: dict[int, tuple[LockHolder, ...]] = {}
+        self._logged: dict[int, tuple[LockHolder, ...]] = {}
 
     def freeze_requested(self, generation: int) -> None:
         """A leader with this generation asks for a freeze. If it is not this node's, the node is joining."""
-        self._outdated = None if generation == self._state.generation else self._state.generation
+        self._stale_generation = None if generation == self._state.generation else self._state.generation
 
-    def reported(self, database: Database, holders: LockHolders, waited_s: float) -> None:
+    def on_report(self, database: Database, holders: LockHolders, waited_s: float) -> None:
         """A worker has reported which processes its freeze still waits for."""
         before, database.holders = database.holders, holders
-        if waited_s >= NAME_AFTER_S and self._named.get(database.db_id) != holders.processes:
-            self._name(database, holders.processes, waited_s)
-        if before is not None and (reason := self._why_out()):
+        if waited_s >= LOG_AFTER_S and self._logged.get(database.db_id) != holders.processes:
+            self._log_holders(database, holders.processes, waited_s)
+        if before is not None and (reason := self._why_excluded()):
             # Kill only a process that is in two consecutive reports, not one that locks briefly.
             for holder in holders.processes:
                 if holder in before.processes:
                     self._kill(database, holder, reason)
 
-    def released(self, database: Database) -> None:
+    def on_released(self, database: Database) -> None:
         """The freeze of this database does not wait any more."""
         database.holders = None
-        if self._named.pop(database.db_id, None) is not None:
+        if self._logged.pop(database.db_id, None) is not None:
             self._state.log(LogLevel.NOTICE, f"the freeze of {database.name!r} does not wait any more")
-            self._state.trouble(_subject(database), "")
+            self._state.set_warning(_warning_key(database), "")
 
-    def _name(self, database: Database, processes: tuple[LockHolder, ...], waited_s: float) -> None:
-        self._named[database.db_id] = processes
-        who = ", ".join(map(str, processes)) or "an unknown process"
-        text = f"cannot freeze {database.name!r}: a record is locked by {who}"
+    def _log_holders(self, database: Database, processes: tuple[LockHolder, ...], waited_s: float) -> None:
+        self._logged[database.db_id] = processes
+        names = ", ".join(map(str, processes)) or "an unknown process"
+        text = f"cannot freeze {database.name!r}: a record is locked by {names}"
         advice = "recoveries wait until the lock is released or the process ends"
         self._state.log(LogLevel.WARNING, f"{text}; waited {waited_s:.0f} s so far; {advice}")
-        self._state.trouble(_subject(database), text)
+        self._state.set_warning(_warning_key(database), text)
 
-    def _why_out(self) -> str:
+    def _why_excluded(self) -> str:
         """Why no recovery will serve the clients of this node, "" if one may."""
         state = self._state
         if state.is_inactive:
@@ -69,7 +69,11 @@ class Holders:
             return ""
         if state.own.is_remote:
             return "this remote node has to give up its records"
-        return "the other nodes have gone on without this one" if self._outdated == state.generation else ""
+        return (
+            "the other nodes have gone on without this one"
+            if self._stale_generation == state.generation
+            else ""
+        )
 
     def _kill(self, database: Database, holder: LockHolder, reason: str) -> None:
         """Kill a holder if it is a client of this daemon. Any other process is left to the administrator."""
@@ -82,5 +86,5 @@ class Holders:
             state.emit(KillProcess(holder.pid))
 
 
-def _subject(database: Database) -> str:
+def _warning_key(database: Database) -> str:
     return f"freeze of {database.name}"

@@ -15,23 +15,23 @@ from ctdbpy.wire.profiles import PERSISTENT_HANDLES
 _BACKUP_SUFFIX: Final = "_persistent.tdb"
 
 
-class Pushes:
+class PushPolicy:
     """Which nodes get pushed copies, and whether the records of closed handles may be deleted."""
 
     def __init__(self, state: State) -> None:
         self._state = state
         self._targets: tuple[tuple[int, ...], tuple[int, ...]] = ((), ())
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Tell the engine which nodes a push waits for. Remote nodes are never among them."""
         state = self._state
         # A node that has connected too late for the map would refuse each copy.
         mapped = state.membership.members.union(state.lmasters)
         pnns = tuple(pnn for pnn in state.storing_nodes() if pnn in mapped and pnn != state.pnn)
-        older = tuple(pnn for pnn in pnns if not self._has_feature(pnn))
-        if self._targets != (pnns, older):
-            self._targets = (pnns, older)
-            state.records.set_push_targets(pnns, older)
+        legacy = tuple(pnn for pnn in pnns if not self._has_feature(pnn))
+        if self._targets != (pnns, legacy):
+            self._targets = (pnns, legacy)
+            state.records.set_push_targets(pnns, legacy)
 
     def may_prune(self, database: Database) -> bool:
         """True if commits delete this database's empty records, of which each closed handle leaves one.

@@ -6,21 +6,21 @@ Source: docs/reference 7.4.
 
 from __future__ import annotations
 
-from ctdbpy.core.inputs import RevokeWanted
-from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.inputs import RevokeRequested
+from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.state import State
 from ctdbpy.wire.controls import Control
 
 
-async def revoke(state: State, routing: Routing, wanted: RevokeWanted) -> None:
+async def revoke(state: State, routing: ControlRouter, request: RevokeRequested) -> None:
     """Make every node with a copy store the record without read-only flags. It fails if one node fails."""
     generation = state.generation
     # A remote node that is no member has no lease, and comes back without copies.
-    nodes = [pnn for pnn in wanted.nodes if pnn not in state.sites.remote or pnn in state.sites.members]
-    answers = [routing.call(pnn, Control.UPDATE_RECORD, wanted.buffer) for pnn in nodes]
-    good = True
+    nodes = [pnn for pnn in request.nodes if pnn not in state.sites.remote or pnn in state.sites.members]
+    answers = [routing.call(pnn, Control.UPDATE_RECORD, request.buffer) for pnn in nodes]
+    succeeded = True
     for answer in answers:
-        good = (await answer).is_good and good
+        succeeded = (await answer).is_good and succeeded
     # A recovery has voided all copies. An answer from before it must not end a revocation that began later.
-    if wanted.db_id in state.databases and state.generation == generation:
-        state.records.revoked(wanted.db_id, wanted.key, good)
+    if request.db_id in state.databases and state.generation == generation:
+        state.records.revoked(request.db_id, request.key, succeeded)

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from functools import lru_cache
 
-from ctdbpy.core.quorum import Quorum, Rule
+from ctdbpy.core.quorum import Quorum, QuorumRule
 from ctdbpy.core.state import State
 
 
@@ -34,7 +34,9 @@ class Roster:
     @property
     def text(self) -> str:
         """The text that is stored and sent, such as `81723 7 0-2,4`, or `81723 7 0 1` while node 1 joins."""
-        rules = (Rule(Quorum.NONE, tuple(sorted(each))) for each in (self.members, self.joining) if each)
+        rules = (
+            QuorumRule(Quorum.NONE, tuple(sorted(each))) for each in (self.members, self.joining) if each
+        )
         return " ".join([str(self.cluster), str(self.serial), *(each.text.split()[1] for each in rules)])
 
 
@@ -42,13 +44,16 @@ def parse_roster(text: str) -> Roster | None:
     """The roster in this text, None if the text is not valid."""
     try:
         cluster, serial, *nodes = text.split()
-        members, joining, *_ = (*(Rule.parse(f"none {each}").voters for each in nodes), frozenset[int]())
+        members, joining, *_ = (
+            *(QuorumRule.parse(f"none {each}").voters for each in nodes),
+            frozenset[int](),
+        )
         return Roster(int(cluster), int(serial), members, joining)
     except ValueError:
         return None
 
 
-class Standing(Enum):
+class DataCondition(Enum):
     """What is known about a node's persistent databases as a whole.
 
     RUNNING  the node has served since its daemon started, and was not stopped afterwards
@@ -64,90 +69,95 @@ class Standing(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Holding:
+class DataStatus:
     """What a node reports about its persistent databases in its profile."""
 
-    standing: Standing = Standing.UNKNOWN
+    condition: DataCondition = DataCondition.UNKNOWN
     roster: Roster | None = None
 
     @property
     def text(self) -> str:
-        return f"{self.standing.value} {self.roster.text}" if self.roster else self.standing.value
+        return f"{self.condition.value} {self.roster.text}" if self.roster else self.condition.value
 
 
 @lru_cache(maxsize=256)
-def parse_holding(text: str) -> Holding:
+def parse_data_status(text: str) -> DataStatus:
     """Read what `DataStatus.text` returns. Any other text gives UNKNOWN."""
     word, _, roster = text.partition(" ")
-    return Holding(
-        next((each for each in Standing if each.value == word), Standing.UNKNOWN), parse_roster(roster)
+    return DataStatus(
+        next((each for each in DataCondition if each.value == word), DataCondition.UNKNOWN),
+        parse_roster(roster),
     )
 
 
-def holdings(state: State) -> dict[int, Holding]:
+def data_statuses(state: State) -> dict[int, DataStatus]:
     """By pnn: the status of each connected node of the main site, this node included."""
-    near = (pnn for pnn in state.linked - state.sites.remote)
-    said = {pnn: state.profiles[pnn].get("holding") if pnn in state.profiles else "" for pnn in near}
-    return {pnn: parse_holding(text) for pnn, text in sorted((said | {state.pnn: state.holding}).items())}
+    main_site = (pnn for pnn in state.linked - state.sites.remote)
+    texts = {pnn: state.profiles[pnn].get("holding") if pnn in state.profiles else "" for pnn in main_site}
+    return {
+        pnn: parse_data_status(text) for pnn, text in sorted((texts | {state.pnn: state.data_status}).items())
+    }
 
 
-def newest(present: Mapping[int, Holding]) -> Roster | None:
+def newest_roster(present: Mapping[int, DataStatus]) -> Roster | None:
     """The last roster of this cluster that these nodes know. Machines of another cluster are outvoted."""
 
     def rank(roster: Roster) -> tuple[int, ...]:
-        kin = [each for each in present.values() if each.roster and each.roster.cluster == roster.cluster]
-        width = max(len(each.roster.members) for each in kin if each.roster)
-        is_running = any(each.standing is Standing.RUNNING for each in kin)
-        return is_running, len(kin), width, roster.serial, roster.cluster, -len(roster.members)
+        same_cluster = [
+            each for each in present.values() if each.roster and each.roster.cluster == roster.cluster
+        ]
+        width = max(len(each.roster.members) for each in same_cluster if each.roster)
+        is_running = any(each.condition is DataCondition.RUNNING for each in same_cluster)
+        return is_running, len(same_cluster), width, roster.serial, roster.cluster, -len(roster.members)
 
     known = dict.fromkeys(each.roster for each in present.values() if each.roster)
     return replace(max(known, key=rank), joining=frozenset()) if known else None
 
 
-def following(present: Mapping[int, Holding], members: Collection[int], generation: int) -> Roster:
+def next_roster(present: Mapping[int, DataStatus], members: Collection[int], generation: int) -> Roster:
     """The roster after a recovery of these members."""
-    last = newest(present)
+    last = newest_roster(present)
     if last is None:
         return Roster(generation, 1, frozenset(members))
     return last if last.members == set(members) else Roster(last.cluster, last.serial + 1, frozenset(members))
 
 
-def up_to_date(present: Mapping[int, Holding]) -> set[int]:
+def up_to_date(present: Mapping[int, DataStatus]) -> set[int]:
     """The nodes that were members of the newest roster, and still have their databases."""
-    last = newest(present)
+    last = newest_roster(present)
     if last is None:
         return set()
     return {
         pnn
         for pnn, each in present.items()
         if pnn in last.members
-        and each.standing is not Standing.LACKING
+        and each.condition is not DataCondition.LACKING
         and (
             each.roster is None or (each.roster.cluster, each.roster.members) == (last.cluster, last.members)
         )
     }
 
 
-def awaited(rule: Rule, present: Mapping[int, Holding]) -> list[int]:
+def nodes_to_wait_for(rule: QuorumRule, present: Mapping[int, DataStatus]) -> list[int]:
     """The absent nodes that may have commits which no present node has. Empty if the cluster may serve."""
-    absent, last = rule.voters - present.keys(), newest(present)
+    absent, last = rule.voters - present.keys(), newest_roster(present)
     if not absent or last is None:
         return []
     # A node with an empty disk has forgotten in which recoveries it took part, so it does not count.
-    knowing = {
+    informed = {
         pnn: each
         for pnn, each in present.items()
-        if (each.roster.cluster == last.cluster if each.roster else each.standing is Standing.UNKNOWN)
+        if (each.roster.cluster == last.cluster if each.roster else each.condition is DataCondition.UNKNOWN)
     }
-    is_majority = bool(rule.votes) and rule.is_met_by(knowing)
-    running = {pnn for pnn, each in knowing.items() if each.standing is Standing.RUNNING}
-    if (is_majority and running & last.members) or (running and not rule.votes):
+    is_majority = bool(rule.votes_needed) and rule.is_met_by(informed)
+    running = {pnn for pnn, each in informed.items() if each.condition is DataCondition.RUNNING}
+    if (is_majority and running & last.members) or (running and not rule.votes_needed):
         # This is a failover.
         return []
     members = last.members & rule.voters
-    joining = rule.voters & {pnn for each in knowing.values() if each.roster for pnn in each.roster.joining}
+    joining = rule.voters & {pnn for each in informed.values() if each.roster for pnn in each.roster.joining}
     # A later recovery would have included one of the last members, and a node of any majority.
-    is_last = is_majority or members | joining <= knowing.keys()
+    is_last = is_majority or members | joining <= informed.keys()
     if not members or (is_last and up_to_date(present)):
         return []
     return sorted((members | joining) & absent or absent)

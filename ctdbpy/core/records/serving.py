@@ -15,22 +15,22 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ctdbpy.core.procedures import Promise, Runner
-from ctdbpy.core.state import Database, Freeze, State
+from ctdbpy.core.state import Database, FreezeState, State
 from ctdbpy.wire.constants import INVALID_GENERATION
 
 
-class Serving:
+class EarlyServing:
     """Lets the engine execute calls during a recovery, and wakes procedures that wait for a database.
 
     why_not_serve: why this node has no lease or no leader, "" if it has both.
     """
 
-    def __init__(self, state: State, runner: Runner, obstacle: Callable[[], str]) -> None:
+    def __init__(self, state: State, runner: Runner, why_not_serve: Callable[[], str]) -> None:
         self._state = state
         self._runner = runner
-        self._obstacle = obstacle
+        self._why_not_serve = why_not_serve
         #: The generation in which a leader last had a database thawed.
-        self._thawed_in = INVALID_GENERATION
+        self._thawed_generation = INVALID_GENERATION
         #: The engine executes calls although the recovery mode is active.
         self._is_engine_open = False
         self._waiting: list[tuple[Callable[[], bool], Promise[bool]]] = []
@@ -40,7 +40,11 @@ class Serving:
         state = self._state
         if not state.is_recovering:
             return True
-        return database.generation == state.generation and database.freeze is Freeze.THAWED and self._is_open
+        return (
+            database.generation == state.generation
+            and database.freeze is FreezeState.THAWED
+            and self._is_open
+        )
 
     def is_rebuilding(self, generation: int) -> bool:
         """True if a recovery rebuilds databases here for this generation, and can still succeed."""
@@ -49,38 +53,38 @@ class Serving:
             state.is_recovering
             and state.membership.map_is_new
             and state.generation == generation != INVALID_GENERATION
-            and not (state.recovery_wanted or state.is_inactive or state.own.is_remote)
+            and not (state.recovery_reason or state.is_inactive or state.own.is_remote)
         )
 
-    def thawed(self, generation: int) -> None:
+    def on_thawed(self, generation: int) -> None:
         """The leader of this generation has had a database thawed."""
-        self._thawed_in = generation
+        self._thawed_generation = generation
 
-    def until(self, is_met: Callable[[], bool], timeout_s: float) -> Promise[bool]:
+    def wait_until(self, condition: Callable[[], bool], timeout_s: float) -> Promise[bool]:
         """Wait until a condition on the node's state is met. Resolves to True, or False after the timeout."""
         promise: Promise[bool] = Promise()
-        if is_met():
+        if condition():
             promise.resolve(True)
             return promise
-        self._waiting.append((is_met, promise))
-        return self._runner.limit(promise, timeout_s, False)
+        self._waiting.append((condition, promise))
+        return self._runner.with_timeout(promise, timeout_s, False)
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Tell the engine whether it may execute calls, and end the waits whose condition is met."""
         if self._is_engine_open != self._is_open:
             self._is_engine_open = not self._is_engine_open
-            self._tell_engine()
+            self._update_engine()
         if self._waiting:
-            for is_met, promise in self._waiting:
-                if not promise.done and is_met():
+            for condition, promise in self._waiting:
+                if not promise.done and condition():
                     promise.resolve(True)
             self._waiting = [each for each in self._waiting if not each[1].done]
 
-    def _tell_engine(self) -> None:
+    def _update_engine(self) -> None:
         """The engine itself defers the calls for databases that are frozen or have another generation."""
         if self._state.is_recovering:
             self._state.records.set_recovery(not self._is_engine_open)
 
     @property
     def _is_open(self) -> bool:
-        return self.is_rebuilding(self._thawed_in) and not self._obstacle()
+        return self.is_rebuilding(self._thawed_generation) and not self._why_not_serve()

@@ -18,7 +18,7 @@ from ctdbpy.wire.records import RecordHeader, db_id_of
 from ctdbpy.wire.sites import LOCKS, transaction_lock_key
 
 
-async def note_transactions(state: State, jobs: Jobs) -> None:
+async def record_lock_owners(state: State, jobs: Jobs) -> None:
     """Record which clients hold a transaction lock, before the leader wipes this node's frozen copy."""
     locks = state.databases.get(db_id_of(LOCKS))
     for database in [each for each in state.databases.values() if not each.is_volatile]:
@@ -31,13 +31,13 @@ async def note_transactions(state: State, jobs: Jobs) -> None:
             # The lock has not been here since the last wipe, so its holder has not released it.
             continue
         for client in state.clients.values():
-            if client.pid and _names(lock, client.pid, state.pnn):
+            if client.pid and _is_held_by(lock, client.pid, state.pnn):
                 client.transactions.add(database.db_id)
             else:
                 client.transactions.discard(database.db_id)
 
 
-def end_transactions(state: State) -> None:
+def abort_transactions(state: State) -> None:
     """Disconnect the recorded lock owners. Other nodes may have changed the records that they have read."""
     for client in state.clients.values():
         for db_id in sorted(client.transactions):
@@ -47,6 +47,6 @@ def end_transactions(state: State) -> None:
         client.transactions.clear()
 
 
-def _names(lock: bytes, pid: int, pnn: int) -> bool:
+def _is_held_by(lock: bytes, pid: int, pnn: int) -> bool:
     """Samba and the `ctdb` tool have different formats. Both contain a server id: pid, task id, pnn."""
     return bool(re.search(re.escape(U64.pack(pid)) + b".{4}" + re.escape(U32.pack(pnn)), lock, re.DOTALL))

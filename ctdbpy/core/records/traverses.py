@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.core.effects import HoldJob, JobKind, LogLevel
-from ctdbpy.core.jobs import Job, Jobs, Outcome
-from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.jobs import Job, JobResult, Jobs
+from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.state import Client, Database, State
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
@@ -31,7 +31,7 @@ _PACE: Final = struct.Struct("=II")
 
 
 @dataclass(slots=True)
-class _Asked:
+class _ClientTraverse:
     """A traverse of a local client. `remaining`: nodes that have not finished."""
 
     traverse_id: int
@@ -44,7 +44,7 @@ class _Asked:
 
 
 @dataclass(frozen=True, slots=True)
-class _Served:
+class _PeerTraverse:
     """This node's part of a traverse that another node has asked for."""
 
     pnn: int
@@ -55,19 +55,19 @@ class _Served:
 class Traverses:
     """Traverses of local clients, and this node's parts of those of other nodes."""
 
-    def __init__(self, state: State, routing: Routing, jobs: Jobs) -> None:
+    def __init__(self, state: State, routing: ControlRouter, jobs: Jobs) -> None:
         self._state = state
         self._routing = routing
         self._jobs = jobs
-        self._asked: dict[int, _Asked] = {}
-        self._served: dict[tuple[int, int], _Served] = {}
+        self._for_clients: dict[int, _ClientTraverse] = {}
+        self._for_peers: dict[tuple[int, int], _PeerTraverse] = {}
         self._last_id = 0
         #: Traverses that timed out or failed. This counter is a client's only way to detect that.
         self.timeouts = 0
 
     def begin(self) -> None:
         """Listen for nodes whose clients read too slowly, or have caught up."""
-        self._state.listen(SRVID_TRAVERSE_PACE, self._pace)
+        self._state.listen(SRVID_TRAVERSE_PACE, self._on_flow_control)
 
     # -- for local clients ----------------------------------------------------------------------
 
@@ -77,38 +77,42 @@ class Traverses:
         self._last_id = self._last_id % 0x7FFFFFFF + 1
         traverse_id = self._last_id
         deadline_s = state.now_s + state.tunables.traverse_timeout
-        asked = _Asked(traverse_id, client.client_id, database, start, self._nodes(database), deadline_s)
-        self._asked[traverse_id] = asked
+        traverse = _ClientTraverse(
+            traverse_id, client.client_id, database, start, self._nodes(database), deadline_s
+        )
+        self._for_clients[traverse_id] = traverse
         state.records.open_traverse(traverse_id, client.client_id, start.srvid, start.reqid)
-        for pnn in sorted(asked.remaining):
+        for pnn in sorted(traverse.remaining):
             if pnn == state.pnn:
-                asked.job = self._walk_here(asked, with_empty)
+                traverse.job = self._traverse_local(traverse, with_empty)
             else:
                 fields = (start.db_id, traverse_id, state.pnn, start.reqid, start.srvid)
                 if with_empty:
-                    self._routing.tell(pnn, Control.TRAVERSE_ALL_EXT, TraverseAllExt(*fields, True).pack())
+                    self._routing.send_noreply(
+                        pnn, Control.TRAVERSE_ALL_EXT, TraverseAllExt(*fields, True).pack()
+                    )
                 else:
-                    self._routing.tell(pnn, Control.TRAVERSE_ALL, TraverseAll(*fields).pack())
-        self._finish_if_done(asked)
+                    self._routing.send_noreply(pnn, Control.TRAVERSE_ALL, TraverseAll(*fields).pack())
+        self._finish_if_done(traverse)
 
-    def data(self, pnn: int, part: bytes) -> bool:
+    def on_data(self, pnn: int, part: bytes) -> bool:
         """A record of another node has arrived, or its end marker. Returns False if the traverse is over."""
         record = RecData.unpack(part)
-        asked = self._asked.get(record.reqid)
-        if asked is None:
+        traverse = self._for_clients.get(record.reqid)
+        if traverse is None:
             return False
         if record.is_end:
             self.node_ended(pnn, record.reqid)
         else:
-            self._state.records.forward_traverse(asked.traverse_id, part)
+            self._state.records.forward_traverse(traverse.traverse_id, part)
         return True
 
     def node_ended(self, pnn: int, traverse_id: int) -> None:
         """A node has sent all its records."""
-        asked = self._asked.get(traverse_id)
-        if asked is not None:
-            asked.remaining.discard(pnn)
-            self._finish_if_done(asked)
+        traverse = self._for_clients.get(traverse_id)
+        if traverse is not None:
+            traverse.remaining.discard(pnn)
+            self._finish_if_done(traverse)
 
     def client_behind(self, client_id: int, behind: bool) -> None:
         """A client reads too slowly, or has caught up. Tell the other nodes, and restart the timeout.
@@ -116,86 +120,90 @@ class Traverses:
         A slow client is no reason to end the traverse.
         """
         state = self._state
-        for asked in self._asked.values():
-            if asked.client_id == client_id:
-                asked.deadline_s = state.now_s + state.tunables.traverse_timeout
-                for pnn in sorted(asked.remaining - {state.pnn}):
-                    state.send_message(pnn, SRVID_TRAVERSE_PACE, _PACE.pack(asked.traverse_id, behind))
+        for traverse in self._for_clients.values():
+            if traverse.client_id == client_id:
+                traverse.deadline_s = state.now_s + state.tunables.traverse_timeout
+                for pnn in sorted(traverse.remaining - {state.pnn}):
+                    state.send_message(pnn, SRVID_TRAVERSE_PACE, _PACE.pack(traverse.traverse_id, behind))
 
     def client_gone(self, client: Client) -> None:
         """A client has disconnected: end its traverses on all nodes."""
-        for asked in [each for each in self._asked.values() if each.client_id == client.client_id]:
-            self._end(asked, finish=False)
+        for traverse in [each for each in self._for_clients.values() if each.client_id == client.client_id]:
+            self._abort(traverse, finish=False)
 
     def node_gone(self, pnn: int) -> None:
         """A node is lost: do not wait for its records, and stop those that it asked for."""
-        for asked in list(self._asked.values()):
-            if pnn in asked.remaining:
+        for traverse in list(self._for_clients.values()):
+            if pnn in traverse.remaining:
                 self._state.log(
                     LogLevel.WARNING,
-                    f"traverse of {asked.database.name!r}: node {pnn} was lost before it sent all records",
+                    f"traverse of {traverse.database.name!r}: node {pnn} was lost before it sent all records",
                 )
-                asked.remaining.discard(pnn)
-                self._finish_if_done(asked)
-        for key, served in list(self._served.items()):
+                traverse.remaining.discard(pnn)
+                self._finish_if_done(traverse)
+        for key, served in list(self._for_peers.items()):
             if served.pnn == pnn:
-                del self._served[key]
+                del self._for_peers[key]
                 self._jobs.stop(served.job_id)
 
     @property
     def deadline_s(self) -> float | None:
         """When the first traverse times out."""
-        return min(asked.deadline_s for asked in self._asked.values()) if self._asked else None
+        return (
+            min(traverse.deadline_s for traverse in self._for_clients.values()) if self._for_clients else None
+        )
 
     def wake(self, now_s: float) -> None:
         """End traverses that have reached TraverseTimeout.
 
         Clients get the normal end marker: the protocol has no error marker.
         """
-        for asked in [each for each in self._asked.values() if each.deadline_s <= now_s]:
+        for traverse in [each for each in self._for_clients.values() if each.deadline_s <= now_s]:
             self.timeouts += 1
             self._state.log(
                 LogLevel.ERROR,
-                f"traverse of {asked.database.name!r} timed out waiting for nodes {sorted(asked.remaining)}",
+                f"traverse of {traverse.database.name!r} timed out waiting for nodes {sorted(traverse.remaining)}",
             )
-            self._end(asked, finish=True)
+            self._abort(traverse, finish=True)
 
     # -- for other nodes ------------------------------------------------------------------------
 
-    def serve(self, database: Database, wanted: TraverseAll, with_empty: bool) -> None:
+    def serve(self, database: Database, request: TraverseAll, with_empty: bool) -> None:
         """Read this node's copy, and send the records that it owns to the node that asks."""
         state = self._state
-        key = (wanted.pnn, wanted.reqid)
-        if key in self._served:
+        key = (request.pnn, request.reqid)
+        if key in self._for_peers:
             return
 
         def send(part: bytes) -> None:
-            state.records.send_traverse(wanted.pnn, wanted.reqid, part, False)
+            state.records.send_traverse(request.pnn, request.reqid, part, False)
 
-        def ended() -> None:
+        def on_done() -> None:
             # Without the end marker, the node that asks times out, and so knows of a failure.
-            if self._served.pop(key, None) is not None and self._is_whole(database, job.ended.result()):
-                state.records.send_traverse(wanted.pnn, wanted.reqid, b"", True)
+            if self._for_peers.pop(key, None) is not None and self._check_complete(
+                database, job.ended.result()
+            ):
+                state.records.send_traverse(request.pnn, request.reqid, b"", True)
 
-        parameters = self._parameters(database, wanted.reqid, with_empty)
+        parameters = self._parameters(database, request.reqid, with_empty)
         job = self._jobs.start(JobKind.TRAVERSE, database.db_id, parameters, on_part=send)
-        start = TraverseStart(wanted.db_id, wanted.client_reqid, wanted.srvid)
-        self._served[key] = _Served(wanted.pnn, start, job.job_id)
-        job.ended.when_done(ended)
+        start = TraverseStart(request.db_id, request.client_reqid, request.srvid)
+        self._for_peers[key] = _PeerTraverse(request.pnn, start, job.job_id)
+        job.ended.when_done(on_done)
 
-    def _pace(self, pnn: int, data: bytes) -> None:
+    def _on_flow_control(self, pnn: int, data: bytes) -> None:
         if len(data) != _PACE.size:
             return
-        traverse_id, held = _PACE.unpack(data)
-        served = self._served.get((pnn, traverse_id))
+        traverse_id, paused = _PACE.unpack(data)
+        served = self._for_peers.get((pnn, traverse_id))
         if served is not None:
-            self._state.emit(HoldJob(served.job_id, bool(held)))
+            self._state.emit(HoldJob(served.job_id, bool(paused)))
 
     def kill(self, pnn: int, start: TraverseStart) -> None:
         """The node that asked for a traverse has ended it."""
-        for key, served in list(self._served.items()):
+        for key, served in list(self._for_peers.items()):
             if served.pnn == pnn and served.start == start:
-                del self._served[key]
+                del self._for_peers[key]
                 self._jobs.stop(served.job_id)
 
     # -- helpers --------------------------------------------------------------------------------
@@ -203,45 +211,47 @@ class Traverses:
     def _nodes(self, database: Database) -> set[int]:
         state = self._state
         if database.is_volatile:
-            return state.sharing().intersection(state.active())
+            return state.record_holders().intersection(state.active())
         if state.pnn in state.lmasters or not state.lmasters or state.own.is_remote:
             return {state.pnn}
         return {state.lmasters[0]}
 
-    def _walk_here(self, asked: _Asked, with_empty: bool) -> Job:
+    def _traverse_local(self, traverse: _ClientTraverse, with_empty: bool) -> Job:
         def forward(part: bytes) -> None:
-            asked.deadline_s = self._state.now_s + self._state.tunables.traverse_timeout
-            self._state.records.forward_traverse(asked.traverse_id, part)
+            traverse.deadline_s = self._state.now_s + self._state.tunables.traverse_timeout
+            self._state.records.forward_traverse(traverse.traverse_id, part)
 
-        def ended() -> None:
-            if asked.traverse_id in self._asked:
-                asked.job = None
-                self.timeouts += not self._is_whole(asked.database, job.ended.result())
-                asked.remaining.discard(self._state.pnn)
-                self._finish_if_done(asked)
+        def on_done() -> None:
+            if traverse.traverse_id in self._for_clients:
+                traverse.job = None
+                self.timeouts += not self._check_complete(traverse.database, job.ended.result())
+                traverse.remaining.discard(self._state.pnn)
+                self._finish_if_done(traverse)
 
-        parameters = self._parameters(asked.database, asked.traverse_id, with_empty)
-        job = self._jobs.start(JobKind.TRAVERSE, asked.database.db_id, parameters, on_part=forward)
-        job.ended.when_done(ended)
+        parameters = self._parameters(traverse.database, traverse.traverse_id, with_empty)
+        job = self._jobs.start(JobKind.TRAVERSE, traverse.database.db_id, parameters, on_part=forward)
+        job.ended.when_done(on_done)
         return job
 
     def _parameters(self, database: Database, reqid: int, with_empty: bool) -> bytes:
         dmaster = self._state.pnn if database.is_volatile else _ANY_DMASTER
         return _PARAMETERS.pack(reqid, dmaster, with_empty)
 
-    def _is_whole(self, database: Database, outcome: Outcome) -> bool:
+    def _check_complete(self, database: Database, outcome: JobResult) -> bool:
         if not outcome.is_good:
             self._state.log(LogLevel.ERROR, f"traverse of {database.name!r} is not complete: {outcome.error}")
         return outcome.is_good
 
-    def _finish_if_done(self, asked: _Asked) -> None:
-        if not asked.remaining and asked.traverse_id in self._asked:
-            del self._asked[asked.traverse_id]
-            self._state.records.close_traverse(asked.traverse_id, True)
+    def _finish_if_done(self, traverse: _ClientTraverse) -> None:
+        if not traverse.remaining and traverse.traverse_id in self._for_clients:
+            del self._for_clients[traverse.traverse_id]
+            self._state.records.close_traverse(traverse.traverse_id, True)
 
-    def _end(self, asked: _Asked, *, finish: bool) -> None:
-        del self._asked[asked.traverse_id]
-        if asked.job is not None:
-            self._jobs.stop(asked.job.job_id)
-        self._state.records.close_traverse(asked.traverse_id, finish)
-        self._routing.tell(BROADCAST_CONNECTED, Control.TRAVERSE_KILL, asked.start.pack(), others_only=True)
+    def _abort(self, traverse: _ClientTraverse, *, finish: bool) -> None:
+        del self._for_clients[traverse.traverse_id]
+        if traverse.job is not None:
+            self._jobs.stop(traverse.job.job_id)
+        self._state.records.close_traverse(traverse.traverse_id, finish)
+        self._routing.send_noreply(
+            BROADCAST_CONNECTED, Control.TRAVERSE_KILL, traverse.start.pack(), others_only=True
+        )

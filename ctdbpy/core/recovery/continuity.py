@@ -35,22 +35,22 @@ class Continuity:
 
     def begin(self) -> None:
         """Listen to the announcements of leaders."""
-        self._state.listen(SRVID_PREVIOUS_GENERATION, self._heard)
+        self._state.listen(SRVID_PREVIOUS_GENERATION, self._on_announcement)
 
-    async def announce(self, generation: int, nodes: Collection[int], seen: Mapping[int, int]) -> None:
+    async def announce(self, generation: int, nodes: Collection[int], generations: Mapping[int, int]) -> None:
         """As leader, before SETVNNMAP. generations: by pnn, that of each active node's current map."""
         state = self._state
-        if state.policy.lock_decides and any(node.pnn not in nodes for node in state.main_others()):
+        if state.policy.lock_is_quorum and any(node.pnn not in nodes for node in state.main_others()):
             # If this leader is lost, only the lock can tell the absent nodes that they were left out.
             await self._lock.write_value(generation)
-        if (previous := self._last_generation(seen)) is None:
+        if (previous := self._last_generation(generations)) is None:
             return
         self._previous = {generation: previous}
         for pnn in nodes:
             if pnn != state.pnn:
                 state.send_message(pnn, SRVID_PREVIOUS_GENERATION, VnnMap(generation, (previous,)).pack())
 
-    def take_map(self, generation: int) -> None:
+    def on_new_map(self, generation: int) -> None:
         """This node is about to install the map of this generation."""
         state = self._state
         previous = self._previous.get(generation)
@@ -58,33 +58,33 @@ class Continuity:
             reason = "the leader cannot tell whether a recovery went on without this node"
         else:
             reason = "a recovery went on without this node" if is_later(previous, state.generation) else ""
-        state.lease.left_out = state.lease.left_out or reason
+        state.lease.exclusion_reason = state.lease.exclusion_reason or reason
         self._trusts_lock_value = all(
             pnn in state.profiles and LOCK_VALUE in state.profiles[pnn].features
             for pnn in state.connected()
             if pnn not in state.sites.remote
         )
 
-    def _last_generation(self, seen: Mapping[int, int]) -> int | None:
+    def _last_generation(self, generations: Mapping[int, int]) -> int | None:
         """The latest generation in which any node may have served; None if that is not known."""
         state = self._state
         # A node that was restarted, stopped or banned has no map, and does not remember what it took part in.
-        witnesses = {pnn for pnn, generation in seen.items() if generation != INVALID_GENERATION}
-        last = latest((state.generation, *seen.values()))
-        everybody = {state.pnn, *(node.pnn for node in state.main_others())}
-        if state.membership.trusted_generations or witnesses >= everybody:
+        with_map = {pnn for pnn, generation in generations.items() if generation != INVALID_GENERATION}
+        last = latest((state.generation, *generations.values()))
+        all_nodes = {state.pnn, *(node.pnn for node in state.main_others())}
+        if state.membership.trusted_generations or with_map >= all_nodes:
             return last
-        if state.policy.leases_from_majority and state.agreement.is_met_by(witnesses):
+        if state.policy.leases_from_majority and state.quorum_config.is_met_by(with_map):
             return last
-        if state.policy.lock_decides and self._trusts_lock_value and self._lock.value is not None:
+        if state.policy.lock_is_quorum and self._trusts_lock_value and self._lock.value is not None:
             return latest((last, self._lock.value))
         return None
 
-    def _heard(self, source: int, data: bytes) -> None:
+    def _on_announcement(self, source: int, data: bytes) -> None:
         try:
-            told = VnnMap.unpack(data)
+            announcement = VnnMap.unpack(data)
         except ProtocolError as reason:
             self._state.log(LogLevel.WARNING, f"previous generation from node {source} dropped: {reason}")
             return
-        if told.map:
-            self._previous = {told.generation: told.map[0]}
+        if announcement.map:
+            self._previous = {announcement.generation: announcement.map[0]}

@@ -8,8 +8,8 @@ from types import MappingProxyType
 from typing import Final, TypeVar
 
 from ctdbpy.core.effects import Unlisten
-from ctdbpy.core.messaging.requests import Reply, refuse
-from ctdbpy.core.messaging.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, Routing
+from ctdbpy.core.messaging.requests import ControlReply, refuse
+from ctdbpy.core.messaging.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.errors import NO_SPACE, READ_ONLY, ProtocolError
@@ -20,14 +20,14 @@ from ctdbpy.wire.srvids import srvid_of_recovery
 N = TypeVar("N")
 #: A control and its data.
 Step = tuple[Control, bytes]
-_GONE: Final = (DISCONNECTED, NOT_CONNECTED)
+_DISCONNECT_ERRORS: Final = (DISCONNECTED, NOT_CONNECTED)
 #: A node may refuse these because of something that the leader does not know yet. That is not its fault.
-_OF_THE_MOMENT: Final = (Control.SETVNNMAP, Control.SET_RECMODE, Control.DB_THAW)
+_MAY_BE_REFUSED: Final = (Control.SETVNNMAP, Control.SET_RECMODE, Control.DB_THAW)
 
-_NO_LIMITS: Final[Mapping[int, float]] = MappingProxyType({})
+_NO_TIMEOUTS: Final[Mapping[int, float]] = MappingProxyType({})
 
 
-class Failed(Exception):
+class RecoveryError(Exception):
     """A step of a recovery has failed. The recovery has to be repeated.
 
     pnn: the node that caused it, None if no node did.
@@ -36,19 +36,19 @@ class Failed(Exception):
     """
 
     def __init__(
-        self, text: str, pnn: int | None = None, *, is_late: bool = False, is_own_fault: bool = True
+        self, text: str, pnn: int | None = None, *, timed_out: bool = False, is_node_fault: bool = True
     ) -> None:
         super().__init__(text)
         self.pnn = pnn
-        self.is_late = is_late
-        self.is_own_fault = is_own_fault
+        self.timed_out = timed_out
+        self.is_node_fault = is_node_fault
         #: All nodes at which the step failed.
         self.nodes = {pnn}
         #: The disk of that node is full or read-only.
-        self.is_disk = any(words in text.lower() for words in (NO_SPACE, READ_ONLY))
+        self.is_disk_error = any(marker in text.lower() for marker in (NO_SPACE, READ_ONLY))
 
 
-class Overtaken(Failed):
+class RecoverySuperseded(RecoveryError):
     """Another recovery is needed, so this one is aborted. No node is to blame for that."""
 
 
@@ -59,11 +59,11 @@ class ControlRound:
         self,
         state: State,
         runner: Runner,
-        routing: Routing,
+        routing: ControlRouter,
         generation: int,
-        limits: Mapping[int, float] = _NO_LIMITS,
+        timeouts: Mapping[int, float] = _NO_TIMEOUTS,
         *,
-        side: int = 0,
+        channel: int = 0,
     ) -> None:
         """timeouts: by pnn, the timeout for one step on that node, if it is shorter than RecoverTimeout.
 
@@ -72,17 +72,17 @@ class ControlRound:
         self.state = state
         self.runner = runner
         self._routing = routing
-        self._limits = limits
+        self._timeouts = timeouts
         # Other leaders and other recoveries use other srvids, so their late messages are not received here.
         self._first_srvid = (state.pnn & 0xFF) << 24 | (generation & 0xFF) << 16
-        self._last_srvid = 0x8000 + side % 0x100 * 0x40 if side else 0
+        self._last_srvid = 0x8000 + channel % 0x100 * 0x40 if channel else 0
 
     @property
     def timeout_s(self) -> float:
         """Timeout for one step."""
         return float(self.state.tunables.recover_timeout)
 
-    async def all(
+    async def call_all(
         self,
         nodes: Sequence[int],
         opcode: Control,
@@ -90,35 +90,35 @@ class ControlRound:
         *,
         flags: int = 0,
         is_count: bool = False,
-    ) -> Mapping[int, Reply]:
+    ) -> Mapping[int, ControlReply]:
         """Send the same request to several nodes, and return their replies. Raises RecoveryError.
 
         is_count: a positive status is a number, not an error.
         """
         answers = {pnn: self._call(pnn, opcode, data, flags) for pnn in nodes}
         replies = {pnn: await answer for pnn, answer in answers.items()}
-        failures: list[Failed] = []
+        failures: list[RecoveryError] = []
         for pnn, reply in replies.items():
             try:
                 if not (is_count and reply.status >= 0):
                     _check(pnn, opcode, reply)
-            except Failed as failure:
+            except RecoveryError as failure:
                 failures.append(failure)
         if failures:
             failures[0].nodes = {failure.pnn for failure in failures}
             raise failures[0]
         return replies
 
-    async def in_order(self, pnn: int, steps: Sequence[Step], *, at_once: bool) -> list[Reply]:
+    async def call_in_order(self, pnn: int, steps: Sequence[Step], *, pipelined: bool) -> list[ControlReply]:
         """Send several requests that depend on each other to one node. Raises RecoveryError.
 
         pipelined: do not wait for one reply before the next request. This works with ctdbpy nodes, as they
         handle requests for one database in order (`Freezes.run_in_order`).
         """
         replies = []
-        asked = [self._call(pnn, *step) for step in steps] if at_once else []
+        pending = [self._call(pnn, *step) for step in steps] if pipelined else []
         for number, step in enumerate(steps):
-            reply = await (asked[number] if at_once else self._call(pnn, *step))
+            reply = await (pending[number] if pipelined else self._call(pnn, *step))
             _check(pnn, step[0], reply)
             replies.append(reply)
         return replies
@@ -130,7 +130,7 @@ class ControlRound:
         self.state.listen(srvid, handler)
         return srvid
 
-    def end(self, srvid: int) -> None:
+    def unlisten(self, srvid: int) -> None:
         """Stop receiving messages for this srvid."""
         self.state.unlisten(srvid)
         self.state.emit(Unlisten(srvid))
@@ -140,34 +140,34 @@ class ControlRound:
         self._last_srvid += 1
         return srvid_of_recovery(self._first_srvid + self._last_srvid)
 
-    def limit_s(self, pnn: int) -> float:
+    def node_timeout_s(self, pnn: int) -> float:
         """Timeout for one step on node `pnn`."""
-        return min(self.timeout_s, self._limits.get(pnn, self.timeout_s))
+        return min(self.timeout_s, self._timeouts.get(pnn, self.timeout_s))
 
-    def _call(self, pnn: int, opcode: Control, data: bytes, flags: int = 0) -> Promise[Reply]:
-        answer = self._routing.call(pnn, opcode, data, flags=flags, timeout_s=self.limit_s(pnn))
+    def _call(self, pnn: int, opcode: Control, data: bytes, flags: int = 0) -> Promise[ControlReply]:
+        answer = self._routing.call(pnn, opcode, data, flags=flags, timeout_s=self.node_timeout_s(pnn))
         if pnn == self.state.pnn and opcode is Control.DB_FREEZE:
             # Controls for this node have no timeout, but a freeze waits for other programs.
-            self.runner.limit(answer, self.timeout_s, refuse(TIMED_OUT))
+            self.runner.with_timeout(answer, self.timeout_s, refuse(TIMED_OUT))
         return answer
 
 
-def decode_reply(codec: Codec[N], reply: Reply, what: str, pnn: int) -> N:
+def decode_reply(codec: Codec[N], reply: ControlReply, what: str, pnn: int) -> N:
     """Decode the data of a reply; `what` names it in the error text. Raises RecoveryError."""
     try:
         return codec.unpack(reply.data)
     except ProtocolError as error:
-        raise Failed(f"node {pnn} did not report {what}: {error}", pnn) from error
+        raise RecoveryError(f"node {pnn} did not report {what}: {error}", pnn) from error
 
 
-def _check(pnn: int, opcode: Control, reply: Reply) -> None:
+def _check(pnn: int, opcode: Control, reply: ControlReply) -> None:
     if not reply.is_good:
         text = f"{opcode.name} on node {pnn}: {reply.error or f'status {reply.status}'}"
         # A node that has disconnected is not to blame; the next recovery leaves it out.
-        is_late = reply.error == TIMED_OUT
-        raise Failed(
+        timed_out = reply.error == TIMED_OUT
+        raise RecoveryError(
             text,
-            None if reply.error in _GONE else pnn,
-            is_late=is_late,
-            is_own_fault=is_late or opcode not in _OF_THE_MOMENT,
+            None if reply.error in _DISCONNECT_ERRORS else pnn,
+            timed_out=timed_out,
+            is_node_fault=timed_out or opcode not in _MAY_BE_REFUSED,
         )

@@ -37,7 +37,7 @@ def latest(generations: Iterable[int]) -> int:
     return last
 
 
-def following(generation: int, wall_s: float, pnn: int, nodes: int) -> int:
+def next_generation(generation: int, wall_s: float, pnn: int, nodes: int) -> int:
     """The next generation: later than `generation`, and not before the wall clock.
 
     pnn: the leader that begins it. nodes: the number of nodes in the cluster.
@@ -45,7 +45,7 @@ def following(generation: int, wall_s: float, pnn: int, nodes: int) -> int:
     recovery, and the next leader, could begin the same generation for different maps.
     """
     clock = int(wall_s * 100) % _MODULUS
-    chosen = clock if is_later(clock, generation) else (generation + 1) % _MODULUS
-    while chosen % nodes != pnn % nodes or chosen <= INVALID_GENERATION:
-        chosen = (chosen + 1) % _MODULUS
-    return chosen
+    candidate = clock if is_later(clock, generation) else (generation + 1) % _MODULUS
+    while candidate % nodes != pnn % nodes or candidate <= INVALID_GENERATION:
+        candidate = (candidate + 1) % _MODULUS
+    return candidate

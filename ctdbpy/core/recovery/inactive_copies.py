@@ -17,13 +17,15 @@ from ctdbpy.wire.constants import INVALID_GENERATION
 
 #: The longest wait for one step on a banned or stopped node, which may hang. The leader's lease lasts longer,
 #: so the leader does not act on stale state.
-LEFT_STEP_S: Final = 0.25
+INACTIVE_STEP_TIMEOUT_S: Final = 0.25
 
 #: By node and database: the generation of that node's copy.
-Copies = Mapping[int, Mapping[int, int]]
+CopyGenerations = Mapping[int, Mapping[int, int]]
 
 
-def that_count(left: Copies, copies: Copies, worth: Copies) -> dict[int, frozenset[int]]:
+def copies_to_merge(
+    inactive: CopyGenerations, copies: CopyGenerations, effective: CopyGenerations
+) -> dict[int, frozenset[int]]:
     """Which copies of banned or stopped nodes have to be merged: their databases by node.
 
     inactive: the copies of banned or stopped nodes. copies: the copies of active nodes.
@@ -32,20 +34,20 @@ def that_count(left: Copies, copies: Copies, worth: Copies) -> dict[int, frozens
     If no active node has a valid copy, none of these counts either: nothing tells whether another node, which
     is gone now, continued without them.
     """
-    found: dict[int, set[int]] = {}
-    for db_id in {db_id for of_node in left.values() for db_id in of_node}:
-        current = _current(db_id, copies, worth)
-        for pnn, of_node in left.items():
-            if of_node.get(db_id) in current:
-                found.setdefault(pnn, set()).add(db_id)
-    return {pnn: frozenset(db_ids) for pnn, db_ids in found.items()}
+    to_merge: dict[int, set[int]] = {}
+    for db_id in {db_id for by_db in inactive.values() for db_id in by_db}:
+        current = _current_generations(db_id, copies, effective)
+        for pnn, by_db in inactive.items():
+            if by_db.get(db_id) in current:
+                to_merge.setdefault(pnn, set()).add(db_id)
+    return {pnn: frozenset(db_ids) for pnn, db_ids in to_merge.items()}
 
 
-def _current(db_id: int, copies: Copies, worth: Copies) -> set[int]:
+def _current_generations(db_id: int, copies: CopyGenerations, effective: CopyGenerations) -> set[int]:
     """The generations of those copies on active nodes that count."""
-    best = latest(of_node[db_id] for of_node in worth.values() if db_id in of_node)
+    best = latest(by_db[db_id] for by_db in effective.values() if db_id in by_db)
     return {
-        of_node[db_id]
-        for pnn, of_node in copies.items()
-        if db_id in of_node and worth[pnn][db_id] == best and of_node[db_id] != INVALID_GENERATION
+        by_db[db_id]
+        for pnn, by_db in copies.items()
+        if db_id in by_db and effective[pnn][db_id] == best and by_db[db_id] != INVALID_GENERATION
     }

@@ -15,87 +15,87 @@ from dataclasses import replace
 from typing import Final
 
 from ctdbpy.core.membership.election.cluster_lock import ClusterLock
-from ctdbpy.core.quorum import AGREES, Agreement, Quorum, Rule, parse_agreement
-from ctdbpy.core.recovery.control_round import ControlRound, Failed
+from ctdbpy.core.quorum import QUORUM_CONFIGS, Quorum, QuorumConfig, QuorumRule, parse_quorum_config
+from ctdbpy.core.recovery.control_round import ControlRound, RecoveryError
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import Str0
 from ctdbpy.wire.controls import Control
 
 #: If a change is blocked for this long, the node raises a warning.
-TROUBLE_S: Final = 10.0
+WARN_AFTER_S: Final = 10.0
 
 
-class Agreeing:
+class JointQuorum:
     """Decides on changes of the configuration, and sends them to all nodes."""
 
     def __init__(self, state: State, lock: ClusterLock) -> None:
         self._state = state
         self._lock = lock
         #: Since when something has prevented a change of the configuration.
-        self._waits_since_s: float | None = None
+        self._blocked_since_s: float | None = None
 
-    def reason(self) -> str:
+    def recovery_reason(self) -> str:
         """Why a recovery has to change or distribute the configuration, "" if none has to."""
         newest = self._newest()
-        if newest != self._state.agreement or self._lacking(newest):
+        if newest != self._state.quorum_config or self._nodes_without(newest):
             return "not all nodes have the current quorum configuration"
-        following = self._following(self._state.active())
-        self._tell_trouble()
-        return f"the quorum changes to {following}" if following else ""
+        next_config = self._next_config(self._state.active())
+        self._update_warning()
+        return f"the quorum changes to {next_config}" if next_config else ""
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         """Drop what this node was waiting for, because it no longer leads."""
-        if self._state.agreement_waits or self._waits_since_s is not None:
-            self._state.agreement_waits = ""
-            self._tell_trouble()
+        if self._state.quorum_change_blocker or self._blocked_since_s is not None:
+            self._state.quorum_change_blocker = ""
+            self._update_warning()
 
-    def _tell_trouble(self) -> None:
+    def _update_warning(self) -> None:
         """Report what the change waits for. Not at once: nodes may still load their new files one by one."""
-        state, waits = self._state, self._state.agreement_waits
-        if not waits:
-            self._waits_since_s = None
-            state.trouble("quorum", "")
-        elif self._waits_since_s is None:
-            self._waits_since_s = state.now_s
-        elif state.now_s - self._waits_since_s >= TROUBLE_S:
-            state.trouble("quorum", f"what nodes need to serve stays {state.agreement}: {waits}")
+        state, blocker = self._state, self._state.quorum_change_blocker
+        if not blocker:
+            self._blocked_since_s = None
+            state.set_warning("quorum", "")
+        elif self._blocked_since_s is None:
+            self._blocked_since_s = state.now_s
+        elif state.now_s - self._blocked_since_s >= WARN_AFTER_S:
+            state.set_warning("quorum", f"what nodes need to serve stays {state.quorum_config}: {blocker}")
 
-    async def adopt(self, asking: ControlRound) -> None:
+    async def adopt(self, controls: ControlRound) -> None:
         """When a recovery begins: have all nodes follow the newest configuration that one of them knows.
 
         Raises RecoveryError.
         """
-        before = self._state.agreement
-        await self._tell(asking, self._newest())
-        self._look(before)
+        before = self._state.quorum_config
+        await self._distribute(controls, self._newest())
+        self._check_majority(before)
 
-    async def change(self, asking: ControlRound, members: Collection[int]) -> None:
+    async def change(self, controls: ControlRound, members: Collection[int]) -> None:
         """Before a recovery ends: switch to the quorum in the configuration files, if possible.
 
         New nodes may vote from now on, because all members have the same records. Raises RecoveryError.
         """
-        before = self._state.agreement
-        while following := self._following(members):
-            await self._tell(asking, following)
-        self._look(before)
+        before = self._state.quorum_config
+        while next_config := self._next_config(members):
+            await self._distribute(controls, next_config)
+        self._check_majority(before)
 
-    def _look(self, before: Agreement) -> None:
-        if self._state.agreement != before and not self._state.has_majority:
+    def _check_majority(self, before: QuorumConfig) -> None:
+        if self._state.quorum_config != before and not self._state.has_majority:
             # The guard does not know the new configuration yet, so it has not reported the missing majority.
-            raise Failed(f"too few nodes are connected: they need {self._state.agreement}")
+            raise RecoveryError(f"too few nodes are connected: they need {self._state.quorum_config}")
 
-    async def _tell(self, asking: ControlRound, agreement: Agreement) -> None:
+    async def _distribute(self, controls: ControlRound, config: QuorumConfig) -> None:
         """Have every node that can store a quorum configuration store this one."""
         state = self._state
-        nodes = self._lacking(agreement)
-        await asking.all(nodes, Control.AGREE, Str0.pack(agreement.text))
+        nodes = self._nodes_without(config)
+        await controls.call_all(nodes, Control.AGREE, Str0.pack(config.text))
         for pnn in state.profiles.keys() & nodes:
             # The node reports this itself, but only a moment later. It has no profile if it is lost by now.
-            state.profiles[pnn] = state.profiles[pnn].changed(agreement=agreement.text)
+            state.profiles[pnn] = state.profiles[pnn].changed(agreement=config.text)
 
     # -- facts --------------------------------------------------------------------------------------
 
-    def _ours(self) -> list[int]:
+    def _capable_nodes(self) -> list[int]:
         """Nodes that support AGREE, this one included. Remote nodes are only informed."""
         state = self._state
         return [
@@ -103,84 +103,88 @@ class Agreeing:
             for pnn in state.connected()
             if pnn not in state.sites.remote
             and (profile := state.profiles.get(pnn)) is not None
-            and AGREES in profile.features
+            and QUORUM_CONFIGS in profile.features
         ]
 
-    def _newest(self) -> Agreement:
+    def _newest(self) -> QuorumConfig:
         """The newest configuration that a connected node knows.
 
         No newer one exists if enough nodes are connected for the old rule.
         """
-        texts = (self._state.profiles[pnn].get("agreement") for pnn in self._ours())
-        known = [self._state.agreement, *filter(None, map(parse_agreement, texts))]
-        newest = max(known, key=lambda each: each.number)
-        if newest.number and any(each.number == newest.number and each != newest for each in known):
+        texts = (self._state.profiles[pnn].get("agreement") for pnn in self._capable_nodes())
+        known = [self._state.quorum_config, *filter(None, map(parse_quorum_config, texts))]
+        newest = max(known, key=lambda each: each.version)
+        if newest.version and any(each.version == newest.version and each != newest for each in known):
             # A new node has led while the old ones were off. No node accepts another configuration with the
             # same number, so one of the two gets the next.
-            return replace(newest, number=newest.number + 1)
+            return replace(newest, version=newest.version + 1)
         return newest
 
-    def _lacking(self, agreement: Agreement) -> list[int]:
-        if not agreement.number:
+    def _nodes_without(self, config: QuorumConfig) -> list[int]:
+        if not config.version:
             return []
         profiles = self._state.profiles
-        return [pnn for pnn in self._ours() if profiles[pnn].get("agreement") != agreement.text]
+        return [pnn for pnn in self._capable_nodes() if profiles[pnn].get("agreement") != config.text]
 
-    def _following(self, members: Collection[int]) -> Agreement | None:
+    def _next_config(self, members: Collection[int]) -> QuorumConfig | None:
         """The next step towards the configured quorum. None if there is none, or something prevents it."""
         state = self._state
-        own, wanted = state.agreement, state.wanted
-        if own.coming is None and own.number and own.rule == wanted:
-            state.agreement_waits = self._others_differ(wanted)
+        current, configured = state.quorum_config, state.configured_rule
+        if current.next_rule is None and current.version and current.rule == configured:
+            state.quorum_change_blocker = self._describe_mismatch(configured)
             return None
-        state.agreement_waits = self._obstacle(own, members)
-        if state.agreement_waits:
+        state.quorum_change_blocker = self._why_blocked(current, members)
+        if state.quorum_change_blocker:
             return None
-        if not own.number:
-            return Agreement(1, wanted)
-        if own.coming is not None:
-            return Agreement(own.number + 1, own.coming)
-        return Agreement(own.number + 1, own.rule, wanted)
+        if not current.version:
+            return QuorumConfig(1, configured)
+        if current.next_rule is not None:
+            return QuorumConfig(current.version + 1, current.next_rule)
+        return QuorumConfig(current.version + 1, current.rule, configured)
 
-    def _obstacle(self, own: Agreement, members: Collection[int]) -> str:
+    def _why_blocked(self, current: QuorumConfig, members: Collection[int]) -> str:
         """What prevents the next step, "" if nothing does."""
         state = self._state
-        coming, connected = own.coming or state.wanted, state.connected()
-        old = [pnn for pnn in connected if pnn not in self._ours() and pnn not in state.sites.remote]
-        if old:
-            return f"node {_names(old)} runs a release that cannot take part in the change; upgrade it"
-        if not own.number:
+        incoming, connected = current.next_rule or state.configured_rule, state.connected()
+        legacy = [
+            pnn for pnn in connected if pnn not in self._capable_nodes() and pnn not in state.sites.remote
+        ]
+        if legacy:
+            return (
+                f"node {_format_pnns(legacy)} runs a release that cannot take part in the change; upgrade it"
+            )
+        if not current.version:
             return ""
-        if own.coming is None and (reason := self._others_differ(coming)):
+        if current.next_rule is None and (reason := self._describe_mismatch(incoming)):
             return reason
         # Deleted nodes are not waited for: by deleting them, an administrator confirms that they are off.
-        staying = {*coming.members} & {*state.wanted.members}
-        absent = [pnn for pnn in own.rule.members if pnn in staying and pnn not in connected]
+        staying = {*incoming.members} & {*state.configured_rule.members}
+        absent = [pnn for pnn in current.rule.members if pnn in staying and pnn not in connected]
         if absent:
             return (
-                f"node {_names(absent)} has to agree and cannot be reached; start it, or delete it if it is "
+                f"node {_format_pnns(absent)} has to agree and cannot be reached; start it, or delete it if it is "
                 "gone for good"
             )
-        if not coming.is_met_by(connected):
-            return f"{coming} has to be connected; start more of them"
-        if not coming.is_met_by(members):
+        if not incoming.is_met_by(connected):
+            return f"{incoming} has to be connected; start more of them"
+        if not incoming.is_met_by(members):
             # Stopped and banned nodes may lack commits. Alone, they could be a majority by the new rule.
-            return f"{coming} has to be active; resume or unban more of them"
-        if coming.quorum is Quorum.LOCK and not self._lock.is_held:
+            return f"{incoming} has to be active; resume or unban more of them"
+        if incoming.quorum is Quorum.LOCK and not self._lock.is_held:
             return "the leader does not hold the cluster lock"
         return ""
 
-    def _others_differ(self, wanted: Rule) -> str:
+    def _describe_mismatch(self, configured: QuorumRule) -> str:
         """Which nodes are configured with another quorum, "" if none is."""
         profiles = self._state.profiles
-        others = [pnn for pnn in self._ours() if profiles[pnn].get("wanted") != wanted.text]
+        others = [pnn for pnn in self._capable_nodes() if profiles[pnn].get("wanted") != configured.text]
         if not others:
             return ""
         return (
-            f"node {_names(others)} has another nodes file or quorum setting; make both the same on all "
+            f"node {_format_pnns(others)} has another nodes file or quorum setting; make both the same on all "
             "nodes, then run 'ctdbctl node reload'"
         )
 
 
-def _names(pnns: list[int]) -> str:
+def _format_pnns(pnns: list[int]) -> str:
     return ", ".join(map(str, pnns))

@@ -24,15 +24,15 @@ from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.jobs import Jobs
-from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Runner
-from ctdbpy.core.records.ancestry import continued, is_empty, knows_replacements
+from ctdbpy.core.records.ancestry import is_empty, knows_replacements, with_new_epoch
 from ctdbpy.core.records.histories import Histories
-from ctdbpy.core.recovery.control_round import ControlRound, Failed, Step, decode_reply
+from ctdbpy.core.recovery.control_round import ControlRound, RecoveryError, Step, decode_reply
 from ctdbpy.core.recovery.generations import is_later, latest
-from ctdbpy.core.recovery.pulls import MergedRecords, Pull
-from ctdbpy.core.recovery.remote_copies import Fetched
-from ctdbpy.core.recovery.sources import Sources, has_histories
+from ctdbpy.core.recovery.pulls import CopyPull, MergedRecords
+from ctdbpy.core.recovery.remote_copies import RemoteSnapshot
+from ctdbpy.core.recovery.sources import SourceSelector, has_histories
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import U32, Str0
 from ctdbpy.wire.constants import INVALID_GENERATION, LMASTER_ANY, ControlFlag, DbFlag
@@ -41,16 +41,16 @@ from ctdbpy.wire.histories import Content, Copy, DbHistory
 from ctdbpy.wire.records import EMPTY_COPY
 from ctdbpy.wire.structures import PullDbExt, TransDb
 
-ATTACH = {
+ATTACH_CONTROLS = {
     DbFlag(0): Control.DB_ATTACH,
     DbFlag.PERSISTENT: Control.DB_ATTACH_PERSISTENT,
     DbFlag.REPLICATED: Control.DB_ATTACH_REPLICATED,
 }
-KINDS = DbFlag.PERSISTENT | DbFlag.REPLICATED
+KIND_FLAGS = DbFlag.PERSISTENT | DbFlag.REPLICATED
 
-_NO_LIMITS: Final[Mapping[int, float]] = MappingProxyType({})
+_NO_TIMEOUTS: Final[Mapping[int, float]] = MappingProxyType({})
 _NO_GENERATIONS: Final[Mapping[int, Mapping[int, int]]] = MappingProxyType({})
-_NO_REMOTE: Final[Mapping[int, Fetched]] = MappingProxyType({})
+_NO_REMOTE: Final[Mapping[int, RemoteSnapshot]] = MappingProxyType({})
 _NO_COPIES: Final[Mapping[int, frozenset[int]]] = MappingProxyType({})
 
 
@@ -64,7 +64,7 @@ class DatabaseToRebuild:
 
     @property
     def is_volatile(self) -> bool:
-        return not self.flags & KINDS
+        return not self.flags & KIND_FLAGS
 
 
 class Rebuild(ControlRound):
@@ -80,100 +80,104 @@ class Rebuild(ControlRound):
         self,
         state: State,
         runner: Runner,
-        routing: Routing,
+        routing: ControlRouter,
         jobs: Jobs,
         histories: Histories,
         nodes: list[int],
         generation: int,
         generations: Mapping[int, Mapping[int, int]] = _NO_GENERATIONS,
-        limits: Mapping[int, float] = _NO_LIMITS,
-        left: Mapping[int, frozenset[int]] = _NO_COPIES,
-        remote: Mapping[int, Fetched] = _NO_REMOTE,
+        timeouts: Mapping[int, float] = _NO_TIMEOUTS,
+        inactive: Mapping[int, frozenset[int]] = _NO_COPIES,
+        remote: Mapping[int, RemoteSnapshot] = _NO_REMOTE,
     ) -> None:
-        super().__init__(state, runner, routing, generation, limits)
+        super().__init__(state, runner, routing, generation, timeouts)
         self._jobs = jobs
-        self.sources = Sources(self, routing, histories, nodes)
+        self.sources = SourceSelector(self, routing, histories, nodes)
         #: Pulls the winning copy from a banned or stopped node: `timeouts` is too short for that.
-        self._patient = ControlRound(state, runner, routing, generation, side=0xFF)
+        self._slow_controls = ControlRound(state, runner, routing, generation, channel=0xFF)
         self._nodes = nodes
         self._others = [pnn for pnn in nodes if pnn != state.pnn]
         self._generation = generation
         self._generations = generations
-        self._left = left
+        self._inactive = inactive
         self._remote = remote
         #: By remote node and database: the generation of a copy that is not outdated.
-        self.current: dict[int, dict[int, int]] = {}
-        self._told_stale: set[int] = set()
+        self.current_remote_copies: dict[int, dict[int, int]] = {}
+        self._logged_stale: set[int] = set()
 
-    async def rehearse(self, pnn: int) -> None:
+    async def dry_run(self, pnn: int) -> None:
         """Let a joining node prove that it can work on its databases, while the others still serve.
 
         A node that does not report generations is not asked. Raises RecoveryError.
         """
-        trials = []
+        probes = []
         for db_id in self._generations.get(pnn, ()):
-            number, transaction = U32.pack(db_id), TransDb(db_id, self._generation).pack()
+            packed_id, transaction = U32.pack(db_id), TransDb(db_id, self._generation).pack()
             steps = [
-                (Control.DB_FREEZE, number),
+                (Control.DB_FREEZE, packed_id),
                 (Control.DB_TRANSACTION_START, transaction),
-                (Control.DB_TRANSACTION_CANCEL, number),
+                (Control.DB_TRANSACTION_CANCEL, packed_id),
             ]
-            trials.append(self.in_order(pnn, steps, at_once=True))
-        await self.runner.gather("rehearse", trials)
+            probes.append(self.call_in_order(pnn, steps, pipelined=True))
+        await self.runner.gather("rehearse", probes)
 
-    async def run(self, wanted: DatabaseToRebuild) -> int:
+    async def run(self, spec: DatabaseToRebuild) -> int:
         """Rebuild one database; returns its number of records. Raises RecoveryError."""
-        number = U32.pack(wanted.db_id)
-        transaction = TransDb(wanted.db_id, self._generation).pack()
-        await self._attach(wanted)
-        frozen = await self.all(self._nodes, Control.DB_FREEZE, number)
+        packed_id = U32.pack(spec.db_id)
+        transaction = TransDb(spec.db_id, self._generation).pack()
+        await self._attach(spec)
+        frozen = await self.call_all(self._nodes, Control.DB_FREEZE, packed_id)
         history: list[Step] = []
-        if wanted.is_volatile:
-            sources = self._fresh(wanted.db_id)
+        if spec.is_volatile:
+            sources = self._current_sources(spec.db_id)
         else:
             # Nodes report sequence numbers only inside a transaction.
-            await self.all(self._nodes, Control.DB_TRANSACTION_START, transaction)
-            source, copy = await self._source(wanted.db_id)
+            await self.call_all(self._nodes, Control.DB_TRANSACTION_START, transaction)
+            source, copy = await self._choose_source(spec.db_id)
             sources = [source]
             if has_histories(self.state, source):
-                following = continued(copy, self._generation, copy.content, len(self._nodes))
-                history = [(Control.SET_HISTORY, DbHistory(wanted.db_id, following).pack())]
-        left = [pnn for pnn, db_ids in self._left.items() if wanted.db_id in db_ids]
-        if all(pnn in frozen and frozen[pnn].data == EMPTY_COPY for pnn in (*frozen, *sources, *left)):
-            await self.all(self._nodes, Control.KEEP_EMPTY, transaction)
-            await self.all(self._nodes, Control.DB_THAW, number)
+                new_history = with_new_epoch(copy, self._generation, copy.content, len(self._nodes))
+                history = [(Control.SET_HISTORY, DbHistory(spec.db_id, new_history).pack())]
+        inactive = [pnn for pnn, db_ids in self._inactive.items() if spec.db_id in db_ids]
+        if all(pnn in frozen and frozen[pnn].data == EMPTY_COPY for pnn in (*frozen, *sources, *inactive)):
+            await self.call_all(self._nodes, Control.KEEP_EMPTY, transaction)
+            await self.call_all(self._nodes, Control.DB_THAW, packed_id)
             return 0
-        table, srvid = self._table(wanted, sources), self.new_srvid()
-        prepared = [self._prepare(pnn, wanted, table, pnn in sources, srvid) for pnn in self._nodes]
-        saved = [self._save(pnn, wanted, table) for pnn in left if pnn not in self._nodes]
-        outside = [self._add_outside(pnn, wanted, table) for pnn in sources if pnn not in self._nodes]
-        told = [self.in_order(pnn, history, at_once=True) for pnn in self.sources.ours if history]
-        await self.runner.gather("prepare", [table.begun(), *prepared, *saved, *outside, *told])
-        count = await table.spread(self._others, srvid)
-        await self._confirm(wanted, count)
-        if all(map(self._is_ours, self._nodes)):
-            last = [(Control.DB_TRANSACTION_COMMIT, transaction), (Control.DB_THAW, number)]
+        table, srvid = self._create_table(spec, sources), self.new_srvid()
+        prepared = [self._prepare(pnn, spec, table, pnn in sources, srvid) for pnn in self._nodes]
+        saved = [self._merge_inactive(pnn, spec, table) for pnn in inactive if pnn not in self._nodes]
+        nonmembers = [self._merge_nonmember(pnn, spec, table) for pnn in sources if pnn not in self._nodes]
+        announced = [
+            self.call_in_order(pnn, history, pipelined=True) for pnn in self.sources.with_histories if history
+        ]
+        await self.runner.gather(
+            "prepare", [table.wait_for_local_copy(), *prepared, *saved, *nonmembers, *announced]
+        )
+        count = await table.distribute(self._others, srvid)
+        await self._confirm(spec, count)
+        if all(map(self._runs_ctdbpy, self._nodes)):
+            last = [(Control.DB_TRANSACTION_COMMIT, transaction), (Control.DB_THAW, packed_id)]
             await self.runner.gather(
-                "commit", [self.in_order(pnn, last, at_once=True) for pnn in self._nodes]
+                "commit", [self.call_in_order(pnn, last, pipelined=True) for pnn in self._nodes]
             )
         else:
             # A thawed node sends calls at once. ctdbd loses those that arrive before its own commit.
-            await self.all(self._nodes, Control.DB_TRANSACTION_COMMIT, transaction)
-            await self.all(self._nodes, Control.DB_THAW, number)
+            await self.call_all(self._nodes, Control.DB_TRANSACTION_COMMIT, transaction)
+            await self.call_all(self._nodes, Control.DB_THAW, packed_id)
         return count
 
-    async def _attach(self, wanted: DatabaseToRebuild) -> None:
+    async def _attach(self, spec: DatabaseToRebuild) -> None:
         """Have the database attached on every node."""
-        lacking = [pnn for pnn in self._nodes if pnn not in wanted.holders]
-        if not lacking:
+        missing = [pnn for pnn in self._nodes if pnn not in spec.holders]
+        if not missing:
             return
-        holder = wanted.holders[0]
-        reply = (await self.all([holder], Control.GET_DBNAME, U32.pack(wanted.db_id)))[holder]
-        name = decode_reply(Str0, reply, f"the name of database {wanted.db_id:#010x}", holder)
-        opcode = ATTACH[wanted.flags & KINDS]
-        await self.all(lacking, opcode, Str0.pack(name), flags=ControlFlag.ATTACH_RECOVERY)
+        holder = spec.holders[0]
+        reply = (await self.call_all([holder], Control.GET_DBNAME, U32.pack(spec.db_id)))[holder]
+        name = decode_reply(Str0, reply, f"the name of database {spec.db_id:#010x}", holder)
+        opcode = ATTACH_CONTROLS[spec.flags & KIND_FLAGS]
+        await self.call_all(missing, opcode, Str0.pack(name), flags=ControlFlag.ATTACH_RECOVERY)
 
-    async def _source(self, db_id: int) -> tuple[int, Copy]:
+    async def _choose_source(self, db_id: int) -> tuple[int, Copy]:
         """The one node whose copy of a persistent or replicated database counts, and that copy."""
         best, winner = await self.sources.choose(db_id)
         is_blank = is_empty(winner)
@@ -190,27 +194,29 @@ class Rebuild(ControlRound):
                 if not ahead.history.epochs or knows_replacements(ahead, winner):
                     best, winner = pnn, ahead
             if is_current and theirs == self._latest([best], db_id) and copy.number <= winner.content.number:
-                self.current.setdefault(pnn, {})[db_id] = copy.generation
+                self.current_remote_copies.setdefault(pnn, {})[db_id] = copy.generation
         return best, winner
 
     def _latest(self, nodes: list[int], db_id: int) -> int:
         return latest(self._generations.get(pnn, {}).get(db_id, INVALID_GENERATION) for pnn in nodes)
 
-    async def _add_outside(self, pnn: int, wanted: DatabaseToRebuild, table: MergedRecords) -> None:
+    async def _merge_nonmember(self, pnn: int, spec: DatabaseToRebuild, table: MergedRecords) -> None:
         """Get a remote or inactive node's copy into the table. Only volatile records are here already."""
-        if wanted.is_volatile:
-            for ended in [table.add(pnn, each) for each in self._remote[pnn].buffers[wanted.db_id]]:
+        if spec.is_volatile:
+            for ended in [table.add(pnn, each) for each in self._remote[pnn].buffers[spec.db_id]]:
                 await table.count(ended, pnn)
             return
-        pull = Pull(self._patient, table, wanted.db_id, pnn)
+        pull = CopyPull(self._slow_controls, table, spec.db_id, pnn)
         try:
-            await pull.complete((await self._patient.all([pnn], Control.DB_PULL, pull.request))[pnn])
+            await pull.complete(
+                (await self._slow_controls.call_all([pnn], Control.DB_PULL, pull.request))[pnn]
+            )
         finally:
-            pull.end()
+            pull.close()
 
-    def _fresh(self, db_id: int) -> list[int]:
+    def _current_sources(self, db_id: int) -> list[int]:
         """Which nodes' copies of a volatile database count: all that are not known to be outdated."""
-        known = {pnn: found[db_id] for pnn, found in self._generations.items() if db_id in found}
+        known = {pnn: by_db[db_id] for pnn, by_db in self._generations.items() if db_id in by_db}
         nodes = self._nodes + [
             pnn
             for pnn, fetched in self._remote.items()
@@ -224,68 +230,70 @@ class Rebuild(ControlRound):
             last = state.generation
         stale = [pnn for pnn in nodes if pnn in known and is_later(last, known[pnn])]
         for pnn in stale:
-            if pnn not in self._told_stale:
-                self._told_stale.add(pnn)
+            if pnn not in self._logged_stale:
+                self._logged_stale.add(pnn)
                 text = f"node {pnn} has stale copies, for example of database {db_id:#010x}"
                 self.state.log(LogLevel.NOTICE, f"{text}: others recovered without it, so these do not count")
         return [pnn for pnn in nodes if pnn not in stale]
 
-    def _table(self, wanted: DatabaseToRebuild, sources: list[int]) -> MergedRecords:
+    def _create_table(self, spec: DatabaseToRebuild, sources: list[int]) -> MergedRecords:
         """The table in which copies are merged. It begins with this node's own copy, if that counts."""
-        database = self.state.databases.get(wanted.db_id)
+        database = self.state.databases.get(spec.db_id)
         if database is None or not database.is_frozen:
-            raise Failed(f"database {wanted.db_id:#010x} is no longer frozen on this node", self.state.pnn)
-        was_left = wanted.db_id in self._left.get(self.state.pnn, ())
-        with_own = was_left or (self.state.pnn in sources and not database.is_invalid)
-        return MergedRecords(self, self._jobs, database, with_own=with_own)
+            raise RecoveryError(
+                f"database {spec.db_id:#010x} is no longer frozen on this node", self.state.pnn
+            )
+        was_inactive = spec.db_id in self._inactive.get(self.state.pnn, ())
+        include_local = was_inactive or (self.state.pnn in sources and not database.is_invalid)
+        return MergedRecords(self, self._jobs, database, include_local=include_local)
 
     async def _prepare(
-        self, pnn: int, wanted: DatabaseToRebuild, table: MergedRecords, counts: bool, srvid: int
+        self, pnn: int, spec: DatabaseToRebuild, table: MergedRecords, is_source: bool, srvid: int
     ) -> None:
         """Get a node's copy into the table, if it counts, and prepare the node to receive the result."""
-        transaction = TransDb(wanted.db_id, self._generation).pack()
+        transaction = TransDb(spec.db_id, self._generation).pack()
         steps: list[Step] = [(Control.WIPE_DATABASE, transaction)]
-        if wanted.is_volatile:
+        if spec.is_volatile:
             steps.insert(0, (Control.DB_TRANSACTION_START, transaction))
         if pnn == self.state.pnn:
-            await self.in_order(pnn, steps, at_once=True)
+            await self.call_in_order(pnn, steps, pipelined=True)
             return
-        steps.append((Control.DB_PUSH_START, PullDbExt(wanted.db_id, LMASTER_ANY, srvid).pack()))
-        was_left = wanted.db_id in self._left.get(pnn, ())
-        if not counts and not was_left:
-            await self.in_order(pnn, steps, at_once=self._is_ours(pnn))
+        steps.append((Control.DB_PUSH_START, PullDbExt(spec.db_id, LMASTER_ANY, srvid).pack()))
+        was_inactive = spec.db_id in self._inactive.get(pnn, ())
+        if not is_source and not was_inactive:
+            await self.call_in_order(pnn, steps, pipelined=self._runs_ctdbpy(pnn))
             return
-        pull = Pull(self, table, wanted.db_id, pnn)
+        pull = CopyPull(self, table, spec.db_id, pnn)
         try:
             # Pull before the transaction begins: libtdb reads more slowly inside one. A C daemon gets its
             # requests in the order that its own leaders use.
-            place = 0 if self._is_ours(pnn) else len(steps) - 2
-            steps.insert(place, (Control.PULL_LEFT_COPY if was_left else Control.DB_PULL, pull.request))
-            replies = await self.in_order(pnn, steps, at_once=self._is_ours(pnn))
-            await pull.complete(replies[place])
+            index = 0 if self._runs_ctdbpy(pnn) else len(steps) - 2
+            steps.insert(index, (Control.PULL_LEFT_COPY if was_inactive else Control.DB_PULL, pull.request))
+            replies = await self.call_in_order(pnn, steps, pipelined=self._runs_ctdbpy(pnn))
+            await pull.complete(replies[index])
         finally:
-            pull.end()
+            pull.close()
 
-    async def _save(self, pnn: int, wanted: DatabaseToRebuild, table: MergedRecords) -> None:
+    async def _merge_inactive(self, pnn: int, spec: DatabaseToRebuild, table: MergedRecords) -> None:
         """Get the last changes of a banned or stopped node into the table. Failures are only logged."""
-        pull = Pull(self, table, wanted.db_id, pnn)
+        pull = CopyPull(self, table, spec.db_id, pnn)
         try:
-            (reply,) = await self.in_order(pnn, [(Control.PULL_LEFT_COPY, pull.request)], at_once=True)
+            (reply,) = await self.call_in_order(pnn, [(Control.PULL_LEFT_COPY, pull.request)], pipelined=True)
             await pull.complete(reply)
-        except Failed as failure:
-            text = f"the last changes of node {pnn} to database {wanted.db_id:#010x} may be lost: {failure}"
+        except RecoveryError as failure:
+            text = f"the last changes of node {pnn} to database {spec.db_id:#010x} may be lost: {failure}"
             self.state.log(LogLevel.WARNING, text)
         finally:
-            pull.end()
+            pull.close()
 
-    async def _confirm(self, wanted: DatabaseToRebuild, count: int) -> None:
+    async def _confirm(self, spec: DatabaseToRebuild, count: int) -> None:
         """Check that every node has stored all records that it was sent."""
-        replies = await self.all(self._others, Control.DB_PUSH_CONFIRM, U32.pack(wanted.db_id))
+        replies = await self.call_all(self._others, Control.DB_PUSH_CONFIRM, U32.pack(spec.db_id))
         for pnn, reply in replies.items():
             stored = decode_reply(U32, reply, "its number of records", pnn)
             if stored != count:
-                text = f"DB_PUSH_CONFIRM of {wanted.db_id:#010x} on node {pnn}: {stored} of {count} records"
-                raise Failed(text, pnn)
+                text = f"DB_PUSH_CONFIRM of {spec.db_id:#010x} on node {pnn}: {stored} of {count} records"
+                raise RecoveryError(text, pnn)
 
-    def _is_ours(self, pnn: int) -> bool:
+    def _runs_ctdbpy(self, pnn: int) -> bool:
         return pnn == self.state.pnn or pnn in self._generations

@@ -10,23 +10,23 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from ctdbpy.core.messaging.requests import Reply
-from ctdbpy.core.messaging.routing import Routing
-from ctdbpy.core.recovery.control_round import ControlRound, Failed, decode_reply
+from ctdbpy.core.messaging.requests import ControlReply
+from ctdbpy.core.messaging.routing import ControlRouter
+from ctdbpy.core.recovery.control_round import ControlRound, RecoveryError, decode_reply
 from ctdbpy.wire.codecs import U64, StructureCodec
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.sites import RemoteCopies, RemoteCopy
 
 #: The leader drops a remote node that sends nothing for this long, plus its RTT allowance.
-PATIENCE_S: Final = 3.0
+IDLE_TIMEOUT_S: Final = 3.0
 #: Maximum number of bytes of one node's records that the leader holds in memory.
 BYTES_MAX: Final = 1 << 30
 _BUFFER_HEAD: Final = struct.Struct("=II")
 
 
 @dataclass(frozen=True, slots=True)
-class Fetched:
+class RemoteSnapshot:
     """By database: what a stopped remote node says about its copy, and the buffers with its records."""
 
     copies: Mapping[int, RemoteCopy]
@@ -37,12 +37,12 @@ def is_volatile(copy: RemoteCopy) -> bool:
     return not copy.flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED)
 
 
-def copies_in(reply: Reply, pnn: int) -> tuple[RemoteCopy, ...]:
+def decode_copies(reply: ControlReply, pnn: int) -> tuple[RemoteCopy, ...]:
     """Decode a node's answer to STAND_BY. Raises RecoveryError."""
     return decode_reply(StructureCodec[RemoteCopies](RemoteCopies), reply, "its databases", pnn).entries
 
 
-async def fetch(asking: ControlRound, routing: Routing, pnn: int) -> Fetched:
+async def fetch(controls: ControlRound, routing: ControlRouter, pnn: int) -> RemoteSnapshot:
     """Have a remote node freeze its databases and send its volatile records. Raises RecoveryError."""
     buffers: dict[int, list[bytes]] = {}
     counts: Counter[int] = Counter()
@@ -56,24 +56,24 @@ async def fetch(asking: ControlRound, routing: Routing, pnn: int) -> Fetched:
             counts[db_id] += count
             buffers.setdefault(db_id, []).append(buffer)
 
-    srvid = asking.listen(buffer_arrived)
+    srvid = controls.listen(buffer_arrived)
     try:
         answer = routing.call(pnn, Control.STAND_BY, U64.pack(srvid))
-        timeout_s = PATIENCE_S + asking.state.link_allowance_s
+        timeout_s = IDLE_TIMEOUT_S + controls.state.link_allowance_s
         while not answer.done:
             before = size
-            pause = asking.runner.sleep(timeout_s + asking.state.sites.extra_s.get(pnn, 0.0))
+            pause = controls.runner.sleep(timeout_s + controls.state.sites.extra_timeout_s.get(pnn, 0.0))
             answer.when_done(partial(pause.resolve, None))
             await pause
             if size == before and not answer.done:
-                raise Failed(f"it has sent nothing for {timeout_s:g} s")
+                raise RecoveryError(f"it has sent nothing for {timeout_s:g} s")
     finally:
-        asking.end(srvid)
+        controls.unlisten(srvid)
     reply = answer.result()
     if not reply.is_good:
-        raise Failed(reply.error or f"status {reply.status}")
-    copies = copies_in(reply, pnn)
+        raise RecoveryError(reply.error or f"status {reply.status}")
+    copies = decode_copies(reply, pnn)
     for copy in copies:
         if is_volatile(copy) and counts[copy.db_id] != copy.number:
-            raise Failed(f"{counts[copy.db_id]} of {copy.number} records of {copy.name!r} arrived")
-    return Fetched({copy.db_id: copy for copy in copies}, buffers)
+            raise RecoveryError(f"{counts[copy.db_id]} of {copy.number} records of {copy.name!r} arrived")
+    return RemoteSnapshot({copy.db_id: copy for copy in copies}, buffers)

@@ -12,26 +12,26 @@ from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.fencing.fencing import Fencing
-from ctdbpy.core.fencing.storage import Storage
+from ctdbpy.core.fencing.storage import StorageRelease
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.membership.bans import Bans
-from ctdbpy.core.membership.flap_damping import Returns
+from ctdbpy.core.membership.flap_damping import FlapDamping
 from ctdbpy.core.membership.members import announce
-from ctdbpy.core.membership.profiles import pass_on
-from ctdbpy.core.messaging.requests import Reply
-from ctdbpy.core.messaging.routing import Routing
+from ctdbpy.core.membership.profiles import forward_profiles
+from ctdbpy.core.messaging.requests import ControlReply
+from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.recovery.continuity import Continuity
-from ctdbpy.core.recovery.control_round import Failed, Overtaken
-from ctdbpy.core.recovery.generations import following, latest
-from ctdbpy.core.recovery.inactive_copies import LEFT_STEP_S, that_count
-from ctdbpy.core.recovery.joint_quorum import Agreeing
-from ctdbpy.core.recovery.rebuild import KINDS, DatabaseToRebuild, Rebuild
+from ctdbpy.core.recovery.control_round import RecoveryError, RecoverySuperseded
+from ctdbpy.core.recovery.generations import latest, next_generation
+from ctdbpy.core.recovery.inactive_copies import INACTIVE_STEP_TIMEOUT_S, copies_to_merge
+from ctdbpy.core.recovery.joint_quorum import JointQuorum
+from ctdbpy.core.recovery.rebuild import KIND_FLAGS, DatabaseToRebuild, Rebuild
 from ctdbpy.core.recovery.stale_copies import StaleCopies
-from ctdbpy.core.recovery.step_down import Fitness
+from ctdbpy.core.recovery.step_down import StepDown
 from ctdbpy.core.sites.remote_nodes import RemoteNodes
-from ctdbpy.core.state import Freeze, State
+from ctdbpy.core.state import FreezeState, State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, INVALID_GENERATION, DbFlag, RecoveryMode
@@ -50,41 +50,41 @@ class Recovery:
         self,
         state: State,
         runner: Runner,
-        routing: Routing,
+        routing: ControlRouter,
         jobs: Jobs,
         bans: Bans,
-        returns: Returns,
+        flap_damping: FlapDamping,
         fencing: Fencing,
-        agreeing: Agreeing,
-        fitness: Fitness,
+        joint_quorum: JointQuorum,
+        step_down: StepDown,
         remote: RemoteNodes,
         histories: Histories,
         stale: StaleCopies,
         continuity: Continuity,
-        storage: Storage,
+        storage: StorageRelease,
     ) -> None:
         self._state = state
         self._runner = runner
         self._routing = routing
         self._jobs = jobs
         self._bans = bans
-        self._returns = returns
+        self._flap_damping = flap_damping
         self._fencing = fencing
-        self._agreeing = agreeing
-        self.fitness = fitness
+        self._joint_quorum = joint_quorum
+        self.step_down = step_down
         self.remote = remote
         self._histories = histories
         self.stale = stale
         self._continuity = continuity
         self.storage = storage
         #: Nodes that have asked for another recovery since this one sent its map.
-        self._wanting: set[int] = set()
+        self._requesters: set[int] = set()
 
-    def wanted_by(self, pnn: int) -> None:
+    def on_request(self, pnn: int) -> None:
         """A node asks for a recovery. It will refuse to complete the current one."""
-        self._wanting.add(pnn)
+        self._requesters.add(pnn)
 
-    async def run(self, reason: str, lmasters: tuple[int, ...], seen: Mapping[int, int]) -> bool:
+    async def run(self, reason: str, lmasters: tuple[int, ...], map_generations: Mapping[int, int]) -> bool:
         """Recover the cluster. Returns False if a step failed; the nodes then stay in recovery mode.
 
         lmasters: the nodes in the new map. map_generations: by pnn, that of each active node's current map.
@@ -92,26 +92,28 @@ class Recovery:
         state = self._state
         began_s = state.now_s
         state.log(LogLevel.NOTICE, f"recovery begins: {reason}")
-        state.note("recovery", state.pnn, reason)
-        state.recovery_wanted = ""
+        state.record_event("recovery", state.pnn, reason)
+        state.recovery_reason = ""
         nodes = state.main_active()
-        pass_on(state, nodes)
-        near = [pnn for pnn in state.connected() if pnn not in state.sites.remote]
-        asking = self._generations(near, Control.GET_LEFT_GENERATIONS, LEFT_STEP_S)
-        asked = self._runner.spawn("left copies", asking)
-        copies = await self._generations(nodes, Control.GET_DB_GENERATIONS, state.tunables.recover_timeout)
-        left = await asked
+        forward_profiles(state, nodes)
+        main_site = [pnn for pnn in state.connected() if pnn not in state.sites.remote]
+        query = self._collect_generations(main_site, Control.GET_LEFT_GENERATIONS, INACTIVE_STEP_TIMEOUT_S)
+        pending = self._runner.spawn("left copies", query)
+        copies = await self._collect_generations(
+            nodes, Control.GET_DB_GENERATIONS, state.tunables.recover_timeout
+        )
+        inactive = await pending
         if not state.can_lead():
             state.log(LogLevel.NOTICE, "recovery ends: this node may not lead any more")
             # It is still needed, whichever node leads next.
-            state.want_recovery(reason)
+            state.request_recovery(reason)
             return False
-        remote = self.remote.fetched()
+        remote = self.remote.fetched_copies()
         for pnn, fetched in remote.items():
             copies[pnn] = {db_id: each.generation for db_id, each in fetched.copies.items() if each.number}
-        generation = self._next_generation(tuple(seen.values()), copies)
-        worth = self._worth(copies)
-        limits = self._returns.step_limits(nodes)
+        generation = self._next_generation(tuple(map_generations.values()), copies)
+        effective = self._effective_generations(copies)
+        timeouts = self._flap_damping.step_timeouts(nodes)
         rebuild = Rebuild(
             state,
             self._runner,
@@ -120,49 +122,49 @@ class Recovery:
             self._histories,
             nodes,
             generation,
-            worth,
-            {pnn: LEFT_STEP_S for pnn in left if pnn not in nodes} | limits,
-            that_count(left, copies, worth),
+            effective,
+            {pnn: INACTIVE_STEP_TIMEOUT_S for pnn in inactive if pnn not in nodes} | timeouts,
+            copies_to_merge(inactive, copies, effective),
             remote,
         )
-        is_over = False
+        is_resuming = False
         try:
             if not state.is_recovering:
-                await self._runner.gather("rehearse", [rebuild.rehearse(pnn) for pnn in limits])
-            await rebuild.all(nodes, Control.SET_RECMODE, U32.pack(RecoveryMode.ACTIVE))
-            await rebuild.all(nodes, Control.START_RECOVERY)
-            await self._agreeing.adopt(rebuild)
-            await self._continuity.announce(generation, nodes, seen)
+                await self._runner.gather("rehearse", [rebuild.dry_run(pnn) for pnn in timeouts])
+            await rebuild.call_all(nodes, Control.SET_RECMODE, U32.pack(RecoveryMode.ACTIVE))
+            await rebuild.call_all(nodes, Control.START_RECOVERY)
+            await self._joint_quorum.adopt(rebuild)
+            await self._continuity.announce(generation, nodes, map_generations)
             vnnmap = VnnMap(generation, lmasters)
             announce(state, vnnmap, nodes)
             # A node that still wants another recovery says so again when it has the new map.
-            self._wanting.clear()
-            await rebuild.all(nodes, Control.SETVNNMAP, vnnmap.pack())
+            self._requesters.clear()
+            await rebuild.call_all(nodes, Control.SETVNNMAP, vnnmap.pack())
             if lost := self._fencing.lost(state.membership.may_serve):
                 # A stopped or banned node was lost before it reported that its databases are frozen.
-                raise Failed(f"nodes {list(lost)} were lost during the recovery, and may still run")
+                raise RecoveryError(f"nodes {list(lost)} were lost during the recovery, and may still run")
             # Before the freeze: a client may hold a record while it waits for the file system.
             await self.storage.release_lost(nodes)
-            await self._databases(rebuild, nodes, generation)
-            await self._agreeing.change(rebuild, nodes)
+            await self._recover_databases(rebuild, nodes, generation)
+            await self._joint_quorum.change(rebuild, nodes)
             # A node refuses this if it wants another recovery or has lost its lease. Neither is its fault.
-            is_over = True
-            await rebuild.all(nodes, Control.SET_RECMODE, U32.pack(RecoveryMode.NORMAL))
-            is_over = False
-            await rebuild.all(nodes, Control.END_RECOVERY)
-        except Failed as failure:
+            is_resuming = True
+            await rebuild.call_all(nodes, Control.SET_RECMODE, U32.pack(RecoveryMode.NORMAL))
+            is_resuming = False
+            await rebuild.call_all(nodes, Control.END_RECOVERY)
+        except RecoveryError as failure:
             state.log(LogLevel.ERROR, f"recovery failed: {failure}")
             if failure.pnn is not None and failure.pnn in state.sites.remote:
                 self.remote.discard(failure.pnn)
                 return False
-            self.fitness.failed(failure)
-            is_refusal = isinstance(failure, Overtaken) or (is_over and not failure.is_late)
+            self.step_down.on_failure(failure)
+            is_refusal = isinstance(failure, RecoverySuperseded) or (is_resuming and not failure.timed_out)
             if failure.pnn is not None and not is_refusal:
-                self._find_fault(failure.pnn, failure)
+                self._blame(failure.pnn, failure)
             return False
-        self.remote.recovered(rebuild.current)
-        self._bans.forgive()
-        self.fitness.recovered()
+        self.remote.on_recovered(rebuild.current_remote_copies)
+        self._bans.clear_credits()
+        self.step_down.on_success()
         state.send_message(BROADCAST_CONNECTED, SRVID_RECONFIGURE, b"")
         state.log(
             LogLevel.NOTICE,
@@ -171,20 +173,20 @@ class Recovery:
         )
         return True
 
-    def _find_fault(self, pnn: int, failure: Failed) -> None:
+    def _blame(self, pnn: int, failure: RecoveryError) -> None:
         """Hold a node back if it was joining, or if its disk is full. Otherwise give it ban credits."""
-        if failure.is_disk and self._returns.cannot_store(pnn, str(failure)):
+        if failure.is_disk_error and self._flap_damping.on_disk_failure(pnn, str(failure)):
             return
-        if not (failure.is_own_fault and self._returns.spoilt(pnn, str(failure))):
-            credits = self._bans.many if failure.is_late else 1
-            self._bans.blame(pnn, credits, f"a recovery failed: {failure}")
+        if not (failure.is_node_fault and self._flap_damping.on_failed_join(pnn, str(failure))):
+            credits = self._bans.severe_credits if failure.timed_out else 1
+            self._bans.add_credits(pnn, credits, f"a recovery failed: {failure}")
 
-    async def _generations(
-        self, nodes: list[int], question: Control, timeout_s: float
+    async def _collect_generations(
+        self, nodes: list[int], opcode: Control, timeout_s: float
     ) -> dict[int, dict[int, int]]:
         """By node and database: the generation of that copy. C daemons do not report it, and are missing."""
-        answers = {pnn: self._routing.call(pnn, question, timeout_s=timeout_s) for pnn in nodes}
-        found: dict[int, dict[int, int]] = {}
+        answers = {pnn: self._routing.call(pnn, opcode, timeout_s=timeout_s) for pnn in nodes}
+        generations: dict[int, dict[int, int]] = {}
         for pnn, answer in answers.items():
             reply = await answer
             if reply.is_good:
@@ -196,10 +198,10 @@ class Recovery:
                         f"ignored the invalid generations that node {pnn} reported: {reason}",
                     )
                     continue
-                found[pnn] = {entry.db_id: entry.generation for entry in entries}
-        return found
+                generations[pnn] = {entry.db_id: entry.generation for entry in entries}
+        return generations
 
-    def _worth(self, copies: dict[int, dict[int, int]]) -> dict[int, dict[int, int]]:
+    def _effective_generations(self, copies: dict[int, dict[int, int]]) -> dict[int, dict[int, int]]:
         """The generations by which copies are compared. INVALID_GENERATION: the copy does not count.
 
         If this leader served without a break, only its own generations are current. Other copies are stale,
@@ -210,29 +212,31 @@ class Recovery:
         if not state.membership.trusted_generations and state.policy.uses_leases:
             return copies
 
-        def worth(generation: int) -> int:
+        def effective(generation: int) -> int:
             if not state.policy.uses_leases:
                 return min(generation, INVALID_GENERATION + 1)
             return generation if generation in state.membership.trusted_generations else INVALID_GENERATION
 
         return {
-            pnn: {db_id: worth(generation) for db_id, generation in found.items()}
-            for pnn, found in copies.items()
+            pnn: {db_id: effective(generation) for db_id, generation in generations.items()}
+            for pnn, generations in copies.items()
         }
 
-    def _next_generation(self, seen: tuple[int, ...], copies: Mapping[int, Mapping[int, int]]) -> int:
+    def _next_generation(
+        self, map_generations: tuple[int, ...], copies: Mapping[int, Mapping[int, int]]
+    ) -> int:
         state = self._state
-        of_copies = (each for found in copies.values() for each in found.values())
+        of_copies = (each for generations in copies.values() for each in generations.values())
         # A stopped node has no map any more, but must not begin an earlier generation than its last one.
-        known = (*seen, state.generation, state.membership.last_generation, *of_copies)
+        known = (*map_generations, state.generation, state.membership.last_generation, *of_copies)
         wall_s = state.now_s + state.config.wall_offset_s
-        return following(latest(known), wall_s, state.pnn, len(state.nodes))
+        return next_generation(latest(known), wall_s, state.pnn, len(state.nodes))
 
-    async def _databases(self, rebuild: Rebuild, nodes: list[int], generation: int) -> None:
+    async def _recover_databases(self, rebuild: Rebuild, nodes: list[int], generation: int) -> None:
         """Bring every database to the new generation."""
         state = self._state
-        is_freezing = any(each.freeze is Freeze.FREEZING for each in state.databases.values())
-        if nodes == [state.pnn] and not state.hearing.was_ever_linked and not is_freezing:
+        is_freezing = any(each.freeze is FreezeState.FREEZING for each in state.databases.values())
+        if nodes == [state.pnn] and not state.liveness.was_ever_linked and not is_freezing:
             # This node has been alone since it started. So it owns every record, and there are no other
             # copies to merge. A freeze that still waits for a client needs the timeouts of a rebuild.
             # Only a copy that comes from disk needs a rebuild, which begins its next epoch.
@@ -243,22 +247,22 @@ class Recovery:
                     ready.append(database)
                 else:
                     stored.append(DatabaseToRebuild(database.db_id, database.flags, (state.pnn,)))
-            for database in [each for each in ready if each.freeze is not Freeze.THAWED]:
-                await rebuild.all(nodes, Control.DB_THAW, U32.pack(database.db_id))
+            for database in [each for each in ready if each.freeze is not FreezeState.THAWED]:
+                await rebuild.call_all(nodes, Control.DB_THAW, U32.pack(database.db_id))
             if stored:
                 await self._rebuild_all(rebuild, nodes, stored)
             return
-        maps = {**await rebuild.all(nodes, Control.GET_DBMAP), **await rebuild.sources.maps_of_inactive()}
-        wanted = [each for each in _union(maps) if not each.is_volatile or each.holders[0] in nodes]
+        maps = {**await rebuild.call_all(nodes, Control.GET_DBMAP), **await rebuild.sources.inactive_dbmaps()}
+        specs = [each for each in _merge_dbmaps(maps) if not each.is_volatile or each.holders[0] in nodes]
         began_s = state.now_s
-        counts = await self._rebuild_all(rebuild, nodes, wanted)
+        counts = await self._rebuild_all(rebuild, nodes, specs)
         state.log(
             LogLevel.INFO,
-            f"{len(wanted)} databases rebuilt in {state.now_s - began_s:.3f} s, {sum(counts)} records",
+            f"{len(specs)} databases rebuilt in {state.now_s - began_s:.3f} s, {sum(counts)} records",
         )
 
     async def _rebuild_all(
-        self, rebuild: Rebuild, nodes: list[int], wanted: list[DatabaseToRebuild]
+        self, rebuild: Rebuild, nodes: list[int], specs: list[DatabaseToRebuild]
     ) -> list[int]:
         """Rebuild all databases at once, and return their numbers of records. Raises RecoveryError.
 
@@ -266,16 +270,16 @@ class Recovery:
         If the recovery cannot give it that record any more, only the next one can. So this one is aborted
         without waiting for that client.
         """
-        failures: list[Failed] = []
+        failures: list[RecoveryError] = []
 
         async def run(database: DatabaseToRebuild) -> int:
             try:
                 return await rebuild.run(database)
-            except Failed as failure:
+            except RecoveryError as failure:
                 failures.append(failure)
                 raise
 
-        work = self._runner.spawn("rebuild", self._runner.gather("rebuild", [run(each) for each in wanted]))
+        work = self._runner.spawn("rebuild", self._runner.gather("rebuild", [run(each) for each in specs]))
         try:
             while True:
                 pause = self._runner.sleep(CHECK_INTERVAL_S)
@@ -292,17 +296,17 @@ class Recovery:
     def _check_members(self, nodes: list[int]) -> None:
         """Raises RecoverySuperseded if one of these nodes has left, or wants another recovery."""
         state = self._state
-        if state.recovery_wanted:
-            raise Overtaken(f"another recovery is wanted: {state.recovery_wanted}", state.pnn)
+        if state.recovery_reason:
+            raise RecoverySuperseded(f"another recovery is wanted: {state.recovery_reason}", state.pnn)
         active = state.active()
         for pnn in nodes:
             if pnn not in active:
-                raise Overtaken(f"node {pnn} has left")
-            if pnn in self._wanting:
-                raise Overtaken(f"node {pnn} wants another recovery", pnn)
+                raise RecoverySuperseded(f"node {pnn} has left")
+            if pnn in self._requesters:
+                raise RecoverySuperseded(f"node {pnn} wants another recovery", pnn)
 
 
-def _union(maps: Mapping[int, Reply]) -> list[DatabaseToRebuild]:
+def _merge_dbmaps(maps: Mapping[int, ControlReply]) -> list[DatabaseToRebuild]:
     """All databases that the nodes have. Raises RecoveryError if two nodes have one as different kinds."""
     holders: dict[int, list[int]] = {}
     kinds: dict[int, DbFlag] = {}
@@ -310,11 +314,11 @@ def _union(maps: Mapping[int, Reply]) -> list[DatabaseToRebuild]:
         try:
             entries = DbIdMap.unpack(reply.data).entries
         except ProtocolError as error:
-            raise Failed(f"node {pnn} did not report its databases: {error}") from error
+            raise RecoveryError(f"node {pnn} did not report its databases: {error}") from error
         for entry in entries:
-            kind = DbFlag(entry.flags) & KINDS
+            kind = DbFlag(entry.flags) & KIND_FLAGS
             if kinds.setdefault(entry.db_id, kind) != kind:
-                raise Failed(
+                raise RecoveryError(
                     f"node {pnn} has database 0x{entry.db_id:08x} as {kind!r}, others as another kind"
                 )
             holders.setdefault(entry.db_id, []).append(pnn)

@@ -7,8 +7,8 @@ Source: docs/decisions/024.
 from __future__ import annotations
 
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.quorum import Rule
-from ctdbpy.core.records.rosters import awaited, holdings
+from ctdbpy.core.quorum import QuorumRule
+from ctdbpy.core.records.rosters import data_statuses, nodes_to_wait_for
 from ctdbpy.core.state import State
 
 
@@ -17,42 +17,46 @@ class StaleCopies:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._why = ""
+        self._reason = ""
         self._is_accepted = False
 
     def why_wait(self) -> str:
         """Why this leader must not recover now, "" if it may. Ask after all connected nodes have answered."""
         state = self._state
-        why = ""
+        reason = ""
         if state.is_recovering and not (state.membership.trusted_generations or self._is_accepted):
             # Nodes that an administrator has deleted from the files are not waited for.
-            rule = state.agreement.rule
-            counted = tuple(pnn for pnn in rule.members if pnn in state.wanted.voters)
-            if absent := awaited(Rule(rule.quorum, counted), holdings(state)):
+            rule = state.quorum_config.rule
+            voters = tuple(pnn for pnn in rule.members if pnn in state.configured_rule.voters)
+            if absent := nodes_to_wait_for(QuorumRule(rule.quorum, voters), data_statuses(state)):
                 nodes = f"node{'s' if len(absent) > 1 else ''} {', '.join(map(str, absent))}"
-                why = f"the persistent databases may be stale: waiting for {nodes}, which may have newer ones"
-        self._report(why)
-        return why
+                reason = (
+                    f"the persistent databases may be stale: waiting for {nodes}, which may have newer ones"
+                )
+        self._report(reason)
+        return reason
 
-    def accept(self, asked_by: str) -> str:
+    def accept(self, requester: str) -> str:
         """An administrator lets the cluster serve with the copies that it has. Returns why not, or ""."""
-        if not self._why:
+        if not self._reason:
             return f"node {self._state.pnn} does not wait for newer databases"
         self._is_accepted = True
-        self._state.log(LogLevel.WARNING, f"continuing with databases that may be stale: {asked_by}")
+        self._state.log(LogLevel.WARNING, f"continuing with databases that may be stale: {requester}")
         self._report("")
         return ""
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Reset the wait and the administrator's override when this node serves. Only a leader waits."""
         state = self._state
         self._is_accepted &= state.is_recovering
-        if self._why and not (state.is_leader and state.is_recovering):
+        if self._reason and not (state.is_leader and state.is_recovering):
             self._report("")
 
-    def _report(self, why: str) -> None:
-        if why != self._why:
-            self._why = why
-            self._state.trouble("stale databases", why)
-            if why:
-                self._state.log(LogLevel.WARNING, f"{why}; to continue anyway, run 'ctdbctl db accept-stale'")
+    def _report(self, reason: str) -> None:
+        if reason != self._reason:
+            self._reason = reason
+            self._state.set_warning("stale databases", reason)
+            if reason:
+                self._state.log(
+                    LogLevel.WARNING, f"{reason}; to continue anyway, run 'ctdbctl db accept-stale'"
+                )

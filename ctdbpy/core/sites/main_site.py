@@ -13,28 +13,28 @@ from collections.abc import Collection
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.membership.lease import ServeLease
-from ctdbpy.core.membership.quorum_config import Agreements
-from ctdbpy.core.quorum import Agreement, Rule, parse_agreement
+from ctdbpy.core.membership.lease import NodeLease
+from ctdbpy.core.membership.quorum_config import QuorumStore
+from ctdbpy.core.quorum import QuorumConfig, QuorumRule, parse_quorum_config
 from ctdbpy.core.state import State
 
 #: A promotion raises the version beyond the next multiple of this. The old main site may have made
 #: changes that the promoted one does not know, but not that many.
-PROMOTION: Final = 1_000_000
+PROMOTION_STEP: Final = 1_000_000
 #: Two sites that are promoted without knowing of each other get versions that differ by at least this.
 _PER_NODE: Final = 1000
 
 
-class Sites:
+class MainSite:
     """Follows promotions, and keeps `state.sites.members`."""
 
-    def __init__(self, state: State, agreements: Agreements, serve_lease: ServeLease) -> None:
+    def __init__(self, state: State, quorum_store: QuorumStore, lease: NodeLease) -> None:
         self._state = state
-        self._agreements = agreements
-        self._serve_lease = serve_lease
+        self._quorum_store = quorum_store
+        self._lease = lease
         self._remote = state.sites.remote
         self._profile_changes = 0
-        #: Another site continued without this node. `Components.settle` declares its copies invalid.
+        #: Another site continued without this node. `Components.reconcile` declares its copies invalid.
         self.is_outdated = False
 
     def set_members(self, generation: int, members: Collection[int]) -> str:
@@ -49,7 +49,7 @@ class Sites:
                 return f"node {state.pnn} has no link to node {pnn}"
         state.sites.members = frozenset(members)
         state.membership.admit(members)
-        state.shut_out(state.shut_out_now().difference(members))
+        state.shut_out(state.shut_out_nodes().difference(members))
         return ""
 
     async def promote(self) -> str:
@@ -57,48 +57,50 @@ class Sites:
         state = self._state
         if not state.own.is_remote:
             return f"node {state.pnn} is at no remote site"
-        if state.is_led and state.is_recovering:
+        if state.is_following and state.is_recovering:
             return (
                 f"node {state.leader} leads the main site, and this node lacks its data; wait until it serves"
             )
         if state.is_recovering and all(node.is_connected for node in state.main_others()):
             # `ctdbctl` warns of lost transactions only if it misses a node of the main site.
             return "this node may lack data of the main site; wait until it serves, or shut that site down"
-        here = tuple(node.pnn for node in state.nodes if node.is_remote and node.site == state.own.site)
-        rule = Rule(state.wanted.quorum, here)
+        site_nodes = tuple(node.pnn for node in state.nodes if node.is_remote and node.site == state.own.site)
+        rule = QuorumRule(state.configured_rule.quorum, site_nodes)
         if not rule.is_met_by(state.connected()):
             return f"site '{state.own.site}' would need {rule}; start more of them"
-        number = (state.agreement.number // PROMOTION + 1) * PROMOTION + here[0] * _PER_NODE
-        return await self._agreements.take(Agreement(number, rule))
+        version = (state.quorum_config.version // PROMOTION_STEP + 1) * PROMOTION_STEP + site_nodes[
+            0
+        ] * _PER_NODE
+        return await self._quorum_store.accept(QuorumConfig(version, rule))
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Learn quorum configs from other nodes. Stop serving if nodes have joined or left the main site."""
         state = self._state
         if self._profile_changes != state.profile_changes:
             self._profile_changes = state.profile_changes
-            self._learn_agreements()
+            self._adopt_newer_configs()
         moved, self._remote = self._remote ^ state.sites.remote, state.sites.remote
         if state.pnn in moved:
-            state.note("quorum", state.pnn, f"the main site is '{state.sites.main}' now")
-            self._serve_lease.suspend(f"the main site is '{state.sites.main}' now")
+            state.record_event("quorum", state.pnn, f"the main site is '{state.sites.main}' now")
+            self._lease.suspend(f"the main site is '{state.sites.main}' now")
         if moved & {state.pnn, *state.membership.may_serve}:
-            state.want_recovery("nodes have moved to or from a remote site")
+            state.request_recovery("nodes have moved to or from a remote site")
 
-    def _learn_agreements(self) -> None:
+    def _adopt_newer_configs(self) -> None:
         state = self._state
         for profile in list(state.profiles.values()):
-            known = parse_agreement(profile.get("agreement"))
-            if known is None or known.number <= state.agreement.number:
+            config = parse_quorum_config(profile.get("agreement"))
+            if config is None or config.version <= state.quorum_config.version:
                 continue
             if state.own.is_remote:
-                self._agreements.follow(known)
-            elif known.number >= PROMOTION and state.sites.remote.issuperset(known.rule.members):
-                self._give_way(known)
+                self._quorum_store.adopt(config)
+            elif config.version >= PROMOTION_STEP and state.sites.remote.issuperset(config.rule.members):
+                self._demote(config)
 
-    def _give_way(self, promoted: Agreement) -> None:
+    def _demote(self, promoted: QuorumConfig) -> None:
         """Another site was promoted. If it did not take part until now, the two sites have different data."""
         state = self._state
         self.is_outdated = state.sites.members.isdisjoint(promoted.rule.members)
-        self._agreements.follow(promoted)
+        self._quorum_store.adopt(promoted)
         more = "; its databases replace those of this node" if self.is_outdated else ""
         state.log(LogLevel.WARNING, f"site '{state.sites.main}' was promoted to be the main site{more}")

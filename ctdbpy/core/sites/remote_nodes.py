@@ -20,15 +20,15 @@ from typing import Final
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.membership.profiles import was_shut_out
-from ctdbpy.core.messaging.routing import DISCONNECTED, TIMED_OUT, Routing
+from ctdbpy.core.messaging.routing import DISCONNECTED, TIMED_OUT, ControlRouter
 from ctdbpy.core.procedures import Procedure, Promise, Runner
-from ctdbpy.core.records.commit_numbers import read_number
+from ctdbpy.core.records.commit_numbers import read_commit_number
 from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.records.remote_commits import RemoteCommits
-from ctdbpy.core.recovery.control_round import ControlRound, Failed
-from ctdbpy.core.recovery.rebuild import ATTACH, KINDS
-from ctdbpy.core.recovery.remote_copies import Fetched, copies_in, fetch, is_volatile
-from ctdbpy.core.sites.commit_replication import Forwarding
+from ctdbpy.core.recovery.control_round import ControlRound, RecoveryError
+from ctdbpy.core.recovery.rebuild import ATTACH_CONTROLS, KIND_FLAGS
+from ctdbpy.core.recovery.remote_copies import RemoteSnapshot, decode_copies, fetch, is_volatile
+from ctdbpy.core.sites.commit_replication import CommitReplication
 from ctdbpy.core.sites.rtt import EXTRA_MAX_S
 from ctdbpy.core.state import Database, State
 from ctdbpy.wire.codecs import U32, U64, Str0
@@ -39,9 +39,9 @@ from ctdbpy.wire.srvids import SRVID_RECONFIGURE
 from ctdbpy.wire.structures import TransDb, VnnMap
 
 #: How long a node waits to be admitted, by the number of its failures in a row. The last value repeats.
-WAITS_S: Final = (0.0, 0.0, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0)
+BACKOFF_S: Final = (0.0, 0.0, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0)
 #: A member's failures are forgotten after this time.
-STEADY_S: Final = 3.0
+STABLE_S: Final = 3.0
 #: From this many failures in a row, the leader sets a warning.
 FAILURES_TO_REPORT: Final = 4
 
@@ -51,20 +51,20 @@ class _Remote:
     """What this leader knows about one remote node."""
 
     #: The node may serve, or have records that count. A new leader has to assume so.
-    may_hold: bool = True
+    may_own_records: bool = True
     #: The node has confirmed that it serves.
     is_serving: bool = False
     #: STAND_BY has failed. The next recovery continues without the node, when its lease has expired.
-    is_given_up: bool = False
+    stop_failed: bool = False
     #: A recovery was made for databases that only this node has.
     has_caused_recovery: bool = False
     failures: int = 0
-    fetched: Fetched | None = None
+    fetched: RemoteSnapshot | None = None
     #: By database: the generation of its copy, if that has the same history as the main site's.
     current: Mapping[int, int] = field(default_factory=dict)
     #: Admits the node, and then sends it commits.
     procedure: Procedure[None] | None = None
-    forwarding: Forwarding | None = None
+    replication: CommitReplication | None = None
 
 
 class RemoteNodes:
@@ -74,11 +74,11 @@ class RemoteNodes:
         self,
         state: State,
         runner: Runner,
-        routing: Routing,
+        routing: ControlRouter,
         jobs: Jobs,
         commits: RemoteCommits,
         histories: Histories,
-        taken_in: Callable[[], None],
+        on_admitted: Callable[[], None],
     ) -> None:
         self._state = state
         self._runner = runner
@@ -86,7 +86,7 @@ class RemoteNodes:
         self._jobs = jobs
         self._commits = commits
         self._histories = histories
-        self._taken_in = taken_in
+        self._on_admitted = on_admitted
         self._nodes: dict[int, _Remote] = {}
         #: The generation into which nodes are admitted. Invalid until this leader's next recovery is done.
         self._generation = INVALID_GENERATION
@@ -100,42 +100,42 @@ class RemoteNodes:
         #: Why a recovery is needed although the main site serves, "" if none is.
         self.reason = ""
 
-    def settle(self, *, leads: bool) -> None:
+    def reconcile(self, *, is_leader: bool) -> None:
         """Admit nodes that are ready, and note members that are lost."""
         state, sites = self._state, self._state.sites
-        remote = sites.remote if leads else frozenset()
+        remote = sites.remote if is_leader else frozenset()
         if not remote and not self._nodes:
             return
         for pnn in sorted(self._nodes.keys() - remote):
             self._end_lease(pnn)
             self._cancel_procedure(self._nodes.pop(pnn))
-            state.trouble(f"remote node {pnn}", "")
-        if not leads:
+            state.set_warning(f"remote node {pnn}", "")
+        if not is_leader:
             self._generation, self.reason = INVALID_GENERATION, ""
         for pnn in sorted(remote):
             if pnn not in self._nodes:
                 self._nodes[pnn] = _Remote()
                 # A former leader gives leases until its own has ended.
-                sites.inherited_until_s[pnn] = state.now_s + 2 * state.silence_s + EXTRA_MAX_S
+                sites.inherited_until_s[pnn] = state.now_s + 2 * state.heartbeat_timeout_s + EXTRA_MAX_S
             node, peer = self._nodes[pnn], state.nodes[pnn]
             if not peer.is_connected:
                 self._end_lease(pnn)
             if not peer.is_active:
-                self.lost(pnn, "it is stopped or banned" if peer.is_connected else "it cannot be reached")
+                self.on_lost(pnn, "it is stopped or banned" if peer.is_connected else "it cannot be reached")
                 self._cancel_procedure(node)
-            elif node.procedure is None and self._may_take_in and pnn in sites.round_trip_s:
-                node.procedure = self._runner.spawn(f"take in node {pnn}", self._take_in_and_keep(pnn, node))
+            elif node.procedure is None and self._may_admit and pnn in sites.rtt_s:
+                node.procedure = self._runner.spawn(f"take in node {pnn}", self._supervise(pnn, node))
 
-    def lost(self, pnn: int, why: str) -> None:
+    def on_lost(self, pnn: int, why: str) -> None:
         """If this node is a remote member, the main site has to reclaim its records."""
         if pnn in self._nodes and pnn in self._state.sites.members and not self.reason:
             self.reason = self._reclaim_reason = f"remote node {pnn} does not take part any more: {why}"
             self._nodes[pnn].failures += 1
 
-    def asks_for_recovery(self, pnn: int) -> None:
+    def on_recovery_request(self, pnn: int) -> None:
         """Count a remote member as lost. A request that it sent before it was admitted is ignored."""
         if pnn in self._nodes and self._nodes[pnn].is_serving:
-            self.lost(pnn, "it asks for a recovery")
+            self.on_lost(pnn, "it asks for a recovery")
 
     # -- around a recovery --------------------------------------------------------------------------
 
@@ -153,7 +153,7 @@ class RemoteNodes:
         stops = [self._stop(pnn, self._nodes[pnn]) for pnn in self._stoppable()]
         await self._runner.gather("stop remote nodes", stops)
 
-    def wait_s(self) -> float:
+    def lease_wait_s(self) -> float:
         """Seconds until the last lease expires among the remote nodes that the leader could not stop."""
         return max(map(self._state.remote_lease_s, self._unstopped()), default=0.0)
 
@@ -161,29 +161,29 @@ class RemoteNodes:
         """If all remote members are lost, and `reclaim` can do without a recovery: `reason`. Otherwise ""."""
         state = self._state
         is_serving = not state.is_recovering and state.generation == self._generation
-        return self._reclaim_reason if is_serving and not self.fetched() else ""
+        return self._reclaim_reason if is_serving and not self.fetched_copies() else ""
 
     async def reclaim(self) -> None:
         """Have the main site reclaim the records of the remote members. Their leases must have ended."""
-        state, asking = self._state, self._asking()
+        state, controls = self._state, self._new_round()
         began_s, reason, self._reclaim_reason = state.now_s, self._reclaim_reason, ""
         lost = state.sites.members
-        nodes = sorted(state.membership.taken_in | {state.pnn, *state.lmasters})
+        nodes = sorted(state.membership.admitted | {state.pnn, *state.lmasters})
         try:
             for step in ReclaimStep:
-                await asking.all(nodes, Control.RECLAIM, Reclaim(self._generation, step).pack())
-        except Failed as failure:
+                await controls.call_all(nodes, Control.RECLAIM, Reclaim(self._generation, step).pack())
+        except RecoveryError as failure:
             state.log(LogLevel.NOTICE, f"a recovery has to reclaim the records of remote nodes: {failure}")
             return
         self.reason = ""
         for pnn in self._nodes.keys() & lost:
-            self._nodes[pnn].may_hold = self._nodes[pnn].is_given_up = False
+            self._nodes[pnn].may_own_records = self._nodes[pnn].stop_failed = False
         state.send_message(BROADCAST_CONNECTED, SRVID_RECONFIGURE, b"")
         state.log(LogLevel.NOTICE, f"records reclaimed in {state.now_s - began_s:.3f} s: {reason}")
 
-    def fetched(self) -> dict[int, Fetched]:
+    def fetched_copies(self) -> dict[int, RemoteSnapshot]:
         """The copies of the stopped nodes. A copy is excluded once the main site has reclaimed it."""
-        found = {}
+        result = {}
         for pnn, node in self._nodes.items():
             if node.fetched is not None:
                 copies = {
@@ -191,37 +191,37 @@ class RemoteNodes:
                     for db_id, copy in node.fetched.copies.items()
                     if not (is_volatile(copy) and was_shut_out(self._state, pnn, copy.generation))
                 }
-                found[pnn] = Fetched(copies, node.fetched.buffers)
-        return found
+                result[pnn] = RemoteSnapshot(copies, node.fetched.buffers)
+        return result
 
     def discard(self, pnn: int) -> None:
         """A recovery has failed because of this node's copies. The next one continues without them."""
         if pnn in self._nodes:
-            self._nodes[pnn].fetched = Fetched({}, {})
+            self._nodes[pnn].fetched = RemoteSnapshot({}, {})
 
-    def recovered(self, current: Mapping[int, Mapping[int, int]]) -> None:
-        """The main site has recovered. current: as `Rebuild.current`."""
+    def on_recovered(self, current: Mapping[int, Mapping[int, int]]) -> None:
+        """The main site has recovered. current: as `Rebuild.current_remote_copies`."""
         self._generation, self.reason = self._state.generation, ""
         self._thaws = {db_id: database.thaws for db_id, database in self._state.databases.items()}
         for pnn, node in self._nodes.items():
-            node.may_hold = node.is_given_up = False
+            node.may_own_records = node.stop_failed = False
             node.fetched, node.current = None, current.get(pnn, {})
 
     def _unstopped(self) -> list[int]:
-        return [pnn for pnn, node in self._nodes.items() if node.may_hold and node.fetched is None]
+        return [pnn for pnn, node in self._nodes.items() if node.may_own_records and node.fetched is None]
 
     def _stoppable(self) -> list[int]:
         linked = self._state.linked
-        return [pnn for pnn in self._unstopped() if pnn in linked and not self._nodes[pnn].is_given_up]
+        return [pnn for pnn in self._unstopped() if pnn in linked and not self._nodes[pnn].stop_failed]
 
     async def _stop(self, pnn: int, node: _Remote) -> None:
-        state, asking = self._state, self._asking()
+        state, controls = self._state, self._new_round()
         try:
-            fetched = await fetch(asking, self._routing, pnn)
-            await self._attach_here(asking, fetched.copies.values())
-        except Failed as failure:
+            fetched = await fetch(controls, self._routing, pnn)
+            await self._attach_locally(controls, fetched.copies.values())
+        except RecoveryError as failure:
             state.log(LogLevel.WARNING, f"cannot fetch the records of remote node {pnn}: {failure}")
-            node.is_given_up = True
+            node.stop_failed = True
             self._end_lease(pnn)
         else:
             node.fetched = fetched
@@ -231,63 +231,67 @@ class RemoteNodes:
         state, sites = self._state, self._state.sites
         if pnn in sites.leased:
             sites.leased.remove(pnn)
-            sites.leased_until_s[pnn] = state.now_s + state.silence_s + sites.extra_s.get(pnn, EXTRA_MAX_S)
+            sites.leased_until_s[pnn] = (
+                state.now_s + state.heartbeat_timeout_s + sites.extra_timeout_s.get(pnn, EXTRA_MAX_S)
+            )
 
     def _cancel_procedure(self, node: _Remote) -> None:
         if node.procedure is not None:
             node.procedure.cancel()
-        node.procedure, node.forwarding, node.is_serving = None, None, False
+        node.procedure, node.replication, node.is_serving = None, None, False
 
     # -- admitting a node ---------------------------------------------------------------------------
 
     @property
-    def _may_take_in(self) -> bool:
+    def _may_admit(self) -> bool:
         state = self._state
         return not self.reason and not state.is_recovering and state.generation == self._generation
 
-    async def _take_in_and_keep(self, pnn: int, node: _Remote) -> None:
+    async def _supervise(self, pnn: int, node: _Remote) -> None:
         """Admit a node, and send it commits for as long as it is a member."""
         state = self._state
-        if wait_s := WAITS_S[min(node.failures, len(WAITS_S) - 1)]:
+        if wait_s := BACKOFF_S[min(node.failures, len(BACKOFF_S) - 1)]:
             self._end_lease(pnn)
             await self._runner.sleep(wait_s)
         try:
-            if self._may_take_in:
-                await self._take_in(pnn, node)
-        except Failed as failure:
+            if self._may_admit:
+                await self._join(pnn, node)
+        except RecoveryError as failure:
             text = f"remote node {pnn} cannot take part: {failure}"
             state.log(LogLevel.WARNING if node.failures else LogLevel.INFO, text)
             if pnn in state.sites.members:
-                self.lost(pnn, str(failure))
-            elif self._may_take_in:
+                self.on_lost(pnn, str(failure))
+            elif self._may_admit:
                 node.failures += 1
             if node.failures >= FAILURES_TO_REPORT:
-                state.trouble(f"remote node {pnn}", text)
+                state.set_warning(f"remote node {pnn}", text)
         node.procedure = None
         self._cancel_procedure(node)
 
-    async def _take_in(self, pnn: int, node: _Remote) -> None:
-        state, asking = self._state, self._asking()
+    async def _join(self, pnn: int, node: _Remote) -> None:
+        state, controls = self._state, self._new_round()
         began_s = state.now_s
         state.sites.leased.add(pnn)
-        forwarding = node.forwarding = Forwarding(
-            asking, self._routing, self._jobs, self._commits, self._histories, pnn
+        replication = node.replication = CommitReplication(
+            controls, self._routing, self._jobs, self._commits, self._histories, pnn
         )
-        await self._prepare(asking, pnn, node, forwarding)
+        await self._prepare(controls, pnn, node, replication)
         while self._admission is not None and not self._admission.done:
             await self._admission
         admission = self._admission = Promise()
         try:
-            await self._admit(asking, pnn, node)
+            await self._admit(controls, pnn, node)
         finally:
             admission.resolve(None)
         state.log(LogLevel.NOTICE, f"remote node {pnn} takes part after {state.now_s - began_s:.3f} s")
-        state.trouble(f"remote node {pnn}", "")
-        self._routing.tell(pnn, Control.END_RECOVERY)
-        self._taken_in()
-        await self._runner.gather("remote member", [forwarding.send(), self._watch(pnn, node)])
+        state.set_warning(f"remote node {pnn}", "")
+        self._routing.send_noreply(pnn, Control.END_RECOVERY)
+        self._on_admitted()
+        await self._runner.gather("remote member", [replication.send(), self._watch(pnn, node)])
 
-    async def _prepare(self, asking: ControlRound, pnn: int, node: _Remote, forwarding: Forwarding) -> None:
+    async def _prepare(
+        self, controls: ControlRound, pnn: int, node: _Remote, replication: CommitReplication
+    ) -> None:
         """Give the node the map, empty volatile databases, and the leader's copies of all others."""
         state = self._state
         steps = [
@@ -295,21 +299,21 @@ class RemoteNodes:
             (Control.START_RECOVERY, b""),
             (Control.SETVNNMAP, VnnMap(self._generation, state.lmasters).pack()),
         ]
-        reply = (await asking.in_order(pnn, steps, at_once=True))[0]
-        copies = {each.db_id: each for each in copies_in(reply, pnn)}
-        await self._attach_here(asking, copies.values())
+        reply = (await controls.call_in_order(pnn, steps, pipelined=True))[0]
+        copies = {each.db_id: each for each in decode_copies(reply, pnn)}
+        await self._attach_locally(controls, copies.values())
         await self._save_sole_copies(pnn, node, copies.values())
 
         async def prepare(database: Database) -> None:
             copy = copies.get(database.db_id)
             if copy is None:
-                await _attach(asking, pnn, database.name, database.flags)
+                await _attach(controls, pnn, database.name, database.flags)
             if database.is_volatile:
-                await self._empty(asking, pnn, database.db_id)
+                await self._wipe(controls, pnn, database.db_id)
             elif copy is not None and self._has_same_history(node, copy):
-                await forwarding.replace(database, copy.number)
+                await replication.resync(database, copy.number)
             else:
-                await forwarding.replace(database)
+                await replication.resync(database)
 
         await self._runner.gather("prepare", [prepare(each) for each in state.databases.values()])
 
@@ -332,38 +336,40 @@ class RemoteNodes:
                 or self._was_replaced(copy.db_id)
             ):
                 continue
-            if await read_number(state, self._runner, state.databases[copy.db_id]) == 0:
-                node.has_caused_recovery = node.may_hold = True
+            if await read_commit_number(state, self._runner, state.databases[copy.db_id]) == 0:
+                node.has_caused_recovery = node.may_own_records = True
                 self.reason = self.reason or f"only remote node {pnn} has the records of {copy.name!r}"
-                raise Failed(self.reason)
+                raise RecoveryError(self.reason)
 
-    async def _empty(self, asking: ControlRound, pnn: int, db_id: int) -> None:
+    async def _wipe(self, controls: ControlRound, pnn: int, db_id: int) -> None:
         transaction = TransDb(db_id, self._generation).pack()
         steps = [
             (Control.DB_FREEZE, U32.pack(db_id)),
             (Control.DB_TRANSACTION_START, transaction),
             (Control.WIPE_DATABASE, transaction),
         ]
-        await asking.in_order(pnn, steps, at_once=True)
+        await controls.call_in_order(pnn, steps, pipelined=True)
         # Only now: if the wipe had failed, the commit would make old records current.
-        await asking.all([pnn], Control.DB_TRANSACTION_COMMIT, transaction)
+        await controls.call_all([pnn], Control.DB_TRANSACTION_COMMIT, transaction)
 
-    async def _admit(self, asking: ControlRound, pnn: int, node: _Remote) -> None:
+    async def _admit(self, controls: ControlRound, pnn: int, node: _Remote) -> None:
         """Tell all members about the new one, then let it serve. Raises Failed."""
         state, generation = self._state, self._generation
-        members, before = sorted(state.sharing()), sorted(state.sites.members)
-        node.may_hold = False
+        members, before = sorted(state.record_holders()), sorted(state.sites.members)
+        node.may_own_records = False
         try:
-            await asking.all(members, Control.SET_REMOTE_MEMBERS, VnnMap(generation, (*before, pnn)).pack())
-            node.may_hold = True
+            await controls.call_all(
+                members, Control.SET_REMOTE_MEMBERS, VnnMap(generation, (*before, pnn)).pack()
+            )
+            node.may_own_records = True
             reply = await self._routing.call(pnn, Control.RESUME, VnnMap(generation, (*members, pnn)).pack())
             if not reply.is_good:
-                node.may_hold = reply.error in (DISCONNECTED, TIMED_OUT)
-                raise Failed(reply.error)
-        except Failed:
-            if not node.may_hold:
+                node.may_own_records = reply.error in (DISCONNECTED, TIMED_OUT)
+                raise RecoveryError(reply.error)
+        except RecoveryError:
+            if not node.may_own_records:
                 # It has not served, so it can leave without a recovery.
-                await asking.all(
+                await controls.call_all(
                     members, Control.SET_REMOTE_MEMBERS, VnnMap(generation, tuple(before)).pack()
                 )
             raise
@@ -372,35 +378,37 @@ class RemoteNodes:
     async def _watch(self, pnn: int, node: _Remote) -> None:
         """Ask a member regularly whether it still serves."""
         state = self._state
-        steady_s = state.now_s + STEADY_S
+        stable_s = state.now_s + STABLE_S
         while (reply := await self._routing.call(pnn, Control.GET_RECMODE)).status == RecoveryMode.NORMAL:
-            if state.now_s >= steady_s:
+            if state.now_s >= stable_s:
                 node.failures = 0
             await self._runner.sleep(max(state.tunables.recover_interval, 1))
-        self.lost(pnn, reply.error or "it does not serve")
+        self.on_lost(pnn, reply.error or "it does not serve")
 
-    def stored(self, database: Database, buffer: bytes) -> None:
+    def on_commit_stored(self, database: Database, buffer: bytes) -> None:
         """The leader has stored a commit: replicate it to the remote nodes."""
         for node in self._nodes.values():
-            if node.forwarding is not None:
-                node.forwarding.add(database, buffer)
+            if node.replication is not None:
+                node.replication.add(database, buffer)
 
-    async def _attach_here(self, asking: ControlRound, copies: Collection[RemoteCopy]) -> None:
+    async def _attach_locally(self, controls: ControlRound, copies: Collection[RemoteCopy]) -> None:
         """Attach the databases that only the remote node has. Raises Failed."""
         for copy in copies:
             known = self._state.databases.get(copy.db_id)
             if known is None:
-                await _attach(asking, self._state.pnn, copy.name, copy.flags)
+                await _attach(controls, self._state.pnn, copy.name, copy.flags)
                 known = self._state.databases.get(copy.db_id)
-            if known is None or (known.flags ^ copy.flags) & KINDS:
-                raise Failed(f"it has {copy.name!r} as another kind of database than the main site")
+            if known is None or (known.flags ^ copy.flags) & KIND_FLAGS:
+                raise RecoveryError(f"it has {copy.name!r} as another kind of database than the main site")
 
-    def _asking(self) -> ControlRound:
+    def _new_round(self) -> ControlRound:
         self._rounds += 1
         return ControlRound(
-            self._state, self._runner, self._routing, self._state.generation, side=self._rounds
+            self._state, self._runner, self._routing, self._state.generation, channel=self._rounds
         )
 
 
-async def _attach(asking: ControlRound, pnn: int, name: str, flags: int) -> None:
-    await asking.all([pnn], ATTACH[KINDS & flags], Str0.pack(name), flags=ControlFlag.ATTACH_RECOVERY)
+async def _attach(controls: ControlRound, pnn: int, name: str, flags: int) -> None:
+    await controls.call_all(
+        [pnn], ATTACH_CONTROLS[KIND_FLAGS & flags], Str0.pack(name), flags=ControlFlag.ATTACH_RECOVERY
+    )

@@ -12,7 +12,7 @@ from functools import partial
 from ctdbpy.daemon.processes.helper_process import HelperProcess, HelperSocket
 from ctdbpy.errors import HostError
 from ctdbpy.host.process.children import Children
-from ctdbpy.store.workers.fork_ipc import ORDER, STARTED, Order
+from ctdbpy.store.workers.fork_ipc import COMMAND, STARTED, ForkCommand
 
 log = logging.getLogger("ctdbpy.daemon")
 
@@ -26,30 +26,30 @@ class ForkedProcess(HelperSocket):
         self.pid = 0
 
 
-class Forks:
+class ForkServerClient:
     """Starts the fork server on demand, also after it has exited."""
 
     def __init__(self, children: Children) -> None:
         self._children = children
         self._server: HelperProcess | None = None
         self._received = bytearray()
-        self._numbers = itertools.count(1)
+        self._ids = itertools.count(1)
         self._running: dict[int, ForkedProcess] = {}
 
-    def start(self, order: Order) -> ForkedProcess:
+    def start(self, command: ForkCommand) -> ForkedProcess:
         """Start a worker or a waiter. Stop it with `close(kill=True)`. Raises HostError."""
         if self._server is None:
             self._server = HelperProcess(self._children, "ctdbpy.store.workers.fork_server")
-            self._server.listen(self._read, self._lost)
+            self._server.listen(self._on_data, self._on_exit)
         try:
             ours, theirs = socket.socketpair()
         except OSError as error:
-            raise HostError(f"cannot start a {order.name.lower()}: {error.strerror}") from error
+            raise HostError(f"cannot start a {command.name.lower()}: {error.strerror}") from error
         ours.setblocking(False)
-        number = next(self._numbers)
+        child_id = next(self._ids)
         with theirs:
-            self._server.send_with(ORDER.pack(number, order), [theirs.fileno()])
-        process = self._running[number] = ForkedProcess(ours, partial(self._kill, number))
+            self._server.send_fds(COMMAND.pack(child_id, command), [theirs.fileno()])
+        process = self._running[child_id] = ForkedProcess(ours, partial(self._kill, child_id))
         return process
 
     def stop(self) -> None:
@@ -57,19 +57,19 @@ class Forks:
         if self._server is not None:
             self._server.close(kill=False)
 
-    def _kill(self, number: int) -> None:
-        if self._running.pop(number, None) is not None and self._server is not None:
-            self._server.send(ORDER.pack(number, Order.KILL))
+    def _kill(self, child_id: int) -> None:
+        if self._running.pop(child_id, None) is not None and self._server is not None:
+            self._server.send(COMMAND.pack(child_id, ForkCommand.KILL))
 
-    def _read(self, data: bytes) -> None:
+    def _on_data(self, data: bytes) -> None:
         self._received += data
         while len(self._received) >= STARTED.size:
-            number, pid = STARTED.unpack_from(self._received)
+            child_id, pid = STARTED.unpack_from(self._received)
             del self._received[: STARTED.size]
-            if number in self._running:
-                self._running[number].pid = pid
+            if child_id in self._running:
+                self._running[child_id].pid = pid
 
-    def _lost(self, reason: str) -> None:
+    def _on_exit(self, reason: str) -> None:
         assert self._server is not None, "only a running server is listened to"
         log.warning(
             "fork server (process %d) is lost with all workers and waiters: %s", self._server.pid, reason

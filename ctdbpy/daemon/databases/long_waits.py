@@ -17,7 +17,7 @@ from typing import Any, Final
 from ctdbpy.store.tdb import MUTEX_LOCKING, Tdb
 
 #: Shorter waits are not logged. Longer ones are logged at this interval.
-LONG_S: Final = 10.0
+CHECK_INTERVAL_S: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,19 +27,19 @@ class LockWait:
     wait_id: stays the same during one wait.
     """
 
-    number: int
+    wait_id: int
     pid: int
     is_record: bool
     path: str
     has_mutexes: bool
 
     @classmethod
-    def of(cls, tdb: Tdb, number: int, pid: int, *, is_record: bool) -> LockWait:
+    def of(cls, tdb: Tdb, wait_id: int, pid: int, *, is_record: bool) -> LockWait:
         """A wait for a lock in this file."""
-        return cls(number, pid, is_record, tdb.path, bool(tdb.flags & MUTEX_LOCKING))
+        return cls(wait_id, pid, is_record, tdb.path, bool(tdb.flags & MUTEX_LOCKING))
 
 
-class LongWaits:
+class LockWaitMonitor:
     """Samples all waits every ten seconds, so short waits cost nothing."""
 
     def __init__(
@@ -55,34 +55,34 @@ class LongWaits:
         self._run = run
         self._log = log
         self._spawn = spawn
-        self._seen: dict[LockWait, int] = {}
+        self._intervals_waited: dict[LockWait, int] = {}
         self._is_debugging = False
         self._timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
         """Start the periodic check."""
-        self._timer = asyncio.get_running_loop().call_later(LONG_S, self._look_again)
+        self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._on_timer)
 
     def stop(self) -> None:
         """Stop the periodic check."""
         if self._timer is not None:
             self._timer.cancel()
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Log the waits that were already pending at the previous check."""
-        self._seen = {each: self._seen.get(each, -1) + 1 for each in self._waits()}
-        long = {each: times for each, times in self._seen.items() if times}
-        for wait, times in long.items():
+        self._intervals_waited = {each: self._intervals_waited.get(each, -1) + 1 for each in self._waits()}
+        overdue = {each: intervals for each, intervals in self._intervals_waited.items() if intervals}
+        for wait, intervals in overdue.items():
             what = "a record" if wait.is_record else "every record"
             advice = "" if self._script else "; '[database] lock debug script' can tell which"
             held = f"a program has held {what} of '{wait.path}' locked"
-            self._log(f"{held} for more than {LONG_S * times:g} s{advice}")
-        if long and self._script is not None and not self._is_debugging:
+            self._log(f"{held} for more than {CHECK_INTERVAL_S * intervals:g} s{advice}")
+        if overdue and self._script is not None and not self._is_debugging:
             self._is_debugging = True
-            self._spawn("lock debug script", self._debug(self._script, next(iter(long))))
+            self._spawn("lock debug script", self._debug(self._script, next(iter(overdue))))
 
-    def _look_again(self) -> None:
-        self.look()
+    def _on_timer(self) -> None:
+        self.check()
         self.start()
 
     async def _debug(self, script: Path, wait: LockWait) -> None:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TypeVar
 
-from ctdbpy.core.ports import Busy
+from ctdbpy.core.ports import RecordLocked
 from ctdbpy.engine.engine import Engine
 from ctdbpy.errors import StoreError
 from ctdbpy.store import journal
@@ -32,7 +32,7 @@ class FileLayout:
 
 
 @dataclass(frozen=True, slots=True)
-class Reader:
+class BulkReceiver:
     """The receiver of records that are sent in bulk: a local client, or another node."""
 
     client_id: int = 0
@@ -47,7 +47,7 @@ def kind_of(flags: DbFlag) -> DatabaseKind:
 
 
 class LocalRecords(Engine):
-    """Implements `core.ports.Records`: the engine answers, and this class opens the files."""
+    """Implements `core.ports.RecordEngine`: the engine answers, and this class opens the files."""
 
     def __init__(self, pnn: int, layout: FileLayout) -> None:
         super().__init__(pnn)
@@ -61,8 +61,8 @@ class LocalRecords(Engine):
         self.set_spin: Callable[[int], None] = lambda spin_us: None
         #: Called with all tunables whenever they change.
         self.on_tunables: list[Callable[[Mapping[str, int]], object]] = []
-        self._reader: Reader | None = None
-        self._walks: dict[int, int] = {}
+        self._receiver: BulkReceiver | None = None
+        self._traverse_clients: dict[int, int] = {}
         self.lmasters: tuple[int, ...] = ()
         self.traverse_timeout_s = 0
 
@@ -74,14 +74,14 @@ class LocalRecords(Engine):
     def set_tunables(self, values: tuple[tuple[str, int], ...]) -> None:
         """Use these tunables. DatabaseHashSize and DatabaseMaxDead apply from the next attach on."""
         super().set_tunables(values)
-        named = dict(values)
+        tunables = dict(values)
         self._layout = replace(
-            self._layout, hash_size=named["DatabaseHashSize"], max_dead=named["DatabaseMaxDead"]
+            self._layout, hash_size=tunables["DatabaseHashSize"], max_dead=tunables["DatabaseMaxDead"]
         )
-        self.traverse_timeout_s = named["TraverseTimeout"]
-        self.set_spin(named["SpinUs"])
-        for tell in self.on_tunables:
-            tell(named)
+        self.traverse_timeout_s = tunables["TraverseTimeout"]
+        self.set_spin(tunables["SpinUs"])
+        for callback in self.on_tunables:
+            callback(tunables)
 
     def flags(self, db_id: int) -> DbFlag:
         """Flags of an attached database."""
@@ -108,8 +108,8 @@ class LocalRecords(Engine):
 
     def detach(self, db_id: int) -> None:
         """Close and forget a database, and have the helper processes close its file."""
-        for tell in self.on_detach:
-            tell(db_id)
+        for callback in self.on_detach:
+            callback(db_id)
         tdb = self.tdb(db_id)
         # Empty the file now. The helpers may close it later than the next attach opens it. libtdb would not
         # clear it then, but a new database must be empty.
@@ -122,7 +122,7 @@ class LocalRecords(Engine):
         self._names.pop(db_id, None)
         self._flags.pop(db_id, None)
 
-    def end_journals(self) -> None:
+    def checkpoint_journals(self) -> None:
         """Leave plain TDB files for ctdbd and older releases. The next start replays any journal left."""
         for db_id, flags in self._flags.items():
             tdb = self.tdb(db_id)
@@ -137,19 +137,19 @@ class LocalRecords(Engine):
 
     def set_db_flags(self, db_id: int, flags: int) -> None:
         """Set the sticky and read-only flags. Raises StoreError if the tracking file cannot be opened."""
-        wanted = DbFlag(flags)
+        new_flags = DbFlag(flags)
         tracking = None
-        if wanted & DbFlag.READONLY and not self._flags[db_id] & DbFlag.READONLY:
+        if new_flags & DbFlag.READONLY and not self._flags[db_id] & DbFlag.READONLY:
             path = self._layout.volatile / (file_name(self._names[db_id], self._pnn) + ".RO")
             tracking = Tdb.open(path, flags=NOLOCK | CLEAR_IF_FIRST | NOSYNC)
-        self.set_flags(db_id, wanted, tracking)
-        self._flags[db_id] = wanted
+        self.set_flags(db_id, new_flags, tracking)
+        self._flags[db_id] = new_flags
 
     def fetch(self, db_id: int, key: bytes) -> bytes | None:
         """Return the stored record with its header. Raises Busy if its chain is locked."""
         is_read, record = self.try_fetch(db_id, key)
         if not is_read:
-            raise Busy
+            raise RecordLocked
         return record
 
     def fetch_frozen(self, db_id: int, key: bytes) -> bytes | None:
@@ -163,13 +163,15 @@ class LocalRecords(Engine):
 
     def delete_if_unchanged(self, db_id: int, key: bytes, header: bytes) -> bool:
         """For vacuuming: delete an empty record that still has this header."""
-        return self._freeing(super().delete_if_unchanged, db_id, key, header)
+        return self._delete_and_free(super().delete_if_unchanged, db_id, key, header)
 
     def try_delete(self, db_id: int, key: bytes, rsn: int) -> bool:
         """For vacuuming: delete this node's old copy."""
-        return self._freeing(super().try_delete, db_id, key, rsn)
+        return self._delete_and_free(super().try_delete, db_id, key, rsn)
 
-    def _freeing(self, delete: Callable[[int, bytes, _T], bool], db_id: int, key: bytes, which: _T) -> bool:
+    def _delete_and_free(
+        self, delete: Callable[[int, bytes, _T], bool], db_id: int, key: bytes, expected: _T
+    ) -> bool:
         """Delete a record and return its space to the freelist.
 
         Otherwise deleted records stay in their chains, and keep the free areas between them from being
@@ -178,7 +180,7 @@ class LocalRecords(Engine):
         tdb = self.tdb(db_id)
         tdb.set_max_dead(0)
         try:
-            return delete(db_id, key, which)
+            return delete(db_id, key, expected)
         finally:
             tdb.set_max_dead(self._layout.max_dead)
 
@@ -188,33 +190,33 @@ class LocalRecords(Engine):
 
     # -- records that are sent in bulk -----------------------------------------------------------
 
-    def take_reader(self) -> Reader | None:
+    def pop_receiver(self) -> BulkReceiver | None:
         """Return and clear the last receiver of records, so that the producer can check its backlog."""
-        reader, self._reader = self._reader, None
-        return reader
+        receiver, self._receiver = self._receiver, None
+        return receiver
 
     def open_traverse(self, traverse_id: int, client_id: int, srvid: int, reqid: int) -> None:
         """Send the records of this traverse to a local client."""
-        self._walks[traverse_id] = client_id
+        self._traverse_clients[traverse_id] = client_id
         super().open_traverse(traverse_id, client_id, srvid, reqid)
 
     def close_traverse(self, traverse_id: int, finish: bool) -> None:
         """Forget this traverse."""
-        self._walks.pop(traverse_id, None)
+        self._traverse_clients.pop(traverse_id, None)
         super().close_traverse(traverse_id, finish)
 
     def forward_traverse(self, traverse_id: int, part: bytes) -> None:
         """Deliver records to the traverse's client."""
         super().forward_traverse(traverse_id, part)
-        self._reader = Reader(client_id=self._walks.get(traverse_id, 0))
+        self._receiver = BulkReceiver(client_id=self._traverse_clients.get(traverse_id, 0))
 
     def send_traverse(self, pnn: int, traverse_id: int, part: bytes, last: bool) -> None:
         """Send records to the node that runs this traverse for a client."""
         super().send_traverse(pnn, traverse_id, part, last)
-        self._reader = Reader(pnn=pnn)
+        self._receiver = BulkReceiver(pnn=pnn)
 
     def send_message(self, destnode: int, srvid: int, data: bytes) -> None:
         """Send a message. Recoveries also send the records of whole databases this way."""
         super().send_message(destnode, srvid, data)
         if destnode not in BROADCASTS and destnode != self._pnn:
-            self._reader = Reader(pnn=destnode)
+            self._receiver = BulkReceiver(pnn=destnode)

@@ -8,34 +8,34 @@ from collections.abc import Callable
 from typing import Final
 
 from ctdbpy.core.effects import StartJob
-from ctdbpy.daemon.databases.forks import Forks
+from ctdbpy.daemon.databases.forks import ForkServerClient
 from ctdbpy.errors import ProtocolError
 from ctdbpy.store.workers import jobs
-from ctdbpy.store.workers.fork_ipc import Order
-from ctdbpy.store.workers.jobs import Answer, Request
+from ctdbpy.store.workers.fork_ipc import ForkCommand
+from ctdbpy.store.workers.jobs import JobReply, JobRequest
 
 READ_BYTES: Final = 1 << 18
 
 
-class Worker:
+class WorkerProcess:
     """A worker process. `on_answer` and `on_lost` are called from the loop, never during a method call."""
 
     def __init__(
         self,
-        forks: Forks,
-        on_answer: Callable[[Worker, Answer], None],
-        on_lost: Callable[[Worker, str], None],
+        forks: ForkServerClient,
+        on_answer: Callable[[WorkerProcess, JobReply], None],
+        on_lost: Callable[[WorkerProcess, str], None],
     ) -> None:
         """Start it. Raises HostError."""
-        self._process = forks.start(Order.WORKER)
-        jobs.widen(self._process.socket)
+        self._process = forks.start(ForkCommand.WORKER)
+        jobs.enlarge_send_buffer(self._process.socket)
         self._on_answer = on_answer
         self._on_lost = on_lost
         self._received = bytearray()
         self._is_paused = False
         #: The jobs that it has not finished, oldest first.
         self.jobs: dict[int, StartJob] = {}
-        self._process.listen(self._read, self._lost, read_bytes=READ_BYTES)
+        self._process.listen(self._on_data, self._on_exit, read_bytes=READ_BYTES)
 
     @property
     def pid(self) -> int:
@@ -47,7 +47,7 @@ class Worker:
         """True while its answers are not read. The worker soon blocks then, because it cannot write more."""
         return self._is_paused
 
-    def ask(self, request: Request) -> None:
+    def send(self, request: JobRequest) -> None:
         """Send a request as soon as the worker can take it."""
         send = self._process.send_soon if len(self.jobs) > 1 else self._process.send
         send(*request.pieces())
@@ -61,29 +61,29 @@ class Worker:
         """Read answers again."""
         if self._is_paused:
             self._is_paused = False
-            asyncio.get_running_loop().call_soon(self._take_answers)
+            asyncio.get_running_loop().call_soon(self._process_replies)
 
     def close(self) -> None:
         """Kill the worker at once. The kernel and libtdb undo what it had not committed."""
         self._process.close(kill=True)
 
-    def _read(self, data: bytes) -> None:
+    def _on_data(self, data: bytes) -> None:
         self._received += data
-        self._take_answers()
+        self._process_replies()
 
-    def _take_answers(self) -> None:
+    def _process_replies(self) -> None:
         try:
             while not (self._is_paused or self._process.is_closed):
-                answer = jobs.take_answer(self._received)
+                answer = jobs.pop_reply(self._received)
                 if answer is None:
                     # Read more only now. A worker that is paused after each answer would fill the buffer.
                     self._process.resume()
                     return
                 self._on_answer(self, answer)
         except ProtocolError as error:
-            self._lost(str(error))
+            self._on_exit(str(error))
 
-    def _lost(self, reason: str) -> None:
+    def _on_exit(self, reason: str) -> None:
         if not self._process.is_closed:
             self.close()
             self._on_lost(self, reason)

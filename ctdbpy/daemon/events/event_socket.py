@@ -10,9 +10,9 @@ import asyncio
 import socket
 from collections.abc import Callable
 
-from ctdbpy.daemon.events.runner import EventRunner, LastRun, Order, Outcome
+from ctdbpy.daemon.events.runner import EventOutcome, EventRequest, EventRunner, LastEventRun
 from ctdbpy.errors import ProtocolError
-from ctdbpy.host.scripts import ScriptEnd
+from ctdbpy.host.scripts import ScriptResult
 from ctdbpy.host.unix_socket import peer_credentials
 from ctdbpy.wire import events as wire
 from ctdbpy.wire.events import Command, EventStatus, Reply, Request, ScriptStatus
@@ -89,13 +89,13 @@ class _Client(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self._received += data
         try:
-            self._take_requests()
+            self._process_requests()
         except ProtocolError as error:
             self._log(f"closed a connection of the event socket: {error}")
             self.close()
             self._received.clear()
 
-    def _take_requests(self) -> None:
+    def _process_requests(self) -> None:
         while (length := wire.peek_length(self._received)) is not None:
             if length > REQUEST_BYTES_MAX:
                 raise ProtocolError(f"cannot read event request: {length} bytes are too many")
@@ -103,48 +103,50 @@ class _Client(asyncio.Protocol):
                 return
             packet = bytes(self._received[:length])
             del self._received[:length]
-            self._serve(*wire.decode_request(packet))
+            self._handle_request(*wire.decode_request(packet))
 
-    def _serve(self, reqid: int, request: Request) -> None:
+    def _handle_request(self, reqid: int, request: Request) -> None:
         match request:
             case wire.RunRequest(component, event, args, timeout_s, flags):
                 words = tuple(word for word in (args or "").split(" ") if word)
-                goes_on = bool(flags & wire.RUN_ALL)
-                waits = bool(flags & wire.RUN_LATER)
-                order = Order(event, words, float(timeout_s), goes_on, component, waits)
-                self._runner.run(order, lambda outcome: self._ran(reqid, outcome))
+                continue_on_error = bool(flags & wire.RUN_ALL)
+                queue_if_busy = bool(flags & wire.RUN_LATER)
+                event_request = EventRequest(
+                    event, words, float(timeout_s), continue_on_error, component, queue_if_busy
+                )
+                self._runner.run(event_request, lambda outcome: self._on_event_done(reqid, outcome))
             case wire.StatusRequest(component, event):
-                self._answer(reqid, _status(self._runner.last_run(component, event)))
+                self._reply(reqid, _status(self._runner.last_run(component, event)))
             case wire.ScriptRequest(component, script, action):
                 is_enabled = action is wire.ScriptAction.ENABLE
                 result = self._runner.enable(component, script, is_enabled=is_enabled)
-                self._answer(reqid, Reply(Command.SCRIPT, result))
+                self._reply(reqid, Reply(Command.SCRIPT, result))
 
-    def _ran(self, reqid: int, outcome: Outcome) -> None:
-        self._answer(reqid, Reply(Command.RUN, outcome.status))
+    def _on_event_done(self, reqid: int, outcome: EventOutcome) -> None:
+        self._reply(reqid, Reply(Command.RUN, outcome.status))
 
-    def _answer(self, reqid: int, reply: Reply) -> None:
+    def _reply(self, reqid: int, reply: Reply) -> None:
         if self._transport is not None:
             self._transport.write(wire.encode_reply(reqid, reply))
 
 
-def _status(last: LastRun | int) -> Reply:
+def _status(last: LastEventRun | int) -> Reply:
     if isinstance(last, int):
         return Reply(Command.STATUS, last)
     return Reply(Command.STATUS, 0, event_status(last))
 
 
-def event_status(last: LastRun, *, output_max: int | None = None) -> EventStatus:
+def event_status(last: LastEventRun, *, output_max: int | None = None) -> EventStatus:
     """Convert an event's results to wire format. output_max: keep only the last bytes of each output."""
-    return EventStatus(last.summary, tuple(_script_status(end, output_max) for end in last.scripts))
+    return EventStatus(last.summary, tuple(_script_status(result, output_max) for result in last.scripts))
 
 
-def _script_status(end: ScriptEnd, output_max: int | None) -> ScriptStatus:
-    said = end.output.partition(b"\0")[0]
-    output = said[-output_max if output_max else 0 :].decode("utf-8", "surrogateescape")
-    times = (_timeval(end.begin_s), _timeval(end.end_s))
-    return ScriptStatus(end.name, *times, end.result, output or None)
+def _script_status(result: ScriptResult, output_max: int | None) -> ScriptStatus:
+    raw_output = result.output.partition(b"\0")[0]
+    output = raw_output[-output_max if output_max else 0 :].decode("utf-8", "surrogateescape")
+    times = (_timeval(result.begin_s), _timeval(result.end_s))
+    return ScriptStatus(result.name, *times, result.result, output or None)
 
 
-def _timeval(moment_s: float) -> Timeval:
-    return Timeval(*divmod(int(moment_s * 1_000_000), 1_000_000))
+def _timeval(time_s: float) -> Timeval:
+    return Timeval(*divmod(int(time_s * 1_000_000), 1_000_000))

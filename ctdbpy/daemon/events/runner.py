@@ -20,12 +20,12 @@ from typing import Any, Final
 
 import ctdbpy
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS
-from ctdbpy.daemon.events.script_starts import STARTUP, ScriptStarts, merged
+from ctdbpy.daemon.events.script_starts import STARTUP, StartupTracker, merge_result
 from ctdbpy.errors import HostError
 from ctdbpy.host import interface_script
 from ctdbpy.host.logging.logs import NOTICE
 from ctdbpy.host.process.children import Child, Children
-from ctdbpy.host.scripts import Script, ScriptEnd, ScriptsRun, enable_script, last_words, list_scripts
+from ctdbpy.host.scripts import Script, ScriptResult, ScriptsRun, enable_script, list_scripts, output_tail
 
 log = logging.getLogger("ctdbpy.daemon")
 
@@ -38,16 +38,16 @@ RESULTS_MAX: Final = 100
 #: If this many events are waiting, further ones are refused: the scripts are too slow.
 WAITING_MAX: Final = 1000
 #: The script to skip in each event. The daemon has already done its work, so the script would fail.
-DONE_ALREADY: Final = dict.fromkeys(interface_script.SKIPPED_EVENTS, interface_script.NAME)
-STACKS_LIMIT_S: Final = 5.0
-DEBUG_LIMIT_S: Final = 60.0
-NOTIFY_LIMIT_S: Final = 60.0
+SKIPPED_SCRIPTS: Final = dict.fromkeys(interface_script.SKIPPED_EVENTS, interface_script.NAME)
+STACKS_TIMEOUT_S: Final = 5.0
+DEBUG_TIMEOUT_S: Final = 60.0
+NOTIFY_TIMEOUT_S: Final = 60.0
 #: At most this many calls of notify.sh are queued.
-NOTICES_MAX: Final = 100
+NOTIFICATIONS_MAX: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
+class EventRequest:
     """An event to run.
 
     continue_on_error: run the next script even if one fails. queue_if_busy: a monitor event waits for the
@@ -57,13 +57,13 @@ class Order:
     event: str
     args: tuple[str, ...]
     timeout_s: float
-    goes_on: bool = False
+    continue_on_error: bool = False
     component: str = COMPONENT
-    waits: bool = False
+    queue_if_busy: bool = False
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class EventOutcome:
     """How an event ended.
 
     status: 0, ENOEXEC (a script failed), ETIMEDOUT, ECANCELED, or the errno that kept all scripts from
@@ -79,25 +79,25 @@ class Outcome:
 
 
 @dataclass(frozen=True, slots=True)
-class LastRun:
+class LastEventRun:
     """Results of an event's last run that was not cancelled. `summary`: 0, or the result that failed it."""
 
     summary: int
-    scripts: tuple[ScriptEnd, ...]
+    scripts: tuple[ScriptResult, ...]
 
 
-class Run:
+class EventRun:
     """An event that is waiting or running."""
 
-    def __init__(self, order: Order, done: Callable[[Outcome], None]) -> None:
-        self.order = order
-        self.outcome: Outcome | None = None
+    def __init__(self, request: EventRequest, done: Callable[[EventOutcome], None]) -> None:
+        self.request = request
+        self.outcome: EventOutcome | None = None
         self.task: asyncio.Task[None] | None = None
         #: True while a monitor event runs the `startup` of a new script, which must not be cancelled.
         self.is_starting = False
         self._done = done
 
-    def finish(self, outcome: Outcome) -> None:
+    def finish(self, outcome: EventOutcome) -> None:
         """Report the outcome. Only the first one counts."""
         if self.outcome is None:
             self.outcome = outcome
@@ -119,7 +119,7 @@ class EventRunner:
         debug_script: Path | None,
         notify_script: Path,
         log_script: Callable[[str], None],
-        log_trouble: Callable[[str], None],
+        log_error: Callable[[str], None],
         spawn: Callable[[str, Coroutine[Any, Any, None]], asyncio.Task[None]],
     ) -> None:
         self._directory = directory
@@ -128,56 +128,56 @@ class EventRunner:
         self._debug_script = debug_script
         self._notify_script = notify_script
         self._log_script = log_script
-        self._log_trouble = log_trouble
+        self._log_error = log_error
         self._spawn = spawn
         self._components: dict[str, _Component] = {}
         self._is_debugging = False
-        self._notices = 0
-        self._notify_turn = asyncio.Lock()
+        self._pending_notifications = 0
+        self._notify_lock = asyncio.Lock()
         self._options: Mapping[str, Mapping[str, str]] = {}
         #: Each script's output at the last `monitor` event.
-        self._said: dict[str, bytes] = {}
+        self._last_output: dict[str, bytes] = {}
 
-    def use_options(self, options: Mapping[str, Mapping[str, str]]) -> None:
+    def set_options(self, options: Mapping[str, Mapping[str, str]]) -> None:
         """From now on, give each script of COMPONENT the variables under its name and those under "all"."""
         self._options = options
 
     # -- events ---------------------------------------------------------------------------
 
-    def run(self, order: Order, done: Callable[[Outcome], None]) -> Run:
+    def run(self, request: EventRequest, done: Callable[[EventOutcome], None]) -> EventRun:
         """Run an event when those before it have ended, and call `done` with the outcome.
 
         A running monitor event is cancelled when another event comes. A new monitor event is refused while an
         event of another kind is running.
         """
-        run = Run(order, done)
-        component = self._component(order.component)
+        run = EventRun(request, done)
+        component = self._component(request.component)
         running = component.running
-        gives_way = order.event == MONITOR and not order.waits
-        if running is not None and running.order.event != MONITOR and gives_way:
-            run.finish(Outcome(errno.ECANCELED, f"event '{running.order.event}' is running"))
+        skip_if_busy = request.event == MONITOR and not request.queue_if_busy
+        if running is not None and running.request.event != MONITOR and skip_if_busy:
+            run.finish(EventOutcome(errno.ECANCELED, f"event '{running.request.event}' is running"))
         elif len(component.waiting) >= WAITING_MAX:
-            run.finish(Outcome(errno.EBUSY, f"{WAITING_MAX} events are waiting"))
+            run.finish(EventOutcome(errno.EBUSY, f"{WAITING_MAX} events are waiting"))
         else:
             component.waiting.append(run)
-            if running is not None and running.order.event == MONITOR and not running.is_starting:
-                self._cancel(component, running, f"event '{order.event}' is to run")
-            self._next(component)
+            if running is not None and running.request.event == MONITOR and not running.is_starting:
+                self._cancel(component, running, f"event '{request.event}' is to run")
+            self._run_next(component)
         return run
 
-    def stop(self, run: Run) -> None:
+    def stop(self, run: EventRun) -> None:
         """Cancel an event, whether it runs or waits. A new script's `startup` still runs to completion."""
-        component = self._component(run.order.component)
+        component = self._component(run.request.component)
         if run.is_starting:
-            run.finish(Outcome(errno.ECANCELED, "it was stopped"))
+            run.finish(EventOutcome(errno.ECANCELED, "it was stopped"))
         elif component.running is run:
             self._cancel(component, run, "it was stopped")
-            self._next(component)
+            self._run_next(component)
         elif run in component.waiting:
             component.waiting.remove(run)
-            run.finish(Outcome(errno.ECANCELED, "it was stopped"))
+            run.finish(EventOutcome(errno.ECANCELED, "it was stopped"))
 
-    def last_run(self, component: str, event: str) -> LastRun | int:
+    def last_run(self, component: str, event: str) -> LastEventRun | int:
         """Return how an event last ended: ENOENT if there are no scripts, EINVAL if it has never run."""
         if not self._is_directory(component):
             return errno.ENOENT
@@ -195,32 +195,34 @@ class EventRunner:
 
     # -- notifications for the administrator ------------------------------------------------------
 
-    def notify(self, word: str, facts: Mapping[str, str] | None = None) -> None:
+    def notify(self, event: str, variables: Mapping[str, str] | None = None) -> None:
         """Run notify.sh for a change of a node's state, without waiting for it.
 
         The scripts run one at a time, in the order of these calls. variables: added to their environment.
         """
         if not self._notify_script.exists():
             return
-        if self._notices >= NOTICES_MAX:
-            self._log_trouble(f"notification '{word}' dropped: {NOTICES_MAX} earlier ones are still queued")
+        if self._pending_notifications >= NOTIFICATIONS_MAX:
+            self._log_error(
+                f"notification '{event}' dropped: {NOTIFICATIONS_MAX} earlier ones are still queued"
+            )
             return
-        self._notices += 1
-        self._spawn(f"notify {word}", self._notify(word, facts or {}))
+        self._pending_notifications += 1
+        self._spawn(f"notify {event}", self._notify(event, variables or {}))
 
-    async def _notify(self, word: str, facts: Mapping[str, str]) -> None:
+    async def _notify(self, event: str, variables: Mapping[str, str]) -> None:
         try:
-            async with self._notify_turn:
-                argv, environ = [str(self._notify_script), word], {**self._environ, **facts}
-                exit_ = await self._children.run(argv, timeout_s=NOTIFY_LIMIT_S, environ=environ)
+            async with self._notify_lock:
+                argv, environ = [str(self._notify_script), event], {**self._environ, **variables}
+                exit_ = await self._children.run(argv, timeout_s=NOTIFY_TIMEOUT_S, environ=environ)
         except HostError as error:
-            self._log_trouble(str(error))
+            self._log_error(str(error))
             return
         finally:
-            self._notices -= 1
+            self._pending_notifications -= 1
         if not exit_.is_success:
-            said = last_words(exit_.output.decode(errors="replace"))
-            self._log_trouble(f"{exit_} for notification '{word}': {said!r}")
+            output = output_tail(exit_.output.decode(errors="replace"))
+            self._log_error(f"{exit_} for notification '{event}': {output!r}")
 
     # -- private --------------------------------------------------------------------------------
 
@@ -236,135 +238,141 @@ class EventRunner:
         is_name = component not in ("", ".", "..") and "/" not in component
         return is_name and (self._directory / component).is_dir()
 
-    def _next(self, component: _Component) -> None:
+    def _run_next(self, component: _Component) -> None:
         if component.running is None and component.waiting:
             run = component.running = component.waiting.popleft()
-            run.task = self._spawn(f"event {run.order.event}", self._serve(component, run))
+            run.task = self._spawn(f"event {run.request.event}", self._execute(component, run))
 
-    def _cancel(self, component: _Component, run: Run, reason: str) -> None:
+    def _cancel(self, component: _Component, run: EventRun, reason: str) -> None:
         assert run.task is not None
         run.task.cancel()
         component.running = None
-        run.finish(Outcome(errno.ECANCELED, f"event '{run.order.event}' was cancelled: {reason}"))
+        run.finish(EventOutcome(errno.ECANCELED, f"event '{run.request.event}' was cancelled: {reason}"))
 
-    async def _serve(self, component: _Component, run: Run) -> None:
-        order = run.order
-        options = self._options if order.component == COMPONENT else {}
+    async def _execute(self, component: _Component, run: EventRun) -> None:
+        request = run.request
+        options = self._options if request.component == COMPONENT else {}
         scripts_run = ScriptsRun(self._children, self._environ, options)
         try:
             # In a thread, because the directory may be on a slow disk.
-            scripts = await asyncio.to_thread(list_scripts, self._directory / order.component)
+            scripts = await asyncio.to_thread(list_scripts, self._directory / request.component)
             component.warn_of_missing(scripts)
-            if order.component == COMPONENT:
-                scripts = await self._choose(component, run, scripts)
+            if request.component == COMPONENT:
+                scripts = await self._select_scripts(component, run, scripts)
             if run.outcome is not None:
                 component.running = None
-                self._next(component)
+                self._run_next(component)
                 return
             summary = await scripts_run.run(
-                scripts, (order.event, *order.args), timeout_s=order.timeout_s, goes_on=order.goes_on
+                scripts,
+                (request.event, *request.args),
+                timeout_s=request.timeout_s,
+                continue_on_error=request.continue_on_error,
             )
         except OSError as error:
-            outcome = Outcome(error.errno or errno.EIO, f"cannot read the event scripts: {error}")
+            outcome = EventOutcome(error.errno or errno.EIO, f"cannot read the event scripts: {error}")
         else:
-            component.keep(order.event, LastRun(summary, tuple(scripts_run.ends)))
-            if order.event == STARTUP:
-                component.starts.node_started(scripts_run.ends, summary)
-            outcome = _outcome(order, summary, scripts_run.ends)
-            ran = tuple(end.name for end in scripts_run.ends if end.result != -errno.ENOEXEC)
-            if outcome.status == 0 and order.event == MONITOR:
-                troubles = [component.starts.troubles, *(t for end in scripts_run.ends for t in end.troubles)]
-                outcome = Outcome(0, "; ".join(filter(None, troubles)), not ran)
+            component.store_result(request.event, LastEventRun(summary, tuple(scripts_run.results)))
+            if request.event == STARTUP:
+                component.starts.record_node_startup(scripts_run.results, summary)
+            outcome = _outcome(request, summary, scripts_run.results)
+            ran = tuple(result.name for result in scripts_run.results if result.result != -errno.ENOEXEC)
+            if outcome.status == 0 and request.event == MONITOR:
+                warnings = [
+                    component.starts.warnings,
+                    *(t for result in scripts_run.results for t in result.warnings),
+                ]
+                outcome = EventOutcome(0, "; ".join(filter(None, warnings)), not ran)
             outcome = replace(outcome, has_nfs=any("nfs" in name for name in ran))
         finally:
             for child in scripts_run.hung:
-                self._spawn(f"end hung event {order.event}", self._end_hung(order.event, child))
-            for end in scripts_run.ends:
-                self._log_output(end, order.event)
+                self._spawn(f"end hung event {request.event}", self._terminate_hung(request.event, child))
+            for result in scripts_run.results:
+                self._log_output(result, request.event)
         component.running = None
         run.finish(outcome)
-        self._next(component)
+        self._run_next(component)
 
-    async def _choose(
-        self, component: _Component, run: Run, scripts: tuple[Script, ...]
+    async def _select_scripts(
+        self, component: _Component, run: EventRun, scripts: tuple[Script, ...]
     ) -> tuple[Script, ...]:
         """Choose the scripts for an event. A `monitor` event first starts newly enabled ones."""
-        event = run.order.event
-        if event == MONITOR and (new := component.starts.look(scripts)):
+        event = run.request.event
+        if event == MONITOR and (new := component.starts.refresh(scripts)):
             run.is_starting = True
             for script in new:
-                await self._start(component, script, run.order.timeout_s)
+                await self._start_script(component, script, run.request.timeout_s)
             run.is_starting = False
             if component.waiting:
                 run.finish(
-                    Outcome(errno.ECANCELED, f"event '{event}' was cancelled: other events are waiting")
+                    EventOutcome(errno.ECANCELED, f"event '{event}' was cancelled: other events are waiting")
                 )
-        done_already = DONE_ALREADY.get(event)
+        skipped = SKIPPED_SCRIPTS.get(event)
         return tuple(
-            each for each in component.starts.taking_part(scripts, event) if each.name != done_already
+            each for each in component.starts.scripts_for_event(scripts, event) if each.name != skipped
         )
 
-    async def _start(self, component: _Component, script: Script, timeout_s: float) -> None:
+    async def _start_script(self, component: _Component, script: Script, timeout_s: float) -> None:
         """Run the `startup` of one script, unless its service is already running well."""
         starts = component.starts
-        if starts.may_run_still(script) and (await self._run_alone(script, MONITOR, timeout_s)).result == 0:
-            starts.started(script.name)
+        if starts.was_started(script) and (await self._run_single(script, MONITOR, timeout_s)).result == 0:
+            starts.mark_started(script.name)
             return
-        end = await self._run_alone(script, STARTUP, timeout_s)
+        result = await self._run_single(script, STARTUP, timeout_s)
         last = component.results.get(STARTUP)
-        component.keep(STARTUP, LastRun(*merged(last.scripts if last else (), end)))
-        if end.result == 0:
-            log.log(NOTICE, "event script %s, enabled while the node runs, has started", end.name)
-            starts.started(end.name)
-        elif end.has_failed and starts.failed(end):
-            log.error("%s; the script is left out of all events until its 'startup' succeeds", end)
+        component.store_result(STARTUP, LastEventRun(*merge_result(last.scripts if last else (), result)))
+        if result.result == 0:
+            log.log(NOTICE, "event script %s, enabled while the node runs, has started", result.name)
+            starts.mark_started(result.name)
+        elif result.has_failed and starts.mark_failed(result):
+            log.error("%s; the script is left out of all events until its 'startup' succeeds", result)
 
-    async def _run_alone(self, script: Script, event: str, timeout_s: float) -> ScriptEnd:
-        alone = ScriptsRun(self._children, self._environ, self._options)
-        await alone.run([script], (event,), timeout_s=timeout_s)
-        for child in alone.hung:
-            self._spawn(f"end hung event {event}", self._end_hung(event, child))
-        self._log_output(alone.ends[0])
-        return alone.ends[0]
+    async def _run_single(self, script: Script, event: str, timeout_s: float) -> ScriptResult:
+        single = ScriptsRun(self._children, self._environ, self._options)
+        await single.run([script], (event,), timeout_s=timeout_s)
+        for child in single.hung:
+            self._spawn(f"end hung event {event}", self._terminate_hung(event, child))
+        self._log_output(single.results[0])
+        return single.results[0]
 
-    def _log_output(self, end: ScriptEnd, event: str = "") -> None:
+    def _log_output(self, result: ScriptResult, event: str = "") -> None:
         """Log a script's output. Output of `monitor` events is logged only when it has changed."""
         if event == MONITOR:
-            if self._said.get(end.name, b"") == end.output:
+            if self._last_output.get(result.name, b"") == result.output:
                 return
-            self._said[end.name] = end.output
-        for line in end.output.decode(errors="replace").splitlines():
-            self._log_script(f"{end.name}: {line}")
+            self._last_output[result.name] = result.output
+        for line in result.output.decode(errors="replace").splitlines():
+            self._log_script(f"{result.name}: {line}")
 
-    async def _end_hung(self, event: str, child: Child) -> None:
+    async def _terminate_hung(self, event: str, child: Child) -> None:
         """Log the stack of a hung script, then terminate it and its children."""
         name = os.path.basename(child.argv[0])
         try:
             # Started by its path, because PYTHONPATH in the scripts' environment may lead to another ctdbpy.
             stacks = [sys.executable, "-P", str(Path(ctdbpy.__path__[0], "host", "process", "stacks.py"))]
-            await self.log_program(f"stack of {name}", [*stacks, str(child.pid)], STACKS_LIMIT_S)
+            await self.run_and_log(f"stack of {name}", [*stacks, str(child.pid)], STACKS_TIMEOUT_S)
             if self._debug_script is not None and child.is_running and not self._is_debugging:
                 self._is_debugging = True
                 try:
                     argv = [str(self._debug_script), str(child.pid), event]
-                    await self.log_program("event_debug", argv, DEBUG_LIMIT_S)
+                    await self.run_and_log("event_debug", argv, DEBUG_TIMEOUT_S)
                 finally:
                     self._is_debugging = False
-            await child.end()
+            await child.terminate()
         except HostError as error:
-            self._log_trouble(str(error))
+            self._log_error(str(error))
 
-    async def log_program(self, what: str, argv: list[str], limit_s: float) -> None:
+    async def run_and_log(self, label: str, argv: list[str], timeout_s: float) -> None:
         """Run a program with the scripts' environment and log its output."""
         try:
-            exit_ = await self._children.run(argv, timeout_s=limit_s, environ=self._environ)
+            exit_ = await self._children.run(argv, timeout_s=timeout_s, environ=self._environ)
         except HostError as error:
-            self._log_trouble(str(error))
+            self._log_error(str(error))
             return
         for line in exit_.output.decode(errors="replace").splitlines():
-            self._log_trouble(f"{what}: {line}")
+            self._log_error(f"{label}: {line}")
         if not exit_.is_success:
-            self._log_trouble(f"{what}: {exit_}")
+            self._log_error(f"{label}: {exit_}")
 
 
 def script_environment(
@@ -388,10 +396,10 @@ class _Component:
     """One directory of scripts: its events and their results."""
 
     def __init__(self) -> None:
-        self.running: Run | None = None
-        self.waiting: deque[Run] = deque()
-        self.results: dict[str, LastRun] = {}
-        self.starts = ScriptStarts()
+        self.running: EventRun | None = None
+        self.waiting: deque[EventRun] = deque()
+        self.results: dict[str, LastEventRun] = {}
+        self.starts = StartupTracker()
         self._missing: set[str] = set()
 
     def warn_of_missing(self, scripts: tuple[Script, ...]) -> None:
@@ -406,16 +414,16 @@ class _Component:
             )
         self._missing = missing
 
-    def keep(self, event: str, last: LastRun) -> None:
+    def store_result(self, event: str, last: LastEventRun) -> None:
         self.results.pop(event, None)
         self.results[event] = last
         if len(self.results) > RESULTS_MAX:
             del self.results[next(iter(self.results))]
 
 
-def _outcome(order: Order, summary: int, ends: list[ScriptEnd]) -> Outcome:
+def _outcome(request: EventRequest, summary: int, results: list[ScriptResult]) -> EventOutcome:
     if summary == 0:
-        return Outcome(0)
-    failed = [end for end in ends if end.has_failed]
-    text = f"event '{order.event}': " + "; ".join(str(end) for end in failed)
-    return Outcome(errno.ETIMEDOUT if summary == -errno.ETIMEDOUT else errno.ENOEXEC, text)
+        return EventOutcome(0)
+    failed = [result for result in results if result.has_failed]
+    text = f"event '{request.event}': " + "; ".join(str(result) for result in failed)
+    return EventOutcome(errno.ETIMEDOUT if summary == -errno.ETIMEDOUT else errno.ENOEXEC, text)

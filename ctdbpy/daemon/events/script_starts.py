@@ -13,11 +13,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from ctdbpy.host.scripts import Script, ScriptEnd
+from ctdbpy.host.scripts import Script, ScriptResult
 
 STARTUP: Final = "startup"
 #: Only started scripts take part in these events. Events with other names run every enabled script.
-_FOR_STARTED: Final = frozenset(
+_EVENTS_AFTER_STARTUP: Final = frozenset(
     {
         "startrecovery",
         "startrelease",
@@ -32,7 +32,7 @@ _FOR_STARTED: Final = frozenset(
 )
 
 
-class ScriptStarts:
+class StartupTracker:
     """The scripts of one directory.
 
     Until the node's first `startup` has succeeded, all enabled ones take part.
@@ -42,63 +42,67 @@ class ScriptStarts:
         self._is_up = False
         self._started: set[str] = set()
         #: Scripts that were started and later disabled. Their services may still be running.
-        self._paused: set[str] = set()
+        self._disabled: set[str] = set()
         #: Why `startup` failed, for each enabled script that has not passed it.
-        self._troubles: dict[str, str] = {}
+        self._errors: dict[str, str] = {}
 
-    def node_started(self, ends: Sequence[ScriptEnd], summary: int) -> None:
+    def record_node_startup(self, results: Sequence[ScriptResult], summary: int) -> None:
         """Record the results of the node's `startup` event, which ran all enabled scripts."""
         self._is_up = self._is_up or summary == 0
-        for end in ends:
-            if end.result == 0:
-                self.started(end.name)
+        for result in results:
+            if result.result == 0:
+                self.mark_started(result.name)
 
-    def started(self, name: str) -> None:
+    def mark_started(self, name: str) -> None:
         """Let this script take part in all events from now on."""
         self._started.add(name)
-        self._paused.discard(name)
-        self._troubles.pop(name, None)
+        self._disabled.discard(name)
+        self._errors.pop(name, None)
 
-    def failed(self, end: ScriptEnd) -> bool:
+    def mark_failed(self, result: ScriptResult) -> bool:
         """Record that this script's own `startup` failed. Returns True if the reason is new."""
-        is_new = self._troubles.get(end.name) != str(end)
-        self._troubles[end.name] = str(end)
+        is_new = self._errors.get(result.name) != str(result)
+        self._errors[result.name] = str(result)
         return is_new
 
-    def look(self, scripts: Sequence[Script]) -> list[Script]:
+    def refresh(self, scripts: Sequence[Script]) -> list[Script]:
         """Record which scripts were disabled. Returns the enabled scripts that have to be started."""
         enabled = {script.name for script in scripts if script.is_enabled}
         for name in self._started - enabled:
             self._started.remove(name)
-            self._paused.add(name)
-        for name in self._troubles.keys() - enabled:
-            del self._troubles[name]
+            self._disabled.add(name)
+        for name in self._errors.keys() - enabled:
+            del self._errors[name]
         if not self._is_up:
             return []
         return [script for script in scripts if script.is_enabled and script.name not in self._started]
 
-    def may_run_still(self, script: Script) -> bool:
+    def was_started(self, script: Script) -> bool:
         """True if the script was started before it was disabled.
 
         Its service may then be in use, and another `startup` would restart it.
         """
-        return script.name in self._paused
+        return script.name in self._disabled
 
-    def taking_part(self, scripts: Sequence[Script], event: str) -> tuple[Script, ...]:
+    def scripts_for_event(self, scripts: Sequence[Script], event: str) -> tuple[Script, ...]:
         """Return the scripts for an event. Those that have not been started are marked as disabled."""
-        if event not in _FOR_STARTED:
+        if event not in _EVENTS_AFTER_STARTUP:
             return tuple(scripts)
-        new = {script.name for script in self.look(scripts)}
+        new = {script.name for script in self.refresh(scripts)}
         return tuple(replace(each, is_enabled=False) if each.name in new else each for each in scripts)
 
     @property
-    def troubles(self) -> str:
+    def warnings(self) -> str:
         """Enabled scripts that are skipped because their `startup` failed, with the reasons; "" if none."""
-        return "; ".join(f"enabled, but left out: its 'startup': {text}" for text in self._troubles.values())
+        return "; ".join(f"enabled, but left out: its 'startup': {text}" for text in self._errors.values())
 
 
-def merged(ends: Sequence[ScriptEnd], end: ScriptEnd) -> tuple[int, tuple[ScriptEnd, ...]]:
+def merge_result(
+    results: Sequence[ScriptResult], result: ScriptResult
+) -> tuple[int, tuple[ScriptResult, ...]]:
     """Add one script's newest result to the last `startup`. Returns its new summary and all results."""
-    both = sorted([*(each for each in ends if each.name != end.name), end], key=lambda each: each.name)
-    failed = [each.result for each in both if each.result not in (0, -errno.ENOEXEC)]
-    return failed[0] if failed else 0, tuple(both)
+    merged_results = sorted(
+        [*(each for each in results if each.name != result.name), result], key=lambda each: each.name
+    )
+    failed = [each.result for each in merged_results if each.result not in (0, -errno.ENOEXEC)]
+    return failed[0] if failed else 0, tuple(merged_results)

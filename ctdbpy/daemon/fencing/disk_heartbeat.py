@@ -12,24 +12,24 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from ctdbpy.core import inputs
-from ctdbpy.core.fencing.disk_heartbeat import WRITE_S, judge, limit_s
-from ctdbpy.core.inputs import DiskSight, DiskState
+from ctdbpy.core.fencing.disk_heartbeat import WRITE_INTERVAL_S, disk_timeout_s, path_state
+from ctdbpy.core.inputs import DiskPeerState, DiskState
 from ctdbpy.daemon.helpers.fencer.ipc import (
-    Answer,
-    Deed,
-    DiskEnd,
     DiskHello,
-    DiskSaw,
-    DiskTell,
-    DiskWorked,
+    DiskIoResult,
+    DiskNodeState,
+    DiskPeerChanged,
+    DiskShutdown,
+    FenceAction,
+    FenceReply,
     Message,
 )
-from ctdbpy.daemon.processes.reserved_process import ReservedProcess
+from ctdbpy.daemon.processes.reserved_process import PreallocatedProcess
 from ctdbpy.host.process.children import Children
 from ctdbpy.wire.timeouts import pause_allowance_s
 
 #: How often the time since the last successful disk I/O is checked.
-LOOK_S: Final = 1.0
+CHECK_INTERVAL_S: Final = 1.0
 
 
 class DiskHeartbeat:
@@ -48,92 +48,96 @@ class DiskHeartbeat:
     ) -> None:
         self._on_input = on_input
         self._path = path
-        self._given_threshold = self._threshold = threshold
+        self._configured_threshold = self._threshold = threshold
         self._hello = DiskHello(path or "", pnn, realtime)
         self._lease_fd = lease_fd
-        self._process = ReservedProcess(
+        self._process = PreallocatedProcess(
             children,
             "ctdbpy.daemon.helpers.fencer.disk",
             "the process for the disk heartbeat",
-            on_message=self._heard,
-            on_start=self._say,
+            on_message=self._handle_message,
+            on_start=self._send_state,
         )
         self._loop = asyncio.get_running_loop()
-        self._highest = pnn
-        self._is_still = False
-        self._worked_s = self._loop.time()
+        self._highest_pnn = pnn
+        self._is_quiesced = False
+        self._last_success_s = self._loop.time()
         #: False until the first successful I/O. Other nodes must not rely on the disk before that.
         self._has_worked = False
         self._error = ""
-        self._told: tuple[DiskState, str] | None = None
-        self._look_again: asyncio.TimerHandle | None = None
+        self._reported: tuple[DiskState, str] | None = None
+        self._check_timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
         """Start the process, if there is a disk."""
         if self._path is not None:
-            self._worked_s = self._loop.time()
+            self._last_success_s = self._loop.time()
             self._process.start(self._hello, (self._lease_fd,))
-            self._look_again = self._loop.call_later(LOOK_S, self._look)
+            self._check_timer = self._loop.call_later(CHECK_INTERVAL_S, self._on_timer)
 
     def stop(self) -> None:
         """Tell the other nodes that this daemon exits, if the disk answers."""
-        if self._look_again is not None:
-            self._look_again.cancel()
-            self._look_again = None
-        self._process.send(DiskEnd())
-        self._process.stop("this daemon ends", kills=False)
+        if self._check_timer is not None:
+            self._check_timer.cancel()
+            self._check_timer = None
+        self._process.send(DiskShutdown())
+        self._process.stop("this daemon ends", kill=False)
 
     def set_limits(self, tunables: Mapping[str, int]) -> None:
         """Use a new PauseTolerance. Called whenever tunables change."""
         allowance_s = pause_allowance_s(tunables["PauseTolerance"])
-        self._threshold = self._given_threshold + math.ceil(allowance_s / WRITE_S)
+        self._threshold = self._configured_threshold + math.ceil(allowance_s / WRITE_INTERVAL_S)
 
     def watch(self, pnn: int) -> None:
         """Read the block of this node, too."""
-        if pnn > self._highest:
-            self._highest = pnn
-            self._say()
+        if pnn > self._highest_pnn:
+            self._highest_pnn = pnn
+            self._send_state()
 
-    def tell(self, *, still: bool) -> None:
+    def set_quiesced(self, *, quiesced: bool) -> None:
         """Publish whether this node is quiesced, which means that it holds no records and addresses."""
-        if still is not self._is_still:
-            self._is_still = still
-            self._say()
+        if quiesced is not self._is_quiesced:
+            self._is_quiesced = quiesced
+            self._send_state()
 
-    async def order(
-        self, pnn: int, deed: Deed, time_limit_s: float, on_begin: Callable[[Callable[[], None]], None]
-    ) -> Answer:
+    async def request(
+        self,
+        pnn: int,
+        action: FenceAction,
+        timeout_s: float,
+        register_cancel: Callable[[Callable[[], None]], None],
+    ) -> FenceReply:
         """Through the disk, ask a node to self-fence, or query whether it runs."""
         if self._path is None:
-            return Answer(0, error="this node has no 'disk heartbeat'")
-        if deed is Deed.ON:
-            return Answer(0, error="a disk cannot switch a node on")
+            return FenceReply(0, error="this node has no 'disk heartbeat'")
+        if action is FenceAction.ON:
+            return FenceReply(0, error="a disk cannot switch a node on")
         # A process that hangs on its disk cannot be killed, and a new one would hang too.
-        return await self._process.order(pnn, deed, time_limit_s, on_begin, kills=False)
+        return await self._process.request(pnn, action, timeout_s, register_cancel, kill=False)
 
-    def _say(self) -> None:
-        self._process.send(DiskTell(self._highest + 1, self._is_still))
+    def _send_state(self) -> None:
+        self._process.send(DiskNodeState(self._highest_pnn + 1, self._is_quiesced))
 
-    def _heard(self, message: Message) -> None:
+    def _handle_message(self, message: Message) -> None:
         match message:
-            case DiskWorked(error):
+            case DiskIoResult(error):
                 self._error = error
                 if not error:
-                    self._worked_s = self._loop.time()
+                    self._last_success_s = self._loop.time()
                     self._has_worked = True
-                self._judge()
-            case DiskSaw(pnn, sight):
-                self._on_input(inputs.DiskSeen(pnn, DiskSight(sight)))
+                self._evaluate()
+            case DiskPeerChanged(pnn, peer_state):
+                self._on_input(inputs.DiskPeerChanged(pnn, DiskPeerState(peer_state)))
             case _:
                 pass
 
-    def _look(self) -> None:
-        self._look_again = self._loop.call_later(LOOK_S, self._look)
-        self._judge()
+    def _on_timer(self) -> None:
+        self._check_timer = self._loop.call_later(CHECK_INTERVAL_S, self._on_timer)
+        self._evaluate()
 
-    def _judge(self) -> None:
-        silent_s = self._loop.time() - self._worked_s
-        state = judge(silent_s, self._threshold)
+    def _evaluate(self) -> None:
+        silent_s = self._loop.time() - self._last_success_s
+        state = path_state(silent_s, self._threshold)
         if state is DiskState.WORKS and self._error:
             state = DiskState.SLOW
         if state is DiskState.WORKS and not self._has_worked:
@@ -142,7 +146,7 @@ class DiskHeartbeat:
         if state is not DiskState.WORKS:
             text = self._error or f"the shared disk '{self._path}' does not answer"
             if state is not DiskState.LOST:
-                text += f"; it counts as lost after {limit_s(self._threshold):g} s"
-        if (state, text) != self._told:
-            self._told = (state, text)
+                text += f"; it counts as lost after {disk_timeout_s(self._threshold):g} s"
+        if (state, text) != self._reported:
+            self._reported = (state, text)
             self._on_input(inputs.DiskChanged(state, text))

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from ctdbpy.daemon.helpers.fencer.ipc import Answer, Deed, Device, Hello
-from ctdbpy.daemon.processes.reserved_process import ReservedProcess
+from ctdbpy.daemon.helpers.fencer.ipc import Device, FenceAction, FenceReply, FencerHello
+from ctdbpy.daemon.processes.reserved_process import PreallocatedProcess
 from ctdbpy.host.process.children import Children
 
 
@@ -16,7 +16,7 @@ class Fencer:
     def __init__(self, children: Children, *, realtime: bool) -> None:
         self._realtime = realtime
         self._devices: tuple[Device, ...] = ()
-        self._process = ReservedProcess(
+        self._process = PreallocatedProcess(
             children, "ctdbpy.daemon.helpers.fencer", "the process for built-in fence devices"
         )
 
@@ -25,22 +25,26 @@ class Fencer:
         """The process id, None while none runs."""
         return self._process.pid
 
-    def use(self, devices: Sequence[Device]) -> None:
+    def set_devices(self, devices: Sequence[Device]) -> None:
         """Have a process ready for these devices."""
         if tuple(devices) == self._devices:
             return
         self._devices = tuple(devices)
         self._process.stop("the configuration of the fence devices has changed")
         if self._devices:
-            self._process.start(Hello(self._devices, self._realtime))
+            self._process.start(FencerHello(self._devices, self._realtime))
 
     def stop(self) -> None:
         """Stop the process."""
         self._devices = ()
         self._process.stop("this daemon ends")
 
-    async def order(
-        self, device: Device, deed: Deed, limit_s: float, on_begin: Callable[[Callable[[], None]], None]
-    ) -> Answer:
+    async def request(
+        self,
+        device: Device,
+        action: FenceAction,
+        timeout_s: float,
+        register_cancel: Callable[[Callable[[], None]], None],
+    ) -> FenceReply:
         """Send a request to a device. `register_cancel` gets a function that cancels the request."""
-        return await self._process.order(self._devices.index(device), deed, limit_s, on_begin)
+        return await self._process.request(self._devices.index(device), action, timeout_s, register_cancel)

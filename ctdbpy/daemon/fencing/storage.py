@@ -23,10 +23,10 @@ INTERVAL_S: Final = 30.0
 RETRY_S: Final = 5.0
 
 #: An error, or "" and a result.
-_Answer = tuple[str, Any]
+_Reply = tuple[str, Any]
 
 
-class Storage:
+class StorageDriverClient:
     """Executes the effects for the storage, and is the fence device of `Kind.STORAGE`."""
 
     def __init__(
@@ -47,43 +47,45 @@ class Storage:
         self._failover_cost = failover_cost
         self._process: HelperProcess | None = None
         self._received = b""
-        self._number = 0
-        self._waiting: dict[int, asyncio.Future[_Answer]] = {}
+        self._request_id = 0
+        self._pending: dict[int, asyncio.Future[_Reply]] = {}
         #: Nodes that were already released when they were fenced, and need no `ReleaseNode`.
         self._fenced: set[int] = set()
 
     def start(self) -> None:
         """Keep the driver prepared. Without a driver, only report what a failover costs."""
-        self._spawn("prepare the storage driver", self._prepare_regularly())
+        self._spawn("prepare the storage driver", self._prepare_periodically())
 
     def stop(self, reason: str) -> None:
         """Kill the helper and fail its pending requests. The next request restarts it."""
         if self._process is not None:
             self._process.close(kill=True)
         self._process, self._received = None, b""
-        while self._waiting:
-            self._resolve(next(iter(self._waiting)), f"the storage driver has ended: {reason}", None)
+        while self._pending:
+            self._resolve(next(iter(self._pending)), f"the storage driver has ended: {reason}", None)
 
-    def disconnect(self, wanted: DisconnectStorage) -> None:
+    def disconnect(self, effect: DisconnectStorage) -> None:
         """Stop waiting for a lost node's servers. `StorageDisconnected` follows."""
 
         async def run() -> None:
-            error, _ = await self._in_time(self._ask("disconnect", wanted.address, wanted.storage_addresses))
-            self._step(StorageDisconnected(wanted.request_id, error))
+            error, _ = await self._await_reply(
+                self._request("disconnect", effect.address, effect.storage_addresses)
+            )
+            self._step(StorageDisconnected(effect.request_id, error))
 
-        self._spawn(f"disconnect the storage from {wanted.address}", run())
+        self._spawn(f"disconnect the storage from {effect.address}", run())
 
-    def release(self, wanted: ReleaseNode) -> None:
+    def release(self, effect: ReleaseNode) -> None:
         """Release a lost node and log the result. Only the leader does so, except with GlusterFS."""
 
         async def run() -> None:
-            if error := await self._release(wanted.pnn, wanted.address, wanted.storage_addresses):
-                log.error("cannot release node %d: %s; clients wait for the file system", wanted.pnn, error)
+            if error := await self._release(effect.pnn, effect.address, effect.storage_addresses):
+                log.error("cannot release node %d: %s; clients wait for the file system", effect.pnn, error)
 
-        if wanted.pnn in self._fenced:
-            self._fenced.remove(wanted.pnn)
-        elif wanted.is_leader or self._setting == GLUSTERFS:
-            self._spawn(f"release node {wanted.pnn}", run())
+        if effect.pnn in self._fenced:
+            self._fenced.remove(effect.pnn)
+        elif effect.is_leader or self._setting == GLUSTERFS:
+            self._spawn(f"release node {effect.pnn}", run())
 
     async def fence(self, pnn: int, address: str, addresses: Sequence[str]) -> str:
         """Release a lost node. Returns the error, or ""."""
@@ -93,67 +95,67 @@ class Storage:
 
     async def check(self) -> str:
         """Why the driver could not release a node now, "" if it could."""
-        error, _addresses = await self._in_time(self._ask("prepare"))
+        error, _addresses = await self._await_reply(self._request("prepare"))
         return error
 
     def probe(self) -> None:
         """Probe this host's mounts. `StorageProbed` follows."""
 
         async def run() -> None:
-            error, mounts = await self._ask("probe")
+            error, mounts = await self._request("probe")
             self._step(StorageProbed(None if error else tuple(mounts.items())))
 
         self._spawn("probe the storage", run())
 
-    async def _prepare_regularly(self) -> None:
+    async def _prepare_periodically(self) -> None:
         reported = StoragePrepared()
-        answer: asyncio.Future[_Answer] | None = None
+        answer: asyncio.Future[_Reply] | None = None
         while True:
             error, addresses = "", None
             if driver_of(self._setting):
                 if answer is None or answer.done():
-                    answer = self._ask("prepare")
-                error, addresses = await self._in_time(answer)
+                    answer = self._request("prepare")
+                error, addresses = await self._await_reply(answer)
             cost = await asyncio.to_thread(self._failover_cost)
-            found = StoragePrepared(tuple(addresses or reported.addresses), error, cost)
-            if found != reported:
-                reported = found
-                self._step(found)
+            current = StoragePrepared(tuple(addresses or reported.addresses), error, cost)
+            if current != reported:
+                reported = current
+                self._step(current)
             await asyncio.sleep(RETRY_S if error else INTERVAL_S)
 
     async def _release(self, pnn: int, address: str, addresses: Sequence[str]) -> str:
-        answer = self._ask("release", pnn, address, addresses)
-        error, done = await self._in_time(answer)
+        answer = self._request("release", pnn, address, addresses)
+        error, summary = await self._await_reply(answer)
         if not answer.done():
             # Otherwise the helper could evict the node after it has rejoined.
             self.stop(error)
         if not error:
-            log.warning("the file system has released lost node %d: %s", pnn, done)
+            log.warning("the file system has released lost node %d: %s", pnn, summary)
         return error
 
-    async def _in_time(self, answer: asyncio.Future[_Answer]) -> _Answer:
+    async def _await_reply(self, answer: asyncio.Future[_Reply]) -> _Reply:
         await asyncio.wait([answer], timeout=self._timeout_s)
         return answer.result() if answer.done() else (f"no answer in {self._timeout_s:g} s", None)
 
-    def _ask(self, method: str, *arguments: object) -> asyncio.Future[_Answer]:
-        self._number += 1
-        answer = self._waiting[self._number] = asyncio.get_running_loop().create_future()
+    def _request(self, method: str, *arguments: object) -> asyncio.Future[_Reply]:
+        self._request_id += 1
+        answer = self._pending[self._request_id] = asyncio.get_running_loop().create_future()
         try:
             if self._process is None:
                 self._process = HelperProcess(self._children, "ctdbpy.daemon.helpers.storage_drivers")
-                self._process.listen(self._read, self.stop)
+                self._process.listen(self._on_data, self.stop)
                 self._process.send(json.dumps(self._setting).encode(), b"\n")
-            self._process.send(json.dumps([self._number, method, arguments]).encode(), b"\n")
+            self._process.send(json.dumps([self._request_id, method, arguments]).encode(), b"\n")
         except HostError as error:
             self.stop(str(error))
         return answer
 
-    def _read(self, data: bytes) -> None:
+    def _on_data(self, data: bytes) -> None:
         *lines, self._received = (self._received + data).split(b"\n")
         for line in lines:
             self._resolve(*json.loads(line))
 
-    def _resolve(self, number: int, error: str, result: object) -> None:
-        answer = self._waiting.pop(number)
+    def _resolve(self, request_id: int, error: str, result: object) -> None:
+        answer = self._pending.pop(request_id)
         if not answer.cancelled():
             answer.set_result((error, result))

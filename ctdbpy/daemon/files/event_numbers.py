@@ -10,7 +10,7 @@ from typing import Final
 log = logging.getLogger("ctdbpy.daemon")
 
 #: An upper bound for the number of events between two restarts.
-RUN_MAX: Final = 10**9
+EVENTS_PER_RUN_MAX: Final = 10**9
 
 
 def first_number(state: Path, pnn: int, now_us: int) -> int:
@@ -23,7 +23,7 @@ def first_number(state: Path, pnn: int, now_us: int) -> int:
         last = int(path.read_text())
     except (OSError, ValueError):
         last = 0
-    number = max(now_us, last + RUN_MAX)
+    number = max(now_us, last + EVENTS_PER_RUN_MAX)
     try:
         path.write_text(f"{number}\n")
     except OSError as error:

@@ -17,7 +17,9 @@ from ctdbpy.store.kept_copies import dismiss, kept_copies
 log = logging.getLogger("ctdbpy.daemon")
 
 _MODE: Final = 0o600
-_HEAD: Final = "# Kept by ctdbpyd: the history of the databases in this directory. See docs/operations.md.\n"
+_HEADER: Final = (
+    "# Kept by ctdbpyd: the history of the databases in this directory. See docs/operations.md.\n"
+)
 
 
 class HistoryFile:
@@ -37,13 +39,13 @@ class HistoryFile:
             log.warning("cannot use '%s', the next recovery replaces it: %s", self.path, error.strerror)
             return ""
 
-    def write(self, effect: effects.KeepHistory) -> inputs.HistoryKept:
+    def write(self, effect: effects.StoreHistory) -> inputs.HistoryStored:
         """Replace the file."""
         try:
-            replace_file(self.path, f"{_HEAD}{effect.text}".encode(), _MODE)
+            replace_file(self.path, f"{_HEADER}{effect.text}".encode(), _MODE)
         except OSError as error:
-            return inputs.HistoryKept(effect.keep_id, f"'{self.path}': {error.strerror}")
-        return inputs.HistoryKept(effect.keep_id)
+            return inputs.HistoryStored(effect.request_id, f"'{self.path}': {error.strerror}")
+        return inputs.HistoryStored(effect.request_id)
 
     def list_kept(self, effect: effects.ListKeptCopies) -> inputs.KeptCopiesListed:
         """List the kept copies, after dismissing those that the effect names."""

@@ -25,9 +25,9 @@ from ctdbpy.wire.cluster_keys import ClusterKey, keys_text, order, parse_keys
 log = logging.getLogger("ctdbpy.daemon")
 
 #: The file's directory may not exist yet. Poll for it at this interval.
-LOOK_S: Final = 30.0
+POLL_INTERVAL_S: Final = 30.0
 #: Wait after a change: a new file may not have its content, owner and mode yet.
-SETTLE_S: Final = 0.2
+DEBOUNCE_S: Final = 0.2
 
 
 class KeyFile:
@@ -40,35 +40,35 @@ class KeyFile:
     def __init__(
         self,
         path: Path,
-        use: Callable[[tuple[ClusterKey, ...]], None],
+        on_keys: Callable[[tuple[ClusterKey, ...]], None],
         step: Callable[[inputs.Input], None],
         is_secure: Callable[[int], bool],
         spawn: Callable[[str, Coroutine[Any, Any, None]], asyncio.Task[None]],
     ) -> None:
         self._path = path
-        self._use = use
+        self._on_keys = on_keys
         self._step = step
         self._is_secure = is_secure
         self._spawn = spawn
         self._keys: tuple[ClusterKey, ...] = ()
         self._error = ""
-        self._busy = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._inotify: Inotify | None = None
-        self._again: asyncio.TimerHandle | None = None
-        self._soon: asyncio.TimerHandle | None = None
+        self._poll_timer: asyncio.TimerHandle | None = None
+        self._debounce_timer: asyncio.TimerHandle | None = None
 
     async def load(self) -> None:
         """Read the file for the first time, and watch it from now on."""
         self._watch()
-        self._take(*await asyncio.to_thread(self._read))
+        self._apply(*await asyncio.to_thread(self._read))
 
-    def begin(self) -> None:
+    def report_loaded(self) -> None:
         """Report the loaded keys to the core, once that has started."""
-        self._tell()
+        self._notify_core()
 
     def stop(self) -> None:
         """Stop watching."""
-        for timer in (self._again, self._soon):
+        for timer in (self._poll_timer, self._debounce_timer):
             if timer is not None:
                 timer.cancel()
         if self._inotify is not None:
@@ -76,16 +76,16 @@ class KeyFile:
             self._inotify.close()
             self._inotify = None
 
-    def give(self, effect: effects.GiveKeys) -> None:
+    def export(self, effect: effects.ExportKeys) -> None:
         """Hand the keys to the core for another node, but only if the link to that node uses TLS."""
         if not self._is_secure(effect.pnn):
-            answer = inputs.KeysGiven(
-                effect.give_id, error="the link is not secure, so they do not go over it"
+            answer = inputs.KeysExported(
+                effect.request_id, error="the link is not secure, so they do not go over it"
             )
         elif not self._keys:
-            answer = inputs.KeysGiven(effect.give_id, error="it has none")
+            answer = inputs.KeysExported(effect.request_id, error="it has none")
         else:
-            answer = inputs.KeysGiven(effect.give_id, keys_text(self._keys).encode())
+            answer = inputs.KeysExported(effect.request_id, keys_text(self._keys).encode())
         self._step(answer)
 
     def change(self, effect: effects.ChangeKeys) -> None:
@@ -100,36 +100,39 @@ class KeyFile:
         try:
             if self._inotify is None:
                 self._inotify = Inotify()
-                loop.add_reader(self._inotify.fileno(), self._changed)
+                loop.add_reader(self._inotify.fileno(), self._on_change)
             if self._inotify.watch(self._path.parent, contents=True):
                 return
         except OSError as error:
-            if self._again is None:
+            if self._poll_timer is None:
                 log.warning(
-                    "cannot watch '%s': %s; reading it every %g s", self._path, error.strerror, LOOK_S
+                    "cannot watch '%s': %s; reading it every %g s",
+                    self._path,
+                    error.strerror,
+                    POLL_INTERVAL_S,
                 )
-        self._again = loop.call_later(LOOK_S, self._look_again)
+        self._poll_timer = loop.call_later(POLL_INTERVAL_S, self._poll)
 
-    def _look_again(self) -> None:
+    def _poll(self) -> None:
         self._watch()
-        self._changed()
+        self._on_change()
 
-    def _changed(self) -> None:
+    def _on_change(self) -> None:
         if self._inotify is not None:
             self._inotify.clear()
-        if self._soon is None:
-            self._soon = asyncio.get_running_loop().call_later(SETTLE_S, self._look_soon)
+        if self._debounce_timer is None:
+            self._debounce_timer = asyncio.get_running_loop().call_later(DEBOUNCE_S, self._start_reload)
 
-    def _look_soon(self) -> None:
-        self._soon = None
-        self._spawn("read cluster keys", self._look())
+    def _start_reload(self) -> None:
+        self._debounce_timer = None
+        self._spawn("read cluster keys", self._reload())
 
-    async def _look(self) -> None:
-        async with self._busy:
+    async def _reload(self) -> None:
+        async with self._lock:
             before = (self._keys, self._error)
-            self._take(*await asyncio.to_thread(self._read))
+            self._apply(*await asyncio.to_thread(self._read))
         if (self._keys, self._error) != before:
-            self._tell()
+            self._notify_core()
 
     def _read(self) -> tuple[tuple[ClusterKey, ...], str]:
         """Return the keys to use, and what is wrong with the file."""
@@ -144,7 +147,7 @@ class KeyFile:
             )
         return keys, ""
 
-    def _take(self, keys: tuple[ClusterKey, ...], error: str) -> None:
+    def _apply(self, keys: tuple[ClusterKey, ...], error: str) -> None:
         if error and error != self._error:
             log.error("%s%s", error, "" if keys else "; this node has no cluster key")
         self._error = error
@@ -153,19 +156,19 @@ class KeyFile:
             others = ", ".join(key.id for key in keys[1:])
             more = f"; accepted, too: {others}" if others else ""
             log.log(NOTICE, "cluster key %s is in use%s", keys[0].id, more)
-            self._use(keys)
+            self._on_keys(keys)
 
-    def _tell(self) -> None:
+    def _notify_core(self) -> None:
         self._step(inputs.KeysRead(tuple(key.id for key in self._keys), self._error))
 
     # -- writing ------------------------------------------------------------------------------------
 
     async def _change(self, effect: effects.ChangeKeys) -> None:
-        async with self._busy:
+        async with self._lock:
             # An administrator may have changed the file in the last moment. That must not be lost.
-            self._take(*await asyncio.to_thread(self._read))
+            self._apply(*await asyncio.to_thread(self._read))
             try:
-                keys = self._chosen(effect)
+                keys = self._select_keys(effect)
                 await asyncio.to_thread(self._write, keys)
                 error = ""
             except ConfigError as reason:
@@ -173,19 +176,19 @@ class KeyFile:
             except OSError as reason:
                 error = f"cannot write '{self._path}': {reason.strerror}"
             else:
-                self._take(keys, "")
-        self._tell()
+                self._apply(keys, "")
+        self._notify_core()
         self._step(inputs.KeysChanged(effect.change_id, error))
 
     def _write(self, keys: tuple[ClusterKey, ...]) -> None:
         replace_file(Path(os.path.realpath(self._path)), keys_text(keys).encode(), MODE)
 
-    def _chosen(self, effect: effects.ChangeKeys) -> tuple[ClusterKey, ...]:
+    def _select_keys(self, effect: effects.ChangeKeys) -> tuple[ClusterKey, ...]:
         """Return the requested keys. Raises ConfigError."""
         known = {key.id: key for key in self._keys}
         if effect.text:
-            given = parse_keys(effect.text.decode(errors="replace"), "the keys of another node")
-            known = {key.id: key for key in given} | known
+            received = parse_keys(effect.text.decode(errors="replace"), "the keys of another node")
+            known = {key.id: key for key in received} | known
         if order([key.id for key in self._keys]) >= order(effect.ids) or not known.keys() >= set(effect.ids):
             raise ConfigError("the cluster keys have changed meanwhile")
         return tuple(known[each] for each in effect.ids)

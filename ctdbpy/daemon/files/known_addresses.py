@@ -12,9 +12,9 @@ from contextlib import suppress
 from typing import Final
 
 from ctdbpy.config.configuration import Configuration
-from ctdbpy.config.parsing.addresses import host_has
-from ctdbpy.config.schema.public_addresses import PublicAddress
-from ctdbpy.config.validation.plausibility import fixed_addresses
+from ctdbpy.config.parsing.addresses import is_local_address
+from ctdbpy.config.schema.public_addresses import ConfiguredAddress
+from ctdbpy.config.validation.plausibility import static_address_conflicts
 from ctdbpy.errors import HostError
 from ctdbpy.host.files.atomic import replace_file
 
@@ -29,21 +29,23 @@ class KnownAddresses:
         self._path = configuration.paths.state / f"public_addresses.{pnn}"
         self._known = {each.address for each in configuration.public_addresses}
 
-    def begin(self) -> None:
+    def check_and_save(self) -> None:
         """Record the addresses of this run. Raises HostError if the host would lose one of its own."""
         try:
-            before = set(self._path.read_text(errors="replace").split())
+            previous = set(self._path.read_text(errors="replace").split())
         except OSError:
-            before = None
-        if before is not None and (mistakes := fixed_addresses(self._configuration, before)):
-            raise HostError(f"cannot start: {mistakes[0]}")
-        if before != self._known:
+            previous = None
+        if previous is not None and (errors := static_address_conflicts(self._configuration, previous)):
+            raise HostError(f"cannot start: {errors[0]}")
+        if previous != self._known:
             self._write()
 
-    def add(self, addresses: Iterable[PublicAddress]) -> None:
+    def add(self, addresses: Iterable[ConfiguredAddress]) -> None:
         """Record addresses that the node is about to use. Waits for the disk."""
         # One that is on the host already is the host's own, and the node refuses it.
-        if new := {each for each in {one.address for one in addresses} - self._known if not host_has(each)}:
+        if new := {
+            each for each in {one.address for one in addresses} - self._known if not is_local_address(each)
+        }:
             self._known |= new
             self._write()
 

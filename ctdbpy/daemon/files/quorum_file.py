@@ -7,25 +7,25 @@ import logging
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.core.quorum import Agreement, parse_agreement
+from ctdbpy.core.quorum import QuorumConfig, parse_quorum_config
 from ctdbpy.host.files.atomic import replace_file
 
 log = logging.getLogger("ctdbpy.daemon")
 
 _MODE: Final = 0o644
-_HEAD: Final = (
+_HEADER: Final = (
     "# Kept by ctdbpyd: what nodes need in order to serve. See docs/operations.md before you remove it.\n"
 )
 
 
-class AgreementFile:
+class QuorumFile:
     """This node's quorum file. It names the node's address: a file copied from another node is ignored."""
 
     def __init__(self, state: Path, pnn: int, address: str) -> None:
         self.path = state / f"quorum.{pnn}"
         self._address = address
 
-    def read(self) -> Agreement | None:
+    def read(self) -> QuorumConfig | None:
         """Return the configuration, or None if there is no valid one. Logs why a file is ignored."""
         try:
             lines = [line for line in self.path.read_text().splitlines() if not line.startswith("#")]
@@ -35,18 +35,18 @@ class AgreementFile:
             log.warning("cannot use '%s', the next recovery rewrites it: %s", self.path, error)
             return None
         address, text = (*lines, "", "")[:2]
-        agreement = parse_agreement(text)
-        if agreement is None:
+        config = parse_quorum_config(text)
+        if config is None:
             log.warning("'%s' is damaged; the next recovery rewrites it", self.path)
         elif address != self._address:
             log.warning("ignoring '%s': it belongs to the node at %s, not to this one", self.path, address)
             return None
-        return agreement
+        return config
 
     def write(self, text: str) -> str:
         """Replace the file. Returns why that failed, or "". Waits for the disk: call it in a thread."""
         try:
-            replace_file(self.path, f"{_HEAD}{self._address}\n{text}\n".encode(), _MODE)
+            replace_file(self.path, f"{_HEADER}{self._address}\n{text}\n".encode(), _MODE)
         except OSError as error:
             return f"'{self.path}': {error.strerror}"
         return ""

@@ -15,14 +15,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from ctdbpy.host.files.atomic import put_in_place, replace_file, sync
+from ctdbpy.host.files.atomic import rename_durably, replace_file, sync
 
 #: Suffix of a file that was rolled back. It may be the only copy of an administrator's edit.
 REJECTED_SUFFIX: Final = ".rejected"
-_BEFORE: Final = ".before-"
+_COPY_INFIX: Final = ".before-"
 
 
-class PreviousFile:
+class RollbackFile:
     """The content that a rollback restores. All methods raise OSError."""
 
     def __init__(self, cluster: Path, text: str) -> None:
@@ -30,9 +30,9 @@ class PreviousFile:
         self._text = text
         self._locked: list[BinaryIO] = []
 
-    def save(self, coming: bytes, mode: int) -> None:
+    def save(self, new_content: bytes, mode: int) -> None:
         """Write the copy. Call this before the cluster file is replaced with `new_content`."""
-        copy = _copy_for(self._path, coming)
+        copy = _copy_for(self._path, new_content)
         replace_file(copy, self._text.encode(), mode)
         self._locked.append(copy.open("rb"))
         fcntl.flock(self._locked[-1], fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -57,7 +57,7 @@ class PreviousFile:
 def restore_at_start(cluster: Path) -> list[str]:
     """Roll back a change that was unconfirmed when the daemon exited. Returns warnings for the log."""
     path = Path(os.path.realpath(cluster))
-    copies = list(path.parent.glob(f"{path.name}{_BEFORE}*"))
+    copies = list(path.parent.glob(f"{path.name}{_COPY_INFIX}*"))
     try:
         if not copies or any(map(_is_locked, copies)):
             return []
@@ -80,14 +80,14 @@ def _restore(path: Path) -> bool:
     with suppress(OSError):
         replace_file(path.with_name(path.name + REJECTED_SUFFIX), data, path.stat().st_mode & 0o7777)
     if copy.stat().st_size:
-        put_in_place(copy, path)
+        rename_durably(copy, path)
     else:
         path.unlink()
     return True
 
 
 def _copy_for(path: Path, data: bytes) -> Path:
-    return path.with_name(f"{path.name}{_BEFORE}{hashlib.sha256(data).hexdigest()[:12]}")
+    return path.with_name(f"{path.name}{_COPY_INFIX}{hashlib.sha256(data).hexdigest()[:12]}")
 
 
 def _is_locked(copy: Path) -> bool:

@@ -46,7 +46,7 @@ TICK_S: Final = 0.25
 TICK_S_MAX: Final = 1.0
 LINE_BYTES_MAX: Final = 8192
 #: If the file is replaced while it is being locked, retry with the new one, up to this many times.
-TRIES: Final = 5
+ATTEMPTS_MAX: Final = 5
 
 HELD: Final = "0"
 CONTENDED: Final = "1"
@@ -61,13 +61,13 @@ _VALUE_PATTERN: Final = re.compile(rb"ctdbpy generation (\d{10})\n")
 _NO_GENERATION: Final = 1
 
 
-class Failure(Exception):
+class LockFileError(Exception):
     """Why the lock cannot be taken, or is no longer held."""
 
 
-def take(path: str) -> int | None:
+def acquire(path: str) -> int | None:
     """Open or create the file, and lock it. Returns its fd, None if contended. Raises LockFileError."""
-    for _ in range(TRIES):
+    for _ in range(ATTEMPTS_MAX):
         fd = _open(path, os.O_RDWR | os.O_CREAT)
         try:
             fcntl.lockf(fd, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, 0)
@@ -81,9 +81,9 @@ def take(path: str) -> int | None:
             os.close(fd)
             if error.errno in (errno.EACCES, errno.EAGAIN):
                 return None
-            raise Failure(f"cannot lock '{path}': {error.strerror}") from None
+            raise LockFileError(f"cannot lock '{path}': {error.strerror}") from None
         os.close(fd)
-    raise Failure(f"cannot lock '{path}': another program keeps replacing it")
+    raise LockFileError(f"cannot lock '{path}': another program keeps replacing it")
 
 
 def is_free(path: str) -> bool:
@@ -94,10 +94,10 @@ def is_free(path: str) -> bool:
     """
     fd = _open(path, os.O_RDWR | os.O_CREAT)
     try:
-        wanted = struct.pack(_FLOCK, fcntl.F_WRLCK, os.SEEK_SET, 0, 1, 0)
-        found = struct.unpack(_FLOCK, fcntl.fcntl(fd, fcntl.F_GETLK, wanted)[: len(wanted)])
+        query = struct.pack(_FLOCK, fcntl.F_WRLCK, os.SEEK_SET, 0, 1, 0)
+        found = struct.unpack(_FLOCK, fcntl.fcntl(fd, fcntl.F_GETLK, query)[: len(query)])
     except OSError as error:
-        raise Failure(f"cannot look for a lock on '{path}': {error.strerror}") from None
+        raise LockFileError(f"cannot look for a lock on '{path}': {error.strerror}") from None
     finally:
         os.close(fd)
     return bool(found[0] == fcntl.F_UNLCK)
@@ -132,21 +132,21 @@ def check(path: str, identity: tuple[int, int]) -> None:
     try:
         fd = os.open(path, os.O_RDWR)
     except OSError as error:
-        raise Failure(f"cannot open lock file '{path}' any more: {error.strerror}") from None
+        raise LockFileError(f"cannot open lock file '{path}' any more: {error.strerror}") from None
     try:
         if _identity(fd) != identity:
-            raise Failure(f"'{path}' is another file now: the locked one was removed or replaced")
+            raise LockFileError(f"'{path}' is another file now: the locked one was removed or replaced")
         # No process locks this byte. But the file system has to ask the other nodes before it knows that.
         fcntl.lockf(fd, fcntl.LOCK_EX, 1, 1)
     except OSError as error:
-        raise Failure(f"cannot use lock file '{path}' any more: {error.strerror}") from None
+        raise LockFileError(f"cannot use lock file '{path}' any more: {error.strerror}") from None
     finally:
         os.close(fd)
 
 
 def serve(connection: socket.socket) -> None:
     """Execute the daemon's requests until one has acquired the lock or the socket closes."""
-    for line in _lines(connection):
+    for line in _read_lines(connection):
         verb, _, rest = line.partition(" ")
         answer = ""
         try:
@@ -154,43 +154,43 @@ def serve(connection: socket.socket) -> None:
                 case "look":
                     answer = HELD if is_free(rest) else CONTENDED
                 case "take":
-                    *limits, path = rest.split(" ", 3)
-                    fd = take(path)
+                    *timeouts, path = rest.split(" ", 3)
+                    fd = acquire(path)
                     answer = CONTENDED
                     if fd is not None:
                         value = read_value(fd)
                         _send(connection, HELD if value is None else f"{HELD} {value}")
-                        hold(connection, path, fd, tuple(map(float, limits)))
+                        hold(connection, path, fd, tuple(map(float, timeouts)))
                         return
                 case _:
                     answer = f"{FAILED} unknown request {verb!r}"
-        except Failure as failure:
+        except LockFileError as failure:
             answer = f"{FAILED} {failure}"
         if answer:
             _send(connection, answer)
 
 
-def hold(connection: socket.socket, path: str, fd: int, limits: tuple[float, ...]) -> None:
+def hold(connection: socket.socket, path: str, fd: int, timeouts: tuple[float, ...]) -> None:
     """Hold the lock until the socket closes, or until something is wrong, and report that."""
-    checker, words = _start_checker(path, fd, connection)
+    checker_pid, checker_socket = _start_checker(path, fd, connection)
     try:
-        reason = _watch(connection, words, path, limits)
+        reason = _watch(connection, checker_socket, path, timeouts)
     finally:
-        os.kill(checker, signal.SIGKILL)
+        os.kill(checker_pid, signal.SIGKILL)
     if reason:
         # Report first and release the lock afterwards, because releasing it may hang as well.
         connection.setblocking(False)
         _send(connection, f"lost {reason}")
 
 
-def _watch(connection: socket.socket, checker: socket.socket, path: str, limits: tuple[float, ...]) -> str:
+def _watch(connection: socket.socket, checker: socket.socket, path: str, timeouts: tuple[float, ...]) -> str:
     """Return why the lock must be released; "" if the daemon does not want it any more."""
-    slow_s, hang_s, stall_s = limits
-    words, received = checker.fileno(), b""
+    slow_s, hang_s, stall_s = timeouts
+    checker_fd, received = checker.fileno(), b""
     poll = select.poll()
     poll.register(connection, select.POLLIN)
-    poll.register(words, select.POLLIN)
-    silent_s = {connection.fileno(): 0.0, words: 0.0}
+    poll.register(checker_fd, select.POLLIN)
+    silent_s = {connection.fileno(): 0.0, checker_fd: 0.0}
     before_s = time.monotonic()
     is_stalled = False
     while True:
@@ -211,15 +211,15 @@ def _watch(connection: socket.socket, checker: socket.socket, path: str, limits:
                     checker.send(line.removeprefix(b"write "))
                 elif line.startswith(b"ping "):
                     hang_s, stall_s = map(float, line.split()[1:])
-        if words in ready:
+        if checker_fd in ready:
             text = checker.recv(LINE_BYTES_MAX).decode(errors="replace")
             if text.startswith("written"):
                 _send(connection, text)
             elif text != ".":
                 return text or f"the process that checks '{path}' has ended"
-        if silent_s[words] > hang_s + CHECK_INTERVAL_S:
+        if silent_s[checker_fd] > hang_s + CHECK_INTERVAL_S:
             return f"the file system of '{path}' has not answered for {hang_s:g} s"
-        if is_stalled is not (silent_s[words] > slow_s + CHECK_INTERVAL_S):
+        if is_stalled is not (silent_s[checker_fd] > slow_s + CHECK_INTERVAL_S):
             is_stalled = not is_stalled
             _send(connection, "stalled" if is_stalled else "answers")
         if silent_s[connection.fileno()] > stall_s:
@@ -237,19 +237,19 @@ def _start_checker(path: str, fd: int, connection: socket.socket) -> tuple[int, 
     try:
         ours.close()
         connection.close()
-        _check_on(path, fd, identity, theirs)
+        _run_checker(path, fd, identity, theirs)
     finally:
         # Even after an error, this process must not continue with the parent's code.
         os._exit(0)
 
 
-def _check_on(path: str, fd: int, identity: tuple[int, int], holder: socket.socket) -> None:
+def _run_checker(path: str, fd: int, identity: tuple[int, int], holder: socket.socket) -> None:
     poll = select.poll()
     poll.register(holder, select.POLLIN)
     while True:
         try:
             check(path, identity)
-        except Failure as failure:
+        except LockFileError as failure:
             holder.send(str(failure).encode(errors="replace"))
             return
         holder.send(b".")
@@ -264,12 +264,12 @@ def _open(path: str, flags: int) -> int:
         return os.open(path, flags, 0o600)
     except FileNotFoundError:
         directory = os.path.dirname(path)
-        raise Failure(
+        raise LockFileError(
             f"cannot make lock file '{path}': there is no directory '{directory}'; "
             "mount the cluster file system, or make the directory on it"
         ) from None
     except OSError as error:
-        raise Failure(f"cannot open lock file '{path}': {error.strerror}") from None
+        raise LockFileError(f"cannot open lock file '{path}': {error.strerror}") from None
 
 
 def _identity(fd: int) -> tuple[int, int]:
@@ -277,7 +277,7 @@ def _identity(fd: int) -> tuple[int, int]:
     return status.st_dev, status.st_ino
 
 
-def _lines(connection: socket.socket) -> Iterator[str]:
+def _read_lines(connection: socket.socket) -> Iterator[str]:
     received = b""
     while data := connection.recv(LINE_BYTES_MAX):
         *lines, received = (received + data).split(b"\n")

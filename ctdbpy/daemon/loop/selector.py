@@ -20,7 +20,7 @@ class EngineSelector(selectors.EpollSelector):
     def __init__(self, poller: Poller) -> None:
         super().__init__()
         self._poller = poller
-        poller.nest(self.fileno())
+        poller.add_inner_epoll(self.fileno())
         # Never really readable: its key tells the loop that the engine has upcalls.
         self._upcalls_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
 

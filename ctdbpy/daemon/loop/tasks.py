@@ -19,7 +19,7 @@ class Tasks:
         """Run a coroutine on the loop until it ends or `cancel_all` is called."""
         task = asyncio.get_running_loop().create_task(coro, name=name)
         self._running.add(task)
-        task.add_done_callback(self._ended)
+        task.add_done_callback(self._on_done)
         return task
 
     def cancel_all(self) -> None:
@@ -27,7 +27,7 @@ class Tasks:
         for task in self._running:
             task.cancel()
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _on_done(self, task: asyncio.Task[None]) -> None:
         self._running.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             self._on_crash(task.get_name(), error)

@@ -22,7 +22,7 @@ log = logging.getLogger("ctdbpy.daemon")
 READ_BYTES: Final = 1 << 16
 PIECES_MAX: Final = 64
 #: Delays before successive restarts. The backoff is reset once a helper has run as long as the last delay.
-WAITS_S: Final = (0.0, 0.1, 0.5, 2.0, 5.0)
+RESTART_DELAYS_S: Final = (0.0, 0.1, 0.5, 2.0, 5.0)
 
 
 class HelperSocket:
@@ -37,11 +37,11 @@ class HelperSocket:
         self._is_paused = False
         self._read_bytes = READ_BYTES
         self._on_data: Callable[[bytes], None] = lambda _data: None
-        self._on_end: Callable[[str], None] = lambda _reason: None
-        self._on_caught_up: Callable[[], None] = lambda: None
+        self._on_exit: Callable[[str], None] = lambda _reason: None
+        self._on_drained: Callable[[], None] = lambda: None
 
     @property
-    def is_behind(self) -> bool:
+    def has_backlog(self) -> bool:
         """True while data is queued because the process reads slowly."""
         return bool(self._unsent)
 
@@ -53,8 +53,8 @@ class HelperSocket:
     def listen(
         self,
         on_data: Callable[[bytes], None],
-        on_end: Callable[[str], None],
-        on_caught_up: Callable[[], None] = lambda: None,
+        on_exit: Callable[[str], None],
+        on_drained: Callable[[], None] = lambda: None,
         *,
         read_bytes: int = READ_BYTES,
     ) -> None:
@@ -63,9 +63,9 @@ class HelperSocket:
         on_exit: Called with the reason when the process has exited. It has to call `close`. on_drained:
         Called when a backlog has been sent completely.
         """
-        self._on_data, self._on_end, self._on_caught_up = on_data, on_end, on_caught_up
+        self._on_data, self._on_exit, self._on_drained = on_data, on_exit, on_drained
         self._read_bytes = read_bytes
-        self._loop.add_reader(self.socket.fileno(), self._readable)
+        self._loop.add_reader(self.socket.fileno(), self._on_readable)
 
     def send(self, *pieces: bytes | bytearray | memoryview) -> None:
         """Send the data, or queue it if the socket is full. Does nothing after `close`."""
@@ -84,7 +84,7 @@ class HelperSocket:
             self._loop.call_soon(self._write)
         self._unsent += [memoryview(piece) for piece in pieces if piece]
 
-    def send_with(self, data: bytes, fds: Sequence[int]) -> None:
+    def send_fds(self, data: bytes, fds: Sequence[int]) -> None:
         """Send some bytes together with descriptors, before anything else."""
         try:
             socket.send_fds(self.socket, [data], fds)
@@ -101,7 +101,7 @@ class HelperSocket:
         """Read again."""
         if self._is_paused and not self._is_closed:
             self._is_paused = False
-            self._loop.add_reader(self.socket.fileno(), self._readable)
+            self._loop.add_reader(self.socket.fileno(), self._on_readable)
 
     def close(self, *, kill: bool) -> None:
         """Close the socket. The process notices that, and exits by itself unless it is killed at once."""
@@ -126,7 +126,7 @@ class HelperSocket:
                         self._unsent.appendleft(piece[sent:])
                     sent -= min(sent, len(piece))
         except (BlockingIOError, InterruptedError):
-            self._loop.add_writer(self.socket.fileno(), self._writable)
+            self._loop.add_writer(self.socket.fileno(), self._on_writable)
             return False
         except OSError as error:
             self._unsent.clear()
@@ -134,12 +134,12 @@ class HelperSocket:
             return False
         return True
 
-    def _writable(self) -> None:
+    def _on_writable(self) -> None:
         self._loop.remove_writer(self.socket.fileno())
         if self._write():
-            self._on_caught_up()
+            self._on_drained()
 
-    def _readable(self) -> None:
+    def _on_readable(self) -> None:
         try:
             data = self.socket.recv(self._read_bytes)
         except (BlockingIOError, InterruptedError):
@@ -148,18 +148,18 @@ class HelperSocket:
             # The process exited before it had read everything that was sent to it.
             data = b""
         except OSError as error:
-            self._on_end(os.strerror(error.errno or 0))
+            self._on_exit(os.strerror(error.errno or 0))
             return
         if data:
             self._on_data(data)
         else:
-            self._on_end("its process is gone")
+            self._on_exit("its process is gone")
 
     def _fail(self, error: OSError) -> None:
         """Report the failure from the loop: the caller of `send` does not expect a callback."""
-        self._loop.call_soon(self._end, os.strerror(error.errno or 0))
+        self._loop.call_soon(self._report_exit, os.strerror(error.errno or 0))
 
-    def _end(self, reason: str) -> None:
+    def _report_exit(self, reason: str) -> None:
         # Deliver the process's last messages first: they may explain its exit.
         while not self._is_closed:
             try:
@@ -167,7 +167,7 @@ class HelperSocket:
             except OSError:
                 data = b""
             if not data:
-                self._on_end(reason)
+                self._on_exit(reason)
                 return
             self._on_data(data)
 
@@ -189,7 +189,7 @@ class HelperProcess(HelperSocket):
         self.pid = self.child.pid
 
 
-class Restarts:
+class RestartBackoff:
     """Restarts a helper that has exited: the first time immediately, then with growing delays."""
 
     def __init__(self, start: Callable[[], None]) -> None:
@@ -200,17 +200,17 @@ class Restarts:
         self._started_s = 0.0
         self._failures = 0
 
-    def started(self) -> None:
+    def mark_started(self) -> None:
         """Record that the helper has started."""
         self._started_s = self._loop.time()
 
-    def ended(self) -> float:
+    def schedule_restart(self) -> float:
         """Schedule a restart. Returns its delay in seconds."""
-        if self._loop.time() - self._started_s >= WAITS_S[-1]:
+        if self._loop.time() - self._started_s >= RESTART_DELAYS_S[-1]:
             self._failures = 0
-        wait_s = WAITS_S[min(self._failures, len(WAITS_S) - 1)]
+        wait_s = RESTART_DELAYS_S[min(self._failures, len(RESTART_DELAYS_S) - 1)]
         self._failures += 1
-        self._later(wait_s)
+        self._set_timer(wait_s)
         return wait_s
 
     def stop(self) -> None:
@@ -219,14 +219,14 @@ class Restarts:
             self._timer.cancel()
             self._timer = None
 
-    def _later(self, wait_s: float) -> None:
+    def _set_timer(self, wait_s: float) -> None:
         self.stop()
-        self._timer = self._loop.call_later(wait_s, self._start_again)
+        self._timer = self._loop.call_later(wait_s, self._restart)
 
-    def _start_again(self) -> None:
+    def _restart(self) -> None:
         self._timer = None
         try:
             self._start()
         except HostError as error:
-            log.error("%s; trying again in %g s", error, WAITS_S[-1])
-            self._later(WAITS_S[-1])
+            log.error("%s; trying again in %g s", error, RESTART_DELAYS_S[-1])
+            self._set_timer(RESTART_DELAYS_S[-1])

@@ -17,14 +17,14 @@ from typing import Final
 from ctdbpy.daemon.helpers.fencer.ipc import (
     TO_DAEMON,
     TO_FENCER,
-    Answer,
-    Deed,
+    CancelRequest,
+    FenceAction,
+    FenceReply,
+    FenceRequest,
+    LogLine,
     Message,
-    Note,
-    Order,
-    Stop,
     pack,
-    take,
+    pop_messages,
 )
 from ctdbpy.daemon.helpers.fencer.shared_memory import Mailbox, make_memory, make_wake_fd
 from ctdbpy.daemon.processes.spawn import start_helper
@@ -34,12 +34,12 @@ from ctdbpy.host.process.children import Child, Children
 log = logging.getLogger("ctdbpy.daemon")
 
 #: A process that exits is restarted after this time.
-AGAIN_S: Final = 1.0
+RESTART_DELAY_S: Final = 1.0
 #: After a request's timeout, the process has this much more time to reply.
-HANGS_S: Final = 2.0
+HANG_MARGIN_S: Final = 2.0
 
 
-class ReservedProcess:
+class PreallocatedProcess:
     """Runs one process. `on_message` gets all messages except answers and lines for the log."""
 
     def __init__(
@@ -61,11 +61,11 @@ class ReservedProcess:
         self._child: Child | None = None
         self._socket: socket.socket | None = None
         self._received = bytearray()
-        self._orders: Mailbox | None = None
-        self._answers: Mailbox | None = None
-        self._waiting: dict[int, asyncio.Future[Answer]] = {}
-        self._number = 0
-        self._again: asyncio.TimerHandle | None = None
+        self._requests: Mailbox | None = None
+        self._replies: Mailbox | None = None
+        self._pending: dict[int, asyncio.Future[FenceReply]] = {}
+        self._request_id = 0
+        self._restart_timer: asyncio.TimerHandle | None = None
 
     @property
     def pid(self) -> int | None:
@@ -77,20 +77,20 @@ class ReservedProcess:
         self._hello, self._descriptors = hello, descriptors
         self._start()
 
-    def stop(self, reason: str, *, kills: bool = True) -> None:
+    def stop(self, reason: str, *, kill: bool = True) -> None:
         """Stop the process, and fail pending requests. Without `kill` it exits when it sees EOF."""
         self._hello = None
-        self._close(reason, kills=kills)
+        self._close(reason, kill=kill)
 
-    async def order(
+    async def request(
         self,
         device: int,
-        deed: Deed,
-        limit_s: float,
-        on_begin: Callable[[Callable[[], None]], None],
+        action: FenceAction,
+        timeout_s: float,
+        register_cancel: Callable[[Callable[[], None]], None],
         *,
-        kills: bool = True,
-    ) -> Answer:
+        kill: bool = True,
+    ) -> FenceReply:
         """Send a request to a device. `register_cancel` gets a function that cancels the request.
 
         kill: if the process does not reply in time, kill and restart it.
@@ -98,40 +98,40 @@ class ReservedProcess:
         if self._socket is None and self._hello is not None:
             self._start()
         if self._socket is None:
-            return Answer(0, error=f"{self._name} does not run")
-        self._number += 1
-        number = self._number
-        answer: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
-        self._waiting[number] = answer
-        self.send(Order(number, device, deed, limit_s))
-        on_begin(lambda: self._give_up(number))
+            return FenceReply(0, error=f"{self._name} does not run")
+        self._request_id += 1
+        request_id = self._request_id
+        answer: asyncio.Future[FenceReply] = asyncio.get_running_loop().create_future()
+        self._pending[request_id] = answer
+        self.send(FenceRequest(request_id, device, action, timeout_s))
+        register_cancel(lambda: self._cancel(request_id))
         try:
-            async with asyncio.timeout(limit_s + HANGS_S if kills else limit_s):
+            async with asyncio.timeout(timeout_s + HANG_MARGIN_S if kill else timeout_s):
                 return await answer
         except TimeoutError:
-            if not kills:
-                self.send(Stop(number))
-                return Answer(number, error=f"no answer in {limit_s:g} s")
-            self._ended("it hangs")
-            return Answer(number, error=f"{self._name} hangs, and was started again")
+            if not kill:
+                self.send(CancelRequest(request_id))
+                return FenceReply(request_id, error=f"no answer in {timeout_s:g} s")
+            self._on_exit("it hangs")
+            return FenceReply(request_id, error=f"{self._name} hangs, and was started again")
         finally:
-            self._waiting.pop(number, None)
+            self._pending.pop(request_id, None)
 
     def send(self, message: Message) -> None:
         """Send a message if the process runs."""
-        if self._orders is not None and not self._orders.write(pack(message)):
-            self._ended("it does not read its requests")
+        if self._requests is not None and not self._requests.write(pack(message)):
+            self._on_exit("it does not read its requests")
 
-    def _give_up(self, number: int) -> None:
-        if number in self._waiting and self._socket is not None:
-            self.send(Stop(number))
+    def _cancel(self, request_id: int) -> None:
+        if request_id in self._pending and self._socket is not None:
+            self.send(CancelRequest(request_id))
 
     # -- the process ----------------------------------------------------------------------------------
 
     def _start(self) -> None:
-        if self._again is not None:
-            self._again.cancel()
-            self._again = None
+        if self._restart_timer is not None:
+            self._restart_timer.cancel()
+            self._restart_timer = None
         if self._hello is None:
             return
         try:
@@ -139,60 +139,60 @@ class ReservedProcess:
             environ = {"PYTHONMALLOC": "malloc"}
             self._child, self._socket = start_helper(self._children, self._module, environ=environ)
         except HostError as error:
-            log.error("%s; trying again in %g s", error, AGAIN_S)
-            self._again = asyncio.get_running_loop().call_later(AGAIN_S, self._start)
+            log.error("%s; trying again in %g s", error, RESTART_DELAY_S)
+            self._restart_timer = asyncio.get_running_loop().call_later(RESTART_DELAY_S, self._start)
             return
         fd, memory = make_memory()
-        self._orders = Mailbox(memory, TO_FENCER, make_wake_fd())
-        self._answers = Mailbox(memory, TO_DAEMON, make_wake_fd())
+        self._requests = Mailbox(memory, TO_FENCER, make_wake_fd())
+        self._replies = Mailbox(memory, TO_DAEMON, make_wake_fd())
         loop = asyncio.get_running_loop()
-        loop.add_reader(self._socket.fileno(), self._ended, "its end of the socket is closed")
-        loop.add_reader(self._answers.wake_fd, self._readable, self._answers)
+        loop.add_reader(self._socket.fileno(), self._on_exit, "its end of the socket is closed")
+        loop.add_reader(self._replies.wake_fd, self._on_readable, self._replies)
         try:
-            fds = [fd, self._orders.wake_fd, self._answers.wake_fd, *self._descriptors]
+            fds = [fd, self._requests.wake_fd, self._replies.wake_fd, *self._descriptors]
             hello = pack(self._hello)
             sent = socket.send_fds(self._socket, [hello], fds)
             assert sent == len(hello), "a socket takes more than this at once"
         except OSError as error:
-            self._ended(error.strerror or "it ended at once")
+            self._on_exit(error.strerror or "it ended at once")
         else:
             self._on_start()
         finally:
             os.close(fd)
 
-    def _ended(self, reason: str) -> None:
+    def _on_exit(self, reason: str) -> None:
         log.error("%s has ended (%s); it is started again", self._name, reason)
-        self._close(f"{self._name} has ended", kills=True)
-        self._again = asyncio.get_running_loop().call_later(AGAIN_S, self._start)
+        self._close(f"{self._name} has ended", kill=True)
+        self._restart_timer = asyncio.get_running_loop().call_later(RESTART_DELAY_S, self._start)
 
-    def _close(self, reason: str, *, kills: bool) -> None:
-        if self._again is not None:
-            self._again.cancel()
-            self._again = None
+    def _close(self, reason: str, *, kill: bool) -> None:
+        if self._restart_timer is not None:
+            self._restart_timer.cancel()
+            self._restart_timer = None
         if self._socket is not None:
             loop = asyncio.get_running_loop()
             loop.remove_reader(self._socket.fileno())
             self._socket.close()
-        for mailbox in (self._orders, self._answers):
+        for mailbox in (self._requests, self._replies):
             if mailbox is not None:
                 asyncio.get_running_loop().remove_reader(mailbox.wake_fd)
                 os.close(mailbox.wake_fd)
-        if self._child is not None and kills:
+        if self._child is not None and kill:
             self._child.kill()
-        self._socket = self._child = self._orders = self._answers = None
+        self._socket = self._child = self._requests = self._replies = None
         self._received.clear()
-        for number, answer in self._waiting.items():
+        for request_id, answer in self._pending.items():
             if not answer.done():
-                answer.set_result(Answer(number, error=reason))
+                answer.set_result(FenceReply(request_id, error=reason))
 
-    def _readable(self, answers: Mailbox) -> None:
-        self._received += answers.read()
-        for message in take(self._received):
+    def _on_readable(self, replies: Mailbox) -> None:
+        self._received += replies.read()
+        for message in pop_messages(self._received):
             match message:
-                case Answer(number):
-                    if number in self._waiting and not self._waiting[number].done():
-                        self._waiting[number].set_result(message)
-                case Note(done, text):
-                    log.log(logging.INFO if done else logging.WARNING, "%s: %s", self._name, text)
+                case FenceReply(request_id):
+                    if request_id in self._pending and not self._pending[request_id].done():
+                        self._pending[request_id].set_result(message)
+                case LogLine(succeeded, text):
+                    log.log(logging.INFO if succeeded else logging.WARNING, "%s: %s", self._name, text)
                 case _:
                     self._on_message(message)

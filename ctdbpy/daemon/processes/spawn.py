@@ -14,18 +14,18 @@ from pathlib import Path
 import ctdbpy
 from ctdbpy.errors import HostError
 from ctdbpy.host.process.children import Child, Children
-from ctdbpy.host.process.package_snapshot import OwnBuild
+from ctdbpy.host.process.package_snapshot import PackageSnapshot
 
 log = logging.getLogger("ctdbpy.daemon")
 
 
-def keep_own_build(directories: Iterable[Path]) -> Callable[[], None]:
+def snapshot_package(directories: Iterable[Path]) -> Callable[[], None]:
     """Make all helpers run this daemon's release, even after an upgrade. Returns the function that cleans up.
 
     Lock the pid file first: no other daemon may use these directories.
     """
     try:
-        build = OwnBuild.keep(directories)
+        snapshot = PackageSnapshot.create(directories)
     except HostError as error:
         log.warning(
             "%s; restart ctdbpyd at once after each upgrade, because helpers of another release "
@@ -33,8 +33,8 @@ def keep_own_build(directories: Iterable[Path]) -> Callable[[], None]:
             error,
         )
         return lambda: None
-    log.info("helper processes run from '%s', so upgrades do not change them", build.root)
-    return build.remove
+    log.info("helper processes run from '%s', so upgrades do not change them", snapshot.root)
+    return snapshot.remove
 
 
 def start_helper(

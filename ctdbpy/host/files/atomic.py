@@ -19,15 +19,15 @@ def replace_file(path: Path, data: bytes, mode: int) -> None:
         with os.fdopen(descriptor, "wb") as file:
             file.write(data)
             os.fchmod(file.fileno(), mode)
-        put_in_place(Path(name), path)
+        rename_durably(Path(name), path)
     finally:
         Path(name).unlink(missing_ok=True)
 
 
-def put_in_place(draft: Path, path: Path) -> None:
+def rename_durably(temporary: Path, path: Path) -> None:
     """Sync a file and rename it within its file system. Raises OSError."""
-    sync(draft)
-    draft.replace(path)
+    sync(temporary)
+    temporary.replace(path)
     sync(path.parent)
 
 

@@ -27,7 +27,7 @@ def ensure_directories(paths: Iterable[Path], mode: int = STATE_MODE) -> tuple[s
         try:
             if _make(path, mode):
                 notes.append(f"made the directory '{path}' with mode {mode:04o}")
-            problem = _unfit(path)
+            problem = _find_problem(path)
         except OSError as error:
             problem = error.strerror
         if problem:
@@ -54,7 +54,7 @@ def _make(path: Path, mode: int) -> bool:
     return True
 
 
-def _unfit(path: Path) -> str | None:
+def _find_problem(path: Path) -> str | None:
     status = path.stat()
     if not stat.S_ISDIR(status.st_mode):
         return "it is not a directory; move it away"

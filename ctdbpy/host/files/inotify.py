@@ -34,7 +34,7 @@ _EVENT: Final = struct.Struct("=iI4xI")
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class InotifyEvent:
     """A change in a watched directory. name: "" for the directory itself. is_last: The watch has ended."""
 
     watch: int
@@ -67,7 +67,7 @@ class Inotify:
         return bool(self._libc.inotify_add_watch(self._fd, os.fsencode(directory), changes) >= 0)
 
     @staticmethod
-    def allowance() -> int:
+    def max_user_watches() -> int:
         """How many watches all processes of this user may have together. Raises OSError."""
         return int(Path("/proc/sys/fs/inotify/max_user_watches").read_bytes())
 
@@ -79,16 +79,16 @@ class Inotify:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
         return watch
 
-    def events(self) -> Iterator[Change]:
+    def events(self) -> Iterator[InotifyEvent]:
         """Read the oldest changes. The descriptor stays readable if there are more."""
         with suppress(BlockingIOError):
-            data, at = os.read(self._fd, _READ_BYTES), 0
-            while at < len(data):
-                watch, mask, length = _EVENT.unpack_from(data, at)
-                at += _EVENT.size + length
-                yield Change(
+            data, offset = os.read(self._fd, _READ_BYTES), 0
+            while offset < len(data):
+                watch, mask, length = _EVENT.unpack_from(data, offset)
+                offset += _EVENT.size + length
+                yield InotifyEvent(
                     watch,
-                    os.fsdecode(data[at - length : at].rstrip(b"\0")),
+                    os.fsdecode(data[offset - length : offset].rstrip(b"\0")),
                     changes_names=bool(mask & _CHANGES),
                     adds_directory=bool(mask & _IN_ISDIR and mask & (_IN_CREATE | _IN_MOVED_TO)),
                     is_last=bool(mask & _IN_IGNORED),

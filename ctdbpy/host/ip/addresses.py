@@ -18,12 +18,12 @@ from typing import Final
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip import connections, netlink
-from ctdbpy.host.ip.announcements import text_of
+from ctdbpy.host.ip.announcements import format_address
 from ctdbpy.host.ip.connections import RawSender, TcpSocket
 from ctdbpy.host.ip.netlink import InterfaceAddress, Link, Netlink
 
 #: How long to wait until the kernel has made a new IPv6 address usable.
-LOCAL_LIMIT_S: Final = 0.1
+LOCAL_ROUTE_TIMEOUT_S: Final = 0.1
 
 #: The only setting of the host that is changed.
 _PROMOTE_PATH: Final = "/proc/sys/net/ipv4/conf/{interface}/promote_secondaries"
@@ -54,7 +54,7 @@ class HostAddresses:
         self._route = Netlink()
         self._diag = Netlink(connections.FAMILY)
         self._events = netlink.open_events()
-        self._sight = HostSnapshot({}, {})
+        self._snapshot = HostSnapshot({}, {})
         self._is_stale = True
         self._prepared: set[int] = set()
         #: True if the kernel itself can end TCP connections.
@@ -68,89 +68,89 @@ class HostAddresses:
             each.close()
 
     def fileno(self) -> int:
-        """Readable when something has changed; call `take_events` then."""
+        """Readable when something has changed; call `drain_events` then."""
         return self._events.fileno()
 
-    def take_events(self) -> None:
+    def drain_events(self) -> None:
         """Read the kernel's events. If there are any, the last snapshot is out of date."""
         self._is_stale |= netlink.drain(self._events)
 
-    def look(self) -> HostSnapshot:
+    def snapshot(self) -> HostSnapshot:
         """Return the state as of the last `drain_events`. Raises HostError."""
         if self._is_stale:
             try:
                 links = netlink.links(self._route)
-                standing = netlink.addresses(self._route)
+                assigned = netlink.addresses(self._route)
             except OSError as error:
                 raise HostError(f"cannot list the host's addresses: {error.strerror}") from error
-            self._sight = HostSnapshot(links, {})
-            for each in dict.fromkeys(standing):
-                self._note(each.address, (*self._standing(each.address), each))
+            self._snapshot = HostSnapshot(links, {})
+            for each in dict.fromkeys(assigned):
+                self._update_snapshot(each.address, (*self._assignments(each.address), each))
             self._is_stale = False
-        return self._sight
+        return self._snapshot
 
     def link(self, interface: str) -> Link:
         """Return the interface with this name. Raises HostError."""
         interface = primary_name(interface)
         for _ in range(2):
-            for link in self.look().links.values():
+            for link in self.snapshot().links.values():
                 if link.name == interface:
                     return link
             self._is_stale = True
         raise HostError(f"cannot find interface '{interface}': this host has none of that name")
 
-    def carries(self, address: bytes) -> bool:
+    def has_address(self, address: bytes) -> bool:
         """True if any interface carried the address in the last snapshot."""
-        return address in self._sight.addresses
+        return address in self._snapshot.addresses
 
-    def put(self, address: bytes, prefix: int, interface: str, public: Collection[bytes]) -> None:
+    def add(self, address: bytes, prefix: int, interface: str, public: Collection[bytes]) -> None:
         """Add the address to this interface, and remove it from all others. Raises HostError.
 
         `public`: the public addresses that this host has already.
         """
         link = self.link(interface)
-        self._prepare(link)
+        self._enable_promote_secondaries(link)
         # Outgoing connections must not use a public address as their source. The kernel ensures that for
         # IPv4. For IPv6 the address is marked deprecated, but only if the link has a fixed address: otherwise
         # the kernel would prefer a source on another network.
         is_deprecated = len(address) == 16 and self._has_fixed_ipv6(link, {address, *public})
         with netlink.open_events(netlink.IPV6_ROUTES) as routes:
-            self._put(InterfaceAddress(address, prefix, link.index), interface, is_deprecated=is_deprecated)
+            self._add(InterfaceAddress(address, prefix, link.index), interface, is_deprecated=is_deprecated)
             # Without a carrier the kernel does not use an IPv6 address yet, so there is nothing to wait for.
             if len(address) == 16 and link.is_up:
-                self._await_local(address, routes)
+                self._wait_for_local_route(address, routes)
 
     def _has_fixed_ipv6(self, link: Link, public: Collection[bytes]) -> bool:
         return any(
             each.index == link.index
-            for address, standing in self._sight.addresses.items()
+            for address, assigned in self._snapshot.addresses.items()
             if len(address) == 16 and address not in public and not netlink.is_link_local(address)
-            for each in standing
+            for each in assigned
         )
 
-    def _put(self, wanted: InterfaceAddress, interface: str, *, is_deprecated: bool) -> None:
-        address = wanted.address
-        standing = [each for each in self._standing(address) if each != wanted]
+    def _add(self, target: InterfaceAddress, interface: str, *, is_deprecated: bool) -> None:
+        address = target.address
+        assigned = [each for each in self._assignments(address) if each != target]
         if len(address) == 16:
             # An interface has an IPv6 address only once, even with different prefixes.
-            for each in [each for each in standing if each.index == wanted.index]:
+            for each in [each for each in assigned if each.index == target.index]:
                 self._delete(each)
-                standing.remove(each)
+                assigned.remove(each)
         try:
-            netlink.add_address(self._route, wanted, is_deprecated=is_deprecated)
+            netlink.add_address(self._route, target, is_deprecated=is_deprecated)
         except OSError as error:
             if error.errno != errno.EEXIST:
-                what = f"{text_of(address)}/{wanted.prefix}"
-                raise HostError(f"cannot put '{what}' on '{interface}': {error.strerror}") from error
-        self._note(address, (wanted, *standing))
-        for each in standing:
+                cidr = f"{format_address(address)}/{target.prefix}"
+                raise HostError(f"cannot put '{cidr}' on '{interface}': {error.strerror}") from error
+        self._update_snapshot(address, (target, *assigned))
+        for each in assigned:
             self._delete(each)
 
-    def _await_local(self, address: bytes, routes: socket.socket) -> None:
+    def _wait_for_local_route(self, address: bytes, routes: socket.socket) -> None:
         """Wait for the route of a new IPv6 address. Without it the kernel drops packets for the address."""
         poll = select.poll()
         poll.register(routes, select.POLLIN)
-        until_s = time.monotonic() + LOCAL_LIMIT_S
+        until_s = time.monotonic() + LOCAL_ROUTE_TIMEOUT_S
         try:
             while not netlink.is_local(self._route, address):
                 if not poll.poll(max(0.0, until_s - time.monotonic()) * 1000):
@@ -158,7 +158,9 @@ class HostAddresses:
                     return
                 netlink.drain(routes)
         except OSError as error:
-            raise HostError(f"cannot look for the route of '{text_of(address)}': {error.strerror}") from error
+            raise HostError(
+                f"cannot look for the route of '{format_address(address)}': {error.strerror}"
+            ) from error
 
     def remove(self, address: bytes, interface: str = "") -> bool:
         """Remove the address from an interface, or from all of them if no name is given.
@@ -166,65 +168,65 @@ class HostAddresses:
         Returns whether no interface has it now. Raises HostError.
         """
         # Another program may have added the address since the last snapshot.
-        sight = self.look()
-        if not self.carries(address):
+        snapshot = self.snapshot()
+        if not self.has_address(address):
             self._is_stale = True
-            sight = self.look()
-        left = False
-        for each in self._standing(address):
-            link = sight.links.get(each.index)
+            snapshot = self.snapshot()
+        is_elsewhere = False
+        for each in self._assignments(address):
+            link = snapshot.links.get(each.index)
             if interface and (link is None or link.name != interface):
-                left = True
+                is_elsewhere = True
             else:
                 self._delete(each)
-        return not left
+        return not is_elsewhere
 
-    def end_connections(self, addresses: Collection[bytes], sender: RawSender | None) -> list[TcpSocket]:
+    def kill_connections(self, addresses: Collection[bytes], sender: RawSender | None) -> list[TcpSocket]:
         """Kill the TCP connections at these addresses, and return them. Raises HostError.
 
         Clients get a RST only if the address is still on this host. Without `can_destroy`, it must be.
         """
         try:
-            found = connections.list_sockets(self._diag, addresses)
+            sockets = connections.list_sockets(self._diag, addresses)
             if not self.can_destroy:
                 if sender is None:
                     raise PermissionError(
                         errno.EPERM, "this kernel cannot do that, and raw sockets are not allowed"
                     )
-                connections.reset(sender, found)
-            elif (trouble := connections.destroy(self._diag, found)) is not None:
-                raise trouble
+                connections.reset(sender, sockets)
+            elif (failure := connections.destroy(self._diag, sockets)) is not None:
+                raise failure
         except OSError as error:
-            names = "', '".join(sorted(map(text_of, addresses)))
+            names = "', '".join(sorted(map(format_address, addresses)))
             raise HostError(f"cannot end the connections of '{names}': {error.strerror}") from error
-        return found
+        return sockets
 
-    def _delete(self, standing: InterfaceAddress) -> None:
-        link = self._sight.links.get(standing.index)
+    def _delete(self, assigned: InterfaceAddress) -> None:
+        link = self._snapshot.links.get(assigned.index)
         if link is not None:
-            self._prepare(link)
+            self._enable_promote_secondaries(link)
         try:
-            netlink.delete_address(self._route, standing)
+            netlink.delete_address(self._route, assigned)
         except OSError as error:
             # The address has gone by itself, or with its interface.
             if error.errno not in (errno.EADDRNOTAVAIL, errno.ENODEV):
-                what = f"{text_of(standing.address)}/{standing.prefix}"
-                where = link.name if link is not None else f"interface {standing.index}"
-                raise HostError(f"cannot remove '{what}' from '{where}': {error.strerror}") from error
-        address = standing.address
-        self._note(address, tuple(each for each in self._standing(address) if each != standing))
+                cidr = f"{format_address(assigned.address)}/{assigned.prefix}"
+                where = link.name if link is not None else f"interface {assigned.index}"
+                raise HostError(f"cannot remove '{cidr}' from '{where}': {error.strerror}") from error
+        address = assigned.address
+        self._update_snapshot(address, tuple(each for each in self._assignments(address) if each != assigned))
 
-    def _standing(self, address: bytes) -> tuple[InterfaceAddress, ...]:
-        return self._sight.addresses.get(address, ())
+    def _assignments(self, address: bytes) -> tuple[InterfaceAddress, ...]:
+        return self._snapshot.addresses.get(address, ())
 
-    def _note(self, address: bytes, standing: tuple[InterfaceAddress, ...]) -> None:
+    def _update_snapshot(self, address: bytes, assigned: tuple[InterfaceAddress, ...]) -> None:
         """Record our own change: the next one may follow before the kernel's event arrives."""
-        if standing:
-            self._sight.addresses[address] = standing
+        if assigned:
+            self._snapshot.addresses[address] = assigned
         else:
-            self._sight.addresses.pop(address, None)
+            self._snapshot.addresses.pop(address, None)
 
-    def _prepare(self, link: Link) -> None:
+    def _enable_promote_secondaries(self, link: Link) -> None:
         """Prepare an interface for public addresses, once."""
         if link.index in self._prepared:
             return

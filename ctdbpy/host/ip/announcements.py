@@ -22,12 +22,12 @@ from ctdbpy.host.ip.connections import RawSender
 from ctdbpy.host.ip.netlink import Link
 from ctdbpy.host.ip.raw_packets import ArpKind
 
-TIMES: Final = 3
+REPEATS: Final = 3
 INTERVAL_S: Final = 1.1
 #: After an address has left this node, another one usually has it within this time.
-ELSEWHERE_S: Final = 0.3
+TAKEOVER_DELAY_S: Final = 0.3
 #: The key for clients of addresses that have left this host.
-_GONE: Final = b""
+_RELEASED: Final = b""
 
 #: struct sockaddr_ll, up to its hardware address.
 _LINK_ADDRESS: Final = struct.Struct("=HHiHBB")
@@ -38,7 +38,7 @@ _libc: Final = ctypes.CDLL(None, use_errno=True)
 _HARDWARE_BYTES: Final = {raw_packets.ETHERNET: 6, raw_packets.INFINIBAND: 20}
 
 
-class Ends(NamedTuple):
+class Endpoints(NamedTuple):
     """A connection: a public address with its port, and the client with its port."""
 
     server: bytes
@@ -48,12 +48,12 @@ class Ends(NamedTuple):
 
 
 class _Announcement:
-    def __init__(self, link: Link | None, connections: tuple[Ends, ...], due_s: float) -> None:
+    def __init__(self, link: Link | None, connections: tuple[Endpoints, ...], due_s: float) -> None:
         #: None if the address has left this host. Then only its clients are tickled.
         self.link = link
         self.connections = connections
         self.due_s = due_s
-        self.left = TIMES
+        self.remaining = REPEATS
 
 
 class Announcer:
@@ -65,12 +65,12 @@ class Announcer:
     def __init__(self) -> None:
         flags = socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
         self._sender: RawSender | None = None
-        self._missing = ""
+        self._unreported_error = ""
         try:
-            self._frames = socket.socket(socket.AF_PACKET, flags, 0)
+            self._packet_socket = socket.socket(socket.AF_PACKET, flags, 0)
             self._sender = RawSender()
         except OSError as error:
-            self._missing = (
+            self._unreported_error = (
                 f"cannot announce public addresses: {error.strerror}; clients find a moved address only when "
                 "their neighbour caches expire. Give ctdbpyd the capability CAP_NET_RAW"
             )
@@ -86,31 +86,33 @@ class Announcer:
         """When the next announcement is due; None if there is none."""
         return min((each.due_s for each in self._running.values()), default=None)
 
-    def announce(self, now_s: float, address: bytes, link: Link, connections: tuple[Ends, ...]) -> str:
+    def announce(self, now_s: float, address: bytes, link: Link, connections: tuple[Endpoints, ...]) -> str:
         """Announce an address now and two more times. Returns the error this time, or ""."""
         if self._sender is None:
-            missing, self._missing = self._missing, ""
+            missing, self._unreported_error = self._unreported_error, ""
             return missing
         announcement = _Announcement(link, connections, now_s)
         self._running[address] = announcement
         return self._send(now_s, address, announcement)
 
-    def ask_for(self, address: bytes, link: Link) -> str:
+    def send_arp_probe(self, address: bytes, link: Link) -> str:
         """Probe whether another host has an IPv4 address. Returns the error, or ""."""
-        own, hardware = link.hardware_address, link.hardware
-        if self._sender is None or len(own) != _HARDWARE_BYTES.get(hardware, 0):
+        own_mac, hardware = link.hardware_address, link.hardware
+        if self._sender is None or len(own_mac) != _HARDWARE_BYTES.get(hardware, 0):
             return ""
-        question = raw_packets.arp_question(own, address, hardware)
+        probe = raw_packets.arp_probe(own_mac, address, hardware)
         try:
-            self._send_frame(question, link, raw_packets.ETHERTYPE_ARP, link.broadcast)
+            self._send_frame(probe, link, raw_packets.ETHERTYPE_ARP, link.broadcast)
         except OSError as error:
-            return f"cannot look for others with '{text_of(address)}' on '{link.name}': {error.strerror}"
+            return (
+                f"cannot look for others with '{format_address(address)}' on '{link.name}': {error.strerror}"
+            )
         return ""
 
-    def wake_later(self, now_s: float, connections: tuple[Ends, ...]) -> None:
+    def tickle_later(self, now_s: float, connections: tuple[Endpoints, ...]) -> None:
         """Tickle an address's clients three times, beginning when another node may have the address."""
         if self._sender is not None and connections:
-            self._running[_GONE] = _Announcement(None, connections, now_s + ELSEWHERE_S)
+            self._running[_RELEASED] = _Announcement(None, connections, now_s + TAKEOVER_DELAY_S)
 
     def stop(self, address: bytes) -> None:
         """Stop announcing an address."""
@@ -121,63 +123,63 @@ class Announcer:
         due = [(address, each) for address, each in self._running.items() if each.due_s <= now_s]
         return [error for address, each in due if (error := self._send(now_s, address, each))]
 
-    def tickle(self, connections: Iterable[Ends]) -> str:
+    def tickle(self, connections: Iterable[Endpoints]) -> str:
         """Send tickle ACKs to these clients. Returns the last error, or ""."""
-        trouble = ""
+        failure = ""
         if self._sender is None:
-            return trouble
+            return failure
         for each in connections:
             try:
                 self._sender.send(raw_packets.tickle(*each), each.client)
             except OSError as error:
-                client = text_of(each.client)
-                trouble = f"cannot tickle client '{client}' port {each.client_port}: {error.strerror}"
-        return trouble
+                client = format_address(each.client)
+                failure = f"cannot tickle client '{client}' port {each.client_port}: {error.strerror}"
+        return failure
 
     def _send(self, now_s: float, address: bytes, announcement: _Announcement) -> str:
-        announcement.left -= 1
+        announcement.remaining -= 1
         announcement.due_s = now_s + INTERVAL_S
-        if announcement.left <= 0:
+        if announcement.remaining <= 0:
             self._running.pop(address, None)
-        trouble = "" if announcement.link is None else self._tell_neighbours(address, announcement.link)
-        return self.tickle(announcement.connections) or trouble
+        failure = "" if announcement.link is None else self._notify_neighbours(address, announcement.link)
+        return self.tickle(announcement.connections) or failure
 
-    def _tell_neighbours(self, address: bytes, link: Link) -> str:
-        own, hardware = link.hardware_address, link.hardware
-        if hardware not in _HARDWARE_BYTES or len(own) != _HARDWARE_BYTES[hardware]:
+    def _notify_neighbours(self, address: bytes, link: Link) -> str:
+        own_mac, hardware = link.hardware_address, link.hardware
+        if hardware not in _HARDWARE_BYTES or len(own_mac) != _HARDWARE_BYTES[hardware]:
             # On loopback interfaces and tunnels there are no neighbours that ask for hardware addresses.
             return ""
         try:
             if len(address) == 16:
-                packet = raw_packets.neighbour_advertisement(own, address)
-                to = raw_packets.all_nodes_hardware(hardware, link.broadcast)
-                self._send_frame(packet, link, raw_packets.ETHERTYPE_IPV6, to)
+                packet = raw_packets.neighbour_advertisement(own_mac, address)
+                destination = raw_packets.all_nodes_hardware(hardware, link.broadcast)
+                self._send_frame(packet, link, raw_packets.ETHERTYPE_IPV6, destination)
             else:
                 for arp_kind in ArpKind:
-                    packet = raw_packets.arp(arp_kind, own, address, hardware)
+                    packet = raw_packets.arp(arp_kind, own_mac, address, hardware)
                     self._send_frame(packet, link, raw_packets.ETHERTYPE_ARP, link.broadcast)
         except OSError as error:
-            return f"cannot announce '{text_of(address)}' on '{link.name}': {error.strerror}"
+            return f"cannot announce '{format_address(address)}' on '{link.name}': {error.strerror}"
         return ""
 
-    def _send_frame(self, packet: bytes, link: Link, kind: int, to: bytes) -> None:
+    def _send_frame(self, packet: bytes, link: Link, kind: int, destination: bytes) -> None:
         """Send a packet to a hardware address on a link. Raises OSError."""
-        if len(to) <= _PLAIN_ADDRESS_BYTES:
-            self._frames.sendto(packet, (link.name, kind, 0, 0, to))
+        if len(destination) <= _PLAIN_ADDRESS_BYTES:
+            self._packet_socket.sendto(packet, (link.name, kind, 0, 0, destination))
             return
-        head = _LINK_ADDRESS.pack(socket.AF_PACKET, socket.htons(kind), link.index, 0, 0, len(to))
-        where = head + to
-        if _libc.sendto(self._frames.fileno(), packet, len(packet), 0, where, len(where)) < 0:
+        head = _LINK_ADDRESS.pack(socket.AF_PACKET, socket.htons(kind), link.index, 0, 0, len(destination))
+        sockaddr = head + destination
+        if _libc.sendto(self._packet_socket.fileno(), packet, len(packet), 0, sockaddr, len(sockaddr)) < 0:
             number = ctypes.get_errno()
             raise OSError(number, os.strerror(number))
 
 
-def bytes_of(address: str) -> bytes:
+def pack_address(address: str) -> bytes:
     """Convert an address to bytes, without its scope. Raises OSError."""
     address = address.partition("%")[0]
     return socket.inet_pton(socket.AF_INET6 if ":" in address else socket.AF_INET, address)
 
 
-def text_of(address: bytes) -> str:
+def format_address(address: bytes) -> str:
     """Convert the bytes of an address to its canonical text."""
     return socket.inet_ntop(socket.AF_INET6 if len(address) == 16 else socket.AF_INET, address)

@@ -27,39 +27,39 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import HostError
-from ctdbpy.host.ip.announcements import text_of
+from ctdbpy.host.ip.announcements import format_address
 from ctdbpy.host.ip.connections import FAMILY
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.host.ip.nftables import Nftables
 
 #: Timeouts for servers to reply, for servers to close, and for replies to arrive. The kernel retransmits lost
 #: packets after 0.2 to 0.5 s.
-_HOLD_LIMIT_S: Final = 2.0
-_CLOSE_LIMIT_S: Final = 1.0
-_SEND_LIMIT_S: Final = 2.0
+_HOLD_TIMEOUT_S: Final = 2.0
+_CLOSE_TIMEOUT_S: Final = 1.0
+_SEND_TIMEOUT_S: Final = 2.0
 #: The kernel does not report when a server has replied. So poll at this interval, or at four times the
 #: duration of a poll if that is longer.
-_LOOK_S: Final = 0.005
-_LOOK_PART: Final = 4
+_POLL_INTERVAL_S: Final = 0.005
+_POLL_BACKOFF_FACTOR: Final = 4
 #: A client that waits for an answer, and has sent nothing for this long, sends no more.
 _QUIET_MS: Final = 250
 #: The same for a client that has all its answers. Its program may only pause before the next request.
 _IDLE_MS: Final = 1000
 #: Packets without data are at most this long, with all header options. SMB's shortest messages are longer.
 _EMPTY_BYTES_MAX: Final = 100
-_HELD_S: Final = 10
-_SHUT_S: Final = 20
+_HOLD_EXPIRY_S: Final = 10
+_SYN_BLOCK_EXPIRY_S: Final = 20
 
 _TABLE: Final = "inet ctdbpy_parting"
 _CLEAR: Final = f"table {_TABLE}\ndelete table {_TABLE}\n"
 _RULES: Final = f"""
 table {_TABLE} {{
-    set held4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_HELD_S}s; }}
-    set held6 {{ type ipv6_addr . inet_service; flags timeout; timeout {_HELD_S}s; }}
-    set deaf4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_HELD_S}s; }}
-    set deaf6 {{ type ipv6_addr . inet_service; flags timeout; timeout {_HELD_S}s; }}
-    set shut4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_SHUT_S}s; }}
-    set shut6 {{ type ipv6_addr . inet_service; flags timeout; timeout {_SHUT_S}s; }}
+    set held4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_HOLD_EXPIRY_S}s; }}
+    set held6 {{ type ipv6_addr . inet_service; flags timeout; timeout {_HOLD_EXPIRY_S}s; }}
+    set deaf4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_HOLD_EXPIRY_S}s; }}
+    set deaf6 {{ type ipv6_addr . inet_service; flags timeout; timeout {_HOLD_EXPIRY_S}s; }}
+    set shut4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_SYN_BLOCK_EXPIRY_S}s; }}
+    set shut6 {{ type ipv6_addr . inet_service; flags timeout; timeout {_SYN_BLOCK_EXPIRY_S}s; }}
     chain out {{
         type filter hook output priority 0; policy accept;
         ip saddr . tcp sport @held4 meta length > {_EMPTY_BYTES_MAX} drop
@@ -83,137 +83,137 @@ _ESTABLISHED: Final = 1
 _CLOSED: Final = 4
 _HEAD: Final = struct.Struct("!BBxxHH16s16s")
 _QUEUES: Final = struct.Struct("=II")
-_QUEUES_AT: Final = 56
-_ATTRIBUTES_AT: Final = 72
+_QUEUES_OFFSET: Final = 56
+_ATTRIBUTES_OFFSET: Final = 72
 _ATTRIBUTE: Final = struct.Struct("=HH")
 #: In tcp_info: milliseconds since data was last sent, and since it was last received.
-_SENT_AT: Final = 44
-_RECEIVED_AT: Final = 52
+_LAST_SENT_OFFSET: Final = 44
+_LAST_RECEIVED_OFFSET: Final = 52
 
 
 @dataclass(frozen=True, slots=True)
-class _Talk:
+class _SocketState:
     """A connection and its queued data. is_closed: the server has closed it."""
 
     address: bytes
     port: int
-    has_ended: bool
+    is_closed: bool
     unread: int
     unsent: int
     sent_ms: int
     received_ms: int
 
     @property
-    def is_settled(self) -> bool:
+    def is_quiescent(self) -> bool:
         """True if every request has its answer and the client sends no more: it waits for one, or is idle."""
         quiet_ms = _QUIET_MS if self.unsent else _IDLE_MS
         return not self.unread and self.sent_ms <= self.received_ms and self.received_ms > quiet_ms
 
 
-class _Parting:
+class _Drain:
     """The drain of one address.
 
     request_id: of the step in progress; None between the two steps. is_closing: servers were told to close.
     """
 
-    def __init__(self, deed: str | None, ports: frozenset[int], until_s: float) -> None:
-        self.deed = deed
+    def __init__(self, request_id: str | None, ports: frozenset[int], until_s: float) -> None:
+        self.request_id = request_id
         self.ports = ports
-        self.until_s = until_s
-        self.is_deaf = self.is_closing = self.is_sending = False
+        self.deadline_s = until_s
+        self.blocks_requests = self.is_closing = self.is_sending = False
 
 
-class Partings:
+class ConnectionDrainer:
     """Drains the addresses that are about to move. `poll` returns the finished steps."""
 
     def __init__(self) -> None:
-        self._partings: dict[bytes, _Parting] = {}
+        self._drains: dict[bytes, _Drain] = {}
         self._nft: Nftables | None = None
         self._netlink: Netlink | None = None
-        self._look_s = 0.0
+        self._next_poll_s = 0.0
 
     @property
     def deadline_s(self) -> float | None:
-        """When to call `look` again, by the monotonic clock; None if no step is in progress."""
-        is_under_way = self._partings and any(each.deed for each in self._partings.values())
-        return self._look_s if is_under_way else None
+        """When to call `poll` again, by the monotonic clock; None if no step is in progress."""
+        in_progress = self._drains and any(each.request_id for each in self._drains.values())
+        return self._next_poll_s if in_progress else None
 
     @property
     def addresses(self) -> list[bytes]:
         """The addresses that are about to leave."""
-        return list(self._partings)
+        return list(self._drains)
 
-    def hold(self, deed: str, address: bytes, ports: Collection[int]) -> None:
+    def hold(self, request_id: str, address: bytes, ports: Collection[int]) -> None:
         """Hold answers back until every request has one. Raises HostError; then none are held back."""
         if self._nft is None:
             self._nft = Nftables()
             self._nft.run(_CLEAR + _RULES)
         self._nft.run(_elements("add", ("held", "shut"), address, ports))
-        self._partings[address] = _Parting(deed, frozenset(ports), time.monotonic() + _HOLD_LIMIT_S)
-        self._look_s = 0.0
+        self._drains[address] = _Drain(request_id, frozenset(ports), time.monotonic() + _HOLD_TIMEOUT_S)
+        self._next_poll_s = 0.0
 
-    def part(self, deed: str, address: bytes) -> bool:
+    def release(self, request_id: str, address: bytes) -> bool:
         """Send the held replies once servers have closed their sockets. Returns False if none are held."""
-        parting = self._partings.get(address)
-        if parting is None:
+        drain = self._drains.get(address)
+        if drain is None:
             return False
-        parting.deed, parting.is_closing = deed, True
-        parting.until_s = time.monotonic() + _CLOSE_LIMIT_S
-        self._look_s = 0.0
+        drain.request_id, drain.is_closing = request_id, True
+        drain.deadline_s = time.monotonic() + _CLOSE_TIMEOUT_S
+        self._next_poll_s = 0.0
         return True
 
     def forget(self, address: bytes) -> str | None:
         """Remove the rules of an address that was removed or added. Returns its pending request, if any."""
-        parting = self._partings.pop(address, None)
-        if parting is None:
+        drain = self._drains.pop(address, None)
+        if drain is None:
             return None
-        if not self._partings and self._nft is not None:
+        if not self._drains and self._nft is not None:
             nft, self._nft = self._nft, None
             nft.run(_CLEAR)
             nft.close()
         elif self._nft is not None:
-            self._nft.run(_elements("delete", ("held", "deaf", "shut"), address, parting.ports))
-        return parting.deed
+            self._nft.run(_elements("delete", ("held", "deaf", "shut"), address, drain.ports))
+        return drain.request_id
 
-    def look(self) -> list[str]:
+    def poll(self) -> list[str]:
         """Advance all drains. Returns the request ids of the finished steps. Raises HostError."""
         began_s = time.monotonic()
-        if self.deadline_s is None or began_s < self._look_s:
+        if self.deadline_s is None or began_s < self._next_poll_s:
             return []
         done = []
-        talks = list(self._talks())
-        for address, parting in self._partings.items():
-            own = [talk for talk in talks if talk.address == address and talk.port in parting.ports]
-            if parting.deed is not None and self._has_come(address, parting, own, began_s):
-                done.append(parting.deed)
-                parting.deed = None
+        sockets = list(self._list_sockets())
+        for address, drain in self._drains.items():
+            own = [sock for sock in sockets if sock.address == address and sock.port in drain.ports]
+            if drain.request_id is not None and self._advance(address, drain, own, began_s):
+                done.append(drain.request_id)
+                drain.request_id = None
         now_s = time.monotonic()
-        self._look_s = now_s + max(_LOOK_S, _LOOK_PART * (now_s - began_s))
+        self._next_poll_s = now_s + max(_POLL_INTERVAL_S, _POLL_BACKOFF_FACTOR * (now_s - began_s))
         return done
 
-    def _has_come(self, address: bytes, parting: _Parting, talks: list[_Talk], now_s: float) -> bool:
+    def _advance(self, address: bytes, drain: _Drain, sockets: list[_SocketState], now_s: float) -> bool:
         """Advance one drain. Returns whether its current step is finished."""
-        is_late = now_s >= parting.until_s
-        if not parting.is_closing:
-            is_settled = all(talk.is_settled for talk in talks if not talk.has_ended)
-            if parting.is_deaf or not (is_settled or is_late):
-                return is_settled or is_late
+        timed_out = now_s >= drain.deadline_s
+        if not drain.is_closing:
+            is_quiescent = all(sock.is_quiescent for sock in sockets if not sock.is_closed)
+            if drain.blocks_requests or not (is_quiescent or timed_out):
+                return is_quiescent or timed_out
             # Poll again after blocking requests: one may have arrived just now.
-            self._change("add", "deaf", address, parting)
-            parting.is_deaf = True
-            return is_late
-        if not parting.is_sending:
-            if is_late or all(talk.has_ended for talk in talks):
-                self._change("delete", "held", address, parting)
-                parting.is_sending, parting.until_s = True, now_s + _SEND_LIMIT_S
+            self._update_set("add", "deaf", address, drain)
+            drain.blocks_requests = True
+            return timed_out
+        if not drain.is_sending:
+            if timed_out or all(sock.is_closed for sock in sockets):
+                self._update_set("delete", "held", address, drain)
+                drain.is_sending, drain.deadline_s = True, now_s + _SEND_TIMEOUT_S
             return False
-        return is_late or not any(talk.has_ended and talk.unsent for talk in talks)
+        return timed_out or not any(sock.is_closed and sock.unsent for sock in sockets)
 
-    def _change(self, verb: str, name: str, address: bytes, parting: _Parting) -> None:
+    def _update_set(self, verb: str, name: str, address: bytes, drain: _Drain) -> None:
         assert self._nft is not None
-        self._nft.run(_elements(verb, (name,), address, parting.ports))
+        self._nft.run(_elements(verb, (name,), address, drain.ports))
 
-    def _talks(self) -> Iterator[_Talk]:
+    def _list_sockets(self) -> Iterator[_SocketState]:
         if self._netlink is None:
             self._netlink = Netlink(FAMILY)
         states = 1 << _ESTABLISHED | 1 << _CLOSED
@@ -223,30 +223,34 @@ class Partings:
                 answers = self._netlink.dump(_BY_FAMILY, request)
             except OSError as error:
                 raise HostError(f"cannot list connections: {error.strerror}") from error
-            yield from map(_talk, (answer for _kind, answer in answers))
+            yield from map(_parse_socket, (answer for _kind, answer in answers))
 
 
-def _talk(answer: bytes) -> _Talk:
+def _parse_socket(answer: bytes) -> _SocketState:
     family, state, port, _client_port, address, _client = _HEAD.unpack_from(answer)
-    unread, unsent = _QUEUES.unpack_from(answer, _QUEUES_AT)
+    unread, unsent = _QUEUES.unpack_from(answer, _QUEUES_OFFSET)
     sent_ms = received_ms = 0
-    at = _ATTRIBUTES_AT
-    while at + _ATTRIBUTE.size <= len(answer):
-        size, kind = _ATTRIBUTE.unpack_from(answer, at)
+    offset = _ATTRIBUTES_OFFSET
+    while offset + _ATTRIBUTE.size <= len(answer):
+        size, kind = _ATTRIBUTE.unpack_from(answer, offset)
         if kind == _TCP_INFO:
-            (sent_ms,) = struct.unpack_from("=I", answer, at + _ATTRIBUTE.size + _SENT_AT)
-            (received_ms,) = struct.unpack_from("=I", answer, at + _ATTRIBUTE.size + _RECEIVED_AT)
-        at += max(_ATTRIBUTE.size, size + 3 & ~3)
+            (sent_ms,) = struct.unpack_from("=I", answer, offset + _ATTRIBUTE.size + _LAST_SENT_OFFSET)
+            (received_ms,) = struct.unpack_from(
+                "=I", answer, offset + _ATTRIBUTE.size + _LAST_RECEIVED_OFFSET
+            )
+        offset += max(_ATTRIBUTE.size, size + 3 & ~3)
     # All addresses here have this form: 4 bytes for IPv4, even if the program listens on IPv6.
     is_ipv4 = family == socket.AF_INET or address.startswith(bytes(10) + b"\xff\xff")
     short = address[:4] if family == socket.AF_INET else address[12:]
-    return _Talk(short if is_ipv4 else address, port, state == _CLOSED, unread, unsent, sent_ms, received_ms)
+    return _SocketState(
+        short if is_ipv4 else address, port, state == _CLOSED, unread, unsent, sent_ms, received_ms
+    )
 
 
 def _elements(verb: str, sets: tuple[str, ...], address: bytes, ports: Collection[int]) -> str:
     """Return commands that add or delete an address and its ports. Missing elements may be deleted."""
     family = 4 if len(address) == 4 else 6
-    names = ", ".join(f"{text_of(address)} . {port}" for port in sorted(ports))
+    names = ", ".join(f"{format_address(address)} . {port}" for port in sorted(ports))
     lines = []
     for each in sets:
         element = f"element {_TABLE} {each}{family} {{ {names} }}"

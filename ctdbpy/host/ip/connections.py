@@ -35,7 +35,7 @@ from ctdbpy.host.ip.raw_packets import (
 #: The netlink family that reports on sockets.
 FAMILY: Final = 4
 #: How long to wait for the clients' sequence numbers.
-ANSWER_LIMIT_S: Final = 0.1
+ACK_TIMEOUT_S: Final = 0.1
 
 _BY_FAMILY: Final = 20
 _DESTROY: Final = 21
@@ -85,10 +85,10 @@ class TcpSocket:
 def list_sockets(netlink: Netlink, addresses: Collection[bytes], *, port: int = 0) -> list[TcpSocket]:
     """Return the sockets at these addresses (and this port), without listening ones. Raises OSError."""
     try:
-        return _ask_kernel(netlink, addresses, port)
+        return _query_sock_diag(netlink, addresses, port)
     except FileNotFoundError:
         # The kernel has no module tcp_diag, but it has these files.
-        return [each for each in _read_tables() if each.address in addresses and port in (0, each.port)]
+        return [each for each in _read_proc_net() if each.address in addresses and port in (0, each.port)]
 
 
 def all_sockets(netlink: Netlink) -> list[TcpSocket]:
@@ -102,15 +102,15 @@ def listening_ports(netlink: Netlink) -> set[int]:
 
 
 def _in_states(netlink: Netlink, states: int) -> list[TcpSocket]:
-    requests = (_listing(family, states) for family in (socket.AF_INET, socket.AF_INET6))
-    return [_socket_of(each) for request in requests for _, each in netlink.dump(_BY_FAMILY, request)]
+    requests = (_dump_request(family, states) for family in (socket.AF_INET, socket.AF_INET6))
+    return [_parse_socket(each) for request in requests for _, each in netlink.dump(_BY_FAMILY, request)]
 
 
-def _listing(family: int, states: int = _ALL_STATES) -> bytes:
+def _dump_request(family: int, states: int = _ALL_STATES) -> bytes:
     return _REQUEST.pack(family, socket.IPPROTO_TCP, 0, states) + bytes(_IDENTITY_BYTES)
 
 
-def _read_tables() -> Iterator[TcpSocket]:
+def _read_proc_net() -> Iterator[TcpSocket]:
     """Yield all sockets from /proc/net/tcp and tcp6, which do not tell their `identity`. Raises OSError."""
     for family, name in ((socket.AF_INET, "tcp"), (socket.AF_INET6, "tcp6")):
         try:
@@ -119,14 +119,14 @@ def _read_tables() -> Iterator[TcpSocket]:
         except FileNotFoundError:
             continue
         for line in lines[1:]:
-            _number, here, there, state, *_rest = line.split()
-            (address, port), (client, client_port) = map(_end_of, (here, there))
+            _number, local, remote, state, *_rest = line.split()
+            (address, port), (client, client_port) = map(_parse_endpoint, (local, remote))
             number = int(state, 16)
             if _ALL_STATES & 1 << number:
                 yield TcpSocket(
-                    _short(family, address),
+                    _normalize_address(family, address),
                     port,
-                    _short(family, client),
+                    _normalize_address(family, client),
                     client_port,
                     number == _TCP_ESTABLISHED,
                     number in _CLIENT_WAITS,
@@ -135,35 +135,35 @@ def _read_tables() -> Iterator[TcpSocket]:
                 )
 
 
-def _end_of(text: str) -> tuple[bytes, int]:
+def _parse_endpoint(text: str) -> tuple[bytes, int]:
     """Parse address and port. The address is written as 32-bit words in the machine's byte order."""
     address, _, port = text.partition(":")
     words = [int(address[first : first + 8], 16) for first in range(0, len(address), 8)]
     return struct.pack(f"={len(words)}I", *words), int(port, 16)
 
 
-def _ask_kernel(netlink: Netlink, addresses: Collection[bytes], port: int) -> list[TcpSocket]:
-    wanted = {address if len(address) == 16 else address.ljust(16, b"\0") for address in addresses}
+def _query_sock_diag(netlink: Netlink, addresses: Collection[bytes], port: int) -> list[TcpSocket]:
+    padded = {address if len(address) == 16 else address.ljust(16, b"\0") for address in addresses}
     mapped = {_MAPPED + address for address in addresses if len(address) == 4}
     found: list[TcpSocket] = []
     # IPv4 connections to a program that listens on IPv6 are listed under IPv6.
-    for family, keys in ((socket.AF_INET, wanted), (socket.AF_INET6, wanted | mapped)):
-        body = _listing(family)
+    for family, keys in ((socket.AF_INET, padded), (socket.AF_INET6, padded | mapped)):
+        body = _dump_request(family)
         if port:
             body += _BYTECODE.pack(_BYTECODE.size, _REQUEST_BYTECODE, _PORT_EQUALS, 8, 12, 0, 0, port)
         for _kind, answer in netlink.dump(_BY_FAMILY, body):
             if answer[8:24] in keys:
-                found.append(_socket_of(answer))
+                found.append(_parse_socket(answer))
     return found
 
 
-def _socket_of(answer: bytes) -> TcpSocket:
+def _parse_socket(answer: bytes) -> TcpSocket:
     identity = answer[4 : 4 + _IDENTITY_BYTES]
     port, client_port, address, client = _IDENTITY.unpack_from(identity)
     return TcpSocket(
-        _short(answer[0], address),
+        _normalize_address(answer[0], address),
         port,
-        _short(answer[0], client),
+        _normalize_address(answer[0], client),
         client_port,
         answer[1] == _TCP_ESTABLISHED,
         answer[1] in _CLIENT_WAITS,
@@ -173,7 +173,7 @@ def _socket_of(answer: bytes) -> TcpSocket:
     )
 
 
-def _short(family: int, address: bytes) -> bytes:
+def _normalize_address(family: int, address: bytes) -> bytes:
     if family == socket.AF_INET:
         return address[:4]
     return address[12:] if address.startswith(_MAPPED) else address
@@ -183,12 +183,12 @@ def can_destroy(netlink: Netlink) -> bool:
     """Return whether the kernel can kill connections, and lets this process ask for it."""
     try:
         # Without the module, the kernel answers ENOENT too. So first see if it can list sockets at all.
-        _ask_kernel(netlink, (), port=1)
+        _query_sock_diag(netlink, (), port=1)
     except OSError:
         return False
-    nowhere = _IDENTITY.pack(1, 1, b"\x7f\0\0\1".ljust(16, b"\0"), b"\x7f\0\0\1".ljust(16, b"\0"))
+    nonexistent = _IDENTITY.pack(1, 1, b"\x7f\0\0\1".ljust(16, b"\0"), b"\x7f\0\0\1".ljust(16, b"\0"))
     try:
-        _destroy(netlink, socket.AF_INET, nowhere + struct.pack("=III", 0, 0xFFFFFFFF, 0xFFFFFFFF))
+        _destroy(netlink, socket.AF_INET, nonexistent + struct.pack("=III", 0, 0xFFFFFFFF, 0xFFFFFFFF))
     except OSError as error:
         return error.errno == errno.ENOENT
     return True
@@ -196,18 +196,18 @@ def can_destroy(netlink: Netlink) -> bool:
 
 def destroy(netlink: Netlink, sockets: Iterable[TcpSocket]) -> OSError | None:
     """Destroy all these sockets. Returns the last error, or None."""
-    trouble = None
+    last_error = None
     for each in sockets:
         try:
             _destroy(netlink, each.family, each.identity)
         except OSError as error:
             if error.errno != errno.ENOENT:  # ENOENT: it has ended by itself.
-                trouble = error
-    return trouble
+                last_error = error
+    return last_error
 
 
 def _destroy(netlink: Netlink, family: int, identity: bytes) -> None:
-    netlink.ask(_DESTROY, 0, _REQUEST.pack(family, socket.IPPROTO_TCP, 0, _ALL_STATES) + identity)
+    netlink.request(_DESTROY, 0, _REQUEST.pack(family, socket.IPPROTO_TCP, 0, _ALL_STATES) + identity)
 
 
 class RawSender:
@@ -229,15 +229,15 @@ class RawSender:
         if self._ipv6 is not None:
             self._ipv6.close()
 
-    def send(self, packet: bytes, to: bytes) -> None:
+    def send(self, packet: bytes, destination: bytes) -> None:
         """Send one packet. Raises OSError."""
-        if len(to) == 4:
-            self._ipv4.sendto(packet, (socket.inet_ntop(socket.AF_INET, to), 0))
+        if len(destination) == 4:
+            self._ipv4.sendto(packet, (socket.inet_ntop(socket.AF_INET, destination), 0))
         elif self._ipv6 is not None:
-            self._ipv6.sendto(packet, (socket.inet_ntop(socket.AF_INET6, to), 0))
+            self._ipv6.sendto(packet, (socket.inet_ntop(socket.AF_INET6, destination), 0))
 
 
-def reset(sender: RawSender, sockets: Collection[TcpSocket], *, limit_s: float = ANSWER_LIMIT_S) -> int:
+def reset(sender: RawSender, sockets: Collection[TcpSocket], *, timeout_s: float = ACK_TIMEOUT_S) -> int:
     """Reset both ends of connections with raw packets. Returns how many clients have answered in time.
 
     The address must still be on this host. Raises OSError.
@@ -246,45 +246,51 @@ def reset(sender: RawSender, sockets: Collection[TcpSocket], *, limit_s: float =
     count = 0
     for address in {each.address for each in sockets}:
         own = {each for each in waiting if each[0] == address}
-        with _open_ear(address) as ear:
+        with _open_capture(address) as capture:
             for each in own:
                 sender.send(tickle(*each), each[2])
-            count += _reset_answering(sender, ear, own, limit_s)
+            count += _reset_on_ack(sender, capture, own, timeout_s)
     return count
 
 
-def _reset_answering(
-    sender: RawSender, ear: socket.socket, waiting: set[tuple[bytes, int, bytes, int]], limit_s: float
+def _reset_on_ack(
+    sender: RawSender, capture: socket.socket, waiting: set[tuple[bytes, int, bytes, int]], timeout_s: float
 ) -> int:
     count = 0
     poll = select.poll()
-    poll.register(ear, select.POLLIN)
-    until_s = time.monotonic() + limit_s
+    poll.register(capture, select.POLLIN)
+    until_s = time.monotonic() + timeout_s
     while waiting and (left_s := until_s - time.monotonic()) > 0:
         if not poll.poll(left_s * 1000):
             break
-        heard = parse_segment(ear.recv(2048))
-        if heard is None or not heard.flags & TcpFlag.ACK or heard.flags & TcpFlag.RST:
+        received = parse_segment(capture.recv(2048))
+        if received is None or not received.flags & TcpFlag.ACK or received.flags & TcpFlag.RST:
             continue
-        server = (heard.dst, heard.dst_port, heard.src, heard.src_port)
+        server = (received.dst, received.dst_port, received.src, received.src_port)
         if server not in waiting:
             continue
         waiting.discard(server)
         count += 1
-        to_client = Segment(*server, heard.ack, heard.seq, TcpFlag.RST | TcpFlag.ACK, 0)
+        to_client = Segment(*server, received.ack, received.seq, TcpFlag.RST | TcpFlag.ACK, 0)
         to_server = Segment(
-            heard.src, heard.src_port, *server[:2], heard.seq, heard.ack, TcpFlag.RST | TcpFlag.ACK, 0
+            received.src,
+            received.src_port,
+            *server[:2],
+            received.seq,
+            received.ack,
+            TcpFlag.RST | TcpFlag.ACK,
+            0,
         )
-        sender.send(segment(to_client), heard.src)
-        sender.send(segment(to_server), heard.dst)
+        sender.send(segment(to_client), received.src)
+        sender.send(segment(to_server), received.dst)
     return count
 
 
-def _open_ear(address: bytes) -> socket.socket:
+def _open_capture(address: bytes) -> socket.socket:
     """Open a socket that gets the IP packets which arrive for an address. Raises OSError."""
     protocol = socket.htons(ETHERTYPE_IPV4 if len(address) == 4 else ETHERTYPE_IPV6)
     # Until the filter is attached, a few packets for other addresses may arrive, too.
-    ear = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC, protocol)
+    capture = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC, protocol)
     try:
         offset = 16 if len(address) == 4 else 24
         words = struct.unpack(f"!{len(address) // 4}I", address)
@@ -296,8 +302,8 @@ def _open_ear(address: bytes) -> socket.socket:
         program += _FILTER.pack(0x06, 0, 0, 0xFFFFFFFF) + _FILTER.pack(0x06, 0, 0, 0)
         memory = ctypes.create_string_buffer(program, len(program))
         head = struct.pack("@HP", len(program) // _FILTER.size, ctypes.addressof(memory))
-        ear.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, head)
+        capture.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, head)
     except OSError:
-        ear.close()
+        capture.close()
         raise
-    return ear
+    return capture

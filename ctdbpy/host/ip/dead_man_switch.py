@@ -20,19 +20,19 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from ctdbpy.errors import HostError
-from ctdbpy.host.ip.announcements import text_of
+from ctdbpy.host.ip.announcements import format_address
 from ctdbpy.host.ip.nftables import Nftables, TimedSet
 
 #: Renew the element after this fraction of its timeout, so that some renewals may come late.
-_RENEW_PART: Final = 1 / 3
+_RENEW_FRACTION: Final = 1 / 3
 #: Two clocks are read one after the other, so a smaller change does not mean that the lease was shortened.
-_SHORTER_S: Final = 0.01
+_CLOCK_TOLERANCE_S: Final = 0.01
 #: While addresses are silent, check this often that no other program has removed the rules.
 _CHECK_S: Final = 0.1
 #: Retry delays after a failure. The short one applies if the rules could not be removed, because they would
 #: silence the addresses of a healthy host.
-_AGAIN_S: Final = 60.0
-_SOON_S: Final = 0.1
+_RETRY_S: Final = 60.0
+_CLEANUP_RETRY_S: Final = 0.1
 _WITHOUT: Final = "if this host hangs, it may go on answering for addresses that another node has"
 
 #: Removes the tables whether they exist or not: `table` makes a missing one.
@@ -78,8 +78,8 @@ _SILENCE: Final = "".join(f"flush set {each.family} {each.table} {each.name}\n" 
 _SETS: Final = {4: ("arp ctdbpy held4", "inet ctdbpy held4"), 16: ("inet ctdbpy held6",)}
 
 
-class DeadMan:
-    """Call `watch` when addresses or the lease may have changed, and at `deadline_s` at the latest."""
+class DeadManSwitch:
+    """Call `update` when addresses or the lease may have changed, and at `deadline_s` at the latest."""
 
     def __init__(self, log: Callable[[str], None]) -> None:
         self._log = log
@@ -87,18 +87,18 @@ class DeadMan:
         #: True once the tables of any earlier helper have been removed.
         self._is_clear = False
         self._has_rules = False
-        self._again_s = 0.0
+        self._retry_at_s = 0.0
         self._watched: frozenset[bytes] = frozenset()
         #: When the elements expire; 0 if there are none.
-        self._until_s = 0.0
-        self._trouble = ""
+        self._expires_s = 0.0
+        self._last_error = ""
         #: When to renew, by the monotonic clock; None if nothing expires.
         self.deadline_s: float | None = None
 
     @property
     def is_silent(self) -> bool:
         """True if the rules let no packet of the watched addresses pass."""
-        return bool(self._watched) and not self._until_s
+        return bool(self._watched) and not self._expires_s
 
     def close(self) -> bool:
         """Remove the rules. Returns whether none are left."""
@@ -109,74 +109,76 @@ class DeadMan:
                 self._has_rules = False
         except HostError:
             pass
-        self._let_go()
+        self._reset()
         return not self._has_rules
 
-    def _let_go(self) -> None:
+    def _reset(self) -> None:
         if self._nft is not None:
             self._nft.close()
             self._nft = None
         self._watched, self.deadline_s = frozenset(), None
 
-    def watch(self, held: Collection[bytes], left_s: float | None) -> None:
-        """Let the kernel use these addresses for `left_s` more seconds, which may be 0. None: no limit."""
-        if held and left_s is None and not self._is_clear:
+    def update(self, held: Collection[bytes], remaining_s: float | None) -> None:
+        """Let the kernel use these addresses for `remaining_s` more seconds, which may be 0. None: no limit."""
+        if held and remaining_s is None and not self._is_clear:
             self._clear()
         now_s = time.monotonic()
-        if now_s < self._again_s:
+        if now_s < self._retry_at_s:
             return
-        if left_s is None and not self._watched:
+        if remaining_s is None and not self._watched:
             self.close()
             return
-        wanted = frozenset(held) if left_s is not None else frozenset()
-        time_s = left_s if wanted and left_s is not None and left_s > 0 else None
+        addresses = frozenset(held) if remaining_s is not None else frozenset()
+        timeout_s = remaining_s if addresses and remaining_s is not None and remaining_s > 0 else None
         # Also renew if the lease became shorter, and at the start and the end of a silence.
-        is_due = bool(wanted) and (
+        is_due = bool(addresses) and (
             self.deadline_s is None
             or now_s >= self.deadline_s
-            or self.is_silent is not (time_s is None)
-            or (time_s is not None and now_s + time_s < self._until_s)
+            or self.is_silent is not (timeout_s is None)
+            or (timeout_s is not None and now_s + timeout_s < self._expires_s)
         )
-        if self._nft is not None and wanted == self._watched and not is_due:
+        if self._nft is not None and addresses == self._watched and not is_due:
             return
         try:
             try:
-                self._change(wanted, time_s)
+                self._apply(addresses, timeout_s)
             except HostError:
                 if self._nft is None or not self._is_clear:
                     raise
                 # Another program has flushed all rules, as firewalls do. Recreate ours.
-                self._let_go()
-                self._change(wanted, time_s)
+                self._reset()
+                self._apply(addresses, timeout_s)
         except HostError as error:
-            self._again_s = now_s + (_AGAIN_S if self.close() else _SOON_S)
-            self.deadline_s = self._again_s if self._has_rules else None
-            if str(error) != self._trouble:
-                self._trouble = str(error)
+            self._retry_at_s = now_s + (_RETRY_S if self.close() else _CLEANUP_RETRY_S)
+            self.deadline_s = self._retry_at_s if self._has_rules else None
+            if str(error) != self._last_error:
+                self._last_error = str(error)
                 self._log(
                     f"{error}; if this host hangs, it may go on answering for addresses that another node has"
                 )
         else:
-            self._trouble = ""
-            again_s = _CHECK_S if time_s is None else time_s * _RENEW_PART
-            self.deadline_s = now_s + again_s if wanted else None
-            self._until_s = 0.0 if time_s is None else now_s + time_s - _SHORTER_S
+            self._last_error = ""
+            interval_s = _CHECK_S if timeout_s is None else timeout_s * _RENEW_FRACTION
+            self.deadline_s = now_s + interval_s if addresses else None
+            self._expires_s = 0.0 if timeout_s is None else now_s + timeout_s - _CLOCK_TOLERANCE_S
 
-    def _change(self, wanted: frozenset[bytes], time_s: float | None) -> None:
+    def _apply(self, addresses: frozenset[bytes], timeout_s: float | None) -> None:
         if self._nft is None:
             # Create the tables before the first address arrives, because that is slower than adding one.
             self._nft = Nftables()
             self._nft.run(_CLEAR + _TABLES)
             self._is_clear = self._has_rules = True
-        if time_s is not None:
+        if timeout_s is not None:
             # Before addresses are added, or the rules would drop their packets for a moment.
-            self._nft.refill(_ALIVE, max(1, int(time_s * 1000)))
-        commands = _elements("add", wanted - self._watched) + _elements("delete", self._watched - wanted)
-        if wanted and time_s is None:
+            self._nft.refill(_ALIVE, max(1, int(timeout_s * 1000)))
+        commands = _elements("add", addresses - self._watched) + _elements(
+            "delete", self._watched - addresses
+        )
+        if addresses and timeout_s is None:
             commands += _SILENCE
         if commands:
             self._nft.run(commands)
-        self._watched = wanted
+        self._watched = addresses
 
     def _clear(self) -> None:
         """Remove the tables that a killed helper has left."""
@@ -193,7 +195,7 @@ class DeadMan:
 def _elements(verb: str, addresses: Collection[bytes]) -> str:
     lines = ""
     for length, sets in _SETS.items():
-        names = ", ".join(sorted(text_of(address) for address in addresses if len(address) == length))
+        names = ", ".join(sorted(format_address(address) for address in addresses if len(address) == length))
         if names:
             lines += "".join(f"{verb} element {each} {{ {names} }}\n" for each in sets)
     return lines

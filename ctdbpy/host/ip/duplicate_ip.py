@@ -22,16 +22,16 @@ from ctdbpy.host.ip import netlink, raw_packets
 from ctdbpy.host.ip.raw_packets import ArpKind
 
 #: Delay of the first probe after an address was added. By then its previous node has released it.
-FIRST_S: Final = 1.0
+FIRST_PROBE_S: Final = 1.0
 #: A conflict counts as resolved when two probes at this interval get no reply.
-EVERY_S: Final = 15.0
+PROBE_INTERVAL_S: Final = 15.0
 _READ_BYTES: Final = 256
 #: Read at most this many replies per call, because the network may be flooded with them.
-_ANSWERS_MAX: Final = 100
+_REPLIES_MAX: Final = 100
 _SO_ATTACH_FILTER: Final = 26
 #: A socket filter that passes only ARP replies, so that the network's requests do not wake this process.
 #: Source: Documentation/networking/filter.rst of the Linux kernel.
-_ONLY_ANSWERS: Final = (
+_ONLY_REPLIES: Final = (
     (0x28, 0, 0, 6),  # Load the opcode.
     (0x15, 0, 1, ArpKind.REPLY),  # Unless it is an answer, skip one line.
     (0x06, 0, 0, _READ_BYTES),  # Pass the packet.
@@ -40,26 +40,26 @@ _ONLY_ANSWERS: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class _Rival:
+class _Conflict:
     hardware_address: bytes
-    heard_s: float
+    last_seen_s: float
 
 
-class Rivals:
+class DuplicateIpDetector:
     """Tracks other hosts that reply for addresses held here. The caller sends the probes."""
 
     def __init__(self) -> None:
         """Raises OSError if this process may not open a raw socket."""
         flags = socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
         self._socket = socket.socket(socket.AF_PACKET, flags, socket.htons(raw_packets.ETHERTYPE_ARP))
-        program = array("B", b"".join(struct.pack("HBBI", *line) for line in _ONLY_ANSWERS))
-        place = struct.pack("HP", len(_ONLY_ANSWERS), program.buffer_info()[0])
+        program = array("B", b"".join(struct.pack("HBBI", *line) for line in _ONLY_REPLIES))
+        fprog = struct.pack("HP", len(_ONLY_REPLIES), program.buffer_info()[0])
         # Without the filter, `read` drops the requests.
         with suppress(OSError):
-            self._socket.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, place)
+            self._socket.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, fprog)
         self._due_s: dict[bytes, float] = {}
-        self._rivals: dict[bytes, _Rival] = {}
-        #: The addresses that `due` was last given.
+        self._conflicts: dict[bytes, _Conflict] = {}
+        #: The addresses that `due_probes` was last given.
         self._held: set[bytes] = set()
         #: When the next probe is due.
         self.deadline_s: float | None = None
@@ -69,20 +69,20 @@ class Rivals:
         return self._socket.fileno()
 
     def has_work(self, now_s: float, held: Mapping[bytes, str]) -> bool:
-        """False if `due` and `gone` would certainly do nothing."""
+        """False if `due_probes` and `pop_resolved` would certainly do nothing."""
         is_due = self.deadline_s is not None and self.deadline_s <= now_s
-        return is_due or bool(self._rivals) or held.keys() != self._held
+        return is_due or bool(self._conflicts) or held.keys() != self._held
 
-    def due(self, now_s: float, held: Mapping[bytes, str]) -> list[bytes]:
+    def due_probes(self, now_s: float, held: Mapping[bytes, str]) -> list[bytes]:
         """Return the held addresses to probe now."""
         for address in self._due_s.keys() - held.keys():
             del self._due_s[address]
         for address in held.keys() - self._due_s.keys():
             if len(address) == 4:
-                self._due_s[address] = now_s + FIRST_S
+                self._due_s[address] = now_s + FIRST_PROBE_S
         found = [address for address, due_s in self._due_s.items() if due_s <= now_s]
         for address in found:
-            self._due_s[address] = now_s + EVERY_S
+            self._due_s[address] = now_s + PROBE_INTERVAL_S
         self._held = set(held)
         self.deadline_s = min(self._due_s.values(), default=None)
         return found
@@ -91,7 +91,7 @@ class Rivals:
         """Return addresses for which another machine has begun to answer, each with its hardware address."""
         new = []
         own: set[bytes] | None = None
-        for _ in range(_ANSWERS_MAX):
+        for _ in range(_REPLIES_MAX):
             try:
                 packet, (interface, *_) = self._socket.recvfrom(_READ_BYTES)
             except OSError:
@@ -100,27 +100,27 @@ class Rivals:
             if answer is None or answer.kind != ArpKind.REPLY or held.get(answer.sender) != interface:
                 continue
             if own is None:
-                own = _own_cards()
+                own = _own_macs()
             if answer.sender_hardware in own:
                 continue
-            if answer.sender not in self._rivals:
+            if answer.sender not in self._conflicts:
                 new.append((answer.sender, answer.sender_hardware.hex(":")))
-            self._rivals[answer.sender] = _Rival(answer.sender_hardware, now_s)
+            self._conflicts[answer.sender] = _Conflict(answer.sender_hardware, now_s)
         return new
 
-    def gone(self, now_s: float, held: Mapping[bytes, str]) -> list[bytes]:
+    def pop_resolved(self, now_s: float, held: Mapping[bytes, str]) -> list[bytes]:
         """Return addresses for which no other machine answers any more, or that have left this host."""
-        over = [
+        resolved = [
             address
-            for address, rival in self._rivals.items()
-            if address not in held or rival.heard_s + 2 * EVERY_S + 1 < now_s
+            for address, conflict in self._conflicts.items()
+            if address not in held or conflict.last_seen_s + 2 * PROBE_INTERVAL_S + 1 < now_s
         ]
-        for address in over:
-            del self._rivals[address]
-        return over
+        for address in resolved:
+            del self._conflicts[address]
+        return resolved
 
 
-def _own_cards() -> set[bytes]:
+def _own_macs() -> set[bytes]:
     """The hardware addresses of this host; none if the kernel does not list them."""
     try:
         with closing(netlink.Netlink()) as route:

@@ -22,9 +22,9 @@ from ctdbpy.errors import HostError
 #: The kernel sends its answers in parts of at most half this size.
 READ_BYTES: Final = 1 << 16
 #: The kernel replies immediately, unless the RTNL lock is stuck.
-ANSWER_LIMIT_S: Final = 10
+REPLY_TIMEOUT_S: Final = 10
 #: If a list changes during a dump, the dump is retried up to this many times.
-TRIES: Final = 5
+DUMP_ATTEMPTS: Final = 5
 
 REQUEST: Final = 0x1
 ACK: Final = 0x4
@@ -102,15 +102,15 @@ class Netlink:
             self._socket.bind((0, 0))
         except OSError as error:
             raise HostError(f"cannot talk to the kernel's network: {error.strerror}") from error
-        self._socket.settimeout(ANSWER_LIMIT_S)
+        self._socket.settimeout(REPLY_TIMEOUT_S)
         self._sequence = 0
-        self._is_torn = False
+        self._is_inconsistent = False
 
     def close(self) -> None:
         """Close the socket."""
         self._socket.close()
 
-    def ask(self, kind: int, flags: int, body: bytes) -> None:
+    def request(self, kind: int, flags: int, body: bytes) -> None:
         """Have the kernel change something. Raises OSError with the kernel's errno."""
         for _kind, _body in self._exchange(kind, flags | ACK, body):
             pass
@@ -125,25 +125,25 @@ class Netlink:
         If the list keeps changing faster than it can be read, entries may be missing or appear twice.
         """
         found: list[tuple[int, bytes]] = []
-        for _ in range(TRIES):
-            self._is_torn = False
+        for _ in range(DUMP_ATTEMPTS):
+            self._is_inconsistent = False
             found = list(self._exchange(kind, DUMP, body))
-            if not self._is_torn:
+            if not self._is_inconsistent:
                 break
         return found
 
-    def ask_together(self, requests: Iterable[tuple[int, int, bytes]]) -> None:
+    def request_batch(self, requests: Iterable[tuple[int, int, bytes]]) -> None:
         """Send requests as one packet: kind, flags and body of each. Exactly one must have the flag ACK.
 
         Raises OSError with the first errno.
         """
-        for _kind, _body in self._answers(requests):
+        for _kind, _body in self._transact(requests):
             pass
 
     def _exchange(self, kind: int, flags: int, body: bytes) -> Iterator[tuple[int, bytes]]:
-        return self._answers([(kind, flags, body)])
+        return self._transact([(kind, flags, body)])
 
-    def _answers(self, requests: Iterable[tuple[int, int, bytes]]) -> Iterator[tuple[int, bytes]]:
+    def _transact(self, requests: Iterable[tuple[int, int, bytes]]) -> Iterator[tuple[int, bytes]]:
         self._sequence += 1
         sequence = self._sequence
         packet = b"".join(
@@ -152,11 +152,11 @@ class Netlink:
         )
         self._socket.send(packet)
         while True:
-            for answered, answer_kind, answer_flags, answer in _messages(self._socket.recv(READ_BYTES)):
-                if answered != sequence:
+            for reply_sequence, answer_kind, answer_flags, answer in _messages(self._socket.recv(READ_BYTES)):
+                if reply_sequence != sequence:
                     # An answer to an earlier request, for which this process no longer waits.
                     continue
-                self._is_torn |= bool(answer_flags & _DUMP_CHANGED)
+                self._is_inconsistent |= bool(answer_flags & _DUMP_CHANGED)
                 if answer_kind == _NLMSG_ERROR:
                     (code,) = _ERRNO.unpack_from(answer)
                     if code:
@@ -187,16 +187,16 @@ def open_events(groups: int = LINKS_AND_ADDRESSES) -> socket.socket:
 
 def drain(events: socket.socket) -> bool:
     """Discard all events, and return whether there were any, including those lost in a full buffer."""
-    has_come = False
+    had_events = False
     while True:
         try:
             events.recv(READ_BYTES)
         except (BlockingIOError, InterruptedError):
-            return has_come
+            return had_events
         except OSError as error:
             if error.errno != errno.ENOBUFS:
                 raise
-        has_come = True
+        had_events = True
 
 
 def links(netlink: Netlink) -> dict[int, Link]:
@@ -230,18 +230,18 @@ def addresses(netlink: Netlink) -> list[InterfaceAddress]:
     return found
 
 
-def add_address(netlink: Netlink, wanted: InterfaceAddress, *, is_deprecated: bool = False) -> None:
+def add_address(netlink: Netlink, entry: InterfaceAddress, *, is_deprecated: bool = False) -> None:
     """Add an address, without IPv6 duplicate address detection. Raises OSError.
 
     The kernel avoids a deprecated address as the source of new connections (RFC 6724, section 5, rule 3).
     """
     lifetimes = attribute(_IFA_CACHEINFO, _DEPRECATED) if is_deprecated else b""
-    netlink.ask(_RTM_NEWADDR, CREATE_NEW, _address_body(wanted) + lifetimes)
+    netlink.request(_RTM_NEWADDR, CREATE_NEW, _address_body(entry) + lifetimes)
 
 
-def delete_address(netlink: Netlink, wanted: InterfaceAddress) -> None:
+def delete_address(netlink: Netlink, entry: InterfaceAddress) -> None:
     """Remove an address. Raises OSError."""
-    netlink.ask(_RTM_DELADDR, 0, _address_body(wanted))
+    netlink.request(_RTM_DELADDR, 0, _address_body(entry))
 
 
 def is_local(netlink: Netlink, address: bytes) -> bool:
@@ -261,16 +261,16 @@ def is_link_local(address: bytes) -> bool:
     return len(address) == 16 and address[:2] == b"\xfe\x80"
 
 
-def _address_body(wanted: InterfaceAddress) -> bytes:
-    is_ipv6 = len(wanted.address) == 16
+def _address_body(entry: InterfaceAddress) -> bytes:
+    is_ipv6 = len(entry.address) == 16
     family = socket.AF_INET6 if is_ipv6 else socket.AF_INET
     flags = _IFA_F_NODAD if is_ipv6 else 0
-    scope = _SCOPE_LINK if is_link_local(wanted.address) else 0
-    body = _ADDRESS.pack(family, wanted.prefix, flags, scope, wanted.index)
-    body += attribute(_IFA_LOCAL, wanted.address) + attribute(_IFA_ADDRESS, wanted.address)
-    if not is_ipv6 and wanted.prefix < 31:
-        hosts = (1 << 32 - wanted.prefix) - 1
-        body += attribute(_IFA_BROADCAST, (int.from_bytes(wanted.address, "big") | hosts).to_bytes(4, "big"))
+    scope = _SCOPE_LINK if is_link_local(entry.address) else 0
+    body = _ADDRESS.pack(family, entry.prefix, flags, scope, entry.index)
+    body += attribute(_IFA_LOCAL, entry.address) + attribute(_IFA_ADDRESS, entry.address)
+    if not is_ipv6 and entry.prefix < 31:
+        hosts = (1 << 32 - entry.prefix) - 1
+        body += attribute(_IFA_BROADCAST, (int.from_bytes(entry.address, "big") | hosts).to_bytes(4, "big"))
     return body
 
 

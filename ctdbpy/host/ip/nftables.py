@@ -23,13 +23,13 @@ _NEW_ELEMENTS: Final = _NFTABLES << 8 | 12
 _DELETE_ELEMENTS: Final = _NFTABLES << 8 | 14
 _FAMILIES: Final = {"inet": 1, "arp": 3}
 #: What a request begins with: family, version, and in a batch's first and last one the subsystem.
-_START: Final = struct.Struct(">BxH")
+_NFGENMSG: Final = struct.Struct(">BxH")
 _NESTED: Final = 0x8000
 _TABLE, _SET, _ELEMENTS = 1, 2, 3
 _ELEMENT = _KEY = _VALUE = 1
 _TIMEOUT: Final = 4
 #: Stands for the timeout in requests that are made once and sent many times.
-_SOME_TIME: Final = b"\xff" * 8
+_TIMEOUT_PLACEHOLDER: Final = b"\xff" * 8
 
 
 class TimedSet(NamedTuple):
@@ -76,9 +76,9 @@ class Nftables:
     def run(self, commands: str) -> None:
         """Run all these commands, or none if one fails. Raises HostError."""
         if self._library.nft_run_cmd_from_buffer(self._context, commands.encode()):
-            said = (self._library.nft_ctx_get_error_buffer(self._context) or b"").decode(errors="replace")
+            message = (self._library.nft_ctx_get_error_buffer(self._context) or b"").decode(errors="replace")
             raise HostError(
-                f"cannot set up nftables: {said.strip().partition(chr(10))[0] or 'no reason was given'}"
+                f"cannot set up nftables: {message.strip().partition(chr(10))[0] or 'no reason was given'}"
             )
 
     def refill(self, sets: tuple[TimedSet, ...], timeout_ms: int) -> None:
@@ -89,26 +89,29 @@ class Nftables:
         """
         timeout = timeout_ms.to_bytes(8, "big")
         requests = [
-            (kind, flags, body.replace(_SOME_TIME, timeout)) for kind, flags, body in _refilling(sets)
+            (kind, flags, body.replace(_TIMEOUT_PLACEHOLDER, timeout))
+            for kind, flags, body in _refill_requests(sets)
         ]
         try:
-            self._netlink.ask_together(requests)
+            self._netlink.request_batch(requests)
         except OSError as error:
             raise HostError(f"cannot change a set of nftables: {error.strerror or error}") from None
 
 
 @cache
-def _refilling(sets: tuple[TimedSet, ...]) -> tuple[tuple[int, int, bytes], ...]:
+def _refill_requests(sets: tuple[TimedSet, ...]) -> tuple[tuple[int, int, bytes], ...]:
     """Kind, flags and body of the requests for `refill`."""
-    timeout = attribute(_TIMEOUT, _SOME_TIME)
-    requests = [(_BATCH_BEGIN, 0, _START.pack(0, _NFTABLES))]
+    timeout = attribute(_TIMEOUT, _TIMEOUT_PLACEHOLDER)
+    requests = [(_BATCH_BEGIN, 0, _NFGENMSG.pack(0, _NFTABLES))]
     for each in sets:
-        which = _START.pack(_FAMILIES[each.family], 0)
-        which += attribute(_TABLE, f"{each.table}\0".encode()) + attribute(_SET, f"{each.name}\0".encode())
+        set_header = _NFGENMSG.pack(_FAMILIES[each.family], 0)
+        set_header += attribute(_TABLE, f"{each.table}\0".encode()) + attribute(
+            _SET, f"{each.name}\0".encode()
+        )
         keys = (attribute(_KEY | _NESTED, attribute(_VALUE, key)) for key in each.keys)
         elements = b"".join(attribute(_ELEMENT | _NESTED, key + timeout) for key in keys)
-        requests.append((_DELETE_ELEMENTS, 0, which))
-        requests.append((_NEW_ELEMENTS, CREATE, which + attribute(_ELEMENTS | _NESTED, elements)))
+        requests.append((_DELETE_ELEMENTS, 0, set_header))
+        requests.append((_NEW_ELEMENTS, CREATE, set_header + attribute(_ELEMENTS | _NESTED, elements)))
     # The kernel reports errors in order, so the last change is confirmed only if none has failed.
     kind, flags, body = requests.pop()
-    return (*requests, (kind, flags | ACK, body), (_BATCH_END, 0, _START.pack(0, _NFTABLES)))
+    return (*requests, (kind, flags | ACK, body), (_BATCH_END, 0, _NFGENMSG.pack(0, _NFTABLES)))

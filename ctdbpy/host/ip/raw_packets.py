@@ -79,7 +79,7 @@ def arp(kind: ArpKind, hardware_address: bytes, address: bytes, hardware: int = 
     return (packet + target + address).ljust(_ARP_BYTES, b"\0")
 
 
-def arp_question(hardware_address: bytes, address: bytes, hardware: int = ETHERNET) -> bytes:
+def arp_probe(hardware_address: bytes, address: bytes, hardware: int = ETHERNET) -> bytes:
     """An ARP request for an address that names no address of its sender, so it changes no neighbour's cache.
 
     Source: RFC 5227, section 1.1, "ARP Probe".
@@ -132,9 +132,9 @@ def neighbour_advertisement(hardware_address: bytes, address: bytes) -> bytes:
     return _IPV6.pack(6 << 28, len(message), _ICMPV6, _TTL, address, ALL_NODES) + message
 
 
-def segment(wanted: Segment) -> bytes:
+def segment(fields: Segment) -> bytes:
     """The packet for a segment, with its IPv4 or IPv6 header."""
-    src, src_port, dst, dst_port, seq, ack, flags, window = wanted
+    src, src_port, dst, dst_port, seq, ack, flags, window = fields
     tcp = _SEGMENT.pack(src_port, dst_port, seq, ack, _SEGMENT.size // 4 << 4, flags, window, 0, 0)
     tcp = _with_checksum(tcp, 16, src, dst, _TCP)
     if len(src) == 16:

@@ -45,29 +45,29 @@ class TakeoverListener:
             for kind in (raw_packets.ETHERTYPE_ARP, raw_packets.ETHERTYPE_IPV6):
                 self.sockets.append(socket.socket(socket.AF_PACKET, flags, socket.htons(kind)))
             program = array("B", b"".join(struct.pack("HBBI", *line) for line in _ONLY_ADVERTISEMENTS))
-            place = struct.pack("HP", len(_ONLY_ADVERTISEMENTS), program.buffer_info()[0])
-            self.sockets[-1].setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, place)
+            fprog = struct.pack("HP", len(_ONLY_ADVERTISEMENTS), program.buffer_info()[0])
+            self.sockets[-1].setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, fprog)
 
     def close(self) -> None:
         """Stop listening."""
         for each in self.sockets:
             each.close()
 
-    def announced(self, held: Collection[bytes], own: Collection[bytes]) -> bytes | None:
+    def find_takeover(self, held: Collection[bytes], own_macs: Collection[bytes]) -> bytes | None:
         """Return one of the `held` addresses that a foreign MAC address has announced, or None."""
         for each in self.sockets:
             for _ in range(_PACKETS_MAX):
                 try:
-                    packet, (_interface, kind, _to, _hardware, card) = each.recvfrom(_READ_BYTES)
+                    packet, (_interface, kind, _to, _hardware, mac) = each.recvfrom(_READ_BYTES)
                 except OSError:
                     break
-                address = _claimed(kind, packet)
-                if address in held and card not in own:
+                address = _announced_address(kind, packet)
+                if address in held and mac not in own_macs:
                     return address
         return None
 
 
-class PausedPrograms:
+class PausedProcesses:
     """Processes that are paused with SIGSTOP."""
 
     def __init__(self) -> None:
@@ -76,19 +76,19 @@ class PausedPrograms:
 
     def set(self, pids: Iterable[int]) -> None:
         """Pause exactly these processes, and let the others continue. Those that have ended are skipped."""
-        wanted = set(pids)
-        for pid in self._paused.keys() - wanted:
+        to_pause = set(pids)
+        for pid in self._paused.keys() - to_pause:
             pidfd = self._paused.pop(pid)
             with suppress(OSError):
                 signal.pidfd_send_signal(pidfd, signal.SIGCONT)
             os.close(pidfd)
-        for pid in wanted - self._paused.keys():
+        for pid in to_pause - self._paused.keys():
             with suppress(OSError):
                 self._paused[pid] = os.pidfd_open(pid)
                 signal.pidfd_send_signal(self._paused[pid], signal.SIGSTOP)
 
 
-def _claimed(kind: int, packet: bytes) -> bytes:
+def _announced_address(kind: int, packet: bytes) -> bytes:
     """The address that the sender of this packet says it has."""
     if kind == raw_packets.ETHERTYPE_ARP:
         arp = raw_packets.parse_arp(packet)

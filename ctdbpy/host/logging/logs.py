@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import TextIO
 
 from ctdbpy.errors import HostError
-from ctdbpy.host.logging.rate_limit import Floods
+from ctdbpy.host.logging.rate_limit import LogRateLimiter
 from ctdbpy.host.logging.syslog import SYSLOG_METHODS, SyslogHandler
 from ctdbpy.wire.names import printable, with_node_names
 
@@ -61,17 +61,17 @@ class Logs:
         """A warning to log first if the configured location is unavailable. Usually None."""
         self._level = level
         self._handler = handler
-        self._lines = _Lines()
-        self._listener = _Writer(self._lines.waiting, handler)
+        self._queue_handler = _QueueHandler()
+        self._listener = _Writer(self._queue_handler.waiting, handler)
         self._logger = logging.getLogger("ctdbpy")
         self._logger.propagate = False
         self._logger.setLevel(python_level(level))
-        self._logger.addHandler(self._lines)
-        usual = threading.stack_size(_STACK_BYTES)
+        self._logger.addHandler(self._queue_handler)
+        default_size = threading.stack_size(_STACK_BYTES)
         try:
             self._listener.start()
         finally:
-            threading.stack_size(usual)
+            threading.stack_size(default_size)
 
     @classmethod
     def open(
@@ -117,13 +117,13 @@ class Logs:
         self._logger.setLevel(python_level(level))
         self._level = level
 
-    def use_incident(self, incident: Callable[[], int | None]) -> None:
+    def set_incident_source(self, incident: Callable[[], int | None]) -> None:
         """Set the callback that returns the current recovery's generation, or None, for each line."""
-        self._lines.incident = incident
+        self._queue_handler.incident = incident
 
-    def use_node_names(self, names: Callable[[], Mapping[int, str]]) -> None:
+    def set_node_names_source(self, names: Callable[[], Mapping[int, str]]) -> None:
         """Write the names of nodes after their numbers. `names` is called for each line."""
-        self._lines.node_names = names
+        self._queue_handler.node_names = names
 
     def reopen(self) -> str:
         """Open the log file again after rotation. Returns a line for the log that says how it went."""
@@ -134,12 +134,12 @@ class Logs:
     @property
     def lost(self) -> int:
         """Lines dropped because the queue was full."""
-        return self._lines.lost
+        return self._queue_handler.lost
 
     def close(self) -> None:
         """Write all lines in the queue and stop. Lines logged later are lost."""
-        self._logger.removeHandler(self._lines)
-        self._lines.finish()
+        self._logger.removeHandler(self._queue_handler)
+        self._queue_handler.finish()
         self._listener.stop()
         self._handler.close()
 
@@ -156,7 +156,7 @@ class _Writer(logging.handlers.QueueListener):
         self._waiting.put(None)
 
 
-class _Lines(logging.handlers.QueueHandler):
+class _QueueHandler(logging.handlers.QueueHandler):
     """The daemon's end of the queue. It never waits, but counts lines that do not fit and reports them."""
 
     def __init__(self) -> None:
@@ -164,7 +164,7 @@ class _Lines(logging.handlers.QueueHandler):
         super().__init__(self.waiting)
         self.lost = 0
         self._unreported = 0
-        self._floods = Floods()
+        self._rate_limiter = LogRateLimiter()
         self.incident: Callable[[], int | None] = lambda: None
         self.node_names: Callable[[], Mapping[int, str]] = dict
 
@@ -172,7 +172,7 @@ class _Lines(logging.handlers.QueueHandler):
         """Format a line. Its incident is read now: another may begin before the line is written."""
         prepared = copy.copy(record)
         prepared.incident = self.incident()
-        text, trace = with_node_names(record.getMessage(), self.node_names()), _trace(record)
+        text, trace = with_node_names(record.getMessage(), self.node_names()), _traceback_lines(record)
         # The text becomes one line, even if it quotes names with line breaks. Lines of a traceback are
         # indented, so that they cannot look like log lines.
         prepared.msg = prepared.message = "\n".join((printable(text), *trace))
@@ -184,9 +184,9 @@ class _Lines(logging.handlers.QueueHandler):
     def enqueue(self, record: logging.LogRecord) -> None:
         """Put one line into the queue, unless there are too many similar ones or the queue is full."""
         # Debug lines are not rate-limited.
-        if record.levelno > logging.DEBUG and not self._floods.admits(record.msg, record.created):
+        if record.levelno > logging.DEBUG and not self._rate_limiter.allow(record.msg, record.created):
             return
-        for text in self._floods.left_out(record.created):
+        for text in self._rate_limiter.summaries(record.created):
             self._put(_warning(text))
         self._put(record)
 
@@ -203,7 +203,7 @@ class _Lines(logging.handlers.QueueHandler):
 
     def finish(self) -> None:
         """Report the lines that were suppressed since the last report."""
-        for text in self._floods.left_out(0.0, at_end=True):
+        for text in self._rate_limiter.summaries(0.0, flush=True):
             self._put(_warning(text))
 
 
@@ -211,7 +211,7 @@ def _warning(text: str) -> logging.LogRecord:
     return logging.makeLogRecord({"msg": text, "levelno": logging.WARNING, "created": time.time()})
 
 
-def _trace(record: logging.LogRecord) -> list[str]:
+def _traceback_lines(record: logging.LogRecord) -> list[str]:
     if not record.exc_info or record.exc_info[1] is None:
         return []
     lines = "".join(traceback.format_exception(record.exc_info[1])).splitlines()
@@ -274,11 +274,11 @@ class _JsonFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         """Return one line, even if the message has several."""
         when = datetime.fromtimestamp(record.created).astimezone().isoformat(timespec="microseconds")
-        said = {"level": logging.getLevelName(record.levelno), "text": "\n".join(_lines_of(record))}
+        content = {"level": logging.getLevelName(record.levelno), "text": "\n".join(_lines_of(record))}
         number = getattr(record, "incident", None)
         # The number as well, because tools show generations as numbers.
-        about = {"incident": None if number is None else f"{number:08x}", "generation": number}
-        return json.dumps({"time": when, **self._origin, **said, **about}, ensure_ascii=False)
+        context = {"incident": None if number is None else f"{number:08x}", "generation": number}
+        return json.dumps({"time": when, **self._origin, **content, **context}, ensure_ascii=False)
 
 
 def _lines_of(record: logging.LogRecord) -> list[str]:

@@ -12,54 +12,54 @@ from dataclasses import dataclass
 from typing import Final
 
 #: The burst size and the sustained rate for similar lines.
-AT_ONCE: Final = 1000
-A_SECOND: Final = 5.0
+BURST: Final = 1000
+LINES_PER_S: Final = 5.0
 #: How often the number of suppressed lines is reported.
-TOLD_EVERY_S: Final = 10.0
-_KINDS_MAX: Final = 1000
+REPORT_INTERVAL_S: Final = 10.0
+_BUCKETS_MAX: Final = 1000
 #: Lines are similar if they begin alike, not counting numbers and quoted texts.
-_CHANGING: Final = re.compile(r"'[^']*'|\d+")
-_KIND_CHARACTERS: Final = 60
+_VARIABLE_PARTS: Final = re.compile(r"'[^']*'|\d+")
+_KEY_CHARACTERS: Final = 60
 
 
 @dataclass(slots=True)
-class _Kind:
-    left: float
-    at_s: float
-    left_out: int = 0
-    told_s: float = 0.0
+class _Bucket:
+    tokens: float
+    updated_s: float
+    suppressed: int = 0
+    reported_s: float = 0.0
 
 
-class Floods:
+class LogRateLimiter:
     """Decides which lines are written. It has no clock; callers pass the time."""
 
     def __init__(self) -> None:
-        self._kinds: dict[str, _Kind] = {}
-        self._behind: dict[str, _Kind] = {}
+        self._buckets: dict[str, _Bucket] = {}
+        self._unreported: dict[str, _Bucket] = {}
 
-    def admits(self, text: str, now_s: float) -> bool:
+    def allow(self, text: str, now_s: float) -> bool:
         """Return whether to write this line. If not, it is counted."""
-        name = _CHANGING.sub("#", text[: 2 * _KIND_CHARACTERS])[:_KIND_CHARACTERS]
-        kind = self._kinds.get(name)
-        if kind is None:
-            if len(self._kinds) >= _KINDS_MAX:
-                self._kinds = dict(self._behind)
-            kind = self._kinds[name] = _Kind(AT_ONCE, now_s)
-        kind.left = min(float(AT_ONCE), kind.left + (now_s - kind.at_s) * A_SECOND)
-        kind.at_s = now_s
-        if kind.left >= 1:
-            kind.left -= 1
+        key = _VARIABLE_PARTS.sub("#", text[: 2 * _KEY_CHARACTERS])[:_KEY_CHARACTERS]
+        bucket = self._buckets.get(key)
+        if bucket is None:
+            if len(self._buckets) >= _BUCKETS_MAX:
+                self._buckets = dict(self._unreported)
+            bucket = self._buckets[key] = _Bucket(BURST, now_s)
+        bucket.tokens = min(float(BURST), bucket.tokens + (now_s - bucket.updated_s) * LINES_PER_S)
+        bucket.updated_s = now_s
+        if bucket.tokens >= 1:
+            bucket.tokens -= 1
             return True
-        if name not in self._behind:
-            kind.told_s = now_s
-            self._behind[name] = kind
-        kind.left_out += 1
+        if key not in self._unreported:
+            bucket.reported_s = now_s
+            self._unreported[key] = bucket
+        bucket.suppressed += 1
         return False
 
-    def left_out(self, now_s: float, *, at_end: bool = False) -> Iterator[str]:
+    def summaries(self, now_s: float, *, flush: bool = False) -> Iterator[str]:
         """Yield the summaries of suppressed lines that are due; with `flush`, all of them."""
-        for name, kind in list(self._behind.items()):
-            if at_end or now_s - kind.told_s >= TOLD_EVERY_S:
-                del self._behind[name]
-                yield f"left out {kind.left_out} more lines like '{name}'"
-                kind.left_out = 0
+        for key, bucket in list(self._unreported.items()):
+            if flush or now_s - bucket.reported_s >= REPORT_INTERVAL_S:
+                del self._unreported[key]
+                yield f"left out {bucket.suppressed} more lines like '{key}'"
+                bucket.suppressed = 0

@@ -21,12 +21,12 @@ from ctdbpy.errors import HostError
 
 OUTPUT_BYTES_MAX = 64 * 1024
 READ_BYTES = 16 * 1024
-DEATH_TIMEOUT_S = 5.0
+KILL_TIMEOUT_S = 5.0
 """How long a process may take to vanish after SIGKILL. One that takes longer hangs in the kernel."""
 
 
 @dataclass(frozen=True, slots=True)
-class Exit:
+class ChildExit:
     """How a child exited. `status` is its exit status, or None if a signal killed it."""
 
     pid: int
@@ -36,7 +36,7 @@ class Exit:
     timed_out: bool
     output: bytes
     """Standard output and error together, up to the child's limit; empty unless it was collected."""
-    is_output_cut: bool
+    is_output_truncated: bool
 
     @property
     def is_success(self) -> bool:
@@ -60,21 +60,21 @@ class Child:
         argv: tuple[str, ...],
         output_bytes_max: int,
         *,
-        leaves_none: bool,
+        kill_group_on_exit: bool,
         grace_s: float,
     ) -> None:
         self.pid = process.pid
         self.argv = argv
         self._process = process
         self._loop = asyncio.get_running_loop()
-        self._exit: asyncio.Future[Exit] = self._loop.create_future()
-        self._is_ending = False
-        self._leaves_none = leaves_none
+        self._exit: asyncio.Future[ChildExit] = self._loop.create_future()
+        self._is_terminating = False
+        self._kill_group_on_exit = kill_group_on_exit
         self._grace_s = grace_s
         self._timed_out = False
         self._output = bytearray()
         self._output_bytes_max = output_bytes_max
-        self._is_output_cut = False
+        self._is_output_truncated = False
         self._output_fd = -1
         if process.stdout is not None:
             self._output_fd = process.stdout.fileno()
@@ -95,33 +95,33 @@ class Child:
         """What the child has printed so far, up to its limit."""
         return bytes(self._output)
 
-    async def wait(self) -> Exit:
+    async def wait(self) -> ChildExit:
         """Wait for the child to exit, without a timeout. Cancelling the wait does not affect the child."""
         return await asyncio.shield(self._exit)
 
-    def when_ended(self, callback: Callable[[], None]) -> None:
+    def add_exit_callback(self, callback: Callable[[], None]) -> None:
         """Have the loop call this when the child has been reaped."""
         self._exit.add_done_callback(lambda _exit: callback())
 
-    async def finish(self, timeout_s: float, *, grace_s: float = 1.0) -> Exit:
+    async def finish(self, timeout_s: float, *, grace_s: float = 1.0) -> ChildExit:
         """Wait up to `timeout_s` for the exit, then terminate the group. Cancelling kills the group."""
         try:
             async with asyncio.timeout(timeout_s):
                 return await self.wait()
         except TimeoutError:
             self._timed_out = True
-            return await self.end(grace_s=grace_s)
+            return await self.terminate(grace_s=grace_s)
         except asyncio.CancelledError:
             self.kill()
             raise
 
-    async def end(self, *, grace_s: float = 1.0) -> Exit:
+    async def terminate(self, *, grace_s: float = 1.0) -> ChildExit:
         """Send SIGTERM to the whole group, and SIGKILL after `grace_s` or when the child itself has exited.
 
         Raises HostError if the child survives SIGKILL, because it hangs in the kernel (perhaps on a dead file
         system).
         """
-        self._is_ending = True
+        self._is_terminating = True
         if self.is_running:
             self._signal_group(signal.SIGTERM)
             try:
@@ -130,17 +130,17 @@ class Child:
             except TimeoutError:
                 self.kill()
         try:
-            async with asyncio.timeout(DEATH_TIMEOUT_S):
+            async with asyncio.timeout(KILL_TIMEOUT_S):
                 return await self.wait()
         except TimeoutError:
             raise HostError(
                 f"cannot end '{self.argv[0]}' (process {self.pid}): it did not die of SIGKILL within "
-                f"{DEATH_TIMEOUT_S:g} s; it hangs in the kernel, see /proc/{self.pid}/stack"
+                f"{KILL_TIMEOUT_S:g} s; it hangs in the kernel, see /proc/{self.pid}/stack"
             ) from None
 
     def kill(self) -> None:
         """Send SIGKILL to the whole group. The loop reaps the child later."""
-        self._is_ending = True
+        self._is_terminating = True
         if self.is_running:
             self._signal_group(signal.SIGKILL)
 
@@ -159,9 +159,9 @@ class Child:
         if not data:
             self._close_output()
             return
-        room = self._output_bytes_max - len(self._output)
-        self._output += data[:room]
-        self._is_output_cut |= len(data) > room
+        free_bytes = self._output_bytes_max - len(self._output)
+        self._output += data[:free_bytes]
+        self._is_output_truncated |= len(data) > free_bytes
 
     def _close_output(self) -> None:
         if self._output_fd >= 0:
@@ -173,7 +173,7 @@ class Child:
     def _on_exit(self) -> None:
         self._loop.remove_reader(self._pidfd)
         os.close(self._pidfd)
-        if self._is_ending or self._leaves_none:
+        if self._is_terminating or self._kill_group_on_exit:
             # Also kill the processes that the child has left in its group.
             self._signal_group(signal.SIGKILL)
         code = self._process.wait()
@@ -183,17 +183,17 @@ class Child:
             self._on_output()
             limit -= 1
         self._close_output()
-        ended = Exit(
+        result = ChildExit(
             pid=self.pid,
             argv=self.argv,
             status=code if code >= 0 else None,
             signal=-code if code < 0 else None,
             timed_out=self._timed_out,
             output=bytes(self._output),
-            is_output_cut=self._is_output_cut,
+            is_output_truncated=self._is_output_truncated,
         )
         if not self._exit.done():
-            self._exit.set_result(ended)
+            self._exit.set_result(result)
 
 
 class Children:
@@ -216,7 +216,7 @@ class Children:
         stdout: int | None = subprocess.DEVNULL,
         stderr: int | None = None,
         death_signal: signal.Signals = signal.SIGKILL,
-        leaves_none: bool = False,
+        kill_group_on_exit: bool = False,
         grace_s: float = 0.0,
         collect_output: bool = False,
         output_bytes_max: int = OUTPUT_BYTES_MAX,
@@ -238,7 +238,7 @@ class Children:
         out = subprocess.PIPE if collect_output else stdout
         try:
             process = subprocess.Popen(
-                [*_dies_with_parent(death_signal), program, *argv[1:]],
+                [*_pdeathsig_prefix(death_signal), program, *argv[1:]],
                 stdin=stdin,
                 stdout=out,
                 stderr=subprocess.STDOUT if stderr is None and out is not None else stderr,
@@ -249,7 +249,9 @@ class Children:
             )
         except OSError as error:
             raise HostError(f"cannot start '{argv[0]}': {error.strerror}") from error
-        child = Child(process, tuple(argv), output_bytes_max, leaves_none=leaves_none, grace_s=grace_s)
+        child = Child(
+            process, tuple(argv), output_bytes_max, kill_group_on_exit=kill_group_on_exit, grace_s=grace_s
+        )
         self._running[child.pid] = child
         child._exit.add_done_callback(lambda _exit: self._running.pop(child.pid, None))
         return child
@@ -261,15 +263,15 @@ class Children:
         timeout_s: float,
         environ: Mapping[str, str] | None = None,
         output_bytes_max: int = OUTPUT_BYTES_MAX,
-    ) -> Exit:
+    ) -> ChildExit:
         """Run a program to completion and collect its output. Raises HostError if it cannot be started."""
         child = self.spawn(argv, environ=environ, collect_output=True, output_bytes_max=output_bytes_max)
         return await child.finish(timeout_s)
 
-    async def end_all(self, *, grace_s: float = 1.0) -> tuple[HostError, ...]:
+    async def terminate_all(self, *, grace_s: float = 1.0) -> tuple[HostError, ...]:
         """Terminate all children concurrently. Returns the errors of those that could not be killed."""
         results = await asyncio.gather(
-            *(child.end(grace_s=grace_s) for child in self.running), return_exceptions=True
+            *(child.terminate(grace_s=grace_s) for child in self.running), return_exceptions=True
         )
         errors: list[HostError] = []
         for result in results:
@@ -291,7 +293,7 @@ def _is_readable(fd: int) -> bool:
     return bool(poll.poll(0))
 
 
-def _dies_with_parent(number: signal.Signals) -> tuple[str, ...]:
+def _pdeathsig_prefix(number: signal.Signals) -> tuple[str, ...]:
     """Return what to put in front of argv so that the child gets PR_SET_PDEATHSIG.
 
     setpriv is used instead of a preexec_fn, which would keep Python from using vfork. Forking a daemon with

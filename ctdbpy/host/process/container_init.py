@@ -13,10 +13,10 @@ import time
 from typing import Final, NoReturn
 
 #: How long the daemon's helpers may run after it exits, to tell other nodes and to remove public addresses.
-HELPERS_END_S: Final = 2.0
+HELPERS_EXIT_TIMEOUT_S: Final = 2.0
 
 #: Signals that are not passed on: the kernel sends them because of this process itself.
-_OWN: Final = frozenset(
+_NOT_FORWARDED: Final = frozenset(
     {
         signal.SIGKILL,
         signal.SIGSTOP,
@@ -32,37 +32,37 @@ _OWN: Final = frozenset(
 )
 
 
-def leave_first_process() -> None:
+def fork_if_pid_1() -> None:
     """If this is process 1, fork: the child returns, and the parent acts as init. Otherwise do nothing.
 
     Call this before threads, locks and sockets exist.
     """
     if os.getpid() != 1:
         return
-    wanted = signal.valid_signals() - _OWN
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, wanted | {signal.SIGCHLD})
+    forwarded = signal.valid_signals() - _NOT_FORWARDED
+    old_mask = signal.pthread_sigmask(signal.SIG_BLOCK, forwarded | {signal.SIGCHLD})
     child = os.fork()
     if child == 0:
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+        signal.pthread_sigmask(signal.SIG_SETMASK, old_mask)
         return
-    _serve(child, wanted)
+    _run_init(child, forwarded)
 
 
-def _serve(child: int, wanted: set[signal.Signals]) -> NoReturn:
+def _run_init(child: int, forwarded: set[signal.Signals]) -> NoReturn:
     code: int | None = None
     until_s = 0.0
     while True:
         status, others_live = _reap(child)
         if status is not None:
             code = status
-            until_s = time.monotonic() + HELPERS_END_S
+            until_s = time.monotonic() + HELPERS_EXIT_TIMEOUT_S
         left_s = until_s - time.monotonic()
         if code is not None and (not others_live or left_s <= 0):
             os._exit(code)
         if code is None:
-            number = signal.sigwait(wanted | {signal.SIGCHLD})
-        elif (heard := signal.sigtimedwait({signal.SIGCHLD}, left_s)) is not None:
-            number = heard.si_signo
+            number = signal.sigwait(forwarded | {signal.SIGCHLD})
+        elif (info := signal.sigtimedwait({signal.SIGCHLD}, left_s)) is not None:
+            number = info.si_signo
         if code is None and number != signal.SIGCHLD:
             os.kill(child, number)
 
@@ -78,6 +78,6 @@ def _reap(daemon: int) -> tuple[int | None, bool]:
         if pid == 0:
             return code, True
         if pid == daemon:
-            ended = os.waitstatus_to_exitcode(status)
+            exit_code = os.waitstatus_to_exitcode(status)
             # The exit code that a shell gives after a signal.
-            code = ended if ended >= 0 else 128 - ended
+            code = exit_code if exit_code >= 0 else 128 - exit_code

@@ -14,30 +14,30 @@ from typing import Final
 _READY: Final = b"1"
 
 
-class Background:
+class Daemonizer:
     """Forks on construction. Only the child returns; the parent waits for `notify_started`."""
 
     def __init__(self) -> None:
         """Fork. Call this before threads, locks and sockets exist."""
-        heard, self._told = os.pipe()
+        read_fd, self._ready_fd = os.pipe()
         child = os.fork()
         if child:
-            os.close(self._told)
-            if os.read(heard, 1) == _READY:
+            os.close(self._ready_fd)
+            if os.read(read_fd, 1) == _READY:
                 os._exit(0)
             _pid, status = os.waitpid(child, 0)
             code = os.waitstatus_to_exitcode(status)
             os._exit(code if code >= 0 else 128 - code)
-        os.close(heard)
+        os.close(read_fd)
         os.setsid()
 
-    def started(self) -> None:
+    def notify_started(self) -> None:
         """Let the parent exit, and detach from the terminal."""
         sys.stdout.flush()
         sys.stderr.flush()
-        nothing = os.open(os.devnull, os.O_RDWR)
+        devnull = os.open(os.devnull, os.O_RDWR)
         for descriptor in (0, 1, 2):
-            os.dup2(nothing, descriptor)
-        os.close(nothing)
-        os.write(self._told, _READY)
-        os.close(self._told)
+            os.dup2(devnull, descriptor)
+        os.close(devnull)
+        os.write(self._ready_fd, _READY)
+        os.close(self._ready_fd)

@@ -22,7 +22,7 @@ def describe_process(pid: int) -> str:
     return f"process {pid} ('{command}')" if command else f"process {pid}"
 
 
-def name_program(pid: int) -> str:
+def describe_client(pid: int) -> str:
     """Return a program's name and login: `ctdbctl, login uid 1000`; "" if the process is gone.
 
     The login is a number, because its name might come from winbindd, which waits for this daemon.

@@ -20,12 +20,12 @@ from ctdbpy.errors import HostError
 
 _PREFIX: Final = "build-"
 #: Separate programs, which neither the daemon nor its helpers import.
-_LEFT_OUT: Final = frozenset({"admin", "api", "cache", "cli", "client", "lab", "services", "sim"})
+_EXCLUDED: Final = frozenset({"admin", "api", "cache", "cli", "client", "lab", "services", "sim"})
 _SUFFIXES: Final = (".py", ".pyc", ".so")
 _CHUNK_BYTES: Final = 1 << 24
 
 
-class OwnBuild:
+class PackageSnapshot:
     """The copy. It takes about 6 MB, and 10 ms of CPU time."""
 
     def __init__(self, root: Path) -> None:
@@ -34,7 +34,7 @@ class OwnBuild:
         _import_from(root)
 
     @classmethod
-    def keep(cls, directories: Iterable[Path]) -> OwnBuild:
+    def create(cls, directories: Iterable[Path]) -> PackageSnapshot:
         """Copy the package into the first directory that can hold it, and use the copy from now on.
 
         No other daemon may use these directories, because copies left there by killed daemons are removed.
@@ -52,7 +52,7 @@ class OwnBuild:
                     problems.append(f"'{directory}' is mounted noexec")
                     continue
                 root.mkdir(mode=0o700)
-                _copy(ctdbpy.__path__[0], str(root / "ctdbpy"), _LEFT_OUT)
+                _copy(ctdbpy.__path__[0], str(root / "ctdbpy"), _EXCLUDED)
             except OSError as error:
                 shutil.rmtree(root, ignore_errors=True)
                 problems.append(f"'{directory}': {error.strerror}")

@@ -47,7 +47,7 @@ class PidFile:
             try:
                 _lock(fd, path)
                 if _is_same_file(fd, path):
-                    note = _note_about(fd, path)
+                    note = _describe_stale_file(fd, path)
                     os.ftruncate(fd, 0)
                     os.pwrite(fd, f"{os.getpid()}\n".encode(), 0)
                     return cls(path, fd, note)
@@ -114,7 +114,7 @@ def _is_same_file(fd: int, path: Path) -> bool:
     return os.path.samestat(os.fstat(fd), named)
 
 
-def _note_about(fd: int, path: Path) -> str | None:
+def _describe_stale_file(fd: int, path: Path) -> str | None:
     """Describe what a daemon that did not end properly has left in the locked file; None if it is new."""
     if os.fstat(fd).st_size == 0:
         return None

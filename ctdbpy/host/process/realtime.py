@@ -24,21 +24,21 @@ NICE = -20
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class TuningResult:
     """Whether it worked, and a line for the log. If it failed, the line says why and what to do."""
 
-    done: bool
+    succeeded: bool
     text: str
 
 
-def lock_memory() -> Outcome:
+def lock_memory() -> TuningResult:
     """Lock all memory that is mapped now, and later mappings from first use. Children do not inherit it."""
     limit = _raise_memory_limit()
     # With a finite limit, locked future memory could make a later allocation crash the process.
     if limit != resource.RLIM_INFINITY and not _has_capability(CAP_IPC_LOCK):
-        return Outcome(
+        return TuningResult(
             False,
-            f"cannot lock memory: RLIMIT_MEMLOCK is {_size(limit)} and CAP_IPC_LOCK is missing; "
+            f"cannot lock memory: RLIMIT_MEMLOCK is {_format_size(limit)} and CAP_IPC_LOCK is missing; "
             "set LimitMEMLOCK=infinity in the service or run as root",
         )
     # Two calls: the first one loads everything that is mapped now. The second one makes sure that a database
@@ -46,15 +46,15 @@ def lock_memory() -> Outcome:
     for flags in (MCL_CURRENT, MCL_FUTURE | MCL_ONFAULT):
         code = _mlockall(flags)
         if code:
-            return Outcome(
+            return TuningResult(
                 False,
-                f"cannot lock memory: {os.strerror(code)} (RLIMIT_MEMLOCK is {_size(limit)}; "
+                f"cannot lock memory: {os.strerror(code)} (RLIMIT_MEMLOCK is {_format_size(limit)}; "
                 "set LimitMEMLOCK=infinity in the service)",
             )
-    return Outcome(True, "memory locked")
+    return TuningResult(True, "memory locked")
 
 
-def raise_priority(priority: int = PRIORITY) -> Outcome:
+def raise_priority(priority: int = PRIORITY) -> TuningResult:
     """Run the calling thread under SCHED_FIFO. Threads and children that it starts run as ordinary ones."""
     try:
         os.sched_setscheduler(0, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(priority))
@@ -65,11 +65,11 @@ def raise_priority(priority: int = PRIORITY) -> Outcome:
         advice = f"RLIMIT_RTPRIO is {soft}; set LimitRTPRIO={priority} in the service or run as root"
         if error.errno == errno.EPERM and soft >= priority:
             advice = "the control group has no real-time budget (cpu.rt_runtime_us) or a sandbox forbids it"
-        return Outcome(False, f"cannot take real-time priority: {error.strerror} ({advice})")
-    return Outcome(True, f"real-time priority {priority} taken (SCHED_FIFO)")
+        return TuningResult(False, f"cannot take real-time priority: {error.strerror} ({advice})")
+    return TuningResult(True, f"real-time priority {priority} taken (SCHED_FIFO)")
 
 
-def take_precedence() -> Outcome:
+def set_nice() -> TuningResult:
     """Give the calling thread the best nice value. New threads and children do not inherit it.
 
     The daemon uses this because it shares the CPUs with its clients. Under SCHED_FIFO it would preempt them
@@ -80,33 +80,33 @@ def take_precedence() -> Outcome:
         os.setpriority(os.PRIO_PROCESS, 0, NICE)
     except OSError as error:
         advice = f"set LimitNICE={NICE} in the service or run as root"
-        return Outcome(False, f"cannot take nice value {NICE}: {error.strerror} ({advice})")
+        return TuningResult(False, f"cannot take nice value {NICE}: {error.strerror} ({advice})")
     # If the kernel groups processes by session, the group needs the nice value as well. But not the session
     # of another program: an administrator's shell would keep that value, for all that it starts.
     if os.getsid(0) == os.getpid():
         with suppress(OSError), open("/proc/self/autogroup", "w") as group:
             group.write(str(NICE))
-    return Outcome(True, f"nice value {NICE} taken")
+    return TuningResult(True, f"nice value {NICE} taken")
 
 
-def write_back_free() -> Outcome:
+def set_io_flusher() -> TuningResult:
     """Set PR_SET_IO_FLUSHER, so that this process never waits for writeback when memory is short."""
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(PR_SET_IO_FLUSHER, 1, 0, 0, 0) != 0:
         advice = "CAP_SYS_RESOURCE is missing; give it to the service or the container"
         if ctypes.get_errno() != errno.EPERM:
             advice = f"{os.strerror(ctypes.get_errno())} (PR_SET_IO_FLUSHER needs Linux 5.6)"
-        return Outcome(False, f"the process may wait for disks when memory is short: {advice}")
-    return Outcome(True, "the process never waits for disks (PR_SET_IO_FLUSHER)")
+        return TuningResult(False, f"the process may wait for disks when memory is short: {advice}")
+    return TuningResult(True, "the process never waits for disks (PR_SET_IO_FLUSHER)")
 
 
 def _raise_memory_limit() -> int:
     """Raise RLIMIT_MEMLOCK as far as allowed, and return the soft limit that applies now."""
     infinity = resource.RLIM_INFINITY
     _soft, hard = resource.getrlimit(resource.RLIMIT_MEMLOCK)
-    for wanted in ((infinity, infinity), (hard, hard)):
+    for limits in ((infinity, infinity), (hard, hard)):
         try:
-            resource.setrlimit(resource.RLIMIT_MEMLOCK, wanted)
+            resource.setrlimit(resource.RLIMIT_MEMLOCK, limits)
             break
         except (OSError, ValueError):
             continue
@@ -127,7 +127,7 @@ def _has_capability(number: int) -> bool:
     return False
 
 
-def _size(limit: int) -> str:
+def _format_size(limit: int) -> str:
     if limit == resource.RLIM_INFINITY:
         return "unlimited"
     return f"{limit / 2**20:g} MiB" if limit >= 2**20 else f"{limit / 2**10:g} KiB"

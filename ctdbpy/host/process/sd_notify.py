@@ -19,12 +19,12 @@ class Notifier:
 
     def __init__(self, address: str | None, watchdog_s: float | None = None) -> None:
         self.watchdog_s = watchdog_s
-        """If `alive()` is not called for this long, the daemon counts as hung. None: there is no watchdog."""
+        """If `ping_watchdog()` is not called for this long, the daemon counts as hung. None: there is no watchdog."""
         self._address = _kernel_address(address)
         self._extension_s = 0.0
 
     @classmethod
-    def take(cls, environ: MutableMapping[str, str]) -> Notifier:
+    def from_environment(cls, environ: MutableMapping[str, str]) -> Notifier:
         """Read and remove systemd's variables, so that no child can send notifications for the daemon."""
         notifier = cls(environ.get("NOTIFY_SOCKET"), _watchdog_s(environ))
         for name in ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"):
@@ -47,7 +47,7 @@ class Notifier:
         """Ask for more time to start or stop, counted from now."""
         return self._send(f"EXTEND_TIMEOUT_USEC={round(seconds * 1e6)}")
 
-    def alive(self) -> bool:
+    def ping_watchdog(self) -> bool:
         """Show the watchdog that the daemon is alive. Call this at half of `watchdog_s`."""
         return self._send("WATCHDOG=1")
 
@@ -83,10 +83,10 @@ def _kernel_address(address: str | None) -> bytes | None:
 def _watchdog_s(environ: Mapping[str, str]) -> float | None:
     try:
         microseconds = int(environ["WATCHDOG_USEC"])
-        meant_for = int(environ.get("WATCHDOG_PID", os.getpid()))
+        watched_pid = int(environ.get("WATCHDOG_PID", os.getpid()))
     except (KeyError, ValueError):
         return None
-    return microseconds / 1e6 if microseconds > 0 and meant_for == os.getpid() else None
+    return microseconds / 1e6 if microseconds > 0 and watched_pid == os.getpid() else None
 
 
 def _one_line(text: str) -> str:

@@ -36,24 +36,24 @@ def main() -> int:
 
 def describe_group(group: int) -> Iterator[str]:
     """Yield a line for each process, indented by its depth in the group's tree, and then its stack."""
-    found = {process.pid: process for process in _processes()}
-    members = [process for process in found.values() if process.group == group]
+    by_pid = {process.pid: process for process in _processes()}
+    members = [process for process in by_pid.values() if process.group == group]
     inside = {process.pid for process in members}
     roots = [process for process in members if process.parent not in inside]
     shown = 0
-    left = [(0, process) for process in reversed(roots)]
-    while left and shown < PROCESSES_MAX:
-        depth, process = left.pop()
+    stack = [(0, process) for process in reversed(roots)]
+    while stack and shown < PROCESSES_MAX:
+        depth, process = stack.pop()
         shown += 1
         yield from _describe(depth, process)
-        below = [each for each in found.values() if each.parent == process.pid]
-        left += [(depth + 1, each) for each in reversed(below)]
+        children = [each for each in by_pid.values() if each.parent == process.pid]
+        stack += [(depth + 1, each) for each in reversed(children)]
 
 
 def _describe(depth: int, process: _Process) -> Iterator[str]:
     indent = "  " * depth
-    place = _read(process.pid, "wchan")
-    where = f", waits in {place}" if place not in ("", "0") else ""
+    wchan = _read(process.pid, "wchan")
+    where = f", waits in {wchan}" if wchan not in ("", "0") else ""
     yield f"{indent}process {process.pid} ({process.name}), state {process.state}{where}"
     for line in _read(process.pid, "stack").splitlines():
         yield f"{indent}    {line}"

@@ -37,7 +37,7 @@ class Handle:
 
 
 class HandleClient:
-    """One client machine with one session. Its methods raise `smb.Refused` and OSError."""
+    """One client machine with one session. Its methods raise `smb.SmbError` and OSError."""
 
     def __init__(self, address: str, share: str, user: str = USER) -> None:
         self.address = address
@@ -49,20 +49,20 @@ class HandleClient:
     def open(self, name: str, sharing: int = smb.SHARE_ALL) -> Handle:
         """Open a file, and ask for a lease and a persistent handle. The server may grant less."""
         handle = Handle(name, sharing)
-        wish = struct.pack("<II8x16s", _HANDLE_TIMEOUT_MS, _PERSISTENT, handle.guid)
-        granted = self._create(handle, {b"DH2Q": wish}).contexts.get(b"DH2Q", bytes(8))
+        request = struct.pack("<II8x16s", _HANDLE_TIMEOUT_MS, _PERSISTENT, handle.guid)
+        granted = self._create(handle, {b"DH2Q": request}).contexts.get(b"DH2Q", bytes(8))
         handle.is_persistent = bool(granted[4] & _PERSISTENT)
         return handle
 
     def lock(self, handle: Handle, flags: int = smb.LOCK_NOW) -> None:
         """Lock the file's first ten bytes, or unlock them."""
-        self.connection.ask(smb.lock(handle.file_id, 0, 10, flags))
+        self.connection.call(smb.lock(handle.file_id, 0, 10, flags))
 
     def write(self, handle: Handle, data: bytes) -> None:
-        self.connection.ask(smb.write(handle.file_id, 0, data))
+        self.connection.call(smb.write(handle.file_id, 0, data))
 
     def close_file(self, handle: Handle) -> None:
-        self.connection.ask(smb.close(handle.file_id))
+        self.connection.call(smb.close(handle.file_id))
 
     def wait_for_reset(self) -> None:
         """Wait until the connection ends. Raises TimeoutError if no node resets it."""
@@ -77,15 +77,17 @@ class HandleClient:
 
     def reclaim(self, handle: Handle, contexts: dict[bytes, bytes] | None = None) -> None:
         """Get a handle back in a new session."""
-        proof = handle.file_id + handle.guid + struct.pack("<I", _PERSISTENT * handle.is_persistent)
-        self._create(handle, {b"DH2C": proof} | (contexts or {}))
+        reconnect_context = (
+            handle.file_id + handle.guid + struct.pack("<I", _PERSISTENT * handle.is_persistent)
+        )
+        self._create(handle, {b"DH2C": reconnect_context} | (contexts or {}))
 
     def close(self) -> None:
         self.connection.close()
 
-    def _create(self, handle: Handle, contexts: dict[bytes, bytes]) -> smb.Answer:
+    def _create(self, handle: Handle, contexts: dict[bytes, bytes]) -> smb.SmbResponse:
         lease = {b"RqLs": struct.pack("<16sI28xH2x", handle.guid, _READ_HANDLE_WRITE, 1)}
-        answer = self.connection.ask(
+        answer = self.connection.call(
             smb.create(
                 handle.name,
                 smb.READ_AND_WRITE,
@@ -97,11 +99,11 @@ class HandleClient:
         handle.file_id = answer.handle
         return answer
 
-    def _connect(self, previous: int) -> smb.Connection:
-        deadline_s = time.monotonic() + smb.ANSWER_LIMIT_S
+    def _connect(self, previous: int) -> smb.SmbConnection:
+        deadline_s = time.monotonic() + smb.RESPONSE_TIMEOUT_S
         while True:
             try:
-                return smb.Connection(
+                return smb.SmbConnection(
                     self.address,
                     self._share,
                     self._user,

@@ -21,7 +21,7 @@ from impacket import nt_errors, ntlm
 from ctdbpy.errors import LabError
 
 PORT = 445
-ANSWER_LIMIT_S = 60.0
+RESPONSE_TIMEOUT_S = 60.0
 _SMB_2_1, _SMB_3_0_2 = 0x0210, 0x0302
 _LEASES_AND_PERSISTENT_HANDLES = 0x12
 _REPLAY = 0x20000000
@@ -50,7 +50,7 @@ _RESTART = 1
 _NAMES_CHANGE = 3
 
 
-class Command(IntEnum):
+class SmbCommand(IntEnum):
     """The requests that are used here."""
 
     NEGOTIATE = 0
@@ -65,13 +65,13 @@ class Command(IntEnum):
     CHANGE_NOTIFY = 15
 
 
-Request = tuple[Command, bytes]
+Request = tuple[SmbCommand, bytes]
 
 
-class Refused(LabError):
+class SmbError(LabError):
     """The server has answered with an error. `status`: its NT status."""
 
-    def __init__(self, command: Command, status: int) -> None:
+    def __init__(self, command: SmbCommand, status: int) -> None:
         name, _explanation = nt_errors.ERROR_MESSAGES.get(status, (f"status {status:#x}", ""))
         super().__init__(f"the SMB server refused {command.name}: {name}")
         self.status = status
@@ -82,7 +82,7 @@ class Disconnected(LabError, ConnectionError):
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class SmbResponse:
     """An answer. `body` follows the header."""
 
     message_id: int
@@ -111,7 +111,7 @@ class Answer:
         return found
 
 
-class Connection:
+class SmbConnection:
     """A user's connection to one share. A user of a domain is written with the domain and a backslash.
 
     A client that reconnects names its `previous` session, and the server ends that one. With a `guid`
@@ -125,14 +125,14 @@ class Connection:
         user: str,
         password: str,
         *,
-        connect_timeout_s: float = ANSWER_LIMIT_S,
+        connect_timeout_s: float = RESPONSE_TIMEOUT_S,
         previous: int = 0,
         guid: bytes = b"",
     ) -> None:
         self._socket = socket.create_connection((address, PORT), connect_timeout_s)
-        self._socket.settimeout(ANSWER_LIMIT_S)
+        self._socket.settimeout(RESPONSE_TIMEOUT_S)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._left = b""
+        self._buffer = b""
         self._next_id = 0
         self.session = 0
         self._tree = 0
@@ -140,7 +140,9 @@ class Connection:
         try:
             self._negotiate(guid)
             self._log_in(user, password, previous)
-            self.ask((Command.TREE_CONNECT, struct.pack("<HHHH", 9, 0, _HEADER.size + 8, len(path)) + path))
+            self.call(
+                (SmbCommand.TREE_CONNECT, struct.pack("<HHHH", 9, 0, _HEADER.size + 8, len(path)) + path)
+            )
         except BaseException:
             self.close()
             raise
@@ -173,12 +175,12 @@ class Connection:
         self._socket.sendall(struct.pack(">I", len(header) + len(body)) + header + body)
         return message_id
 
-    def receive(self) -> Iterator[Answer]:
+    def receive(self) -> Iterator[SmbResponse]:
         """Wait for data, and yield the complete responses, except interim ones (STATUS_PENDING)."""
         part = self._socket.recv(_READ_BYTES)
         if not part:
             raise Disconnected("cannot go on: the SMB server has closed the connection")
-        data = self._left + part
+        data = self._buffer + part
         at = 0
         while len(data) - at >= 4:
             end = at + 4 + int.from_bytes(data[at + 1 : at + 4], "big")
@@ -187,11 +189,11 @@ class Connection:
             fields = _HEADER.unpack_from(data, at + 4)
             self._tree, self.session = self._tree or fields[10], self.session or fields[11]
             if fields[3] != PENDING:
-                yield Answer(fields[8], fields[3], data[at + 4 + _HEADER.size : end])
+                yield SmbResponse(fields[8], fields[3], data[at + 4 + _HEADER.size : end])
             at = end
-        self._left = data[at:]
+        self._buffer = data[at:]
 
-    def ask(self, request: Request, *, wanted: int = OK, is_replay: bool = False) -> Answer:
+    def call(self, request: Request, *, expected: int = OK, is_replay: bool = False) -> SmbResponse:
         """Send a request and wait for its response. No other request may be outstanding.
 
         Raises SmbError for an unexpected status, and OSError if the connection closes or times out.
@@ -202,28 +204,28 @@ class Connection:
                 if answer.message_id != message_id:
                     # A CHANGE_NOTIFY may complete after the response to the CLOSE that cancelled it.
                     continue
-                if answer.status != wanted:
-                    raise Refused(request[0], answer.status)
+                if answer.status != expected:
+                    raise SmbError(request[0], answer.status)
                 return answer
 
     def _negotiate(self, guid: bytes) -> None:
         dialect, capabilities = (_SMB_3_0_2, _LEASES_AND_PERSISTENT_HANDLES) if guid else (_SMB_2_1, 0)
         body = struct.pack("<HHHHI16sQH", 36, 1, 1, 0, capabilities, guid or os.urandom(16), 0, dialect)
-        self.ask((Command.NEGOTIATE, body))
+        self.call((SmbCommand.NEGOTIATE, body))
 
     def _log_in(self, user: str, password: str, previous: int) -> None:
         hello = ntlm.getNTLMSSPType1()
-        challenge = self.ask(_session_setup(hello.getData(), previous), wanted=MORE_PROCESSING)
+        challenge = self.call(_session_setup(hello.getData(), previous), expected=MORE_PROCESSING)
         offset, length = struct.unpack_from("<HH", challenge.body, 4)
         token = challenge.body[offset - _HEADER.size :][:length]
         domain, _backslash, name = user.rpartition("\\")
         response, _key = ntlm.getNTLMSSPType3(hello, token, name, password, domain)
-        self.ask(_session_setup(response.getData(), previous))
+        self.call(_session_setup(response.getData(), previous))
 
 
 def _session_setup(token: bytes, previous: int) -> Request:
     offset = _HEADER.size + 24
-    return Command.SESSION_SETUP, struct.pack(
+    return SmbCommand.SESSION_SETUP, struct.pack(
         "<HBBIIHHQ", 25, 0, 1, 0, 0, offset, len(token), previous
     ) + token
 
@@ -266,7 +268,7 @@ def create(
         offset + len(path) + len(padding) if context else 0,
         len(context),
     )
-    return Command.CREATE, head + (path + padding + context or b"\0")
+    return SmbCommand.CREATE, head + (path + padding + context or b"\0")
 
 
 def _chain(contexts: dict[bytes, bytes]) -> bytes:
@@ -280,22 +282,24 @@ def _chain(contexts: dict[bytes, bytes]) -> bytes:
 
 def write(handle: bytes, offset: int, data: bytes) -> Request:
     """Write up to 64 KiB."""
-    return Command.WRITE, struct.pack("<HHIQ16s16x", 49, _HEADER.size + 48, len(data), offset, handle) + data
+    return SmbCommand.WRITE, struct.pack(
+        "<HHIQ16s16x", 49, _HEADER.size + 48, len(data), offset, handle
+    ) + data
 
 
 def flush(handle: bytes) -> Request:
     """Have the server sync a file."""
-    return Command.FLUSH, struct.pack("<HHI", 24, 0, 0) + handle
+    return SmbCommand.FLUSH, struct.pack("<HHI", 24, 0, 0) + handle
 
 
 def close(handle: bytes) -> Request:
     """Close a file."""
-    return Command.CLOSE, struct.pack("<HHI", 24, 0, 0) + handle
+    return SmbCommand.CLOSE, struct.pack("<HHI", 24, 0, 0) + handle
 
 
 def lock(handle: bytes, offset: int, length: int, flags: int, sequence: int = 0) -> Request:
     """Lock or unlock a range of bytes."""
-    return Command.LOCK, struct.pack("<HHI16sQQII", 48, 1, sequence, handle, offset, length, flags, 0)
+    return SmbCommand.LOCK, struct.pack("<HHI16sQQII", 48, 1, sequence, handle, offset, length, flags, 0)
 
 
 def list_directory(handle: bytes, *, first: bool) -> Request:
@@ -304,9 +308,9 @@ def list_directory(handle: bytes, *, first: bool) -> Request:
     flags = _RESTART if first else 0
     offset = _HEADER.size + 32
     head = struct.pack("<HBBI16sHHI", 33, _ID_BOTH_DIRECTORY, flags, 0, handle, offset, len(pattern), 65536)
-    return Command.QUERY_DIRECTORY, head + pattern
+    return SmbCommand.QUERY_DIRECTORY, head + pattern
 
 
 def watch(handle: bytes) -> Request:
     """Ask to be told of the next change to the names in a directory."""
-    return Command.CHANGE_NOTIFY, struct.pack("<HHI16sII", 32, 0, 4096, handle, _NAMES_CHANGE, 0)
+    return SmbCommand.CHANGE_NOTIFY, struct.pack("<HHI16sII", 32, 0, 4096, handle, _NAMES_CHANGE, 0)

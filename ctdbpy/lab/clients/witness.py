@@ -27,7 +27,7 @@ _TIMEOUT_S: Final = 900
 
 
 @dataclass(frozen=True, slots=True)
-class Notice:
+class WitnessNotification:
     """What has happened to the client's address, or to which address it should move."""
 
     kind: Literal["available", "unavailable", "move"]
@@ -55,16 +55,16 @@ class WitnessClient:
         """A descriptor that is readable when a notification has arrived."""
         return int(self._link.get_socket().fileno())
 
-    def wait(self) -> Notice:
+    def wait(self) -> WitnessNotification:
         """Wait for the next notification."""
         answer = self._receive()
         self._rpc.call(_ASYNC_NOTIFY, self._registration)
         (kind,), message = struct.unpack_from("<I", answer, 4), answer[24:]
         if kind == _CLIENT_MOVE:
-            return Notice("move", socket.inet_ntoa(message[16:20]))
+            return WitnessNotification("move", socket.inet_ntoa(message[16:20]))
         length, state = struct.unpack_from("<II", message)
         address = message[8:length].decode("utf-16-le").rstrip("\0")
-        return Notice("available" if state == _AVAILABLE else "unavailable", address)
+        return WitnessNotification("available" if state == _AVAILABLE else "unavailable", address)
 
     def close(self) -> None:
         self._rpc.disconnect()

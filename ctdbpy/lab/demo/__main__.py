@@ -8,7 +8,7 @@ import sys
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab.demo import endurance, steps
-from ctdbpy.lab.demo.cluster import NODES, LocalStage, StackStage
+from ctdbpy.lab.demo.cluster import NODES, LocalDemoCluster, StackDemoCluster
 from ctdbpy.lab.demo.screen import Screen
 from ctdbpy.lab.namespaces import state_dirs
 from ctdbpy.lab.stack import spec
@@ -19,56 +19,56 @@ _NAME = "demo"
 def main() -> int:
     """Run the demo and return its exit code."""
     parser = _parser()
-    given = parser.parse_args()
-    wanted = spec.from_options(given, NODES)
-    if wanted and given.minutes:
+    args = parser.parse_args()
+    stack_spec = spec.from_options(args, NODES)
+    if stack_spec and args.minutes:
         parser.error(
             "--minutes does not go with --samba, --fs or --domain: ./dev bench clients has their faults"
         )
     screen = Screen()
-    name: str = given.name
+    name: str = args.name
     if state_dirs.find(name) is not None:
         print(
             f"demo: a cluster of an earlier demo is up: take it down with ./dev lab down --name {name}",
             file=sys.stderr,
         )
         return 1
-    is_good = False
+    passed = False
     try:
-        stage = (
-            StackStage(wanted, name, stays_up=given.keep)
-            if wanted
-            else LocalStage(name, stays_up=given.keep, for_administrators=bool(given.minutes))
+        demo = (
+            StackDemoCluster(stack_spec, name, stays_up=args.keep)
+            if stack_spec
+            else LocalDemoCluster(name, stays_up=args.keep, for_endurance=bool(args.minutes))
         )
-        stage.lab.up()
+        demo.lab.up()
         try:
-            if isinstance(stage, LocalStage) and given.minutes:
-                result = endurance.endure(stage, screen, given.minutes * 60.0, given.seed)
+            if isinstance(demo, LocalDemoCluster) and args.minutes:
+                result = endurance.run(demo, screen, args.minutes * 60.0, args.seed)
             else:
-                result = steps.play(stage, screen, given.mailboxes)
+                result = steps.run(demo, screen, args.mailboxes)
             screen.step("Results")
-            is_good = result.is_good
+            passed = result.passed
         except (LabError, KeyboardInterrupt) as error:
-            screen.say(f"cannot go on: {error if isinstance(error, LabError) else 'interrupted'}")
-            for host in stage.lab.nodes if isinstance(error, LabError) else ():
-                print(f"--- the log of {host} ends:\n{stage.cluster.log_end(host)}", file=sys.stderr)
+            screen.log(f"cannot go on: {error if isinstance(error, LabError) else 'interrupted'}")
+            for host in demo.lab.nodes if isinstance(error, LabError) else ():
+                print(f"--- the log of {host} ends:\n{demo.cluster.log_end(host)}", file=sys.stderr)
             return 1
         finally:
-            stage.close()
-            if not given.keep:
-                stage.lab.down()
-        if not given.keep:
-            left = state_dirs.find(name)
-            result.add("left behind", f"'{left.root}'" if left else "nothing", left is None)
-            is_good = result.is_good
+            demo.close()
+            if not args.keep:
+                demo.lab.down()
+        if not args.keep:
+            leftover = state_dirs.find(name)
+            result.add("left behind", f"'{leftover.root}'" if leftover else "nothing", leftover is None)
+            passed = result.passed
         screen.table(result.rows)
-        if given.keep:
+        if args.keep:
             screen.step("The cluster is still up. Try:")
             print(steps.next_commands(name))
     except LabError as error:
         print(f"demo: {error}", file=sys.stderr)
         return 1
-    return 0 if is_good else 1
+    return 0 if passed else 1
 
 
 def _parser() -> argparse.ArgumentParser:

@@ -23,31 +23,31 @@ from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.lab.demo import voicemail
-from ctdbpy.lab.demo.share import Refused, Share
+from ctdbpy.lab.demo.share import RetryingShare, ShareError
 from ctdbpy.lab.services import PASSWORD, USER
 
 SHARE: Final = "voicemail"
-_LINE_EVERY_NS: Final = 50_000_000
+_REPORT_INTERVAL_NS: Final = 50_000_000
 _BETWEEN_MESSAGES_S: Final = 0.05
 
 
 class _Reporter:
     """Prints the progress, and the longest time without an answer from the server."""
 
-    def __init__(self, share: Share) -> None:
+    def __init__(self, share: RetryingShare) -> None:
         self._share = share
-        self._said_ns = 0
+        self._reported_ns = 0
 
-    def say(self, *, at_once: bool = False, **facts: Any) -> None:
+    def report(self, *, force: bool = False, **fields: Any) -> None:
         now_ns = time.monotonic_ns()
-        if at_once or now_ns - self._said_ns >= _LINE_EVERY_NS:
-            line = {"at_ns": now_ns, "longest_us": self._share.longest_us, **facts}
+        if force or now_ns - self._reported_ns >= _REPORT_INTERVAL_NS:
+            line = {"at_ns": now_ns, "longest_us": self._share.longest_us, **fields}
             print(json.dumps(line), flush=True)
-            self._said_ns = now_ns
+            self._reported_ns = now_ns
             self._share.longest_us = 0
 
 
-def copy(share: Share, source: Path, number: int) -> None:
+def copy(share: RetryingShare, source: Path, number: int) -> None:
     """Copy a store file by file. Each file is read back, and its checksum compared."""
     reporter = _Reporter(share)
     done = 0
@@ -60,28 +60,28 @@ def copy(share: Share, source: Path, number: int) -> None:
             if _checksum(share.read(path)) != _checksum(content):
                 raise SystemExit(f"'{path}' is not what was written")
             done += 1
-            reporter.say(files=done)
-    reporter.say(files=done, done=True, at_once=True)
+            reporter.report(files=done)
+    reporter.report(files=done, done=True, force=True)
 
 
-def verify(share: Share, number: int) -> None:
+def verify(share: RetryingShare, number: int) -> None:
     """Read a store back and compare every checksum."""
     reporter = _Reporter(share)
     done = 0
-    wrong: list[str] = []
+    errors: list[str] = []
     for mailbox in voicemail.mailboxes(number):
         for path, content in voicemail.files(mailbox):
             try:
                 if _checksum(share.read(path)) != _checksum(content):
-                    wrong.append(f"{path}: another checksum")
-            except Refused as refusal:
-                wrong.append(f"{path}: {refusal}")
+                    errors.append(f"{path}: another checksum")
+            except ShareError as refusal:
+                errors.append(f"{path}: {refusal}")
             done += 1
-            reporter.say(files=done)
-    reporter.say(files=done, wrong=wrong, done=True, at_once=True)
+            reporter.report(files=done)
+    reporter.report(files=done, wrong=errors, done=True, force=True)
 
 
-def write(share: Share, writer: str, mailboxes: Sequence[str]) -> None:
+def write(share: RetryingShare, writer: str, mailboxes: Sequence[str]) -> None:
     """Leave messages under the next free number, while other clients do the same, until stdin ends.
 
     A number belongs to the client that first fills its .txt file. Renaming a file would not work: smbd checks
@@ -89,38 +89,38 @@ def write(share: Share, writer: str, mailboxes: Sequence[str]) -> None:
     """
     reporter = _Reporter(share)
     free = dict.fromkeys(mailboxes, 0)
-    taken = 0
+    collisions = 0
     for serial in itertools.count():
         mailbox = mailboxes[serial % len(mailboxes)]
         message = voicemail.Message(mailbox, 0, writer, serial)
         while not share.claim(_path(mailbox, free[mailbox], ".txt"), message.text):
             free[mailbox] += 1
-            taken += 1
+            collisions += 1
         number = free[mailbox]
         share.write(_path(mailbox, number, ".wav"), message.sound)
-        reporter.say(message=[mailbox, number, writer, serial], taken=taken, at_once=True)
+        reporter.report(message=[mailbox, number, writer, serial], taken=collisions, force=True)
         if select.select([sys.stdin], [], [], 0)[0]:
             break
-        share.rest(_BETWEEN_MESSAGES_S)
-    reporter.say(done=True, at_once=True)
+        share.sleep(_BETWEEN_MESSAGES_S)
+    reporter.report(done=True, force=True)
 
 
-def _path(mailbox: str, number: int, ending: str) -> str:
-    return f"{mailbox}/INBOX/{voicemail.message_name(number)}{ending}"
+def _path(mailbox: str, number: int, suffix: str) -> str:
+    return f"{mailbox}/INBOX/{voicemail.message_name(number)}{suffix}"
 
 
-def hold(share: Share, path: str) -> None:
+def hold(share: RetryingShare, path: str) -> None:
     """Open a file exclusively, and close it when stdin ends."""
     reporter = _Reporter(share)
     try:
-        let_go = share.hold(path)
-    except Refused as refusal:
-        reporter.say(refused=str(refusal), status=refusal.status, done=True, at_once=True)
+        release = share.hold(path)
+    except ShareError as refusal:
+        reporter.report(refused=str(refusal), status=refusal.status, done=True, force=True)
         return
-    reporter.say(held=path, at_once=True)
+    reporter.report(held=path, force=True)
     sys.stdin.read()
-    let_go()
-    reporter.say(done=True, at_once=True)
+    release()
+    reporter.report(done=True, force=True)
 
 
 def _checksum(content: bytes) -> str:
@@ -138,21 +138,21 @@ def main() -> None:
         ("hold", ("address", "file")),
         ("write", ("address", "writer")),
     ):
-        one = kinds.add_parser(kind)
+        subparser = kinds.add_parser(kind)
         for word in words:
-            one.add_argument(word)
+            subparser.add_argument(word)
         if kind == "write":
-            one.add_argument("mailbox", nargs="+")
-    given = parser.parse_args()
-    share = Share(given.address, SHARE, given.user, PASSWORD)
-    if given.kind == "copy":
-        copy(share, Path(given.source), int(given.mailboxes))
-    elif given.kind == "verify":
-        verify(share, int(given.mailboxes))
-    elif given.kind == "hold":
-        hold(share, given.file)
+            subparser.add_argument("mailbox", nargs="+")
+    args = parser.parse_args()
+    share = RetryingShare(args.address, SHARE, args.user, PASSWORD)
+    if args.kind == "copy":
+        copy(share, Path(args.source), int(args.mailboxes))
+    elif args.kind == "verify":
+        verify(share, int(args.mailboxes))
+    elif args.kind == "hold":
+        hold(share, args.file)
     else:
-        write(share, given.writer, given.mailbox)
+        write(share, args.writer, args.mailbox)
 
 
 if __name__ == "__main__":

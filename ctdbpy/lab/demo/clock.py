@@ -17,8 +17,8 @@ from ctdbpy.lab.lab import Lab
 
 _DIRECTORY: Final = "/etc/lab"
 _LIBRARY: Final = f"{_DIRECTORY}/clock.so"
-_SHIFT: Final = f"{_DIRECTORY}/clock"
-_BUILD_LIMIT_S: Final = 60.0
+_OFFSET_FILE: Final = f"{_DIRECTORY}/clock"
+_BUILD_TIMEOUT_S: Final = 60.0
 
 #: The environment in which to start the daemon of a host with such a clock. Its children inherit it.
 ENVIRON: Final = {"LD_PRELOAD": _LIBRARY}
@@ -37,7 +37,7 @@ static long ahead_s(void)
     static const volatile long *shift;
     static const long none;
     if (!shift) {{
-        int fd = open("{_SHIFT}", O_RDONLY | O_CLOEXEC);
+        int fd = open("{_OFFSET_FILE}", O_RDONLY | O_CLOEXEC);
         void *page = fd < 0 ? MAP_FAILED : mmap(0, sizeof *shift, PROT_READ, MAP_SHARED, fd, 0);
         if (fd >= 0) close(fd);
         shift = page == MAP_FAILED ? &none : page;
@@ -81,14 +81,14 @@ def install(lab: Lab) -> None:
         library.parent.mkdir(exist_ok=True)
         compiler = ["cc", "-shared", "-fPIC", "-O2", "-x", "c", "-", "-o", str(library), "-ldl"]
         built = subprocess.run(
-            compiler, input=_SOURCE, capture_output=True, text=True, timeout=_BUILD_LIMIT_S, check=False
+            compiler, input=_SOURCE, capture_output=True, text=True, timeout=_BUILD_TIMEOUT_S, check=False
         )
         if built.returncode != 0:
             raise LabError(f"cannot build a clock that jumps: {built.stderr.strip()}")
-        lab.path(host, _SHIFT).write_bytes(struct.pack("=q", 0))
+        lab.path(host, _OFFSET_FILE).write_bytes(struct.pack("=q", 0))
 
 
 def jump(lab: Lab, host: str, ahead_s: int) -> None:
     """Set one host's clock ahead of the machine's (or behind, if negative), for all its programs."""
-    with lab.path(host, _SHIFT).open("r+b") as file:
+    with lab.path(host, _OFFSET_FILE).open("r+b") as file:
         file.write(struct.pack("=q", ahead_s))

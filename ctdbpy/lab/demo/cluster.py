@@ -13,7 +13,7 @@ from typing import Final
 from ctdbpy.errors import LabError
 from ctdbpy.lab.demo import clock
 from ctdbpy.lab.demo.client import SHARE
-from ctdbpy.lab.demo.programs import Program
+from ctdbpy.lab.demo.programs import ClientProcess
 from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.services import PASSWORD, USER, Cluster, Samba
 from ctdbpy.lab.stack import Stack, StackSpec
@@ -21,15 +21,15 @@ from ctdbpy.lab.waiting import wait_until
 
 NODES: Final = 3
 ADDRESSES: Final = tuple(f"10.78.0.{200 + number}" for number in range(NODES))
-LIMIT_S: Final = 60.0
+TIMEOUT_S: Final = 60.0
 #: On the shared directory, no address may be without service for longer than this.
-UNSERVED_MAX_S: Final = 2.0
+OUTAGE_MAX_S: Final = 2.0
 #: The size of /var/lib/ctdb on each machine that has a disk of limited size.
 DISK_MB: Final = 160
 _CLIENT: Final = "ctdbpy.lab.demo.client"
 
 
-class Stage(ABC):
+class DemoCluster(ABC):
     """The cluster, and the programs that use it."""
 
     #: What the nodes run, and how their leader is chosen.
@@ -44,7 +44,7 @@ class Stage(ABC):
         self.lab = cluster.lab
         self.cluster = cluster
         self.user = user
-        self._programs: list[Program] = []
+        self._programs: list[ClientProcess] = []
 
     @property
     def hosts(self) -> list[str]:
@@ -60,7 +60,7 @@ class Stage(ABC):
         """Power a node on, and start its daemon."""
 
     @abstractmethod
-    def stored(self, host: str) -> Path:
+    def share_contents(self, host: str) -> Path:
         """Return a directory with the files that this node sees in the share now."""
 
     def close(self) -> None:
@@ -71,36 +71,38 @@ class Stage(ABC):
 
     # -- programs that use the cluster ------------------------------------------------------------
 
-    def client(self, name: str, *arguments: str) -> Program:
+    def start_client(self, name: str, *arguments: str) -> ClientProcess:
         """Start a program of the client host."""
-        program = Program(self.lab, "c0", _CLIENT, ("--user", self.user, *arguments), name)
+        program = ClientProcess(self.lab, "c0", _CLIENT, ("--user", self.user, *arguments), name)
         self._programs.append(program)
         return program
 
-    def attend(self, programs: Sequence[Program], until: Callable[[], bool], *, limit_s: float) -> None:
+    def poll_until(
+        self, programs: Sequence[ClientProcess], until: Callable[[], bool], *, timeout_s: float
+    ) -> None:
         """Read the programs' reports until `until` returns true. Raises `LabError` after `timeout_s`."""
-        deadline_s = time.monotonic() + limit_s
+        deadline_s = time.monotonic() + timeout_s
         while True:
             for program in programs:
-                program.look()
+                program.poll()
             if until():
                 return
             if time.monotonic() > deadline_s:
                 late = {program.name: program.lines[-1:] for program in programs}
                 raise LabError(
-                    f"cannot wait longer for the clients after {limit_s:g} s: last reports: {late}"
+                    f"cannot wait longer for the clients after {timeout_s:g} s: last reports: {late}"
                 )
             time.sleep(0.02)
 
     # -- address placement ------------------------------------------------------------------------
 
-    def holders(self, asked: str) -> dict[str, str]:
+    def holders(self, via_host: str) -> dict[str, str]:
         """Return which host has which address, as one node reports it."""
-        said = self.cluster.tool(asked, "ip", "all", check=False).stdout.splitlines()[1:]
-        pairs = [line.split()[:2] for line in said]
+        lines = self.cluster.tool(via_host, "ip", "all", check=False).stdout.splitlines()[1:]
+        pairs = [line.split()[:2] for line in lines]
         return {address: f"n{pnn}" for address, pnn in pairs if pnn != "-1"}
 
-    def wait_spread(self) -> None:
+    def wait_balanced(self) -> None:
         """Wait until all nodes are healthy, each has an address, and all agree on the placement."""
 
         def is_spread() -> bool:
@@ -108,10 +110,10 @@ class Stage(ABC):
             return all(view == views[0] and len(set(view.values())) == NODES for view in views)
 
         self.cluster.wait_healthy()
-        wait_until("each node has an address", is_spread, timeout_s=LIMIT_S, pause_s=0.2)
+        wait_until("each node has an address", is_spread, timeout_s=TIMEOUT_S, pause_s=0.2)
 
 
-class StackStage(Stage):
+class StackDemoCluster(DemoCluster):
     """The cluster on a stack: the Debian package with default settings, with the chosen Samba and storage."""
 
     quorum = "a majority has chosen it, and the cluster lock is on the file system"
@@ -130,11 +132,11 @@ class StackStage(Stage):
     def boot(self, host: str) -> None:
         self._stack.boot(host)
 
-    def stored(self, host: str) -> Path:
+    def share_contents(self, host: str) -> Path:
         return self._stack.copy_out(host)
 
 
-class LocalStage(Stage):
+class LocalDemoCluster(DemoCluster):
     """The cluster on this machine's Samba and one shared directory, run from the source tree.
 
     With `for_endurance` there is one more machine, which can join the cluster. Then every machine has a
@@ -143,16 +145,16 @@ class LocalStage(Stage):
 
     title = "Debian's Samba, and one shared directory"
     quorum = "a majority has chosen it; there is no lock file"
-    wait_max_s = UNSERVED_MAX_S
+    wait_max_s = OUTAGE_MAX_S
 
-    def __init__(self, name: str | None, *, stays_up: bool, for_administrators: bool = False) -> None:
-        self._for_administrators = for_administrators
-        lab = Lab(name, nodes=NODES + for_administrators, clients=1, stays_up=stays_up)
+    def __init__(self, name: str | None, *, stays_up: bool, for_endurance: bool = False) -> None:
+        self._for_endurance = for_endurance
+        lab = Lab(name, nodes=NODES + for_endurance, clients=1, stays_up=stays_up)
         # Without a cluster lock: the majority of three nodes decides.
         cluster = Cluster(
             lab,
             "ctdbpy",
-            scripts=("05.system", "50.samba") if for_administrators else ("50.samba",),
+            scripts=("05.system", "50.samba") if for_endurance else ("50.samba",),
             options={
                 "CTDB_SAMBA_SKIP_SHARE_CHECK": "no",
                 "CTDB_MONITOR_FILESYSTEM_USAGE": "/var/lib/ctdb:80:95",
@@ -160,7 +162,7 @@ class LocalStage(Stage):
             public_addresses=[f"{address}/24" for address in ADDRESSES],
             cluster_lock=False,
             members=NODES,
-            environ=clock.ENVIRON if for_administrators else None,
+            environ=clock.ENVIRON if for_endurance else None,
             priority=True,
         )
         super().__init__(cluster, USER)
@@ -173,7 +175,7 @@ class LocalStage(Stage):
         return self.lab.path("n0", f"/cluster/{SHARE}")
 
     def start(self) -> None:
-        if self._for_administrators:
+        if self._for_endurance:
             clock.install(self.lab)
             for host in self.lab.nodes:
                 self.lab.power_off(host)
@@ -191,21 +193,21 @@ class LocalStage(Stage):
             list(pool.map(self.cluster.start, self.hosts))
         self.cluster.wait_healthy()
         self._samba.add_user(USER, PASSWORD)
-        self.wait_spread()
+        self.wait_balanced()
 
     def boot(self, host: str) -> None:
         self.lab.power_on(host)
         self.cluster.start(host)
 
-    def stored(self, host: str) -> Path:
+    def share_contents(self, host: str) -> Path:
         return self.store
 
     def kill_smbd(self, host: str) -> None:
         """Kill Samba on a node. 50.samba restarts it, unless that has happened too often."""
-        self.lab.run(host, ["pkill", "-KILL", "-x", "smbd"], timeout_s=LIMIT_S, check=False)
+        self.lab.run(host, ["pkill", "-KILL", "-x", "smbd"], timeout_s=TIMEOUT_S, check=False)
         self._without_smbd.add(host)
 
-    def serve_again(self, host: str) -> None:
+    def repair(self, host: str) -> None:
         """Repair everything that has happened to a node, and wait until the cluster works as before."""
         power = next(row["power"] for row in self.lab.status() if row["name"] == host)
         if power == "off":
@@ -218,4 +220,4 @@ class LocalStage(Stage):
         if host in self._without_smbd:
             self._without_smbd.remove(host)
             self._samba.start(host)  # A second smbd ends by itself.
-        self.wait_spread()
+        self.wait_balanced()

@@ -16,7 +16,7 @@ from ctdbpy.lab.lab import HostProcess, Lab
 _READ_BYTES: Final = 1 << 16
 
 
-class Program:
+class ClientProcess:
     """A client process. `lines`: its reports so far. Its errors go to a file on the host's disk."""
 
     def __init__(self, lab: Lab, host: str, module: str, arguments: Sequence[str], name: str) -> None:
@@ -24,7 +24,7 @@ class Program:
         lines_read, lines_write = os.pipe()
         self.name = name
         self._stdin: IO[bytes] = os.fdopen(stdin_write, "wb", buffering=0)
-        self._said: IO[bytes] = os.fdopen(lines_read, "rb", buffering=0)
+        self._stdout: IO[bytes] = os.fdopen(lines_read, "rb", buffering=0)
         os.set_blocking(lines_read, False)
         self._log = lab.path(host, f"/var/log/{name}.log")
         root = str(Path(__file__).resolve().parents[3])
@@ -39,30 +39,32 @@ class Program:
                 (stdin, out, errors),
                 env={"PYTHONPATH": root},
             )
-        self._rest = b""
+        self._buffer = b""
         self.lines: list[dict[str, Any]] = []
         self.longest_us = 0
         self.is_done = False
 
-    def look(self) -> list[dict[str, Any]]:
+    def poll(self) -> list[dict[str, Any]]:
         """Return its new reports. Raises `LabError` if it has ended before it was done."""
-        fresh: list[dict[str, Any]] = []
+        reports: list[dict[str, Any]] = []
         while data := self._read():
-            *lines, self._rest = (self._rest + data).split(b"\n")
-            fresh += [json.loads(line) for line in lines]
-        for line in fresh:
+            *lines, self._buffer = (self._buffer + data).split(b"\n")
+            reports += [json.loads(line) for line in lines]
+        for line in reports:
             self.longest_us = max(self.longest_us, line["longest_us"])
             self.is_done = self.is_done or bool(line.get("done"))
-        self.lines += fresh
+        self.lines += reports
         if data == b"" and not self.is_done:
-            said = self._log.read_text(encoding="utf-8", errors="replace").strip()
-            raise LabError(f"cannot go on without '{self.name}': it has ended: {said[-600:] or 'no output'}")
-        return fresh
+            stderr = self._log.read_text(encoding="utf-8", errors="replace").strip()
+            raise LabError(
+                f"cannot go on without '{self.name}': it has ended: {stderr[-600:] or 'no output'}"
+            )
+        return reports
 
     def _read(self) -> bytes | None:
         """Return new output. None: there is none yet. No bytes: the program has exited."""
         try:
-            return os.read(self._said.fileno(), _READ_BYTES)
+            return os.read(self._stdout.fileno(), _READ_BYTES)
         except BlockingIOError:
             return None
 
@@ -74,5 +76,5 @@ class Program:
     def close(self) -> None:
         """Kill the process."""
         self.finish()
-        self._said.close()
+        self._stdout.close()
         self._process.close()

@@ -17,15 +17,15 @@ from impacket.smbconnection import SMBConnection
 from ctdbpy.errors import LabError
 
 # A host that has just got its address may have missed the first SYN. The kernel repeats that after a second.
-_CONNECT_LIMIT_S: Final = 0.1
+_CONNECT_TIMEOUT_S: Final = 0.1
 _RETRY_S: Final = 0.01
 #: Without a tickle or a reset, the client only notices after this time that no answer will come.
 #: Windows waits as long.
-_ANSWER_LIMIT_S: Final = 60.0
+_RESPONSE_TIMEOUT_S: Final = 60.0
 #: CephFS can keep the files of a dead node for five minutes.
-_GIVE_UP_S: Final = 360.0
+_RETRY_TIMEOUT_S: Final = 360.0
 _READ_BYTES: Final = 65536
-_ALL: Final = smb3structs.FILE_SHARE_READ | smb3structs.FILE_SHARE_WRITE | smb3structs.FILE_SHARE_DELETE
+_SHARE_ALL: Final = smb3structs.FILE_SHARE_READ | smb3structs.FILE_SHARE_WRITE | smb3structs.FILE_SHARE_DELETE
 #: Errors about a session that no longer exists, or from a server that is about to end.
 _STALE: Final = frozenset(
     {
@@ -45,7 +45,7 @@ _STALE: Final = frozenset(
 _T = TypeVar("_T")
 
 
-class Refused(Exception):
+class ShareError(Exception):
     """The server has refused an operation. `status`: its NT status."""
 
     def __init__(self, status: int, text: str) -> None:
@@ -53,7 +53,7 @@ class Refused(Exception):
         self.status = status
 
 
-class Share:
+class RetryingShare:
     """One share at one address, for one user, with at most one connection at a time."""
 
     def __init__(self, address: str, share: str, user: str, password: str) -> None:
@@ -78,7 +78,7 @@ class Share:
                 smb, self._open(smb, path, smb3structs.FILE_OPEN_IF, options=smb3structs.FILE_DIRECTORY_FILE)
             )
 
-        self._perform(operation)
+        self._with_retries(operation)
 
     def write(self, path: str, data: bytes) -> None:
         """Write a whole file, and flush it."""
@@ -89,7 +89,7 @@ class Share:
             smb.flush(self._tree, file)
             self._close(smb, file)
 
-        self._perform(operation)
+        self._with_retries(operation)
 
     def read(self, path: str) -> bytes:
         """Read a whole file. Raises ShareError."""
@@ -100,7 +100,7 @@ class Share:
             self._close(smb, file)
             return content
 
-        return self._perform(operation)
+        return self._with_retries(operation)
 
     def claim(self, path: str, content: bytes) -> bool:
         """Put this into a new file. Returns False if the file exists and has another content.
@@ -121,11 +121,11 @@ class Share:
                 self._close(smb, file)
             return found in (b"", content)
 
-        until_s = time.monotonic() + _GIVE_UP_S
+        until_s = time.monotonic() + _RETRY_TIMEOUT_S
         while True:
             try:
-                return self._perform(operation)
-            except Refused as refusal:
+                return self._with_retries(operation)
+            except ShareError as refusal:
                 # Another writer has the file open, or our own connection to a lost node still has.
                 if refusal.status != nt_errors.STATUS_SHARING_VIOLATION or time.monotonic() > until_s:
                     raise
@@ -137,10 +137,10 @@ class Share:
         def operation(smb: smb3.SMB3) -> bytes:
             return self._open(smb, path, smb3structs.FILE_OPEN_IF, sharing=0)
 
-        file = self._perform(operation)
+        file = self._with_retries(operation)
 
         def release() -> None:
-            self._perform(lambda smb: self._close(smb, file))
+            self._with_retries(lambda smb: self._close(smb, file))
 
         return release
 
@@ -154,55 +154,55 @@ class Share:
 
     # -- private ----------------------------------------------------------------------------------
 
-    def _perform(self, operation: Callable[[smb3.SMB3], _T]) -> _T:
-        until_s = time.monotonic() + _GIVE_UP_S
+    def _with_retries(self, operation: Callable[[smb3.SMB3], _T]) -> _T:
+        until_s = time.monotonic() + _RETRY_TIMEOUT_S
         while True:
             try:
                 answer = operation(self._session())
             except SessionError as error:
                 status = error.get_error_code()
                 if status not in _STALE:
-                    self._answered()
-                    raise Refused(status, str(error).removeprefix("SMB SessionError: ")) from None
-                trouble: Exception = error
+                    self._record_response()
+                    raise ShareError(status, str(error).removeprefix("SMB SessionError: ")) from None
+                last_error: Exception = error
             except (NetBIOSError, NetBIOSTimeout, OSError) as error:
-                trouble = error
+                last_error = error
             else:
-                self._answered()
+                self._record_response()
                 return answer
             self.close()
             self.reconnects += 1
             if time.monotonic() > until_s:
                 raise LabError(
-                    f"cannot reach '{self.address}' for {_GIVE_UP_S:g} s: {type(trouble).__name__}: {trouble}"
+                    f"cannot reach '{self.address}' for {_RETRY_TIMEOUT_S:g} s: {type(last_error).__name__}: {last_error}"
                 )
             time.sleep(_RETRY_S)
 
     def _session(self) -> smb3.SMB3:
         if self._connection is None:
-            made = SMBConnection(
+            connection = SMBConnection(
                 self.address,
                 self.address,
-                timeout=_ANSWER_LIMIT_S,
+                timeout=_RESPONSE_TIMEOUT_S,
                 preferredDialect=smb3structs.SMB2_DIALECT_30,
             )
-            self._connection = made
-            made.login(self._user, self._password, self._domain)
-            self._tree = made.connectTree(self._share)
+            self._connection = connection
+            connection.login(self._user, self._password, self._domain)
+            self._tree = connection.connectTree(self._share)
         return self._connection.getSMBServer()
 
-    def _answered(self) -> None:
+    def _record_response(self) -> None:
         now_ns = time.monotonic_ns()
         self.longest_us = max(self.longest_us, (now_ns - self._answered_ns) // 1000)
         self._answered_ns = now_ns
 
-    def rest(self, seconds: float) -> None:
+    def sleep(self, seconds: float) -> None:
         """Do nothing for a while, without counting it as a wait for the server."""
         time.sleep(seconds)
         self._answered_ns = time.monotonic_ns()
 
     def _open(
-        self, smb: smb3.SMB3, path: str, disposition: int, *, options: int = 0, sharing: int = _ALL
+        self, smb: smb3.SMB3, path: str, disposition: int, *, options: int = 0, sharing: int = _SHARE_ALL
     ) -> bytes:
         access = (
             smb3structs.FILE_READ_DATA
@@ -212,7 +212,7 @@ class Share:
         )
         if options & smb3structs.FILE_DIRECTORY_FILE:
             access = smb3structs.FILE_READ_ATTRIBUTES
-        file: bytes = smb.create(self._tree, _windows(path), access, sharing, options, disposition, 0)
+        file: bytes = smb.create(self._tree, _windows_path(path), access, sharing, options, disposition, 0)
         return file
 
     def _read_all(self, smb: smb3.SMB3, file: bytes) -> bytes:
@@ -232,16 +232,18 @@ class Share:
         smb.close(self._tree, file)
 
 
-def _windows(path: str) -> str:
+def _windows_path(path: str) -> str:
     return path.replace("/", "\\")
 
 
-def _connect_soon(_session: object, peer: tuple[str, int], timeout: float | None = None) -> socket.socket:
+def _connect_with_timeout(
+    _session: object, peer: tuple[str, int], timeout: float | None = None
+) -> socket.socket:
     """Replaces impacket's function, which uses one timeout for both connecting and answers."""
-    made = socket.create_connection(peer, _CONNECT_LIMIT_S)
-    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    made.settimeout(timeout)
-    return made
+    connection = socket.create_connection(peer, _CONNECT_TIMEOUT_S)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    connection.settimeout(timeout)
+    return connection
 
 
-nmb.NetBIOSTCPSession._setup_connection = _connect_soon
+nmb.NetBIOSTCPSession._setup_connection = _connect_with_timeout

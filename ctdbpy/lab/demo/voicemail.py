@@ -83,19 +83,19 @@ def make_tree(root: Path, number: int) -> int:
 
 def check_tree(root: Path, number: int) -> list[str]:
     """Return a line for each error in a copy of the store with this many mailboxes."""
-    wrong: list[str] = []
+    errors: list[str] = []
     for mailbox in mailboxes(number):
         for path, content in files(mailbox):
             try:
                 found = (root / path).read_bytes()
             except OSError as error:
-                wrong.append(f"{path}: {error.strerror}")
+                errors.append(f"{path}: {error.strerror}")
                 continue
             if found != content:
-                wrong.append(
-                    f"{path}: {len(found)} bytes with checksum {_short(found)}, not {_short(content)}"
+                errors.append(
+                    f"{path}: {len(found)} bytes with checksum {_short_checksum(found)}, not {_short_checksum(content)}"
                 )
-    return wrong
+    return errors
 
 
 def check_messages(root: Path, acknowledged: Iterable[Message]) -> list[str]:
@@ -104,44 +104,44 @@ def check_messages(root: Path, acknowledged: Iterable[Message]) -> list[str]:
     Every acknowledged message has to be there, complete, under a number of its own. None may be there twice
     or without an acknowledgement, and the numbers of an INBOX must have no gap.
     """
-    wrong: list[str] = []
+    errors: list[str] = []
     by_mailbox: dict[str, dict[int, Message]] = {}
     for message in acknowledged:
         known = by_mailbox.setdefault(message.mailbox, {})
         other = known.setdefault(message.number, message)
         if other is not message:
-            wrong.append(
+            errors.append(
                 f"{message.mailbox} {message_name(message.number)}: acknowledged to {other.writer} "
                 f"{other.serial} and to {message.writer} {message.serial}"
             )
     for mailbox, messages in by_mailbox.items():
-        wrong += _check_inbox(root / mailbox / "INBOX", mailbox, messages)
-        wrong += [f"{path.relative_to(root)}: left behind" for path in (root / mailbox / "tmp").iterdir()]
-    return wrong
+        errors += _check_inbox(root / mailbox / "INBOX", mailbox, messages)
+        errors += [f"{path.relative_to(root)}: left behind" for path in (root / mailbox / "tmp").iterdir()]
+    return errors
 
 
 def _check_inbox(inbox: Path, mailbox: str, messages: dict[int, Message]) -> list[str]:
-    wrong: list[str] = []
+    errors: list[str] = []
     found = {path.name for path in inbox.iterdir()}
-    began = _MESSAGES["INBOX"]
-    for number in range(began + len(messages)):
+    initial_count = _MESSAGES["INBOX"]
+    for number in range(initial_count + len(messages)):
         names = {f"{message_name(number)}.txt", f"{message_name(number)}.wav"}
         if missing := names - found:
-            wrong.append(f"{mailbox}: {', '.join(sorted(missing))} is missing")
+            errors.append(f"{mailbox}: {', '.join(sorted(missing))} is missing")
             continue
         found -= names
-        if number < began:
+        if number < initial_count:
             continue
         message = messages.get(number)
         if message is None:
-            wrong.append(f"{mailbox}: {message_name(number)} is nobody's")
+            errors.append(f"{mailbox}: {message_name(number)} is nobody's")
             continue
         name = message_name(number)
         if (inbox / f"{name}.txt").read_bytes() != message.text:
-            wrong.append(f"{mailbox}: {name}.txt is not what {message.writer} {message.serial} has said")
+            errors.append(f"{mailbox}: {name}.txt is not what {message.writer} {message.serial} has said")
         if (inbox / f"{name}.wav").read_bytes() != message.sound:
-            wrong.append(f"{mailbox}: {name}.wav is not what {message.writer} {message.serial} has said")
-    return wrong + [f"{mailbox}: {name} is too much" for name in sorted(found)]
+            errors.append(f"{mailbox}: {name}.wav is not what {message.writer} {message.serial} has said")
+    return errors + [f"{mailbox}: {name} is too much" for name in sorted(found)]
 
 
 def _sound(seed: str) -> bytes:
@@ -158,5 +158,5 @@ def _sound(seed: str) -> bytes:
     return header + layout + b"data" + size.to_bytes(4, "little") + noise
 
 
-def _short(content: bytes) -> str:
+def _short_checksum(content: bytes) -> str:
     return hashlib.sha256(content).hexdigest()[:12]

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab.namespaces.state_dirs import KEPT_PARTS, LOST_PARTS, TOOLS, Place
+from ctdbpy.lab.namespaces.state_dirs import PERSISTENT_DIRS, TOOLS, VOLATILE_DIRS, StateDir
 
 _DIRECTORIES = (
     "var/lib/ctdb/volatile",
@@ -23,7 +23,7 @@ _DIRECTORIES = (
     "var/log/samba",
 )
 # Not copied, because the machine may have a cluster of its own. `lab.services` writes these files for hosts.
-_FORGOTTEN = (
+_NOT_COPIED = (
     "etc/ctdb/ctdb.conf",
     "etc/ctdb/ctdb.tunables",
     "etc/ctdb/nodes",
@@ -32,14 +32,14 @@ _FORGOTTEN = (
 )
 
 
-def prepare(place: Place, host: str, addresses: Mapping[str, str], image: Path) -> None:
+def prepare(state_dir: StateDir, host: str, addresses: Mapping[str, str], image: Path) -> None:
     """Create the disk of `host`. `addresses`: the content of its /etc/hosts, as name to address."""
-    disk = place.disk(host)
-    for part in KEPT_PARTS + LOST_PARTS:
+    disk = state_dir.disk(host)
+    for part in PERSISTENT_DIRS + VOLATILE_DIRS:
         (disk / part[1:]).mkdir(parents=True, exist_ok=True)
-    place.new_root(host).mkdir()
+    state_dir.new_root(host).mkdir()
     _copy_etc(image / "etc", disk / "etc")
-    for name in _FORGOTTEN:
+    for name in _NOT_COPIED:
         (disk / name).unlink(missing_ok=True)
     # The machine's cluster file would win over those files, and it may name real disks and watchdogs.
     _remove(disk / "etc/ctdbpy")
@@ -54,10 +54,10 @@ def prepare(place: Place, host: str, addresses: Mapping[str, str], image: Path) 
     ]
     (disk / "etc/hosts").write_text("\n".join(table) + "\n", encoding="ascii")
     if image == Path("/"):
-        _put_tool(disk / TOOLS[1:] / "ctdbctl", "ctdbpy.cli")
+        _install_tool(disk / TOOLS[1:] / "ctdbctl", "ctdbpy.cli")
     # A host reaches no name server. With the machine's settings, each look-up would wait for a timeout.
     _replace(disk / "etc/resolv.conf", "")
-    _replace(disk / "etc/nsswitch.conf", _name_switch(disk / "etc/nsswitch.conf"))
+    _replace(disk / "etc/nsswitch.conf", _nsswitch_without_dns(disk / "etc/nsswitch.conf"))
 
 
 def _remove(directory: Path) -> None:
@@ -67,7 +67,7 @@ def _remove(directory: Path) -> None:
         shutil.rmtree(directory)
 
 
-def _put_tool(path: Path, module: str) -> None:
+def _install_tool(path: Path, module: str) -> None:
     """Install a program of this source tree under its own name, as a package would install it."""
     root = Path(__file__).resolve().parents[3]
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -91,7 +91,7 @@ def _replace(path: Path, text: str) -> None:
     path.write_text(text, encoding="ascii")
 
 
-def _name_switch(path: Path) -> str:
+def _nsswitch_without_dns(path: Path) -> str:
     try:
         lines = path.read_text(encoding="ascii", errors="replace").splitlines()
     except FileNotFoundError:

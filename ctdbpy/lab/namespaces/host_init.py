@@ -29,7 +29,7 @@ from typing import cast
 from ctdbpy.errors import LabError
 from ctdbpy.lab import power
 from ctdbpy.lab.namespaces import kernel
-from ctdbpy.lab.namespaces.state_dirs import KEPT_PARTS, LOST_PARTS, HostKind, Place
+from ctdbpy.lab.namespaces.state_dirs import PERSISTENT_DIRS, VOLATILE_DIRS, HostKind, StateDir
 
 REQUEST_BYTES_MAX = 1 << 17
 _OWN_TREES = frozenset(("proc", "sys", "dev", "etc", "run", "tmp", "cluster", "power"))
@@ -38,7 +38,7 @@ _OWN_TREES = frozenset(("proc", "sys", "dev", "etc", "run", "tmp", "cluster", "p
 def main() -> None:
     """Boot the host named on the command line. `ready_fd` gets "ok" or the error, and is closed."""
     name, root, host, console_fd, ready_fd, kind = sys.argv[1:]
-    place = Place(name, Path(root))
+    state_dir = StateDir(name, Path(root))
     ready = int(ready_fd)
     # These descriptors came through an exec, but programs on the host must not inherit them.
     os.set_inheritable(ready, False)
@@ -46,7 +46,7 @@ def main() -> None:
     try:
         socket.sethostname(host)
         kernel.make_mounts_private()
-        _build_root(place, host, cast(HostKind, kind))
+        _build_root(state_dir, host, cast(HostKind, kind))
         console = Console(socket.socket(fileno=int(console_fd)))
     except (LabError, OSError) as error:
         os.write(ready, str(error).encode())
@@ -56,14 +56,14 @@ def main() -> None:
     console.serve()
 
 
-def _build_root(place: Place, host: str, kind: HostKind) -> None:
+def _build_root(state_dir: StateDir, host: str, kind: HostKind) -> None:
     """Build the host's root directory and enter it: the trees of its image, read-only, and its own parts."""
-    layout = place.layout()
+    layout = state_dir.layout()
     image = layout.root_of(kind)
-    disk = place.disk(host)
-    for part in LOST_PARTS:
+    disk = state_dir.disk(host)
+    for part in VOLATILE_DIRS:
         _empty(disk / part[1:])
-    new = str(place.new_root(host))
+    new = str(state_dir.new_root(host))
     kernel.mount("tmpfs", new, "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV, "mode=755")
     for entry in os.scandir(image):
         target = f"{new}/{entry.name}"
@@ -76,16 +76,16 @@ def _build_root(place: Place, host: str, kind: HostKind) -> None:
     kernel.mount("proc", f"{new}/proc", "proc")
     kernel.mount("sysfs", f"{new}/sys", "sysfs")
     kernel.bind("/dev", f"{new}/dev")
-    for part in KEPT_PARTS + LOST_PARTS:
+    for part in PERSISTENT_DIRS + VOLATILE_DIRS:
         if os.path.isdir(new + part):
             kernel.bind(str(disk / part[1:]), new + part)
     if kind == "node":
         os.makedirs(f"{new}/cluster", exist_ok=True)
         if layout.cluster != "empty":
-            kernel.bind(str(place.cluster), f"{new}/cluster")
+            kernel.bind(str(state_dir.cluster), f"{new}/cluster")
         switch = new + os.path.dirname(power.SOCKET)
         os.makedirs(switch, exist_ok=True)
-        kernel.bind(str(place.power), switch, read_only=True)
+        kernel.bind(str(state_dir.power), switch, read_only=True)
     # Another image has its own Python, and the product from its package.
     for tree in _program_trees() if image == Path("/") else ():
         if not os.path.isdir(new + tree):
@@ -122,7 +122,7 @@ class Console:
     def __init__(self, listener: socket.socket) -> None:
         self._listener = listener
         self._selector = selectors.DefaultSelector()
-        self._selector.register(listener, selectors.EVENT_READ, self._welcome)
+        self._selector.register(listener, selectors.EVENT_READ, self._accept)
         self._jobs: dict[int, _Job] = {}
         self._wakeup, wakeup_write = socket.socketpair()
         self._wakeup.setblocking(False)
@@ -138,7 +138,7 @@ class Console:
             for key, _events in self._selector.select():
                 key.data(key.fileobj)
 
-    def _welcome(self, _listener: socket.socket) -> None:
+    def _accept(self, _listener: socket.socket) -> None:
         caller, _address = self._listener.accept()
         self._selector.register(caller, selectors.EVENT_READ, self._start)
 
@@ -152,17 +152,17 @@ class Console:
             request = json.loads(message)
             pid = _spawn(request["argv"], request["env"], descriptors)
         except OSError as error:
-            _tell(caller, {"error": error.strerror or str(error)})
+            _reply(caller, {"error": error.strerror or str(error)})
             caller.close()
             return
         finally:
             for descriptor in descriptors:
                 os.close(descriptor)
         self._jobs[pid] = _Job(pid, caller, bool(request["stay"]))
-        _tell(caller, {"pid": pid})
-        self._selector.register(caller, selectors.EVENT_READ, lambda _caller: self._hear(pid))
+        _reply(caller, {"pid": pid})
+        self._selector.register(caller, selectors.EVENT_READ, lambda _caller: self._on_readable(pid))
 
-    def _hear(self, pid: int) -> None:
+    def _on_readable(self, pid: int) -> None:
         job = self._jobs.get(pid)
         if job is None or job.caller is None:
             return  # The command has just exited, and `_reap` has handled that.
@@ -174,7 +174,7 @@ class Console:
             # A command leaves the table when it is reaped, so the pid still belongs to it.
             os.kill(pid, json.loads(message)["signal"])
             return
-        self._let_go(job)
+        self._disconnect(job)
         if not job.stays:
             try:
                 os.killpg(pid, signal.SIGKILL)
@@ -195,10 +195,10 @@ class Console:
                 return
             job = self._jobs.pop(pid, None)
             if job is not None and job.caller is not None:
-                _tell(job.caller, {"status": status})
-                self._let_go(job)
+                _reply(job.caller, {"status": status})
+                self._disconnect(job)
 
-    def _let_go(self, job: _Job) -> None:
+    def _disconnect(self, job: _Job) -> None:
         assert job.caller is not None, "a caller is disconnected once"
         self._selector.unregister(job.caller)
         job.caller.close()
@@ -219,7 +219,7 @@ def _spawn(argv: list[str], env: dict[str, str], descriptors: list[int]) -> int:
     return os.posix_spawn(program, argv, env, file_actions=moves, setsid=True, setsigdef=restored)
 
 
-def _tell(caller: socket.socket, answer: dict[str, object]) -> None:
+def _reply(caller: socket.socket, answer: dict[str, object]) -> None:
     try:
         caller.send(json.dumps(answer).encode())
     except (BrokenPipeError, ConnectionError):

@@ -63,8 +63,8 @@ def bind(source: str, target: str, *, read_only: bool = False) -> None:
     """Bind the tree `source`, with everything that is mounted in it, to `target`; all read-only if asked."""
     mount(source, target, flags=MS_BIND | MS_REC)
     if read_only:
-        wish = struct.pack("=4Q", _MOUNT_ATTR_RDONLY, 0, 0, 0)
-        result = _libc.syscall(_SYS_MOUNT_SETATTR, _AT_FDCWD, target.encode(), _AT_RECURSIVE, wish, len(wish))
+        attr = struct.pack("=4Q", _MOUNT_ATTR_RDONLY, 0, 0, 0)
+        result = _libc.syscall(_SYS_MOUNT_SETATTR, _AT_FDCWD, target.encode(), _AT_RECURSIVE, attr, len(attr))
         _check(result, f"make '{target}' read-only", "mount_setattr, Linux 5.12 or newer")
 
 
@@ -89,7 +89,7 @@ def die_with_parent(signal_number: int) -> None:
     )
 
 
-def _check(result: int, deed: str, detail: str) -> None:
+def _check(result: int, action: str, detail: str) -> None:
     if result != 0:
         number = ctypes.get_errno()
-        raise LabError(f"cannot {deed}: {os.strerror(number)} ({detail})")
+        raise LabError(f"cannot {action}: {os.strerror(number)} ({detail})")

@@ -31,11 +31,11 @@ from ctdbpy.errors import LabError
 # The path of a Unix socket has at most 107 bytes.
 _SOCKET_PATH_MAX = 100
 _SPACE_BYTES_MIN = 1 << 30
-_YOUNG_S = 60.0
+_MIN_AGE_S = 60.0
 
 # A host's private directories: those that survive a power cut, and those that do not. Everything else is
 # shared with the machine, read-only.
-KEPT_PARTS = (
+PERSISTENT_DIRS = (
     "/etc",
     "/var/lib/ctdb",
     "/var/lib/samba",
@@ -46,7 +46,7 @@ KEPT_PARTS = (
     "/var/lib/ceph",
     "/var/local",
 )
-LOST_PARTS = ("/run", "/tmp", "/var/tmp")
+VOLATILE_DIRS = ("/run", "/tmp", "/var/tmp")
 #: A host's directory for programs that a package of this tree would install. It comes last in PATH.
 TOOLS = "/etc/lab/bin"
 
@@ -76,14 +76,14 @@ class Layout:
 
 
 @dataclass(frozen=True, slots=True)
-class Actor:
+class ProcessIdentity:
     """A process, described so that a later one with the same pid is not mistaken for it."""
 
     pid: int
     start_ticks: int
 
     @classmethod
-    def of(cls, pid: int) -> Actor:
+    def of(cls, pid: int) -> ProcessIdentity:
         """Return the process that has this pid now. Raises `LabError` if there is none."""
         ticks = _start_ticks(pid)
         if ticks is None:
@@ -94,30 +94,30 @@ class Actor:
         return _start_ticks(self.pid) == self.start_ticks
 
 
-def _processes() -> int:
+def _pid_namespace() -> int:
     """Return the inode number of this process's pid namespace."""
     return os.stat("/proc/self/ns/pid").st_ino
 
 
 @dataclass(frozen=True, slots=True)
-class Keeping:
+class Ownership:
     """A lab's supervisor (`keeper`) and its owner (None: the lab stays up until it is taken down).
 
     processes: the pid namespace in which their pids are valid.
     """
 
-    keeper: Actor
-    owner: Actor | None
-    processes: int = field(default_factory=_processes)
+    keeper: ProcessIdentity
+    owner: ProcessIdentity | None
+    processes: int = field(default_factory=_pid_namespace)
 
     def is_leftover(self) -> bool:
-        if self.processes != _processes():
+        if self.processes != _pid_namespace():
             return False  # The lab belongs to another container, or to this container's host.
         return not self.keeper.is_alive() or (self.owner is not None and not self.owner.is_alive())
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class StateDir:
     """The paths of one lab."""
 
     name: str
@@ -132,7 +132,7 @@ class Place:
         return self.root / "power"
 
     @property
-    def keeper_log(self) -> Path:
+    def supervisor_log(self) -> Path:
         return self.root / "keeper.log"
 
     @property
@@ -159,29 +159,29 @@ class Place:
         except FileNotFoundError:
             return Layout(0, 0)
 
-    def write_keeping(self, keeping: Keeping) -> None:
-        self._write("keeper.json", keeping)
+    def write_ownership(self, ownership: Ownership) -> None:
+        self._write("keeper.json", ownership)
 
-    def keeping(self) -> Keeping | None:
+    def ownership(self) -> Ownership | None:
         """Return the lab's supervisor and owner; None while the lab is being built or removed."""
         try:
             fields = json.loads((self.root / "keeper.json").read_text(encoding="utf-8"))
         except FileNotFoundError:
             return None
         owner = fields["owner"]
-        return Keeping(
-            Actor(**fields["keeper"]),
-            Actor(**owner) if owner else None,
-            fields.get("processes") or _processes(),
+        return Ownership(
+            ProcessIdentity(**fields["keeper"]),
+            ProcessIdentity(**owner) if owner else None,
+            fields.get("processes") or _pid_namespace(),
         )
 
-    def _write(self, name: str, value: Layout | Keeping) -> None:
-        draft = self.root / f"{name}.new"
-        draft.write_text(json.dumps(asdict(value)), encoding="utf-8")
-        draft.rename(self.root / name)
+    def _write(self, name: str, value: Layout | Ownership) -> None:
+        temporary = self.root / f"{name}.new"
+        temporary.write_text(json.dumps(asdict(value)), encoding="utf-8")
+        temporary.rename(self.root / name)
 
 
-def create(name: str, *, on_disk: bool = False) -> Place:
+def create(name: str, *, on_disk: bool = False) -> StateDir:
     """Create the directory of a new lab. Raises `LabError` if the name is taken or not valid."""
     if not name or not all(letter.isalnum() or letter in "-_." for letter in name) or name.startswith("."):
         raise LabError(f"cannot name a lab '{name}': use letters, digits, '-', '_' and '.'")
@@ -189,81 +189,83 @@ def create(name: str, *, on_disk: bool = False) -> Place:
         raise LabError(
             f"cannot build lab '{name}': it is there already (take it down, or give another --name)"
         )
-    place = Place(name, (_bases()[-1] if on_disk else _base()) / name)
-    longest = str(place.console("n000"))
+    state_dir = StateDir(name, (_bases()[-1] if on_disk else _base()) / name)
+    longest = str(state_dir.console("n000"))
     if len(longest) > _SOCKET_PATH_MAX:
         raise LabError(
-            f"cannot build lab '{name}' in '{place.root}': '{longest}' is too long for a Unix socket "
+            f"cannot build lab '{name}' in '{state_dir.root}': '{longest}' is too long for a Unix socket "
             f"({len(longest)} of {_SOCKET_PATH_MAX} bytes; set CTDBPY_LAB_DIR to a shorter directory)"
         )
-    place.root.mkdir(parents=True, mode=0o700)
+    state_dir.root.mkdir(parents=True, mode=0o700)
     # Programs on a host that do not run as root have to pass through it to the host's own parts.
-    place.root.parent.chmod(0o755)
-    place.root.chmod(0o755)
-    for shared in (place.cluster, place.power):
+    state_dir.root.parent.chmod(0o755)
+    state_dir.root.chmod(0o755)
+    for shared in (state_dir.cluster, state_dir.power):
         shared.mkdir()
         shared.chmod(0o755)
-    return place
+    return state_dir
 
 
-def find(name: str) -> Place | None:
+def find(name: str) -> StateDir | None:
     """Return the lab with this name, even if it is a leftover; None if there is none."""
-    for place in every():
-        if place.name == name:
-            return place
+    for state_dir in list_all():
+        if state_dir.name == name:
+            return state_dir
     return None
 
 
-def every() -> Iterator[Place]:
+def list_all() -> Iterator[StateDir]:
     """Yield every lab on this machine, including leftovers."""
     for base in _bases():
         if base.is_dir():
             for root in sorted(base.iterdir()):
                 if root.is_dir():
-                    yield Place(root.name, root)
+                    yield StateDir(root.name, root)
 
 
-def sweep(*, patience_s: float = 5.0) -> list[str]:
+def sweep(*, timeout_s: float = 5.0) -> list[str]:
     """Remove labs whose owner or supervisor has died, and return their names. Labs in use are not touched."""
     swept = []
-    for place in every():
-        keeping = place.keeping()
-        if keeping is None:
-            if not _is_old(place.root):
+    for state_dir in list_all():
+        ownership = state_dir.ownership()
+        if ownership is None:
+            if not _is_old(state_dir.root):
                 continue
-        elif not keeping.is_leftover():
+        elif not ownership.is_leftover():
             continue
         else:
-            end_keeper(keeping.keeper, patience_s=patience_s)
-        remove(place)
-        swept.append(place.name)
+            stop_supervisor(ownership.keeper, timeout_s=timeout_s)
+        remove(state_dir)
+        swept.append(state_dir.name)
     return swept
 
 
-def end_keeper(keeper: Actor, *, patience_s: float) -> None:
+def stop_supervisor(supervisor: ProcessIdentity, *, timeout_s: float) -> None:
     """Wait for a supervisor to exit, and kill it after the timeout. Its lab goes down with it."""
-    if wait_gone(keeper, timeout_s=patience_s):
+    if wait_gone(supervisor, timeout_s=timeout_s):
         return
-    os.kill(keeper.pid, signal.SIGKILL)
-    if not wait_gone(keeper, timeout_s=patience_s):
-        raise LabError(f"cannot stop lab supervisor {keeper.pid}: it survived SIGKILL for {patience_s:g} s")
+    os.kill(supervisor.pid, signal.SIGKILL)
+    if not wait_gone(supervisor, timeout_s=timeout_s):
+        raise LabError(
+            f"cannot stop lab supervisor {supervisor.pid}: it survived SIGKILL for {timeout_s:g} s"
+        )
 
 
-def wait_gone(actor: Actor, *, timeout_s: float) -> bool:
+def wait_gone(process: ProcessIdentity, *, timeout_s: float) -> bool:
     """Wait until a process has exited; False if it has not within `timeout_s`."""
     deadline_s = time.monotonic() + timeout_s
-    while actor.is_alive():
+    while process.is_alive():
         if time.monotonic() >= deadline_s:
             return False
         time.sleep(0.01)
     return True
 
 
-def remove(place: Place) -> None:
+def remove(state_dir: StateDir) -> None:
     """Delete a lab's directory. Does nothing if it is gone already."""
-    shutil.rmtree(place.root, ignore_errors=True)
+    shutil.rmtree(state_dir.root, ignore_errors=True)
     try:
-        place.root.parent.rmdir()
+        state_dir.root.parent.rmdir()
     except OSError:
         pass  # There are other labs in it, or it is gone.
 
@@ -280,15 +282,15 @@ def _base() -> Path:
     bases = _bases()
     for base in bases[:-1]:
         if base.parent.is_dir():
-            room = os.statvfs(base.parent)
-            if room.f_bavail * room.f_frsize >= _SPACE_BYTES_MIN:
+            usage = os.statvfs(base.parent)
+            if usage.f_bavail * usage.f_frsize >= _SPACE_BYTES_MIN:
                 return base
     return bases[-1]
 
 
 def _is_old(root: Path) -> bool:
     try:
-        return time.time() - root.stat().st_mtime > _YOUNG_S
+        return time.time() - root.stat().st_mtime > _MIN_AGE_S
     except FileNotFoundError:
         return False
 

@@ -16,23 +16,25 @@ from types import FrameType
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab.namespaces import kernel, state_dirs, switch
-from ctdbpy.lab.namespaces.state_dirs import Actor, Keeping, Place
+from ctdbpy.lab.namespaces.state_dirs import Ownership, ProcessIdentity, StateDir
 
 
 def main() -> None:
     """Supervise the lab named on the command line. With owner pid 0 it stays up until it is taken down."""
     name, root, owner_pid, ready_fd = sys.argv[1:]
-    place = Place(name, Path(root))
+    state_dir = StateDir(name, Path(root))
     ready = int(ready_fd)
     os.set_inheritable(ready, False)
-    signal.signal(signal.SIGTERM, _leave)
+    signal.signal(signal.SIGTERM, _on_sigterm)
     switch_pid: int | None = None
     try:
         owner = int(owner_pid)
         # Done first: if the owner is gone already, this raises an error and nothing is built.
         watched = [os.pidfd_open(owner)] if owner else []
-        place.write_keeping(Keeping(Actor.of(os.getpid()), Actor.of(owner) if owner else None))
-        switch_pid = _start_switch(place, ready)
+        state_dir.write_ownership(
+            Ownership(ProcessIdentity.of(os.getpid()), ProcessIdentity.of(owner) if owner else None)
+        )
+        switch_pid = _start_switch(state_dir, ready)
         os.close(ready)
         # Wait until the switch has gone down, because it was told to, or until the owner dies.
         select.select([os.pidfd_open(switch_pid), *watched], [], [])
@@ -41,10 +43,10 @@ def main() -> None:
             os.kill(switch_pid, signal.SIGKILL)
             # Returns when every process of the lab is gone, because process 1 is the last one to end.
             os.waitpid(switch_pid, 0)
-        state_dirs.remove(place)
+        state_dirs.remove(state_dir)
 
 
-def _start_switch(place: Place, ready: int) -> int:
+def _start_switch(state_dir: StateDir, ready: int) -> int:
     kernel.unshare(kernel.CLONE_NEWPID)
     lifeline_read, lifeline_write = os.pipe()
     pid = os.fork()
@@ -57,14 +59,14 @@ def _start_switch(place: Place, ready: int) -> int:
     if select.select([lifeline_read], [], [], 0)[0]:
         os._exit(1)  # The supervisor died before this process was set to die with it.
     try:
-        switch.main(place, ready)
+        switch.main(state_dir, ready)
     except (LabError, OSError) as error:
         print(f"switch: {error}", file=sys.stderr, flush=True)
         os._exit(1)
     os._exit(0)
 
 
-def _leave(_number: int, _frame: FrameType | None) -> None:
+def _on_sigterm(_number: int, _frame: FrameType | None) -> None:
     sys.exit(0)
 
 

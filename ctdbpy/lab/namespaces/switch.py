@@ -27,29 +27,29 @@ from pathlib import Path
 from ctdbpy.errors import LabError
 from ctdbpy.lab import power
 from ctdbpy.lab.namespaces import disks, kernel
-from ctdbpy.lab.namespaces.state_dirs import HostKind, Layout, Place
-from ctdbpy.lab.namespaces.wan_emulator import Distance, Line
+from ctdbpy.lab.namespaces.state_dirs import HostKind, Layout, StateDir
+from ctdbpy.lab.namespaces.wan_emulator import WanLink, WanProfile
 from ctdbpy.lab.waiting import wait_until
 
 SIDES = ("private", "public")
 _CABLE = {"private": "priv", "public": "pub"}
 _NET = {"private": "10.77.0", "public": "10.78.0"}
 #: The last byte of the first address of each kind of host. Public addresses begin at 200.
-_FIRST: dict[HostKind, int] = {"node": 1, "client": 101, "server": 151}
+_FIRST_OCTET: dict[HostKind, int] = {"node": 1, "client": 101, "server": 151}
 _NODES_MAX = 100
 _CLIENTS_MAX = 50
-_BOOT_LIMIT_S = 20.0
-_COMMAND_LIMIT_S = 10.0
-_FREEZE_LIMIT_S = 5.0
+_BOOT_TIMEOUT_S = 20.0
+_COMMAND_TIMEOUT_S = 10.0
+_FREEZE_TIMEOUT_S = 5.0
 _REQUEST_BYTES_MAX = 1 << 16
-_NOBODYS_CARD = "02:00:00:ff:ff:ff"
+_UNUSED_MAC = "02:00:00:ff:ff:ff"
 _HOST_NAMESPACES = (
     kernel.CLONE_NEWNS | kernel.CLONE_NEWUTS | kernel.CLONE_NEWIPC | kernel.CLONE_NEWPID | kernel.CLONE_NEWNET
 )
 
 
 @dataclass(slots=True)
-class Host:
+class LabHost:
     """A host as the switch sees it. `pid`: its process 1, or None while it has no power."""
 
     name: str
@@ -61,7 +61,7 @@ class Host:
     #: (side, address) of each peer that does not get this host's packets.
     silenced: set[tuple[str, str]] = field(default_factory=set)
     #: For each side: the WAN link behind which this host is.
-    lines: dict[str, Line] = field(default_factory=dict)
+    wan_links: dict[str, WanLink] = field(default_factory=dict)
 
     @property
     def sides(self) -> tuple[str, ...]:
@@ -69,7 +69,7 @@ class Host:
 
     def address(self, side: str) -> str:
         """Return the host's address, whose last byte is the same on both sides."""
-        return f"{_NET[side]}.{_FIRST[self.kind] + self.number}"
+        return f"{_NET[side]}.{_FIRST_OCTET[self.kind] + self.number}"
 
     def port(self, side: str) -> str:
         """Return the name of the cable's end at the switch."""
@@ -80,7 +80,7 @@ class Host:
         return f"{_CABLE[side]}0"
 
 
-def hosts_of(layout: Layout) -> dict[str, Host]:
+def hosts_of(layout: Layout) -> dict[str, LabHost]:
     """Return the hosts of a lab by name: n0, n1 …, c0, c1 … and its servers."""
     nodes, clients = layout.nodes, layout.clients
     if not 0 <= nodes <= _NODES_MAX or not 0 <= clients <= _CLIENTS_MAX or nodes + clients == 0:
@@ -88,24 +88,24 @@ def hosts_of(layout: Layout) -> dict[str, Host]:
             f"cannot build a lab of {nodes} nodes and {clients} clients: "
             f"give 0 to {_NODES_MAX} nodes and 0 to {_CLIENTS_MAX} clients, and at least one host"
         )
-    named = [Host(f"n{number}", number, "node") for number in range(nodes)]
-    named += [Host(f"c{number}", number, "client") for number in range(clients)]
-    named += [Host(name, number, "server") for number, name in enumerate(layout.servers)]
+    named = [LabHost(f"n{number}", number, "node") for number in range(nodes)]
+    named += [LabHost(f"c{number}", number, "client") for number in range(clients)]
+    named += [LabHost(name, number, "server") for number, name in enumerate(layout.servers)]
     return {host.name: host for host in named}
 
 
 class Switch:
     """Power and cables of every host of one lab."""
 
-    def __init__(self, place: Place) -> None:
-        self._place = place
-        self._layout = place.layout()
+    def __init__(self, state_dir: StateDir) -> None:
+        self._state_dir = state_dir
+        self._layout = state_dir.layout()
         self._hosts = hosts_of(self._layout)
         self._fuse_server: subprocess.Popen[bytes] | None = None
         self._is_up = True
         #: Counts the WAN links created so far, to give each bridge a unique name.
-        self._lines = 0
-        self._deeds: dict[str, Callable[[dict[str, str]], object]] = {
+        self._wan_link_count = 0
+        self._handlers: dict[str, Callable[[dict[str, str]], object]] = {
             "status": lambda _request: self.status(),
             "power-on": lambda request: self.power_on([self._host(request)]),
             "power-off": lambda request: self.power_off(self._host(request)),
@@ -113,11 +113,11 @@ class Switch:
             "silence": lambda request: self.silence(
                 self._host(request), self._host({"host": request["peer"]}), request["side"]
             ),
-            "mend": lambda request: self.mend(self._host(request)),
+            "mend": lambda request: self.reconnect(self._host(request)),
             "delay": lambda request: self.delay(
                 [self._host({"host": name}) for name in request["hosts"].split()],
                 request["side"],
-                Distance(*(float(request[name]) for name in ("ms", "jitter", "loss"))),
+                WanProfile(*(float(request[name]) for name in ("ms", "jitter", "loss"))),
             ),
             "freeze": lambda request: self.freeze(self._host(request)),
             "thaw": lambda request: self.thaw(self._host(request)),
@@ -143,12 +143,12 @@ class Switch:
             addresses[host.name] = host.address(host.sides[0])
             addresses[f"{host.name}-pub"] = host.address("public")
         for host in self._hosts.values():
-            disks.prepare(self._place, host.name, addresses, self._layout.root_of(host.kind))
+            disks.prepare(self._state_dir, host.name, addresses, self._layout.root_of(host.kind))
         if self._layout.cluster == "fuse":
             self._start_fuse_server()
         self.power_on(list(self._hosts.values()))
 
-    def serve(self, control: socket.socket, strip: socket.socket) -> None:
+    def serve(self, control: socket.socket, pdu: socket.socket) -> None:
         """Answer requests until told to go down. Requests that arrive on `pdu` are from nodes."""
         wakeup, wakeup_write = socket.socketpair()
         wakeup.setblocking(False)
@@ -156,9 +156,9 @@ class Switch:
         signal.set_wakeup_fd(wakeup_write.fileno(), warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda _number, _frame: None)
         with selectors.DefaultSelector() as selector:
-            for listener, answer in ((control, self._answer), (strip, self._answer_node)):
-                welcome = partial(self._welcome, selector, answer)
-                selector.register(listener, selectors.EVENT_READ, welcome)
+            for listener, answer in ((control, self._handle_request), (pdu, self._handle_power_request)):
+                accept = partial(self._accept, selector, answer)
+                selector.register(listener, selectors.EVENT_READ, accept)
             selector.register(wakeup, selectors.EVENT_READ, lambda _wakeup: wakeup.recv(4096))
             while self._is_up:
                 for key, _events in selector.select():
@@ -167,9 +167,9 @@ class Switch:
 
     # --- power ------------------------------------------------------------------------------------
 
-    def power_on(self, hosts: list[Host]) -> None:
+    def power_on(self, hosts: list[LabHost]) -> None:
         """Boot hosts at the same time. Raises `LabError` with the first reason why one did not come up."""
-        booting: list[tuple[Host, int]] = []
+        booting: list[tuple[LabHost, int]] = []
         for host in hosts:
             if host.pid is not None:
                 raise LabError(f"cannot power on '{host.name}': it has power")
@@ -182,7 +182,7 @@ class Switch:
             if report != "ok":
                 raise LabError(f"cannot power on '{host.name}': {report}")
 
-    def power_off(self, host: Host) -> None:
+    def power_off(self, host: LabHost) -> None:
         """Power a host off: all its processes end at once, and its peers get no packet about it."""
         pid = self._pid(host)
         # Cables first: the kernel closes the sockets of a killed process properly, but a dead machine sends
@@ -193,33 +193,35 @@ class Switch:
         host.pid = None
         host.is_frozen = False
 
-    def freeze(self, host: Host) -> None:
+    def freeze(self, host: LabHost) -> None:
         """Pause a host: stop all its processes. Its kernel still answers pings and acknowledges TCP."""
         pid = self._pid(host)
-        deadline_s = time.monotonic() + _FREEZE_LIMIT_S
+        deadline_s = time.monotonic() + _FREEZE_TIMEOUT_S
         # Process 1 first, so that no new command starts. The others may fork until all of them are stopped.
         os.kill(pid, signal.SIGSTOP)
-        told: set[int] = set()
-        while running := [other for other, state in _processes(pid) if not _stands(state, other in told)]:
+        signalled: set[int] = set()
+        while running := [
+            other for other, state in _processes(pid) if not _is_stopped(state, other in signalled)
+        ]:
             if time.monotonic() > deadline_s:
                 raise LabError(f"cannot freeze '{host.name}': processes {running} still run")
             for other in running:
                 _signal(other, signal.SIGSTOP)
-                told.add(other)
+                signalled.add(other)
             time.sleep(0.001)
         host.is_frozen = True
 
-    def thaw(self, host: Host) -> None:
+    def thaw(self, host: LabHost) -> None:
         """Resume all processes of a paused host."""
         for other, _state in _processes(self._pid(host)):
             _signal(other, signal.SIGCONT)
         host.is_frozen = False
 
-    def limit_disk(self, host: Host, megabytes: int) -> None:
+    def limit_disk(self, host: LabHost, megabytes: int) -> None:
         """Give a host without power a separate file system for /var/lib/ctdb. Power cuts do not empty it."""
         if host.pid is not None:
             raise LabError(f"cannot change the disks of '{host.name}': it has power")
-        part, new = self._place.disk(host.name) / "var/lib/ctdb", self._place.new_root(host.name)
+        part, new = self._state_dir.disk(host.name) / "var/lib/ctdb", self._state_dir.new_root(host.name)
         options = f"size={megabytes}m,mode=755"
         kernel.mount("tmpfs", str(new), "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV, options)
         shutil.copytree(part, new, dirs_exist_ok=True)
@@ -236,14 +238,14 @@ class Switch:
 
     def _start_fuse_server(self) -> None:
         """Mount the shared directory over itself. All nodes get this one mount, so its locks hold for all."""
-        directory = str(self._place.cluster)
+        directory = str(self._state_dir.cluster)
         options = "attr_timeout=0,entry_timeout=0,direct_io"
         self._fuse_server = subprocess.Popen(["bindfs", "-f", "-o", options, directory, directory])
-        wait_until("bindfs serves '/cluster'", lambda: os.path.ismount(directory), timeout_s=_BOOT_LIMIT_S)
+        wait_until("bindfs serves '/cluster'", lambda: os.path.ismount(directory), timeout_s=_BOOT_TIMEOUT_S)
 
     # --- cables -----------------------------------------------------------------------------------
 
-    def cut(self, host: Host, side: str, manner: str) -> None:
+    def cut(self, host: LabHost, side: str, manner: str) -> None:
         """Cut a cable. `manner` is "pulled" (the host sees no carrier) or "silent" (packets just vanish)."""
         if manner not in ("pulled", "silent"):
             raise LabError(f"cannot cut '{host.name}' in manner '{manner}': give 'pulled' or 'silent'")
@@ -252,7 +254,7 @@ class Switch:
         if host.pid is not None:
             self._set_cables(host)
 
-    def silence(self, host: Host, peer: Host, side: str) -> None:
+    def silence(self, host: LabHost, peer: LabHost, side: str) -> None:
         """Drop a host's packets to one peer. The reverse direction and other peers are not affected."""
         for each in self._sides(host, side):
             if each in peer.sides:
@@ -260,7 +262,7 @@ class Switch:
         if host.pid is not None:
             self._set_neighbours(host)
 
-    def mend(self, host: Host) -> None:
+    def reconnect(self, host: LabHost) -> None:
         """Undo all `cut` and `silence` calls for a host."""
         host.cuts.clear()
         if host.pid is not None:
@@ -270,39 +272,39 @@ class Switch:
             _ip(lines, into=host.pid, keep_going=True)
         host.silenced.clear()
 
-    def delay(self, hosts: list[Host], side: str, distance: Distance) -> None:
+    def delay(self, hosts: list[LabHost], side: str, profile: WanProfile) -> None:
         """Put these hosts together behind one WAN link."""
         names = {host.name for host in hosts}
         for each in {each for host in hosts for each in self._sides(host, side)}:
-            line = hosts[0].lines.get(each)
-            if line is not None and line.hosts == names and not distance.is_none:
-                line.set(distance)
+            link = hosts[0].wan_links.get(each)
+            if link is not None and link.hosts == names and not profile.is_local:
+                link.set(profile)
                 continue
-            left = {host.lines.pop(each) for host in hosts if each in host.lines}
-            if not distance.is_none:
-                self._lines += 1
-                line = Line(f"line{self._lines}", each, distance, _ip)
-                line.hosts = names
+            old_links = {host.wan_links.pop(each) for host in hosts if each in host.wan_links}
+            if not profile.is_local:
+                self._wan_link_count += 1
+                link = WanLink(f"line{self._wan_link_count}", each, profile, _ip)
+                link.hosts = names
                 for host in hosts:
-                    host.lines[each] = line
+                    host.wan_links[each] = link
             for host in hosts:
                 if host.pid is not None:
                     self._set_cables(host)
-            for old in left:
+            for old in old_links:
                 old.hosts -= names
                 if not old.hosts:
                     old.close()
 
-    def _set_neighbours(self, host: Host) -> None:
+    def _set_neighbours(self, host: LabHost) -> None:
         """Send packets for silenced peers to an unused MAC address. ARP replies still arrive."""
         lines = [
-            f"neigh replace {address} lladdr {_NOBODYS_CARD} dev {host.interface(side)} nud permanent"
+            f"neigh replace {address} lladdr {_UNUSED_MAC} dev {host.interface(side)} nud permanent"
             for side, address in host.silenced
         ]
         if lines:
             _ip(lines, into=host.pid)
 
-    def _sides(self, host: Host, side: str) -> tuple[str, ...]:
+    def _sides(self, host: LabHost, side: str) -> tuple[str, ...]:
         if side == "all":
             return host.sides
         if side not in host.sides:
@@ -311,11 +313,11 @@ class Switch:
             )
         return (side,)
 
-    def _set_cables(self, host: Host) -> None:
+    def _set_cables(self, host: LabHost) -> None:
         lines = []
         for side in host.sides:
             manner = host.cuts.get(side)
-            bridge = host.lines[side].name if side in host.lines else side
+            bridge = host.wan_links[side].name if side in host.wan_links else side
             lines.append(
                 f"link set {host.port(side)} {'nomaster' if manner == 'silent' else f'master {bridge}'}"
             )
@@ -333,7 +335,7 @@ class Switch:
                 "addresses": {side: host.address(side) for side in host.sides},
                 "cuts": dict(host.cuts),
                 "silenced": sorted(host.silenced),
-                "distances": {side: str(line.distance) for side, line in host.lines.items()},
+                "distances": {side: str(link.profile) for side, link in host.wan_links.items()},
                 "processes": 0 if host.pid is None else len(_processes(host.pid)),
             }
             for host in self._hosts.values()
@@ -343,16 +345,16 @@ class Switch:
         """Stop the lab. The kernel kills every host when this process has exited."""
         self._is_up = False
 
-    def _welcome(
+    def _accept(
         self, selector: selectors.BaseSelector, answer: Callable[[bytes], bytes], listener: socket.socket
     ) -> None:
         caller, _address = listener.accept()
-        caller.settimeout(_COMMAND_LIMIT_S)
+        caller.settimeout(_COMMAND_TIMEOUT_S)
         # Do not wait for the request here: the host may be paused, or lose its power, before it has sent one.
-        selector.register(caller, selectors.EVENT_READ, partial(self._hear, selector, answer))
+        selector.register(caller, selectors.EVENT_READ, partial(self._on_readable, selector, answer))
 
     @staticmethod
-    def _hear(
+    def _on_readable(
         selector: selectors.BaseSelector, answer: Callable[[bytes], bytes], caller: socket.socket
     ) -> None:
         selector.unregister(caller)
@@ -364,28 +366,30 @@ class Switch:
             except OSError:
                 pass  # The caller did not wait. Its request has been executed anyway.
 
-    def _answer(self, message: bytes) -> bytes:
+    def _handle_request(self, message: bytes) -> bytes:
         try:
             request = json.loads(message)
-            deed = self._deeds.get(request["action"])
-            if deed is None:
-                raise LabError(f"cannot do '{request['action']}': the switch knows {', '.join(self._deeds)}")
-            answer: dict[str, object] = {"result": deed(request)}
+            action = self._handlers.get(request["action"])
+            if action is None:
+                raise LabError(
+                    f"cannot do '{request['action']}': the switch knows {', '.join(self._handlers)}"
+                )
+            answer: dict[str, object] = {"result": action(request)}
         except (LabError, OSError) as error:
             answer = {"error": str(error)}
         return json.dumps(answer).encode()
 
-    def _answer_node(self, message: bytes) -> bytes:
+    def _handle_power_request(self, message: bytes) -> bytes:
         """Answer a node's request, like "off 10.77.0.2", with the host's new state or with the error."""
-        deed, _blank, address = message.decode(errors="replace").partition(" ")
+        action, _blank, address = message.decode(errors="replace").partition(" ")
         nodes = {each.address("private"): each for each in self._hosts.values() if each.kind == "node"}
         host = nodes.get(address)
         if host is None:
             return f"no node has the private address '{address}'".encode()
         try:
-            if deed == "off" and host.pid is not None:
+            if action == "off" and host.pid is not None:
                 self.power_off(host)
-            elif deed == "on" and host.pid is None:
+            elif action == "on" and host.pid is None:
                 self.power_on([host])
         except (LabError, OSError) as error:
             return str(error).encode()[: power.MESSAGE_BYTES_MAX]
@@ -399,20 +403,20 @@ class Switch:
                 host.is_frozen = False
                 _ip([f"link delete {host.port(side)}" for side in host.sides], keep_going=True)
 
-    def _host(self, request: dict[str, str]) -> Host:
+    def _host(self, request: dict[str, str]) -> LabHost:
         host = self._hosts.get(request["host"])
         if host is None:
             raise LabError(f"cannot find host '{request['host']}': the lab has {', '.join(self._hosts)}")
         return host
 
-    def _pid(self, host: Host) -> int:
+    def _pid(self, host: LabHost) -> int:
         if host.pid is None:
             raise LabError(f"cannot reach '{host.name}': it has no power")
         return host.pid
 
-    def _boot(self, host: Host) -> int:
+    def _boot(self, host: LabHost) -> int:
         """Start the host's process 1 in namespaces of its own. Returns the pipe on which it reports."""
-        console = self._place.console(host.name)
+        console = self._state_dir.console(host.name)
         console.unlink(missing_ok=True)
         ready_read, ready_write = os.pipe()
         try:
@@ -423,27 +427,27 @@ class Switch:
                     sys.executable,
                     "-m",
                     "ctdbpy.lab.namespaces.host_init",
-                    self._place.name,
-                    str(self._place.root),
+                    self._state_dir.name,
+                    str(self._state_dir.root),
                     host.name,
                     str(listener.fileno()),
                     str(ready_write),
                     host.kind,
                 ]
-                host.pid = _fork_apart(argv, (listener.fileno(), ready_write))
+                host.pid = _spawn_in_namespaces(argv, (listener.fileno(), ready_write))
         finally:
             os.close(ready_write)
         return ready_read
 
-    def _plug_in(self, host: Host) -> None:
+    def _plug_in(self, host: LabHost) -> None:
         pid = self._pid(host)
         outside = []
         inside = ["link set lo up"]
         for index, side in enumerate(host.sides):
-            kind = list(_FIRST).index(host.kind)
+            kind = list(_FIRST_OCTET).index(host.kind)
             # Always the same hardware address: neighbours still know the one from before a power cut.
-            card = f"02:00:00:0{index}:0{kind}:{host.number:02x}"
-            far_end = f"name {host.interface(side)} address {card} netns {pid}"
+            mac = f"02:00:00:0{index}:0{kind}:{host.number:02x}"
+            far_end = f"name {host.interface(side)} address {mac} netns {pid}"
             outside.append(f"link add {host.port(side)} type veth peer {far_end}")
             inside.append(f"addr add {host.address(side)}/24 broadcast + dev {host.interface(side)} nodad")
             inside.append(f"link set {host.interface(side)} up")
@@ -453,19 +457,19 @@ class Switch:
         self._set_neighbours(host)
 
 
-def main(place: Place, ready: int) -> None:
+def main(state_dir: StateDir, ready: int) -> None:
     """Build the lab and serve it, as its process 1. `ready` gets "ok" or the error."""
     kernel.unshare(kernel.CLONE_NEWNS | kernel.CLONE_NEWNET | kernel.CLONE_NEWUTS | kernel.CLONE_NEWIPC)
     kernel.make_mounts_private()
     with (
         socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as control,
-        socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as strip,
+        socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as pdu,
     ):
         try:
-            switch = Switch(place)
+            switch = Switch(state_dir)
             for listener, path in (
-                (control, place.control),
-                (strip, place.power / os.path.basename(power.SOCKET)),
+                (control, state_dir.control),
+                (pdu, state_dir.power / os.path.basename(power.SOCKET)),
             ):
                 listener.bind(str(path))
                 path.chmod(0o600)
@@ -476,10 +480,10 @@ def main(place: Place, ready: int) -> None:
             raise
         os.write(ready, b"ok")
         os.close(ready)
-        switch.serve(control, strip)
+        switch.serve(control, pdu)
 
 
-def _fork_apart(argv: list[str], kept: tuple[int, ...]) -> int:
+def _spawn_in_namespaces(argv: list[str], pass_fds: tuple[int, ...]) -> int:
     """Run `argv` as process 1 of new namespaces. Returns its pid; it becomes a child of this process.
 
     A process may leave its pid namespace only once, so a short-lived child does it for each host.
@@ -491,7 +495,7 @@ def _fork_apart(argv: list[str], kept: tuple[int, ...]) -> int:
             kernel.unshare(_HOST_NAMESPACES)
             pid = os.fork()
             if pid == 0:
-                for descriptor in kept:
+                for descriptor in pass_fds:
                     os.set_inheritable(descriptor, True)
                 signal.set_wakeup_fd(-1)
                 os.execv(argv[0], argv)
@@ -511,12 +515,12 @@ def _fork_apart(argv: list[str], kept: tuple[int, ...]) -> int:
 def _read_report(descriptor: int) -> str:
     """Read the report of a starting process until that closes its end."""
     report = b""
-    deadline_s = time.monotonic() + _BOOT_LIMIT_S
+    deadline_s = time.monotonic() + _BOOT_TIMEOUT_S
     try:
         while True:
             left_s = deadline_s - time.monotonic()
             if left_s <= 0 or not select.select([descriptor], [], [], left_s)[0]:
-                return f"no report within {_BOOT_LIMIT_S:g} s"
+                return f"no report within {_BOOT_TIMEOUT_S:g} s"
             part = os.read(descriptor, 4096)
             if not part:
                 return report.decode(errors="replace")
@@ -540,13 +544,13 @@ def _processes(init: int) -> list[tuple[int, str]]:
     return found
 
 
-def _stands(state: str, is_told: bool) -> bool:
+def _is_stopped(state: str, is_signalled: bool) -> bool:
     """Return whether a process can no longer run its own code.
 
     A process in the kernel (state D) stops before it returns to its own code. One that waits in vfork for a
     stopped child stays there until both continue.
     """
-    return state in "TtZX" or (state == "D" and is_told)
+    return state in "TtZX" or (state == "D" and is_signalled)
 
 
 def _signal(pid: int, number: signal.Signals) -> None:
@@ -565,7 +569,7 @@ def _ip(lines: list[str], *, into: int | None = None, keep_going: bool = False) 
             input="\n".join(lines) + "\n",
             capture_output=True,
             text=True,
-            timeout=_COMMAND_LIMIT_S,
+            timeout=_COMMAND_TIMEOUT_S,
             check=False,
         )
     except subprocess.TimeoutExpired as error:

@@ -27,8 +27,8 @@ from typing import IO, Final
 
 from ctdbpy.errors import LabError
 
-_START_LIMIT_S: Final = 20.0
-_END_LIMIT_S: Final = 5.0
+_START_TIMEOUT_S: Final = 20.0
+_EXIT_TIMEOUT_S: Final = 5.0
 _ROUND_TRIP_MS_MAX: Final = 60_000.0
 _TUNSETIFF: Final = 0x400454CA
 _IFF_TAP_WITHOUT_HEADER: Final = 0x0002 | 0x1000
@@ -36,13 +36,13 @@ _FRAME_BYTES_MAX: Final = 65536
 #: Frames in flight in one direction. Further ones are lost, as in a router whose buffer is full.
 _FRAMES_MAX: Final = 50_000
 #: Frames that are read from one device before the other one has its turn.
-_FRAMES_A_TURN: Final = 64
+_READ_BATCH: Final = 64
 #: A busy machine must not add to the configured delay.
 _NICENESS: Final = -15
 
 
 @dataclass(frozen=True, slots=True)
-class Distance:
+class WanProfile:
     """The properties of a WAN link.
 
     jitter_ms: the maximum random extra delay in each direction; frames stay in order. loss_percent: applies
@@ -64,21 +64,23 @@ class Distance:
                 raise LabError(f"cannot make a line with a {name} of {value:g}: give 0 to {limit:g}")
 
     @property
-    def is_none(self) -> bool:
+    def is_local(self) -> bool:
         """True if there is no delay and no loss, so that no link is needed."""
-        return self == Distance()
+        return self == WanProfile()
 
     def __str__(self) -> str:
         jitter = f" +{self.jitter_ms:g}" if self.jitter_ms else ""
         return f"{self.round_trip_ms:g}{jitter}ms" + (f",{self.loss_percent:g}%" if self.loss_percent else "")
 
 
-class Line:
+class WanLink:
     """A link from the switch's bridge `near` to a new bridge `name`, in this process's network."""
 
-    def __init__(self, name: str, near: str, distance: Distance, run_ip: Callable[[list[str]], None]) -> None:
+    def __init__(
+        self, name: str, near: str, profile: WanProfile, run_ip: Callable[[list[str]], None]
+    ) -> None:
         self.name = name
-        self.distance = distance
+        self.profile = profile
         #: The hosts at the far end.
         self.hosts: set[str] = set()
         self._run_ip = run_ip
@@ -88,10 +90,10 @@ class Line:
             stdout=subprocess.PIPE,
         )
         try:
-            self.set(distance)
+            self.set(profile)
             assert self._process.stdout is not None
-            if not select.select([self._process.stdout], [], [], _START_LIMIT_S)[0]:
-                raise LabError(f"cannot make a line: its process says nothing for {_START_LIMIT_S:g} s")
+            if not select.select([self._process.stdout], [], [], _START_TIMEOUT_S)[0]:
+                raise LabError(f"cannot make a line: its process says nothing for {_START_TIMEOUT_S:g} s")
             if self._process.stdout.readline() != b"up\n":
                 raise LabError("cannot make a line: its process ended (is there a /dev/net/tun?)")
             run_ip(
@@ -104,14 +106,14 @@ class Line:
                 ]
             )
         except BaseException:
-            self._end()
+            self._stop()
             raise
 
-    def set(self, distance: Distance) -> None:
+    def set(self, profile: WanProfile) -> None:
         """Change the profile. Frames in flight are not affected."""
-        self.distance = distance
+        self.profile = profile
         assert self._process.stdin is not None
-        words = (distance.round_trip_ms, distance.jitter_ms, distance.loss_percent)
+        words = (profile.round_trip_ms, profile.jitter_ms, profile.loss_percent)
         try:
             self._process.stdin.write(" ".join(map(str, words)).encode() + b"\n")
             self._process.stdin.flush()
@@ -120,22 +122,22 @@ class Line:
 
     def close(self) -> None:
         """Remove the link and the bridge at its far end."""
-        self._end()
+        self._stop()
         self._run_ip([f"link delete {self.name}"])
 
-    def _end(self) -> None:
+    def _stop(self) -> None:
         assert self._process.stdin is not None and self._process.stdout is not None
         with contextlib.suppress(BrokenPipeError):
             self._process.stdin.close()
         try:
-            self._process.wait(_END_LIMIT_S)
+            self._process.wait(_EXIT_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             self._process.kill()
-            self._process.wait(_END_LIMIT_S)
+            self._process.wait(_EXIT_TIMEOUT_S)
         self._process.stdout.close()
 
 
-class _Way:
+class _Direction:
     """One direction of a link, with its queue of frames in flight."""
 
     def __init__(self, source: int, target: int) -> None:
@@ -144,17 +146,17 @@ class _Way:
         self._frames: deque[tuple[float, bytes]] = deque()
         self._last_s = 0.0
 
-    def take(self, distance: Distance, random: Random) -> None:
+    def receive(self, profile: WanProfile, random: Random) -> None:
         """Read frames from the source, and drop each one or schedule its arrival."""
-        began_s = time.monotonic() + distance.round_trip_ms / 2000
-        for _ in range(_FRAMES_A_TURN):
+        began_s = time.monotonic() + profile.round_trip_ms / 2000
+        for _ in range(_READ_BATCH):
             try:
                 frame = os.read(self.source, _FRAME_BYTES_MAX)
             except (BlockingIOError, OSError):
                 return  # Nothing is left, or the device is not up yet.
-            if len(self._frames) >= _FRAMES_MAX or random.random() * 100 < distance.loss_percent:
+            if len(self._frames) >= _FRAMES_MAX or random.random() * 100 < profile.loss_percent:
                 continue
-            arrival_s = began_s + random.random() * distance.jitter_ms / 1000
+            arrival_s = began_s + random.random() * profile.jitter_ms / 1000
             self._last_s = max(self._last_s, arrival_s)
             self._frames.append((self._last_s, frame))
 
@@ -177,28 +179,28 @@ def main() -> None:
         os.setsid()
         Path("/proc/self/autogroup").write_text(str(_NICENESS), encoding="ascii")
     random = Random()
-    distance = _read_distance(sys.stdin.buffer)
-    if distance is None:
+    profile = _read_profile(sys.stdin.buffer)
+    if profile is None:
         return
     print("up", flush=True)
-    ways = {near: _Way(near, far), far: _Way(far, near)}
-    with select.epoll() as waiting:
+    directions = {near: _Direction(near, far), far: _Direction(far, near)}
+    with select.epoll() as epoll:
         for descriptor in (near, far, sys.stdin.fileno()):
-            waiting.register(descriptor, select.EPOLLIN)
+            epoll.register(descriptor, select.EPOLLIN)
         while True:
-            wait_s = max(0.0, min(way.deliver() for way in ways.values()))
-            for descriptor, _events in waiting.poll(wait_s):
-                if descriptor in ways:
-                    ways[descriptor].take(distance, random)
-                elif (changed := _read_distance(sys.stdin.buffer)) is None:
+            wait_s = max(0.0, min(direction.deliver() for direction in directions.values()))
+            for descriptor, _events in epoll.poll(wait_s):
+                if descriptor in directions:
+                    directions[descriptor].receive(profile, random)
+                elif (changed := _read_profile(sys.stdin.buffer)) is None:
                     return
                 else:
-                    distance = changed
+                    profile = changed
 
 
-def _read_distance(stream: IO[bytes]) -> Distance | None:
+def _read_profile(stream: IO[bytes]) -> WanProfile | None:
     words = stream.readline().split()
-    return Distance(*map(float, words)) if words else None
+    return WanProfile(*map(float, words)) if words else None
 
 
 def _open_device(name: str) -> int:

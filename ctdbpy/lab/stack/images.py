@@ -58,10 +58,10 @@ _BASICS: Final = (
 _PRODUCT: Final = ("ctdbpy", "eventscripts", "etc", "packaging/build", "packaging/debian", "pyproject.toml")
 _NOT_PRODUCT: Final = re.compile(r"^ctdbpy/(lab|sim)/|__pycache__|\.so$")
 _DEBIAN_PACKAGES: Final = {"debian": "ctdb", "torture": "samba-testsuite"}
-_DRAFT: Final = "draft"
+_STAGING: Final = "draft"
 _STEP_TIMEOUT_S: Final = 3600.0
 #: A younger copy is not removed, because the lab that has asked for it may not be up yet.
-_YOUNG_S: Final = 600.0
+_MIN_AGE_S: Final = 600.0
 
 
 def default_samba() -> str:
@@ -75,7 +75,7 @@ def prepare(samba: str, flavour: str, packages: Sequence[str] = ()) -> Path:
     Whatever is missing is downloaded and built, which takes minutes the first time. Raises `LabError`.
     """
     release = RELEASES[samba]
-    home = _debians() / f"samba-{samba}"
+    home = _cache_directory() / f"samba-{samba}"
     base = home / "base"
     package = _build_product(release.suite) if flavour == "ctdbpy" else None
     with _locked(home / "lock"):
@@ -101,60 +101,61 @@ def version(root: Path, package: str) -> str:
 
 
 def _bootstrap(base: Path, release: Release) -> None:
-    _say(f"downloading Debian {release.suite} to {base} (about a minute, once)")
-    with _draft(base) as draft:
+    _log(f"downloading Debian {release.suite} to {base} (about a minute, once)")
+    with _staging_directory(base) as staging:
         _run(
-            ["unshare", "--mount", "debootstrap", "--variant=minbase", release.suite, str(draft)], base.parent
+            ["unshare", "--mount", "debootstrap", "--variant=minbase", release.suite, str(staging)],
+            base.parent,
         )
         # Debian starts the services that it installs, unless this program forbids it.
-        policy = draft / "usr/sbin/policy-rc.d"
+        policy = staging / "usr/sbin/policy-rc.d"
         policy.write_text("#!/bin/sh\nexit 101\n", encoding="ascii")
         policy.chmod(0o755)
         settings = 'APT::Install-Recommends "false";\nAPT::Get::Assume-Yes "true";\n'
         if release.is_backport:
-            sources = draft / "etc/apt/sources.list"
+            sources = staging / "etc/apt/sources.list"
             mirror = sources.read_text(encoding="ascii").split()[1]
             with sources.open("a", encoding="ascii") as file:
                 file.write(f"deb {mirror} {release.suite}-backports main\n")
             settings += f'APT::Default-Release "{release.suite}-backports";\n'
-        (draft / "etc/apt/apt.conf.d/lab").write_text(settings, encoding="ascii")
+        (staging / "etc/apt/apt.conf.d/lab").write_text(settings, encoding="ascii")
 
 
-def _satisfy(base: Path, wanted: Sequence[str]) -> None:
+def _satisfy(base: Path, packages: Sequence[str]) -> None:
     """Install the packages that no earlier call has installed. Entries have the syntax of `Depends:`."""
-    asked = base / "var/lib/lab-packages"
-    present = asked.read_text(encoding="utf-8").splitlines() if asked.exists() else []
-    if missing := [each for each in wanted if each not in present]:
-        _say(f"installing in {base} (a minute or two, once): {' '.join(each.split()[0] for each in missing)}")
+    list_file = base / "var/lib/lab-packages"
+    present = list_file.read_text(encoding="utf-8").splitlines() if list_file.exists() else []
+    if missing := [each for each in packages if each not in present]:
+        _log(f"installing in {base} (a minute or two, once): {' '.join(each.split()[0] for each in missing)}")
         # The first command repairs an installation that was interrupted.
         _run_inside(base, "dpkg", "--configure", "--pending")
         _run_inside(base, "apt-get", "update")
         _run_inside(base, "apt-get", "satisfy", *missing)
         _run_inside(base, "apt-get", "clean")
-        asked.write_text("".join(f"{each}\n" for each in (*present, *missing)), encoding="utf-8")
+        list_file.write_text("".join(f"{each}\n" for each in (*present, *missing)), encoding="utf-8")
 
 
 def _copy_with_daemon(base: Path, root: Path, package: Path | str) -> None:
-    _say(f"installing {package if isinstance(package, str) else 'ctdbpy'} in {root}")
-    with _draft(root) as draft:
+    _log(f"installing {package if isinstance(package, str) else 'ctdbpy'} in {root}")
+    with _staging_directory(root) as staging:
         others = [str(entry) for entry in base.iterdir() if entry.name != "usr"]
-        _run(["cp", "--archive", *others, str(draft)], root.parent)
-        _run(["cp", "--archive", "--link", str(base / "usr"), str(draft)], root.parent)
+        _run(["cp", "--archive", *others, str(staging)], root.parent)
+        _run(["cp", "--archive", "--link", str(base / "usr"), str(staging)], root.parent)
         if isinstance(package, str):
-            _run_inside(draft, "apt-get", "install", package)
+            _run_inside(staging, "apt-get", "install", package)
         else:
-            shutil.copy(package, draft / "root/ctdbpy.deb")
-            _run_inside(draft, "dpkg", "--install", "/root/ctdbpy.deb")
+            shutil.copy(package, staging / "root/ctdbpy.deb")
+            _run_inside(staging, "dpkg", "--install", "/root/ctdbpy.deb")
 
 
 def _remove_unused(home: Path, flavour: str) -> None:
-    in_use = {place.layout().image for place in state_dirs.every()}
+    in_use = {state_dir.layout().image for state_dir in state_dirs.list_all()}
     for root in home.glob(f"{flavour}-*"):
-        if str(root) not in in_use and time.time() - root.stat().st_mtime > _YOUNG_S:
+        if str(root) not in in_use and time.time() - root.stat().st_mtime > _MIN_AGE_S:
             # Rename it first, so that no lab finds it half removed.
-            _remove_draft(home)
-            root.rename(home / _DRAFT)
-            _remove_draft(home)
+            _remove_staging(home)
+            root.rename(home / _STAGING)
+            _remove_staging(home)
 
 
 # -- this tree's package -------------------------------------------------------------------------------
@@ -162,16 +163,16 @@ def _remove_unused(home: Path, flavour: str) -> None:
 
 def _build_product(suite: str) -> Path:
     """Return this tree's Debian package for a release. It is built again when the product has changed."""
-    kept = _TREE / ".dev/packages"
-    with _locked(kept / f"{suite}.lock"):
-        package = kept / f"{suite}-{_product_digest()}.deb"
+    cache = _TREE / ".dev/packages"
+    with _locked(cache / f"{suite}.lock"):
+        package = cache / f"{suite}-{_product_digest()}.deb"
         if not package.exists():
-            _say(f"building the package ctdbpy for Debian {suite} (up to five minutes)")
+            _log(f"building the package ctdbpy for Debian {suite} (up to five minutes)")
             is_native = suite == _machine_suite() and sys.base_prefix == "/usr"
-            said = _run([str(_TREE / "dev"), *(() if is_native else ("on", suite)), "deb"], kept)
-            for old in kept.glob(f"{suite}-*.deb"):
+            output = _run([str(_TREE / "dev"), *(() if is_native else ("on", suite)), "deb"], cache)
+            for old in cache.glob(f"{suite}-*.deb"):
                 old.unlink()
-            built = re.findall(r"^dev: deb: (.+)$", said, re.MULTILINE)[-1]
+            built = re.findall(r"^dev: deb: (.+)$", output, re.MULTILINE)[-1]
             (_TREE / built).rename(package)
     return package
 
@@ -198,10 +199,10 @@ def _run_inside(root: Path, *argv: str) -> None:
     for name in ("resolv.conf", "hosts"):
         (root / "etc" / name).unlink(missing_ok=True)
         shutil.copy(f"/etc/{name}", root / "etc")
-    kept = [f"{name}={value}" for name, value in os.environ.items() if name.endswith("_proxy")]
+    proxies = [f"{name}={value}" for name, value in os.environ.items() if name.endswith("_proxy")]
     clean = ["PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive"]
     enter = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", f"--root={root}"]
-    _run([*enter, "env", "-i", *clean, *kept, *argv], root.parent)
+    _run([*enter, "env", "-i", *clean, *proxies, *argv], root.parent)
 
 
 def _run(argv: Sequence[str], log_directory: Path) -> str:
@@ -220,11 +221,11 @@ def _run(argv: Sequence[str], log_directory: Path) -> str:
         except subprocess.TimeoutExpired:
             raise LabError(f"cannot run '{' '.join(argv)}': it does not end; see '{log}'") from None
         file.seek(0)
-        said = file.read()
+        output = file.read()
     if status != 0:
-        raise LabError(f"cannot run '{' '.join(argv)}': exit code {status}; '{log}' ends:\n{said[-1500:]}")
+        raise LabError(f"cannot run '{' '.join(argv)}': exit code {status}; '{log}' ends:\n{output[-1500:]}")
     log.unlink()
-    return said
+    return output
 
 
 def _output(argv: Sequence[str]) -> str:
@@ -235,17 +236,17 @@ def _output(argv: Sequence[str]) -> str:
 
 
 @contextmanager
-def _draft(final: Path) -> Iterator[Path]:
+def _staging_directory(final: Path) -> Iterator[Path]:
     """Yield an empty directory that gets its final name only when it is complete."""
-    draft = final.with_name(_DRAFT)
-    _remove_draft(final.parent)
-    draft.mkdir(mode=0o755)
-    yield draft
-    draft.rename(final)
+    staging = final.with_name(_STAGING)
+    _remove_staging(final.parent)
+    staging.mkdir(mode=0o755)
+    yield staging
+    staging.rename(final)
 
 
-def _remove_draft(home: Path) -> None:
-    _run(["rm", "-rf", "--one-file-system", str(home / _DRAFT)], home)
+def _remove_staging(home: Path) -> None:
+    _run(["rm", "-rf", "--one-file-system", str(home / _STAGING)], home)
 
 
 @contextmanager
@@ -256,7 +257,7 @@ def _locked(path: Path) -> Iterator[None]:
         yield
 
 
-def _debians() -> Path:
+def _cache_directory() -> Path:
     """The directory that packaging/in_debian uses, too."""
     return Path(os.environ.get("CTDBPY_DEBIANS", "/var/cache/ctdbpy-debians")).resolve()
 
@@ -265,5 +266,5 @@ def _machine_suite() -> str:
     return platform.freedesktop_os_release().get("VERSION_CODENAME", "")
 
 
-def _say(text: str) -> None:
+def _log(text: str) -> None:
     print(f"lab: {text}", file=sys.stderr, flush=True)

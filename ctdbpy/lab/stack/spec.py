@@ -45,8 +45,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     group.add_argument("--domain", action="store_true", help="join an Active Directory domain")
 
 
-def from_options(given: argparse.Namespace, nodes: int) -> StackSpec | None:
+def from_options(args: argparse.Namespace, nodes: int) -> StackSpec | None:
     """Return the stack that the options ask for; None if none of them was given."""
-    if not (given.samba or given.fs or given.domain):
+    if not (args.samba or args.fs or args.domain):
         return None
-    return StackSpec(nodes, given.samba or images.default_samba(), given.fs or "shared", given.domain)
+    return StackSpec(nodes, args.samba or images.default_samba(), args.fs or "shared", args.domain)

@@ -165,14 +165,14 @@ class Stack:
             found[host] = [address for address in self.addresses if f"{address}/24" in words]
         return found
 
-    def is_spread(self) -> bool:
+    def is_balanced(self) -> bool:
         """Return whether each node has one public address, and no two have the same."""
         return sorted(self.holders().values()) == [[address] for address in self.addresses]
 
     def wait_serving(self) -> None:
         """Wait until all nodes are healthy, and each has one address at which the user can open the share."""
         self.cluster.wait_healthy()
-        wait_until("each node has one address", self.is_spread, timeout_s=_SETTLE_TIMEOUT_S, pause_s=0.5)
+        wait_until("each node has one address", self.is_balanced, timeout_s=_SETTLE_TIMEOUT_S, pause_s=0.5)
         for address in self.addresses:
             login = ["smbclient", f"//{address}/{self.share}", "-U", f"{self.user}%{PASSWORD}", "-c", "ls"]
             self.lab.wait_for(self.lab.nodes[0], shlex.join(login))

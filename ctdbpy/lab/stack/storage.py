@@ -30,7 +30,7 @@ _REPLICAS: Final = 3
 _CEPH_KEYS: Final = "/etc/ceph/keyring"
 
 
-class Storage(ABC):
+class ClusterFileSystem(ABC):
     """A file system for the nodes of one lab. The class variables say what that lab needs."""
 
     title: ClassVar[str]
@@ -64,7 +64,7 @@ class Storage(ABC):
         """End the stall."""
 
 
-class SharedDirectory(Storage):
+class SharedDirectory(ClusterFileSystem):
     """One directory that all nodes see. It releases the locks of a dead node at once, as no real one does."""
 
     title = "shared directory"
@@ -86,7 +86,7 @@ class SharedDirectory(Storage):
         self._lab.resume_cluster_directory()
 
 
-class CephFs(Storage):
+class CephFs(ClusterFileSystem):
     """One host with a monitor, an OSD in memory and an MDS. The nodes mount it with ceph-fuse.
 
     It has no manager daemon, so `df` shows no free space.
@@ -155,7 +155,7 @@ class CephFs(Storage):
         self._lab.shell("ceph", "pkill -CONT -x ceph-mds")
 
 
-class Gluster(Storage):
+class Gluster(ClusterFileSystem):
     """A replicated GlusterFS volume with a brick on each of the first three nodes."""
 
     title = "GlusterFS"
@@ -219,7 +219,7 @@ class GlusterServers(Gluster):
     servers = tuple(f"fs{number}" for number in range(_REPLICAS))
 
 
-FILE_SYSTEMS: Final[dict[str, type[Storage]]] = {
+FILE_SYSTEMS: Final[dict[str, type[ClusterFileSystem]]] = {
     "shared": SharedDirectory,
     "cephfs": CephFs,
     "gluster": Gluster,

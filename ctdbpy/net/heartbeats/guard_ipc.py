@@ -17,36 +17,36 @@ from typing import Final
 from ctdbpy.net.heartbeats.notices import NOTICE
 from ctdbpy.wire.cluster_keys import HEARTBEAT, ClusterKey
 
-#: pnn, UDP port of all nodes, flags `_REALTIME` and `_CARRIES`.
+#: pnn, UDP port of all nodes, flags `_REALTIME` and `_CAN_TUNNEL`.
 HELLO: Final = struct.Struct("<IHH")
 
 _LENGTH: Final = struct.Struct("<I")
 _PAIR: Final = struct.Struct("<II")
 _PEER: Final = struct.Struct("<IHH16s")
 _LIMITS: Final = struct.Struct("<IIqqq")
-_TELL: Final = struct.Struct("<IIIII")
+_UPDATE: Final = struct.Struct("<IIIII")
 _KEY: Final = struct.Struct("<I32s")
-_WORDS: Final = b"\xff"
-_CARRY: Final = b"\xfe"
-_CARRIED: Final = struct.Struct("<B3xI")
-_REALTIME, _CARRIES = 1, 2
+_LOG_FRAME: Final = b"\xff"
+_TUNNEL_FRAME: Final = b"\xfe"
+_TUNNEL_HEADER: Final = struct.Struct("<B3xI")
+_REALTIME, _CAN_TUNNEL = 1, 2
 
-PEERS, GUARDED, LIMITS, TELL, CARRIED, KEYS, FAR = 1, 2, 3, 4, 5, 6, 7
+PEERS, GUARDED, LIMITS, UPDATE, TUNNELED, KEYS, REMOTE_PEERS = 1, 2, 3, 4, 5, 6, 7
 
 
 @dataclass(frozen=True, slots=True)
-class Hello:
+class GuardHello:
     """The daemon's first message to a guard."""
 
     pnn: int
     port: int
     realtime: bool
     #: The daemon can tunnel heartbeats through node links. Release 0.1 cannot.
-    carries: bool = True
+    can_tunnel: bool = True
 
 
 @dataclass(frozen=True, slots=True)
-class Carried:
+class TunneledHeartbeat:
     """A heartbeat that is sent over the TCP link instead of UDP. pnn: the node at the other end."""
 
     pnn: int
@@ -54,28 +54,28 @@ class Carried:
 
 
 @dataclass(frozen=True, slots=True)
-class Words:
+class LogLine:
     """A line for the daemon's log, about a startup step that succeeded or failed."""
 
-    done: bool
+    succeeded: bool
     text: str
 
 
-def pack_hello(hello: Hello) -> bytes:
+def pack_hello(hello: GuardHello) -> bytes:
     """Pack the first bytes on the socket. Three file descriptors are sent with them."""
-    wanted = _REALTIME * hello.realtime | _CARRIES * hello.carries
-    return HELLO.pack(hello.pnn, hello.port, wanted)
+    flags = _REALTIME * hello.realtime | _CAN_TUNNEL * hello.can_tunnel
+    return HELLO.pack(hello.pnn, hello.port, flags)
 
 
-def unpack_hello(data: bytes) -> Hello:
+def unpack_hello(data: bytes) -> GuardHello:
     """Unpack the result of `pack_hello`."""
-    pnn, port, wanted = HELLO.unpack(data)
-    return Hello(pnn, port, bool(wanted & _REALTIME), bool(wanted & _CARRIES))
+    pnn, port, flags = HELLO.unpack(data)
+    return GuardHello(pnn, port, bool(flags & _REALTIME), bool(flags & _CAN_TUNNEL))
 
 
 def pack_peers(addresses: Iterable[tuple[int, str]]) -> bytes:
     """Command: exchange heartbeats with exactly these nodes, at these addresses."""
-    peers = b"".join(_peer(pnn, address) for pnn, address in addresses)
+    peers = b"".join(_pack_peer(pnn, address) for pnn, address in addresses)
     return _frame(_LENGTH.pack(PEERS) + peers)
 
 
@@ -91,34 +91,41 @@ def pack_limits(interval_us: int, limit: int, stall_us: int, unguarded_us: int) 
 
 def pack_keys(keys: Iterable[ClusterKey], *, only_signed: bool) -> bytes:
     """Command: call `Heartbeats.set_keys`. The guard gets only what it needs for heartbeats."""
-    entries = b"".join(_KEY.pack(_number(key), key.derive(HEARTBEAT)) for key in keys)
+    entries = b"".join(_KEY.pack(_key_number(key), key.derive(HEARTBEAT)) for key in keys)
     return _frame(_PAIR.pack(KEYS, only_signed) + entries)
 
 
-def pack_tell(
-    needed: int, leader: int, linked: Iterable[int], still: bool, generation: int, keeps: bool = False
+def pack_update(
+    needed: int,
+    leader: int,
+    linked: Iterable[int],
+    is_quiesced: bool,
+    generation: int,
+    keeps_addresses: bool = False,
 ) -> bytes:
-    """Command: call `Heartbeats.tell`."""
-    head = _TELL.pack(TELL, needed, leader, generation, still | keeps << 1)
+    """Command: call `Heartbeats.update`."""
+    head = _UPDATE.pack(UPDATE, needed, leader, generation, is_quiesced | keeps_addresses << 1)
     return _frame(head + b"".join(_LENGTH.pack(pnn) for pnn in linked))
 
 
-def pack_far(rows: Iterable[tuple[int, int, bool]]) -> bytes:
-    """Command: call `Heartbeats.set_far`."""
-    return _frame(_LENGTH.pack(FAR) + b"".join(_LENGTH.pack(number) for row in rows for number in row))
+def pack_remote_peers(rows: Iterable[tuple[int, int, bool]]) -> bytes:
+    """Command: call `Heartbeats.set_remote_peers`."""
+    return _frame(
+        _LENGTH.pack(REMOTE_PEERS) + b"".join(_LENGTH.pack(number) for row in rows for number in row)
+    )
 
 
-def pack_carried(carried: Carried) -> bytes:
+def pack_tunneled(heartbeat: TunneledHeartbeat) -> bytes:
     """Command: process a heartbeat that arrived over a node link."""
-    return _frame(_PAIR.pack(CARRIED, carried.pnn) + carried.data)
+    return _frame(_PAIR.pack(TUNNELED, heartbeat.pnn) + heartbeat.data)
 
 
-def send_words(control: socket.socket, done: bool, text: str) -> None:
+def send_log_line(control: socket.socket, succeeded: bool, text: str) -> None:
     """Send a line for the daemon's log."""
-    control.sendall(_frame(_WORDS + bytes((done,)) + text.encode()))
+    control.sendall(_frame(_LOG_FRAME + bytes((succeeded,)) + text.encode()))
 
 
-def take_frames(received: bytearray) -> Iterator[bytes | Words | Carried]:
+def pop_frames(received: bytearray) -> Iterator[bytes | LogLine | TunneledHeartbeat]:
     """Remove and return all complete frames from what the guard has sent."""
     while len(received) >= _LENGTH.size:
         (length,) = _LENGTH.unpack_from(received)
@@ -127,22 +134,22 @@ def take_frames(received: bytearray) -> Iterator[bytes | Words | Carried]:
             return
         frame = bytes(received[_LENGTH.size : end])
         del received[:end]
-        if frame[:1] == _WORDS:
-            yield Words(bool(frame[1]), frame[2:].decode(errors="replace"))
-        elif frame[:1] == _CARRY:
-            _kind, pnn = _CARRIED.unpack_from(frame)
-            yield Carried(pnn, frame[_CARRIED.size :])
+        if frame[:1] == _LOG_FRAME:
+            yield LogLine(bool(frame[1]), frame[2:].decode(errors="replace"))
+        elif frame[:1] == _TUNNEL_FRAME:
+            _kind, pnn = _TUNNEL_HEADER.unpack_from(frame)
+            yield TunneledHeartbeat(pnn, frame[_TUNNEL_HEADER.size :])
         else:
             assert len(frame) == NOTICE.size, f"a frame of {length} bytes from the guard"
             yield frame
 
 
-def _number(key: ClusterKey) -> int:
+def _key_number(key: ClusterKey) -> int:
     # In a heartbeat, 0 stands for "no key".
     return int(key.id, 16) or 0xFFFFFFFF
 
 
-def _peer(pnn: int, address: str) -> bytes:
+def _pack_peer(pnn: int, address: str) -> bytes:
     parsed = ip_address(address)
     return _PEER.pack(pnn, parsed.version, 0, parsed.packed)
 

@@ -23,15 +23,15 @@ Event = (
 NOTICE: Final = struct.Struct("<BBBBIqq10I")
 
 #: States of a node, by their number in a notice. The names are the values of `core.inputs.PeerState`.
-SIGHTS: Final = ("unknown", "live", "still", "stalled", "gone", "silent")
+PEER_STATES: Final = ("unknown", "live", "still", "stalled", "gone", "silent")
 
 #: Why heartbeats are rejected, by their number in a notice. The core's inputs use the same names.
-REFUSALS: Final = ("", "unsigned", "foreign", "forged", "old", "strange")
+REJECTION_REASONS: Final = ("", "unsigned", "foreign", "forged", "old", "strange")
 #: Replaces the pnn for a sender that is not a node.
-STRANGERS: Final = 256
+UNKNOWN_SENDER: Final = 256
 
-_SEEN, _LEASE_LOST, _LEASE_HELD, _PAUSED, _BLOCKED, _SIGNATURES, _REFUSED = range(1, 8)
-_HEARD, _UNHEARD, _NEW_LINK, _ONE_WAY = range(4)
+_PEER_STATE, _LEASE_LOST, _LEASE_HELD, _PAUSED, _BLOCKED, _SIGNATURES, _REJECTED = range(1, 8)
+_HEARTBEAT, _TIMEOUT, _NEW_LINK, _ONE_WAY = range(4)
 _TOO_FEW, _LEADER, _STALLED, _GONE = range(4)
 _NEVER_MS = 0xFFFFFFFF
 
@@ -45,47 +45,53 @@ def decode(notice: bytes) -> Event:
     ("refused", sender, one of REFUSALS, how many since the guard began). The sender is a node's number, or
     the address of a host that is not a node.
     """
-    kind, sight, reason, count, pnn, first, second, *more = NOTICE.unpack(notice)
-    if kind == _SEEN:
-        return "seen", pnn, SIGHTS[sight], _sight_text(SIGHTS[sight], reason, first, second, more)
+    kind, state, reason, count, pnn, first, second, *extra = NOTICE.unpack(notice)
+    if kind == _PEER_STATE:
+        return (
+            "seen",
+            pnn,
+            PEER_STATES[state],
+            _describe_state(PEER_STATES[state], reason, first, second, extra),
+        )
     if kind == _LEASE_LOST:
-        named = [(more[2 * i], more[2 * i + 1]) for i in range(count)]
-        return "lease_lost", _lost_text(reason, pnn, first, second, named)
+        missing = [(extra[2 * i], extra[2 * i + 1]) for i in range(count)]
+        return "lease_lost", _describe_lease_loss(reason, pnn, first, second, missing)
     if kind == _LEASE_HELD:
         return ("lease_held",)
     if kind == _BLOCKED:
         return "blocked", pnn, bool(first)
     if kind == _SIGNATURES:
         return "signatures", pnn, bool(first)
-    if kind == _REFUSED:
-        return "refused", pnn if pnn != STRANGERS else _address(second, more), REFUSALS[reason], first
+    if kind == _REJECTED:
+        return (
+            "refused",
+            pnn if pnn != UNKNOWN_SENDER else _format_address(second, extra),
+            REJECTION_REASONS[reason],
+            first,
+        )
     assert kind == _PAUSED, f"unknown notice {kind}"
     return "paused", first / 1e6
 
 
-def _sight_text(sight: str, reason: int, heard_us: int, progress_us: int, more: list[int]) -> str:
-    limit = f"limit {more[0]} x {more[1] / 1000:g} ms"
-    match sight:
+def _describe_state(state: str, reason: int, age_us: int, progress_us: int, extra: list[int]) -> str:
+    limit = f"limit {extra[0]} x {extra[1] / 1000:g} ms"
+    match state:
         case "unknown" if reason == _NEW_LINK:
             return "its link is new, and no heartbeat has come since"
         case "unknown" if reason == _ONE_WAY:
             return (
-                f"no heartbeat for {_s(heard_us)} ({limit}), and it has not received ours: "
+                f"no heartbeat for {_seconds(age_us)} ({limit}), and it has not received ours: "
                 "only keepalives monitor it"
             )
         case "unknown":
             return (
-                f"no heartbeat since its link came up {more[2] / 1000:.2f} s ago: it has no guard, or UDP is "
+                f"no heartbeat since its link came up {extra[2] / 1000:.2f} s ago: it has no guard, or UDP is "
                 "blocked; only keepalives monitor it"
             )
         case "silent":
-            return (
-                f"no heartbeat for {_s(heard_us)} ({limit}); its daemon's last progress {_s(progress_us)} ago"
-            )
+            return f"no heartbeat for {_seconds(age_us)} ({limit}); its daemon's last progress {_seconds(progress_us)} ago"
         case "stalled":
-            return (
-                f"its guard is alive, but its daemon has stalled (last progress seen {_s(progress_us)} ago)"
-            )
+            return f"its guard is alive, but its daemon has stalled (last progress seen {_seconds(progress_us)} ago)"
         case "gone":
             return "its guard reports that its daemon has exited"
         case "still":
@@ -94,25 +100,29 @@ def _sight_text(sight: str, reason: int, heard_us: int, progress_us: int, more: 
             return "its heartbeats arrive"
 
 
-def _lost_text(reason: int, leader: int, first: int, second: int, named: list[tuple[int, int]]) -> str:
+def _describe_lease_loss(
+    reason: int, leader: int, first: int, second: int, missing: list[tuple[int, int]]
+) -> str:
     if reason == _GONE:
         return "the daemon has ended"
     if reason == _STALLED:
-        return f"the daemon made no progress for {_s(first)}"
-    who = ", ".join(f"node {pnn} {_confirmed(ms)}" for pnn, ms in named) or "no node is missing"
+        return f"the daemon made no progress for {_seconds(first)}"
+    details = (
+        ", ".join(f"node {pnn} {_describe_confirmation(ms)}" for pnn, ms in missing) or "no node is missing"
+    )
     if reason == _LEADER:
-        return f"its leader, node {leader}, does not confirm our heartbeats: {who}"
-    return f"{second} of the {first} nodes needed confirm our heartbeats: {who}"
+        return f"its leader, node {leader}, does not confirm our heartbeats: {details}"
+    return f"{second} of the {first} nodes needed confirm our heartbeats: {details}"
 
 
-def _confirmed(ms: int) -> str:
+def _describe_confirmation(ms: int) -> str:
     return "never did" if ms == _NEVER_MS else f"last confirmed a heartbeat sent {ms / 1000:.2f} s ago"
 
 
-def _address(version: int, more: list[int]) -> str:
-    packed = struct.pack("<4I", *more[:4])
+def _format_address(version: int, extra: list[int]) -> str:
+    packed = struct.pack("<4I", *extra[:4])
     return str(ip_address(packed[:4] if version == 4 else packed)) if version else ""
 
 
-def _s(us: int) -> str:
+def _seconds(us: int) -> str:
     return f"{us / 1e6:.2f} s"

@@ -14,28 +14,28 @@ from ctdbpy.errors import HostError
 #: TC_PRIO_INTERACTIVE, which a busy NIC sends first.
 PRIORITY: Final = 6
 #: After a daemon exits, its guard keeps the port for a moment to notify the other nodes.
-FAREWELL_S: Final = 1.0
-AGAIN_S: Final = 0.01
+BIND_TIMEOUT_S: Final = 1.0
+RETRY_S: Final = 0.01
 
 
-async def bind_datagrams(address: str, port: int) -> socket.socket:
+async def bind_udp_socket(address: str, port: int) -> socket.socket:
     """Bind the node's private address. Raises HostError, but only after a second if the port is in use."""
     loop = asyncio.get_running_loop()
-    until_s = loop.time() + FAREWELL_S
+    until_s = loop.time() + BIND_TIMEOUT_S
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    datagrams = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK)
-    datagrams.setsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY, PRIORITY)
+    udp = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK)
+    udp.setsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY, PRIORITY)
     while True:
         try:
-            datagrams.bind((address, port))
+            udp.bind((address, port))
         except OSError as error:
             if error.errno == errno.EADDRINUSE and loop.time() < until_s:
                 # The kernel does not report when a port becomes free, so try again.
-                await asyncio.sleep(AGAIN_S)
+                await asyncio.sleep(RETRY_S)
                 continue
-            datagrams.close()
+            udp.close()
             raise HostError(
                 f"cannot receive heartbeats on UDP '{address}' port {port}: {os.strerror(error.errno or 0)}; "
                 "stop the process that uses the port ('ss -ulpn' names it), or give the cluster another port"
             ) from error
-        return datagrams
+        return udp

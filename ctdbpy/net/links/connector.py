@@ -9,14 +9,14 @@ import socket
 from collections.abc import Sequence
 from typing import Final
 
-from ctdbpy.net.links.handshakes import shake_hands
+from ctdbpy.net.links.handshakes import perform_handshake
 from ctdbpy.net.links.source_ports import bind_privileged
 from ctdbpy.net.links.tls import HandshakeError, TlsConnection
 
 CONNECT_TIMEOUT_S: Final = 1.0
 #: Number of local ports to try. A port that was just used for a connection to the same node
 #: cannot be used again yet.
-PORTS_TRIED: Final = 4
+PORT_ATTEMPTS: Final = 4
 
 
 async def dial(own_address: str, address: str, port: int, *, defers_ack: bool = False) -> socket.socket:
@@ -25,7 +25,7 @@ async def dial(own_address: str, address: str, port: int, *, defers_ack: bool = 
     defers_ack: delay the final ACK of the TCP handshake by up to 0.2 s, so that it is sent with the first
     data. Until then, the other node sees no connection.
     """
-    for _ in range(PORTS_TRIED - 1):
+    for _ in range(PORT_ATTEMPTS - 1):
         try:
             return await _dial_once(own_address, address, port, defers_ack)
         except OSError as error:
@@ -52,13 +52,13 @@ async def _dial_once(own_address: str, address: str, port: int, defers_ack: bool
     return connection
 
 
-async def dial_securely(
+async def dial_tls(
     own: tuple[int, str],
     other: tuple[int, str],
     port: int,
     keys: Sequence[tuple[str, bytes]],
     *,
-    is_next: bool = False,
+    is_replacement: bool = False,
 ) -> tuple[socket.socket, TlsConnection]:
     """Connect with the first of these keys that the other node has.
 
@@ -67,9 +67,9 @@ async def dial_securely(
     """
     for number, key in enumerate(keys, start=1):
         connection = await dial(own[1], other[1], port)
-        tls = TlsConnection([key], own[0], other[0], is_client=True, is_next=is_next)
+        tls = TlsConnection([key], own[0], other[0], is_client=True, is_replacement=is_replacement)
         try:
-            await shake_hands(connection, tls)
+            await perform_handshake(connection, tls)
             return connection, tls
         except HandshakeError as error:
             connection.close()

@@ -18,17 +18,17 @@ _LIKELY_CAUSE: Final = {
     errno.EMFILE: "raise LimitNOFILE of the service",
 }
 #: The record engine reports the end of a connection by the text of its errno.
-_NUMBERS: Final = {os.strerror(number): number for number in errno.errorcode}
+_ERRNO_BY_TEXT: Final = {os.strerror(number): number for number in errno.errorcode}
 
 
-def explain(number: int, port: int) -> str:
+def explain_errno(number: int, port: int) -> str:
     """The name, text and likely cause of an errno, for the log."""
     name = errno.errorcode.get(number, str(number))
     cause = _LIKELY_CAUSE.get(number, "").format(port=port)
     return f"{name} {os.strerror(number)}" + (f" ({cause})" if cause else "")
 
 
-def explain_end(reason: str, port: int) -> str:
+def explain_close(reason: str, port: int) -> str:
     """Explain the record engine's reason for a closed connection, if it is the text of an errno."""
-    number = _NUMBERS.get(reason)
-    return reason if number is None else explain(number, port)
+    number = _ERRNO_BY_TEXT.get(reason)
+    return reason if number is None else explain_errno(number, port)

@@ -15,9 +15,9 @@ from ctdbpy.errors import HostError
 from ctdbpy.net.links.tls import HandshakeError, TlsConnection
 
 #: First bytes of a TLS connection. A CTDB packet differs: it begins with a length that is a multiple of 8.
-HELLO: Final = b"\x16\x03"
-HANDSHAKE_S: Final = 1.0
-SPEAKS_PLAINLY: Final = (
+TLS_PREFIX: Final = b"\x16\x03"
+HANDSHAKE_TIMEOUT_S: Final = 1.0
+NO_TLS_REASON: Final = (
     "it does not answer with TLS: it has no cluster key, runs an older release or Samba's ctdbd, "
     "or its daemon hangs or is shutting down"
 )
@@ -27,53 +27,53 @@ _READY: Final = b"\x01"
 _READ_BYTES: Final = 1 << 16
 
 
-async def shake_hands(connection: socket.socket, tls: TlsConnection) -> None:
+async def perform_handshake(connection: socket.socket, tls: TlsConnection) -> None:
     """Perform the handshake. Raises HandshakeError if the peer is not the expected node, and OSError."""
     loop = asyncio.get_running_loop()
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, 1)
     data = b""
     try:
-        async with asyncio.timeout(HANDSHAKE_S):
+        async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
             while True:
-                taken = tls.shake(data)
-                if taken:
-                    connection.recv(taken)
-                if answer := tls.unsent():
+                consumed = tls.do_handshake(data)
+                if consumed:
+                    connection.recv(consumed)
+                if answer := tls.pop_output():
                     await loop.sock_sendall(connection, answer)
-                if tls.is_done:
+                if tls.is_established:
                     return
-                data = await _look(connection, is_first=not data)
+                data = await _peek(connection, is_first=not data)
     except TimeoutError:
         raise HandshakeError(
-            f"it did not complete the handshake within {HANDSHAKE_S:g} s" if data else SPEAKS_PLAINLY
+            f"it did not complete the handshake within {HANDSHAKE_TIMEOUT_S:g} s" if data else NO_TLS_REASON
         ) from None
     except HandshakeError:
         # Closing with unread data would reset the connection, and the peer would miss the TLS alert.
         with suppress(OSError):
             connection.recv(_READ_BYTES)
-            connection.send(tls.unsent())
+            connection.send(tls.pop_output())
         raise
 
 
-def tell_ready(connection: socket.socket, tls: TlsConnection) -> None:
+def send_ready(connection: socket.socket, tls: TlsConnection) -> None:
     """Tell the peer that it may switch to this connection. Raises OSError."""
-    connection.send(tls.seal(_READY))
+    connection.send(tls.encrypt(_READY))
 
 
-async def hear_ready(connection: socket.socket, tls: TlsConnection) -> None:
+async def wait_for_ready(connection: socket.socket, tls: TlsConnection) -> None:
     """Wait until the peer agrees to switch to this connection. Raises HandshakeError if it does not."""
     data = b""
     with suppress(TimeoutError, OSError, HostError):
-        async with asyncio.timeout(HANDSHAKE_S):
+        async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
             while not data and (
                 received := await asyncio.get_running_loop().sock_recv(connection, _READ_BYTES)
             ):
-                data = tls.open(received)
+                data = tls.decrypt(received)
     if data != _READY:
         raise HandshakeError("it did not accept the replacement connection")
 
 
-async def _look(connection: socket.socket, *, is_first: bool) -> bytes:
+async def _peek(connection: socket.socket, *, is_first: bool) -> bytes:
     """Wait for bytes, and return them without removing them. Raises HandshakeError if the connection ends."""
     loop = asyncio.get_running_loop()
     while True:
@@ -93,7 +93,7 @@ async def _look(connection: socket.socket, *, is_first: bool) -> bytes:
             data = b""
         if data:
             return data
-        raise HandshakeError(SPEAKS_PLAINLY if is_first else "it closed the connection during the handshake")
+        raise HandshakeError(NO_TLS_REASON if is_first else "it closed the connection during the handshake")
 
 
 def _wake(readable: asyncio.Future[None]) -> None:

@@ -27,27 +27,27 @@ def listen(address: str, port: int) -> socket.socket:
     return listener
 
 
-def listen_as_one_of(
-    addresses: dict[int, str], port: int, wanted: str | None, host_has: Callable[[str], bool]
+def listen_on_node_address(
+    addresses: dict[int, str], port: int, node_address: str | None, is_local: Callable[[str], bool]
 ) -> tuple[int, socket.socket]:
     """Listen on the first node address that is local and free. Returns (pnn, listening socket).
 
     addresses: pnn -> address of the nodes that are not deleted. node_address: the configured address, if any.
     Raises HostError with the reason for each address.
     """
-    refusals = []
+    errors = []
     for pnn, address in addresses.items():
-        if wanted is not None and address != wanted:
+        if node_address is not None and address != node_address:
             continue
-        if not host_has(address):
-            refusals.append(f"'{address}': no interface of this host has it")
+        if not is_local(address):
+            errors.append(f"'{address}': no interface of this host has it")
             continue
         try:
             return pnn, listen(address, port)
         except OSError as error:
-            refusals.append(f"'{address}': {os.strerror(error.errno or 0)}")
+            errors.append(f"'{address}': {os.strerror(error.errno or 0)}")
     raise HostError(
         f"cannot find this machine in the nodes file: no address can be listened on at port {port} "
-        f"({'; '.join(refusals) or 'no address listed'}); add this machine's private address, or stop the "
+        f"({'; '.join(errors) or 'no address listed'}); add this machine's private address, or stop the "
         "other daemon"
     )

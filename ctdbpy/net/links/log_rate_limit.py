@@ -7,27 +7,29 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-SAY_AGAIN_S: Final = 60.0
+LOG_INTERVAL_S: Final = 60.0
 #: For messages that unauthenticated hosts can trigger at will.
-SAY_STRANGERS_AGAIN_S: Final = 3600.0
-SAID_MAX: Final = 100
+UNTRUSTED_LOG_INTERVAL_S: Final = 3600.0
+MESSAGES_MAX: Final = 100
 
 
-class Sayings:
+class RateLimitedLog:
     """Suppresses messages that were logged recently."""
 
     def __init__(self, log: Callable[[str], None]) -> None:
         self._log = log
         #: Time at which each message may be logged again.
-        self._said: dict[str, float] = {}
+        self._suppressed_until_s: dict[str, float] = {}
 
-    def say(self, text: str, again_s: float = SAY_AGAIN_S) -> None:
+    def log(self, text: str, interval_s: float = LOG_INTERVAL_S) -> None:
         """Log a message, unless it was logged less than `interval_s` ago."""
         now_s = asyncio.get_running_loop().time()
-        if now_s < self._said.get(text, 0.0):
+        if now_s < self._suppressed_until_s.get(text, 0.0):
             return
-        if len(self._said) >= SAID_MAX:
+        if len(self._suppressed_until_s) >= MESSAGES_MAX:
             # A flood of different messages must not empty the table, or all would be logged again.
-            del self._said[min(self._said, key=self._said.__getitem__)]
-        self._said[text] = now_s + again_s
+            del self._suppressed_until_s[
+                min(self._suppressed_until_s, key=self._suppressed_until_s.__getitem__)
+            ]
+        self._suppressed_until_s[text] = now_s + interval_s
         self._log(text)

@@ -31,14 +31,14 @@ from contextlib import suppress
 from typing import Final
 
 from ctdbpy.errors import HostError
-from ctdbpy.net.links.errno_hints import explain, explain_end
-from ctdbpy.net.links.handshakes import shake_hands, tell_ready
+from ctdbpy.net.links.errno_hints import explain_close, explain_errno
+from ctdbpy.net.links.handshakes import perform_handshake, send_ready
 from ctdbpy.net.links.listener import BACKLOG
-from ctdbpy.net.links.log_rate_limit import SAY_STRANGERS_AGAIN_S, Sayings
+from ctdbpy.net.links.log_rate_limit import UNTRUSTED_LOG_INTERVAL_S, RateLimitedLog
 from ctdbpy.net.links.path_mtu import PathMtu, ProbeLost
-from ctdbpy.net.links.peers import RETRY_FIRST_S, Peer
-from ctdbpy.net.links.pending_accepts import Caller, Callers
-from ctdbpy.net.links.security import Security
+from ctdbpy.net.links.peers import RETRY_FIRST_S, LinkPeer
+from ctdbpy.net.links.pending_accepts import PendingAccept, PendingAccepts
+from ctdbpy.net.links.security import TlsPolicy
 from ctdbpy.net.links.source_ports import PRIVILEGED_PORTS
 from ctdbpy.net.links.tcp_info import tcp_info
 from ctdbpy.net.links.tls import HandshakeError, TlsConnection
@@ -47,30 +47,30 @@ from ctdbpy.wire.link_security import LinkSecurity, LinkStates
 from ctdbpy.wire.mtu import MtuFault
 from ctdbpy.wire.timeouts import link_allowance_s
 
-RETRY_LAST_S: Final = 1.0
+RETRY_MAX_S: Final = 1.0
 #: A link that was up for this long is rebuilt at once. One that breaks sooner is rebuilt after a delay.
-STEADY_S: Final = 1.0
+STABLE_S: Final = 1.0
 #: Pause before accepting again after an error, such as no free file descriptor.
-ACCEPT_AGAIN_S: Final = 0.2
+ACCEPT_RETRY_S: Final = 0.2
 
 #: While a link is up: how long another connection may stay idle, and how often the link is checked meanwhile.
-CALLER_WAITS_S: Final = 10.0
-LOOK_S: Final = 0.1
+PENDING_TIMEOUT_S: Final = 10.0
+CHECK_INTERVAL_S: Final = 0.1
 #: This release sends a packet right after connecting. A connection that is idle for longer is a port check,
 #: or comes from an older release or Samba's ctdbd, which send nothing until the link is up.
-SILENCE_S: Final = 0.2
+FIRST_PACKET_TIMEOUT_S: Final = 0.2
 #: The link counts as dead after this many unanswered TCP retransmissions or probes in a row.
 UNANSWERED_MAX: Final = 2
 #: Delay before a failed upgrade to TLS is retried.
-SECURE_AGAIN_S: Final = 10.0
+UPGRADE_RETRY_S: Final = 10.0
 #: When TLS becomes required, links that are still unencrypted after this time are closed.
-CHANGE_S: Final = 5.0
+UPGRADE_GRACE_S: Final = 5.0
 #: The record engine's reason for an orderly close by the peer.
 CLOSED: Final = "closed by the other side"
 
 #: A peer is gone if its machine acknowledges nothing for this time, which PauseTolerance extends. If only its
 #: daemon hangs, the core's keepalives notice that.
-SILENCE_MS: Final = 10_000
+USER_TIMEOUT_MS: Final = 10_000
 #: Socket option (Linux 6.15) that caps the retransmission timeout, then its minimum and default.
 _TCP_RTO_MAX_MS: Final = 44
 _RTO_MAX_MS: Final = (1000, 120_000)
@@ -87,7 +87,7 @@ _OPTIONS: Final = (
 )
 
 
-class Links:
+class NodeLinks:
     """Maintains the links to all peers. All callbacks run in the event loop.
 
     pnn: the number of this node.
@@ -118,7 +118,7 @@ class Links:
         on_states: Callable[[LinkStates], None],
         close: Callable[[int, str], None],
         finish: Callable[[int], None],
-        tell_keys: Callable[[int, bytes], None],
+        send_key_ids: Callable[[int, bytes], None],
         probe: Callable[[int], None],
         unanswered: Callable[[int], int],
         link_fd: Callable[[int], int],
@@ -138,7 +138,7 @@ class Links:
         self._on_down = on_down
         self._close = close
         self._finish = finish
-        self._tell_keys = tell_keys
+        self._send_key_ids = send_key_ids
         self._probe = probe
         self._unanswered = unanswered
         self._link_fd = link_fd
@@ -146,9 +146,9 @@ class Links:
         self._log = log
         self._spawn = spawn
         self._only_privileged = only_privileged
-        self._sayings = Sayings(log)
-        self._security = Security((pnn, own_address), port, security, self._sayings, on_states)
-        self._peers: dict[int, Peer] = {}
+        self._limited_log = RateLimitedLog(log)
+        self._security = TlsPolicy((pnn, own_address), port, security, self._limited_log, on_states)
+        self._peers: dict[int, LinkPeer] = {}
         self.path_mtu = PathMtu(
             (pnn, own_address),
             port,
@@ -159,10 +159,12 @@ class Links:
             on_fault=on_mtu_fault,
             spawn=spawn,
         )
-        self._callers = Callers(self._greet, self._spoken, self.path_mtu.hear, self._nothing)
+        self._pending = PendingAccepts(
+            self._start_handshake, self._handle_identified, self.path_mtu.handle_probe, self._log_ignored
+        )
         self._next_link_id = 1
         self._owners: dict[int, tuple[int, bool]] = {}
-        self._accept_again: asyncio.TimerHandle | None = None
+        self._accept_timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
         """Begin to accept connections. Calling it again does nothing."""
@@ -170,11 +172,11 @@ class Links:
 
     def stop(self) -> None:
         """Stop accepting and connecting. The record engine closes the existing connections."""
-        if self._accept_again is not None:
-            self._accept_again.cancel()
+        if self._accept_timer is not None:
+            self._accept_timer.cancel()
         asyncio.get_running_loop().remove_reader(self._listener.fileno())
         self._listener.close()
-        self._callers.stop()
+        self._pending.stop()
         self.path_mtu.stop()
         for peer in self._peers.values():
             peer.stop()
@@ -190,15 +192,15 @@ class Links:
                 with suppress(OSError), socket.fromfd(fd, socket.AF_INET, socket.SOCK_STREAM) as connection:
                     self._set_timeouts(connection, resets=True)
 
-    def want(self, pnn: int, address: str) -> None:
+    def add_peer(self, pnn: int, address: str) -> None:
         """Connect to this node, and reconnect whenever the link breaks."""
         if pnn in self._peers:
             self._peers[pnn].address = address
             self._peers[pnn].refused_until_s = 0.0
-            self._peers[pnn].hurry.set()
+            self._peers[pnn].retry_now.set()
             return
-        self._peers[pnn] = Peer(pnn, address)
-        self._show()
+        self._peers[pnn] = LinkPeer(pnn, address)
+        self._publish_states()
         self._connect_soon(self._peers[pnn])
 
     def drop(self, pnn: int, reason: str, *, forget: bool, refused_s: float = 0.0) -> None:
@@ -209,103 +211,103 @@ class Links:
         if forget:
             del self._peers[pnn]
             peer.stop()
-            self._callers.drop(pnn)
+            self._pending.drop(pnn)
         if refused_s:
             peer.refused_until_s = self._now_s() + refused_s
-            self._callers.drop(pnn)
+            self._pending.drop(pnn)
         self._tear_down(peer, reason)
 
-    def closed(self, link_id: int, reason: str) -> None:
+    def handle_closed(self, link_id: int, reason: str) -> None:
         """Note that a connection has ended, as the record engine reports."""
         pnn, outgoing = self._owners.pop(link_id, (-1, False))
         peer = self._peers.get(pnn)
         if peer is None or link_id != (peer.outgoing if outgoing else peer.incoming):
             return
-        if not outgoing and reason == CLOSED and self._continue(peer):
+        if not outgoing and reason == CLOSED and self._replace_incoming(peer):
             return
-        which = "to" if outgoing else "from"
-        why = explain_end(reason, self._port)
+        direction = "to" if outgoing else "from"
+        cause = explain_close(reason, self._port)
         if outgoing and not peer.incoming:
-            self._sayings.say(
+            self._limited_log.log(
                 f"node {pnn} at {peer.address} port {self._port} accepted our connection, but did not "
-                f"connect to this node before it ended: {why}; is {self._own_address} in its nodes file?"
+                f"connect to this node before it ended: {cause}; is {self._own_address} in its nodes file?"
             )
-        self._tear_down(peer, f"connection {which} {peer.address} port {self._port}: {why}")
+        self._tear_down(peer, f"connection {direction} {peer.address} port {self._port}: {cause}")
 
-    def _tear_down(self, peer: Peer, reason: str) -> None:
+    def _tear_down(self, peer: LinkPeer, reason: str) -> None:
         """Close both connections.
 
         One alone is useless, and the other node has to notice that it must connect again.
         """
-        was_up, standing = peer.is_up, (peer.outgoing, peer.incoming)
-        if was_up and self._now_s() - max(peer.outgoing_since_s, peer.incoming_since_s) >= STEADY_S:
+        was_up, link_ids = peer.is_up, (peer.outgoing, peer.incoming)
+        if was_up and self._now_s() - max(peer.outgoing_since_s, peer.incoming_since_s) >= STABLE_S:
             peer.next_try_s, peer.retry_s = 0.0, RETRY_FIRST_S
         peer.outgoing = peer.incoming = 0
-        if peer.securer is not None:
-            peer.securer.cancel()
-        for caller in self._callers.of(peer.pnn):
-            if caller.is_next:
-                self._callers.close(caller)
+        if peer.upgrade_task is not None:
+            peer.upgrade_task.cancel()
+        for pending in self._pending.from_node(peer.pnn):
+            if pending.is_replacement:
+                self._pending.close(pending)
             else:
-                self._await_word(caller)
-        for link_id in standing:
+                self._await_first_packet(pending)
+        for link_id in link_ids:
             if link_id:
                 self._close(link_id, reason)
         if was_up:
             self._on_down(peer.pnn, reason)
-        self._show()
+        self._publish_states()
         if self._peers.get(peer.pnn) is peer:
             self._connect_soon(peer)
 
     # -- connecting ---------------------------------------------------------------
 
-    def _connect_soon(self, peer: Peer) -> None:
-        if peer.connector is None or peer.connector.done():
-            peer.connector = self._spawn(f"link to node {peer.pnn}", self._connect(peer))
+    def _connect_soon(self, peer: LinkPeer) -> None:
+        if peer.connect_task is None or peer.connect_task.done():
+            peer.connect_task = self._spawn(f"link to node {peer.pnn}", self._connect(peer))
 
-    async def _connect(self, peer: Peer) -> None:
+    async def _connect(self, peer: LinkPeer) -> None:
         while self._peers.get(peer.pnn) is peer and not peer.outgoing:
             wait_s = max(peer.next_try_s, peer.refused_until_s) - self._now_s()
             if wait_s > 0:
-                if await _comes(peer.hurry, wait_s):
+                if await _wait_for_event(peer.retry_now, wait_s):
                     peer.next_try_s = 0.0
                 continue
             # Back off even if this attempt succeeds, because the link may break again at once.
             peer.next_try_s = self._now_s() + peer.retry_s
-            peer.retry_s = min(peer.retry_s * 2, RETRY_LAST_S)
+            peer.retry_s = min(peer.retry_s * 2, RETRY_MAX_S)
             try:
                 await self._try_connect(peer)
             except ProbeLost:
                 await self.path_mtu.report(peer)
             except HandshakeError as error:
-                self._security.failed(peer, str(error))
-                self._show()
+                self._security.handle_failure(peer, str(error))
+                self._publish_states()
             except HostError as error:
-                self._sayings.say(f"cannot use the connection to node {peer.pnn}: {error}")
+                self._limited_log.log(f"cannot use the connection to node {peer.pnn}: {error}")
             except OSError as error:
-                refusal = explain(error.errno or errno.EIO, self._port)
-                if refusal not in peer.refusals:
-                    peer.refusals.add(refusal)
+                reason = explain_errno(error.errno or errno.EIO, self._port)
+                if reason not in peer.logged_errors:
+                    peer.logged_errors.add(reason)
                     where = f"node {peer.pnn} at {peer.address} port {self._port}"
-                    self._log(f"cannot connect to {where}: {refusal}")
+                    self._log(f"cannot connect to {where}: {reason}")
 
-    async def _try_connect(self, peer: Peer) -> None:
+    async def _try_connect(self, peer: LinkPeer) -> None:
         """Connect once. Raises ProbeLost, HandshakeError, HostError and OSError."""
         tls = None
-        if self._security.is_wanted(peer):
-            await self.path_mtu.admit(peer)
+        if self._security.should_use_tls(peer):
+            await self.path_mtu.probe_before_tls(peer)
             connection, tls = await self._security.dial(peer)
         else:
             connection = await self.path_mtu.dial(peer)
-        peer.refusals.clear()
+        peer.logged_errors.clear()
         peer.outgoing = self._hand_over(peer.pnn, True, connection, tls)
         peer.outgoing_is_secure = tls is not None
         peer.outgoing_since_s = self._now_s()
         # This first packet also shows the peer that this is no port check, and whether TLS is used.
-        self._tell_keys(peer.pnn, self._security.key_ids())
-        caller = self._callers.best(peer.pnn)
-        if caller is not None:
-            self._use(caller)
+        self._send_key_ids(peer.pnn, self._security.key_ids())
+        pending = self._pending.best(peer.pnn)
+        if pending is not None:
+            self._use_incoming(pending)
 
     # -- accepting -----------------------------------------------------------------
 
@@ -316,28 +318,28 @@ class Links:
             except (BlockingIOError, InterruptedError):
                 return
             except OSError as error:
-                why = explain(error.errno or 0, self._port)
-                self._sayings.say(f"cannot accept a node's connection: {why}")
+                cause = explain_errno(error.errno or 0, self._port)
+                self._limited_log.log(f"cannot accept a node's connection: {cause}")
                 loop = asyncio.get_running_loop()
                 loop.remove_reader(self._listener.fileno())
-                self._accept_again = loop.call_later(ACCEPT_AGAIN_S, self.start)
+                self._accept_timer = loop.call_later(ACCEPT_RETRY_S, self.start)
                 return
-            self._take(connection, address[0], address[1])
+            self._handle_accepted(connection, address[0], address[1])
 
-    def _take(self, connection: socket.socket, address: str, port: int) -> None:
+    def _handle_accepted(self, connection: socket.socket, address: str, port: int) -> None:
         peer = next((peer for peer in self._peers.values() if peer.address == address), None)
         if peer is None:
-            self._sayings.say(
+            self._limited_log.log(
                 f"refused a connection from '{address}': no node of the nodes file has this address",
-                SAY_STRANGERS_AGAIN_S,
+                UNTRUSTED_LOG_INTERVAL_S,
             )
             connection.close()
             return
         if self._only_privileged and port >= PRIVILEGED_PORTS:
-            self._sayings.say(
+            self._limited_log.log(
                 f"refused a connection from node {peer.pnn} ({address}): it comes from a port that any user "
                 "there can have, and '[cluster] privileged ports only' is set",
-                SAY_STRANGERS_AGAIN_S,
+                UNTRUSTED_LOG_INTERVAL_S,
             )
             connection.close()
             return
@@ -345,73 +347,73 @@ class Links:
             connection.close()
             return
         connection.setblocking(False)
-        caller = self._callers.add(peer.pnn, connection, port)
+        pending = self._pending.add(peer.pnn, connection, port)
         if peer.incoming:
             # After a restart, a node connects before this node has noticed the end of the old link.
             self._probe(peer.pnn)
-            self._doubt_later(caller)
+            self._schedule_link_check(pending)
             return
-        self._await_word(caller)
+        self._await_first_packet(pending)
         if not peer.outgoing:
             # The node is up, so skip the backoff.
-            peer.hurry.set()
+            peer.retry_now.set()
 
-    def _await_word(self, caller: Caller) -> None:
+    def _await_first_packet(self, pending: PendingAccept) -> None:
         """Give a new connection some time to identify itself."""
-        caller.wake_in(SILENCE_S, self._silent)
+        pending.set_timer(FIRST_PACKET_TIMEOUT_S, self._handle_idle)
 
-    def _silent(self, caller: Caller) -> None:
+    def _handle_idle(self, pending: PendingAccept) -> None:
         """Assume that an idle connection comes from a node: older releases send nothing at first."""
-        if caller.greeting is None:
-            caller.is_mute = True
-            self._use(caller)
+        if pending.handshake_task is None:
+            pending.is_idle = True
+            self._use_incoming(pending)
 
-    def _use(self, caller: Caller) -> None:
+    def _use_incoming(self, pending: PendingAccept) -> None:
         """Use an incoming connection: together with this node's own connection it completes the link."""
-        peer = self._peers[caller.pnn]
-        if caller.tls is None and self._security.is_required:
-            self._callers.close(caller)
+        peer = self._peers[pending.pnn]
+        if pending.tls is None and self._security.is_required:
+            self._pending.close(pending)
             self._security.refuse(peer)
-            self._show()
+            self._publish_states()
             return
         if peer.incoming or not peer.outgoing:
             return
-        connection = self._callers.take(caller)
+        connection = self._pending.detach(pending)
         try:
-            peer.incoming = self._hand_over(peer.pnn, False, connection, caller.tls)
+            peer.incoming = self._hand_over(peer.pnn, False, connection, pending.tls)
         except OSError as error:
             # The connection has ended already.
-            why = explain(error.errno or 0, self._port)
-            self._sayings.say(f"cannot take node {peer.pnn}'s connection: {why}")
+            cause = explain_errno(error.errno or 0, self._port)
+            self._limited_log.log(f"cannot take node {peer.pnn}'s connection: {cause}")
             return
         except HostError as error:
-            self._sayings.say(f"cannot use node {peer.pnn}'s connection: {error}")
+            self._limited_log.log(f"cannot use node {peer.pnn}'s connection: {error}")
             return
         peer.incoming_since_s = self._now_s()
-        peer.incoming_is_privileged = caller.is_privileged
-        peer.incoming_is_secure = caller.tls is not None
-        peer.insecure = ""
-        for other in self._callers.of(peer.pnn):
-            if other.has_spoken:
-                self._callers.end(other, "a newer connection is in use")
+        peer.incoming_is_privileged = pending.is_privileged
+        peer.incoming_is_secure = pending.tls is not None
+        peer.refusal_reason = ""
+        for other in self._pending.from_node(peer.pnn):
+            if other.is_identified:
+                self._pending.reject(other, "a newer connection is in use")
             else:
-                self._doubt_later(other)
-        self._show()
+                self._schedule_link_check(other)
+        self._publish_states()
         self.path_mtu.link_up(peer)
         self._on_up(peer.pnn)
-        if caller.tls is None:
+        if pending.tls is None:
             # If the peer's TLS handshake has failed, this makes it retry.
-            self._tell_keys(peer.pnn, self._security.key_ids())
-        self._secure_soon(peer)
+            self._send_key_ids(peer.pnn, self._security.key_ids())
+        self._start_upgrade(peer)
 
     # -- further connections while a link is up ----------------------------------------
 
-    def _doubt_later(self, caller: Caller) -> None:
-        caller.wake_in(LOOK_S, self._doubt)
+    def _schedule_link_check(self, pending: PendingAccept) -> None:
+        pending.set_timer(CHECK_INTERVAL_S, self._check_old_link)
 
-    def _doubt(self, caller: Caller) -> None:
+    def _check_old_link(self, pending: PendingAccept) -> None:
         """Check whether the existing link is dead, since its peer has connected again."""
-        peer = self._peers[caller.pnn]
+        peer = self._peers[pending.pnn]
         if not peer.is_up:
             return
         unanswered = max(self._unanswered(peer.outgoing), self._unanswered(peer.incoming))
@@ -419,37 +421,39 @@ class Links:
         # the link at the next retransmission anyway.
         if unanswered >= UNANSWERED_MAX and not self._allowance_s:
             self._tear_down(peer, f"{peer.address} connected again, and the old link is dead")
-        elif self._now_s() - caller.since_s >= CALLER_WAITS_S and not caller.is_next:
-            why = (
+        elif self._now_s() - pending.since_s >= PENDING_TIMEOUT_S and not pending.is_replacement:
+            cause = (
                 "the link uses TLS, and this connection does not"
-                if caller.has_spoken
+                if pending.is_identified
                 else "it sent no packet"
             )
-            self._callers.end(caller, why)
+            self._pending.reject(pending, cause)
         else:
-            self._doubt_later(caller)
+            self._schedule_link_check(pending)
 
-    def _spoken(self, caller: Caller) -> None:
+    def _handle_identified(self, pending: PendingAccept) -> None:
         """Handle a pending connection that has proved the cluster key or sent its first packet.
 
         It comes from the peer's daemon, so the old link must be dead, unless this is a planned replacement.
         """
-        peer = self._peers[caller.pnn]
-        if caller.tls is not None and not self._security.shares_key(peer):
-            peer.key_ids = (caller.tls.key_id,)
-        if caller.is_next:
-            self._promise(caller)
+        peer = self._peers[pending.pnn]
+        if pending.tls is not None and not self._security.shares_key(peer):
+            peer.key_ids = (pending.tls.key_id,)
+        if pending.is_replacement:
+            self._confirm_replacement(pending)
             return
         if not peer.is_up:
-            self._use(caller)
+            self._use_incoming(pending)
             return
-        if peer.incoming_is_secure and caller.tls is None:
+        if peer.incoming_is_secure and pending.tls is None:
             # Any process on that host could have sent this packet. `_check_old_link` detects a dead link.
             return
-        if peer.incoming_is_privileged and not caller.is_privileged and caller.tls is None:
-            self._callers.end(caller, "the node's daemon connects from a port that needs root's privilege")
+        if peer.incoming_is_privileged and not pending.is_privileged and pending.tls is None:
+            self._pending.reject(
+                pending, "the node's daemon connects from a port that needs root's privilege"
+            )
             return
-        if self._now_s() - peer.incoming_since_s >= STEADY_S:
+        if self._now_s() - peer.incoming_since_s >= STABLE_S:
             self._tear_down(peer, f"{peer.address} connected again")
             return
         # Perhaps both nodes have just started, and this node's own connection is as new as the
@@ -457,16 +461,16 @@ class Links:
         # only the incoming connection.
         old, peer.incoming = peer.incoming, 0
         self._close(old, "the node connected again")
-        self._on_down(caller.pnn, f"{peer.address} connected again")
-        self._use(caller)
+        self._on_down(pending.pnn, f"{peer.address} connected again")
+        self._use_incoming(pending)
 
-    def _nothing(self, caller: Caller, why: str) -> None:
-        peer = self._peers.get(caller.pnn)
+    def _log_ignored(self, pending: PendingAccept, cause: str) -> None:
+        peer = self._peers.get(pending.pnn)
         if peer is not None and peer.is_up:
-            self._sayings.say(
-                f"ignored a connection from {peer.address} beside the link of node {caller.pnn}: {why} "
+            self._limited_log.log(
+                f"ignored a connection from {peer.address} beside the link of node {pending.pnn}: {cause} "
                 "(a port scan or a monitoring check?)",
-                SAY_STRANGERS_AGAIN_S,
+                UNTRUSTED_LOG_INTERVAL_S,
             )
 
     # -- TLS -----------------------------------------------------------------------------
@@ -476,17 +480,17 @@ class Links:
 
         Established links stay up. Unencrypted ones are upgraded if the peer has one of the keys.
         """
-        self._security.use(keys)
-        self._begin_anew()
+        self._security.set_keys(keys)
+        self._renegotiate()
 
     def set_security(self, setting: LinkSecurity) -> None:
         """Apply the setting `link security`. Links that use TLS or can be upgraded stay up."""
         if setting is self._security.setting:
             return
         self._security.setting = setting
-        self._begin_anew()
+        self._renegotiate()
         if self._security.is_required:
-            asyncio.get_running_loop().call_later(CHANGE_S, self._close_plain)
+            asyncio.get_running_loop().call_later(UPGRADE_GRACE_S, self._close_unencrypted)
 
     @property
     def is_security_required(self) -> bool:
@@ -498,7 +502,7 @@ class Links:
         peer = self._peers.get(pnn)
         return peer is not None and peer.is_up and peer.is_secure
 
-    async def renew(self, pnn: int) -> str:
+    async def rekey(self, pnn: int) -> str:
         """Replace the outgoing connection of a TLS link with one that uses the current key.
 
         Returns an error text, or "" on success. No packet is lost, and the link stays up.
@@ -507,109 +511,115 @@ class Links:
         if peer is None or not peer.is_up or not peer.is_secure:
             return f"there is no secure link with node {pnn}"
         try:
-            await self._move(peer)
+            await self._replace_outgoing(peer)
         except (HostError, OSError) as error:
             return f"the link with node {pnn} keeps its old connection: {error}"
         return ""
 
-    def hear_keys(self, pnn: int, data: bytes) -> None:
+    def handle_key_ids(self, pnn: int, data: bytes) -> None:
         """Handle a node's list of its cluster key ids."""
         if (peer := self._peers.get(pnn)) is not None:
-            self._security.hear_keys(peer, data)
-            self._secure_soon(peer)
+            self._security.handle_key_ids(peer, data)
+            self._start_upgrade(peer)
 
-    def _begin_anew(self) -> None:
+    def _renegotiate(self) -> None:
         """Send this node's key ids to all peers, and upgrade links to TLS where possible."""
         for peer in self._peers.values():
-            peer.insecure = ""
-            peer.hurry.set()
+            peer.refusal_reason = ""
+            peer.retry_now.set()
             if peer.outgoing:
-                self._tell_keys(peer.pnn, self._security.key_ids())
-            self._secure_soon(peer)
-        self._show()
+                self._send_key_ids(peer.pnn, self._security.key_ids())
+            self._start_upgrade(peer)
+        self._publish_states()
 
-    def _close_plain(self) -> None:
+    def _close_unencrypted(self) -> None:
         for peer in list(self._peers.values()):
             if self._security.is_required and peer.is_up and not peer.is_secure:
                 self._security.refuse(peer)
                 self._tear_down(peer, "it is unencrypted, and 'link security' is 'require' now")
 
-    def _greet(self, caller: Caller) -> None:
+    def _start_handshake(self, pending: PendingAccept) -> None:
         """Handle a ClientHello on a pending connection."""
         if self._security.keys:
-            caller.greeting = self._spawn(f"handshake with node {caller.pnn}", self._shake_hands(caller))
+            pending.handshake_task = self._spawn(
+                f"handshake with node {pending.pnn}", self._accept_handshake(pending)
+            )
         else:
-            self._turn_away(caller, "it requests TLS, and this node has no cluster key")
+            self._reject(pending, "it requests TLS, and this node has no cluster key")
 
-    async def _shake_hands(self, caller: Caller) -> None:
+    async def _accept_handshake(self, pending: PendingAccept) -> None:
         try:
-            tls = TlsConnection(self._security.keys, self._pnn, caller.pnn, is_client=False)
-            await shake_hands(caller.connection, tls)
+            tls = TlsConnection(self._security.keys, self._pnn, pending.pnn, is_client=False)
+            await perform_handshake(pending.connection, tls)
         except (HostError, OSError) as error:
-            caller.greeting = None
-            self._turn_away(caller, str(error))
+            pending.handshake_task = None
+            self._reject(pending, str(error))
             return
-        caller.greeting, caller.tls, caller.has_spoken = None, tls, True
-        self._spoken(caller)
+        pending.handshake_task, pending.tls, pending.is_identified = None, tls, True
+        self._handle_identified(pending)
 
-    def _turn_away(self, caller: Caller, why: str) -> None:
-        self._callers.close(caller)
-        where = f"{self._peers[caller.pnn].address} (node {caller.pnn})"
-        self._sayings.say(f"refused a connection from {where}: {why}", SAY_STRANGERS_AGAIN_S)
+    def _reject(self, pending: PendingAccept, cause: str) -> None:
+        self._pending.close(pending)
+        where = f"{self._peers[pending.pnn].address} (node {pending.pnn})"
+        self._limited_log.log(f"refused a connection from {where}: {cause}", UNTRUSTED_LOG_INTERVAL_S)
 
-    def _secure_soon(self, peer: Peer) -> None:
+    def _start_upgrade(self, peer: LinkPeer) -> None:
         """Start upgrading the outgoing connection to TLS, if the peer shares a key."""
-        can = peer.is_up and self._security.shares_key(peer) and self._peers.get(peer.pnn) is peer
-        if can and not peer.outgoing_is_secure and (peer.securer is None or peer.securer.done()):
-            peer.securer = self._spawn(f"secure link to node {peer.pnn}", self._secure(peer))
+        can_upgrade = peer.is_up and self._security.shares_key(peer) and self._peers.get(peer.pnn) is peer
+        if (
+            can_upgrade
+            and not peer.outgoing_is_secure
+            and (peer.upgrade_task is None or peer.upgrade_task.done())
+        ):
+            peer.upgrade_task = self._spawn(f"secure link to node {peer.pnn}", self._upgrade(peer))
 
-    async def _secure(self, peer: Peer) -> None:
+    async def _upgrade(self, peer: LinkPeer) -> None:
         try:
-            await self._move(peer)
+            await self._replace_outgoing(peer)
         except (HostError, OSError) as error:
-            self._sayings.say(
+            self._limited_log.log(
                 f"the link to node {peer.pnn} at {peer.address} stays unencrypted for now: {error}"
             )
-            asyncio.get_running_loop().call_later(SECURE_AGAIN_S, self._secure_soon, peer)
+            asyncio.get_running_loop().call_later(UPGRADE_RETRY_S, self._start_upgrade, peer)
             return
         peer.outgoing_is_secure = True
-        self._show()
+        self._publish_states()
 
-    async def _move(self, peer: Peer) -> None:
+    async def _replace_outgoing(self, peer: LinkPeer) -> None:
         """Replace a link's outgoing connection with a new TLS connection. Raises HostError, OSError."""
         old = peer.outgoing
-        connection, tls = await self._security.dial_next(peer)
+        connection, tls = await self._security.dial_replacement(peer)
         if peer.outgoing != old or not peer.is_up:
             connection.close()
             raise HostError("it broke meanwhile")
         peer.outgoing = self._hand_over(peer.pnn, True, connection, tls)
         self._finish(old)
 
-    def _promise(self, caller: Caller) -> None:
+    def _confirm_replacement(self, pending: PendingAccept) -> None:
         """Confirm to the peer that this connection will replace the link's incoming one."""
         try:
-            if self._peers[caller.pnn].is_up and caller.tls is not None:
-                tell_ready(caller.connection, caller.tls)
+            if self._peers[pending.pnn].is_up and pending.tls is not None:
+                send_ready(pending.connection, pending.tls)
                 return
         except (HostError, OSError):
             pass
-        self._callers.close(caller)
+        self._pending.close(pending)
 
-    def _continue(self, peer: Peer) -> bool:
+    def _replace_incoming(self, peer: LinkPeer) -> bool:
         """Switch to the peer's replacement connection; False if there is none."""
-        caller = self._callers.next_of(peer.pnn)
-        if caller is None:
+        pending = self._pending.find_replacement(peer.pnn)
+        if pending is None:
             return False
         try:
-            peer.incoming = self._hand_over(peer.pnn, False, self._callers.take(caller), caller.tls)
+            peer.incoming = self._hand_over(peer.pnn, False, self._pending.detach(pending), pending.tls)
         except (HostError, OSError):
             return False
         peer.incoming_is_secure = True
-        self._show()
+        self._publish_states()
         return True
 
-    def _show(self) -> None:
-        self._security.show(self._peers.values())
+    def _publish_states(self) -> None:
+        self._security.publish_states(self._peers.values())
 
     def _hand_over(
         self, pnn: int, outgoing: bool, connection: socket.socket, tls: TlsConnection | None
@@ -633,17 +643,17 @@ class Links:
 
         resets: the connection may have other timeouts, which must be overwritten.
         """
-        timeout_ms = SILENCE_MS + 1000 * self._allowance_s
+        timeout_ms = USER_TIMEOUT_MS + 1000 * self._allowance_s
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
         if not self._allowance_s and not resets:
             return
-        least_ms, default_ms = _RTO_MAX_MS
+        min_ms, default_ms = _RTO_MAX_MS
         # On a WAN link, an acknowledgement must have time to arrive.
-        wanted_ms = max(least_ms, 4 * tcp_info(connection.fileno()).rtt_us // 1000)
+        rto_max_ms = max(min_ms, 4 * tcp_info(connection.fileno()).rtt_us // 1000)
         # Older kernels do not have the option. The allowance covers their backoff.
         with suppress(OSError):
             connection.setsockopt(
-                socket.IPPROTO_TCP, _TCP_RTO_MAX_MS, wanted_ms if self._allowance_s else default_ms
+                socket.IPPROTO_TCP, _TCP_RTO_MAX_MS, rto_max_ms if self._allowance_s else default_ms
             )
 
     @staticmethod
@@ -651,11 +661,11 @@ class Links:
         return asyncio.get_running_loop().time()
 
 
-async def _comes(event: asyncio.Event, limit_s: float) -> bool:
+async def _wait_for_event(event: asyncio.Event, timeout_s: float) -> bool:
     """Clear an event and wait until it is set. False on timeout."""
     event.clear()
     try:
-        async with asyncio.timeout(limit_s):
+        async with asyncio.timeout(timeout_s):
             return await event.wait()
     except TimeoutError:
         return False

@@ -24,8 +24,8 @@ from typing import Final
 
 from ctdbpy.errors import HostError
 from ctdbpy.net.links.connector import CONNECT_TIMEOUT_S, dial
-from ctdbpy.net.links.peers import Peer
-from ctdbpy.net.links.pending_accepts import Caller
+from ctdbpy.net.links.peers import LinkPeer
+from ctdbpy.net.links.pending_accepts import PendingAccept
 from ctdbpy.net.links.tcp_info import tcp_info
 from ctdbpy.wire import mtu
 from ctdbpy.wire.mtu import LossReport, MtuFault
@@ -33,18 +33,18 @@ from ctdbpy.wire.mtu import LossReport, MtuFault
 #: Segments in a probe. One that arrives is enough, so random loss rarely fails a probe.
 SEGMENTS: Final = 3
 #: A probe waits for an ACK this long, plus two RTTs.
-ACKNOWLEDGED_S: Final = 0.1
+ACK_TIMEOUT_S: Final = 0.1
 #: A path is faulty after this many failed probes in a row.
 FAILURES: Final = 3
 #: Interval for checking in TCP_INFO whether the links make progress.
-LOOK_S: Final = 0.1
+POLL_INTERVAL_S: Final = 0.1
 #: Delay after a successful probe of an established link.
-PROBE_AGAIN_S: Final = 1.0
+PROBE_INTERVAL_S: Final = 1.0
 #: How long a loss report is valid. A node repeats it with each failed probe, about once a second.
-REPORT_LASTS_S: Final = 5.0
+REPORT_TTL_S: Final = 5.0
 #: Minimum and maximum backoff after an unanswered loss report. ctdbd and earlier releases mistake a report
 #: for a link that breaks at once. This release, too, drops a report while it closes a link.
-REPORT_AGAIN_S: Final = (1.0, 60.0)
+REPORT_BACKOFF_S: Final = (1.0, 60.0)
 
 #: Unless this is 0, TCP discovers the path MTU by itself. The setting applies to IPv6, too.
 _MTU_PROBING: Final = Path("/proc/sys/net/ipv4/tcp_mtu_probing")
@@ -69,10 +69,10 @@ class PathMtu:
         self,
         own: tuple[int, str],
         port: int,
-        peers: Mapping[int, Peer],
+        peers: Mapping[int, LinkPeer],
         *,
         link_fd: Callable[[int], int],
-        tear_down: Callable[[Peer, str], None],
+        tear_down: Callable[[LinkPeer, str], None],
         ask_to_probe: Callable[[int, int], None],
         on_fault: Callable[[int, MtuFault | None], None],
         spawn: Callable[..., asyncio.Task[None]],
@@ -96,29 +96,29 @@ class PathMtu:
 
     # -- before a link is up ----------------------------------------------------------------
 
-    async def dial(self, peer: Peer) -> socket.socket:
+    async def dial(self, peer: LinkPeer) -> socket.socket:
         """Open an unencrypted link's connection, which doubles as the probe. Raises ProbeLost, OSError."""
-        if _kernel_adapts():
-            self._passed(peer)
+        if _kernel_probes_mtu():
+            self._clear_outbound_fault(peer)
             return await dial(self._address, peer.address, self._port)
         return await self._probe(peer, partial(mtu.padding, self._pnn, peer.pnn))
 
-    async def admit(self, peer: Peer) -> None:
+    async def probe_before_tls(self, peer: LinkPeer) -> None:
         """Probe before a TLS link, whose handshake has only small packets. Raises as `dial` does."""
-        if _kernel_adapts():
-            self._passed(peer)
+        if _kernel_probes_mtu():
+            self._clear_outbound_fault(peer)
         else:
             _reset(await self._probe(peer, mtu.probe))
 
-    def link_up(self, peer: Peer) -> None:
+    def link_up(self, peer: LinkPeer) -> None:
         """Clear the fault and watch the link: it is up, so the probes of both nodes have passed."""
-        self._set(peer, MtuFault())
+        self._set_fault(peer, MtuFault())
         if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(LOOK_S, self._look)
+            self._timer = asyncio.get_running_loop().call_later(POLL_INTERVAL_S, self._poll)
 
     # -- while a link is up -----------------------------------------------------------------
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         """Probe each link on which TCP has retransmitted without progress since the last poll."""
         before, self._progress = self._progress, {}
         for peer in self._peers.values():
@@ -132,25 +132,27 @@ class PathMtu:
                 # A segment that this host itself drops counts as not sent. TCP repeats it as a window probe.
                 self.check(peer.pnn, is_stalled=True)
             self._progress[peer.outgoing] = (info.bytes_acked, retransmitted)
-        self._timer = asyncio.get_running_loop().call_later(LOOK_S, self._look) if self._progress else None
+        self._timer = (
+            asyncio.get_running_loop().call_later(POLL_INTERVAL_S, self._poll) if self._progress else None
+        )
 
     def check(self, pnn: int, *, is_stalled: bool = False) -> None:
         """Probe the path of an established link, and close the link if large packets are lost."""
         peer = self._peers.get(pnn)
-        if peer is not None and peer.is_up and (peer.prober is None or peer.prober.done()):
-            peer.prober = self._spawn(f"probe the path to node {pnn}", self._check(peer, is_stalled))
+        if peer is not None and peer.is_up and (peer.probe_task is None or peer.probe_task.done()):
+            peer.probe_task = self._spawn(f"probe the path to node {pnn}", self._check(peer, is_stalled))
 
-    async def _check(self, peer: Peer, is_stalled: bool) -> None:
+    async def _check(self, peer: LinkPeer, is_stalled: bool) -> None:
         link_id = peer.outgoing
         link = tcp_info(self._link_fd(link_id))
-        while peer.outgoing == link_id and link.is_established and not _kernel_adapts():
+        while peer.outgoing == link_id and link.is_established and not _kernel_probes_mtu():
             try:
                 # An MTU may have been raised since the link was made. The link keeps its segment size.
-                connection = await self._probe(peer, mtu.probe, link.snd_mss, spreads=is_stalled)
+                connection = await self._probe(peer, mtu.probe, link.snd_mss, escalates=is_stalled)
             except ProbeLost as error:
                 if is_stalled and tcp_info(self._link_fd(link_id)).bytes_acked != link.bytes_acked:
                     # The path is congested or lossy, and TCP copes.
-                    self._passed(peer)
+                    self._clear_outbound_fault(peer)
                     break
                 if peer.failed_probes >= FAILURES and peer.outgoing == link_id:
                     self._tear_down(peer, str(error))
@@ -167,12 +169,12 @@ class PathMtu:
                 self._tear_down(peer, f"the MTU of {peer.address} has become smaller")
                 return
             break
-        await asyncio.sleep(PROBE_AGAIN_S)
+        await asyncio.sleep(PROBE_INTERVAL_S)
 
     # -- probes -----------------------------------------------------------------------------
 
     async def _probe(
-        self, peer: Peer, fill: Callable[[int], bytes], mss_max: int = 0xFFFF, *, spreads: bool = True
+        self, peer: LinkPeer, fill: Callable[[int], bytes], mss_max: int = 0xFFFF, *, escalates: bool = True
     ) -> socket.socket:
         """Connect, and send `fill(size)`. Raises ProbeLost and OSError.
 
@@ -181,33 +183,33 @@ class PathMtu:
         try:
             connection = await dial(self._address, peer.address, self._port, defers_ack=True)
         except OSError:
-            self._passed(peer)
+            self._clear_outbound_fault(peer)
             raise
         info = tcp_info(connection.fileno())
         mss = min(info.snd_mss, mss_max)
         try:
-            has_arrived = await _arrives(connection, fill(SEGMENTS * mss), mss)
+            has_arrived = await _send_and_await_ack(connection, fill(SEGMENTS * mss), mss)
         except BaseException:
             _reset(connection)
             raise
         if has_arrived:
-            self._passed(peer)
+            self._clear_outbound_fault(peer)
             return connection
         _reset(connection)
         size = mss + info.header_bytes + (40 if connection.family == socket.AF_INET6 else 20)
         peer.failed_probes += 1
-        if peer.failed_probes == 1 and spreads:
-            self._spread(peer)
+        if peer.failed_probes == 1 and escalates:
+            self._probe_other_paths(peer)
         if peer.failed_probes >= FAILURES:
-            self._set(peer, replace(peer.mtu_fault, outbound=size))
+            self._set_fault(peer, replace(peer.mtu_fault, outbound=size))
         raise ProbeLost(mtu.loss_text(size, f"from node {self._pnn} to node {peer.pnn}"))
 
-    def _passed(self, peer: Peer) -> None:
+    def _clear_outbound_fault(self, peer: LinkPeer) -> None:
         """Clear the outbound fault: there is no sign that only large packets are lost."""
         peer.failed_probes = 0
-        self._set(peer, replace(peer.mtu_fault, outbound=0))
+        self._set_fault(peer, replace(peer.mtu_fault, outbound=0))
 
-    def _spread(self, suspect: Peer) -> None:
+    def _probe_other_paths(self, suspect: LinkPeer) -> None:
         """Probe all paths of both nodes now, so that the faulty node loses its links at the same time.
 
         Otherwise it would keep its idle links, and could become leader without the node that found the fault.
@@ -219,7 +221,7 @@ class PathMtu:
 
     # -- reports ----------------------------------------------------------------------------
 
-    async def report(self, peer: Peer) -> None:
+    async def report(self, peer: LinkPeer) -> None:
         """Send a loss report if large packets do not reach a node, which cannot detect that itself."""
         loop = asyncio.get_running_loop()
         if not peer.mtu_fault.outbound or loop.time() < peer.next_report_s:
@@ -233,38 +235,38 @@ class PathMtu:
                     # ctdbd would wait for more, and count the connection as a link meanwhile.
                     connection.shutdown(socket.SHUT_WR)
                     answer = await loop.sock_recv(connection, len(mtu.NOTED))
-            first_s, last_s = REPORT_AGAIN_S
+            first_s, last_s = REPORT_BACKOFF_S
             wait_s = min(max(4 * peer.report_wait_s, first_s), last_s)
             peer.report_wait_s = 0.0 if answer == mtu.NOTED else wait_s
             peer.next_report_s = loop.time() + peer.report_wait_s
 
-    def hear(self, caller: Caller, head: bytes) -> None:
+    def handle_probe(self, pending: PendingAccept, head: bytes) -> None:
         """Handle a connection that begins with `mtu.MARK`: a probe or a loss report."""
-        peer, report = self._peers[caller.pnn], LossReport.unpack(head)
+        peer, report = self._peers[pending.pnn], LossReport.unpack(head)
         if not report.size:
             return
         with suppress(OSError):
             # With unread bytes, closing would reset the connection, and the answer might be lost.
-            caller.connection.recv(len(head))
-            caller.connection.send(mtu.NOTED)
+            pending.connection.recv(len(head))
+            pending.connection.send(mtu.NOTED)
         if peer.is_up:
             # A node closes its link before it reports. Any program on its host may have sent this.
             return
-        self._set(peer, replace(peer.mtu_fault, inbound=report.size, is_alone=report.is_alone))
+        self._set_fault(peer, replace(peer.mtu_fault, inbound=report.size, is_alone=report.is_alone))
         if peer.report_timer is not None:
             peer.report_timer.cancel()
-        peer.report_timer = asyncio.get_running_loop().call_later(REPORT_LASTS_S, self._forget_report, peer)
+        peer.report_timer = asyncio.get_running_loop().call_later(REPORT_TTL_S, self._expire_report, peer)
 
-    def _forget_report(self, peer: Peer) -> None:
-        self._set(peer, MtuFault(outbound=peer.mtu_fault.outbound))
+    def _expire_report(self, peer: LinkPeer) -> None:
+        self._set_fault(peer, MtuFault(outbound=peer.mtu_fault.outbound))
 
-    def _set(self, peer: Peer, fault: MtuFault) -> None:
+    def _set_fault(self, peer: LinkPeer, fault: MtuFault) -> None:
         if fault != peer.mtu_fault:
             peer.mtu_fault = fault
             self._on_fault(peer.pnn, fault if fault != MtuFault() else None)
 
 
-async def _arrives(connection: socket.socket, data: bytes, mss: int) -> bool:
+async def _send_and_await_ack(connection: socket.socket, data: bytes, mss: int) -> bool:
     """Send `data` on a new connection. False if none of its first segments is acknowledged in time."""
     loop = asyncio.get_running_loop()
     first = tcp_info(connection.fileno())
@@ -275,7 +277,7 @@ async def _arrives(connection: socket.socket, data: bytes, mss: int) -> bool:
         for _ in range(SEGMENTS):
             # MSG_EOR keeps the segments apart. Virtual switches pass a batch of segments whatever its size.
             sent += connection.send(data[sent : sent + mss], socket.MSG_EOR)
-    until_s = loop.time() + ACKNOWLEDGED_S + 2 * first.rtt_us / 1e6
+    until_s = loop.time() + ACK_TIMEOUT_S + 2 * first.rtt_us / 1e6
     pause_s = 0.0005
     while True:
         # Read the clock first: this process may be held up, and the acknowledgement arrive meanwhile.
@@ -300,7 +302,7 @@ def _reset(connection: socket.socket) -> None:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
 
 
-def _kernel_adapts() -> bool:
+def _kernel_probes_mtu() -> bool:
     """True if TCP makes its segments smaller when large ones are lost, so that a link works after a while."""
     try:
         return _MTU_PROBING.read_bytes().strip() != b"0"

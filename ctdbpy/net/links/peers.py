@@ -13,12 +13,12 @@ RETRY_FIRST_S: Final = 0.1
 
 
 @dataclass(slots=True)
-class Peer:
+class LinkPeer:
     """Another node, with the connections to it and from it (0: none)."""
 
     pnn: int
     address: str
-    connector: asyncio.Task[None] | None = None
+    connect_task: asyncio.Task[None] | None = None
     outgoing: int = 0
     incoming: int = 0
     outgoing_is_secure: bool = False
@@ -29,24 +29,24 @@ class Peer:
     outgoing_since_s: float = 0.0
     incoming_since_s: float = 0.0
     #: Errors logged since the last connection. A set, because two errors alternate while a host is down.
-    refusals: set[str] = field(default_factory=set)
+    logged_errors: set[str] = field(default_factory=set)
     #: Time of the next connection attempt, and the backoff after it. `retry_now` ends the wait early.
     next_try_s: float = 0.0
     retry_s: float = RETRY_FIRST_S
     #: Until then, this node neither connects to the peer nor accepts its connections.
     refused_until_s: float = 0.0
-    hurry: asyncio.Event = field(default_factory=asyncio.Event)
+    retry_now: asyncio.Event = field(default_factory=asyncio.Event)
     #: Upgrades the outgoing connection to TLS.
-    securer: asyncio.Task[None] | None = None
+    upgrade_task: asyncio.Task[None] | None = None
     #: Ids of the node's cluster keys. None: not known yet. Empty also after a handshake has failed.
     key_ids: tuple[str, ...] | None = None
     #: Why the link is refused, if TLS is required and not possible.
-    insecure: str = ""
+    refusal_reason: str = ""
     #: For `net.links.path_mtu`: what is known about large packets, and how many probes in a row have failed.
     mtu_fault: MtuFault = field(default_factory=MtuFault)
     failed_probes: int = 0
     #: Probes the path while the link is up.
-    prober: asyncio.Task[None] | None = None
+    probe_task: asyncio.Task[None] | None = None
     #: Backoff for loss reports to the peer, and the timer that expires the peer's own report.
     next_report_s: float = 0.0
     report_wait_s: float = 0.0
@@ -64,6 +64,6 @@ class Peer:
 
     def stop(self) -> None:
         """Cancel the peer's tasks and timer."""
-        for task in (self.connector, self.securer, self.prober, self.report_timer):
+        for task in (self.connect_task, self.upgrade_task, self.probe_task, self.report_timer):
             if task is not None:
                 task.cancel()

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ctdbpy.errors import ProtocolError
-from ctdbpy.net.links.handshakes import HELLO
+from ctdbpy.net.links.handshakes import TLS_PREFIX
 from ctdbpy.net.links.source_ports import PRIVILEGED_PORTS
 from ctdbpy.net.links.tls import TlsConnection
 from ctdbpy.wire.constants import HEADER_SIZE, PACKET_ALIGNMENT, Operation
@@ -25,13 +25,13 @@ from ctdbpy.wire.mtu import MARK
 from ctdbpy.wire.packets import peek_header
 
 #: Limit of pending connections per node. A further one evicts the oldest.
-WAITING_MAX: Final = 8
+PENDING_MAX: Final = 8
 
 _OPERATIONS: Final = frozenset(Operation)
 
 
 @dataclass(eq=False, slots=True)
-class Caller:
+class PendingAccept:
     """An accepted connection that is not part of a link yet."""
 
     pnn: int
@@ -39,12 +39,12 @@ class Caller:
     port: int
     since_s: float
     #: It has proved the cluster key, or sent a valid packet of that node.
-    has_spoken: bool = False
+    is_identified: bool = False
     #: It has been idle for so long that no TLS handshake is expected any more.
-    is_mute: bool = False
+    is_idle: bool = False
     #: Set once the handshake is done.
     tls: TlsConnection | None = None
-    greeting: asyncio.Task[None] | None = field(default=None, repr=False)
+    handshake_task: asyncio.Task[None] | None = field(default=None, repr=False)
     timer: asyncio.TimerHandle | None = field(default=None, repr=False)
 
     @property
@@ -53,18 +53,18 @@ class Caller:
         return self.port < PRIVILEGED_PORTS
 
     @property
-    def is_next(self) -> bool:
+    def is_replacement(self) -> bool:
         """True if it is to replace the incoming connection of the established link."""
-        return self.tls is not None and self.tls.is_next
+        return self.tls is not None and self.tls.is_replacement
 
-    def wake_in(self, delay_s: float, look: Callable[[Caller], None]) -> None:
+    def set_timer(self, delay_s: float, callback: Callable[[PendingAccept], None]) -> None:
         """Call `callback(self)` after this delay. Cancels an earlier timer."""
         if self.timer is not None:
             self.timer.cancel()
-        self.timer = asyncio.get_running_loop().call_later(delay_s, look, self)
+        self.timer = asyncio.get_running_loop().call_later(delay_s, callback, self)
 
 
-class Callers:
+class PendingAccepts:
     """The pending connections of all nodes.
 
     on_hello(pending): a TLS handshake begins.
@@ -75,115 +75,115 @@ class Callers:
 
     def __init__(
         self,
-        on_hello: Callable[[Caller], None],
-        on_spoken: Callable[[Caller], None],
-        on_marked: Callable[[Caller, bytes], None],
-        on_ended: Callable[[Caller, str], None],
+        on_hello: Callable[[PendingAccept], None],
+        on_identified: Callable[[PendingAccept], None],
+        on_mtu_probe: Callable[[PendingAccept, bytes], None],
+        on_rejected: Callable[[PendingAccept, str], None],
     ) -> None:
         self._on_hello = on_hello
-        self._on_spoken = on_spoken
-        self._on_marked = on_marked
-        self._on_ended = on_ended
-        self._waiting: dict[int, list[Caller]] = {}
+        self._on_identified = on_identified
+        self._on_mtu_probe = on_mtu_probe
+        self._on_rejected = on_rejected
+        self._waiting: dict[int, list[PendingAccept]] = {}
 
-    def add(self, pnn: int, connection: socket.socket, port: int) -> Caller:
+    def add(self, pnn: int, connection: socket.socket, port: int) -> PendingAccept:
         """Wait for the first packet on a connection."""
         loop = asyncio.get_running_loop()
         waiting = self._waiting.setdefault(pnn, [])
-        if len(waiting) >= WAITING_MAX:
-            self.end(
+        if len(waiting) >= PENDING_MAX:
+            self.reject(
                 min(waiting, key=lambda each: (each.is_privileged, each.since_s)), "too many are waiting"
             )
-        caller = Caller(pnn, connection, port, loop.time())
-        waiting.append(caller)
+        pending = PendingAccept(pnn, connection, port, loop.time())
+        waiting.append(pending)
         # Wake up only when a whole header has arrived or the connection ends.
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, HEADER_SIZE)
-        loop.add_reader(connection.fileno(), self._look, caller)
-        return caller
+        loop.add_reader(connection.fileno(), self._peek_header, pending)
+        return pending
 
-    def of(self, pnn: int) -> tuple[Caller, ...]:
+    def from_node(self, pnn: int) -> tuple[PendingAccept, ...]:
         """The pending connections of one node, oldest first."""
         return tuple(self._waiting.get(pnn, ()))
 
-    def take(self, caller: Caller) -> socket.socket:
+    def detach(self, pending: PendingAccept) -> socket.socket:
         """Stop tracking a connection, and return its socket. No packet has been consumed from it."""
-        self._forget(caller)
-        caller.connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, 1)
-        return caller.connection
+        self._forget(pending)
+        pending.connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, 1)
+        return pending.connection
 
-    def best(self, pnn: int) -> Caller | None:
+    def best(self, pnn: int) -> PendingAccept | None:
         """Return the connection that most likely comes from the node's daemon, or None.
 
         TLS connections rank first, then those that have sent a packet, then the newest idle one.
         """
-        for caller in self.of(pnn):
-            if caller.greeting is None and _is_closed(caller.connection):
-                self.end(caller, "it closed")
-        ready = (each for each in self.of(pnn) if each.has_spoken or each.is_mute)
+        for pending in self.from_node(pnn):
+            if pending.handshake_task is None and _is_closed(pending.connection):
+                self.reject(pending, "it closed")
+        ready = (each for each in self.from_node(pnn) if each.is_identified or each.is_idle)
         return max(
-            ready, key=lambda each: (each.tls is not None, each.has_spoken, each.since_s), default=None
+            ready, key=lambda each: (each.tls is not None, each.is_identified, each.since_s), default=None
         )
 
-    def next_of(self, pnn: int) -> Caller | None:
+    def find_replacement(self, pnn: int) -> PendingAccept | None:
         """Return the node's replacement connection, or None."""
-        return next((each for each in reversed(self.of(pnn)) if each.is_next), None)
+        return next((each for each in reversed(self.from_node(pnn)) if each.is_replacement), None)
 
-    def end(self, caller: Caller, why: str) -> None:
+    def reject(self, pending: PendingAccept, reason: str) -> None:
         """Close a pending connection, and call `on_rejected`."""
-        if caller in self._waiting.get(caller.pnn, ()):
-            self._forget(caller)
-            caller.connection.close()
-            self._on_ended(caller, why)
+        if pending in self._waiting.get(pending.pnn, ()):
+            self._forget(pending)
+            pending.connection.close()
+            self._on_rejected(pending, reason)
 
-    def close(self, caller: Caller) -> None:
+    def close(self, pending: PendingAccept) -> None:
         """Close a pending connection without a callback."""
-        if caller in self._waiting.get(caller.pnn, ()):
-            self._forget(caller)
-            caller.connection.close()
+        if pending in self._waiting.get(pending.pnn, ()):
+            self._forget(pending)
+            pending.connection.close()
 
     def drop(self, pnn: int) -> None:
         """Close all pending connections of one node, without a callback."""
-        for caller in self.of(pnn):
-            self.close(caller)
+        for pending in self.from_node(pnn):
+            self.close(pending)
 
     def stop(self) -> None:
         """Close all pending connections."""
         for pnn in list(self._waiting):
             self.drop(pnn)
 
-    def _forget(self, caller: Caller) -> None:
-        asyncio.get_running_loop().remove_reader(caller.connection.fileno())
-        if caller.timer is not None:
-            caller.timer.cancel()
-        if caller.greeting is not None:
-            caller.greeting.cancel()
-        self._waiting[caller.pnn].remove(caller)
-        if not self._waiting[caller.pnn]:
-            del self._waiting[caller.pnn]
+    def _forget(self, pending: PendingAccept) -> None:
+        asyncio.get_running_loop().remove_reader(pending.connection.fileno())
+        if pending.timer is not None:
+            pending.timer.cancel()
+        if pending.handshake_task is not None:
+            pending.handshake_task.cancel()
+        self._waiting[pending.pnn].remove(pending)
+        if not self._waiting[pending.pnn]:
+            del self._waiting[pending.pnn]
 
-    def _look(self, caller: Caller) -> None:
+    def _peek_header(self, pending: PendingAccept) -> None:
         try:
-            head = caller.connection.recv(HEADER_SIZE, socket.MSG_PEEK)
+            head = pending.connection.recv(HEADER_SIZE, socket.MSG_PEEK)
         except (BlockingIOError, InterruptedError):
             return
         except OSError as error:
-            self.end(caller, os.strerror(error.errno or 0))
+            self.reject(pending, os.strerror(error.errno or 0))
             return
-        if head.startswith(HELLO):
-            asyncio.get_running_loop().remove_reader(caller.connection.fileno())
-            self._on_hello(caller)
+        if head.startswith(TLS_PREFIX):
+            asyncio.get_running_loop().remove_reader(pending.connection.fileno())
+            self._on_hello(pending)
         elif len(head) < HEADER_SIZE:
-            self.end(caller, "it closed without a packet")
+            self.reject(pending, "it closed without a packet")
         elif head.startswith(MARK):
-            self._forget(caller)
-            with caller.connection:
-                self._on_marked(caller, head)
-        elif wrong := why_not_of(head, caller.pnn):
-            self.end(caller, wrong)
+            self._forget(pending)
+            with pending.connection:
+                self._on_mtu_probe(pending, head)
+        elif problem := header_error(head, pending.pnn):
+            self.reject(pending, problem)
         else:
-            asyncio.get_running_loop().remove_reader(caller.connection.fileno())
-            caller.has_spoken = True
-            self._on_spoken(caller)
+            asyncio.get_running_loop().remove_reader(pending.connection.fileno())
+            pending.is_identified = True
+            self._on_identified(pending)
 
 
 def _is_closed(connection: socket.socket) -> bool:
@@ -193,7 +193,7 @@ def _is_closed(connection: socket.socket) -> bool:
     return bool(poller.poll(0))
 
 
-def why_not_of(head: bytes, pnn: int) -> str:
+def header_error(head: bytes, pnn: int) -> str:
     """Return why these bytes are not a packet header from node pnn; "" if they are."""
     try:
         header = peek_header(head)

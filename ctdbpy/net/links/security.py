@@ -6,16 +6,16 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Iterable
 
-from ctdbpy.net.links.connector import dial_securely
-from ctdbpy.net.links.handshakes import SPEAKS_PLAINLY, hear_ready
-from ctdbpy.net.links.log_rate_limit import SAY_STRANGERS_AGAIN_S, Sayings
-from ctdbpy.net.links.peers import Peer
+from ctdbpy.net.links.connector import dial_tls
+from ctdbpy.net.links.handshakes import NO_TLS_REASON, wait_for_ready
+from ctdbpy.net.links.log_rate_limit import UNTRUSTED_LOG_INTERVAL_S, RateLimitedLog
+from ctdbpy.net.links.peers import LinkPeer
 from ctdbpy.net.links.tls import TlsConnection
 from ctdbpy.wire.cluster_keys import LINK, ClusterKey
 from ctdbpy.wire.link_security import LinkSecurity, LinkStates, key_ids_text, parse_key_ids
 
 
-class Security:
+class TlsPolicy:
     """The cluster keys of this node, and the setting `link security`.
 
     own: this node's pnn and address. on_states(states): called when the set of TLS links changes.
@@ -26,12 +26,12 @@ class Security:
         own: tuple[int, str],
         port: int,
         setting: LinkSecurity,
-        sayings: Sayings,
+        limited_log: RateLimitedLog,
         on_states: Callable[[LinkStates], None],
     ) -> None:
         self._own = own
         self._port = port
-        self._sayings = sayings
+        self._limited_log = limited_log
         self._on_states = on_states
         self._states = LinkStates()
         self.setting = setting
@@ -43,13 +43,13 @@ class Security:
         """True if unencrypted links are refused."""
         return self.setting is LinkSecurity.REQUIRE
 
-    def use(self, keys: Iterable[ClusterKey]) -> None:
+    def set_keys(self, keys: Iterable[ClusterKey]) -> None:
         """Use the first of these keys from now on, and accept all of them."""
         self.keys = tuple((key.id, key.derive(LINK)) for key in keys)
 
     # -- connecting -------------------------------------------------------------------------
 
-    def is_wanted(self, peer: Peer) -> bool:
+    def should_use_tls(self, peer: LinkPeer) -> bool:
         """True if the next connection to a node should use TLS."""
         return self.is_required or (
             bool(self.keys)
@@ -57,33 +57,33 @@ class Security:
             and (self.shares_key(peer) or (peer.key_ids is None and self.setting is LinkSecurity.PREFER))
         )
 
-    async def dial(self, peer: Peer) -> tuple[socket.socket, TlsConnection]:
+    async def dial(self, peer: LinkPeer) -> tuple[socket.socket, TlsConnection]:
         """Connect to a node with TLS. Raises HandshakeError and OSError."""
-        return await dial_securely(self._own, (peer.pnn, peer.address), self._port, self._keys_for(peer))
+        return await dial_tls(self._own, (peer.pnn, peer.address), self._port, self._keys_for(peer))
 
-    async def dial_next(self, peer: Peer) -> tuple[socket.socket, TlsConnection]:
+    async def dial_replacement(self, peer: LinkPeer) -> tuple[socket.socket, TlsConnection]:
         """Open a TLS connection to replace the link's outgoing one. Raises HandshakeError and OSError."""
-        connection, tls = await dial_securely(
-            self._own, (peer.pnn, peer.address), self._port, self._keys_for(peer), is_next=True
+        connection, tls = await dial_tls(
+            self._own, (peer.pnn, peer.address), self._port, self._keys_for(peer), is_replacement=True
         )
         try:
-            await hear_ready(connection, tls)
+            await wait_for_ready(connection, tls)
         except BaseException:
             connection.close()
             raise
         return connection, tls
 
-    def _keys_for(self, peer: Peer) -> tuple[tuple[str, bytes], ...]:
+    def _keys_for(self, peer: LinkPeer) -> tuple[tuple[str, bytes], ...]:
         """The keys shared with a peer, in order of preference; all keys if none is known to be shared."""
         return tuple(key for key in self.keys if key[0] in (peer.key_ids or ())) or self.keys
 
-    def failed(self, peer: Peer, why: str) -> None:
+    def handle_failure(self, peer: LinkPeer, reason: str) -> None:
         """After a failed handshake, retry at once without TLS, if that is allowed."""
         if self.is_required:
-            self.refuse(peer, why)
+            self.refuse(peer, reason)
             return
         peer.key_ids, peer.next_try_s = (), 0.0
-        self._sayings.say(f"the link to node {peer.pnn} at {peer.address} is unencrypted: {why}")
+        self._limited_log.log(f"the link to node {peer.pnn} at {peer.address} is unencrypted: {reason}")
 
     # -- exchanging key ids -------------------------------------------------------------------
 
@@ -91,30 +91,30 @@ class Security:
         """This node's key ids, encoded for its peers."""
         return key_ids_text(key_id for key_id, _secret in self.keys)
 
-    def hear_keys(self, peer: Peer, data: bytes) -> None:
+    def handle_key_ids(self, peer: LinkPeer, data: bytes) -> None:
         """Handle a node's list of its cluster key ids."""
         peer.key_ids = parse_key_ids(data)
         if self.keys and peer.key_ids and not self.shares_key(peer):
             theirs, ours = ", ".join(peer.key_ids), ", ".join(key_id for key_id, _secret in self.keys)
-            self._sayings.say(
+            self._limited_log.log(
                 f"node {peer.pnn} has cluster key {theirs}, and this node has {ours}: "
                 "copy one key file to all nodes"
             )
 
-    def shares_key(self, peer: Peer) -> bool:
+    def shares_key(self, peer: LinkPeer) -> bool:
         """True if a node is known to have one of this node's keys."""
         return any(key_id in (peer.key_ids or ()) for key_id, _secret in self.keys)
 
-    def refuse(self, peer: Peer, why: str = "") -> None:
+    def refuse(self, peer: LinkPeer, reason: str = "") -> None:
         """Record and log that a link is refused because TLS is required."""
-        why = why or (SPEAKS_PLAINLY if self.keys else "this node has no cluster key")
-        peer.insecure = why
-        self._sayings.say(
-            f"refused the link with node {peer.pnn} ({peer.address}): {why}; 'link security' is 'require'",
-            SAY_STRANGERS_AGAIN_S,
+        reason = reason or (NO_TLS_REASON if self.keys else "this node has no cluster key")
+        peer.refusal_reason = reason
+        self._limited_log.log(
+            f"refused the link with node {peer.pnn} ({peer.address}): {reason}; 'link security' is 'require'",
+            UNTRUSTED_LOG_INTERVAL_S,
         )
 
-    def show(self, peers: Iterable[Peer]) -> None:
+    def publish_states(self, peers: Iterable[LinkPeer]) -> None:
         """Call `on_states` if the security of any link has changed."""
         peers = sorted(peers, key=lambda peer: peer.pnn)
         states = LinkStates(
@@ -122,7 +122,7 @@ class Security:
             bool(self.keys),
             secure=frozenset(peer.pnn for peer in peers if peer.is_up and peer.is_secure),
             plain=frozenset(peer.pnn for peer in peers if peer.is_up and not peer.is_secure),
-            refused=tuple((peer.pnn, peer.insecure) for peer in peers if peer.insecure),
+            refused=tuple((peer.pnn, peer.refusal_reason) for peer in peers if peer.refusal_reason),
         )
         if states != self._states:
             self._states = states

@@ -15,13 +15,13 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.net.rpc.oncrpc import Service, Xdr, opaque, uint
+from ctdbpy.net.rpc.oncrpc import RpcService, XdrReader, opaque, uint
 
 _TIMEOUT_S: Final = 10.0
 _MNT, _LOOKUP, _CREATE, _UNLOCK, _NM_LOCK = 1, 3, 8, 4, 22
 
 
-class LockStatus(IntEnum):
+class NlmStatus(IntEnum):
     """NLM status. GRACE refuses a new lock during the grace period, and a reclaim outside of it."""
 
     GRANTED = 0
@@ -30,7 +30,7 @@ class LockStatus(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Lock:
+class NlmLock:
     """An exclusive lock on one byte of the file with this handle. The status monitor does not watch it."""
 
     file: bytes
@@ -43,7 +43,7 @@ class Lock:
 
 
 @dataclass(frozen=True, slots=True)
-class Client:
+class Nfs3Client:
     """Calls a server on this host. Each method raises ServiceError, or OSError with the server's error.
 
     A port of None is looked up in the port mapper. is_privileged: calls come from a port below 1024.
@@ -56,7 +56,9 @@ class Client:
 
     def mount(self, path: str) -> bytes:
         """The handle of an exported directory."""
-        return _checked(self._call(Service("mountd", oncrpc.MOUNT, 3), _MNT, opaque(path.encode()))).opaque()
+        return _check_status(
+            self._call(RpcService("mountd", oncrpc.MOUNT, 3), _MNT, opaque(path.encode()))
+        ).opaque()
 
     def lookup(self, directory: bytes, name: str) -> bytes:
         """The handle of a name in a directory."""
@@ -67,35 +69,37 @@ class Client:
         guarded_with_mode = uint(1) + uint(1) + uint(0o600) + uint(0) * 5
         self._nfs(_CREATE, opaque(directory) + opaque(name.encode()) + guarded_with_mode)
 
-    def lock(self, lock: Lock, *, is_reclaim: bool = False) -> LockStatus:
+    def lock(self, lock: NlmLock, *, is_reclaim: bool = False) -> NlmStatus:
         """Ask for a lock, without waiting for it."""
         exclusive_without_waiting = uint(0) + uint(1)
         status = self._nlm(_NM_LOCK, exclusive_without_waiting + lock.pack() + uint(is_reclaim) + uint(1))
-        if status not in list(LockStatus):
+        if status not in list(NlmStatus):
             raise ServiceError(f"the lock manager answers with status {status}")
-        return LockStatus(status)
+        return NlmStatus(status)
 
-    def unlock(self, lock: Lock) -> None:
+    def unlock(self, lock: NlmLock) -> None:
         """Release a lock, if it is held."""
         self._nlm(_UNLOCK, lock.pack())
 
-    def _nfs(self, procedure: int, arguments: bytes) -> Xdr:
-        return _checked(self._call(Service("nfs", oncrpc.NFS, 3, self.nfs_port), procedure, arguments))
+    def _nfs(self, procedure: int, arguments: bytes) -> XdrReader:
+        return _check_status(
+            self._call(RpcService("nfs", oncrpc.NFS, 3, self.nfs_port), procedure, arguments)
+        )
 
     def _nlm(self, procedure: int, arguments: bytes) -> int:
-        lock_manager = Service("nlockmgr", oncrpc.LOCK_MANAGER, 4, self.lock_port)
+        lock_manager = RpcService("nlockmgr", oncrpc.LOCK_MANAGER, 4, self.lock_port)
         reply = self._call(lock_manager, procedure, opaque(b"ctdb") + arguments)
         reply.opaque()  # The cookie.
         return reply.uint()
 
-    def _call(self, service: Service, procedure: int, arguments: bytes) -> Xdr:
+    def _call(self, service: RpcService, procedure: int, arguments: bytes) -> XdrReader:
         source, root = self.address if self.is_privileged else None, oncrpc.unix_credential()
         return oncrpc.call(
             self.address, service, procedure, arguments, timeout_s=_TIMEOUT_S, source=source, credential=root
         )
 
 
-def _checked(reply: Xdr) -> Xdr:
+def _check_status(reply: XdrReader) -> XdrReader:
     """Raise OSError unless the NFS or MOUNT status is OK. Low status values equal errno values."""
     if status := reply.uint():
         raise OSError(status, os.strerror(status) if status <= errno.EMLINK else f"NFS status {status}")

@@ -39,7 +39,7 @@ _GETADDR: Final = 3
 _SET: Final = 1
 _UNSET: Final = 2
 _UDP_FIRST_PAUSE_S: Final = 0.3
-_NOBODY_THERE: Final = (errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH)
+_UNREACHABLE: Final = (errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH)
 _PRIVILEGED: Final = range(1023, 599, -1)
 _NO_PROGRAM: Final = 1
 _NO_VERSION: Final = 2
@@ -53,7 +53,7 @@ _ACCEPT_ERRORS: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Service:
+class RpcService:
     """An RPC program. port: None means to ask the port mapper at the same address."""
 
     name: str
@@ -62,15 +62,15 @@ class Service:
     port: int | None = None
 
 
-class RefusalError(ServiceError):
+class RpcRefusedError(ServiceError):
     """The server has replied with an RPC error."""
 
 
-class VersionError(RefusalError):
+class VersionError(RpcRefusedError):
     """The called program does not support this version."""
 
 
-class SilenceError(ServiceError):
+class RpcTimeoutError(ServiceError):
     """The called program did not answer in time: it is busy, or hangs."""
 
 
@@ -87,48 +87,48 @@ def opaque(data: bytes) -> bytes:
     return uint(len(data)) + data + b"\0" * (-len(data) % 4)
 
 
-class Xdr:
+class XdrReader:
     """Decodes XDR. Every read raises ServiceError if the data ends too early."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data
-        self._at = 0
+        self._offset = 0
 
-    def take(self, size: int) -> bytes:
+    def read(self, size: int) -> bytes:
         """Bytes of a given length."""
-        if size > len(self._data) - self._at:
+        if size > len(self._data) - self._offset:
             raise ServiceError(f"cannot read an RPC reply: it ends at byte {len(self._data)}")
-        self._at += size
-        return self._data[self._at - size : self._at]
+        self._offset += size
+        return self._data[self._offset - size : self._offset]
 
     def uint(self) -> int:
         """An unsigned number of 32 bits."""
-        (number,) = struct.unpack(">I", self.take(4))
+        (number,) = struct.unpack(">I", self.read(4))
         return int(number)
 
     def opaque(self) -> bytes:
         """Bytes of variable length."""
         size = self.uint()
-        data = self.take(size)
-        self.take(-size % 4)
+        data = self.read(size)
+        self.read(-size % 4)
         return data
 
     def rest(self) -> bytes:
         """All bytes that have not been read yet."""
-        return self.take(len(self._data) - self._at)
+        return self.read(len(self._data) - self._offset)
 
 
 # -- calls -------------------------------------------------------------------------------------
 
 
-def null(address: str, service: Service, transport: str = "tcp", *, timeout_s: float) -> None:
+def null(address: str, service: RpcService, transport: str = "tcp", *, timeout_s: float) -> None:
     """Call procedure 0, which does nothing but answer. Raises ServiceError."""
     call(address, service, 0, transport=transport, timeout_s=timeout_s)
 
 
 def call(
     address: str,
-    service: Service,
+    service: RpcService,
     procedure: int,
     arguments: bytes = b"",
     *,
@@ -136,7 +136,7 @@ def call(
     timeout_s: float,
     source: str | None = None,
     credential: bytes = _AUTH_NONE,
-) -> Xdr:
+) -> XdrReader:
     """Call a procedure and return its result.
 
     source: local address to call from, with a privileged port, as statd expects of its peers. Raises
@@ -147,17 +147,17 @@ def call(
     try:
         port = service.port
         if port is None:
-            port = port_of(address, service, transport, timeout_s=_left_s(deadline_s))
+            port = port_of(address, service, transport, timeout_s=_remaining_s(deadline_s))
             if port == 0:
                 raise ServiceError(f"the port mapper knows no version {service.version} of it")
         xid = int.from_bytes(os.urandom(4), "big")
         message = encode_call(xid, service, procedure, arguments, credential)
-        with _connect(address, port, transport, source, _left_s(deadline_s)) as connection:
+        with _connect(address, port, transport, source, _remaining_s(deadline_s)) as connection:
             if transport == "tcp":
-                return _over_tcp(connection, xid, message, deadline_s)
-            return _over_udp(connection, xid, message, deadline_s)
+                return _call_tcp(connection, xid, message, deadline_s)
+            return _call_udp(connection, xid, message, deadline_s)
     except TimeoutError:
-        kind, reason = SilenceError, f"no answer within {timeout_s:g} s"
+        kind, reason = RpcTimeoutError, f"no answer within {timeout_s:g} s"
     except OSError as error:
         reason = error.strerror or str(error)
     except ServiceError as error:
@@ -165,7 +165,7 @@ def call(
     raise kind(f"cannot call {service.name} at '{address}' by {transport}: {reason}")
 
 
-def port_of(address: str, service: Service, transport: str, *, timeout_s: float) -> int:
+def port_of(address: str, service: RpcService, transport: str, *, timeout_s: float) -> int:
     """The port of a service, according to the port mapper at an address; 0 if it has none.
 
     For IPv6 the port mapper's versions 4 and 3 are asked, because a service may have another port there.
@@ -175,48 +175,50 @@ def port_of(address: str, service: Service, transport: str, *, timeout_s: float)
     deadline_s = time.monotonic() + timeout_s
     if ":" in address:
         # Program, version, protocol. The address and the owner matter only for registrations.
-        asked = uint(service.program) + uint(service.version) + opaque(f"{transport}6".encode())
-        asked += opaque(b"") + opaque(b"")
+        arguments = uint(service.program) + uint(service.version) + opaque(f"{transport}6".encode())
+        arguments += opaque(b"") + opaque(b"")
         for version in (4, 3):
             with suppress(VersionError):
-                found = _ask_mapper(address, version, _GETADDR, asked, transport, deadline_s).opaque()
-                return _port_in(found)
+                uaddr = _call_portmapper(
+                    address, version, _GETADDR, arguments, transport, deadline_s
+                ).opaque()
+                return _parse_port(uaddr)
     protocol = socket.IPPROTO_TCP if transport == "tcp" else socket.IPPROTO_UDP
-    asked = uint(service.program) + uint(service.version) + uint(protocol) + uint(0)
-    return _ask_mapper(address, 2, _GETPORT, asked, transport, deadline_s).uint()
+    arguments = uint(service.program) + uint(service.version) + uint(protocol) + uint(0)
+    return _call_portmapper(address, 2, _GETPORT, arguments, transport, deadline_s).uint()
 
 
-def register(service: Service, transport: str, address: str, port: int, *, timeout_s: float) -> None:
+def register(service: RpcService, transport: str, address: str, port: int, *, timeout_s: float) -> None:
     """Register a service with the local port mapper, replacing any old entry. Raises ServiceError."""
     deadline_s = time.monotonic() + timeout_s
-    place = opaque(f"{address}.{port >> 8}.{port & 255}".encode())
-    mapping = uint(service.program) + uint(service.version) + opaque(transport.encode()) + place + opaque(b"")
-    _ask_mapper("127.0.0.1", 4, _UNSET, mapping, "tcp", deadline_s)
-    if not _ask_mapper("127.0.0.1", 4, _SET, mapping, "tcp", deadline_s).uint():
+    uaddr = opaque(f"{address}.{port >> 8}.{port & 255}".encode())
+    mapping = uint(service.program) + uint(service.version) + opaque(transport.encode()) + uaddr + opaque(b"")
+    _call_portmapper("127.0.0.1", 4, _UNSET, mapping, "tcp", deadline_s)
+    if not _call_portmapper("127.0.0.1", 4, _SET, mapping, "tcp", deadline_s).uint():
         raise ServiceError(f"cannot register {service.name}: the port mapper refuses {transport} port {port}")
 
 
-def _ask_mapper(
-    address: str, version: int, procedure: int, asked: bytes, transport: str, deadline_s: float
-) -> Xdr:
-    mapper = Service("the port mapper", PORTMAPPER, version, PORTMAPPER_PORT)
+def _call_portmapper(
+    address: str, version: int, procedure: int, arguments: bytes, transport: str, deadline_s: float
+) -> XdrReader:
+    mapper = RpcService("the port mapper", PORTMAPPER, version, PORTMAPPER_PORT)
     left_s = max(0.0, deadline_s - time.monotonic())
-    return call(address, mapper, procedure, asked, transport=transport, timeout_s=left_s)
+    return call(address, mapper, procedure, arguments, transport=transport, timeout_s=left_s)
 
 
-def _port_in(found: bytes) -> int:
+def _parse_port(uaddr: bytes) -> int:
     """The port in a universal address such as `::1.2.83`: the last two numbers are its bytes. 0 if empty."""
-    if not found:
+    if not uaddr:
         return 0
     try:
-        _host, high, low = found.decode("ascii").rsplit(".", 2)
+        _host, high, low = uaddr.decode("ascii").rsplit(".", 2)
         return int(high) << 8 | int(low)
     except ValueError:
-        raise ServiceError(f"the port mapper answers with {found!r}, which is not an address") from None
+        raise ServiceError(f"the port mapper answers with {uaddr!r}, which is not an address") from None
 
 
 def encode_call(
-    xid: int, service: Service, procedure: int, arguments: bytes, credential: bytes = _AUTH_NONE
+    xid: int, service: RpcService, procedure: int, arguments: bytes, credential: bytes = _AUTH_NONE
 ) -> bytes:
     """The bytes of a call, without the record mark that TCP needs."""
     head = struct.pack(">6I", xid, _CALL, _RPC_VERSION, service.program, service.version, procedure)
@@ -228,22 +230,24 @@ def encode_empty_reply(xid: int) -> bytes:
     return struct.pack(">6I", xid, _REPLY, 0, 0, 0, 0)
 
 
-def decode_reply(xid: int, data: bytes) -> Xdr | None:
+def decode_reply(xid: int, data: bytes) -> XdrReader | None:
     """The result in a reply; None if it belongs to another call.
 
     Raises ServiceError if the call was refused.
     """
-    reply = Xdr(data)
+    reply = XdrReader(data)
     if reply.uint() != xid or reply.uint() != _REPLY:
         return None
     if reply.uint() != 0:
-        raise RefusalError("it refuses the call: " + ("RPC version" if reply.uint() == 0 else "credentials"))
+        raise RpcRefusedError(
+            "it refuses the call: " + ("RPC version" if reply.uint() == 0 else "credentials")
+        )
     reply.uint()
     reply.opaque()
     status = reply.uint()
     if status != 0:
         # PROG_UNAVAIL means that some other service owns the port.
-        kind = {_NO_PROGRAM: ServiceError, _NO_VERSION: VersionError}.get(status, RefusalError)
+        kind = {_NO_PROGRAM: ServiceError, _NO_VERSION: VersionError}.get(status, RpcRefusedError)
         raise kind(_ACCEPT_ERRORS.get(status, f"status {status}"))
     return reply
 
@@ -284,7 +288,7 @@ def _bind_privileged(connection: socket.socket, source: str) -> None:
             return
 
 
-def _over_tcp(connection: socket.socket, xid: int, message: bytes, deadline_s: float) -> Xdr:
+def _call_tcp(connection: socket.socket, xid: int, message: bytes, deadline_s: float) -> XdrReader:
     connection.sendall(record(message))
     while True:
         reply = decode_reply(xid, read_record(connection, deadline_s))
@@ -308,7 +312,7 @@ def read_record(connection: socket.socket, deadline_s: float) -> bytes:
 def _read(connection: socket.socket, size: int, deadline_s: float) -> bytes:
     data = bytearray()
     while len(data) < size:
-        connection.settimeout(_left_s(deadline_s))
+        connection.settimeout(_remaining_s(deadline_s))
         part = connection.recv(size - len(data))
         if not part:
             raise ServiceError("it closed the connection")
@@ -316,18 +320,18 @@ def _read(connection: socket.socket, size: int, deadline_s: float) -> bytes:
     return bytes(data)
 
 
-def _over_udp(connection: socket.socket, xid: int, message: bytes, deadline_s: float) -> Xdr:
+def _call_udp(connection: socket.socket, xid: int, message: bytes, deadline_s: float) -> XdrReader:
     """Retransmit after 0.3 s, 0.6 s …: datagrams get lost, and a refusing server may be starting."""
     pause_s = _UDP_FIRST_PAUSE_S
     while True:
-        with _nobody_there():
+        with _ignore_unreachable():
             connection.send(message)
-        until_s = time.monotonic() + min(pause_s, _left_s(deadline_s))
+        until_s = time.monotonic() + min(pause_s, _remaining_s(deadline_s))
         pause_s *= 2
         while (left_s := until_s - time.monotonic()) > 0:
             connection.settimeout(left_s)
             data = b""
-            with suppress(TimeoutError), _nobody_there():
+            with suppress(TimeoutError), _ignore_unreachable():
                 data = connection.recv(1 << 16)
             reply = decode_reply(xid, data) if data else None
             if reply is not None:
@@ -335,18 +339,18 @@ def _over_udp(connection: socket.socket, xid: int, message: bytes, deadline_s: f
 
 
 @contextmanager
-def _nobody_there() -> Iterator[None]:
+def _ignore_unreachable() -> Iterator[None]:
     """Ignore ICMP unreachable errors: the server may answer the next datagram."""
     try:
         yield
     except TimeoutError:
         raise
     except OSError as error:
-        if error.errno not in _NOBODY_THERE:
+        if error.errno not in _UNREACHABLE:
             raise
 
 
-def _left_s(deadline_s: float) -> float:
+def _remaining_s(deadline_s: float) -> float:
     left_s = deadline_s - time.monotonic()
     if left_s <= 0:
         raise TimeoutError

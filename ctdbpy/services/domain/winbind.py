@@ -8,18 +8,18 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.services.runtime import checks, commands, service_control, supervisor
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
-from ctdbpy.services.runtime.supervisor import Supervised
+from ctdbpy.services.runtime.supervisor import SupervisedService
 
 _WINBINDD: Final = Daemon(("winbind",), ("winbindd", "-D"), "winbindd", Path("/run/samba/winbindd.pid"))
 _PING: Final = ("wbinfo", "--ping")
 _READY_TIMEOUT_S: Final = 2.0
 
 
-def run(event: Event) -> None:
+def run(event: ScriptEvent) -> None:
     """Handle an event. Raises ServiceError on failure."""
-    name = event.text("CTDB_SERVICE_WINBIND")
+    name = event.option("CTDB_SERVICE_WINBIND")
     winbindd = replace(_WINBINDD, units=(name,)) if name else _WINBINDD
     match event.name:
         case "startup":
@@ -30,14 +30,14 @@ def run(event: Event) -> None:
             service_control.reload(event, winbindd)
         case "monitor":
             supervisor.monitor(event, _supervised(event, winbindd), lambda: _check(event, winbindd))
-        case supervisor.ENDED:
-            supervisor.handle_end(event, _supervised(event, winbindd))
+        case supervisor.EXIT_EVENT:
+            supervisor.handle_exit(event, _supervised(event, winbindd))
         case _:
             pass  # other events are ignored
 
 
-def _supervised(event: Event, winbindd: Daemon) -> Supervised:
-    return Supervised(
+def _supervised(event: ScriptEvent, winbindd: Daemon) -> SupervisedService:
+    return SupervisedService(
         "49.winbind",
         winbindd,
         start=lambda: service_control.start(event, winbindd),
@@ -45,8 +45,8 @@ def _supervised(event: Event, winbindd: Daemon) -> Supervised:
     )
 
 
-def _check(event: Event, winbindd: Daemon) -> None:
-    with checks.waiting(
+def _check(event: ScriptEvent, winbindd: Daemon) -> None:
+    with checks.report_long_wait(
         event, lambda: "winbindd's answer", lambda: service_control.check_not_stopped(winbindd)
     ):
         commands.run(_PING, timeout_s=None)

@@ -13,69 +13,69 @@ from ctdbpy.errors import ConfigError, ServiceError
 from ctdbpy.services.iscsi import health, supervisor_client
 from ctdbpy.services.iscsi.stgt import PORT
 from ctdbpy.services.runtime import addresses, checks, directories
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 if TYPE_CHECKING:
-    from ctdbpy.config.services.iscsi_targets import Declaration, Target
+    from ctdbpy.config.services.iscsi_targets import IscsiConfig, Target
 
-_UPSTREAM: Final = "CTDB_START_ISCSI_SCRIPTS"
+_UPSTREAM_OPTION: Final = "CTDB_START_ISCSI_SCRIPTS"
 #: Timeout for the request `load`, which may stop the tgtds of changed addresses one by one.
-LOAD_LIMIT_S: Final = 20.0
-_UNKNOWN: Final = {"phase": "unknown", "standing": False}
+LOAD_TIMEOUT_S: Final = 20.0
+_UNKNOWN_STATUS: Final = {"phase": "unknown", "standing": False}
 
 
-def run(event: Event) -> None:
+def run(event: ScriptEvent) -> None:
     """Handle an event. Does nothing on a node without targets. Raises ServiceError or ConfigError."""
     handler = {
         "startup": _startup,
         "monitor": _monitor,
-        "takeip": _take,
-        "updateip": _take,
-        "releaseip": _release,
-        "ipreallocated": _reallocated,
+        "takeip": _take_ip,
+        "updateip": _take_ip,
+        "releaseip": _release_ip,
+        "ipreallocated": _ip_reallocated,
         "shutdown": _shutdown,
     }.get(event.name)
     if handler is not None:
         handler(event)
 
 
-def _startup(event: Event) -> None:
+def _startup(event: ScriptEvent) -> None:
     directory = _directory(event)
-    _end_everything(directory)
+    _kill_all(directory)
     declaration = _load(event)
     if declaration is None:
         (directory / "declared.json").unlink(missing_ok=True)
         return
     _check_programs()
-    _declare(event, declaration)
-    supervisor_client.ensure(directory)
+    _save_declaration(event, declaration)
+    supervisor_client.ensure_running(directory)
 
 
-def _take(event: Event) -> None:
+def _take_ip(event: ScriptEvent) -> None:
     directory = _directory(event)
-    if supervisor_client.noted(directory):
-        supervisor_client.ensure(directory)
-        supervisor_client.ask(directory, f"take {_address(event)}")
+    if supervisor_client.read_declaration(directory):
+        supervisor_client.ensure_running(directory)
+        supervisor_client.send_request(directory, f"take {_address(event)}")
 
 
-def _release(event: Event) -> None:
+def _release_ip(event: ScriptEvent) -> None:
     """Stop the address's tgtd. Raises ServiceError if the tgtd may still write to its LUNs."""
     address = _address(event)
     directory = _directory(event)
-    note = supervisor_client.notes(directory).get(address)
-    if note is None:
+    lock_file = supervisor_client.lock_files(directory).get(address)
+    if lock_file is None:
         return
-    if supervisor_client.holder(directory / "keeper"):
+    if supervisor_client.lock_holder(directory / "keeper"):
         try:
-            supervisor_client.ask(directory, f"release {address}")
+            supervisor_client.send_request(directory, f"release {address}")
         except ServiceError as error:
             event.warnings.append(str(error))
             # Kill a supervisor that does not answer, so that later addresses do not wait for it, too.
             supervisor_client.kill(directory / "keeper", "the iSCSI supervisor")
-    supervisor_client.kill(note, f"the tgtd of '{address}'")
+    supervisor_client.kill(lock_file, f"the tgtd of '{address}'")
 
 
-def _reallocated(event: Event) -> None:
+def _ip_reallocated(event: ScriptEvent) -> None:
     """Serve the targets as the file declares them now. Additions interrupt no address.
 
     An invalid file does not make the takeover run fail. The targets declared before are then still served.
@@ -84,33 +84,33 @@ def _reallocated(event: Event) -> None:
     try:
         declaration = _load(event)
         if declaration is not None:
-            _declare(event, declaration)
-        elif supervisor_client.noted(directory):
-            _end_everything(directory)
+            _save_declaration(event, declaration)
+        elif supervisor_client.read_declaration(directory):
+            _kill_all(directory)
             (directory / "declared.json").unlink()
     except (ConfigError, ServiceError) as error:
         event.warnings.append(str(error))
-    if supervisor_client.noted(directory) and not supervisor_client.ensure(directory):
-        supervisor_client.ask(directory, "load", timeout_s=LOAD_LIMIT_S)
+    if supervisor_client.read_declaration(directory) and not supervisor_client.ensure_running(directory):
+        supervisor_client.send_request(directory, "load", timeout_s=LOAD_TIMEOUT_S)
 
 
-def _shutdown(event: Event) -> None:
-    _end_everything(_directory(event))
+def _shutdown(event: ScriptEvent) -> None:
+    _kill_all(_directory(event))
 
 
-def _directory(event: Event) -> Path:
+def _directory(event: ScriptEvent) -> Path:
     """The supervisor's directory. It survives a daemon restart, so that orphaned tgtds can be found."""
     return event.state / "lasting" / "iscsi"
 
 
-def _end_everything(directory: Path) -> None:
+def _kill_all(directory: Path) -> None:
     """Kill the supervisor and all its tgtds, and tgtds that an earlier supervisor has left."""
     supervisor_client.kill(directory / "keeper", "the iSCSI supervisor")
-    for address, note in supervisor_client.notes(directory).items():
-        supervisor_client.kill(note, f"the tgtd of '{address}'")
+    for address, lock_file in supervisor_client.lock_files(directory).items():
+        supervisor_client.kill(lock_file, f"the tgtd of '{address}'")
 
 
-def _address(event: Event) -> str:
+def _address(event: ScriptEvent) -> str:
     """The address in the event's arguments: the last but one, before its mask."""
     if len(event.arguments) < 3:
         raise ServiceError(f"cannot do '{event.name}': it needs an interface, an address and its mask bits")
@@ -120,83 +120,85 @@ def _address(event: Event) -> str:
 # -- monitor ------------------------------------------------------------------------------------------------
 
 
-def _monitor(event: Event) -> None:
+def _monitor(event: ScriptEvent) -> None:
     directory = _directory(event)
-    noted = supervisor_client.noted(directory)
-    limit_s = _limit_s(event)
+    declared = supervisor_client.read_declaration(directory)
+    timeout_s = _timeout_s(event)
     try:
         declaration = _load(event)
     except (ConfigError, ServiceError) as error:
-        if not noted:
+        if not declared:
             raise
         event.warnings.append(f"{error}; until this is corrected, the earlier targets are served")
     else:
-        if noted and (declaration is None or noted != declaration.to_json()):
+        if declared and (declaration is None or declared != declaration.to_json()):
             event.warnings.append("the iSCSI targets have changed: run 'ctdb ipreallocate' to apply that")
-    if not noted:
+    if not declared:
         return  # Nothing is served before `startup` or the next `ipreallocated`.
-    served = _noted(noted)
+    served = _parse_declaration(declared)
     files = _files(served)
-    with checks.waiting(event, lambda: f"the iSCSI directory '{directories.pending(directory)}'"):
+    with checks.report_long_wait(
+        event, lambda: f"the iSCSI directory '{directories.last_probed(directory)}'"
+    ):
         _check_directories(directory, files, timeout_s=None)
     for file in files:
         if not os.path.isfile(file):
             raise ServiceError(
                 f"cannot serve LUN '{file}': there is no such file here; is its file system mounted?"
             )
-    if supervisor_client.ensure(directory):
+    if supervisor_client.ensure_running(directory):
         event.warnings.append("the iSCSI supervisor had exited, and was restarted")
-    posts = _posts(directory, limit_s)
+    portals = _portal_statuses(directory, timeout_s)
     for address, targets in served.by_address().items():
-        post = posts.get(address, _UNKNOWN)
+        portal = portals.get(address, _UNKNOWN_STATUS)
         try:
-            _check_post(event, address, targets, post, limit_s)
+            _check_portal(event, address, targets, portal, timeout_s)
         except ServiceError:
             # Ask again. The address may have moved to another node meanwhile, or its tgtd may just be
             # starting again.
-            again = _posts(directory, limit_s).get(address, _UNKNOWN)
-            if again["standing"] or again == post:
+            latest = _portal_statuses(directory, timeout_s).get(address, _UNKNOWN_STATUS)
+            if latest["standing"] or latest == portal:
                 raise
 
 
-def _posts(directory: Path, limit_s: float) -> dict[str, Any]:
+def _portal_statuses(directory: Path, timeout_s: float) -> dict[str, Any]:
     """The status of each portal. Kills an unresponsive supervisor, which no longer watches its tgtds."""
     try:
-        return supervisor_client.ask(directory, "status", timeout_s=limit_s)
+        return supervisor_client.send_request(directory, "status", timeout_s=timeout_s)
     except ServiceError:
         supervisor_client.kill(directory / "keeper", "the iSCSI supervisor")
         raise
 
 
-def _check_post(
-    event: Event, address: str, targets: tuple[Target, ...], post: dict[str, Any], limit_s: float
+def _check_portal(
+    event: ScriptEvent, address: str, targets: tuple[Target, ...], portal: dict[str, Any], timeout_s: float
 ) -> None:
-    match post["phase"]:
+    match portal["phase"]:
         case "failed":
-            raise ServiceError(post["reason"])
-        case "starting" if post["failures"] > 1:
+            raise ServiceError(portal["reason"])
+        case "starting" if portal["failures"] > 1:
             # A tgtd that is being retried is not healthy. The first release reports no `failure`.
             raise ServiceError(
-                post.get("failure") or f"cannot serve '{address}': its tgtd failed several times in a row"
+                portal.get("failure") or f"cannot serve '{address}': its tgtd failed several times in a row"
             )
         case "waiting":
             # Only warn: moving the address would not help, as another node would wait for the same lock.
-            event.warnings.append(post["reason"])
-        case "idle" | "unknown" if post["standing"]:
+            event.warnings.append(portal["reason"])
+        case "idle" | "unknown" if portal["standing"]:
             raise ServiceError(
                 f"cannot serve '{address}': it is on this node, but was released; run 'ctdb ipreallocate'"
             )
         case "serving":
-            if post["failures"] >= supervisor_client.FAILURES_MAX:
+            if portal["failures"] >= supervisor_client.FAILURES_MAX:
                 raise ServiceError(
-                    f"cannot serve '{address}' reliably: its tgtd failed {post['failures']} times in a row"
+                    f"cannot serve '{address}' reliably: its tgtd failed {portal['failures']} times in a row"
                 )
-            health.discover(address, PORT, timeout_s=limit_s)
-            if post["reason"]:
-                event.warnings.append(post["reason"])  # A new LUN could not be added yet.
+            health.discover(address, PORT, timeout_s=timeout_s)
+            if portal["reason"]:
+                event.warnings.append(portal["reason"])  # A new LUN could not be added yet.
             # Supervisors of earlier releases report no lockers: their tgtd has all locks.
             files = (lun.file for target in targets for lun in target.luns)
-            for file, pid in post.get("lockers", dict.fromkeys(files, post["pid"])).items():
+            for file, pid in portal.get("lockers", dict.fromkeys(files, portal["pid"])).items():
                 _check_lock(address, file, pid)
         case _:
             pass  # it starts for the first time, or has no targets
@@ -207,7 +209,7 @@ def _check_lock(address: str, file: str, pid: int) -> None:
 
     Some file systems report a number below 0 instead of the process id. Then any lock counts.
     """
-    holder = supervisor_client.holder(Path(file))
+    holder = supervisor_client.lock_holder(Path(file))
     if holder == 0 or (holder > 0 and holder != pid):
         raise ServiceError(
             f"cannot keep serving '{address}': its tgtd (process {pid}) has lost the lock on '{file}'; "
@@ -218,27 +220,27 @@ def _check_lock(address: str, file: str, pid: int) -> None:
 # -- what there is to serve ---------------------------------------------------------------------------------
 
 
-def _load(event: Event) -> Declaration | None:
+def _load(event: ScriptEvent) -> IscsiConfig | None:
     """The declared targets whose addresses this node may have.
 
     None if there is no file and CTDB_ISCSI_TARGETS is not set. Raises ConfigError if the file is wrong,
     ServiceError if it cannot be reached.
     """
     # Imported here: it takes 50 ms, which events that move addresses must not spend.
-    from ctdbpy.config.services.iscsi_targets import Declaration, load
+    from ctdbpy.config.services.iscsi_targets import IscsiConfig, load
 
-    given = event.text("CTDB_ISCSI_TARGETS")
-    path = Path(given) if given else event.base / ISCSI_FILE
-    if given:
+    targets_file = event.option("CTDB_ISCSI_TARGETS")
+    path = Path(targets_file) if targets_file else event.base / ISCSI_FILE
+    if targets_file:
         # The file may be on the cluster file system, which may hang.
-        _check_directories(_directory(event), [given], timeout_s=_limit_s(event))
+        _check_directories(_directory(event), [targets_file], timeout_s=_timeout_s(event))
     declaration = load(path)
-    if declaration is None and given:
-        raise event.misuse("CTDB_ISCSI_TARGETS", "there is no such file")
+    if declaration is None and targets_file:
+        raise event.option_error("CTDB_ISCSI_TARGETS", "there is no such file")
     if declaration is None:
-        if event.text(_UPSTREAM):
-            raise event.misuse(
-                _UPSTREAM,
+        if event.option(_UPSTREAM_OPTION):
+            raise event.option_error(
+                _UPSTREAM_OPTION,
                 f"it is not supported; declare the targets in '{path}' (docs/iscsi.md), and remove it",
             )
         return None
@@ -249,18 +251,18 @@ def _load(event: Event) -> Declaration | None:
             f"cannot use '{path}': none of its addresses is in '{event.base}/public_addresses'; "
             "targets are served only at public addresses"
         )
-    return Declaration(targets)
+    return IscsiConfig(targets)
 
 
-def _declare(event: Event, declaration: Declaration) -> None:
+def _save_declaration(event: ScriptEvent, declaration: IscsiConfig) -> None:
     """Save the targets for the supervisor and for later events. Warns about files with holes."""
     directory = _directory(event)
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     text = declaration.to_json()
-    if supervisor_client.noted(directory) == text:
+    if supervisor_client.read_declaration(directory) == text:
         return
-    supervisor_client.declare(directory, text)
-    _check_directories(directory, _files(declaration), timeout_s=_limit_s(event))
+    supervisor_client.write_declaration(directory, text)
+    _check_directories(directory, _files(declaration), timeout_s=_timeout_s(event))
     for lun in (lun for target in declaration.targets for lun in target.luns):
         try:
             status = os.stat(lun.file)
@@ -273,13 +275,13 @@ def _declare(event: Event, declaration: Declaration) -> None:
             )
 
 
-def _noted(text: str) -> Declaration:
-    from ctdbpy.config.services.iscsi_targets import Declaration
+def _parse_declaration(text: str) -> IscsiConfig:
+    from ctdbpy.config.services.iscsi_targets import IscsiConfig
 
-    return Declaration.from_json(text)
+    return IscsiConfig.from_json(text)
 
 
-def _files(declaration: Declaration) -> list[str]:
+def _files(declaration: IscsiConfig) -> list[str]:
     return [lun.file for target in declaration.targets for lun in target.luns]
 
 
@@ -290,8 +292,8 @@ def _check_directories(directory: Path, files: list[str], *, timeout_s: float | 
     directories.check("the iSCSI directory", parents, timeout_s=timeout_s, state=directory)
 
 
-def _limit_s(event: Event) -> float:
-    return float(event.number("CTDB_ISCSI_TIMEOUT", 5, least=1, most=20))
+def _timeout_s(event: ScriptEvent) -> float:
+    return float(event.option_int("CTDB_ISCSI_TIMEOUT", 5, minimum=1, maximum=20))
 
 
 def _check_programs() -> None:
@@ -300,8 +302,8 @@ def _check_programs() -> None:
             raise ServiceError(
                 f"cannot serve iSCSI: there is no program '{program}'; install the package tgt"
             )
-    everywhere = {"0.0.0.0", "::"} & set(addresses.listeners(PORT))
-    if everywhere:
+    wildcards = {"0.0.0.0", "::"} & set(addresses.listeners(PORT))
+    if wildcards:
         raise ServiceError(
             f"cannot serve iSCSI: another program has port {PORT} of every address; disable tgt.service"
         )

@@ -27,108 +27,108 @@ import stat
 import sys
 
 #: How often to lock a file again that was replaced while it was being locked.
-_TRIES = 5
+_LOCK_ATTEMPTS = 5
 _BLOCK_BYTES = 512
 
 
-class Refused(Exception):
+class LaunchError(Exception):
     """A backing file cannot be served."""
 
 
 def main() -> None:
     """Lock the files of the request. Then run its program in this process, or wait for its tgtd to end."""
     request = json.loads(sys.argv[1])
-    report = request["report"]
+    report_fd = request["report"]
     try:
         if "tgtd" in request:
-            _lock_all(request["files"], report)
+            _lock_all(request["files"], report_fd)
             # The supervisor's death sends SIGTERM, and the tgtd may still write after that.
             signal.signal(signal.SIGTERM, signal.SIG_IGN)
-            _say(report, "locked")
+            _report(report_fd, "locked")
             # Not select(): the supervisor of many addresses may pass a descriptor above its limit.
             poll = select.poll()
             poll.register(request["tgtd"], select.POLLIN)
             poll.poll()
             return
-        _lock_note(request["note"])
-        _lock_all(request["files"], report)
-        _say(report, "locked")
-        os.set_inheritable(report, False)
+        _lock_address(request["note"])
+        _lock_all(request["files"], report_fd)
+        _report(report_fd, "locked")
+        os.set_inheritable(report_fd, False)
         os.execvp(request["argv"][0], request["argv"])
-    except Refused as refused:
-        _say(report, f"failed {refused}")
+    except LaunchError as refused:
+        _report(report_fd, f"failed {refused}")
     except OSError as error:
-        _say(report, f"failed cannot start 'tgtd': {error.strerror}")
+        _report(report_fd, f"failed cannot start 'tgtd': {error.strerror}")
     sys.exit(1)
 
 
-def _lock_all(files: list[str], report: int) -> None:
+def _lock_all(files: list[str], report_fd: int) -> None:
     seen: dict[tuple[int, int], str] = {}
     for path in sorted(files):
-        status = os.fstat(lock(path, report))
-        look(path, status)
+        status = os.fstat(lock(path, report_fd))
+        check_backing_file(path, status)
         other = seen.setdefault((status.st_dev, status.st_ino), path)
         if other != path:
-            raise Refused(f"cannot serve '{path}': it is the same file as '{other}'; a file is one LUN")
+            raise LaunchError(f"cannot serve '{path}': it is the same file as '{other}'; a file is one LUN")
 
 
-def lock(path: str, report: int) -> int:
+def lock(path: str, report_fd: int) -> int:
     """Lock a backing file, after waiting for the process that has it.
 
     Returns its descriptor, open across exec.
     """
-    for _ in range(_TRIES):
+    for _ in range(_LOCK_ATTEMPTS):
         try:
             fd = os.open(path, os.O_RDWR)
         except OSError as error:
-            raise Refused(f"cannot open '{path}': {error.strerror}") from None
+            raise LaunchError(f"cannot open '{path}': {error.strerror}") from None
         os.set_inheritable(fd, True)
         try:
-            _wait_for_lock(fd, path, report)
+            _wait_for_lock(fd, path, report_fd)
             # The file may have been replaced meanwhile, and another node may have locked the new one.
             if os.path.samestat(os.stat(path), os.fstat(fd)):
                 return fd
         except FileNotFoundError:
             pass
         except OSError as error:
-            raise Refused(f"cannot lock '{path}': {error.strerror}") from None
+            raise LaunchError(f"cannot lock '{path}': {error.strerror}") from None
         os.close(fd)
-    raise Refused(f"cannot lock '{path}': another program keeps replacing it")
+    raise LaunchError(f"cannot lock '{path}': another program keeps replacing it")
 
 
-def _wait_for_lock(fd: int, path: str, report: int) -> None:
+def _wait_for_lock(fd: int, path: str, report_fd: int) -> None:
     try:
         fcntl.lockf(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except (BlockingIOError, PermissionError):
-        _say(report, f"waiting {path}")
+        _report(report_fd, f"waiting {path}")
         fcntl.lockf(fd, fcntl.LOCK_EX)
 
 
-def look(path: str, status: os.stat_result) -> None:
+def check_backing_file(path: str, status: os.stat_result) -> None:
     """Check that a file can be served as a disk. Raises LaunchError."""
     if not stat.S_ISREG(status.st_mode):
-        raise Refused(
+        raise LaunchError(
             f"cannot serve '{path}': it is not a plain file, so it cannot be locked for the whole cluster; "
             "put the LUN into a file of the cluster file system"
         )
     if status.st_size < _BLOCK_BYTES or status.st_size % _BLOCK_BYTES:
-        raise Refused(
+        raise LaunchError(
             f"cannot serve '{path}': its {status.st_size} bytes are not whole blocks of {_BLOCK_BYTES}; "
             "make it with 'fallocate -l SIZE'"
         )
 
 
-def _lock_note(path: str) -> None:
+def _lock_address(path: str) -> None:
     fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     os.set_inheritable(fd, True)
     try:
         fcntl.lockf(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except (BlockingIOError, PermissionError):
-        raise Refused(f"cannot lock '{path}': the previous tgtd has not exited") from None
+        raise LaunchError(f"cannot lock '{path}': the previous tgtd has not exited") from None
 
 
-def _say(report: int, line: str) -> None:
-    os.write(report, f"{line}\n".encode(errors="replace"))
+def _report(report_fd: int, line: str) -> None:
+    os.write(report_fd, f"{line}\n".encode(errors="replace"))
 
 
 if __name__ == "__main__":

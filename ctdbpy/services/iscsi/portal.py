@@ -20,14 +20,14 @@ from ctdbpy.host.process.children import Child, Children
 from ctdbpy.services.iscsi import launch, stgt
 
 #: A tgtd usually listens after 0.1 s, and runs each command in some milliseconds.
-START_LIMIT_S: Final = 10.0
-ADM_LIMIT_S: Final = 5.0
-PING_PAUSE_S: Final = 0.01
+START_TIMEOUT_S: Final = 10.0
+TGTADM_TIMEOUT_S: Final = 5.0
+PING_INTERVAL_S: Final = 0.01
 #: The first failure is retried at once, further consecutive ones with exponential backoff.
 RETRY_S: Final = 0.2
 RETRY_S_MAX: Final = 10.0
 #: After a tgtd has served for this long, earlier failures do not count any more.
-LONG_S: Final = 60.0
+STABLE_AFTER_S: Final = 60.0
 
 
 class Phase(enum.StrEnum):
@@ -43,7 +43,7 @@ class Phase(enum.StrEnum):
     FAILED = "failed"
 
 
-class Post:
+class Portal:
     """Serves one address.
 
     `set_enabled` turns it on and off; `run` is its task, for as long as the portal exists.
@@ -67,48 +67,48 @@ class Post:
         self.lockers: dict[str, int] = {}
         #: The targets that the running tgtd has been given.
         self._configured = targets
-        self._is_extended = False
+        self._has_additions = False
         #: Lockers are separate from the supervisor's other children: they must not be killed before their
         #: tgtd.
         self._locker_children = Children()
         self._waiting_locker: Child | None = None
         self._failures = 0
-        self._served_s = 0.0
-        self.note = directory / f"{address}.note"
+        self._serving_since_s = 0.0
+        self.lock_file = directory / f"{address}.note"
         self._socket = directory / address
         self._children = children
         self._log = log
         self._child: Child | None = None
-        self._is_dropped = False
-        self._wanted = asyncio.Event()
+        self._was_disabled = False
+        self._enabled = asyncio.Event()
         self._changed = asyncio.Event()
 
     @property
-    def is_wanted(self) -> bool:
+    def is_enabled(self) -> bool:
         """Whether the address is to be served here."""
-        return self._wanted.is_set()
+        return self._enabled.is_set()
 
     @property
     def failures(self) -> int:
         """How many tgtds in a row exited unexpectedly, or failed to start."""
-        is_well = self.phase is Phase.SERVING and time.monotonic() - self._served_s > LONG_S
-        return 0 if is_well else self._failures
+        is_stable = self.phase is Phase.SERVING and time.monotonic() - self._serving_since_s > STABLE_AFTER_S
+        return 0 if is_stable else self._failures
 
     @property
     def pid(self) -> int:
         """The process id of the tgtd, also while it is being set up; 0 if there is none."""
         return self._child.pid if self._child is not None else 0
 
-    def want(self, is_wanted: bool) -> None:
+    def set_enabled(self, is_enabled: bool) -> None:
         """Serve the address, or stop serving it. Stopping kills its tgtd at once, even during a write."""
-        if is_wanted == self.is_wanted:
+        if is_enabled == self.is_enabled:
             return
-        if is_wanted:
+        if is_enabled:
             self._failures = 0
-            self._wanted.set()
+            self._enabled.set()
         else:
-            self._wanted.clear()
-            self._is_dropped = True
+            self._enabled.clear()
+            self._was_disabled = True
             if self._child is not None:
                 self._child.kill()
         self._changed.set()
@@ -121,28 +121,28 @@ class Post:
         if self.phase is not Phase.SERVING or stgt.additions(self.address, self._configured, targets) is None:
             return False
         self.targets = targets
-        self._is_extended = True
+        self._has_additions = True
         if self._waiting_locker is not None:
             self._waiting_locker.kill()
         self._changed.set()
         return True
 
-    async def ended(self) -> None:
+    async def wait_stopped(self) -> None:
         """Wait until this portal has no tgtd."""
         while self._child is not None:
-            await self._change()
+            await self._wait_for_change()
 
     async def run(self) -> None:
         """Run a tgtd whenever the portal is enabled. Never returns."""
         while True:
-            await self._wanted.wait()
-            if not self.is_wanted:
+            await self._enabled.wait()
+            if not self.is_enabled:
                 continue  # It was enabled for a moment only, before this task could run.
-            self._is_dropped = False
+            self._was_disabled = False
             try:
                 await self._serve()
             except (ServiceError, HostError) as error:
-                if self._is_dropped:
+                if self._was_disabled:
                     # The tgtd was killed on purpose. Log only if it did not exit.
                     if isinstance(error, HostError):
                         self._log(str(error))
@@ -150,8 +150,8 @@ class Post:
                     self._failures += 1
                     self.failure = str(error)
                     self._enter(Phase.FAILED, self.failure)
-                    await self._pause(_retry_s(self._failures))
-            if self._is_dropped:
+                    await self._back_off(_retry_s(self._failures))
+            if self._was_disabled:
                 self._enter(Phase.IDLE)
 
     # -- one tgtd ----------------------------------------------------------------------------------
@@ -161,54 +161,54 @@ class Post:
         self._enter(Phase.STARTING)
         self._configured = self.targets
         files = _files(self.targets)
-        request = {"note": str(self.note), "files": files, "argv": stgt.DAEMON}
+        request = {"note": str(self.lock_file), "files": files, "argv": stgt.TGTD_ARGV}
         child, report = self._launch(self._children, request, signal.SIGKILL)
         self._child = child
-        child.when_ended(self._changed.set)
+        child.add_exit_callback(self._changed.set)
         try:
-            await self._locks(report, Phase.WAITING)
+            await self._wait_for_locks(report, Phase.WAITING)
             self._enter(Phase.STARTING)
             self.lockers = dict.fromkeys(files, child.pid)
-            await self._until_it_listens(child)
+            await self._wait_listening(child)
             for argv in stgt.configure(self.address, self.targets):
-                await self._tell(argv)
+                await self._tgtadm(argv)
             self._enter(Phase.SERVING)
-            self._served_s = time.monotonic()
+            self._serving_since_s = time.monotonic()
             while child.is_running:
-                if self._is_extended:
-                    await self._add(child)
+                if self._has_additions:
+                    await self._apply_additions(child)
                 else:
-                    await self._change()
+                    await self._wait_for_change()
             self._failures = self.failures
             raise ServiceError(
-                f"cannot serve '{self.address}' without interruption: its tgtd exited{_last_words(child)}"
+                f"cannot serve '{self.address}' without interruption: its tgtd exited{_quote_last_line(child)}"
             )
         finally:
             child.kill()
             try:
                 # Raises if the process hangs in the kernel. It then keeps its locks, so no other process can
                 # serve the files.
-                await child.end(grace_s=0.0)
+                await child.terminate(grace_s=0.0)
             finally:
                 self._child = None
                 self.lockers = {}
                 self._changed.set()
 
-    async def _add(self, tgtd: Child) -> None:
+    async def _apply_additions(self, tgtd: Child) -> None:
         """Give the running tgtd what `extend` has added. Raises ServiceError or HostError if tgtadm fails."""
-        self._is_extended = False
+        self._has_additions = False
         targets = self.targets
         files = [file for file in _files(targets) if file not in self.lockers]
-        if files and not await self._lock_for(tgtd, files):
+        if files and not await self._start_locker(tgtd, files):
             return
         commands = stgt.additions(self.address, self._configured, targets)
         assert commands is not None, "`extend` has checked that"
         self._configured = targets
         for argv in commands:
-            await self._tell(argv)
+            await self._tgtadm(argv)
         self._enter(Phase.SERVING)
 
-    async def _lock_for(self, tgtd: Child, files: list[str]) -> bool:
+    async def _start_locker(self, tgtd: Child, files: list[str]) -> bool:
         """Start a locker for these files, and return whether it locked them. The tgtd keeps serving."""
         pidfd = os.pidfd_open(tgtd.pid)
         try:
@@ -216,19 +216,19 @@ class Post:
             locker, report = self._launch(self._locker_children, request, signal.SIGTERM, pidfd)
         finally:
             os.close(pidfd)
-        tgtd.when_ended(locker.kill)
+        tgtd.add_exit_callback(locker.kill)
         self._waiting_locker = locker
         try:
-            await self._locks(report, Phase.SERVING)
+            await self._wait_for_locks(report, Phase.SERVING)
         except ServiceError as error:
-            if tgtd.is_running and not self._is_extended:
+            if tgtd.is_running and not self._has_additions:
                 self._enter(Phase.SERVING, f"{error}; the other LUNs are served")
             return False
         finally:
             self._waiting_locker = None
-        if self._is_extended:
+        if self._has_additions:
             return False  # `extend` has killed the locker.
-        locker.when_ended(tgtd.kill)
+        locker.add_exit_callback(tgtd.kill)
         self.lockers |= dict.fromkeys(files, locker.pid)
         return True
 
@@ -236,8 +236,8 @@ class Post:
         self, children: Children, request: dict[str, Any], death_signal: signal.Signals, *fds: int
     ) -> tuple[Child, int]:
         """Start `launch`. Returns its process and the descriptor of its report."""
-        reading, writing = os.pipe()
-        argv = (sys.executable, "-I", "-S", launch.__file__, json.dumps({**request, "report": writing}))
+        read_fd, write_fd = os.pipe()
+        argv = (sys.executable, "-I", "-S", launch.__file__, json.dumps({**request, "report": write_fd}))
         try:
             environ = {**os.environ, stgt.SOCKET_VARIABLE: str(self._socket)}
             child = children.spawn(
@@ -245,16 +245,16 @@ class Post:
                 environ=environ,
                 death_signal=death_signal,
                 collect_output=True,
-                pass_fds=(writing, *fds),
+                pass_fds=(write_fd, *fds),
             )
         except HostError:
-            os.close(reading)
+            os.close(read_fd)
             raise
         finally:
-            os.close(writing)
-        return child, reading
+            os.close(write_fd)
+        return child, read_fd
 
-    async def _locks(self, report: int, waiting: Phase) -> None:
+    async def _wait_for_locks(self, report: int, waiting: Phase) -> None:
         """Read the reports of `launch` until all files are locked. Raises ServiceError.
 
         waiting: the phase while another process has a file.
@@ -282,41 +282,41 @@ class Post:
             f"cannot start the tgtd of '{self.address}': it exited before it had locked its files"
         )
 
-    async def _until_it_listens(self, child: Child) -> None:
+    async def _wait_listening(self, child: Child) -> None:
         try:
-            async with asyncio.timeout(START_LIMIT_S):
+            async with asyncio.timeout(START_TIMEOUT_S):
                 while child.is_running:
                     # tgtd does not report when it is ready, so poll.
-                    if (await self._run(stgt.ping())) == "":
+                    if (await self._try_tgtadm(stgt.ping())) == "":
                         return
-                    await asyncio.sleep(PING_PAUSE_S)
+                    await asyncio.sleep(PING_INTERVAL_S)
         except TimeoutError:
             raise ServiceError(
-                f"cannot start the tgtd of '{self.address}': it does not listen after {START_LIMIT_S:g} s"
+                f"cannot start the tgtd of '{self.address}': it does not listen after {START_TIMEOUT_S:g} s"
             ) from None
         raise ServiceError(
-            f"cannot start the tgtd of '{self.address}': it exited at once{_last_words(child)}"
+            f"cannot start the tgtd of '{self.address}': it exited at once{_quote_last_line(child)}"
         )
 
-    async def _tell(self, argv: list[str]) -> None:
-        problem = await self._run(argv)
+    async def _tgtadm(self, argv: list[str]) -> None:
+        problem = await self._try_tgtadm(argv)
         if problem:
             raise ServiceError(f"cannot set up the tgtd of '{self.address}': {problem}")
 
-    async def _run(self, argv: list[str]) -> str:
+    async def _try_tgtadm(self, argv: list[str]) -> str:
         """Run a command for the tgtd. Returns what went wrong, or "".
 
         The text leaves out the command's values, because a password may be among them.
         """
         environ = {**os.environ, stgt.SOCKET_VARIABLE: str(self._socket)}
-        done = await self._children.run(argv, timeout_s=ADM_LIMIT_S, environ=environ)
-        if done.is_success:
+        result = await self._children.run(argv, timeout_s=TGTADM_TIMEOUT_S, environ=environ)
+        if result.is_success:
             return ""
-        said = done.output.decode(errors="replace").strip().splitlines()
-        deed = " ".join(argv[3:7])
-        if done.timed_out:
-            return f"'{argv[0]} {deed}' had no answer within {ADM_LIMIT_S:g} s"
-        return f"'{argv[0]} {deed}' failed" + (f": {said[-1]}" if said else "")
+        output = result.output.decode(errors="replace").strip().splitlines()
+        action = " ".join(argv[3:7])
+        if result.timed_out:
+            return f"'{argv[0]} {action}' had no answer within {TGTADM_TIMEOUT_S:g} s"
+        return f"'{argv[0]} {action}' failed" + (f": {output[-1]}" if output else "")
 
     # -- state -------------------------------------------------------------------------------------
 
@@ -328,16 +328,16 @@ class Post:
         self._log(reason or f"'{self.address}' is {phase}")
         self._changed.set()
 
-    async def _pause(self, limit_s: float) -> None:
+    async def _back_off(self, timeout_s: float) -> None:
         """Wait for this time, or until the portal is disabled."""
         try:
-            async with asyncio.timeout(limit_s):
-                while self.is_wanted:
-                    await self._change()
+            async with asyncio.timeout(timeout_s):
+                while self.is_enabled:
+                    await self._wait_for_change()
         except TimeoutError:
             pass
 
-    async def _change(self) -> None:
+    async def _wait_for_change(self) -> None:
         self._changed.clear()
         await self._changed.wait()
 
@@ -350,6 +350,6 @@ def _retry_s(failures: int) -> float:
     return 0.0 if failures == 1 else min(RETRY_S * 2 ** min(failures - 2, 10), RETRY_S_MAX)
 
 
-def _last_words(child: Child) -> str:
+def _quote_last_line(child: Child) -> str:
     lines = child.output.decode(errors="replace").strip().splitlines()
     return f"; it said '{lines[-1].strip()}'" if lines else ""

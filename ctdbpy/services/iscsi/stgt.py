@@ -24,12 +24,12 @@ _NO_WRITE_CACHE: Final = "8:0:18:0x10:0:0xff:0xff:0:0:0xff:0xff:0xff:0xff:0x80:0
 
 #: `-f`: tgtd must stay in the foreground, because this process holds the locks. tgtd does not start without a
 #: portal, so it gets one that only this host can reach, at a free port.
-DAEMON: Final = ("tgtd", "-f", "--iscsi", "portal=127.0.0.1:0")
+TGTD_ARGV: Final = ("tgtd", "-f", "--iscsi", "portal=127.0.0.1:0")
 
 
 def ping() -> list[str]:
     """A command that succeeds as soon as the tgtd listens."""
-    return _adm("show", "sys")
+    return _tgtadm("show", "sys")
 
 
 def configure(address: str, targets: Sequence[Target]) -> Iterator[list[str]]:
@@ -37,30 +37,32 @@ def configure(address: str, targets: Sequence[Target]) -> Iterator[list[str]]:
     users: set[str] = set()
     for target in targets:
         tid = ("--tid", str(target.number))
-        yield _adm("new", "target", *tid, "--targetname", target.name)
+        yield _tgtadm("new", "target", *tid, "--targetname", target.name)
         for lun in target.luns:
             number = (*tid, "--lun", str(lun.number))
             flags = () if lun.write_cache else ("--bsoflags", "sync")
-            yield _adm("new", "logicalunit", *number, "--backing-store", lun.file, "--bstype", "rdwr", *flags)
-            yield _adm("update", "logicalunit", *number, "--params", ",".join(_parameters(lun)))
+            yield _tgtadm(
+                "new", "logicalunit", *number, "--backing-store", lun.file, "--bstype", "rdwr", *flags
+            )
+            yield _tgtadm("update", "logicalunit", *number, "--params", ",".join(_parameters(lun)))
         if target.user:
             account = ("--user", target.user)
             if target.user not in users:
-                yield _adm("new", "account", *account, "--password", target.password)
+                yield _tgtadm("new", "account", *account, "--password", target.password)
             users.add(target.user)
-            yield _adm("bind", "account", *tid, *account)
+            yield _tgtadm("bind", "account", *tid, *account)
         for initiator in target.initiators:
-            yield _adm("bind", "target", *tid, *_who(initiator))
-    yield _adm("new", "portal", "--param", f"portal={_host(address)}:{PORT}")
+            yield _tgtadm("bind", "target", *tid, *_initiator_option(initiator))
+    yield _tgtadm("new", "portal", "--param", f"portal={_host(address)}:{PORT}")
 
 
-def additions(address: str, served: Sequence[Target], wanted: Sequence[Target]) -> list[list[str]] | None:
+def additions(address: str, served: Sequence[Target], desired: Sequence[Target]) -> list[list[str]] | None:
     """The commands that make a running tgtd serve `desired`. None if it has to be restarted for that."""
-    before, after = list(configure(address, served)), list(configure(address, wanted))
+    before, after = list(configure(address, served)), list(configure(address, desired))
     users = {target.name: target.user for target in served}
     # A first CHAP user does not count as an addition: it takes access away from sessions that have logged in
     # without it.
-    has_new_user = any(users.get(target.name, target.user) != target.user for target in wanted)
+    has_new_user = any(users.get(target.name, target.user) != target.user for target in desired)
     if has_new_user or any(argv not in after for argv in before):
         return None
     return [argv for argv in after if argv not in before]
@@ -77,7 +79,7 @@ def _parameters(lun: Lun) -> Iterator[str]:
         yield f"mode_page={_NO_WRITE_CACHE}"
 
 
-def _who(initiator: str) -> tuple[str, str]:
+def _initiator_option(initiator: str) -> tuple[str, str]:
     if initiator == "any":
         return "--initiator-address", "ALL"
     if initiator.startswith(("iqn.", "eui.")):
@@ -89,5 +91,5 @@ def _host(address: str) -> str:
     return f"[{address}]" if ":" in address else address
 
 
-def _adm(deed: str, mode: str, *words: str) -> list[str]:
-    return ["tgtadm", "--lld", "iscsi", "--op", deed, "--mode", mode, *words]
+def _tgtadm(action: str, mode: str, *args: str) -> list[str]:
+    return ["tgtadm", "--lld", "iscsi", "--op", action, "--mode", mode, *args]

@@ -36,7 +36,7 @@ from typing import Any, Final
 
 from ctdbpy.client.connection import DEFAULT_SOCKET
 from ctdbpy.client.connection import Connection as Client
-from ctdbpy.config.services.iscsi_targets import Declaration, Target
+from ctdbpy.config.services.iscsi_targets import IscsiConfig, Target
 from ctdbpy.daemon.loop.tasks import Tasks
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.ip import netlink
@@ -44,7 +44,7 @@ from ctdbpy.host.ip.connections import FAMILY as SOCKET_FAMILY
 from ctdbpy.host.ip.connections import list_sockets
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.host.process.children import Children
-from ctdbpy.services.iscsi.portal import Phase, Post
+from ctdbpy.services.iscsi.portal import Phase, Portal
 from ctdbpy.services.iscsi.stgt import PORT
 from ctdbpy.services.iscsi.supervisor_client import FAILURES_MAX
 from ctdbpy.wire import controls, packets
@@ -57,9 +57,9 @@ from ctdbpy.wire.structures import Connection, SockAddr
 #: again.
 CONNECTIONS_INTERVAL_S: Final = 1.0
 CONNECTIONS_INTERVAL_S_MIN: Final = 0.05
-RUSH_S: Final = 5.0
+FAST_POLL_PERIOD_S: Final = 5.0
 #: Timeout for connecting to the daemon. Nothing is served until then.
-DAEMON_LIMIT_S: Final = 10.0
+DAEMON_TIMEOUT_S: Final = 10.0
 #: If the daemon leaves more than this unread, it hangs. Nothing more is sent to it; connections that it has
 #: missed are reported later.
 UNREAD_BYTES_MAX: Final = 1 << 18
@@ -67,7 +67,7 @@ LINE_BYTES_MAX: Final = 4096
 LOG_BYTES_MAX: Final = 1 << 20
 
 
-class Keeper:
+class Supervisor:
     """Runs a portal for each declared address, and tells it whether the address is on this node."""
 
     def __init__(self, directory: Path, daemon: socket.socket) -> None:
@@ -77,17 +77,17 @@ class Keeper:
         self._tasks = Tasks(_crash)
         self._events = netlink.open_events()
         self._route = Netlink()
-        self._posts: dict[str, Post] = {}
-        self._runs: dict[str, asyncio.Task[None]] = {}
-        self._standing: frozenset[str] = frozenset()
+        self._portals: dict[str, Portal] = {}
+        self._portal_tasks: dict[str, asyncio.Task[None]] = {}
+        self._local_addresses: frozenset[str] = frozenset()
         self._released: set[str] = set()
-        self._ended = asyncio.Event()
-        self._loading = asyncio.Lock()
-        self._news = asyncio.Event()
-        self._protocol = _Daemon(self._ended)
+        self._daemon_gone = asyncio.Event()
+        self._load_lock = asyncio.Lock()
+        self._phase_changed = asyncio.Event()
+        self._protocol = _DaemonProtocol(self._daemon_gone)
         self._is_failing = False
 
-    async def run(self, is_ready: Callable[[], None]) -> None:
+    async def run(self, on_ready: Callable[[], None]) -> None:
         """Run until the daemon disconnects, then stop all tgtds."""
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(
@@ -97,68 +97,68 @@ class Keeper:
         _, daemon = await loop.create_connection(lambda: self._protocol, sock=self._daemon)
         control = self._directory / "control"
         control.unlink(missing_ok=True)
-        server = await asyncio.start_unix_server(self._serve, control, limit=LINE_BYTES_MAX)
+        server = await asyncio.start_unix_server(self._handle_client, control, limit=LINE_BYTES_MAX)
         await self._load()
         self._tasks.spawn("connections", self._watch_connections(daemon))
-        is_ready()
-        await self._ended.wait()
+        on_ready()
+        await self._daemon_gone.wait()
         server.close()
-        await self._end_all()
+        await self._stop_all()
 
     # -- desired state ----------------------------------------------------------------------------
 
     async def _load(self) -> None:
-        async with self._loading:
+        async with self._load_lock:
             text = (self._directory / "declared.json").read_text(encoding="utf-8")
-            await self._serve_declared(Declaration.from_json(text).by_address())
+            await self._serve_declared(IscsiConfig.from_json(text).by_address())
 
     async def _serve_declared(self, declared: Mapping[str, tuple[Target, ...]]) -> None:
-        for address, post in list(self._posts.items()):
+        for address, portal in list(self._portals.items()):
             targets = declared.get(address, ())
-            if not post.extend(targets) and targets != post.targets:
+            if not portal.extend(targets) and targets != portal.targets:
                 await self._close(address)
         for address, targets in declared.items():
-            if address not in self._posts:
-                post = Post(self._directory, address, targets, self._children, self._heard)
-                self._posts[address] = post
-                self._runs[address] = self._tasks.spawn(address, post.run())
-        self._look()
+            if address not in self._portals:
+                portal = Portal(self._directory, address, targets, self._children, self._on_phase_change)
+                self._portals[address] = portal
+                self._portal_tasks[address] = self._tasks.spawn(address, portal.run())
+        self._reconcile()
 
     async def _close(self, address: str) -> None:
-        post = self._posts.pop(address)
-        post.want(False)
-        await post.ended()
-        self._runs.pop(address).cancel()
+        portal = self._portals.pop(address)
+        portal.set_enabled(False)
+        await portal.wait_stopped()
+        self._portal_tasks.pop(address).cancel()
 
     def _addresses_changed(self) -> None:
         netlink.drain(self._events)
-        self._look()
+        self._reconcile()
 
-    def _look(self) -> None:
+    def _reconcile(self) -> None:
         """Read which addresses are on this node, and have their portals serve them."""
-        found = (_text(each.address) for each in netlink.addresses(self._route))
-        self._standing = frozenset(found)
-        self._released &= self._standing
-        for address, post in self._posts.items():
-            post.want(address in self._standing and address not in self._released)
+        found = (_format_address(each.address) for each in netlink.addresses(self._route))
+        self._local_addresses = frozenset(found)
+        self._released &= self._local_addresses
+        for address, portal in self._portals.items():
+            portal.set_enabled(address in self._local_addresses and address not in self._released)
 
-    async def _end_all(self) -> None:
+    async def _stop_all(self) -> None:
         asyncio.get_running_loop().remove_reader(self._events)
-        for post in self._posts.values():
-            post.want(False)
-        await self._children.end_all(grace_s=0.0)
+        for portal in self._portals.values():
+            portal.set_enabled(False)
+        await self._children.terminate_all(grace_s=0.0)
 
     # -- control requests --------------------------------------------------------------------------
 
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _handle_client(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(ConnectionError, ValueError):
             line = (await reader.readline()).decode(errors="replace").strip()
-            answer = await self._answer(line)
-            writer.write(json.dumps(answer).encode() + b"\n")
+            reply = await self._handle_request(line)
+            writer.write(json.dumps(reply).encode() + b"\n")
             await writer.drain()
         writer.close()
 
-    async def _answer(self, line: str) -> dict[str, Any]:
+    async def _handle_request(self, line: str) -> dict[str, Any]:
         verb, _, address = line.partition(" ")
         match verb:
             case "load":
@@ -166,90 +166,92 @@ class Keeper:
                 await self._load()
             case "take":
                 self._released.discard(address)
-                self._look()
+                self._reconcile()
             case "release":
-                if address in self._posts:
-                    if address in self._standing:
+                if address in self._portals:
+                    if address in self._local_addresses:
                         self._released.add(address)
-                    self._look()
-                    await self._posts[address].ended()
+                    self._reconcile()
+                    await self._portals[address].wait_stopped()
             case "status":
-                return {address: self._status(post) for address, post in self._posts.items()}
+                return {address: self._status(portal) for address, portal in self._portals.items()}
             case _:
                 return {"error": f"cannot do '{verb}': unknown request"}
         return {}
 
-    def _status(self, post: Post) -> dict[str, Any]:
+    def _status(self, portal: Portal) -> dict[str, Any]:
         return {
-            "phase": post.phase,
-            "reason": post.reason,
-            "failures": post.failures,
-            "failure": post.failure,
-            "standing": post.address in self._standing,
-            "pid": post.pid,
-            "lockers": post.lockers,
+            "phase": portal.phase,
+            "reason": portal.reason,
+            "failures": portal.failures,
+            "failure": portal.failure,
+            "standing": portal.address in self._local_addresses,
+            "pid": portal.pid,
+            "lockers": portal.lockers,
         }
 
-    def _heard(self, text: str) -> None:
+    def _on_phase_change(self, text: str) -> None:
         """Log a portal's change of phase, and look for connections soon. Report a crash loop at once."""
         _log(text)
-        self._news.set()
-        is_failing = any(post.is_wanted and post.failures >= FAILURES_MAX for post in self._posts.values())
-        if is_failing and not self._is_failing and not self._protocol.is_behind:
+        self._phase_changed.set()
+        is_failing = any(
+            portal.is_enabled and portal.failures >= FAILURES_MAX for portal in self._portals.values()
+        )
+        if is_failing and not self._is_failing and not self._protocol.is_backlogged:
             self._protocol.request_check()
         self._is_failing = is_failing
 
     # -- connections: the next node of an address tickles their initiators -------------------------
 
-    async def _watch_connections(self, daemon: _Daemon) -> None:
+    async def _watch_connections(self, daemon: _DaemonProtocol) -> None:
         sockets = Netlink(SOCKET_FAMILY)
         known: set[Connection] = set()
         before: set[str] = set()
-        rush_until_s = 0.0
+        fast_until_s = 0.0
         while True:
-            serving = {address for address, post in self._posts.items() if post.phase is Phase.SERVING}
+            serving = {address for address, portal in self._portals.items() if portal.phase is Phase.SERVING}
             now_s = time.monotonic()
             if serving - before:
-                rush_until_s = now_s + RUSH_S
+                fast_until_s = now_s + FAST_POLL_PERIOD_S
             before = serving
-            if not daemon.is_behind:
-                refused = daemon.take_refused()
+            if not daemon.is_backlogged:
+                refused = daemon.pop_refused()
                 known -= refused
-                now = _connections(sockets, serving) if serving else set()
-                if now - known - refused:
-                    rush_until_s = now_s + RUSH_S
-                for each in now - known:
-                    daemon.tell_opened(each)
-                for each in known - now:
-                    if each.dst.host in self._standing:
-                        daemon.tell_closed(each)
+                current = _connections(sockets, serving) if serving else set()
+                if current - known - refused:
+                    fast_until_s = now_s + FAST_POLL_PERIOD_S
+                for each in current - known:
+                    daemon.report_opened(each)
+                for each in known - current:
+                    if each.dst.host in self._local_addresses:
+                        daemon.report_closed(each)
                     else:
-                        daemon.tell_left(each)
-                known = now
-            is_rush = now_s < rush_until_s
-            self._news.clear()
+                        daemon.report_moved(each)
+                known = current
+            is_fast = now_s < fast_until_s
+            self._phase_changed.clear()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(CONNECTIONS_INTERVAL_S_MIN if is_rush else CONNECTIONS_INTERVAL_S):
-                    await self._news.wait()
+                async with asyncio.timeout(CONNECTIONS_INTERVAL_S_MIN if is_fast else CONNECTIONS_INTERVAL_S):
+                    await self._phase_changed.wait()
 
 
-class _Daemon(asyncio.Protocol):
+class _DaemonProtocol(asyncio.Protocol):
     """The connection to the daemon. It reports initiators, and when it closes the supervisor exits."""
 
-    def __init__(self, ended: asyncio.Event) -> None:
-        self._ended = ended
+    def __init__(self, closed: asyncio.Event) -> None:
+        self._closed = closed
         self._refused: set[Connection] = set()
-        self._asked: dict[int, Connection] = {}
+        self._pending: dict[int, Connection] = {}
         self._reqid = 0
         self._received = bytearray()
         self._transport: asyncio.WriteTransport | None = None
 
     @property
-    def is_behind(self) -> bool:
+    def is_backlogged(self) -> bool:
         """Whether the daemon has left much unread (UNREAD_BYTES_MAX)."""
         return self._transport is None or self._transport.get_write_buffer_size() > UNREAD_BYTES_MAX
 
-    def take_refused(self) -> set[Connection]:
+    def pop_refused(self) -> set[Connection]:
         """The connections that the daemon has refused since the last call: they have to be reported again.
 
         It refuses them as long as the address does not belong to this node in its view.
@@ -257,19 +259,19 @@ class _Daemon(asyncio.Protocol):
         refused, self._refused = self._refused, set()
         return refused
 
-    def tell_opened(self, connection: Connection) -> None:
+    def report_opened(self, connection: Connection) -> None:
         """Report a new connection of an initiator."""
         self._reqid += 1
-        self._asked[self._reqid] = connection
+        self._pending[self._reqid] = connection
         self._send(Control.TCP_CLIENT, connection, self._reqid)
 
-    def tell_closed(self, connection: Connection) -> None:
+    def report_closed(self, connection: Connection) -> None:
         """Report that a connection has closed."""
         # Daemons before 4.18.11 do not know the first control, and act on the second.
         self._send(Control.TCP_CLIENT_DISCONNECTED, connection)
         self._send(Control.TCP_REMOVE, connection)
 
-    def tell_left(self, connection: Connection) -> None:
+    def report_moved(self, connection: Connection) -> None:
         """Report that a connection has closed because its address has left.
 
         A drain then stops waiting for it, but it stays listed: the address's next node has to tickle it.
@@ -299,25 +301,25 @@ class _Daemon(asyncio.Protocol):
             length = int.from_bytes(self._received[:4], sys.byteorder)
             if len(self._received) < length:
                 return
-            answer = packets.decode(bytes(self._received[:length]))
+            reply = packets.decode(bytes(self._received[:length]))
             del self._received[:length]
-            connection = self._asked.pop(answer.reqid, None)
-            if connection and isinstance(answer, packets.ReplyControl) and answer.status != 0:
+            connection = self._pending.pop(reply.reqid, None)
+            if connection and isinstance(reply, packets.ReplyControl) and reply.status != 0:
                 self._refused.add(connection)
 
     def connection_lost(self, exc: Exception | None) -> None:
         _log("the daemon has closed the connection: stopping all tgtds")
-        self._ended.set()
+        self._closed.set()
 
 
 def _connections(sockets: Netlink, addresses: set[str]) -> set[Connection]:
-    wanted = [socket.inet_pton(_family(address), address) for address in addresses]
+    packed = [socket.inet_pton(_family(address), address) for address in addresses]
     return {
         Connection(
-            SockAddr(_text(each.client), each.client_port),
-            SockAddr(_text(each.address), each.port),
+            SockAddr(_format_address(each.client), each.client_port),
+            SockAddr(_format_address(each.address), each.port),
         )
-        for each in list_sockets(sockets, wanted, port=PORT)
+        for each in list_sockets(sockets, packed, port=PORT)
         if each.is_established
     }
 
@@ -326,7 +328,7 @@ def _family(address: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
-def _text(address: bytes) -> str:
+def _format_address(address: bytes) -> str:
     return socket.inet_ntop(socket.AF_INET if len(address) == 4 else socket.AF_INET6, address)
 
 
@@ -356,19 +358,19 @@ def main() -> None:
     except OSError:
         sys.exit("cannot start: another iSCSI supervisor is running")
     try:
-        client = Client(daemon_socket or DEFAULT_SOCKET, timeout_s=DAEMON_LIMIT_S)
+        client = Client(daemon_socket or DEFAULT_SOCKET, timeout_s=DAEMON_TIMEOUT_S)
     except CtdbpyError as error:
         sys.exit(str(error))
     connection = socket.socket(fileno=client.detach_fd())
 
-    def is_ready() -> None:
+    def on_ready() -> None:
         os.write(ready, b"ready\n")
         os.close(ready)
 
-    async def keep() -> None:
-        await Keeper(directory, connection).run(is_ready)
+    async def supervise() -> None:
+        await Supervisor(directory, connection).run(on_ready)
 
-    asyncio.run(keep())
+    asyncio.run(supervise())
     # Do not wait for threads that hang in the kernel.
     os._exit(0)
 

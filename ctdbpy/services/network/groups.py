@@ -6,54 +6,58 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from ctdbpy.config.services.lists import Member
+from ctdbpy.config.services.lists import GroupMember
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import ctdb_tool
 from ctdbpy.services.runtime.ctdb_tool import NodeStatus
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 #: The minimum lifetime of the group's address. Each `monitor` event renews it.
 LIFETIME_S: Final = 60
 
-_WELL: Final = ("Unknown", "Disabled", "Unhealthy", "Inactive")
+_UNHEALTHY_FLAGS: Final = ("Unknown", "Disabled", "Unhealthy", "Inactive")
 
 
-def here(nodes: Iterable[NodeStatus]) -> NodeStatus:
+def local_node(nodes: Iterable[NodeStatus]) -> NodeStatus:
     """This node. Raises ServiceError."""
     for node in nodes:
-        if node.is_here:
+        if node.is_local:
             return node
     raise ServiceError("cannot find this node among those that the daemon knows")
 
 
-def is_follower_only(event: Event, members: Iterable[Member]) -> bool:
+def is_follower_only(event: ScriptEvent, members: Iterable[GroupMember]) -> bool:
     """Whether this node is marked as follower-only, so that it never leads the group. Raises ServiceError."""
-    address = here(ctdb_tool.node_statuses(event)).address
+    address = local_node(ctdb_tool.node_statuses(event)).address
     return any(not member.may_lead for member in members if member.address == address)
 
 
-def choose_gateway(members: Iterable[Member], nodes: Sequence[NodeStatus]) -> NodeStatus | None:
+def choose_gateway(members: Iterable[GroupMember], nodes: Sequence[NodeStatus]) -> NodeStatus | None:
     """The gateway: the first healthy node, or else the best of the others.
 
     An unhealthy or a stopped node is better than none, because the other nodes can still reach it. A disabled
     node is never chosen, because an administrator has taken it out. None if all are disabled or disconnected.
     """
-    able = _of(nodes, (member for member in members if member.may_lead))
-    for spared in (_WELL, ("Disconnected", "Disabled", "Stopped"), ("Disconnected", "Disabled")):
-        for node in able:
-            if not node.has(*spared):
+    candidates = _member_nodes(nodes, (member for member in members if member.may_lead))
+    for excluded_flags in (
+        _UNHEALTHY_FLAGS,
+        ("Disconnected", "Disabled", "Stopped"),
+        ("Disconnected", "Disabled"),
+    ):
+        for node in candidates:
+            if not node.has_any_flag(*excluded_flags):
                 return node
     return None
 
 
-def usable(members: Iterable[Member], nodes: Sequence[NodeStatus]) -> list[NodeStatus]:
+def usable_nodes(members: Iterable[GroupMember], nodes: Sequence[NodeStatus]) -> list[NodeStatus]:
     """The healthy nodes, or if there are none, all that are active and not disabled."""
-    ours = _of(nodes, members)
-    well = [node for node in ours if not node.has(*_WELL)]
-    return well or [node for node in ours if not node.has("Disabled", "Inactive")]
+    group = _member_nodes(nodes, members)
+    healthy = [node for node in group if not node.has_any_flag(*_UNHEALTHY_FLAGS)]
+    return healthy or [node for node in group if not node.has_any_flag("Disabled", "Inactive")]
 
 
-def lifetime(event: Event) -> tuple[str, ...]:
+def lifetime_arguments(event: ScriptEvent) -> tuple[str, ...]:
     """Arguments for `ip` that let an address expire unless each `monitor` event renews it.
 
     A node that is cut off, or whose daemon was killed, runs no `monitor` event. Its address expires, because
@@ -65,15 +69,15 @@ def lifetime(event: Event) -> tuple[str, ...]:
     return ("valid_lft", seconds, "preferred_lft", seconds)
 
 
-def show_status(event: Event, members: Iterable[Member]) -> None:
+def show_status(event: ScriptEvent, members: Iterable[GroupMember]) -> None:
     """Output the lines of `ctdb nodestatus` about the members."""
     addresses = {member.address for member in members}
-    for line in ctdb_tool.said(event, "nodestatus", "all").splitlines():
+    for line in ctdb_tool.run_unchecked(event, "nodestatus", "all").splitlines():
         words = line.split()
         if len(words) > 1 and words[1] in addresses:
-            event.answers.append(line)
+            event.output.append(line)
 
 
-def _of(nodes: Sequence[NodeStatus], members: Iterable[Member]) -> list[NodeStatus]:
+def _member_nodes(nodes: Sequence[NodeStatus], members: Iterable[GroupMember]) -> list[NodeStatus]:
     addresses = {member.address for member in members}
     return [node for node in nodes if node.address in addresses]

@@ -9,12 +9,12 @@ from typing import Any, Final
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import commands
 
-_LIMIT_S: Final = 5.0
+_TIMEOUT_S: Final = 5.0
 
 
 def ip(*arguments: str) -> None:
     """Run `ip` with these arguments. Raises ServiceError."""
-    commands.run(["ip", *arguments], timeout_s=_LIMIT_S)
+    commands.run(["ip", *arguments], timeout_s=_TIMEOUT_S)
 
 
 def try_ip(*arguments: str) -> bool:
@@ -22,23 +22,23 @@ def try_ip(*arguments: str) -> bool:
 
     Returns whether it was there. Raises ServiceError if `ip` cannot be run.
     """
-    return commands.run(["ip", *arguments], timeout_s=_LIMIT_S, check=False).status == 0
+    return commands.run(["ip", *arguments], timeout_s=_TIMEOUT_S, check=False).status == 0
 
 
-def ask_ip(*arguments: str) -> list[dict[str, Any]]:
+def query_ip(*arguments: str) -> list[dict[str, Any]]:
     """The objects that `ip -json` prints; none if it fails. Raises ServiceError."""
-    said = commands.run(["ip", "-json", *arguments], timeout_s=_LIMIT_S, check=False).output
+    output = commands.run(["ip", "-json", *arguments], timeout_s=_TIMEOUT_S, check=False).output
     try:
-        rows = json.loads(said or "[]")
+        rows = json.loads(output or "[]")
     except ValueError:
         raise ServiceError(f"cannot read the output of 'ip -json {' '.join(arguments)}'") from None
     # Some versions print an empty object if there is nothing.
     return [row for row in rows if row]
 
 
-def set_setting(name: str, value: str) -> None:
+def set_sysctl(name: str, value: str) -> None:
     """Set a sysctl below net/. Raises ServiceError."""
-    commands.run(["sysctl", "-q", "-w", f"net/{name}={value}"], timeout_s=_LIMIT_S)
+    commands.run(["sysctl", "-q", "-w", f"net/{name}={value}"], timeout_s=_TIMEOUT_S)
 
 
 def require_link(interface: str) -> None:
@@ -53,7 +53,7 @@ def require_link(interface: str) -> None:
 
 
 def _flags(interface: str) -> frozenset[str]:
-    links = ask_ip("link", "show", "dev", interface)
+    links = query_ip("link", "show", "dev", interface)
     if not links:
         raise ServiceError(f"interface '{interface}' does not exist")
     return frozenset(links[0].get("flags", ()))

@@ -19,11 +19,11 @@ from typing import Final
 
 from ctdbpy.config.services.lists import AUTO, Route, read_routes
 from ctdbpy.errors import ServiceError
-from ctdbpy.host.files.atomic import put_in_place
+from ctdbpy.host.files.atomic import rename_durably
 from ctdbpy.services.network import iproute
-from ctdbpy.services.network.iproute import ask_ip, ip, try_ip
+from ctdbpy.services.network.iproute import ip, query_ip, try_ip
 from ctdbpy.services.runtime import configured, ctdb_tool
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 PREFIX: Final = "ctdb."
 #: Numbers of the tables default, main and local.
@@ -35,7 +35,7 @@ _RULES_MAX: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
-class Options:
+class RoutingOptions:
     """The values in script.options. routes: by public address; one without routes has no table."""
 
     routes: dict[str, list[Route]]
@@ -43,15 +43,15 @@ class Options:
     tables: range
 
 
-def run(event: Event) -> None:
+def run(event: ScriptEvent) -> None:
     """Handle an event. Raises ServiceError."""
-    if not event.text("CTDB_PER_IP_ROUTING_CONF"):
+    if not event.option("CTDB_PER_IP_ROUTING_CONF"):
         return
     options = read_options(event)
     match event.name:
         case "startup":
-            _forget_all(options)
-            iproute.set_setting("ipv4/conf/all/arp_filter", "1")
+            _remove_all(options)
+            iproute.set_sysctl("ipv4/conf/all/arp_filter", "1")
         case "takeip":
             interface, address, _ = event.arguments
             _add(event, options, address, interface)
@@ -62,35 +62,39 @@ def run(event: Event) -> None:
             _, address, _ = event.arguments
             _remove(options, address)
         case "ipreallocated":
-            _match(event, options)
+            _reconcile(event, options)
         case "reconfigure":
-            _match(event, options, anew=True)
+            _reconcile(event, options, force=True)
         case "shutdown":
-            _forget_all(options)
-            _forget_tables(event, options)
+            _remove_all(options)
+            _remove_table_names(event, options)
         case _:
             pass  # other events are ignored
 
 
-def read_options(event: Event) -> Options:
+def read_options(event: ScriptEvent) -> RoutingOptions:
     """Read and check the options. Raises ServiceError."""
-    preference = event.number("CTDB_PER_IP_ROUTING_RULE_PREF", 0, least=1, most=_PREFERENCE_MAX)
+    preference = event.option_int("CTDB_PER_IP_ROUTING_RULE_PREF", 0, minimum=1, maximum=_PREFERENCE_MAX)
     if not preference:
-        raise event.misuse("CTDB_PER_IP_ROUTING_RULE_PREF", f"it must be set, from 1 to {_PREFERENCE_MAX}")
-    low = event.number("CTDB_PER_IP_ROUTING_TABLE_ID_LOW", 0, least=1, most=_TABLE_MAX)
-    high = event.number("CTDB_PER_IP_ROUTING_TABLE_ID_HIGH", 0, least=1, most=_TABLE_MAX)
+        raise event.option_error(
+            "CTDB_PER_IP_ROUTING_RULE_PREF", f"it must be set, from 1 to {_PREFERENCE_MAX}"
+        )
+    low = event.option_int("CTDB_PER_IP_ROUTING_TABLE_ID_LOW", 0, minimum=1, maximum=_TABLE_MAX)
+    high = event.option_int("CTDB_PER_IP_ROUTING_TABLE_ID_HIGH", 0, minimum=1, maximum=_TABLE_MAX)
     if not low or not low < high:
-        raise event.misuse("CTDB_PER_IP_ROUTING_TABLE_ID_LOW", "it must be set, and less than …TABLE_ID_HIGH")
+        raise event.option_error(
+            "CTDB_PER_IP_ROUTING_TABLE_ID_LOW", "it must be set, and less than …TABLE_ID_HIGH"
+        )
     if low < _RESERVED.stop and _RESERVED.start <= high:
-        raise event.misuse(
+        raise event.option_error(
             "CTDB_PER_IP_ROUTING_TABLE_ID_LOW", "the tables from it to …HIGH must not include 253 to 255"
         )
-    source = event.text("CTDB_PER_IP_ROUTING_CONF")
+    source = event.option("CTDB_PER_IP_ROUTING_CONF")
     routes = _link_routes(event) if source == AUTO else read_routes(Path(source), "CTDB_PER_IP_ROUTING_CONF")
-    return Options(routes, preference, range(low, high + 1))
+    return RoutingOptions(routes, preference, range(low, high + 1))
 
 
-def _link_routes(event: Event) -> dict[str, list[Route]]:
+def _link_routes(event: ScriptEvent) -> dict[str, list[Route]]:
     """For each public address, a route to its own network."""
     return {
         each.address: [Route(str(ip_interface(f"{each.address}/{each.prefix}").network), "")]
@@ -101,22 +105,22 @@ def _link_routes(event: Event) -> dict[str, list[Route]]:
 # -- one address ----------------------------------------------------------------------------------
 
 
-def _add(event: Event, options: Options, address: str, interface: str) -> None:
+def _add(event: ScriptEvent, options: RoutingOptions, address: str, interface: str) -> None:
     """Set up the rule and the table of an address. Raises ServiceError."""
     routes = options.routes.get(address)
     if not routes:
         return
-    table = _table_of(event, options, address)
+    table = _ensure_table(event, options, address)
     # First remove an earlier event's rule, perhaps for another interface. Otherwise there would be two.
     _remove(options, address)
     ip(_family(address), "rule", "add", "from", address, "pref", str(options.preference), "table", table)
     # Routes without a gateway come first, because a gateway can be used only if a route leads to it.
     for route in sorted(routes, key=lambda route: bool(route.gateway)):
-        by = ["via", route.gateway] if route.gateway else []
-        ip(_family(address), "route", "replace", route.destination, *by, "dev", interface, "table", table)
+        via = ["via", route.gateway] if route.gateway else []
+        ip(_family(address), "route", "replace", route.destination, *via, "dev", interface, "table", table)
 
 
-def _remove(options: Options, address: str) -> None:
+def _remove(options: RoutingOptions, address: str) -> None:
     table = f"{PREFIX}{address}"
     rule = ("rule", "del", "from", address, "pref", str(options.preference))
     for _ in range(_RULES_MAX):
@@ -128,25 +132,25 @@ def _remove(options: Options, address: str) -> None:
 # -- all addresses ----------------------------------------------------------------------------------
 
 
-def _match(event: Event, options: Options, *, anew: bool = False) -> None:
+def _reconcile(event: ScriptEvent, options: RoutingOptions, *, force: bool = False) -> None:
     """Set up rules and tables for the addresses on this node, and remove all others. Raises ServiceError."""
     hosted = ctdb_tool.hosted_addresses(event)
-    for address in _ruled(options) - hosted.keys():
+    for address in _addresses_with_rules(options) - hosted.keys():
         event.warnings.append(f"address {address} is not on this node: its rule and routes are removed")
         _remove(options, address)
     for address, interface in hosted.items():
-        if anew or not ask_ip(_family(address), "route", "show", "table", f"{PREFIX}{address}"):
+        if force or not query_ip(_family(address), "route", "show", "table", f"{PREFIX}{address}"):
             _add(event, options, address, interface)
 
 
-def _forget_all(options: Options) -> None:
-    for address in _ruled(options):
+def _remove_all(options: RoutingOptions) -> None:
+    for address in _addresses_with_rules(options):
         _remove(options, address)
 
 
-def _ruled(options: Options) -> set[str]:
+def _addresses_with_rules(options: RoutingOptions) -> set[str]:
     """The addresses that have a rule of this script."""
-    rules = [rule for family in ("-4", "-6") for rule in ask_ip(family, "rule", "show")]
+    rules = [rule for family in ("-4", "-6") for rule in query_ip(family, "rule", "show")]
     return {
         str(rule["src"]) for rule in rules if rule.get("priority") == options.preference and "src" in rule
     }
@@ -159,10 +163,10 @@ def _family(address: str) -> str:
 # -- names of tables --------------------------------------------------------------------------------
 
 
-def _table_of(event: Event, options: Options, address: str) -> str:
+def _ensure_table(event: ScriptEvent, options: RoutingOptions, address: str) -> str:
     """The name of an address's table, which gets a free number if it has none. Raises ServiceError."""
     name = f"{PREFIX}{address}"
-    with _rt_tables(event) as path:
+    with _lock_rt_tables(event) as path:
         taken = {}
         text = path.read_text(encoding="utf-8", errors="surrogateescape")
         for line in text.splitlines():
@@ -183,21 +187,21 @@ def _table_of(event: Event, options: Options, address: str) -> str:
     return name
 
 
-def _forget_tables(event: Event, options: Options) -> None:
-    with _rt_tables(event) as path:
+def _remove_table_names(event: ScriptEvent, options: RoutingOptions) -> None:
+    with _lock_rt_tables(event) as path:
         lines = path.read_text(encoding="utf-8", errors="surrogateescape").splitlines()
         _replace(path, "".join(f"{line}\n" for line in lines if not _is_ours(line, options)))
 
 
-def _is_ours(line: str, options: Options) -> bool:
+def _is_ours(line: str, options: RoutingOptions) -> bool:
     words = line.split()
     return len(words) == 2 and words[1].startswith(PREFIX)
 
 
 @contextmanager
-def _rt_tables(event: Event) -> Iterator[Path]:
+def _lock_rt_tables(event: ScriptEvent) -> Iterator[Path]:
     """Lock iproute2's file with the names of routing tables. Raises ServiceError."""
-    path = Path(event.text("CTDB_SYS_ETCDIR", "/etc")) / "iproute2" / "rt_tables"
+    path = Path(event.option("CTDB_SYS_ETCDIR", "/etc")) / "iproute2" / "rt_tables"
     lock = event.state / "rt_tables.lock"
     try:
         lock.parent.mkdir(parents=True, exist_ok=True)
@@ -215,4 +219,4 @@ def _replace(path: Path, text: str) -> None:
     new = path.with_name(f"{path.name}.{os.getpid()}.ctdb")
     new.write_text(text, encoding="utf-8", errors="surrogateescape")
     new.chmod(0o644)
-    put_in_place(new, path)
+    rename_durably(new, path)

@@ -9,75 +9,75 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.config.services.nfs_checks import Check
+from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.nfs import ganesha_restart, rpc_checks
 from ctdbpy.services.nfs.grace import requests
-from ctdbpy.services.nfs.servers import Ganesha, Offer, Server, foreign_callout, server_of
+from ctdbpy.services.nfs.servers import Ganesha, NfsServer, ServerProfile, configured_server, custom_callout
 from ctdbpy.services.runtime import addresses, supervisor
-from ctdbpy.services.runtime.checks import checking, locked
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.checks import locked, tolerate_check_errors
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import shares
-from ctdbpy.services.storage.shares import Sharing
+from ctdbpy.services.storage.shares import FileServer
 
-FORWARDING: Final = "61.nlm-forward.script"
+FORWARDING_SCRIPT: Final = "61.nlm-forward.script"
 _PORT: Final = 2049
-_RECORDS_LIMIT_S: Final = 3.0
+_DATABASE_TIMEOUT_S: Final = 3.0
 #: An arriving address reuses a running grace period only if at most this fraction has elapsed: the address's
 #: clients need the rest.
-_GRACE_PART: Final = 0.25
+_GRACE_FRACTION: Final = 0.25
 
 
-def run(event: Event) -> None:
+def run(event: ScriptEvent) -> None:
     """Handle one event of 60.nfs. Raises ServiceError."""
     match event.name:
         case "check":
             # Sent by `ctdbctl config check`, not by a daemon.
-            event.answers.extend(_complaints(event, server_of(event)))
+            event.output.extend(_configuration_warnings(event, configured_server(event)))
         case "startup":
-            _start(event, server_of(event))
+            _start(event, configured_server(event))
         case "shutdown":
-            server_of(event).stop()
+            configured_server(event).stop()
         case "startrelease":
-            _before_release(event, server_of(event))
+            _before_release(event, configured_server(event))
         case "startipreallocate":
-            _begin_grace(event, server_of(event))
+            _begin_grace(event, configured_server(event))
         case "takeip":
             # Samba's daemon 4.17 does not send startipreallocate, so the grace period may have to begin here.
-            server = server_of(event)
-            if not _has_begun(event, server):
+            server = configured_server(event)
+            if not _is_grace_recent(event, server):
                 _begin_grace(event, server)
-            server.welcome_back(event.arguments[1])
+            server.unblock_address(event.arguments[1])
         case "releaseip":
-            _let_go(event, server_of(event), event.arguments[1])
+            _release_ip(event, configured_server(event), event.arguments[1])
         case "ipreallocated":
             requests.end_hold(event, requests.TAKEOVER)
-            tell_clients(event, server_of(event))
-        case supervisor.ENDED if service := _supervised(event):
-            supervisor.handle_end(event, service)
-        case ganesha_restart.RECLAIM:
-            ganesha_restart.begin_reclaim(event, state_of(event) / "hosted")
+            notify_clients(event, configured_server(event))
+        case supervisor.EXIT_EVENT if service := _supervised(event):
+            supervisor.handle_exit(event, service)
+        case ganesha_restart.RECLAIM_EVENT:
+            ganesha_restart.begin_reclaim(event, state_dir(event) / "hosted")
         case "monitor" if service := _supervised(event):
-            supervisor.monitor(event, service, lambda: _monitor(event, server_of(event)))
+            supervisor.monitor(event, service, lambda: _monitor(event, configured_server(event)))
         case "monitor":
-            _monitor(event, server_of(event))
-        case shares.WATCH:
-            shares.watch_mounts(event, _sharing(server_of(event)))
+            _monitor(event, configured_server(event))
+        case shares.WATCH_EVENT:
+            shares.watch_mounts(event, _file_server(configured_server(event)))
         case _:
             pass  # other events are ignored
 
 
-def is_forwarding(event: Event) -> bool:
+def is_forwarding(event: ScriptEvent) -> bool:
     """Whether one lock manager serves all nodes (61.nlm-forward)."""
-    return os.access(event.base / "events" / "legacy" / FORWARDING, os.X_OK)
+    return os.access(event.base / "events" / "legacy" / FORWARDING_SCRIPT, os.X_OK)
 
 
-def state_of(event: Event) -> Path:
+def state_dir(event: ScriptEvent) -> Path:
     """The directory where this script keeps files between events."""
-    return event.keep("60.nfs")
+    return event.state_dir("60.nfs")
 
 
-def tell_clients(event: Event, server: Server) -> None:
+def notify_clients(event: ScriptEvent, server: NfsServer) -> None:
     """If addresses have moved and there is no lock node, notify this node's clients to reclaim their locks.
 
     Deferred while the file system still holds the locks of an address's previous node.
@@ -86,22 +86,22 @@ def tell_clients(event: Event, server: Server) -> None:
         return
     from ctdbpy.services.nfs.locking import statd_callout
 
-    file, due = state_of(event) / "hosted", requests.path(event, "due")
-    with locked(state_of(event) / "hosted.lock"):
-        hosted, wanted = addresses.hosted(event), requests.roles(event, "wanted")
+    file, due = state_dir(event) / "hosted", requests.path(event, "due")
+    with locked(state_dir(event) / "hosted.lock"):
+        hosted, wanted = addresses.hosted(event), requests.read_roles(event, "wanted")
         if event.name == "ipreallocated":
             wanted = {address: wanted.get(address, time.time_ns()) for address in hosted}
-            requests.want(event, wanted)
+            requests.set_wanted_roles(event, wanted)
         before = file.read_text(encoding="ascii").split() if file.exists() else []
-        if wanted.items() - requests.roles(event, "ready").items():
+        if wanted.items() - requests.read_roles(event, "ready").items():
             if event.name == "ipreallocated":  # An address that has left may be back before the wait ends.
                 file.write_text(" ".join(set(before) & set(hosted)), encoding="ascii")
             due.touch()
             return
         hosted = [address for address in hosted if address in wanted]
         if hosted and set(hosted) != set(before):
-            begins_grace = bool(set(hosted) - set(before)) and not server.begins_grace_at_once
-            statd_callout.welcome(event, server, hosted, begins_grace=begins_grace)
+            begins_grace = bool(set(hosted) - set(before)) and not server.has_online_grace
+            statd_callout.notify_hosted(event, server, hosted, begins_grace=begins_grace)
         file.write_text(" ".join(hosted), encoding="ascii")
         due.unlink(missing_ok=True)
 
@@ -109,33 +109,33 @@ def tell_clients(event: Event, server: Server) -> None:
 # -- private -----------------------------------------------------------------------------------
 
 
-def _start(event: Event, server: Server) -> None:
-    state = state_of(event)
-    rpc_checks.forget(state)
-    for name in requests.holds(event):  # Their deadlines may be from before a reboot.
+def _start(event: ScriptEvent, server: NfsServer) -> None:
+    state = state_dir(event)
+    rpc_checks.reset_counters(state)
+    for name in requests.active_holds(event):  # Their deadlines may be from before a reboot.
         requests.end_hold(event, name)
     (state / "hosted").unlink(missing_ok=True)
-    event.warnings.extend(_complaints(event, server))
-    shares.before_start(event, _sharing(server))
+    event.warnings.extend(_configuration_warnings(event, server))
+    shares.before_start(event, _file_server(server))
     server.stop()
     server.start()
-    _watch(event)
+    _start_helpers(event)
 
 
-def _complaints(event: Event, server: Server) -> Iterator[str]:
+def _configuration_warnings(event: ScriptEvent, server: NfsServer) -> Iterator[str]:
     """Warnings about options without effect, and about settings that make clients lose their locks."""
-    callout = foreign_callout(event)
+    callout = custom_callout(event)
     if callout:
         yield (
             f"CTDB_NFS_CALLOUT='{callout}' is not run: this script starts and checks "
             "the NFS server itself; set CTDB_NFS_SERVER to 'kernel' or 'ganesha'"
         )
-    if not all(_can_check(server, check) for check in rpc_checks.wanted(event)):
+    if not all(_can_check(server, check) for check in rpc_checks.load_checks(event)):
         yield "rquotad is not checked: rpc.rquotad is not installed, or NFS-Ganesha answers for quotas itself"
-    yield from server.complaints()
+    yield from server.configuration_warnings()
 
 
-def _watch(event: Event) -> None:
+def _start_helpers(event: ScriptEvent) -> None:
     """Start the processes that record clients and extend grace periods. They live as long as the daemon."""
     from ctdbpy.services.nfs.locking import client_watch
 
@@ -143,24 +143,24 @@ def _watch(event: Event) -> None:
     requests.monitor(event)
 
 
-def _can_check(server: Server, check: Check) -> bool:
+def _can_check(server: NfsServer, check: NfsCheck) -> bool:
     """Whether the checked service can run here. rquotad may be missing, and Debian's checks include it."""
     return check.program != "rquotad" or bool(check.command("check")) or server.has_quotas
 
 
-def _before_release(event: Event, server: Server) -> None:
+def _before_release(event: ScriptEvent, server: NfsServer) -> None:
     """Begin a grace period before the file system frees a lost node's locks. Raises ServiceError.
 
     The database does not answer now, so it is not known whether that node had NFSv4 clients.
     """
-    own = server.clients_4()
-    if server.begins_grace_at_once and (own is not None or not is_forwarding(event)):
+    own = server.v4_clients()
+    if server.has_online_grace and (own is not None or not is_forwarding(event)):
         # The hold comes first, because a server that waits for the lost node may answer too late.
-        requests.hold(event, requests.TAKEOVER, requests.PATIENCE_S - server.grace_s)
-        server.recover(own or set())
+        requests.hold(event, requests.TAKEOVER, requests.HOLD_TIMEOUT_S - server.grace_s)
+        server.begin_takeover_grace(own or set())
 
 
-def _begin_grace(event: Event, server: Server) -> None:
+def _begin_grace(event: ScriptEvent, server: NfsServer) -> None:
     """Begin a grace period before any address moves: clients can reclaim old locks, and get no new ones.
 
     With a lock node (61.nlm-forward) this is done only if there are NFSv4 clients; a new lock node begins its
@@ -168,45 +168,47 @@ def _begin_grace(event: Event, server: Server) -> None:
     otherwise they would stay on nodes that do not serve them. The kernel's server would have to be restarted
     for a grace period, so it begins one only after addresses have arrived.
     """
-    if server.begins_grace_at_once:
+    if server.has_online_grace:
         try:
-            own = server.clients_4()
-            clients = set() if own is None else own | _others_4(event, server)
+            own = server.v4_clients()
+            clients = set() if own is None else own | _cluster_v4_clients(event, server)
             if clients or not is_forwarding(event):
-                server.recover(clients)
+                server.begin_takeover_grace(clients)
                 if event.name == "startipreallocate":
-                    requests.hold(event, requests.TAKEOVER, requests.PATIENCE_S - server.grace_s)
+                    requests.hold(event, requests.TAKEOVER, requests.HOLD_TIMEOUT_S - server.grace_s)
         except ServiceError as error:
             event.warnings.append(f"{error}: other clients may get locks before their holders reclaim them")
             return
-    (state_of(event) / "grace").touch()
+    (state_dir(event) / "grace").touch()
 
 
-def _others_4(event: Event, server: Server) -> set[str]:
+def _cluster_v4_clients(event: ScriptEvent, server: NfsServer) -> set[str]:
     """The recorded NFSv4 clients of all nodes. The grace period waits for those of newly lost nodes."""
-    listed, active = _listed_4(event)
+    listed, active = _recorded_v4_clients(event)
     for pnn, clients in listed.items():
         if pnn in active:
-            (state_of(event) / f"lost-{pnn}").unlink(missing_ok=True)
-        elif not (state_of(event) / f"lost-{pnn}").exists():
-            _await_4(event, server, f"node {pnn}", clients, listed)
-            (state_of(event) / f"lost-{pnn}").touch()
+            (state_dir(event) / f"lost-{pnn}").unlink(missing_ok=True)
+        elif not (state_dir(event) / f"lost-{pnn}").exists():
+            _hold_for_v4_clients(event, server, f"node {pnn}", clients, listed)
+            (state_dir(event) / f"lost-{pnn}").touch()
     return set().union(*listed.values())
 
 
-def _listed_4(event: Event) -> tuple[dict[int, set[str]], set[int]]:
+def _recorded_v4_clients(event: ScriptEvent) -> tuple[dict[int, set[str]], set[int]]:
     """The recorded NFSv4 clients by node, and the active nodes."""
-    from ctdbpy.services.nfs.shared_state import Records
+    from ctdbpy.services.nfs.shared_state import SharedState
 
     try:
-        with Records(event, limit_s=_RECORDS_LIMIT_S) as records:
-            return records.version_4(), {member.pnn for member in records.members() if member.is_active}
+        with SharedState(event, timeout_s=_DATABASE_TIMEOUT_S) as shared:
+            return shared.v4_clients(), {member.pnn for member in shared.members() if member.is_active}
     except CtdbpyError as error:
         event.warnings.append(f"{error}: NFSv4 clients of other nodes may lose their locks")
         return {}, set()
 
 
-def _await_4(event: Event, server: Server, name: str, clients: set[str], listed: dict[int, set[str]]) -> None:
+def _hold_for_v4_clients(
+    event: ScriptEvent, server: NfsServer, name: str, clients: set[str], listed: dict[int, set[str]]
+) -> None:
     """Extend the grace period until each of these clients is at another node, up to the length of a lease."""
     if clients:
         before = {client: [pnn for pnn in listed if client in listed[pnn]] for client in clients}
@@ -214,29 +216,29 @@ def _await_4(event: Event, server: Server, name: str, clients: set[str], listed:
         requests.hold(event, name, server.lease_s - server.grace_s, before if all(before.values()) else None)
 
 
-def _has_begun(event: Event, server: Server) -> bool:
+def _is_grace_recent(event: ScriptEvent, server: NfsServer) -> bool:
     """Whether this takeover run has begun a grace period, and most of it remains (`_GRACE_FRACTION`)."""
     try:
-        return time.time() - (state_of(event) / "grace").stat().st_mtime < server.grace_s * _GRACE_PART
+        return time.time() - (state_dir(event) / "grace").stat().st_mtime < server.grace_s * _GRACE_FRACTION
     except FileNotFoundError:
         return False
 
 
-def _let_go(event: Event, server: Server, address: str) -> None:
+def _release_ip(event: ScriptEvent, server: NfsServer, address: str) -> None:
     """Release the locks of an address that is leaving, so that its next node can grant them.
 
     NFSv3 locks stay if there is a lock node.
     """
-    if not _has_begun(event, server):
+    if not _is_grace_recent(event, server):
         _begin_grace(event, server)
     try:
-        released = server.let_go_4(address)
+        released = server.release_v4_clients(address)
         if released and server.releases_by_address and is_forwarding(event):
             from ctdbpy.services.nfs.locking import nlm
 
             nlm.end_epoch(event)
         if released:
-            _await_4(event, server, address, released, _listed_4(event)[0])
+            _hold_for_v4_clients(event, server, address, released, _recorded_v4_clients(event)[0])
     except ServiceError as error:
         event.warnings.append(f"{error}: NFSv4 clients of '{address}' may lose their locks")
     if is_forwarding(event):
@@ -244,19 +246,19 @@ def _let_go(event: Event, server: Server, address: str) -> None:
     from ctdbpy.services.nfs.locking import statd_callout
 
     try:
-        statd_callout.drop(event, server, address)
-        wanted = requests.roles(event, "wanted")
-        requests.want(event, {role: number for role, number in wanted.items() if role != address})
+        statd_callout.release_locks(event, server, address)
+        wanted = requests.read_roles(event, "wanted")
+        requests.set_wanted_roles(event, {role: number for role, number in wanted.items() if role != address})
     except CtdbpyError as error:
         event.warnings.append(f"{error}: clients of '{address}' may be refused their own locks")
 
 
-def _sharing(server: Server) -> Sharing:
+def _file_server(server: NfsServer) -> FileServer:
     def restart() -> None:
         server.stop_nfs()
         server.start_nfs()
 
-    return Sharing(
+    return FileServer(
         "nfs",
         "60.nfs",
         "the NFS server",
@@ -268,51 +270,59 @@ def _sharing(server: Server) -> Sharing:
     )
 
 
-def _supervised(event: Event) -> supervisor.Supervised | None:
+def _supervised(event: ScriptEvent) -> supervisor.SupervisedService | None:
     """None for the kernel's server, which has no process that could crash."""
-    server = server_of(event)
+    server = configured_server(event)
     if not isinstance(server, Ganesha):
         return None
-    return ganesha_restart.supervised(event, server, _sharing(server))
+    return ganesha_restart.supervised(event, server, _file_server(server))
 
 
-def _monitor(event: Event, server: Server) -> None:
-    sharing = _sharing(server)
+def _monitor(event: ScriptEvent, server: NfsServer) -> None:
+    file_server = _file_server(server)
 
     def check_exports() -> bool:
         is_checked = False
-        with checking(event):
-            is_checked = shares.check(event, sharing)
+        with tolerate_check_errors(event):
+            is_checked = shares.check(event, file_server)
         return is_checked
 
-    with checking(event):
-        shares.guard(event, sharing)
+    with tolerate_check_errors(event):
+        shares.enforce_mounts(event, file_server)
     check_exports()
     # If the configuration cannot be read, only check that the server answers some version of NFS.
-    offer, wanted = Offer(), [check for check in rpc_checks.DEFAULTS if check.program == "nfs"]
-    with checking(event):
-        offer = server.offer()
-        wanted = [check for check in rpc_checks.wanted(event) if _can_check(server, check)]
-    rpc_checks.run(
-        event, wanted, server.restart, state_of(event), offer=offer, wait_for_storage=check_exports
+    profile, enabled_checks = (
+        ServerProfile(),
+        [check for check in rpc_checks.DEFAULTS if check.program == "nfs"],
     )
-    with checking(event):
+    with tolerate_check_errors(event):
+        profile = server.profile()
+        enabled_checks = [check for check in rpc_checks.load_checks(event) if _can_check(server, check)]
+    rpc_checks.run(
+        event,
+        enabled_checks,
+        server.restart,
+        state_dir(event),
+        profile=profile,
+        wait_for_storage=check_exports,
+    )
+    with tolerate_check_errors(event):
         server.check_grace()
     from ctdbpy.services.nfs.locking import statd_callout
-    from ctdbpy.services.nfs.shared_state import Records
+    from ctdbpy.services.nfs.shared_state import SharedState
     from ctdbpy.services.runtime import connections
 
     try:
-        _watch(event)
+        _start_helpers(event)
         connections.update_tickles(event, _PORT)
     except ServiceError as error:
-        event.troubles.append(str(error))
-    if is_forwarding(event) and server.clients_4() is None:
+        event.status_warnings.append(str(error))
+    if is_forwarding(event) and server.v4_clients() is None:
         return
     try:
-        with Records(event) as records:
-            statd_callout.forget_nodes(event, records)
+        with SharedState(event) as shared:
+            statd_callout.expire_absent_nodes(event, shared)
             if not is_forwarding(event):
-                statd_callout.carry_over(event, server, records)
+                statd_callout.record_pending(event, server, shared)
     except CtdbpyError as error:
         event.warnings.append(f"{error}: clients that hold locks are recorded later")

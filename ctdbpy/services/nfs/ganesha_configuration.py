@@ -22,7 +22,7 @@ from ctdbpy.services.storage.shares import Share
 
 #: The ADDRESS for the clients of other nodes. New releases accept only an address, and all release the NFSv3
 #: locks that were taken at it. So this is the IPv4 dummy address, which no host has.
-WORD: Final = "192.0.0.8"
+TAKEOVER_ADDRESS: Final = "192.0.0.8"
 #: A `%dir` often has a file for each export, and a server can have 65535 exports.
 _INCLUDES_MAX: Final = 100_000
 _NAME_BYTES_MAX: Final = 4096
@@ -56,19 +56,19 @@ class GaneshaConfiguration:
                 found += [Share(path, self._is_writable(export)) for path in _values(export, "Path") if path]
         return found
 
-    def remote_exports_3(self) -> list[str]:
+    def remote_v3_exports(self) -> list[str]:
         """The writable NFSv3 exports of storage that is not mounted here, by the paths that clients mount."""
         name = "Pseudo" if self.is_on("mount_path_pseudo") else "Path"
         found = []
         for export in _blocks(self._text, "EXPORT"):
             if not _is_local(export) and _fsals(export) - _MEMORY_FSALS and self._is_writable(export):
-                found += _values(export, name)[:1] if self._offers(export, 3) else []
+                found += _values(export, name)[:1] if self._serves_version(export, 3) else []
         return found
 
     def uses_fsal(self, name: str, version: int) -> bool:
         """Whether a writable export with this FSAL is offered by this version of NFS."""
         return version in self.versions and any(
-            name in _fsals(export) and self._is_writable(export) and self._offers(export, version)
+            name in _fsals(export) and self._is_writable(export) and self._serves_version(export, version)
             for export in _blocks(self._text, "EXPORT")
         )
 
@@ -85,38 +85,38 @@ class GaneshaConfiguration:
     @property
     def versions(self) -> tuple[int, ...]:
         """The versions of NFS that clients may use."""
-        said = _values("".join(_blocks(self._text, "NFS_CORE_PARAM")), "(?:NFS_)?Protocols", _LIST)
-        return tuple(version for version in (3, 4) if not said or str(version) in said[0])
+        protocols = _values("".join(_blocks(self._text, "NFS_CORE_PARAM")), "(?:NFS_)?Protocols", _LIST)
+        return tuple(version for version in (3, 4) if not protocols or str(version) in protocols[0])
 
     @property
-    def speaks_4(self) -> bool:
+    def serves_v4(self) -> bool:
         """Whether clients may use NFSv4. That is the default."""
         return 4 in self.versions
 
     @property
-    def recovers(self) -> bool:
+    def supports_takeover(self) -> bool:
         """Whether it can take over NFSv4 clients of other servers (`write_takeover_clients`)."""
-        return self.speaks_4 and self._backend == "fs" and not self.is_on("RecoveryBackendIPBased")
+        return self.serves_v4 and self._backend == "fs" and not self.is_on("RecoveryBackendIPBased")
 
     def is_on(self, name: str) -> bool:
         """Whether a boolean parameter is set to true."""
         return self.value(name).lower() in ("true", "yes", "on")
 
-    def complaints(self) -> list[str]:
+    def warnings(self) -> list[str]:
         """Settings that make clients lose their locks when an address moves, each with its fix."""
-        found = self._complaints_4() if self.speaks_4 else []
+        found = self._v4_warnings() if self.serves_v4 else []
         if self.is_on("Graceless"):
             found.append("clients cannot reclaim their locks without a grace period: set 'Graceless = false'")
         return found
 
-    def _complaints_4(self) -> list[str]:
+    def _v4_warnings(self) -> list[str]:
         found = []
         if self._backend != "fs":
             found.append(
                 f"with RecoveryBackend = {self._backend} no clients are taken over: "
                 "set 'RecoveryBackend = fs'"
             )
-        elif not self.recovers:
+        elif not self.supports_takeover:
             found.append("records by address are not passed on: set 'RecoveryBackendIPBased = false'")
         if not self.value("Server_Scope"):
             found.append(
@@ -128,7 +128,7 @@ class GaneshaConfiguration:
     # -- records of clients -------------------------------------------------------------------
 
     @property
-    def records(self) -> Path:
+    def recovery_dir(self) -> Path:
         """The directory in which the server records its own clients.
 
         If it knows of other servers, there is one more level, for each server.
@@ -137,29 +137,29 @@ class GaneshaConfiguration:
 
     def clients(self) -> set[str]:
         """Its own clients, each as the path of its directory: a long name is split into several levels."""
-        return _clients(self.records)
+        return _clients(self.recovery_dir)
 
     def old_clients(self) -> set[str]:
         """The clients that may reclaim their locks in the current grace period."""
         return _clients(self._root / self.value("RecoveryOldDir", "v4old"))
 
-    def offer(self, clients: Iterable[str], *, with_marker: bool = False) -> None:
+    def write_takeover_clients(self, clients: Iterable[str], *, with_marker: bool = False) -> None:
         """Create directories for clients of other nodes where NFS-Ganesha looks for them.
 
         with_marker: add the file that says that a client has completed its last reclaim. Raises ServiceError.
         """
-        place = self._root / WORD / self._directory
+        directory = self._root / TAKEOVER_ADDRESS / self._directory
         try:
-            shutil.rmtree(place, ignore_errors=True)
-            place.mkdir(parents=True)
+            shutil.rmtree(directory, ignore_errors=True)
+            directory.mkdir(parents=True)
             for client in clients:
-                if _is_name(client):
-                    (place / client).mkdir(parents=True, exist_ok=True)
+                if _is_safe_name(client):
+                    (directory / client).mkdir(parents=True, exist_ok=True)
                     if with_marker:
-                        (place / client / "reclaim_complete").touch()
+                        (directory / client / "reclaim_complete").touch()
         except OSError as error:
             raise ServiceError(
-                f"cannot list clients for NFS-Ganesha in '{place}': {error.strerror}"
+                f"cannot list clients for NFS-Ganesha in '{directory}': {error.strerror}"
             ) from None
 
     # -- private --------------------------------------------------------------------------------
@@ -176,7 +176,7 @@ class GaneshaConfiguration:
     def _directory(self) -> str:
         return self.value("RecoveryDir", "v4recov")
 
-    def _offers(self, export: str, version: int) -> bool:
+    def _serves_version(self, export: str, version: int) -> bool:
         versions = _values(export, "Protocols", _LIST) or _values(self._defaults, "Protocols", _LIST)
         return not versions or str(version) in "".join(versions)
 
@@ -192,12 +192,12 @@ class GaneshaConfiguration:
         except OSError as error:
             raise CheckError(f"cannot read '{path}': {error.strerror}") from None
 
-        def included(found: re.Match[str]) -> str:
-            named = path.parent / found[2]
-            files = [named] if found[1] == "include" else _files(named)
+        def expand(found: re.Match[str]) -> str:
+            target = path.parent / found[2]
+            files = [target] if found[1] == "include" else _files(target)
             return "\n".join(self._include(file, (*outer, os.path.realpath(path))) for file in files)
 
-        return _INCLUDE.sub(included, _COMMENT.sub(r"\1", text))
+        return _INCLUDE.sub(expand, _COMMENT.sub(r"\1", text))
 
     def _include(self, path: Path, outer: tuple[str, ...]) -> str:
         self._includes += 1
@@ -206,7 +206,7 @@ class GaneshaConfiguration:
         return self._read(path, outer)
 
 
-def names_from(clients: Iterable[str], addresses: set[str]) -> list[str]:
+def client_names(clients: Iterable[str], addresses: set[str]) -> list[str]:
     """The names that clients at these addresses use for themselves.
 
     A directory's name has both: `::ffff:192.0.2.1-(22:Linux NFSv4.2 host)`.
@@ -220,14 +220,14 @@ def names_from(clients: Iterable[str], addresses: set[str]) -> list[str]:
     return [name for name in found if name]
 
 
-def _files(named: Path) -> list[Path]:
+def _files(target: Path) -> list[Path]:
     """The files of a `%dir`, whose last part may be a pattern. NFS-Ganesha skips symbolic links."""
-    found = named.parent.glob(named.name) if set(named.name) & set("*?[") else named.glob("*")
+    found = target.parent.glob(target.name) if set(target.name) & set("*?[") else target.glob("*")
     return sorted(file for file in found if file.is_file() and not file.is_symlink())
 
 
 def _values(text: str, name: str, value: str = _VALUE) -> list[str]:
-    return [_unquoted(each.strip()) for each in re.findall(rf"\b{name}\s*=\s*({value})", text, re.IGNORECASE)]
+    return [_unquote(each.strip()) for each in re.findall(rf"\b{name}\s*=\s*({value})", text, re.IGNORECASE)]
 
 
 def _blocks(text: str, name: str) -> Iterator[str]:
@@ -253,7 +253,7 @@ def _is_local(export: str) -> bool:
     return not _fsals(export) or bool(_fsals(export) & _LOCAL_FSALS)
 
 
-def _unquoted(text: str) -> str:
+def _unquote(text: str) -> str:
     if text.startswith('"'):
         return re.sub(r"\\(.)", r"\1", text[1:-1])
     return text[1:-1] if text.startswith("'") else text
@@ -267,33 +267,33 @@ def _from_hexadecimal(text: str) -> str:
         return text
 
 
-def _clients(records: Path) -> set[str]:
+def _clients(recovery_dir: Path) -> set[str]:
     found: set[str] = set()
-    for top in _directories(records):
+    for top in _directories(recovery_dir):
         if re.fullmatch(r"node-?\d+", top):
-            found |= {os.path.relpath(each, top) for each in _leaves(records, top)}
+            found |= {os.path.relpath(each, top) for each in _leaves(recovery_dir, top)}
         else:
-            found |= _leaves(records, top)
+            found |= _leaves(recovery_dir, top)
     return found
 
 
 def _leaves(root: Path, top: str) -> set[str]:
     """The directories below `top` that have no subdirectories."""
     found = set()
-    for place, directories, _files in os.walk(root / top):
+    for directory, directories, _files in os.walk(root / top):
         if not directories:
-            found.add(os.path.relpath(place, root))
+            found.add(os.path.relpath(directory, root))
     return found - {top} if re.fullmatch(r"node-?\d+", top) else found
 
 
-def _directories(place: Path) -> list[str]:
+def _directories(directory: Path) -> list[str]:
     try:
-        return [entry.name for entry in os.scandir(place) if entry.is_dir(follow_symlinks=False)]
+        return [entry.name for entry in os.scandir(directory) if entry.is_dir(follow_symlinks=False)]
     except OSError:
         return []  # NFS-Ganesha has not been started yet.
 
 
-def _is_name(client: str) -> bool:
+def _is_safe_name(client: str) -> bool:
     """Whether a name is safe as a path below the recovery directory, and not too long."""
     parts = client.split("/")
     return len(client.encode()) <= _NAME_BYTES_MAX and all(part not in ("", ".", "..") for part in parts)

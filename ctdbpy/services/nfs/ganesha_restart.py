@@ -10,36 +10,38 @@ from typing import Final
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.nfs.servers import Ganesha
 from ctdbpy.services.runtime import addresses, commands, configured
-from ctdbpy.services.runtime.event import Event
-from ctdbpy.services.runtime.supervisor import Supervised
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.supervisor import SupervisedService
 from ctdbpy.services.storage import shares
-from ctdbpy.services.storage.shares import Sharing
+from ctdbpy.services.storage.shares import FileServer
 
 #: The event of the process that runs `begin_reclaim`. No daemon sends it.
-RECLAIM: Final = "begin-reclaim"
+RECLAIM_EVENT: Final = "begin-reclaim"
 #: The default of EventScriptTimeout.
 _EVENT_TIMEOUT_S: Final = 30.0
 
 
-def supervised(event: Event, server: Ganesha, sharing: Sharing) -> Supervised:
+def supervised(event: ScriptEvent, server: Ganesha, file_server: FileServer) -> SupervisedService:
     """What the supervisor needs to know about NFS-Ganesha."""
 
     def start() -> None:
-        shares.start_if_mounted(event, sharing, server.start_nfs)
+        shares.start_if_mounted(event, file_server, server.start_nfs)
 
     def check_ready() -> None:
-        if not addresses.listeners(server.offer().port):
+        if not addresses.listeners(server.profile().port):
             raise ServiceError("cannot reach NFS-Ganesha: it does not listen")
         server.check_grace()
 
-    def replaced() -> None:
+    def on_new_process() -> None:
         # In a process of its own, because the events that it causes cancel a `monitor` event.
-        commands.leave_running([sys.executable, "-P", "-m", "ctdbpy.services", sharing.service, RECLAIM])
+        commands.spawn_detached(
+            [sys.executable, "-P", "-m", "ctdbpy.services", file_server.service, RECLAIM_EVENT]
+        )
 
-    return Supervised(sharing.script, server.daemon, start, check_ready, replaced)
+    return SupervisedService(file_server.script, server.daemon, start, check_ready, on_new_process)
 
 
-def begin_reclaim(event: Event, hosted: Path) -> None:
+def begin_reclaim(event: ScriptEvent, hosted_file: Path) -> None:
     """Have all nodes run `startipreallocate` for a grace period, and then `ipreallocated` for SM_NOTIFY.
 
     hosted_file: lists the addresses whose clients have been notified. Raises ClientError.
@@ -57,6 +59,6 @@ def begin_reclaim(event: Event, hosted: Path) -> None:
         daemon.tell(Control.START_IPREALLOCATE, destnode=BROADCAST_CONNECTED)
         # If this is the lock node, its event begins the epoch that the other nodes tell their clients about.
         daemon.message_to(SRVID_START_IPREALLOCATE, timeout_s=_EVENT_TIMEOUT_S)
-        hosted.unlink(missing_ok=True)
+        hosted_file.unlink(missing_ok=True)
         daemon.message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, SrvidMessage(daemon.pnn, 0).pack())
         daemon.message_to(SRVID_IPREALLOCATED, timeout_s=_EVENT_TIMEOUT_S)

@@ -14,55 +14,55 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from ctdbpy.config.services.nfs_checks import Check, check_files, read_check
+from ctdbpy.config.services.nfs_checks import NfsCheck, list_check_files, read_check
 from ctdbpy.errors import CheckError, ConfigError, ServiceError
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.net.rpc.oncrpc import Service
-from ctdbpy.services.nfs.servers import Offer
+from ctdbpy.net.rpc.oncrpc import RpcService
+from ctdbpy.services.nfs.servers import ServerProfile
 from ctdbpy.services.runtime import commands, state
-from ctdbpy.services.runtime.checks import checking, waiting
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.checks import report_long_wait, tolerate_check_errors
+from ctdbpy.services.runtime.event import ScriptEvent
 
 _PROGRAMS: Final = {
-    "portmapper": Service("portmapper", oncrpc.PORTMAPPER, 2, oncrpc.PORTMAPPER_PORT),
-    "status": Service("status", oncrpc.STATUS, 1),
-    "nfs": Service("nfs", oncrpc.NFS, 3),
-    "mountd": Service("mountd", oncrpc.MOUNT, 3),
-    "nlockmgr": Service("nlockmgr", oncrpc.LOCK_MANAGER, 4),
-    "rquotad": Service("rquotad", oncrpc.QUOTA, 1),
+    "portmapper": RpcService("portmapper", oncrpc.PORTMAPPER, 2, oncrpc.PORTMAPPER_PORT),
+    "status": RpcService("status", oncrpc.STATUS, 1),
+    "nfs": RpcService("nfs", oncrpc.NFS, 3),
+    "mountd": RpcService("mountd", oncrpc.MOUNT, 3),
+    "nlockmgr": RpcService("nlockmgr", oncrpc.LOCK_MANAGER, 4),
+    "rquotad": RpcService("rquotad", oncrpc.QUOTA, 1),
 }
-_RPC_LIMIT_S: Final = 5.0
-_COMMAND_LIMIT_S: Final = 10.0
-_HERE: Final = "127.0.0.1"
+_RPC_TIMEOUT_S: Final = 5.0
+_COMMAND_TIMEOUT_S: Final = 10.0
+_LOCALHOST: Final = "127.0.0.1"
 #: These services use the exported file systems, so they are silent while those stall.
 _ON_STORAGE: Final = ("nfs", "mountd", "nlockmgr", "rquotad")
-_USUAL: Final = Offer()
+_DEFAULT_PROFILE: Final = ServerProfile()
 _FAILURES: Final = "failures"
 _STATISTICS: Final = "statistics"
 
 
 DEFAULTS: Final = (
-    Check("portmapper"),
-    Check("status", unhealthy_after=6, restart_every=2),
+    NfsCheck("portmapper"),
+    NfsCheck("status", unhealthy_after=6, restart_every=2),
     # The kernel's statistics. NFS-Ganesha has no such file.
-    Check(
+    NfsCheck(
         "nfs",
         unhealthy_after=2,
         restart_every=10,
         commands=(("service_stats_cmd", "cat /proc/net/rpc/nfsd"),),
     ),
-    Check("nlockmgr", unhealthy_after=6, restart_every=2),
-    Check("mountd", unhealthy_after=6, restart_every=2),
+    NfsCheck("nlockmgr", unhealthy_after=6, restart_every=2),
+    NfsCheck("mountd", unhealthy_after=6, restart_every=2),
 )
 
 
-def wanted(event: Event) -> list[Check]:
+def load_checks(event: ScriptEvent) -> list[NfsCheck]:
     """The checks of this node, in their order. Raises CheckError about a file that cannot be read."""
-    directory = Path(event.text("CTDB_NFS_CHECKS_DIR", str(event.base / "nfs-checks.d")))
-    return [read(file) for file in check_files(directory)] or list(DEFAULTS)
+    directory = Path(event.option("CTDB_NFS_CHECKS_DIR", str(event.base / "nfs-checks.d")))
+    return [read(file) for file in list_check_files(directory)] or list(DEFAULTS)
 
 
-def read(file: Path) -> Check:
+def read(file: Path) -> NfsCheck:
     """Read one check file. Raises CheckError."""
     try:
         return read_check(file)
@@ -71,12 +71,12 @@ def read(file: Path) -> Check:
 
 
 def run(
-    event: Event,
-    checks: list[Check],
+    event: ScriptEvent,
+    checks: list[NfsCheck],
     restart: Callable[[str], None],
     directory: Path,
     *,
-    offer: Offer = _USUAL,
+    profile: ServerProfile = _DEFAULT_PROFILE,
     wait_for_storage: Callable[[], bool] = lambda: True,
 ) -> None:
     """Check all services that the server offers, then restart those that have failed often enough.
@@ -87,25 +87,25 @@ def run(
     """
     counts = _read(directory / _FAILURES)
     statistics = _read(directory / _STATISTICS)
-    checks = [check for check in checks if _is_offered(check, offer)]
+    checks = [check for check in checks if _is_offered(check, profile)]
 
-    def look() -> list[_Result]:
+    def run_all() -> list[_Result]:
         with ThreadPoolExecutor(max(1, len(checks))) as pool:
-            return list(pool.map(lambda check: _look(event, check, offer, statistics), checks))
+            return list(pool.map(lambda check: _run_check(event, check, profile, statistics), checks))
 
     def may_be_stalled(results: list[_Result]) -> bool:
         silent = {c.program for c, r in zip(checks, results, strict=True) if r.is_silent and not r.is_busy}
         return "portmapper" not in silent and not silent.isdisjoint(_ON_STORAGE)
 
-    results = look()
+    results = run_all()
     if may_be_stalled(results):
         # Silence is the server's fault only if its storage answers.
-        is_storage_well = wait_for_storage() and not offer.has_remote_storage
-        with waiting(event, lambda: "the NFS server's answer"):
-            results = look()
-            while may_be_stalled(results) and not is_storage_well:
-                results = look()
-    complaint = ""
+        is_storage_healthy = wait_for_storage() and not profile.has_remote_storage
+        with report_long_wait(event, lambda: "the NFS server's answer"):
+            results = run_all()
+            while may_be_stalled(results) and not is_storage_healthy:
+                results = run_all()
+    failure = ""
     try:
         for check, result in zip(checks, results, strict=True):
             name, reason = check.service, result.reason
@@ -117,11 +117,11 @@ def run(
             failures = counts[name]
             if not reason:
                 continue
-            is_enough = 0 < check.unhealthy_after <= failures
+            is_unhealthy = 0 < check.unhealthy_after <= failures
             times = "1 failure" if failures == 1 else f"{failures} failures in a row"
-            if is_enough and not complaint:
-                complaint = f"{reason} ({times})"
-            elif not is_enough:
+            if is_unhealthy and not failure:
+                failure = f"{reason} ({times})"
+            elif not is_unhealthy:
                 event.warnings.append(f"{reason} ({times})")
             if check.restart_every and failures % check.restart_every == 0:
                 event.warnings.append(f"{name} is restarted")
@@ -131,17 +131,17 @@ def run(
             state.write(directory / _FAILURES, counts)
             state.write(directory / _STATISTICS, statistics)
         except CheckError as error:
-            event.troubles.append(str(error))
+            event.status_warnings.append(str(error))
             # Failures that cannot be counted would never reach the threshold.
-            complaint = complaint or next((r.reason for r in results if r.reason and not r.is_busy), "")
-    if complaint:
-        raise ServiceError(complaint)
+            failure = failure or next((r.reason for r in results if r.reason and not r.is_busy), "")
+    if failure:
+        raise ServiceError(failure)
 
 
-def forget(directory: Path) -> None:
+def reset_counters(directory: Path) -> None:
     """Reset all failure counters."""
-    state.forget(directory / _FAILURES)
-    state.forget(directory / _STATISTICS)
+    state.delete(directory / _FAILURES)
+    state.delete(directory / _STATISTICS)
 
 
 # -- private -----------------------------------------------------------------------------------
@@ -160,64 +160,73 @@ class _Result:
     statistics: str = ""
 
 
-def _is_offered(check: Check, offer: Offer) -> bool:
+def _is_offered(check: NfsCheck, profile: ServerProfile) -> bool:
     """False for helpers of NFSv3 that this server does not use. An administrator's command always runs."""
     if check.command("check") or check.program in ("nfs", "rquotad"):
         return True
-    return 3 in offer.versions and (offer.has_lock_manager or check.program not in ("nlockmgr", "status"))
+    return 3 in profile.versions and (profile.has_lock_manager or check.program not in ("nlockmgr", "status"))
 
 
-def _look(event: Event, check: Check, offer: Offer, before: dict[str, Any]) -> _Result:
+def _run_check(
+    event: ScriptEvent, check: NfsCheck, profile: ServerProfile, before: dict[str, Any]
+) -> _Result:
     reason, is_silent = "", False
     try:
-        with checking(event):
+        with tolerate_check_errors(event):
             if check.command("check"):
                 _shell(event, check.command("check"))
             else:
-                _ask(event, check, offer)
+                _ping_service(event, check, profile)
     except ServiceError as error:
-        reason, is_silent = str(error), isinstance(error, oncrpc.SilenceError)
-    now = _statistics(event, check)
-    return _Result(reason, is_silent, is_silent and bool(now) and before.get(check.service, now) != now, now)
+        reason, is_silent = str(error), isinstance(error, oncrpc.RpcTimeoutError)
+    current = _statistics(event, check)
+    return _Result(
+        reason,
+        is_silent,
+        is_silent and bool(current) and before.get(check.service, current) != current,
+        current,
+    )
 
 
-def _ask(event: Event, check: Check, offer: Offer) -> None:
+def _ping_service(event: ScriptEvent, check: NfsCheck, profile: ServerProfile) -> None:
     """Call procedure 0 of each configured version over each configured transport. Raises ServiceError."""
     service = _PROGRAMS[check.program]
     versions = (check.versions if check.program != "portmapper" else ()) or (service.version,)
     if check.program == "nfs":
-        versions = tuple(each for each in versions if each in offer.versions) or offer.versions
-    is_any = check.program == "nfs" and not check.versions
-    is_own = check.program in _ON_STORAGE
+        versions = tuple(each for each in versions if each in profile.versions) or profile.versions
+    accepts_any_version = check.program == "nfs" and not check.versions
+    is_nfs_server = check.program in _ON_STORAGE
     for family in check.families:
         is_ipv6 = family.endswith("6")
-        option, default = ("CTDB_RPCINFO_LOCALHOST6", "::1") if is_ipv6 else ("CTDB_RPCINFO_LOCALHOST", _HERE)
-        address = event.text(option, (is_own and offer.address) or default)
-        transport = "tcp" if is_own and not offer.hears_udp else family.removesuffix("6")
+        option, default = (
+            ("CTDB_RPCINFO_LOCALHOST6", "::1") if is_ipv6 else ("CTDB_RPCINFO_LOCALHOST", _LOCALHOST)
+        )
+        address = event.option(option, (is_nfs_server and profile.address) or default)
+        transport = "tcp" if is_nfs_server and not profile.serves_udp else family.removesuffix("6")
         # A server need not register version 4 with the port mapper, nor serve it by UDP.
-        version_4 = (address, Service("nfs", oncrpc.NFS, 4, offer.port), "tcp")
+        version_4 = (address, RpcService("nfs", oncrpc.NFS, 4, profile.port), "tcp")
         for version in versions:
             if (check.program, version) == ("nfs", 4):
-                _call(*version_4)
+                _call_null(*version_4)
                 continue
             try:
-                _call(address, replace(service, version=version), transport)
+                _call_null(address, replace(service, version=version), transport)
             except ServiceError as error:
-                if isinstance(error, oncrpc.SilenceError) or not is_any:
+                if isinstance(error, oncrpc.RpcTimeoutError) or not accepts_any_version:
                     raise
                 try:
-                    _call(*version_4)
+                    _call_null(*version_4)
                 except ServiceError:
                     raise error from None
 
 
-def _call(address: str, service: Service, transport: str) -> None:
+def _call_null(address: str, service: RpcService, transport: str) -> None:
     """Raise ServiceError unless the service answers. A refusal is an answer."""
-    with suppress(oncrpc.RefusalError):
-        oncrpc.null(address, service, transport, timeout_s=_RPC_LIMIT_S)
+    with suppress(oncrpc.RpcRefusedError):
+        oncrpc.null(address, service, transport, timeout_s=_RPC_TIMEOUT_S)
 
 
-def _statistics(event: Event, check: Check) -> str:
+def _statistics(event: ScriptEvent, check: NfsCheck) -> str:
     """The output of the check's statistics command; empty if there is none, or if it fails."""
     if not check.command("stats"):
         return ""
@@ -227,26 +236,26 @@ def _statistics(event: Event, check: Check) -> str:
         return ""
 
 
-def _restart(event: Event, check: Check, restart: Callable[[str], None]) -> None:
+def _restart(event: ScriptEvent, check: NfsCheck, restart: Callable[[str], None]) -> None:
     try:
         if not check.command("start"):
             restart(check.service)
             return
         for verb in ("stop", "debug", "start"):
             if check.command(verb):
-                said = _shell(event, check.command(verb), check=verb == "start")
+                output = _shell(event, check.command(verb), check=verb == "start")
                 if verb == "debug":
-                    event.warnings.extend(said.splitlines())
+                    event.warnings.extend(output.splitlines())
     except ServiceError as error:
         event.warnings.append(str(error))
 
 
-def _shell(event: Event, line: str, *, check: bool = True) -> str:
+def _shell(event: ScriptEvent, line: str, *, check: bool = True) -> str:
     """Run a command of a check file, which may use the functions of event scripts. Returns its output."""
     functions = '. "$CTDB_BASE/functions"; ' if (event.base / "functions").exists() else ""
     return commands.run(
         ["sh", "-c", functions + line],
-        timeout_s=_COMMAND_LIMIT_S,
+        timeout_s=_COMMAND_TIMEOUT_S,
         check=check,
         environ={"CTDB_BASE": str(event.base)},
         title=f"sh -c {line}",

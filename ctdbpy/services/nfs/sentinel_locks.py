@@ -65,21 +65,21 @@ class ServerSentinel:
 
     path: str
     role: str
-    client: nfs3.Client
+    client: nfs3.Nfs3Client
 
     def acquire(self) -> bool:
         """Lock the byte, or return False if it is held. Idempotent. Raises ServiceError, OSError."""
         lock = self._lock()
         status = self.client.lock(lock, is_reclaim=True)
-        if status is nfs3.LockStatus.GRACE:
+        if status is nfs3.NlmStatus.GRACE:
             status = self.client.lock(lock)
-        return status is nfs3.LockStatus.GRANTED
+        return status is nfs3.NlmStatus.GRANTED
 
     def release(self) -> None:
         """Unlock the byte. Raises ServiceError and OSError."""
         self.client.unlock(self._lock())
 
-    def _lock(self) -> nfs3.Lock:
+    def _lock(self) -> nfs3.NlmLock:
         root = self.client.mount(self.path)
         try:
             file = self.client.lookup(root, NAME)
@@ -89,7 +89,7 @@ class ServerSentinel:
             file = self.client.lookup(root, NAME)
         # Two exports of one directory may have two sessions, which must not wait for each other.
         offset = zlib.crc32(f"{self.role} {self.path}".encode())
-        return nfs3.Lock(file, f"{NAME} {offset}", offset)
+        return nfs3.NlmLock(file, f"{NAME} {offset}", offset)
 
 
 Sentinel = MountSentinel | ServerSentinel

@@ -25,7 +25,7 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError
 from ctdbpy.services.runtime import configured
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, DbFlag, NodeFlag
 from ctdbpy.wire.records import RecordHeader
 
@@ -38,11 +38,11 @@ _VERSION_4: Final = b"version-4@"
 _SRVID: Final = 0xEE00_0000_0000_0001
 _CLAIMED: Final = b"claimed"
 #: Longer than any grace period: a client that has not reclaimed its locks by then has none.
-FORGET_S: Final = 600
+RECORD_EXPIRY_S: Final = 600
 #: The limit of recorded clients. Each costs a record on every node's disk, and a notification after a
 #: failover.
 HOLDERS_MAX: Final = 10_000
-_NODE_IS_WELL: Final = NodeFlag(0)
+_HEALTHY: Final = NodeFlag(0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +54,7 @@ class LockNode:
 
 
 @dataclass(frozen=True, slots=True)
-class Holder:
+class LockingClient:
     """A client that holds locks.
 
     server: the public address where it holds them; empty if at the lock node.
@@ -71,7 +71,7 @@ class Holder:
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class NfsNode:
     """A node, with its own address. is_active: neither disconnected, banned nor stopped."""
 
     pnn: int
@@ -80,15 +80,15 @@ class Member:
     is_healthy: bool
 
 
-class Records:
+class SharedState:
     """A connection to the daemon and the database.
 
     Raises ClientError if the daemon does not answer in time.
     """
 
-    def __init__(self, event: Event, *, limit_s: float = 10.0) -> None:
-        self._limit_s = limit_s
-        self._connection = Connection(configured.paths(event).socket, timeout_s=limit_s)
+    def __init__(self, event: ScriptEvent, *, timeout_s: float = 10.0) -> None:
+        self._timeout_s = timeout_s
+        self._connection = Connection(configured.paths(event).socket, timeout_s=timeout_s)
         try:
             self.pnn: int = self._connection.pnn
             self._database: Database = attach(self._connection, DATABASE, DbFlag.PERSISTENT)
@@ -106,14 +106,14 @@ class Records:
 
     # -- the cluster -------------------------------------------------------------------------
 
-    def members(self) -> list[Member]:
+    def members(self) -> list[NfsNode]:
         """Every node that is not deleted."""
         return [
-            Member(
+            NfsNode(
                 each.pnn,
                 str(each.address.host),
                 not each.flags & NodeFlag.INACTIVE,
-                each.flags == _NODE_IS_WELL,
+                each.flags == _HEALTHY,
             )
             for each in Cluster(self._connection).nodes()
             if not each.flags & NodeFlag.DELETED
@@ -123,7 +123,7 @@ class Records:
 
     def lock_node(self) -> LockNode | None:
         """The lock node in this node's copy of the database; None if there has never been one."""
-        return _lock_node(self._fetch(_LOCK_NODE))
+        return _parse_lock_node(self._fetch(_LOCK_NODE))
 
     def epoch(self) -> int:
         """The lock node's epoch; 0 if there has never been one."""
@@ -132,8 +132,8 @@ class Records:
 
     def claim(self, before: LockNode | None) -> LockNode:
         """Become the lock node with a new epoch, unless another node already has. Returns the lock node."""
-        with Transaction(self._connection, self._database, limit_s=self._limit_s) as transaction:
-            found = _lock_node(transaction.fetch(_LOCK_NODE))
+        with Transaction(self._connection, self._database, limit_s=self._timeout_s) as transaction:
+            found = _parse_lock_node(transaction.fetch(_LOCK_NODE))
             if found != before and found is not None:
                 return found
             # Clients must never see an epoch twice, even if the database is lost. So epochs follow the clock.
@@ -149,7 +149,7 @@ class Records:
 
     def end_waiting(self, epoch: int) -> None:
         """Record that clients can reclaim their locks in this epoch."""
-        with Transaction(self._connection, self._database, limit_s=self._limit_s) as transaction:
+        with Transaction(self._connection, self._database, limit_s=self._timeout_s) as transaction:
             if transaction.fetch(_WAITING) == b"%d" % epoch:
                 transaction.store(_WAITING, b"")
 
@@ -166,12 +166,12 @@ class Records:
 
         Returns the pnn of a node that declined.
         """
-        heard = self._connection.message_to(_SRVID, timeout_s=timeout_s)
-        return int(heard.data) if heard is not None and heard.data.isdigit() else None
+        message = self._connection.message_to(_SRVID, timeout_s=timeout_s)
+        return int(message.data) if message is not None and message.data.isdigit() else None
 
     # -- clients -----------------------------------------------------------------------------
 
-    def holders(self) -> list[Holder]:
+    def holders(self) -> list[LockingClient]:
         """Every recorded client, also those of earlier epochs."""
         found = []
         with open_file(self._connection, self._database) as tdb:
@@ -179,48 +179,48 @@ class Records:
                 if record.key.startswith(_HOLDER) and record.value.isdigit():
                     name = record.key.removeprefix(_HOLDER).decode(errors="replace")
                     client, _, server = name.partition("@")
-                    found.append(Holder(client, server, int(record.value)))
+                    found.append(LockingClient(client, server, int(record.value)))
         return found
 
-    def noted(self, holder: Holder) -> int | None:
+    def recorded_epoch(self, holder: LockingClient) -> int | None:
         """The epoch in which this client was recorded for this server; None if it was not."""
         value = self._fetch(holder.key)
         return int(value) if value.isdigit() else None
 
-    def note(self, holders: list[Holder]) -> None:
+    def record_holders(self, holders: list[LockingClient]) -> None:
         """Record that these clients hold locks. Raises ClientError if too many clients are recorded."""
-        if any(self.noted(holder) is None for holder in holders):
+        if any(self.recorded_epoch(holder) is None for holder in holders):
             recorded = len(self.holders())
             if recorded + len(holders) > HOLDERS_MAX:
                 raise ClientError(
                     f"cannot record more NFS clients: {recorded} hold locks already, at most {HOLDERS_MAX} "
                     "can; clients without a record are not notified when their locks are lost"
                 )
-        with Transaction(self._connection, self._database, limit_s=self._limit_s) as transaction:
+        with Transaction(self._connection, self._database, limit_s=self._timeout_s) as transaction:
             for holder in holders:
                 transaction.store(holder.key, b"%d" % holder.epoch)
 
-    def forget(self, holders: list[Holder]) -> None:
+    def delete_holders(self, holders: list[LockingClient]) -> None:
         """Delete these records, except those that were renewed in a later epoch."""
-        with Transaction(self._connection, self._database, limit_s=self._limit_s) as transaction:
+        with Transaction(self._connection, self._database, limit_s=self._timeout_s) as transaction:
             for holder in holders:
                 value = transaction.fetch(holder.key)
                 if value.isdigit() and int(value) <= holder.epoch:
                     transaction.store(holder.key, b"")
 
-    def version_4(self) -> dict[int, set[str]]:
+    def v4_clients(self) -> dict[int, set[str]]:
         """The NFSv4 clients of each node, by NFS-Ganesha's names."""
         found: dict[int, set[str]] = {}
         with open_file(self._connection, self._database) as tdb:
             for key, data in tdb.traverse():
                 pnn = key.removeprefix(_VERSION_4)
                 if key.startswith(_VERSION_4) and pnn.isdigit():
-                    found[int(pnn)] = _names(data[RecordHeader.SIZE :])
+                    found[int(pnn)] = _parse_names(data[RecordHeader.SIZE :])
         return found
 
-    def note_version_4(self, pnn: int, clients: Iterable[str]) -> None:
+    def record_v4_clients(self, pnn: int, clients: Iterable[str]) -> None:
         """Record that exactly these are the NFSv4 clients of a node."""
-        with Transaction(self._connection, self._database, limit_s=self._limit_s) as transaction:
+        with Transaction(self._connection, self._database, limit_s=self._timeout_s) as transaction:
             value = json.dumps(sorted(clients)).encode()
             transaction.store(_VERSION_4 + b"%d" % pnn, value)
 
@@ -238,7 +238,7 @@ class Records:
         return b"" if data is None else data[RecordHeader.SIZE :]
 
 
-def _lock_node(value: bytes) -> LockNode | None:
+def _parse_lock_node(value: bytes) -> LockNode | None:
     if not value:
         return None
     try:
@@ -248,7 +248,7 @@ def _lock_node(value: bytes) -> LockNode | None:
         raise ClientError(f"cannot read which node is the lock node: '{value!r}' in '{DATABASE}'") from None
 
 
-def _names(value: bytes) -> set[str]:
+def _parse_names(value: bytes) -> set[str]:
     try:
         found = json.loads(value or b"[]")
     except ValueError:

@@ -16,13 +16,13 @@ from typing import Final
 
 from ctdbpy.config.parsing.addresses import parse_address
 from ctdbpy.services.runtime import configured
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
-_LISTENS: Final = "0A"
-_NET: Final = Path("/proc/net")
+_TCP_LISTEN: Final = "0A"
+_PROC_NET: Final = Path("/proc/net")
 
 
-def public(event: Event) -> list[str]:
+def public(event: ScriptEvent) -> list[str]:
     """The public addresses that this node may host, in the order of the file. Raises ServiceError."""
     if configured.has_cluster_file(event):
         return [each.address for each in configured.public_addresses(event)]
@@ -35,13 +35,13 @@ def public(event: Event) -> list[str]:
     return [address for address in found if address is not None]
 
 
-def hosted(event: Event, net: Path = _NET) -> list[str]:
+def hosted(event: ScriptEvent, net: Path = _PROC_NET) -> list[str]:
     """The public addresses on this node's interfaces. Raises ServiceError."""
-    here = local(net)
-    return [address for address in public(event) if address in here]
+    local_addresses = local(net)
+    return [address for address in public(event) if address in local_addresses]
 
 
-def local(net: Path = _NET) -> set[str]:
+def local(net: Path = _PROC_NET) -> set[str]:
     """Every address of this host, as text."""
     found = set()
     # A local address is "|-- 192.0.2.1", with "/32 host LOCAL" in the next line.
@@ -52,41 +52,44 @@ def local(net: Path = _NET) -> set[str]:
     return found
 
 
-def listeners(port: int, net: Path = _NET) -> list[str]:
+def listeners(port: int, net: Path = _PROC_NET) -> list[str]:
     """The addresses with a listener at this TCP port. "0.0.0.0" and "::" mean all addresses of a family."""
     found: list[str] = []
     for name in ("tcp", "tcp6"):
         # One search for the whole file is faster than a loop over lines: a file server has many connections.
         found += map(
-            _text, re.findall(rf": ([0-9A-F]+):{port:04X} [0-9A-F]+:0000 {_LISTENS} ", _read(net / name))
+            _decode_address,
+            re.findall(rf": ([0-9A-F]+):{port:04X} [0-9A-F]+:0000 {_TCP_LISTEN} ", _read(net / name)),
         )
     return found
 
 
-def is_listener(pid: int, net: Path = _NET) -> bool:
+def is_listener(pid: int, net: Path = _PROC_NET) -> bool:
     """Whether a process listens on a TCP port. False if it has exited."""
     listening = set()
     for name in ("tcp", "tcp6"):
         # sl local_address rem_address st tx_queue:rx_queue tr:tm->when retrnsmt uid timeout inode
         rows = (line.split() for line in _read(net / name).splitlines())
-        listening |= {f"socket:[{row[9]}]" for row in rows if len(row) > 9 and row[3] == _LISTENS}
+        listening |= {f"socket:[{row[9]}]" for row in rows if len(row) > 9 and row[3] == _TCP_LISTEN}
     try:
         files = os.listdir(f"/proc/{pid}/fd")
     except OSError:
         return False
-    return any(_target(f"/proc/{pid}/fd/{file}") in listening for file in files)
+    return any(_readlink(f"/proc/{pid}/fd/{file}") in listening for file in files)
 
 
-def _target(link: str) -> str:
+def _readlink(link: str) -> str:
     try:
         return os.readlink(link)
     except OSError:
         return ""  # closed meanwhile
 
 
-def _text(words: str) -> str:
+def _decode_address(hex_digits: str) -> str:
     """Decode an address in /proc/net/tcp: each group of 4 bytes is in the machine's byte order."""
-    raw = b"".join(int(words[at : at + 8], 16).to_bytes(4, sys.byteorder) for at in range(0, len(words), 8))
+    raw = b"".join(
+        int(hex_digits[at : at + 8], 16).to_bytes(4, sys.byteorder) for at in range(0, len(hex_digits), 8)
+    )
     return str(ipaddress.ip_address(raw))
 
 

@@ -20,33 +20,33 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import CheckError, CtdbpyError
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 #: Seconds after which a check reports what it is waiting for. All scripts of an event together have 30 s.
-PATIENCE_S: Final = 10
+REPORT_WAIT_AFTER_S: Final = 10
 _WATCH_INTERVAL_S: Final = 1.0
 
 
 @contextmanager
-def checking(event: Event) -> Iterator[None]:
+def tolerate_check_errors(event: ScriptEvent) -> Iterator[None]:
     """Run one check. If the check itself has an error, record a status warning and continue."""
     try:
         yield
     except CheckError as error:
-        event.troubles.append(str(error))
+        event.status_warnings.append(str(error))
     except CtdbpyError:
         raise
     except Exception as error:  # A bug in a check says nothing about the service.
-        event.troubles.append(f"cannot finish a check: {type(error).__name__}: {error}")
+        event.status_warnings.append(f"cannot finish a check: {type(error).__name__}: {error}")
 
 
 @contextmanager
-def waiting(
-    event: Event,
-    what: Callable[[], str],
-    watch: Callable[[], None] = lambda: None,
+def report_long_wait(
+    event: ScriptEvent,
+    describe: Callable[[], str],
+    check_alive: Callable[[], None] = lambda: None,
     *,
-    after_s: float = PATIENCE_S,
+    after_s: float = REPORT_WAIT_AFTER_S,
 ) -> Iterator[None]:
     """Let the block wait without a timeout. Only for the main thread.
 
@@ -58,23 +58,23 @@ def waiting(
 
     def wake(_number: int, _frame: object) -> None:
         nonlocal is_reported
-        watch()
+        check_alive()
         if not is_reported:
             is_reported = True
-            event.announce(f"waiting for {what()}")
+            event.print_now(f"waiting for {describe()}")
         signal.setitimer(signal.ITIMER_REAL, _WATCH_INTERVAL_S)
 
-    before = signal.signal(signal.SIGALRM, wake)
+    old_handler = signal.signal(signal.SIGALRM, wake)
     signal.setitimer(signal.ITIMER_REAL, after_s)
     try:
         yield
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, before)
+        signal.signal(signal.SIGALRM, old_handler)
 
 
 @contextmanager
-def locked(path: Path, *, waits: bool = True) -> Iterator[int]:
+def locked(path: Path, *, blocking: bool = True) -> Iterator[int]:
     """Lock a file for the block, and return its descriptor. Raises BlockingIOError unless `blocking`.
 
     A process that hangs in a file system survives SIGKILL, and keeps the lock. Later checks wait here,
@@ -82,7 +82,7 @@ def locked(path: Path, *, waits: bool = True) -> Iterator[int]:
     """
     file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
-        fcntl.flock(file, fcntl.LOCK_EX | (0 if waits else fcntl.LOCK_NB))
+        fcntl.flock(file, fcntl.LOCK_EX | (0 if blocking else fcntl.LOCK_NB))
         yield file
     finally:
         os.close(file)

@@ -12,21 +12,21 @@ from typing import Final
 from ctdbpy.errors import CheckError, ServiceError
 
 #: How long to wait for a killed command. One that waits for a hung file system never exits.
-_KILL_LIMIT_S: Final = 0.5
+_KILL_TIMEOUT_S: Final = 0.5
 
 
 @dataclass(frozen=True, slots=True)
-class Finished:
+class CommandResult:
     """The result of a command. status: as in subprocess. output: its stdout."""
 
     status: int
     output: str
-    complaints: str
+    stderr: str
 
     @property
-    def last_words(self) -> str:
+    def last_line(self) -> str:
         """The last line of its output, for a one-line error text."""
-        lines = (self.complaints.strip() or self.output.strip()).splitlines()
+        lines = (self.stderr.strip() or self.output.strip()).splitlines()
         return lines[-1].strip() if lines else ""
 
 
@@ -38,7 +38,7 @@ def run(
     input: str = "",
     environ: Mapping[str, str] | None = None,
     title: str = "",
-) -> Finished:
+) -> CommandResult:
     """Run a command to completion. `environ` is added to the script's own environment.
 
     title: How errors name the command, if not by `argv`.
@@ -49,15 +49,15 @@ def run(
     """
     title = title or " ".join(argv)
     # Files instead of pipes: a pipe reaches EOF only when the last process that has it open has exited.
-    given, output, complaints = (os.memfd_create(name) for name in ("given", "output", "complaints"))
+    stdin, output, stderr = (os.memfd_create(name) for name in ("given", "output", "complaints"))
     try:
-        os.pwrite(given, input.encode(), 0)
+        os.pwrite(stdin, input.encode(), 0)
         try:
             process = subprocess.Popen(
                 argv,
-                stdin=given,
+                stdin=stdin,
                 stdout=output,
-                stderr=complaints,
+                stderr=stderr,
                 env=None if environ is None else {**os.environ, **environ},
             )
         except OSError as error:
@@ -69,18 +69,18 @@ def run(
         finally:
             if process.returncode is None:
                 _kill(process)
-        finished = Finished(status, _text(output), _text(complaints))
+        result = CommandResult(status, _read_text(output), _read_text(stderr))
     finally:
-        for file in (given, output, complaints):
+        for file in (stdin, output, stderr):
             os.close(file)
     if check and status != 0:
-        end = f"exit status {status}" if status > 0 else f"ended by signal {-status}"
-        said = f": {finished.last_words}" if finished.last_words else ""
-        raise ServiceError(f"cannot run '{title}': {end}{said}")
-    return finished
+        outcome = f"exit status {status}" if status > 0 else f"ended by signal {-status}"
+        detail = f": {result.last_line}" if result.last_line else ""
+        raise ServiceError(f"cannot run '{title}': {outcome}{detail}")
+    return result
 
 
-def leave_running(argv: Sequence[str], *, pass_fds: Sequence[int] = ()) -> int:
+def spawn_detached(argv: Sequence[str], *, pass_fds: Sequence[int] = ()) -> int:
     """Start a command that outlives the event, and return its pid. No timeout applies to it."""
     try:
         process = subprocess.Popen(
@@ -101,11 +101,11 @@ def leave_running(argv: Sequence[str], *, pass_fds: Sequence[int] = ()) -> int:
 def _kill(process: subprocess.Popen[bytes]) -> None:
     process.kill()
     try:
-        process.wait(_KILL_LIMIT_S)
+        process.wait(_KILL_TIMEOUT_S)
     except subprocess.TimeoutExpired:
         process.returncode = -9  # marks it as exited: it exits when the file system answers again
 
 
-def _text(file: int) -> str:
+def _read_text(file: int) -> str:
     size = os.fstat(file).st_size
     return os.pread(file, size, 0).decode(errors="replace")

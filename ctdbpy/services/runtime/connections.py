@@ -16,7 +16,7 @@ from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.connections import RawSender, TcpSocket
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.services.runtime import addresses, configured
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.addresses import Connection, SockAddr
 from ctdbpy.wire.controls import Control
 
@@ -25,13 +25,13 @@ def kill(address: str) -> None:
     """Reset all connections to an address of this host, at both ends. Raises ServiceError."""
     diag = Netlink(connections.FAMILY)
     try:
-        sockets = connections.list_sockets(diag, [_raw(address)])
+        sockets = connections.list_sockets(diag, [_pack_address(address)])
         if not sockets:
             return
         if connections.can_destroy(diag):
-            trouble = connections.destroy(diag, sockets)
-            if trouble is not None:
-                raise trouble
+            failure = connections.destroy(diag, sockets)
+            if failure is not None:
+                raise failure
             return
         sender = RawSender()
         try:
@@ -44,7 +44,7 @@ def kill(address: str) -> None:
         diag.close()
 
 
-def update_tickles(event: Event, port: int = 0) -> None:
+def update_tickles(event: ScriptEvent, port: int = 0) -> None:
     """Make the daemon's list match the current connections to this node's public addresses.
 
     port: only connections to this port; 0 for all ports. Raises ServiceError.
@@ -58,15 +58,15 @@ def update_tickles(event: Event, port: int = 0) -> None:
             for address in hosted:
                 known.update(daemon.ask(Control.GET_TCP_TICKLE_LIST, SockAddr(address, port)).connections)
             # List sockets last, or a connection that smbd reports meanwhile would look closed.
-            there = _established(hosted, port)
-            for connection in there - known:
+            established = _established(hosted, port)
+            for connection in established - known:
                 daemon.ask(Control.TCP_ADD_DELAYED_UPDATE, connection)
-            for connection in known - there:
+            for connection in known - established:
                 daemon.ask(Control.TCP_REMOVE, connection)
     except ServiceError:
         raise
     except CtdbpyError as error:
-        raise ServiceError(f"cannot tell the daemon {_named(port)}: {error}") from None
+        raise ServiceError(f"cannot tell the daemon {_describe(port)}: {error}") from None
 
 
 def clients(address: str, port: int) -> set[str]:
@@ -77,27 +77,28 @@ def clients(address: str, port: int) -> set[str]:
 def _established(hosted: list[str], port: int) -> set[Connection]:
     diag = Netlink(connections.FAMILY)
     try:
-        sockets = connections.list_sockets(diag, [_raw(address) for address in hosted])
+        sockets = connections.list_sockets(diag, [_pack_address(address) for address in hosted])
     except OSError as error:
-        raise ServiceError(f"cannot list {_named(port)}: {error.strerror}") from None
+        raise ServiceError(f"cannot list {_describe(port)}: {error.strerror}") from None
     finally:
         diag.close()
-    return {_connection(each) for each in sockets if each.is_established and port in (0, each.port)}
+    return {_to_connection(each) for each in sockets if each.is_established and port in (0, each.port)}
 
 
-def _named(port: int) -> str:
+def _describe(port: int) -> str:
     return f"the connections at port {port}" if port else "the connections of public addresses"
 
 
-def _connection(each: TcpSocket) -> Connection:
+def _to_connection(each: TcpSocket) -> Connection:
     return Connection(
-        SockAddr(_text(each.client), each.client_port), SockAddr(_text(each.address), each.port)
+        SockAddr(_format_address(each.client), each.client_port),
+        SockAddr(_format_address(each.address), each.port),
     )
 
 
-def _raw(address: str) -> bytes:
+def _pack_address(address: str) -> bytes:
     return socket.inet_pton(socket.AF_INET6 if ":" in address else socket.AF_INET, address)
 
 
-def _text(address: bytes) -> str:
+def _format_address(address: bytes) -> str:
     return socket.inet_ntop(socket.AF_INET if len(address) == 4 else socket.AF_INET6, address)

@@ -12,10 +12,10 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import commands
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 #: Shorter than the event's timeout, so that the error text names the command that got no answer.
-_LIMIT_S: Final = 10.0
+_TIMEOUT_S: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,29 +25,29 @@ class NodeStatus:
     pnn: int
     address: str
     flags: frozenset[str] = frozenset()
-    is_here: bool = False
+    is_local: bool = False
 
-    def has(self, *flags: str) -> bool:
+    def has_any_flag(self, *flags: str) -> bool:
         """Whether any of these flags is set."""
         return not self.flags.isdisjoint(flags)
 
 
-def run(event: Event, *arguments: str, input: str = "", timeout_s: float = _LIMIT_S) -> str:
+def run(event: ScriptEvent, *arguments: str, input: str = "", timeout_s: float = _TIMEOUT_S) -> str:
     """Run the tool and return its output. Raises ServiceError if it fails."""
     return commands.run([*_program(event), *arguments], timeout_s=timeout_s, input=input).output
 
 
-def said(event: Event, *arguments: str) -> str:
+def run_unchecked(event: ScriptEvent, *arguments: str) -> str:
     """Run the tool and return its output, even if it fails: some exit statuses report the state of nodes.
 
     Raises ServiceError if it cannot be run.
     """
-    return commands.run([*_program(event), *arguments], timeout_s=_LIMIT_S, check=False).output
+    return commands.run([*_program(event), *arguments], timeout_s=_TIMEOUT_S, check=False).output
 
 
-def node_statuses(event: Event) -> list[NodeStatus]:
+def node_statuses(event: ScriptEvent) -> list[NodeStatus]:
     """All nodes except deleted ones, in order. Raises ServiceError."""
-    rows = _rows(said(event, "-X", "nodestatus", "all"))
+    rows = _parse_rows(run_unchecked(event, "-X", "nodestatus", "all"))
     if not rows:
         raise ServiceError("cannot get the status of the nodes: 'ctdb -X nodestatus all' prints nothing")
     try:
@@ -64,18 +64,18 @@ def node_statuses(event: Event) -> list[NodeStatus]:
         raise ServiceError(f"cannot get the status of the nodes: unexpected answer ({error})") from None
 
 
-def hosted_addresses(event: Event) -> dict[str, str]:
+def hosted_addresses(event: ScriptEvent) -> dict[str, str]:
     """The public addresses on this node: address -> interface. Raises ServiceError."""
-    rows = _rows(run(event, "-v", "-X", "ip"))
+    rows = _parse_rows(run(event, "-v", "-X", "ip"))
     return {row["Public IP"]: row["ActiveInterfaces"] for row in rows if row.get("ActiveInterfaces")}
 
 
-def interfaces(event: Event) -> list[str]:
+def interfaces(event: ScriptEvent) -> list[str]:
     """The interfaces of this node's public addresses. Raises ServiceError."""
-    return sorted(row["Name"] for row in _rows(run(event, "-X", "ifaces")) if row.get("Name"))
+    return sorted(row["Name"] for row in _parse_rows(run(event, "-X", "ifaces")) if row.get("Name"))
 
 
-def tunable(event: Event, name: str) -> int:
+def tunable(event: ScriptEvent, name: str) -> int:
     """A tunable's value. Raises ServiceError."""
     text = run(event, "getvar", name)
     value = text.partition("=")[2].strip()
@@ -84,16 +84,16 @@ def tunable(event: Event, name: str) -> int:
     return int(value)
 
 
-def database_names(event: Event) -> list[str]:
+def database_names(event: ScriptEvent) -> list[str]:
     """The names of the persistent databases. Raises ServiceError."""
-    return [row["Name"] for row in _rows(run(event, "-X", "getdbmap")) if row.get("Persistent") == "1"]
+    return [row["Name"] for row in _parse_rows(run(event, "-X", "getdbmap")) if row.get("Persistent") == "1"]
 
 
-def _program(event: Event) -> Sequence[str]:
-    return event.words("CTDB", "ctdb")
+def _program(event: ScriptEvent) -> Sequence[str]:
+    return event.option_list("CTDB", "ctdb")
 
 
-def _rows(said: str) -> list[dict[str, str]]:
+def _parse_rows(output: str) -> list[dict[str, str]]:
     """The tool's `|`-separated lines as dictionaries. The first line has the names of the columns."""
-    lines = [line[1:].removesuffix("|").split("|") for line in said.splitlines() if line.startswith("|")]
+    lines = [line[1:].removesuffix("|").split("|") for line in output.splitlines() if line.startswith("|")]
     return [dict(zip(lines[0], line, strict=False)) for line in lines[1:]]

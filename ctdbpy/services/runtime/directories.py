@@ -22,8 +22,8 @@ from ctdbpy.services.runtime import checks
 
 _LOCK: Final = "directory-check"
 #: With a timeout, this is how long a killed child of an earlier event may take to exit.
-_END_LIMIT_S: Final = 0.5
-_PAUSE_S: Final = 0.05
+_EXIT_TIMEOUT_S: Final = 0.5
+_POLL_INTERVAL_S: Final = 0.05
 
 
 def check(what: str, directories: Sequence[str], *, timeout_s: float | None, state: Path) -> None:
@@ -32,21 +32,21 @@ def check(what: str, directories: Sequence[str], *, timeout_s: float | None, sta
     what: what they are, for the error text ("the iSCSI directory"). state: as for `probe_in_child`.
     """
     try:
-        found = look(directories, reach, state=state, timeout_s=timeout_s)
+        found = probe_in_child(directories, stat_directory, state=state, timeout_s=timeout_s)
     except TimeoutError as error:
-        raise ServiceError(f"cannot reach {what} '{pending(state)}': {error}") from None
+        raise ServiceError(f"cannot reach {what} '{last_probed(state)}': {error}") from None
     for directory, each in zip(directories, found, strict=True):
         if isinstance(each, OSError):
             raise ServiceError(f"cannot reach {what} '{directory}': {each.strerror}")
 
 
-def reach(directory: str) -> None:
+def stat_directory(directory: str) -> None:
     """Raise OSError unless this is a directory."""
     # "/." triggers an automounter, and fails for a plain file.
     os.stat(f"{directory}/.")
 
 
-def look(
+def probe_in_child(
     directories: Sequence[str], probe: Callable[[str], Any], *, state: Path, timeout_s: float | None = None
 ) -> list[Any]:
     """Call `probe` with each directory in a child. Returns its results, passed as JSON, or its OSErrors.
@@ -56,19 +56,19 @@ def look(
     """
     if not directories:
         return []
-    until_s = time.monotonic() + _END_LIMIT_S
+    until_s = time.monotonic() + _EXIT_TIMEOUT_S
     while True:
         try:
-            with checks.locked(state / _LOCK, waits=timeout_s is None) as lock:
-                return _ask_child(directories, probe, lock, timeout_s)
+            with checks.locked(state / _LOCK, blocking=timeout_s is None) as lock:
+                return _run_child(directories, probe, lock, timeout_s)
         except BlockingIOError:
             if time.monotonic() >= until_s:
                 raise TimeoutError("its file system still hangs") from None
         # Poll, because waiting for the lock itself has no timeout.
-        select.select([], [], [], _PAUSE_S)
+        select.select([], [], [], _POLL_INTERVAL_S)
 
 
-def pending(state: Path) -> str:
+def last_probed(state: Path) -> str:
     """The directory that the latest child is probing, or hangs on."""
     try:
         return os.fsdecode((state / _LOCK).read_bytes().partition(b"\0")[0])
@@ -76,24 +76,24 @@ def pending(state: Path) -> str:
         return ""
 
 
-def _ask_child(
+def _run_child(
     directories: Sequence[str], probe: Callable[[str], Any], lock: int, timeout_s: float | None
 ) -> list[Any]:
     deadline_s = time.monotonic() + (timeout_s or 0)
     read, write = os.pipe()
     child = os.fork()
     if child == 0:
-        _be_child(directories, probe, lock, write)
+        _child_main(directories, probe, lock, write)
     os.close(write)
-    said = b""
+    output = b""
     try:
         while True:
-            left_s = None if timeout_s is None else max(0.0, deadline_s - time.monotonic())
-            if not select.select([read], [], [], left_s)[0]:
+            remaining_s = None if timeout_s is None else max(0.0, deadline_s - time.monotonic())
+            if not select.select([read], [], [], remaining_s)[0]:
                 raise TimeoutError(f"no answer within {timeout_s:g} s")
-            if not (more := os.read(read, 1 << 16)):
+            if not (chunk := os.read(read, 1 << 16)):
                 break
-            said += more
+            output += chunk
     except BaseException:
         # If the child hangs, it exits when the file system answers, and init reaps it.
         os.kill(child, signal.SIGKILL)
@@ -102,10 +102,10 @@ def _ask_child(
         os.close(read)
     if os.waitpid(child, 0)[1] != 0:
         raise CheckError("cannot check directories: the process that probed them has failed or was killed")
-    return [OSError(number, os.strerror(number)) if number else found for number, found in json.loads(said)]
+    return [OSError(number, os.strerror(number)) if number else found for number, found in json.loads(output)]
 
 
-def _be_child(directories: Sequence[str], probe: Callable[[str], Any], lock: int, write: int) -> NoReturn:
+def _child_main(directories: Sequence[str], probe: Callable[[str], Any], lock: int, write: int) -> NoReturn:
     status = 1
     try:
         # Close the event's output and its locks. Otherwise the daemon and the next event would wait for this

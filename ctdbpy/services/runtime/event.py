@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.config.parsing.quantities import truth
-from ctdbpy.config.parsing.values import Invalid
+from ctdbpy.config.parsing.quantities import parse_bool
+from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.errors import CheckError
 
 #: Name of a service -> its module, which has `run(event: Event) -> None` and raises ServiceError.
@@ -36,7 +36,7 @@ SERVICES: Final[dict[str, str]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Event:
+class ScriptEvent:
     """One event, with the options that the script has loaded into its environment.
 
     name: such as "monitor". arguments: those that upstream passes with this event. base: /etc/ctdb.
@@ -53,12 +53,12 @@ class Event:
     state: Path
     environ: Mapping[str, str] = field(repr=False)
     warnings: list[str] = field(default_factory=list)
-    troubles: list[str] = field(default_factory=list)
-    answers: list[str] = field(default_factory=list)
-    announce: Callable[[str], None] = field(default=lambda _line: None, repr=False)
+    status_warnings: list[str] = field(default_factory=list)
+    output: list[str] = field(default_factory=list)
+    print_now: Callable[[str], None] = field(default=lambda _line: None, repr=False)
 
     @classmethod
-    def from_environment(cls, name: str, arguments: Sequence[str], environ: Mapping[str, str]) -> Event:
+    def from_environment(cls, name: str, arguments: Sequence[str], environ: Mapping[str, str]) -> ScriptEvent:
         """The event of a script that was started with this environment."""
         return cls(
             name,
@@ -68,7 +68,7 @@ class Event:
             environ,
         )
 
-    def keep(self, service: str) -> Path:
+    def state_dir(self, service: str) -> Path:
         """The directory where a service keeps files for its next events. It is created if needed."""
         directory = self.state / service
         directory.mkdir(parents=True, exist_ok=True)
@@ -76,39 +76,39 @@ class Event:
 
     # -- options: an invalid value gives one line that names the option ------------------------------------
 
-    def text(self, option: str, default: str = "") -> str:
+    def option(self, option: str, default: str = "") -> str:
         """An option's value; one that is empty counts as not set."""
         return self.environ.get(option, "") or default
 
-    def words(self, option: str, default: str = "") -> tuple[str, ...]:
+    def option_list(self, option: str, default: str = "") -> tuple[str, ...]:
         """An option's value, split at whitespace."""
-        return tuple(self.text(option, default).split())
+        return tuple(self.option(option, default).split())
 
-    def flag(self, option: str, *, default: bool) -> bool:
+    def option_bool(self, option: str, *, default: bool) -> bool:
         """An option that is yes or no. Raises ServiceError."""
         value = self.environ.get(option, "")
         if not value:
             return default
         try:
-            return truth(value)
-        except Invalid:
-            raise self.misuse(option, "it must be 'yes' or 'no'") from None
+            return parse_bool(value)
+        except InvalidValue:
+            raise self.option_error(option, "it must be 'yes' or 'no'") from None
 
-    def number(self, option: str, default: int, *, least: int = 0, most: int | None = None) -> int:
+    def option_int(self, option: str, default: int, *, minimum: int = 0, maximum: int | None = None) -> int:
         """An option that is an integer from `minimum` to `maximum`. Raises ServiceError."""
-        value = self.text(option)
+        value = self.option(option)
         if not value:
             return default
-        bounds = f"from {least}" + ("" if most is None else f" to {most}")
+        bounds = f"from {minimum}" + ("" if maximum is None else f" to {maximum}")
         try:
             number = int(value)
         except ValueError:
-            raise self.misuse(option, f"it must be a whole number {bounds}") from None
-        if number < least or (most is not None and number > most):
-            raise self.misuse(option, f"it must be {bounds}")
+            raise self.option_error(option, f"it must be a whole number {bounds}") from None
+        if number < minimum or (maximum is not None and number > maximum):
+            raise self.option_error(option, f"it must be {bounds}")
         return number
 
-    def misuse(self, option: str, rule: str) -> CheckError:
+    def option_error(self, option: str, rule: str) -> CheckError:
         """The error for an invalid option value."""
         value = self.environ.get(option, "")
         return CheckError(f"cannot use {option}='{value}' of '{self.base}/script.options': {rule}")

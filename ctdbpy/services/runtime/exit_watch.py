@@ -19,7 +19,7 @@ from contextlib import suppress
 
 def main() -> None:
     """Wait, and run the script. Raises OSError if daemon or state file is gone, or the script is disabled."""
-    pidfd, daemon_socket, note, *argv = sys.argv[1:]
+    pidfd, daemon_socket, state_file, *argv = sys.argv[1:]
     os.chdir("/")
     with socket.socket(socket.AF_UNIX) as daemon:
         daemon.connect(daemon_socket)
@@ -29,7 +29,7 @@ def main() -> None:
         if daemon.fileno() in dict(poll.poll()):
             return
     os.close(int(pidfd))
-    with open(note, encoding="utf-8") as file:
+    with open(state_file, encoding="utf-8") as file:
         options = json.load(file)["options"]
     others = {name: value for name, value in os.environ.items() if not name.startswith("CTDB_")}
     os.execve(argv[0], argv, others | options)

@@ -14,33 +14,33 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import commands
 
 _TABLE: Final = "inet ctdb_leaving"
-_LIMIT_S: Final = 5.0
+_TIMEOUT_S: Final = 5.0
 #: How long packets are dropped: longer than a move takes.
-_SHUT_S: Final = 20
+_BLOCK_S: Final = 20
 
 
-def shut(address: str, port: int) -> None:
+def block(address: str, port: int) -> None:
     """Drop all packets to a TCP port of an address. Raises ServiceError."""
     rules = [f"add table {_TABLE}", f"add chain {_TABLE} early {{ type filter hook input priority -10; }}"]
     rules.append(f"flush chain {_TABLE} early")
     for family, name, kind in (("ip", "shut", "ipv4_addr"), ("ip6", "shut6", "ipv6_addr")):
         rules.append(
-            f"add set {_TABLE} {name} {{ type {kind} . inet_service; flags timeout; timeout {_SHUT_S}s; }}"
+            f"add set {_TABLE} {name} {{ type {kind} . inet_service; flags timeout; timeout {_BLOCK_S}s; }}"
         )
         rules.append(f"add rule {_TABLE} early {family} daddr . tcp dport @{name} drop")
-    _nft([*rules, *_renewed(address, port)])
+    _nft([*rules, *_renew_commands(address, port)])
 
 
-def reopen(address: str, port: int) -> None:
+def unblock(address: str, port: int) -> None:
     """Accept packets again, because the address has come back.
 
     Does nothing if there is no rule. Raises ServiceError.
     """
-    if commands.run(["nft", "list", "table", *_TABLE.split()], timeout_s=_LIMIT_S, check=False).status == 0:
-        _nft(_renewed(address, port)[:-1])
+    if commands.run(["nft", "list", "table", *_TABLE.split()], timeout_s=_TIMEOUT_S, check=False).status == 0:
+        _nft(_renew_commands(address, port)[:-1])
 
 
-def _renewed(address: str, port: int) -> list[str]:
+def _renew_commands(address: str, port: int) -> list[str]:
     """Commands that put an element into the set with a fresh timeout.
 
     Adding an element that exists does not renew its timeout, and deleting a missing one fails. So it is
@@ -52,6 +52,6 @@ def _renewed(address: str, port: int) -> list[str]:
 
 def _nft(lines: list[str]) -> None:
     try:
-        commands.run(["nft", "-f", "-"], timeout_s=_LIMIT_S, input="\n".join(lines) + "\n")
+        commands.run(["nft", "-f", "-"], timeout_s=_TIMEOUT_S, input="\n".join(lines) + "\n")
     except ServiceError as error:
         raise ServiceError(f"cannot block the port of an address that is moving: {error}") from None

@@ -19,7 +19,7 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import addresses, commands
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 #: This directory exists only if systemd is the init process.
 _SYSTEMD: Final = Path("/run/systemd/system")
@@ -30,15 +30,15 @@ _UNIT_DIRECTORIES: Final = (
     "/lib/systemd/system",
 )
 #: Less than EventScriptTimeout (30 s), so that the event ends with our error text.
-_COMMAND_LIMIT_S: Final = 25.0
-_LISTEN_LIMIT_S: Final = 12.0
-_LOOK_PAUSE_S: Final = 0.05
-_END_LIMIT_S: Final = 10.0
-_KILL_LIMIT_S: Final = 3.0
-_TURN_LIMIT_S: Final = 2.0
-_SHOW_LIMIT_S: Final = 3.0
+_COMMAND_TIMEOUT_S: Final = 25.0
+_LISTEN_TIMEOUT_S: Final = 12.0
+_POLL_INTERVAL_S: Final = 0.05
+_STOP_TIMEOUT_S: Final = 10.0
+_KILL_TIMEOUT_S: Final = 3.0
+_START_LOCK_TIMEOUT_S: Final = 2.0
+_SHOW_TIMEOUT_S: Final = 3.0
 #: How long systemd may take to notice that a process has exited.
-_REAP_LIMIT_S: Final = 2.0
+_REAP_TIMEOUT_S: Final = 2.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,16 +57,16 @@ class Daemon:
     listens: bool = False
 
 
-def start(event: Event, daemon: Daemon) -> None:
+def start(event: ScriptEvent, daemon: Daemon) -> None:
     """Start the daemon. Under systemd this does nothing if it runs already. Raises ServiceError."""
     if is_systemd(event):
         _systemctl("start", daemon)
         return
-    with _turn(event, daemon):
+    with _start_lock(event, daemon):
         _start(daemon)
 
 
-def stop(event: Event, daemon: Daemon) -> None:
+def stop(event: ScriptEvent, daemon: Daemon) -> None:
     """Stop the daemon and all its processes, by SIGKILL if needed.
 
     Does nothing if none runs. Raises ServiceError.
@@ -79,19 +79,19 @@ def stop(event: Event, daemon: Daemon) -> None:
     _stop(daemon)
 
 
-def restart(event: Event, daemon: Daemon) -> None:
+def restart(event: ScriptEvent, daemon: Daemon) -> None:
     """Stop the daemon if it runs, and start it. Raises ServiceError."""
     _end_supervision(event, daemon)
     if is_systemd(event):
         _stop_unit(daemon)
         _systemctl("start", daemon)
         return
-    with _turn(event, daemon):
+    with _start_lock(event, daemon):
         _stop(daemon)
         _start(daemon)
 
 
-def reload(event: Event, daemon: Daemon) -> None:
+def reload(event: ScriptEvent, daemon: Daemon) -> None:
     """Make the daemon read its configuration again. Raises ServiceError, even if it does not run."""
     if is_systemd(event):
         _systemctl("reload", daemon)
@@ -102,13 +102,13 @@ def reload(event: Event, daemon: Daemon) -> None:
     os.kill(pid, signal.SIGHUP)
 
 
-def is_running(event: Event, daemon: Daemon) -> bool:
+def is_running(event: ScriptEvent, daemon: Daemon) -> bool:
     """Whether the daemon runs, according to systemd or to its processes. It may hang nevertheless."""
     if is_systemd(event):
-        asked = commands.run(
-            ["systemctl", "is-active", "--quiet", _unit(daemon)], timeout_s=_COMMAND_LIMIT_S, check=False
+        result = commands.run(
+            ["systemctl", "is-active", "--quiet", _unit(daemon)], timeout_s=_COMMAND_TIMEOUT_S, check=False
         )
-        return asked.status == 0
+        return result.status == 0
     return bool(processes(daemon))
 
 
@@ -116,7 +116,7 @@ def check_not_stopped(daemon: Daemon) -> None:
     """Raise ServiceError if a signal has stopped the daemon: waiting for its answer would be pointless."""
     pid = main_process(daemon)
     with suppress(OSError):  # It has exited meanwhile.
-        if pid is not None and _status(pid)[0] == "T":
+        if pid is not None and _stat_fields(pid)[0] == "T":
             raise ServiceError(f"cannot use {daemon.process}: a signal has stopped its process {pid}")
 
 
@@ -128,7 +128,7 @@ def processes(daemon: Daemon) -> list[int]:
         if not entry.isdigit():
             continue
         try:
-            if _is_of(entry, daemon.process) and os.readlink(f"/proc/{entry}/ns/pid") == own:
+            if _has_name(entry, daemon.process) and os.readlink(f"/proc/{entry}/ns/pid") == own:
                 found.append(int(entry))
         except OSError:
             pass  # The process has exited, or this user may not look at it.
@@ -141,33 +141,33 @@ def main_process(daemon: Daemon) -> int | None:
     None if none runs.
     """
     running = processes(daemon)
-    if (noted := _read_pid_file(daemon)) in running:
-        return noted
+    if (recorded_pid := _read_pid_file(daemon)) in running:
+        return recorded_pid
     return next((pid for pid in running if _parent(pid) not in running), None)
 
 
-def reported_pid(event: Event, daemon: Daemon) -> int | None:
+def reported_pid(event: ScriptEvent, daemon: Daemon) -> int | None:
     """The main process according to systemd or the pid file, None if that has exited. Raises ServiceError.
 
     Unlike `main_process`, this is never a child that has outlived its parent.
     """
-    pid = int(_properties(daemon).get("MainPID", 0)) if is_systemd(event) else _read_pid_file(daemon)
+    pid = int(_unit_properties(daemon).get("MainPID", 0)) if is_systemd(event) else _read_pid_file(daemon)
     with suppress(OSError):
-        if _is_of(str(pid), daemon.process):
+        if _has_name(str(pid), daemon.process):
             return pid
     return None
 
 
-def has_crashed(event: Event, daemon: Daemon) -> bool:
+def has_crashed(event: ScriptEvent, daemon: Daemon) -> bool:
     """Whether the main process has exited although it was not asked to. Raises ServiceError."""
     if not is_systemd(event):
         # A daemon that exits cleanly deletes its pid file.
         return _read_pid_file(daemon) != 0 and reported_pid(event, daemon) is None
-    until_s = time.monotonic() + _REAP_LIMIT_S
-    while (unit := _properties(daemon)).get("MainPID") != "0":
+    until_s = time.monotonic() + _REAP_TIMEOUT_S
+    while (unit := _unit_properties(daemon)).get("MainPID") != "0":
         if reported_pid(event, daemon) is not None or time.monotonic() >= until_s:
             return False
-        select.select([], [], [], _LOOK_PAUSE_S)
+        select.select([], [], [], _POLL_INTERVAL_S)
     # A unit also fails if its process crashes or is killed during `systemctl stop`.
     was_stopping = int(unit["ActiveExitTimestampMonotonic"]) < int(unit["ExecMainExitTimestampMonotonic"])
     return unit["Result"] in ("oom-kill", "watchdog") or (unit["Result"] != "success" and not was_stopping)
@@ -175,7 +175,7 @@ def has_crashed(event: Event, daemon: Daemon) -> bool:
 
 def start_ticks(pid: int) -> int:
     """When a process started, in clock ticks since the boot. Raises OSError."""
-    return int(_status(pid)[19])
+    return int(_stat_fields(pid)[19])
 
 
 def has_unit(daemon: Daemon) -> bool:
@@ -183,29 +183,29 @@ def has_unit(daemon: Daemon) -> bool:
     return _is_installed(_unit(daemon))
 
 
-def supervision_file(event: Event, daemon: Daemon) -> Path:
+def supervision_file(event: ScriptEvent, daemon: Daemon) -> Path:
     """The state file of supervisor.py for a daemon. Without it the daemon is not restarted."""
     return event.state / "supervised" / daemon.process
 
 
-def is_systemd(event: Event) -> bool:
+def is_systemd(event: ScriptEvent) -> bool:
     """Whether systemd manages daemons here. Raises ServiceError if the option has an invalid value."""
-    chosen = event.text("CTDB_SERVICE_MANAGER")
-    if chosen not in ("", "systemd", "commands"):
-        raise event.misuse("CTDB_SERVICE_MANAGER", "it must be 'systemd' or 'commands'")
-    return chosen == "systemd" or (not chosen and _SYSTEMD.is_dir())
+    manager = event.option("CTDB_SERVICE_MANAGER")
+    if manager not in ("", "systemd", "commands"):
+        raise event.option_error("CTDB_SERVICE_MANAGER", "it must be 'systemd' or 'commands'")
+    return manager == "systemd" or (not manager and _SYSTEMD.is_dir())
 
 
 @contextmanager
-def _turn(event: Event, daemon: Daemon) -> Iterator[None]:
+def _start_lock(event: ScriptEvent, daemon: Daemon) -> Iterator[None]:
     """Allow one start of a daemon at a time.
 
     An event that timed out may still run when the next one begins. Without this lock it could stop the daemon
     that the newer event has started, and then be killed before it starts the daemon again.
     """
     # In the directory that survives a restart of our daemon: the older event may belong to an earlier one.
-    with (event.keep("lasting") / f"{daemon.process}.start").open("a") as file:
-        until_s = time.monotonic() + _TURN_LIMIT_S
+    with (event.state_dir("lasting") / f"{daemon.process}.start").open("a") as file:
+        until_s = time.monotonic() + _START_LOCK_TIMEOUT_S
         while True:
             try:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -216,34 +216,34 @@ def _turn(event: Event, daemon: Daemon) -> Iterator[None]:
                         f"cannot start '{daemon.process}': an earlier event that hangs is about to start it"
                     ) from None
             # Poll, because waiting for the lock itself has no timeout.
-            select.select([], [], [], _LOOK_PAUSE_S)
+            select.select([], [], [], _POLL_INTERVAL_S)
         yield
 
 
-def _end_supervision(event: Event, daemon: Daemon) -> None:
+def _end_supervision(event: ScriptEvent, daemon: Daemon) -> None:
     """Keep the supervisor from mistaking our own SIGKILL for a crash."""
     with suppress(OSError):
         supervision_file(event, daemon).unlink()
 
 
 def _start(daemon: Daemon) -> None:
-    commands.run(daemon.command, timeout_s=_COMMAND_LIMIT_S)
+    commands.run(daemon.command, timeout_s=_COMMAND_TIMEOUT_S)
     if daemon.listens:
         _wait_listening(daemon)
 
 
 def _stop(daemon: Daemon) -> None:
-    _end(processes(daemon), signal.SIGTERM, _END_LIMIT_S)
-    left = _end(processes(daemon), signal.SIGKILL, _KILL_LIMIT_S)
-    if left:
+    _signal_and_wait(processes(daemon), signal.SIGTERM, _STOP_TIMEOUT_S)
+    survivors = _signal_and_wait(processes(daemon), signal.SIGKILL, _KILL_TIMEOUT_S)
+    if survivors:
         raise ServiceError(
-            f"cannot stop '{daemon.process}': process {left[0]} survived SIGKILL for {_KILL_LIMIT_S:g} s"
+            f"cannot stop '{daemon.process}': process {survivors[0]} survived SIGKILL for {_KILL_TIMEOUT_S:g} s"
         )
 
 
 def _wait_listening(daemon: Daemon) -> None:
     """Wait until one of its processes listens. Raises ServiceError if all have exited, or on timeout."""
-    until_s = time.monotonic() + _LISTEN_LIMIT_S
+    until_s = time.monotonic() + _LISTEN_TIMEOUT_S
     while True:
         running = processes(daemon)
         if not running:
@@ -253,30 +253,32 @@ def _wait_listening(daemon: Daemon) -> None:
         if time.monotonic() >= until_s:
             raise ServiceError(
                 f"cannot start '{daemon.process}': process {running[0]} listens on no TCP port after "
-                f"{_LISTEN_LIMIT_S:g} s; its own log says what it waits for"
+                f"{_LISTEN_TIMEOUT_S:g} s; its own log says what it waits for"
             )
         # Poll, because the kernel does not report when another process begins to listen.
-        select.select([], [], [], _LOOK_PAUSE_S)
+        select.select([], [], [], _POLL_INTERVAL_S)
 
 
 def _stop_unit(daemon: Daemon) -> None:
     """systemd gives a daemon that hangs 90 s to exit, which is longer than an event may take."""
     unit = _unit(daemon)
     try:
-        commands.run(["systemctl", "stop", unit], timeout_s=_END_LIMIT_S)
+        commands.run(["systemctl", "stop", unit], timeout_s=_STOP_TIMEOUT_S)
     except ServiceError:
-        commands.run(["systemctl", "kill", "--signal=KILL", unit], timeout_s=_KILL_LIMIT_S, check=False)
-        commands.run(["systemctl", "stop", unit], timeout_s=_END_LIMIT_S)
+        commands.run(["systemctl", "kill", "--signal=KILL", unit], timeout_s=_KILL_TIMEOUT_S, check=False)
+        commands.run(["systemctl", "stop", unit], timeout_s=_STOP_TIMEOUT_S)
 
 
 def _systemctl(verb: str, daemon: Daemon) -> None:
-    commands.run(["systemctl", verb, _unit(daemon)], timeout_s=_COMMAND_LIMIT_S)
+    commands.run(["systemctl", verb, _unit(daemon)], timeout_s=_COMMAND_TIMEOUT_S)
 
 
-def _properties(daemon: Daemon) -> dict[str, str]:
+def _unit_properties(daemon: Daemon) -> dict[str, str]:
     names = "MainPID,Result,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic"
-    shown = commands.run(["systemctl", "show", f"--property={names}", _unit(daemon)], timeout_s=_SHOW_LIMIT_S)
-    return dict(line.partition("=")[::2] for line in shown.output.splitlines())
+    result = commands.run(
+        ["systemctl", "show", f"--property={names}", _unit(daemon)], timeout_s=_SHOW_TIMEOUT_S
+    )
+    return dict(line.partition("=")[::2] for line in result.output.splitlines())
 
 
 def _read_pid_file(daemon: Daemon) -> int:
@@ -299,7 +301,7 @@ def _is_installed(unit: str) -> bool:
     return any(os.path.exists(f"{directory}/{unit}.service") for directory in _UNIT_DIRECTORIES)
 
 
-def _is_of(pid: str, name: str) -> bool:
+def _has_name(pid: str, name: str) -> bool:
     """Whether a process is alive and has this name, either of its program or of the script that it runs."""
     with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as file:
         before, _, after = file.read().rpartition(")")
@@ -314,39 +316,39 @@ def _is_of(pid: str, name: str) -> bool:
 
 def _parent(pid: int) -> int:
     try:
-        return int(_status(pid)[1])
+        return int(_stat_fields(pid)[1])
     except FileNotFoundError:
         return 0
 
 
-def _status(pid: int) -> list[str]:
+def _stat_fields(pid: int) -> list[str]:
     """The fields of /proc/PID/stat from the state on."""
     with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as file:
         return file.read().rpartition(")")[2].split()
 
 
-def _end(pids: list[int], number: signal.Signals, limit_s: float) -> list[int]:
+def _signal_and_wait(pids: list[int], signum: signal.Signals, timeout_s: float) -> list[int]:
     """Send a signal to processes and wait until they have exited. Returns those that have not."""
-    deadline_s = time.monotonic() + limit_s
+    deadline_s = time.monotonic() + timeout_s
     poll = select.poll()
     waiting: dict[int, int] = {}
     try:
         for pid in pids:
             try:
-                handle = os.pidfd_open(pid)
+                pidfd = os.pidfd_open(pid)
             except ProcessLookupError:
                 continue
-            waiting[handle] = pid
+            waiting[pidfd] = pid
             # Register first: if the process has exited meanwhile, its descriptor is readable at once.
-            poll.register(handle, select.POLLIN)
+            poll.register(pidfd, select.POLLIN)
             with suppress(ProcessLookupError):
-                signal.pidfd_send_signal(handle, number)
+                signal.pidfd_send_signal(pidfd, signum)
         alive = dict(waiting)
-        while alive and (left_s := deadline_s - time.monotonic()) > 0:
-            for handle, _ in poll.poll(left_s * 1000):
-                poll.unregister(handle)
-                del alive[handle]
+        while alive and (remaining_s := deadline_s - time.monotonic()) > 0:
+            for pidfd, _ in poll.poll(remaining_s * 1000):
+                poll.unregister(pidfd)
+                del alive[pidfd]
     finally:
-        for handle in waiting:
-            os.close(handle)
+        for pidfd in waiting:
+            os.close(pidfd)
     return list(alive.values())

@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.errors import CheckError
-from ctdbpy.host.files.atomic import put_in_place
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.host.files.atomic import rename_durably
+from ctdbpy.services.runtime.event import ScriptEvent
 
 #: 00.ctdb keeps this directory when the daemon starts, and deletes all other state.
-LASTING: Final = "lasting"
+PERSISTENT_DIR: Final = "lasting"
 
 
 def read(path: Path) -> Any:
@@ -26,24 +26,24 @@ def read(path: Path) -> Any:
 
 def write(path: Path, value: object) -> None:
     """Write a value to a file. Raises CheckError."""
-    new = path.with_name(f"{path.name}.{os.getpid()}")
+    temporary = path.with_name(f"{path.name}.{os.getpid()}")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        new.write_text(json.dumps(value), encoding="utf-8")
-        if path.parent.name == LASTING:
-            put_in_place(new, path)
+        temporary.write_text(json.dumps(value), encoding="utf-8")
+        if path.parent.name == PERSISTENT_DIR:
+            rename_durably(temporary, path)
         else:
             # No fsync needed: after a power failure 00.ctdb deletes these files anyway.
-            new.rename(path)
+            temporary.rename(path)
     except OSError as error:
         raise CheckError(f"cannot write '{path}': {error.strerror}") from None
 
 
-def forget(path: Path) -> None:
+def delete(path: Path) -> None:
     """Delete a file, if it exists."""
     path.unlink(missing_ok=True)
 
 
-def lasting(event: Event, name: str) -> Path:
+def persistent_path(event: ScriptEvent, name: str) -> Path:
     """The path of a file that survives a restart of the daemon."""
-    return event.state / LASTING / name
+    return event.state / PERSISTENT_DIR / name

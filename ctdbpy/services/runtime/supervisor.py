@@ -21,16 +21,16 @@ from typing import TYPE_CHECKING, Final
 
 from ctdbpy.errors import CheckError, ClientError, ServiceError
 from ctdbpy.services.runtime import addresses, checks, commands, configured, service_control, state
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 
 if TYPE_CHECKING:
     from ctdbpy.client.connection import Connection
 
 #: The event for the exit of a service's main process. No daemon sends it.
-ENDED: Final = "service-ended"
-_OPTION: Final = "CTDB_SERVICE_RESTARTS"
-_RESTARTS: Final = 3
+EXIT_EVENT: Final = "service-ended"
+_RESTARTS_OPTION: Final = "CTDB_SERVICE_RESTARTS"
+_DEFAULT_RESTARTS: Final = 3
 #: A restart counts towards the limit for this long.
 _WINDOW_S: Final = 600
 _READY_TIMEOUT_S: Final = 12.0
@@ -39,7 +39,7 @@ _DAEMON_TIMEOUT_S: Final = 5.0
 
 
 @dataclass(frozen=True, slots=True)
-class Supervised:
+class SupervisedService:
     """A service to restart. All functions may raise ServiceError.
 
     script: its event script. start: starts it, and does not kill children that may still serve clients.
@@ -50,11 +50,11 @@ class Supervised:
     daemon: Daemon
     start: Callable[[], None]
     check_ready: Callable[[], object] = lambda: None
-    replaced: Callable[[], None] = lambda: None
+    on_new_process: Callable[[], None] = lambda: None
 
 
 @dataclass(frozen=True, slots=True)
-class _Note:
+class _Supervision:
     """The stored state of a service that has run, and that no script has stopped since.
 
     process, watcher: as from `_identify`. failure: why it does not run after a crash.
@@ -68,24 +68,24 @@ class _Note:
     is_abandoned: bool = False
 
 
-def monitor(event: Event, service: Supervised, check: Callable[[], None]) -> None:
+def monitor(event: ScriptEvent, service: SupervisedService, check: Callable[[], None]) -> None:
     """Run a health check, after a restart if the service has crashed. Raises ServiceError."""
     failure = _supervise(event, service)
-    restarts = _restarts(event, service)
-    fault = _fault(check)
+    restarts = _recent_restarts(event, service)
+    check_error = _error_of(check)
     if not failure:
         # The service may have crashed during the check, or the check may have started it.
         failure = _supervise(event, service)
-        if fault and set(_restarts(event, service)) - set(restarts):
-            fault = _fault(check)
-    if count := len(_restarts(event, service)):
+        if check_error and set(_recent_restarts(event, service)) - set(restarts):
+            check_error = _error_of(check)
+    if count := len(_recent_restarts(event, service)):
         name = service.daemon.process
         event.warnings.append(f"{name} has crashed; restarts in the last {_WINDOW_S // 60} minutes: {count}")
-    if fault or failure:
-        raise ServiceError("; ".join(filter(None, (fault, failure))))
+    if check_error or failure:
+        raise ServiceError("; ".join(filter(None, (check_error, failure))))
 
 
-def handle_end(event: Event, service: Supervised) -> None:
+def handle_exit(event: ScriptEvent, service: SupervisedService) -> None:
     """Handle EXIT_EVENT. Raises ClientError.
 
     A service that was stopped on purpose gets no early check: an administrator or a package's upgrade may be
@@ -93,13 +93,13 @@ def handle_end(event: Event, service: Supervised) -> None:
     """
     from ctdbpy.wire.controls import Control
 
-    restarts = _restarts(event, service)
-    if _supervise(event, service) or set(_restarts(event, service)) - set(restarts):
+    restarts = _recent_restarts(event, service)
+    if _supervise(event, service) or set(_recent_restarts(event, service)) - set(restarts):
         with _connect(event) as daemon:
             daemon.control(Control.CHECK_HEALTH)
 
 
-def _fault(check: Callable[[], object]) -> str:
+def _error_of(check: Callable[[], object]) -> str:
     try:
         check()
     except CheckError:
@@ -112,11 +112,11 @@ def _fault(check: Callable[[], object]) -> str:
 # -- restarting --------------------------------------------------------------------------------
 
 
-def _supervise(event: Event, service: Supervised) -> str:
+def _supervise(event: ScriptEvent, service: SupervisedService) -> str:
     """Ensure that the service runs and is watched. Returns why it does not run after a crash, or ""."""
     path = service_control.supervision_file(event, service.daemon)
     failure = ""
-    with checks.checking(event):
+    with checks.tolerate_check_errors(event):
         if not configured.paths(event).socket.exists():
             return ""
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -128,45 +128,45 @@ def _supervise(event: Event, service: Supervised) -> str:
     return failure
 
 
-def _reconcile(event: Event, service: Supervised, path: Path) -> str:
-    note = None
+def _reconcile(event: ScriptEvent, service: SupervisedService, path: Path) -> str:
+    record = None
     with suppress(TypeError):  # There is no state file, or one from another release.
-        note = _Note(**state.read(path))
-    if note is not None and _is_alive(note.process):
-        _watch(event, service, note)
+        record = _Supervision(**state.read(path))
+    if record is not None and _is_alive(record.process):
+        _ensure_watcher(event, service, record)
         return ""
     pid = service_control.reported_pid(event, service.daemon)
-    if note is not None and pid is not None:
-        _fault(lambda: _wait_ready(event, service))
-    elif note is not None and _needs_restart(event, service, note):
-        note = _restart(event, service, note)
-        state.write(path, asdict(note))
+    if record is not None and pid is not None:
+        _error_of(lambda: _wait_ready(event, service))
+    elif record is not None and _needs_restart(event, service, record):
+        record = _restart(event, service, record)
+        state.write(path, asdict(record))
         pid = service_control.reported_pid(event, service.daemon)
     if pid is None:
-        return note.failure if note else ""
-    _watch(event, service, _Note(_identify(pid)))
-    if note is not None:
-        service.replaced()
+        return record.failure if record else ""
+    _ensure_watcher(event, service, _Supervision(_identify(pid)))
+    if record is not None:
+        service.on_new_process()
     return ""
 
 
-def _needs_restart(event: Event, service: Supervised, note: _Note) -> bool:
-    if note.is_abandoned:
+def _needs_restart(event: ScriptEvent, service: SupervisedService, record: _Supervision) -> bool:
+    if record.is_abandoned:
         return False
-    if note.failure:
+    if record.failure:
         # Do not repeat a start that hangs: the failover would wait for it again.
         return not service_control.processes(service.daemon) and _is_active(event)
     return service_control.has_crashed(event, service.daemon) and _is_active(event)
 
 
-def _restart(event: Event, service: Supervised, note: _Note) -> _Note:
+def _restart(event: ScriptEvent, service: SupervisedService, record: _Supervision) -> _Supervision:
     """Start the service if it has restarts left. Returns the state to store in case the restart fails."""
-    name, restarts = service.daemon.process, _restarts(event, service)
-    limit = event.number(_OPTION, _RESTARTS)
+    name, restarts = service.daemon.process, _recent_restarts(event, service)
+    limit = event.option_int(_RESTARTS_OPTION, _DEFAULT_RESTARTS)
     if len(restarts) >= limit:
-        reason = note.failure or f"{name} has crashed"
-        failure = f"{reason}; no restart is left ({_OPTION}={limit}): fix the cause, and start it"
-        return replace(note, failure=failure, is_abandoned=True)
+        reason = record.failure or f"{name} has crashed"
+        failure = f"{reason}; no restart is left ({_RESTARTS_OPTION}={limit}): fix the cause, and start it"
+        return replace(record, failure=failure, is_abandoned=True)
     # Count first, because a `monitor` event can be cancelled at any time.
     state.write(_restarts_file(event, service), [*restarts, time.monotonic()])
     reason = "it has exited again"
@@ -178,15 +178,15 @@ def _restart(event: Event, service: Supervised, note: _Note) -> _Note:
     if _is_shut_down(event):
         # The event `shutdown` does not wait for this start, and may have found nothing to stop.
         service_control.stop(event, service.daemon)
-    return replace(note, failure=f"{name} has crashed, and its restart failed: {reason}")
+    return replace(record, failure=f"{name} has crashed, and its restart failed: {reason}")
 
 
-def _wait_ready(event: Event, service: Supervised) -> None:
+def _wait_ready(event: ScriptEvent, service: SupervisedService) -> None:
     """Wait until a new process serves. Raises ServiceError if it exits, or on timeout."""
     daemon, deadline_s = service.daemon, time.monotonic() + _READY_TIMEOUT_S
     while service_control.processes(daemon):
         pid = service_control.reported_pid(event, daemon)
-        if pid and (not daemon.listens or addresses.is_listener(pid)) and not _fault(service.check_ready):
+        if pid and (not daemon.listens or addresses.is_listener(pid)) and not _error_of(service.check_ready):
             return
         if time.monotonic() >= deadline_s:
             raise ServiceError(f"it does not serve after {_READY_TIMEOUT_S:g} s")
@@ -195,36 +195,36 @@ def _wait_ready(event: Event, service: Supervised) -> None:
     raise ServiceError("it exited at once; its own log says why")
 
 
-def _restarts(event: Event, service: Supervised) -> list[float]:
+def _recent_restarts(event: ScriptEvent, service: SupervisedService) -> list[float]:
     """The times of the restarts that still count."""
     times_s = state.read(_restarts_file(event, service)) or ()
     return [each for each in times_s if 0 <= time.monotonic() - each < _WINDOW_S]
 
 
-def _restarts_file(event: Event, service: Supervised) -> Path:
+def _restarts_file(event: ScriptEvent, service: SupervisedService) -> Path:
     return Path(f"{service_control.supervision_file(event, service.daemon)}.restarts")
 
 
 # -- watching ----------------------------------------------------------------------------------
 
 
-def _watch(event: Event, service: Supervised, note: _Note) -> None:
+def _ensure_watcher(event: ScriptEvent, service: SupervisedService, record: _Supervision) -> None:
     """Start a watcher unless one runs, and save the current options for it."""
     path = service_control.supervision_file(event, service.daemon)
     options = {name: value for name, value in event.environ.items() if name.startswith("CTDB_")}
-    if options != note.options or not note.watcher:
-        note = replace(note, options=options)
-        state.write(path, asdict(note))
-    if _is_alive(note.watcher) or (pidfd := _open(note.process)) is None:
+    if options != record.options or not record.watcher:
+        record = replace(record, options=options)
+        state.write(path, asdict(record))
+    if _is_alive(record.watcher) or (pidfd := _open_pidfd(record.process)) is None:
         return
     try:
         program = Path(__file__).with_name("exit_watch.py")
         script = event.base / "events" / "legacy" / f"{service.script}.script"
-        words = (program, pidfd, configured.paths(event).socket, path, script, ENDED)
-        pid = commands.leave_running([sys.executable, "-I", "-S", *map(str, words)], pass_fds=[pidfd])
+        args = (program, pidfd, configured.paths(event).socket, path, script, EXIT_EVENT)
+        pid = commands.spawn_detached([sys.executable, "-I", "-S", *map(str, args)], pass_fds=[pidfd])
     finally:
         os.close(pidfd)
-    state.write(path, asdict(replace(note, watcher=_identify(pid))))
+    state.write(path, asdict(replace(record, watcher=_identify(pid))))
 
 
 def _identify(pid: int) -> str:
@@ -235,7 +235,7 @@ def _identify(pid: int) -> str:
         return ""
 
 
-def _open(process: str) -> int | None:
+def _open_pidfd(process: str) -> int | None:
     """A pidfd of a process from `_identify`, or None if it is gone."""
     pid = int(process.partition(" ")[0] or 0)
     if not process or _identify(pid) != process:
@@ -250,7 +250,7 @@ def _open(process: str) -> int | None:
 
 def _is_alive(process: str) -> bool:
     """True until the process's last thread has exited. Until then it keeps its ports and locks."""
-    pidfd = _open(process)
+    pidfd = _open_pidfd(process)
     if pidfd is None:
         return False
     try:
@@ -262,13 +262,13 @@ def _is_alive(process: str) -> bool:
 # -- the daemon: its client is imported late, because an ordinary `monitor` event does not need it ------
 
 
-def _connect(event: Event) -> Connection:
+def _connect(event: ScriptEvent) -> Connection:
     from ctdbpy.client.connection import Connection
 
     return Connection(configured.paths(event).socket, timeout_s=_DAEMON_TIMEOUT_S)
 
 
-def _is_active(event: Event) -> bool:
+def _is_active(event: ScriptEvent) -> bool:
     """Whether the node runs, and is neither stopped nor banned. Otherwise Samba would refuse to start."""
     from ctdbpy.wire.constants import NodeFlag, RunState
     from ctdbpy.wire.controls import Control
@@ -278,7 +278,7 @@ def _is_active(event: Event) -> bool:
         return daemon.ask(Control.GET_RUNSTATE) == RunState.RUNNING and not own.flags & NodeFlag.INACTIVE
 
 
-def _is_shut_down(event: Event) -> bool:
+def _is_shut_down(event: ScriptEvent) -> bool:
     from ctdbpy.client.connection import NoDaemon
     from ctdbpy.wire.constants import RunState
     from ctdbpy.wire.controls import Control

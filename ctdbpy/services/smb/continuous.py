@@ -22,9 +22,9 @@ from typing import Final
 
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.services.runtime import commands
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import dcerpcd, smbd
-from ctdbpy.services.smb.smb_conf import KeptConfiguration, SambaConfiguration
+from ctdbpy.services.smb.smb_conf import ConfigurationCache, SambaConfiguration
 
 _CONTINUOUS: Final = "continuous availability"
 _PERSISTENT: Final = "persistent handles"
@@ -37,22 +37,22 @@ _DURABLE_SHARE: Final = {
 }
 _GLOBAL: Final = {_PERSISTENT: "yes", "rpc start on demand helpers": "no"}
 #: smb.conf includes this file last, so its settings win.
-_FILE: Final = "ctdbpy-continuous.conf"
+_INCLUDE_FILE: Final = "ctdbpy-continuous.conf"
 _TIMEOUT_S: Final = 20
 
 _Sections = Mapping[str, Mapping[str, str]]
 
 
-def run(event: Event) -> None:
+def run(event: ScriptEvent) -> None:
     """Handle an event. Raises ServiceError on failure."""
     if event.name == "check":
         # Without the daemon, testparm cannot read the registry. `monitor` reports its other errors.
         with suppress(CheckError):
-            event.answers.extend(_complaints(event, _read(event)))
+            event.output.extend(_configuration_warnings(event, _read(event)))
         return
     configuration = _read(event)
     action, name = event.arguments
-    share = _find(configuration, name)
+    share = _find_share(configuration, name)
     is_persistent = _PERSISTENT in configuration.sections["global"]
     if action == "off":
         _apply(event, configuration, {share: {_CONTINUOUS: "no"}} if is_persistent else {})
@@ -64,14 +64,14 @@ def run(event: Event) -> None:
         _apply(event, configuration, {"global": _GLOBAL, share: _DURABLE_SHARE | {_CONTINUOUS: "yes"}})
     elif action == "on":
         _apply(event, configuration, {share: _DURABLE_SHARE})
-    event.answers.append("persistent" if is_persistent else "durable")
+    event.output.append("persistent" if is_persistent else "durable")
 
 
-def _read(event: Event) -> SambaConfiguration:
-    return KeptConfiguration(event.keep("samba")).read()
+def _read(event: ScriptEvent) -> SambaConfiguration:
+    return ConfigurationCache(event.state_dir("samba")).run_testparm()
 
 
-def _find(configuration: SambaConfiguration, name: str) -> str:
+def _find_share(configuration: SambaConfiguration, name: str) -> str:
     if name.casefold() in ("homes", "printers"):
         raise ServiceError(f"[{name}] stands for many shares; give an ordinary one")
     for share in configuration.sections.keys() - {"global"}:
@@ -83,10 +83,10 @@ def _find(configuration: SambaConfiguration, name: str) -> str:
 # -- checking ----------------------------------------------------------------------------------
 
 
-def _complaints(event: Event, configuration: SambaConfiguration) -> Iterator[str]:
+def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguration) -> Iterator[str]:
     if _PERSISTENT not in configuration.sections["global"]:
-        said = commands.run(["testparm", "-s"], timeout_s=_TIMEOUT_S).complaints
-        if re.search("continuous *availability|persistent *handles", said, re.IGNORECASE):
+        output = commands.run(["testparm", "-s"], timeout_s=_TIMEOUT_S).stderr
+        if re.search("continuous *availability|persistent *handles", output, re.IGNORECASE):
             yield "this Samba ignores the settings for persistent handles: they need Samba 4.25"
     for share in configuration.sections:
         if share == "global":
@@ -95,7 +95,7 @@ def _complaints(event: Event, configuration: SambaConfiguration) -> Iterator[str
             yield from filter(None, [_nfs_conflict(event, configuration, share)])
         if configuration.value(share, _CONTINUOUS) != "yes":
             continue
-        needs = _missing(configuration, {"global": _GLOBAL, share: _DURABLE_SHARE})
+        needs = _missing_settings(configuration, {"global": _GLOBAL, share: _DURABLE_SHARE})
         if not _is_enabled(event, dcerpcd.SCRIPT):
             needs.append(f"the event script {dcerpcd.SCRIPT} for the witness service")
         if needs:
@@ -105,23 +105,23 @@ def _complaints(event: Event, configuration: SambaConfiguration) -> Iterator[str
             )
 
 
-def _missing(configuration: SambaConfiguration, wanted: _Sections) -> list[str]:
+def _missing_settings(configuration: SambaConfiguration, required: _Sections) -> list[str]:
     return [
         f"'{name} = {value}'"
-        for section, options in wanted.items()
+        for section, options in required.items()
         for name, value in options.items()
         if configuration.value(section, name) != value
     ]
 
 
-def _nfs_conflict(event: Event, configuration: SambaConfiguration, share: str) -> str:
-    from ctdbpy.services.nfs.servers import server_of
+def _nfs_conflict(event: ScriptEvent, configuration: SambaConfiguration, share: str) -> str:
+    from ctdbpy.services.nfs.servers import configured_server
 
     if not _is_enabled(event, "60.nfs"):
         return ""
-    alone = SambaConfiguration({name: configuration.sections[name] for name in ("global", share)})
-    for shared in (Path(each.directory).resolve() for each in alone.shares()):
-        for exported in (Path(each.directory).resolve() for each in server_of(event).exports()):
+    single_share = SambaConfiguration({name: configuration.sections[name] for name in ("global", share)})
+    for shared in (Path(each.directory).resolve() for each in single_share.shares()):
+        for exported in (Path(each.directory).resolve() for each in configured_server(event).exports()):
             if shared.is_relative_to(exported) or exported.is_relative_to(shared):
                 return (
                     f"the NFS export '{exported}' has files of the share {share!r}: "
@@ -130,21 +130,21 @@ def _nfs_conflict(event: Event, configuration: SambaConfiguration, share: str) -
     return ""
 
 
-def _is_enabled(event: Event, script: str) -> bool:
+def _is_enabled(event: ScriptEvent, script: str) -> bool:
     return os.access(event.base / "events" / "legacy" / f"{script}.script", os.X_OK)
 
 
 # -- changing ----------------------------------------------------------------------------------
 
 
-def _apply(event: Event, before: SambaConfiguration, wanted: _Sections) -> None:
+def _apply(event: ScriptEvent, before: SambaConfiguration, required: _Sections) -> None:
     """Write settings to the registry or file that defines each section, and reload. Rolls back on error."""
     listed = commands.run(["net", "conf", "listshares"], timeout_s=_TIMEOUT_S).output.splitlines()
     in_registry = set(listed) - {"global"} if before.value("global", "registry shares") == "yes" else set()
     if before.value("global", "config backend") == "registry":
-        in_registry = set(wanted)
+        in_registry = set(required)
     with ExitStack() as undo:
-        for section, options in wanted.items():
+        for section, options in required.items():
             if section not in in_registry:
                 _set_in_file(section, options, undo)
                 continue
@@ -152,12 +152,12 @@ def _apply(event: Event, before: SambaConfiguration, wanted: _Sections) -> None:
                 _set_in_registry(section, name, value)
                 undo.callback(_set_in_registry, section, name, before.value(section, name))
         after = _read(event)
-        if missing := _missing(after, wanted):
+        if missing := _missing_settings(after, required):
             raise ServiceError(f"another part of Samba's configuration overrides {', '.join(missing)}")
         if set(before.shares()) != set(after.shares()):
-            raise ServiceError(f"with {_FILE}, Samba would have other shares than now")
+            raise ServiceError(f"with {_INCLUDE_FILE}, Samba would have other shares than now")
         undo.pop_all()
-    smbd.reconfigure(event, needs_persistent_handles="global" in wanted)
+    smbd.reconfigure(event, needs_persistent_handles="global" in required)
 
 
 def _set_in_registry(section: str, name: str, value: str) -> None:
@@ -168,23 +168,23 @@ def _set_in_file(section: str, options: Mapping[str, str], undo: ExitStack) -> N
     found = re.search(r"CONFIGFILE: (.+)", commands.run(["smbd", "-b"], timeout_s=_TIMEOUT_S).output)
     # If smb.conf is a link to the cluster file system, all nodes share both files.
     main = Path(found[1] if found else "/etc/samba/smb.conf").resolve()
-    own = main.with_name(_FILE)
-    old = own.read_text(encoding="utf-8-sig") if own.exists() else ""
+    include_file = main.with_name(_INCLUDE_FILE)
+    old = include_file.read_text(encoding="utf-8-sig") if include_file.exists() else ""
     sections = dict(SambaConfiguration.parse(old).sections)
     sections[section] = {**sections.get(section, {}), **options}
     lines = ["# Written by 'ctdbctl share continuous'. When you remove a share, remove it here, too."]
     for title, values in sections.items():
         lines += [f"[{title}]", *(f"\t{name} = {value}" for name, value in values.items())]
     # Lines after the include would otherwise belong to the last share.
-    _change(own, "\n".join([*lines, "[global]", ""]).encode(), undo)
+    _replace_with_undo(include_file, "\n".join([*lines, "[global]", ""]).encode(), undo)
     # The include has to come last: Samba turns a share off if it first sees it without a path.
-    text, include = main.read_bytes(), b"include = " + os.fsencode(own)
+    text, include = main.read_bytes(), b"include = " + os.fsencode(include_file)
     if not text.rstrip().endswith(b"\t" + include):
         others = b"".join(line for line in text.splitlines(keepends=True) if line.strip() != include)
-        _change(main, others + b"\n\n[global]\n\t" + include + b"\n", undo)
+        _replace_with_undo(main, others + b"\n\n[global]\n\t" + include + b"\n", undo)
 
 
-def _change(path: Path, content: bytes, undo: ExitStack) -> None:
+def _replace_with_undo(path: Path, content: bytes, undo: ExitStack) -> None:
     if not path.exists():
         path.touch()
         undo.callback(path.unlink)
@@ -194,11 +194,11 @@ def _change(path: Path, content: bytes, undo: ExitStack) -> None:
 
 
 def _replace(path: Path, content: bytes) -> None:
-    draft, status = path.with_name(f".{path.name}.new"), path.stat()
-    with draft.open("wb") as file:
-        os.chown(draft, status.st_uid, status.st_gid)
-        shutil.copystat(path, draft)
+    temporary, status = path.with_name(f".{path.name}.new"), path.stat()
+    with temporary.open("wb") as file:
+        os.chown(temporary, status.st_uid, status.st_gid)
+        shutil.copystat(path, temporary)
         file.write(content)
         file.flush()
         os.fsync(file.fileno())
-    draft.rename(path)
+    temporary.rename(path)

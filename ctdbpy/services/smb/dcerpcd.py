@@ -12,7 +12,7 @@ from typing import Final
 
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.services.runtime import checks, commands, service_control, state, supervisor
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 
 SCRIPT: Final = "47.samba-dcerpcd"
@@ -27,13 +27,13 @@ _WITNESS: Final = Daemon((), (), "rpcd_witness")
 _PING_TIMEOUT_S: Final = 2
 
 
-def run(event: Event) -> None:
+def run(event: ScriptEvent) -> None:
     """Handle an event. Raises ServiceError on failure."""
-    name = event.text("CTDB_SERVICE_SAMBA_DCERPCD")
+    name = event.option("CTDB_SERVICE_SAMBA_DCERPCD")
     dcerpcd = replace(_DCERPCD, units=(name,)) if name else _DCERPCD
     if not name and not service_control.has_unit(dcerpcd):  # Debian has none.
         event = replace(event, environ={**event.environ, "CTDB_SERVICE_MANAGER": "commands"})
-    service = supervisor.Supervised(SCRIPT, dcerpcd, lambda: service_control.start(event, dcerpcd))
+    service = supervisor.SupervisedService(SCRIPT, dcerpcd, lambda: service_control.start(event, dcerpcd))
     match event.name:
         case "startup":
             service_control.restart(event, dcerpcd)
@@ -43,43 +43,43 @@ def run(event: Event) -> None:
             service_control.reload(event, dcerpcd)
         case "monitor":
             supervisor.monitor(event, service, lambda: _monitor(event, dcerpcd))
-        case supervisor.ENDED:
-            supervisor.handle_end(event, service)
+        case supervisor.EXIT_EVENT:
+            supervisor.handle_exit(event, service)
         case _:
             pass  # other events are ignored
 
 
-def _monitor(event: Event, dcerpcd: Daemon) -> None:
+def _monitor(event: ScriptEvent, dcerpcd: Daemon) -> None:
     if not service_control.is_running(event, dcerpcd):
         raise ServiceError(
             "samba-dcerpcd does not run; as a daemon of its own it needs "
             "'rpc start on demand helpers = no' in smb.conf"
         )
-    with checks.checking(event):
+    with checks.tolerate_check_errors(event):
         _kill_hung(event, dcerpcd)
 
 
-def _kill_hung(event: Event, dcerpcd: Daemon) -> None:
+def _kill_hung(event: ScriptEvent, dcerpcd: Daemon) -> None:
     """Kill each process that misses two pings in a row. It is restarted, and its clients register again."""
     names = dict.fromkeys(service_control.processes(_WITNESS), _WITNESS.process)
     if main := service_control.main_process(dcerpcd):
         names[main] = dcerpcd.process
-    note = event.keep("dcerpcd") / "silent"
-    before = state.read(note) or []
-    silent = [pid for pid in names if not _answers(pid)]
-    state.write(note, silent)
-    for pid in set(silent).intersection(before):
+    state_file = event.state_dir("dcerpcd") / "silent"
+    before = state.read(state_file) or []
+    unresponsive = [pid for pid in names if not _answers_ping(pid)]
+    state.write(state_file, unresponsive)
+    for pid in set(unresponsive).intersection(before):
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)
-            event.troubles.append(f"{names[pid]} (pid {pid}) did not answer, and was killed")
+            event.status_warnings.append(f"{names[pid]} (pid {pid}) did not answer, and was killed")
 
 
-def _answers(pid: int) -> bool:
+def _answers_ping(pid: int) -> bool:
     ping = ["smbcontrol", f"--timeout={_PING_TIMEOUT_S}", str(pid), "ping"]
     try:
-        said = commands.run(ping, timeout_s=3 * _PING_TIMEOUT_S, check=False)
+        result = commands.run(ping, timeout_s=3 * _PING_TIMEOUT_S, check=False)
     except ServiceError as error:
         raise CheckError(str(error)) from None
-    if said.status and "No replies" not in said.output + said.complaints and os.path.exists(f"/proc/{pid}"):
-        raise CheckError(f"cannot ping process {pid} of the witness service: {said.last_words}")
-    return said.status == 0
+    if result.status and "No replies" not in result.output + result.stderr and os.path.exists(f"/proc/{pid}"):
+        raise CheckError(f"cannot ping process {pid} of the witness service: {result.last_line}")
+    return result.status == 0

@@ -8,17 +8,17 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.services.runtime import checks, commands, service_control
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 
 _NMBD: Final = Daemon(("nmbd", "nmb"), ("nmbd", "-D"), "nmbd", Path("/run/samba/nmbd.pid"))
 #: smbcontrol has to have a timeout. This one is longer than an event.
-_PING_LIMIT_S: Final = 3600
+_PING_TIMEOUT_S: Final = 3600
 
 
-def run(event: Event) -> None:
+def run(event: ScriptEvent) -> None:
     """Handle an event. Raises ServiceError on failure."""
-    name = event.text("CTDB_SERVICE_NMB")
+    name = event.option("CTDB_SERVICE_NMB")
     nmbd = replace(_NMBD, units=(name,)) if name else _NMBD
     match event.name:
         case "startup":
@@ -28,9 +28,9 @@ def run(event: Event) -> None:
         case "reload":
             service_control.reload(event, nmbd)
         case "monitor":
-            with checks.waiting(
+            with checks.report_long_wait(
                 event, lambda: "nmbd's answer", lambda: service_control.check_not_stopped(nmbd)
             ):
-                commands.run(["smbcontrol", "-t", str(_PING_LIMIT_S), "nmbd", "ping"], timeout_s=None)
+                commands.run(["smbcontrol", "-t", str(_PING_TIMEOUT_S), "nmbd", "ping"], timeout_s=None)
         case _:
             pass  # other events are ignored

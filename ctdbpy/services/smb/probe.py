@@ -31,20 +31,20 @@ _NEGATIVE_RESPONSE: Final = b"\x83"
 CLOSED: Final = "it closes the connection without an answer"
 
 
-def faults(asked: Sequence[str], port: int) -> Iterator[tuple[str, str]]:
+def find_failures(targets: Sequence[str], port: int) -> Iterator[tuple[str, str]]:
     """Send a NEGOTIATE to this host's server at each address. Yields address and reason for each failure.
 
     Raises OSError if the check itself fails.
     """
-    here = addresses.local()
-    for first in range(0, len(asked), _CONNECTIONS_MAX):
+    local_addresses = addresses.local()
+    for first in range(0, len(targets), _CONNECTIONS_MAX):
         with ExitStack() as stack:
             connections = {}
-            for address in asked[first : first + _CONNECTIONS_MAX]:
+            for address in targets[first : first + _CONNECTIONS_MAX]:
                 # Connect from the loopback address. So the check never reaches another host, even if the
                 # address moves meanwhile, and smbd accepts it even if "hosts allow" does not list it.
                 loopback = "::1" if ":" in address else "127.0.0.1"
-                source = (loopback, 0) if loopback in here else None
+                source = (loopback, 0) if loopback in local_addresses else None
                 try:
                     connection = stack.enter_context(socket.create_connection((address, port), None, source))
                     connection.sendall(struct.pack(">I", len(_NEGOTIATE)) + _NEGOTIATE)
@@ -57,11 +57,11 @@ def faults(asked: Sequence[str], port: int) -> Iterator[tuple[str, str]]:
                     if address in addresses.local():
                         raise
             for address, connection in connections.items():
-                if fault := _read_answer(connection):
+                if fault := _check_response(connection):
                     yield address, fault
 
 
-def _read_answer(connection: socket.socket) -> str:
+def _check_response(connection: socket.socket) -> str:
     """What is wrong with the answer, or ""."""
     answer = b""
     with connection.makefile("rb") as stream:

@@ -17,16 +17,16 @@ from ctdbpy.services.runtime import commands
 from ctdbpy.services.storage.shares import Share
 
 _TESTPARM: Final = ("testparm", "-v", "-s")
-_TESTPARM_LIMIT_S: Final = 10
+_TESTPARM_TIMEOUT_S: Final = 10
 #: smbd reaches these file systems itself, so the paths of their shares are not directories of this host.
 _REMOTE_MODULES: Final = frozenset({"glusterfs", "ceph", "ceph_new"})
 _TRANSPORT_PORTS: Final = {"tcp": 445, "nbt": 139}
 
 # $1: the cache file. If another refresh runs, this one exits at once.
-_REFRESH: Final = f"""
+_REFRESH_SCRIPT: Final = f"""
 exec 9>"$1.lock"
 flock -n 9 || exit 0
-if timeout -k 1 {_TESTPARM_LIMIT_S} testparm -v -s >"$1.new" 2>"$1.said"; then
+if timeout -k 1 {_TESTPARM_TIMEOUT_S} testparm -v -s >"$1.new" 2>"$1.said"; then
     mv "$1.new" "$1" && rm -f "$1.trouble"
 else
     echo "exit status $?" >>"$1.said"
@@ -87,8 +87,8 @@ class SambaConfiguration:
             if "%" in directory:
                 found.append(Share(os.path.dirname(directory.partition("%")[0]), is_parent=True))
             else:
-                is_open = self._option(options, "read only").lower() == "no"
-                found.append(Share(directory, is_open or bool(self._option(options, "write list"))))
+                is_writable = self._option(options, "read only").lower() == "no"
+                found.append(Share(directory, is_writable or bool(self._option(options, "write list"))))
         return list(dict.fromkeys(found))
 
     def value(self, section: str, name: str) -> str:
@@ -99,44 +99,44 @@ class SambaConfiguration:
         return share.get(name, self.sections["global"].get(name, ""))
 
 
-class KeptConfiguration:
+class ConfigurationCache:
     """The cached output of testparm, in the service's state directory."""
 
     def __init__(self, state: Path) -> None:
-        self._copy = state / "smb.conf"
-        self._trouble = state / "smb.conf.trouble"
+        self._cache_file = state / "smb.conf"
+        self._error_file = state / "smb.conf.trouble"
 
     def load(self) -> SambaConfiguration | None:
         """The cached configuration; None if there is none yet."""
         try:
-            return SambaConfiguration.parse(self._copy.read_text(encoding="utf-8", errors="replace"))
+            return SambaConfiguration.parse(self._cache_file.read_text(encoding="utf-8", errors="replace"))
         except FileNotFoundError:
             return None
 
-    def read(self) -> SambaConfiguration:
+    def run_testparm(self) -> SambaConfiguration:
         """Run testparm now, and cache its output. Raises CheckError."""
         try:
-            said = commands.run(_TESTPARM, timeout_s=_TESTPARM_LIMIT_S)
+            result = commands.run(_TESTPARM, timeout_s=_TESTPARM_TIMEOUT_S)
         except ServiceError as error:
             raise CheckError(str(error)) from None
-        draft = self._copy.with_suffix(f".{os.getpid()}")
-        draft.write_text(said.output, encoding="utf-8")
-        draft.rename(self._copy)
-        self._trouble.unlink(missing_ok=True)
-        return SambaConfiguration.parse(said.output)
+        temporary = self._cache_file.with_suffix(f".{os.getpid()}")
+        temporary.write_text(result.output, encoding="utf-8")
+        temporary.rename(self._cache_file)
+        self._error_file.unlink(missing_ok=True)
+        return SambaConfiguration.parse(result.output)
 
     def refresh(self) -> None:
         """Run testparm in the background, for the next event."""
-        commands.leave_running(["sh", "-c", _REFRESH, "sh", str(self._copy)])
+        commands.spawn_detached(["sh", "-c", _REFRESH_SCRIPT, "sh", str(self._cache_file)])
 
-    def trouble(self) -> str | None:
+    def refresh_error(self) -> str | None:
         """Why the last refresh failed; None if it succeeded."""
         try:
-            said = self._trouble.read_text(encoding="utf-8", errors="replace")
+            output = self._error_file.read_text(encoding="utf-8", errors="replace")
         except FileNotFoundError:
             return None
-        return "; ".join(said.split("\n")[-3:-1])
+        return "; ".join(output.split("\n")[-3:-1])
 
-    def forget(self) -> None:
+    def invalidate(self) -> None:
         """Delete the cache file, so that the next event runs testparm."""
-        self._copy.unlink(missing_ok=True)
+        self._cache_file.unlink(missing_ok=True)

@@ -10,76 +10,76 @@ from typing import Final
 
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.services.runtime import addresses, checks, ctdb_tool, service_control, state, supervisor
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
-from ctdbpy.services.runtime.supervisor import Supervised
+from ctdbpy.services.runtime.supervisor import SupervisedService
 from ctdbpy.services.smb import probe
-from ctdbpy.services.smb.smb_conf import KeptConfiguration, SambaConfiguration
+from ctdbpy.services.smb.smb_conf import ConfigurationCache, SambaConfiguration
 from ctdbpy.services.storage import shares
-from ctdbpy.services.storage.shares import Sharing
+from ctdbpy.services.storage.shares import FileServer
 
 _SMBD: Final = Daemon(("smbd", "smb"), ("smbd", "-D"), "smbd", Path("/run/samba/smbd.pid"), listens=True)
 _PORT_MAX: Final = 65535
 _NETBIOS_PORT: Final = 139
 
 
-def run(event: Event) -> None:
+def run(event: ScriptEvent) -> None:
     """Handle an event. Raises ServiceError on failure."""
     smbd = _smbd(event)
     match event.name:
         case "startup":
-            _kept(event).forget()
+            _cache(event).invalidate()
             _write_interfaces(event)
-            shares.before_start(event, _sharing(event, smbd))
+            shares.before_start(event, _file_server(event, smbd))
             # Restart: an smbd that runs already has lost its cluster daemon, and its locks with it.
             service_control.restart(event, smbd)
             with suppress(CheckError):
-                used = _kept(event).load() or SambaConfiguration.parse("")
+                used = _cache(event).load() or SambaConfiguration.parse("")
                 state.write(
-                    _persistent_handles_note(event), used.value("global", "persistent handles") == "yes"
+                    _persistent_handles_file(event), used.value("global", "persistent handles") == "yes"
                 )
         case "shutdown":
             service_control.stop(event, smbd)
         case "reload":
-            _kept(event).forget()
+            _cache(event).invalidate()
             service_control.reload(event, smbd)
         case "monitor":
             supervisor.monitor(event, _supervised(event, smbd), lambda: _monitor(event, smbd))
-        case supervisor.ENDED:
-            supervisor.handle_end(event, _supervised(event, smbd))
-        case shares.WATCH:
-            shares.watch_mounts(event, _sharing(event, smbd))
+        case supervisor.EXIT_EVENT:
+            supervisor.handle_exit(event, _supervised(event, smbd))
+        case shares.WATCH_EVENT:
+            shares.watch_mounts(event, _file_server(event, smbd))
         case _:
             pass  # other events are ignored
 
 
-def reconfigure(event: Event, *, needs_persistent_handles: bool) -> None:
+def reconfigure(event: ScriptEvent, *, needs_persistent_handles: bool) -> None:
     """Have smbd use a changed configuration, if it runs. Raises ServiceError."""
-    restarts = needs_persistent_handles and not state.read(_persistent_handles_note(event))
+    restarts = needs_persistent_handles and not state.read(_persistent_handles_file(event))
     if service_control.is_running(event, _smbd(event)):
         # A health check waits for this lock, so it does not run during the restart.
-        with checks.locked(event.keep("monitor") / "samba"):
+        with checks.locked(event.state_dir("monitor") / "samba"):
             run(replace(event, name="startup" if restarts else "reload"))
 
 
-def _persistent_handles_note(event: Event) -> Path:
+def _persistent_handles_file(event: ScriptEvent) -> Path:
     """Records whether smbd started with `persistent handles`, which a reload cannot turn on."""
-    return event.keep("samba") / "persistent-handles"
+    return event.state_dir("samba") / "persistent-handles"
 
 
-def _smbd(event: Event) -> Daemon:
-    name = event.text("CTDB_SERVICE_SMB")
+def _smbd(event: ScriptEvent) -> Daemon:
+    name = event.option("CTDB_SERVICE_SMB")
     return replace(_SMBD, units=(name,)) if name else _SMBD
 
 
-def _write_interfaces(event: Event) -> None:
+def _write_interfaces(event: ScriptEvent) -> None:
     """Write the file for smb.conf to include, so that smbd listens on the interfaces of public addresses."""
-    path = event.text("CTDB_SAMBA_INTERFACES_FILE")
+    path = event.option("CTDB_SAMBA_INTERFACES_FILE")
     if not path:
         return
     # With `options=dynamic` smbd tells clients about addresses that come later (SMB multichannel).
     words = ["lo", *(f'"{name};options=dynamic"' for name in ctdb_tool.interfaces(event))]
-    words += event.words("CTDB_SAMBA_INTERFACES_EXTRA")
+    words += event.option_list("CTDB_SAMBA_INTERFACES_EXTRA")
     text = f"\tbind interfaces only = yes\n\tinterfaces = {' '.join(words)}\n"
     try:
         Path(path).write_text(text, encoding="utf-8")
@@ -87,60 +87,62 @@ def _write_interfaces(event: Event) -> None:
         raise ServiceError(f"cannot write CTDB_SAMBA_INTERFACES_FILE='{path}': {error.strerror}") from None
 
 
-def _monitor(event: Event, smbd: Daemon) -> None:
-    kept = _kept(event)
-    configuration = kept.load()
+def _monitor(event: ScriptEvent, smbd: Daemon) -> None:
+    cache = _cache(event)
+    configuration = cache.load()
     try:
-        _check(event, smbd, configuration or _read(event))
+        _check(event, smbd, configuration or _read_configuration(event))
     except ServiceError:
         # The share that failed may have been removed from the configuration since it was cached.
-        fresh = configuration and _read(event)
+        fresh = configuration and _read_configuration(event)
         if fresh is None or fresh == configuration:
             raise
         _check(event, smbd, fresh)
     if configuration is not None:
-        if trouble := kept.trouble():
-            event.troubles.append(f"cannot read Samba's configuration, an older copy is used: {trouble}")
-        kept.refresh()
+        if refresh_error := cache.refresh_error():
+            event.status_warnings.append(
+                f"cannot read Samba's configuration, an older copy is used: {refresh_error}"
+            )
+        cache.refresh()
 
 
-def _kept(event: Event) -> KeptConfiguration:
-    return KeptConfiguration(event.keep("samba"))
+def _cache(event: ScriptEvent) -> ConfigurationCache:
+    return ConfigurationCache(event.state_dir("samba"))
 
 
-def _read(event: Event) -> SambaConfiguration | None:
+def _read_configuration(event: ScriptEvent) -> SambaConfiguration | None:
     """The configuration as it is now. If it cannot be read, that is a status warning."""
     configuration = None
-    with checks.checking(event):
-        configuration = _kept(event).read()
+    with checks.tolerate_check_errors(event):
+        configuration = _cache(event).run_testparm()
     return configuration
 
 
-def _sharing(event: Event, smbd: Daemon) -> Sharing:
-    return Sharing(
+def _file_server(event: ScriptEvent, smbd: Daemon) -> FileServer:
+    return FileServer(
         "samba",
         "50.samba",
         "smbd",
         "the share directory",
         "CTDB_SAMBA_SKIP_SHARE_CHECK",
-        shares=lambda: (_kept(event).load() or _kept(event).read()).shares(),
+        shares=lambda: (_cache(event).load() or _cache(event).run_testparm()).shares(),
         stop=lambda: service_control.stop(event, smbd),
         restart=lambda: service_control.restart(event, smbd),
         refuses_missing=True,
     )
 
 
-def _supervised(event: Event, smbd: Daemon) -> Supervised:
+def _supervised(event: ScriptEvent, smbd: Daemon) -> SupervisedService:
     def start() -> None:
-        shares.start_if_mounted(event, _sharing(event, smbd), lambda: service_control.start(event, smbd))
+        shares.start_if_mounted(event, _file_server(event, smbd), lambda: service_control.start(event, smbd))
 
-    return Supervised("50.samba", smbd, start)
+    return SupervisedService("50.samba", smbd, start)
 
 
-def _check(event: Event, smbd: Daemon, configuration: SambaConfiguration | None) -> None:
-    sharing = _sharing(event, smbd)
+def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration | None) -> None:
+    file_server = _file_server(event, smbd)
     ports: list[int] = []
-    after_s = checks.PATIENCE_S
+    after_s = checks.REPORT_WAIT_AFTER_S
 
     def check_alive() -> None:
         for port in ports:
@@ -153,27 +155,30 @@ def _check(event: Event, smbd: Daemon, configuration: SambaConfiguration | None)
         check_alive()
         service_control.check_not_stopped(smbd)
 
-    with checks.checking(event):
-        after_s = event.number("CTDB_SAMBA_CHECK_TIMEOUT", after_s, least=1)
-    with checks.checking(event):
+    with checks.tolerate_check_errors(event):
+        after_s = event.option_int("CTDB_SAMBA_CHECK_TIMEOUT", after_s, minimum=1)
+    with checks.tolerate_check_errors(event):
         ports = _ports(event, configuration)
     if configuration is not None:
-        with checks.checking(event):
-            shares.guard(event, sharing)
+        with checks.tolerate_check_errors(event):
+            shares.enforce_mounts(event, file_server)
     check_alive()
     # Directories first: if a file system stalls, smbd often waits, too, and this check names the cause.
     if configuration is not None:
-        with checks.checking(event):
-            shares.check(event, sharing, watch, after_s=after_s)
+        with checks.tolerate_check_errors(event):
+            shares.check(event, file_server, watch, after_s=after_s)
     if ports:
-        with checks.checking(event), checks.waiting(event, lambda: "smbd's answer", watch, after_s=after_s):
-            _check_answers(event, ports, configuration)
+        with (
+            checks.tolerate_check_errors(event),
+            checks.report_long_wait(event, lambda: "smbd's answer", watch, after_s=after_s),
+        ):
+            _check_negotiate(event, ports, configuration)
 
 
-def _ports(event: Event, configuration: SambaConfiguration | None) -> list[int]:
-    words = event.words("CTDB_SAMBA_CHECK_PORTS")
+def _ports(event: ScriptEvent, configuration: SambaConfiguration | None) -> list[int]:
+    words = event.option_list("CTDB_SAMBA_CHECK_PORTS")
     if not all(word.isdecimal() and 0 < int(word) <= _PORT_MAX for word in words):
-        raise event.misuse("CTDB_SAMBA_CHECK_PORTS", "it must be TCP ports, separated by spaces")
+        raise event.option_error("CTDB_SAMBA_CHECK_PORTS", "it must be TCP ports, separated by spaces")
     ports = [int(word) for word in words] or (configuration.ports() if configuration else [])
     if configuration and not ports:
         raise CheckError(
@@ -182,12 +187,12 @@ def _ports(event: Event, configuration: SambaConfiguration | None) -> list[int]:
     return ports
 
 
-def _check_answers(event: Event, ports: list[int], configuration: SambaConfiguration | None) -> None:
-    if not event.flag("CTDB_SAMBA_CHECK_SESSION", default=True):
+def _check_negotiate(event: ScriptEvent, ports: list[int], configuration: SambaConfiguration | None) -> None:
+    if not event.option_bool("CTDB_SAMBA_CHECK_SESSION", default=True):
         return
     port = next((port for port in ports if port != _NETBIOS_PORT), ports[0])
-    targets = addresses.hosted(event) or [_nearest(addresses.listeners(port))]
-    for address, fault in probe.faults(targets, port):
+    targets = addresses.hosted(event) or [_fallback_address(addresses.listeners(port))]
+    for address, fault in probe.find_failures(targets, port):
         reason = f"cannot use smbd at '{address}' port {port}: {fault}"
         if fault == probe.CLOSED and configuration and configuration.limits_processes:
             raise CheckError(f"{reason}; it may have reached 'max smbd processes'")
@@ -196,12 +201,12 @@ def _check_answers(event: Event, ports: list[int], configuration: SambaConfigura
             raise ServiceError(reason)
 
 
-def _nearest(listeners: list[str]) -> str:
+def _fallback_address(listeners: list[str]) -> str:
     """The address to check on a node without a public address, which gets one only when it is healthy."""
-    everywhere = {"0.0.0.0": "127.0.0.1", "::": "::1"}
+    loopbacks = {"0.0.0.0": "127.0.0.1", "::": "::1"}
     if not listeners:
         raise ServiceError("cannot reach smbd: it has ended")
-    for wildcard, loopback in everywhere.items():
+    for wildcard, loopback in loopbacks.items():
         if wildcard in listeners:
             return loopback
     return listeners[0]

@@ -8,21 +8,21 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import commands
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 #: For all devices together: `multipath` waits for disks that do not answer.
-_LIMIT_S: Final = 10.0
+_TIMEOUT_S: Final = 10.0
 _ACTIVE: Final = re.compile(r"prio=.* status=active")
 
 
-def run(event: Event) -> None:
+def run(event: ScriptEvent) -> None:
     """Handle an event. Raises ServiceError."""
     if event.name != "monitor":
         return
-    devices = event.words("CTDB_MONITOR_MPDEVICES")
+    devices = event.option_list("CTDB_MONITOR_MPDEVICES")
     for device in devices:
         paths = commands.run(
-            ["multipath", "-ll", device], timeout_s=_LIMIT_S / len(devices), check=False
+            ["multipath", "-ll", device], timeout_s=_TIMEOUT_S / len(devices), check=False
         ).output
         if not paths.strip():
             raise ServiceError(f"multipathd does not know device '{device}'")

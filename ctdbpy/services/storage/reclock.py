@@ -7,10 +7,10 @@ from pathlib import Path
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import configured
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 
-def run(event: Event) -> None:
+def run(event: ScriptEvent) -> None:
     """Handle an event. Raises ServiceError."""
     if event.name != "init":
         return

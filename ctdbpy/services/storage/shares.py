@@ -24,13 +24,13 @@ from typing import Final
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, CtdbpyError, ServiceError
 from ctdbpy.services.runtime import checks, commands, configured, directories, state
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 #: The event of the process that watches the mounts. No daemon sends it.
-WATCH: Final = "watch-mounts"
-_AGAIN_MS: Final = 1000
+WATCH_EVENT: Final = "watch-mounts"
+_RETRY_MS: Final = 1000
 #: Users can cause these errors by renaming or changing a directory.
-_MISSING: Final = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP)
+_MISSING_ERRNOS: Final = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP)
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ class Share:
 
 
 @dataclass(frozen=True, slots=True)
-class Sharing:
+class FileServer:
     """A server and its shares.
 
     service: its name in SERVICES. script: its event script. name, directory_label: for messages.
@@ -53,8 +53,8 @@ class Sharing:
 
     service: str
     script: str
-    server: str
-    what: str
+    name: str
+    directory_label: str
     skip_option: str
     shares: Callable[[], list[Share]]
     stop: Callable[[], None]
@@ -62,60 +62,60 @@ class Sharing:
     refuses_missing: bool = False
 
 
-def before_start(event: Event, sharing: Sharing) -> None:
+def before_start(event: ScriptEvent, file_server: FileServer) -> None:
     """Raise ServiceError, and stop the server, if it must not run because a file system is not mounted."""
-    with checks.locked(_directory(event, sharing) / "mounts.lock"):
-        reason, must_stop = _find_unmounted(event, sharing)
-        state.forget(_directory(event, sharing) / "stopped")
+    with checks.locked(_state_dir(event, file_server) / "mounts.lock"):
+        reason, must_stop = _find_unmounted(event, file_server)
+        state.delete(_state_dir(event, file_server) / "stopped")
         if must_stop:
-            sharing.stop()
-            raise ServiceError(f"{sharing.server} is not started: {reason}")
+            file_server.stop()
+            raise ServiceError(f"{file_server.name} is not started: {reason}")
 
 
-def start_if_mounted(event: Event, sharing: Sharing, start: Callable[[], None]) -> None:
+def start_if_mounted(event: ScriptEvent, file_server: FileServer, start: Callable[[], None]) -> None:
     """Start a server that has crashed. Raises ServiceError instead if `enforce_mounts` would stop it."""
-    with checks.locked(_directory(event, sharing) / "mounts.lock"):
-        reason, must_stop = _find_unmounted(event, sharing)
+    with checks.locked(_state_dir(event, file_server) / "mounts.lock"):
+        reason, must_stop = _find_unmounted(event, file_server)
         if must_stop:
             raise ServiceError(reason)
         start()
 
 
-def guard(event: Event, sharing: Sharing) -> None:
+def enforce_mounts(event: ScriptEvent, file_server: FileServer) -> None:
     """Stop the server while a share's file system is not mounted, and start it when the mount is back.
 
     Raises ServiceError while it is not mounted. Does not touch a cluster file system, so it cannot hang.
     """
-    stopped = _directory(event, sharing) / "stopped"
-    with checks.locked(_directory(event, sharing) / "mounts.lock"):
-        reason, must_stop = _find_unmounted(event, sharing)
+    stopped = _state_dir(event, file_server) / "stopped"
+    with checks.locked(_state_dir(event, file_server) / "mounts.lock"):
+        reason, must_stop = _find_unmounted(event, file_server)
         if must_stop:
             with suppress(OSError):  # The node's own disk may be full.
                 stopped.touch()
             try:
-                sharing.stop()
-                reason = f"{sharing.server} is stopped: {reason}"
+                file_server.stop()
+                reason = f"{file_server.name} is stopped: {reason}"
             except ServiceError as error:
                 reason = f"{reason}; {error}"
         elif stopped.exists():
-            sharing.restart()
-            state.forget(stopped)
-            event.warnings.append(f"{sharing.server} is started again")
+            file_server.restart()
+            state.delete(stopped)
+            event.warnings.append(f"{file_server.name} is started again")
     if reason:
         raise ServiceError(reason)
 
 
-def is_stopped(event: Event, service: str) -> bool:
+def is_stopped(event: ScriptEvent, service: str) -> bool:
     """Whether `enforce_mounts` has stopped this service's server. Then nothing else may start it."""
     return (event.state / "shares" / service / "stopped").exists()
 
 
 def check(
-    event: Event,
-    sharing: Sharing,
-    watch: Callable[[], None] = lambda: None,
+    event: ScriptEvent,
+    file_server: FileServer,
+    check_alive: Callable[[], None] = lambda: None,
     *,
-    after_s: float = checks.PATIENCE_S,
+    after_s: float = checks.REPORT_WAIT_AFTER_S,
 ) -> bool:
     """Check the directories, and wait while their file system stalls. Returns False if that is turned off.
 
@@ -124,54 +124,61 @@ def check(
     then no node would ever become healthy and take an address. check_alive, after_s: as for
     `checks.report_long_wait`.
     """
-    if _is_skipped(event, sharing):
+    if _is_skipped(event, file_server):
         return False
-    shares, keep = sharing.shares(), _directory(event, sharing)
-    with checks.waiting(
-        event, lambda: f"{sharing.what} '{directories.pending(keep)}'", watch, after_s=after_s
+    shares, state_dir = file_server.shares(), _state_dir(event, file_server)
+    with checks.report_long_wait(
+        event,
+        lambda: f"{file_server.directory_label} '{directories.last_probed(state_dir)}'",
+        check_alive,
+        after_s=after_s,
     ):
-        found = directories.look([share.directory for share in shares], _probe, state=keep)
-    faults, troubles, places = [], [], {}
-    note = state.lasting(event, f"{sharing.service}.writable")
-    was_writable, writable = set(state.read(note) or ()), set()
-    table = mounts.table()
+        found = directories.probe_in_child([share.directory for share in shares], _probe, state=state_dir)
+    errors, warnings, mount_points = [], [], {}
+    state_file = state.persistent_path(event, f"{file_server.service}.writable")
+    was_writable, writable = set(state.read(state_file) or ()), set()
+    table = mounts.read_mounts()
     for share, each in zip(shares, found, strict=True):
-        name = f"{sharing.what} '{share.directory}'"
+        name = f"{file_server.directory_label} '{share.directory}'"
         if isinstance(each, OSError):
-            faults.append(f"cannot reach {name}: {each.strerror}")
+            errors.append(f"cannot reach {name}: {each.strerror}")
             continue
-        nearest, absence, is_read_only, is_bare = each
-        mount = mounts.above(nearest, table)
-        if mount is not None and mount.place != "/":
-            places[mount.place] = mount.is_own
-        if absence and mount is not None and (mount.kind == "autofs" or (mount.is_own and is_bare)):
-            faults.append(f"cannot reach {name}: '{nearest}' is empty; is its file system mounted?")
-        elif absence and not share.is_parent:
-            troubles.append(f"cannot reach {name}: {absence}")
+        nearest, missing_reason, is_read_only, is_bare = each
+        mount = mounts.containing_mount(nearest, table)
+        if mount is not None and mount.mount_point != "/":
+            mount_points[mount.mount_point] = mount.is_local
+        if missing_reason and mount is not None and (mount.kind == "autofs" or (mount.is_local and is_bare)):
+            errors.append(f"cannot reach {name}: '{nearest}' is empty; is its file system mounted?")
+        elif missing_reason and not share.is_parent:
+            warnings.append(f"cannot reach {name}: {missing_reason}")
         elif not is_read_only:
             writable.add(share.directory)
         elif share.is_writable:
             reason = f"cannot write to {name}: its file system is read-only"
-            (faults if share.directory in was_writable else troubles).append(reason)
-    if faults:
-        raise ServiceError(faults[0])
-    if troubles:
-        event.troubles.append(troubles[0] + (f" (and {len(troubles) - 1} more)" if troubles[1:] else ""))
-    _remember(event, sharing, places)
+            (errors if share.directory in was_writable else warnings).append(reason)
+    if errors:
+        raise ServiceError(errors[0])
+    if warnings:
+        event.status_warnings.append(
+            warnings[0] + (f" (and {len(warnings) - 1} more)" if warnings[1:] else "")
+        )
+    _save_mounts(event, file_server, mount_points)
     if writable - was_writable:
-        state.write(note, sorted(writable | was_writable.intersection(share.directory for share in shares)))
+        state.write(
+            state_file, sorted(writable | was_writable.intersection(share.directory for share in shares))
+        )
     return True
 
 
-def watch_mounts(event: Event, sharing: Sharing) -> None:
+def watch_mounts(event: ScriptEvent, file_server: FileServer) -> None:
     """Call `enforce_mounts` at each change of the mounts, until the daemon exits.
 
     The next `monitor` event would be seconds late, and does not reach this script if an earlier one fails.
     """
-    script = event.base / "events" / "legacy" / f"{sharing.script}.script"
+    script = event.base / "events" / "legacy" / f"{file_server.script}.script"
     with (
         suppress(BlockingIOError),
-        checks.locked(_directory(event, sharing) / WATCH, waits=False),
+        checks.locked(_state_dir(event, file_server) / WATCH_EVENT, blocking=False),
         socket.socket(socket.AF_UNIX) as daemon,
         mounts.MOUNTS.open("rb") as table,
     ):
@@ -182,25 +189,25 @@ def watch_mounts(event: Event, sharing: Sharing) -> None:
         while os.access(script, os.X_OK):
             timeout_ms = None
             try:
-                guard(event, sharing)
+                enforce_mounts(event, file_server)
             except CtdbpyError:
                 # `monitor` reports it. A program may yet create the share's directory on the local disk.
-                timeout_ms = None if is_stopped(event, sharing.service) else _AGAIN_MS
+                timeout_ms = None if is_stopped(event, file_server.service) else _RETRY_MS
             if daemon.fileno() in dict(poll.poll(timeout_ms)):
                 return
 
 
-def _is_skipped(event: Event, sharing: Sharing) -> bool:
+def _is_skipped(event: ScriptEvent, file_server: FileServer) -> bool:
     """Whether the checks are turned off. Events save that for the watcher, whose own options may be old."""
-    note = _directory(event, sharing) / "skipped"
-    if event.name == WATCH:
-        return note.exists()
-    is_skipped = event.flag(sharing.skip_option, default=False)
+    state_file = _state_dir(event, file_server) / "skipped"
+    if event.name == WATCH_EVENT:
+        return state_file.exists()
+    is_skipped = event.option_bool(file_server.skip_option, default=False)
     with suppress(OSError):  # The node's own disk may be full.
         if is_skipped:
-            note.touch()
+            state_file.touch()
         else:
-            state.forget(note)
+            state.delete(state_file)
     return is_skipped
 
 
@@ -214,37 +221,37 @@ def _probe(directory: str) -> tuple[str, str, bool, bool]:
     missing, or
     ""; whether the file system is read-only; and whether that parent looks like a bare mount point.
     """
-    nearest, absence = os.path.realpath(directory), ""
+    nearest, missing_reason = os.path.realpath(directory), ""
     while True:
         try:
-            directories.reach(nearest)
+            directories.stat_directory(nearest)
             # Unlike stat, this is not answered from the kernel's cache.
             is_read_only = bool(os.statvfs(nearest).f_flag & os.ST_RDONLY)
             break
         except OSError as error:
-            if error.errno not in _MISSING or nearest in mounts.table():
+            if error.errno not in _MISSING_ERRNOS or nearest in mounts.read_mounts():
                 raise
-            nearest, absence = os.path.dirname(nearest), absence or str(error.strerror)
+            nearest, missing_reason = os.path.dirname(nearest), missing_reason or str(error.strerror)
     is_bare = False
-    if absence:
+    if missing_reason:
         with suppress(OSError), os.scandir(nearest) as entries:
             # 01.reclock creates the hidden directory of the cluster lock, also on the local disk.
             is_bare = all(entry.name.startswith(".") for entry in entries)
-    return nearest, absence, is_read_only, is_bare
+    return nearest, missing_reason, is_read_only, is_bare
 
 
 # -- mounts ------------------------------------------------------------------------------------
 
 
-def _find_unmounted(event: Event, sharing: Sharing) -> tuple[str, bool]:
+def _find_unmounted(event: ScriptEvent, file_server: FileServer) -> tuple[str, bool]:
     """Why a share is not on its file system, or ""; and whether the server has to be stopped for that."""
-    lost = dict(_lost_mounts(event, sharing))
-    if not lost or _is_skipped(event, sharing):
+    lost = dict(_lost_mounts(event, file_server))
+    if not lost or _is_skipped(event, file_server):
         return "", False
     try:
-        shares = sharing.shares()
+        shares = file_server.shares()
     except CheckError as error:
-        if _memory(event, sharing) not in lost.values():
+        if _mounts_file(event, file_server) not in lost.values():
             raise
         # The configuration itself may lie on the file system that is gone.
         return f"'{next(iter(lost))}' is not mounted; {error}", True
@@ -254,54 +261,56 @@ def _find_unmounted(event: Event, sharing: Sharing) -> tuple[str, bool]:
         if mount is None or mount.kind == "autofs":
             continue
         # Only a local disk is certain to answer.
-        path = os.path.realpath(share.directory) if mount.is_own else os.path.normpath(share.directory)
-        for place, source in lost.items():
-            if _is_within(path, place) and _is_within(place, mount.place):
-                reason = f"'{place}' is not mounted, which {sharing.what} '{path}' needs (see '{source}')"
-                is_refused = sharing.refuses_missing and mount.is_own and not share.is_parent
+        path = os.path.realpath(share.directory) if mount.is_local else os.path.normpath(share.directory)
+        for mount_point, source in lost.items():
+            if _is_within(path, mount_point) and _is_within(mount_point, mount.mount_point):
+                reason = f"'{mount_point}' is not mounted, which {file_server.directory_label} '{path}' needs (see '{source}')"
+                is_refused = file_server.refuses_missing and mount.is_local and not share.is_parent
                 if not is_refused or os.path.isdir(path):
                     return reason, True
     return reason, False
 
 
-def _lost_mounts(event: Event, sharing: Sharing) -> Iterator[tuple[str, Path]]:
+def _lost_mounts(event: ScriptEvent, file_server: FileServer) -> Iterator[tuple[str, Path]]:
     """The expected mount points that are not mounted, each with the file that expects it."""
-    table = mounts.table()
-    for place, was_own in _remembered(event, sharing).items():
-        if table and (place not in table or (table[place].is_own and not was_own)):
-            yield place, _memory(event, sharing)
-    fstab = Path(event.text("CTDB_SYS_ETCDIR", "/etc"), "fstab")
-    for place in mounts.at_boot(fstab):
-        mount = mounts.mount_of(place)
-        if mount is not None and mount.is_own and os.path.realpath(place) != mount.place:
-            yield os.path.realpath(place), fstab
+    table = mounts.read_mounts()
+    for mount_point, was_local in _load_mounts(event, file_server).items():
+        if table and (mount_point not in table or (table[mount_point].is_local and not was_local)):
+            yield mount_point, _mounts_file(event, file_server)
+    fstab = Path(event.option("CTDB_SYS_ETCDIR", "/etc"), "fstab")
+    for mount_point in mounts.fstab_mount_points(fstab):
+        mount = mounts.mount_of(mount_point)
+        if mount is not None and mount.is_local and os.path.realpath(mount_point) != mount.mount_point:
+            yield os.path.realpath(mount_point), fstab
 
 
-def _remember(event: Event, sharing: Sharing, places: dict[str, bool]) -> None:
-    """Save the mount points of shares, each with `Mount.is_own`, and start the mount watcher."""
-    known = _remembered(event, sharing)
-    if not places.items() <= known.items():
-        state.write(_memory(event, sharing), known | places)
-    if places and configured.paths(event).socket.exists():
+def _save_mounts(event: ScriptEvent, file_server: FileServer, mount_points: dict[str, bool]) -> None:
+    """Save the mount points of shares, each with `Mount.is_local`, and start the mount watcher."""
+    known = _load_mounts(event, file_server)
+    if not mount_points.items() <= known.items():
+        state.write(_mounts_file(event, file_server), known | mount_points)
+    if mount_points and configured.paths(event).socket.exists():
         try:
-            with checks.locked(_directory(event, sharing) / WATCH, waits=False):
+            with checks.locked(_state_dir(event, file_server) / WATCH_EVENT, blocking=False):
                 pass
         except BlockingIOError:
             return  # It runs already.
-        commands.leave_running([sys.executable, "-P", "-m", "ctdbpy.services", sharing.service, WATCH])
+        commands.spawn_detached(
+            [sys.executable, "-P", "-m", "ctdbpy.services", file_server.service, WATCH_EVENT]
+        )
 
 
-def _remembered(event: Event, sharing: Sharing) -> dict[str, bool]:
-    known = state.read(_memory(event, sharing))
+def _load_mounts(event: ScriptEvent, file_server: FileServer) -> dict[str, bool]:
+    known = state.read(_mounts_file(event, file_server))
     return known if isinstance(known, dict) else {}
 
 
-def _memory(event: Event, sharing: Sharing) -> Path:
-    return state.lasting(event, f"{sharing.service}.mounts")
+def _mounts_file(event: ScriptEvent, file_server: FileServer) -> Path:
+    return state.persistent_path(event, f"{file_server.service}.mounts")
 
 
-def _directory(event: Event, sharing: Sharing) -> Path:
-    return event.keep(f"shares/{sharing.service}")
+def _state_dir(event: ScriptEvent, file_server: FileServer) -> Path:
+    return event.state_dir(f"shares/{file_server.service}")
 
 
 def _is_within(path: str, directory: str) -> bool:

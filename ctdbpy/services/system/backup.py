@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.host.files.atomic import put_in_place
+from ctdbpy.host.files.atomic import rename_durably
 from ctdbpy.services.runtime import commands, ctdb_tool, state
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 _PREFIX: Final = "persistent-databases."
 _SUFFIX: Final = ".tar.gz"
@@ -29,30 +29,30 @@ _SUFFIX: Final = ".tar.gz"
 _PARTIAL: Final = ".partial.tar.gz"
 _DAY_S: Final = 24 * 3600
 #: How often to check whether a backup is due.
-_LOOK_S: Final = 600
-_DATABASE_LIMIT_S: Final = 600.0
+_CHECK_INTERVAL_S: Final = 600
+_DATABASE_TIMEOUT_S: Final = 600.0
 
 
-def run(event: Event) -> None:
+def run(event: ScriptEvent) -> None:
     """Handle an event, or make a backup: if one is due (`look`), or now (`backup`). Raises ServiceError."""
-    text = event.text("CTDB_PERSISTENT_DB_BACKUP_DIR")
+    text = event.option("CTDB_PERSISTENT_DB_BACKUP_DIR")
     if not text or event.name not in ("monitor", "look", "backup"):
         return
-    plan = read_options(event, Path(text))
+    options = read_options(event, Path(text))
     if event.name != "monitor":
-        _work(event, plan, is_asked_for=event.name == "backup")
+        _run_backup(event, options, force=event.name == "backup")
         return
     # The backup directory's file system may hang, so only the separate process uses it.
-    at_s, trouble = _last_look(event)
-    if trouble:
-        event.warnings.append(f"WARNING: {trouble}")
-    if time.time() - at_s >= _LOOK_S:
-        state.write(_note(event), {"at_s": time.time(), "trouble": trouble})
-        commands.leave_running([sys.executable, "-P", "-m", "ctdbpy.services", "backup", "look"])
+    at_s, failure = _last_check(event)
+    if failure:
+        event.warnings.append(f"WARNING: {failure}")
+    if time.time() - at_s >= _CHECK_INTERVAL_S:
+        state.write(_state_file(event), {"at_s": time.time(), "trouble": failure})
+        commands.spawn_detached([sys.executable, "-P", "-m", "ctdbpy.services", "backup", "look"])
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class BackupOptions:
     """The values in script.options. mode: for the backup directory, if it has to be created."""
 
     directory: Path
@@ -60,103 +60,105 @@ class Plan:
     mode: int
 
 
-def read_options(event: Event, directory: Path) -> Plan:
+def read_options(event: ScriptEvent, directory: Path) -> BackupOptions:
     """Read and check the options. Raises ServiceError."""
     if not directory.is_absolute():
-        raise event.misuse("CTDB_PERSISTENT_DB_BACKUP_DIR", "it must be an absolute path")
-    limit = event.number("CTDB_PERSISTENT_DB_BACKUP_LIMIT", 14, least=1)
+        raise event.option_error("CTDB_PERSISTENT_DB_BACKUP_DIR", "it must be an absolute path")
+    limit = event.option_int("CTDB_PERSISTENT_DB_BACKUP_LIMIT", 14, minimum=1)
     try:
-        mode = int(event.text("CTDB_PERSISTENT_DB_BACKUP_MODE", "0700"), 8)
+        mode = int(event.option("CTDB_PERSISTENT_DB_BACKUP_MODE", "0700"), 8)
     except ValueError:
-        raise event.misuse("CTDB_PERSISTENT_DB_BACKUP_MODE", "it must be an octal mode, as 0700") from None
-    return Plan(directory, limit, mode)
+        raise event.option_error(
+            "CTDB_PERSISTENT_DB_BACKUP_MODE", "it must be an octal mode, as 0700"
+        ) from None
+    return BackupOptions(directory, limit, mode)
 
 
 def is_due(directory: Path) -> bool:
     """Whether no backup is younger than a day."""
-    youngest = max((path.stat().st_mtime for path in _backups(directory)), default=0.0)
-    return time.time() - youngest >= _DAY_S
+    newest = max((path.stat().st_mtime for path in _backups(directory)), default=0.0)
+    return time.time() - newest >= _DAY_S
 
 
-def _work(event: Event, plan: Plan, *, is_asked_for: bool) -> None:
+def _run_backup(event: ScriptEvent, options: BackupOptions, *, force: bool) -> None:
     """Make a backup if needed, and delete the oldest above the limit.
 
     Raises ServiceError, and saves its text for the next `monitor` event.
     """
-    with (event.keep("backup") / "lock").open("w") as file:
+    with (event.state_dir("backup") / "lock").open("w") as file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise ServiceError("cannot make a backup: another one is being made") from None
         try:
-            troubles = _back_up(event, plan) if is_asked_for or _is_wanted(event, plan) else []
+            errors = _back_up(event, options) if force or _is_due_here(event, options) else []
         except OSError as error:
-            troubles = [f"'{error.filename or plan.directory}': {error.strerror}"]
+            errors = [f"'{error.filename or options.directory}': {error.strerror}"]
         except ServiceError as error:
-            troubles = [str(error)]
-        trouble = f"cannot back up all persistent databases: {'; '.join(troubles)}" if troubles else ""
-        state.write(_note(event), {"at_s": time.time(), "trouble": trouble})
-    if trouble:
-        raise ServiceError(trouble)
+            errors = [str(error)]
+        failure = f"cannot back up all persistent databases: {'; '.join(errors)}" if errors else ""
+        state.write(_state_file(event), {"at_s": time.time(), "trouble": failure})
+    if failure:
+        raise ServiceError(failure)
 
 
-def _is_wanted(event: Event, plan: Plan) -> bool:
+def _is_due_here(event: ScriptEvent, options: BackupOptions) -> bool:
     return (
-        is_due(plan.directory)
+        is_due(options.directory)
         and ctdb_tool.run(event, "leader").strip() == ctdb_tool.run(event, "pnn").strip()
     )
 
 
-def _back_up(event: Event, plan: Plan) -> list[str]:
+def _back_up(event: ScriptEvent, options: BackupOptions) -> list[str]:
     """Make a backup and delete old ones. Returns what went wrong.
 
     Raises OSError, and ServiceError if no database could be saved.
     """
-    if not plan.directory.is_dir():
-        plan.directory.mkdir(parents=True)
-        plan.directory.chmod(plan.mode)
-    scratch = plan.directory / f".new-{os.uname().nodename}"
+    if not options.directory.is_dir():
+        options.directory.mkdir(parents=True)
+        options.directory.chmod(options.mode)
+    scratch = options.directory / f".new-{os.uname().nodename}"
     shutil.rmtree(scratch, ignore_errors=True)
     scratch.mkdir(mode=0o700)
     try:
-        troubles = _write(event, plan.directory, scratch)
+        errors = _write(event, options.directory, scratch)
     finally:
         shutil.rmtree(scratch, ignore_errors=True)
-    backups = _backups(plan.directory)
+    backups = _backups(options.directory)
     partial = [path for path in backups if path.name.endswith(_PARTIAL)]
     whole = [path for path in backups if path not in partial]
     # Count complete and partial backups separately. Otherwise partial ones would push out the last copy of a
     # database that cannot be read any more.
-    for old in whole[plan.limit :] + partial[plan.limit :]:
+    for old in whole[options.limit :] + partial[options.limit :]:
         old.unlink()
-    return troubles
+    return errors
 
 
-def _write(event: Event, directory: Path, scratch: Path) -> list[str]:
+def _write(event: ScriptEvent, directory: Path, scratch: Path) -> list[str]:
     """Write the archive of all databases that can be read. Returns the errors of the others.
 
     Raises ServiceError if no database can be read.
     """
-    troubles = []
+    errors = []
     names = ctdb_tool.database_names(event)
     archive = scratch / "archive"
     with tarfile.open(archive, "w:gz") as tar:
         for name in names:
             copy = scratch / f"{name}.backup"
             try:
-                ctdb_tool.run(event, "backupdb", name, str(copy), timeout_s=_DATABASE_LIMIT_S)
+                ctdb_tool.run(event, "backupdb", name, str(copy), timeout_s=_DATABASE_TIMEOUT_S)
                 tar.add(copy, copy.name)
                 copy.unlink()
             except ServiceError as error:
-                troubles.append(str(error))
-    if troubles and len(troubles) == len(names):
-        raise ServiceError("; ".join(troubles))
+                errors.append(str(error))
+    if errors and len(errors) == len(names):
+        raise ServiceError("; ".join(errors))
     archive.chmod(0o600)
     now = datetime.now(UTC)
-    suffix = _PARTIAL if troubles else _SUFFIX
+    suffix = _PARTIAL if errors else _SUFFIX
     # The archive gets its final name when it is complete, so a crash leaves no half archive under that name.
-    put_in_place(archive, directory / f"{_PREFIX}{now:%Y%m%dT%H%M%SZ}{suffix}")
-    return troubles
+    rename_durably(archive, directory / f"{_PREFIX}{now:%Y%m%dT%H%M%SZ}{suffix}")
+    return errors
 
 
 def _backups(directory: Path) -> list[Path]:
@@ -164,14 +166,14 @@ def _backups(directory: Path) -> list[Path]:
     return sorted(directory.glob(f"{_PREFIX}*{_SUFFIX}"), reverse=True)
 
 
-def _note(event: Event) -> Path:
-    return event.keep("backup") / "last.json"
+def _state_file(event: ScriptEvent) -> Path:
+    return event.state_dir("backup") / "last.json"
 
 
-def _last_look(event: Event) -> tuple[float, str]:
+def _last_check(event: ScriptEvent) -> tuple[float, str]:
     """The time of the last check, and what went wrong."""
-    kept = state.read(_note(event))
+    saved = state.read(_state_file(event))
     try:
-        return float(kept["at_s"]), str(kept["trouble"])
+        return float(saved["at_s"]), str(saved["trouble"])
     except (TypeError, KeyError, ValueError):
         return 0.0, ""

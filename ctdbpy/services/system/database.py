@@ -20,22 +20,22 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError, StoreError
 from ctdbpy.services.runtime import configured, state
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 #: Timeout for all files together. The event has 30 s, and if it fails the daemon exits.
-CHECK_LIMIT_S: Final = 20.0
+CHECK_TIMEOUT_S: Final = 20.0
 _CRASHED: Final = "checking it ended with status"
 _FILE: Final = re.compile(r".+\.tdb\.\d+")
 
 
-def run(event: Event) -> None:
+def run(event: ScriptEvent) -> None:
     """Handle an event. Raises ServiceError."""
     if event.name == "init":
-        empty_state(event)
+        clear_state(event)
         check_files(event)
 
 
-def empty_state(event: Event) -> None:
+def clear_state(event: ScriptEvent) -> None:
     """Delete the state that scripts kept under the last daemon, except `lasting`. Raises ServiceError."""
     directory = event.state
     # Everything in this directory is deleted below, so an invalid value must not point to other files.
@@ -47,7 +47,7 @@ def empty_state(event: Event) -> None:
     try:
         directory.mkdir(parents=True, exist_ok=True)
         for entry in directory.iterdir():
-            if entry.name == state.LASTING:
+            if entry.name == state.PERSISTENT_DIR:
                 continue
             if entry.is_dir() and not entry.is_symlink():
                 shutil.rmtree(entry)
@@ -57,26 +57,26 @@ def empty_state(event: Event) -> None:
         raise ServiceError(f"cannot empty '{directory}': {error.strerror}") from None
 
 
-def check_files(event: Event) -> None:
+def check_files(event: ScriptEvent) -> None:
     """Check the database files. Raises ServiceError if a corrupt one cannot be moved."""
-    most = event.number("CTDB_MAX_CORRUPT_DB_BACKUPS", 10)
+    max_copies = event.option_int("CTDB_MAX_CORRUPT_DB_BACKUPS", 10)
     paths = configured.paths(event)
-    deadline_s = time.monotonic() + CHECK_LIMIT_S
+    deadline_s = time.monotonic() + CHECK_TIMEOUT_S
     for path in _files(paths.persistent):
         if path.with_name(f".{path.name}.journal").exists():
             continue  # The daemon rebuilds it (`store.journal`).
-        reason = _why_not_sound(event, path, deadline_s, is_persistent=True)
+        reason = _find_corruption(event, path, deadline_s, is_persistent=True)
         if reason.startswith(_CRASHED):
-            _leave_empty(path)
+            _replace_with_empty(path)
         if reason:
             event.warnings.append(
                 f"WARNING: persistent database '{path}' is corrupt ({reason}); "
                 "it is put aside, and its records are fetched from the other nodes"
             )
     for path in _files(paths.volatile):
-        reason = _why_not_sound(event, path, deadline_s, is_persistent=False)
+        reason = _find_corruption(event, path, deadline_s, is_persistent=False)
         if reason:
-            aside = _put_aside(path, most)
+            aside = _move_aside(path, max_copies)
             event.warnings.append(
                 f"WARNING: volatile database '{path}' is corrupt ({reason}); it was renamed to '{aside.name}'"
             )
@@ -87,7 +87,7 @@ def _files(directory: Path) -> list[Path]:
     return sorted(path for path in directory.glob("*") if _FILE.fullmatch(path.name) and path.is_file())
 
 
-def _why_not_sound(event: Event, path: Path, deadline_s: float, *, is_persistent: bool) -> str:
+def _find_corruption(event: ScriptEvent, path: Path, deadline_s: float, *, is_persistent: bool) -> str:
     """What is wrong with a file; "" if nothing is, or if there was no time for the check.
 
     A child process does the check, because libtdb may crash on a corrupt file or wait for a lock.
@@ -95,27 +95,27 @@ def _why_not_sound(event: Event, path: Path, deadline_s: float, *, is_persistent
     read, write = os.pipe()
     child = os.fork()
     if child == 0:
-        _look(path, write, is_persistent=is_persistent)
+        _check_in_child(path, write, is_persistent=is_persistent)
     os.close(write)
     try:
-        left_s = max(0.0, deadline_s - time.monotonic())
-        if not select.select([read], [], [], left_s)[0]:
+        remaining_s = max(0.0, deadline_s - time.monotonic())
+        if not select.select([read], [], [], remaining_s)[0]:
             os.kill(child, signal.SIGKILL)
             event.warnings.append(
                 f"WARNING: '{path}' is not checked: there was no time left, or another process has it locked"
             )
             return ""
         with open(read, "rb", closefd=False) as file:
-            said = file.read().decode(errors="replace")
+            output = file.read().decode(errors="replace")
     finally:
         os.close(read)
     _, status = os.waitpid(child, 0)
-    if said:
-        return said[1:]
+    if output:
+        return output[1:]
     return f"{_CRASHED} {os.waitstatus_to_exitcode(status)}"
 
 
-def _look(path: Path, write: int, *, is_persistent: bool) -> None:
+def _check_in_child(path: Path, write: int, *, is_persistent: bool) -> None:
     """Runs in the child: write `+`, or `-` and what is wrong. Does not return."""
     try:
         from ctdbpy.store import tdb
@@ -123,18 +123,18 @@ def _look(path: Path, write: int, *, is_persistent: bool) -> None:
         try:
             # A crash may have interrupted a transaction in a persistent file. Opening the file for writing
             # completes or undoes it. Locks in a volatile file mean nothing while no daemon runs.
-            flags, how = (tdb.DEFAULT, os.O_RDWR) if is_persistent else (tdb.NOLOCK, os.O_RDONLY)
-            with tdb.Tdb.open(path, flags=flags, open_flags=how) as file:
+            flags, open_flags = (tdb.DEFAULT, os.O_RDWR) if is_persistent else (tdb.NOLOCK, os.O_RDONLY)
+            with tdb.Tdb.open(path, flags=flags, open_flags=open_flags) as file:
                 file.check()
-            said = "+"
+            output = "+"
         except StoreError as error:
-            said = f"-{error}"
-        os.write(write, said.encode())
+            output = f"-{error}"
+        os.write(write, output.encode())
     finally:
         os._exit(1)
 
 
-def _leave_empty(path: Path) -> None:
+def _replace_with_empty(path: Path) -> None:
     """Rename a persistent file. The empty file in its place tells the daemon of the damage."""
     try:
         path.rename(f"{path}.corrupted.{datetime.now(UTC):%Y%m%d%H%M%S.%f}Z")
@@ -143,13 +143,13 @@ def _leave_empty(path: Path) -> None:
         raise ServiceError(f"cannot put corrupt '{path}' aside: {error.strerror}") from None
 
 
-def _put_aside(path: Path, most: int) -> Path:
+def _move_aside(path: Path, max_copies: int) -> Path:
     now = datetime.now(UTC)
     aside = path.with_name(f"{path.name}.{now:%Y%m%d.%H%M%S}.corrupt")
     try:
         path.rename(aside)
         kept = sorted(path.parent.glob(f"{path.name}.*.corrupt"), reverse=True)
-        for old in kept[most:]:
+        for old in kept[max_copies:]:
             old.unlink()
     except OSError as error:
         raise ServiceError(f"cannot put corrupt '{path}' aside: {error.strerror}") from None

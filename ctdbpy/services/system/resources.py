@@ -17,7 +17,7 @@ from ctdbpy.config.schema import script_variables
 from ctdbpy.config.schema.script_variables import LOAD_MAX, PERCENT_MAX, read_directory_limits
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import checks, configured, directories, state
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 FILE_SYSTEMS: Final = "CTDB_MONITOR_FILESYSTEM_USAGE"
 MEMORY: Final = "CTDB_MONITOR_MEMORY_USAGE"
@@ -26,8 +26,8 @@ LOAD: Final = "CTDB_MONITOR_LOAD"
 _WARN_FILE_SYSTEM: Final = 90
 _WARN_MEMORY: Final = "80"
 #: Total timeout for the file systems without an UNHEALTHY threshold: they must not delay other scripts.
-_HUNG_S: Final = 5.0
-_BIGGEST: Final = 5
+_HUNG_TIMEOUT_S: Final = 5.0
+_TOP_PROCESSES: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,77 +42,81 @@ class Limits:
 class Usage:
     """How much of a resource is used, in percent."""
 
-    what: str
+    resource: str
     percent: int
     limits: Limits
 
 
-def run(event: Event) -> None:
+def run(event: ScriptEvent) -> None:
     """Handle an event. Raises ServiceError if the node should become unhealthy."""
     if event.name != "monitor":
         return
-    keep = event.keep("system")
-    note = keep / "warned.json"
-    kept = state.read(note)
-    before = set(kept) if isinstance(kept, list) else set()
+    state_dir = event.state_dir("system")
+    state_file = state_dir / "warned.json"
+    saved = state.read(state_file)
+    before = set(saved) if isinstance(saved, list) else set()
     warned: set[str] = set()
-    bad: list[str] = []
-    for usage in _usages(event, bad):
+    errors: list[str] = []
+    for usage in _usages(event, errors):
         if _is_over(usage.percent, usage.limits.unhealthy):
-            bad.append(f"{usage.what} is at {usage.percent} %, and the limit is {usage.limits.unhealthy} %")
-            if usage.what == "memory" and usage.what not in before:
-                bad.append(f"the biggest processes are {_biggest()}")
+            errors.append(
+                f"{usage.resource} is at {usage.percent} %, and the limit is {usage.limits.unhealthy} %"
+            )
+            if usage.resource == "memory" and usage.resource not in before:
+                errors.append(f"the biggest processes are {_largest_processes()}")
         elif _is_over(usage.percent, usage.limits.warn):
-            if usage.what not in before:
+            if usage.resource not in before:
                 event.warnings.append(
-                    f"WARNING: {usage.what} is at {usage.percent} % (warning from {usage.limits.warn} % on)"
+                    f"WARNING: {usage.resource} is at {usage.percent} % (warning from {usage.limits.warn} % on)"
                 )
         else:
-            if usage.what in before:
-                event.warnings.append(f"NOTICE: {usage.what} is back at {usage.percent} %")
+            if usage.resource in before:
+                event.warnings.append(f"NOTICE: {usage.resource} is back at {usage.percent} %")
             continue
-        warned.add(usage.what)
+        warned.add(usage.resource)
     if warned != before:
-        with checks.checking(event):
-            state.write(note, sorted(warned))
-    if bad:
-        raise ServiceError("; ".join(bad))
+        with checks.tolerate_check_errors(event):
+            state.write(state_file, sorted(warned))
+    if errors:
+        raise ServiceError("; ".join(errors))
 
 
-def read_limits(event: Event, option: str, text: str, most: int = PERCENT_MAX) -> Limits:
+def read_limits(event: ScriptEvent, option: str, text: str, maximum: int = PERCENT_MAX) -> Limits:
     """Parse `WARN[:UNHEALTHY]`, where an empty number means no limit. Raises ServiceError."""
     try:
-        return Limits(*script_variables.read_limits(text, most))
+        return Limits(*script_variables.read_limits(text, maximum))
     except ValueError:
-        raise event.misuse(
-            option, f"'{text}' is not WARN[:UNHEALTHY] in percent, each up to {most} or empty"
+        raise event.option_error(
+            option, f"'{text}' is not WARN[:UNHEALTHY] in percent, each up to {maximum} or empty"
         ) from None
 
 
-def _usages(event: Event, bad: list[str]) -> Iterator[Usage]:
+def _usages(event: ScriptEvent, errors: list[str]) -> Iterator[Usage]:
     """Yield each usage. Directories that cannot be reached are added to `errors`."""
     file_systems = {}
-    with checks.checking(event):
+    with checks.tolerate_check_errors(event):
         file_systems = dict(_file_systems(event))
     for directory, limits in file_systems.items():
-        with checks.checking(event):
-            if usage := _file_system(event, directory, limits, len(file_systems), bad):
+        with checks.tolerate_check_errors(event):
+            if usage := _file_system_usage(event, directory, limits, len(file_systems), errors):
                 yield usage
-    with checks.checking(event):
-        yield Usage("memory", _memory_percent(), read_limits(event, MEMORY, event.text(MEMORY, _WARN_MEMORY)))
-    with checks.checking(event):
+    with checks.tolerate_check_errors(event):
+        yield Usage(
+            "memory", _memory_percent(), read_limits(event, MEMORY, event.option(MEMORY, _WARN_MEMORY))
+        )
+    with checks.tolerate_check_errors(event):
         percent = int(100 * psutil.getloadavg()[1] / (psutil.cpu_count() or 1))
-        load = read_limits(event, LOAD, event.text(LOAD), LOAD_MAX)
+        load = read_limits(event, LOAD, event.option(LOAD), LOAD_MAX)
         yield Usage("the load per CPU (5 minutes)", percent, load)
 
 
-def _file_systems(event: Event) -> Iterator[tuple[str, Limits]]:
-    words = event.words(FILE_SYSTEMS)
+def _file_systems(event: ScriptEvent) -> Iterator[tuple[str, Limits]]:
+    words = event.option_list(FILE_SYSTEMS)
     for word in words:
         try:
             directory, *limits = read_directory_limits(word)
         except ValueError:
-            raise event.misuse(
+            raise event.option_error(
                 FILE_SYSTEMS, f"'{word}' is not DIRECTORY:WARN[:UNHEALTHY] in percent"
             ) from None
         yield directory, Limits(*limits)
@@ -121,24 +125,28 @@ def _file_systems(event: Event) -> Iterator[tuple[str, Limits]]:
             yield str(path), Limits(_WARN_FILE_SYSTEM, None)
 
 
-def _file_system(event: Event, directory: str, limits: Limits, count: int, bad: list[str]) -> Usage | None:
+def _file_system_usage(
+    event: ScriptEvent, directory: str, limits: Limits, count: int, errors: list[str]
+) -> Usage | None:
     # Each file system has its own state directory, so one that hangs does not stop the checks of the others.
-    keep = event.keep(f"system/{directory.strip('/').replace('/', '-') or 'root'}")
-    timeout_s = _HUNG_S / count if limits.unhealthy is None else None
+    state_dir = event.state_dir(f"system/{directory.strip('/').replace('/', '-') or 'root'}")
+    timeout_s = _HUNG_TIMEOUT_S / count if limits.unhealthy is None else None
     try:
-        with checks.waiting(event, lambda: f"the directory '{directory}'"):
-            [found] = directories.look([directory], _used_percent, state=keep, timeout_s=timeout_s)
+        with checks.report_long_wait(event, lambda: f"the directory '{directory}'"):
+            [found] = directories.probe_in_child(
+                [directory], _used_percent, state=state_dir, timeout_s=timeout_s
+            )
     except TimeoutError as error:
         found = error
     if not isinstance(found, OSError):
         return Usage(f"file system '{directory}'", found, limits)
     reason = f"cannot reach the directory '{directory}': {found.strerror or found}"
-    (event.troubles if limits.unhealthy is None else bad).append(reason)
+    (event.status_warnings if limits.unhealthy is None else errors).append(reason)
     return None
 
 
 def _used_percent(directory: str) -> int:
-    directories.reach(directory)
+    directories.stat_directory(directory)
     return round(psutil.disk_usage(directory).percent)
 
 
@@ -148,12 +156,12 @@ def _memory_percent() -> int:
     return int(100 * (memory.total - memory.available + swap.used) / (memory.total + swap.total))
 
 
-def _biggest() -> str:
+def _largest_processes() -> str:
     found = [
         (p.info["memory_info"], p.info["name"], p.pid) for p in psutil.process_iter(["memory_info", "name"])
     ]
     known = sorted(((memory.rss >> 20, name, pid) for memory, name, pid in found if memory), reverse=True)
-    return ", ".join(f"{name}[{pid}] with {size} MiB" for size, name, pid in known[:_BIGGEST])
+    return ", ".join(f"{name}[{pid}] with {size} MiB" for size, name, pid in known[:_TOP_PROCESSES])
 
 
 def _is_over(percent: int, limit: int | None) -> bool:

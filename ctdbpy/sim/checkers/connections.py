@@ -9,9 +9,9 @@ from typing import Final
 
 from ctdbpy.core.failover.allocation import Algorithm
 from ctdbpy.core.state import NOBODY
-from ctdbpy.sim.checkers.history import History
+from ctdbpy.sim.checkers.history import RunHistory
 from ctdbpy.sim.checkers.invariants import Checker
-from ctdbpy.sim.faults.services import Services
+from ctdbpy.sim.faults.services import ServiceFaults
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.wire.constants import NodeFlag
 
@@ -28,25 +28,25 @@ class NoHealthyClientCutOff(Checker):
     and nodes that are, or have just been, suspended, banned or stopped.
     """
 
-    def __init__(self, history: History, services: Services, addresses: Collection[str]) -> None:
+    def __init__(self, history: RunHistory, services: ServiceFaults, addresses: Collection[str]) -> None:
         super().__init__(history)
         self._services = services
         self._addresses = addresses
         #: Of the last REASON_S: until when the machines had which addresses, by pnn.
-        self._past: deque[tuple[float, dict[int, frozenset[str]]]] = deque()
+        self._recent: deque[tuple[float, dict[int, frozenset[str]]]] = deque()
         self._present: dict[int, frozenset[str]] = {}
 
-    def addresses_changed(self, node: SimNode) -> None:
+    def on_addresses_changed(self, node: SimNode) -> None:
         now_s = node.world.now_s
-        self._past.append((now_s, self._present))
-        self._present = {each.pnn: frozenset(each.host.carried) for each in self.history.nodes}
-        while self._past[0][0] < now_s - REASON_S:
-            self._past.popleft()
+        self._recent.append((now_s, self._present))
+        self._present = {each.pnn: frozenset(each.host.assigned) for each in self.history.nodes}
+        while self._recent[0][0] < now_s - REASON_S:
+            self._recent.popleft()
 
-    def removing(self, node: SimNode, address: str) -> None:
+    def on_address_removal(self, node: SimNode, address: str) -> None:
         entry = node.node.components.addresses.table.find(address)
-        is_ordered = entry is not None and entry.is_releasing and address in node.host.carried
-        if is_ordered and address in self._addresses and not self._has_reason(node, address):
+        is_requested = entry is not None and entry.is_releasing and address in node.host.assigned
+        if is_requested and address in self._addresses and not self._has_reason(node, address):
             raise self.fail(
                 f"n{node.pnn} releases {address}, but no node is better, and balance does not need it"
             )
@@ -56,10 +56,10 @@ class NoHealthyClientCutOff(Checker):
         state, services = node.node.state, self._services
         if node.out_of_service_s >= since_s or state.own.flags & NodeFlag.PERMANENTLY_DISABLED:
             return True
-        recent = [self._present, *(each for until_s, each in self._past if until_s >= since_s)]
+        recent = [self._present, *(each for until_s, each in self._recent if until_s >= since_s)]
         if any(sum(address in carried for carried in each.values()) > 1 for each in recent):
             return True
-        worse_s = services.worse_s(node.pnn)
+        worse_s = services.last_degraded_s(node.pnn)
         if worse_s is not None and worse_s >= since_s:
             return True
         failed_s = services.failed_s.get(node.pnn, 0.0)
@@ -72,7 +72,7 @@ class NoHealthyClientCutOff(Checker):
             return True
         others = [each.pnn for each in self.history.nodes if each.is_up and each is not node]
         # The same run may give this node the addresses that no node answers for.
-        answered = (each.host.answers for each in self.history.nodes)
-        unserved = {each.address for each in node.public_addresses}.difference(node.host.carried, *answered)
+        answered = (each.host.reachable for each in self.history.nodes)
+        unserved = {each.address for each in node.public_addresses}.difference(node.host.assigned, *answered)
         most = max(len(each.get(node.pnn, ())) for each in recent) + len(unserved)
         return most > 1 and any(len(each.get(pnn, ())) < most for each in recent for pnn in others)

@@ -6,16 +6,16 @@ from __future__ import annotations
 from typing import Final
 
 from ctdbpy.core.state import Quorum
-from ctdbpy.sim.checkers.history import Generation, History
-from ctdbpy.sim.checkers.invariants import WITNESS_S, Checker
-from ctdbpy.sim.machine.disks import SharedDisk
-from ctdbpy.sim.machine.locks import ClusterLock
+from ctdbpy.sim.checkers.history import Generation, RunHistory
+from ctdbpy.sim.checkers.invariants import LIVENESS_WINDOW_S, Checker
+from ctdbpy.sim.machine.disks import SimSharedDisk
+from ctdbpy.sim.machine.locks import SimClusterLock
 from ctdbpy.sim.machine.node import SimNode
 
 #: The longest time from a request to the power switch until the machine is off.
 LATE_FENCE_S: Final = 0.4
 #: When the shared disk is gone for all, each node knows within this time that the others have lost it, too.
-ALL_KNOW_S: Final = 4.0
+OUTAGE_DETECTION_S: Final = 4.0
 
 
 class FencedFirst(Checker):
@@ -26,29 +26,35 @@ class FencedFirst(Checker):
     its databases are frozen and its public addresses are silent or gone.
     """
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
         #: By pnn, for the nodes that served in the newest generation: their incarnations.
         self._served: dict[int, int] = {}
 
-    def joined(self, node: SimNode) -> None:
-        self._served[node.pnn] = node.life
+    def on_joined(self, node: SimNode) -> None:
+        self._served[node.pnn] = node.incarnation
 
-    def shut_out(self, node: SimNode) -> None:
-        runs_on = self._served.pop(node.pnn, None) == node.life and node.is_up
-        if runs_on and node.is_fenced and not _cannot_write(node):
+    def on_shut_out(self, node: SimNode) -> None:
+        still_running = self._served.pop(node.pnn, None) == node.incarnation and node.is_up
+        if still_running and node.has_fencing and not _cannot_write(node):
             raise self.fail(f"the main site takes back the records of n{node.pnn}, which was not fenced")
 
-    def went_on(self, generation: Generation) -> None:
+    def on_new_generation(self, generation: Generation) -> None:
         nodes = self.history.nodes
-        runs_on = {pnn for pnn, life in self._served.items() if nodes[pnn].is_up and nodes[pnn].life == life}
+        still_running = {
+            pnn
+            for pnn, incarnation in self._served.items()
+            if nodes[pnn].is_up and nodes[pnn].incarnation == incarnation
+        }
         # A node that leaves during a recovery whose map still names it does not count as left behind.
-        taken_along = generation.members | generation.mapped | generation.fetched
-        self._served = {pnn: nodes[pnn].life for pnn in generation.members | runs_on & generation.mapped}
-        if not nodes[0].is_fenced or not runs_on & generation.members:
+        included = generation.members | generation.mapped | generation.fetched
+        self._served = {
+            pnn: nodes[pnn].incarnation for pnn in generation.members | still_running & generation.mapped
+        }
+        if not nodes[0].has_fencing or not still_running & generation.members:
             # All members have started since then, so they cannot know which nodes served: docs/decisions/010.
             return
-        for pnn in runs_on - taken_along:
+        for pnn in still_running - included:
             if not _cannot_write(nodes[pnn]):
                 how = "is paused" if nodes[pnn].is_paused else "runs"
                 raise self.fail(
@@ -57,28 +63,30 @@ class FencedFirst(Checker):
                 )
 
 
-class FewFenceNobody(Checker):
+class FencingNeedsQuorum(Checker):
     """A node may fence another only if it has recent heartbeats of a majority, or holds the cluster lock."""
 
-    def __init__(self, history: History, lock: ClusterLock) -> None:
+    def __init__(self, history: RunHistory, lock: SimClusterLock) -> None:
         super().__init__(history)
         self._lock = lock
 
-    def fencing(self, node: SimNode, target: SimNode) -> None:
+    def on_fence_start(self, node: SimNode, target: SimNode) -> None:
         if node.quorum is Quorum.LOCK:
-            if not self._lock.is_held_for_all_it_knows(node.pnn):
+            if not self._lock.believes_it_holds(node.pnn):
                 raise self.fail(
                     f"n{node.pnn} has n{target.pnn} fenced without the cluster lock "
                     f"(its holder: {self._lock.holder})"
                 )
             return
-        since_s = node.world.now_s - WITNESS_S
+        since_s = node.world.now_s - LIVENESS_WINDOW_S
         # Until its first heartbeat arrives, a node counts as upstream's daemon does: by its link.
-        by_link = {pnn: node.network.heard_s(node.pnn, pnn) for pnn in node.node.state.linked}
-        witnesses = [pnn for pnn, heard_s in (by_link | node.guard.heard_s).items() if heard_s >= since_s]
-        if not node.node.state.agreement.is_met_by((node.pnn, *witnesses)):
+        by_link = {pnn: node.network.last_received_s(node.pnn, pnn) for pnn in node.node.state.linked}
+        live_peers = [
+            pnn for pnn, heard_s in (by_link | node.guard.last_received_s).items() if heard_s >= since_s
+        ]
+        if not node.node.state.quorum_config.is_met_by((node.pnn, *live_peers)):
             raise self.fail(
-                f"n{node.pnn} has n{target.pnn} fenced, but has lately heard only {witnesses} of "
+                f"n{node.pnn} has n{target.pnn} fenced, but has lately heard only {live_peers} of "
                 f"{len(node.peers)} other nodes"
             )
 
@@ -89,7 +97,7 @@ class NoLateFence(Checker):
     A request that has reached the switch before is executed anyway.
     """
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
         #: By (pnn of the node that fences, pnn of its target): `ran_s` of the former when its command began.
         self._began: dict[tuple[int, int], float] = {}
@@ -97,34 +105,34 @@ class NoLateFence(Checker):
         #: of all members.
         self._done: dict[int, tuple[int, float, dict[int, int]]] = {}
 
-    def recovered(self, generation: Generation) -> None:
+    def on_recovered(self, generation: Generation) -> None:
         nodes, leader = self.history.nodes, self.history.nodes[generation.leader]
-        lives = {pnn: nodes[pnn].life for pnn in generation.members}
-        self._done[leader.pnn] = (leader.life, leader.ran_s, lives)
+        incarnations = {pnn: nodes[pnn].incarnation for pnn in generation.members}
+        self._done[leader.pnn] = (leader.incarnation, leader.runtime_s, incarnations)
 
-    def fencing(self, node: SimNode, target: SimNode) -> None:
-        self._began[node.pnn, target.pnn] = node.ran_s
+    def on_fence_start(self, node: SimNode, target: SimNode) -> None:
+        self._began[node.pnn, target.pnn] = node.runtime_s
 
-    def switched_off(self, node: SimNode, target: SimNode) -> None:
-        life, ran_s, lives = self._done.get(node.pnn, (-1, 0.0, {}))
-        is_member = node.life == life and lives.get(target.pnn) == target.life
-        if is_member and self._began[node.pnn, target.pnn] < ran_s < node.ran_s - LATE_FENCE_S:
+    def on_power_off(self, node: SimNode, target: SimNode) -> None:
+        incarnation, ran_s, incarnations = self._done.get(node.pnn, (-1, 0.0, {}))
+        is_member = node.incarnation == incarnation and incarnations.get(target.pnn) == target.incarnation
+        if is_member and self._began[node.pnn, target.pnn] < ran_s < node.runtime_s - LATE_FENCE_S:
             raise self.fail(
                 f"n{node.pnn} has n{target.pnn} switched off, "
-                f"which it took back {node.ran_s - ran_s:.3f} s ago"
+                f"which it took back {node.runtime_s - ran_s:.3f} s ago"
             )
 
 
-class LostByAll(Checker):
+class DiskOutageKeepsAddresses(Checker):
     """If no node reaches the shared disk, no node gives up its addresses for that."""
 
-    def __init__(self, history: History, disk: SharedDisk | None) -> None:
+    def __init__(self, history: RunHistory, disk: SimSharedDisk | None) -> None:
         super().__init__(history)
         self._disk = disk
 
-    def disk_judged(self, node: SimNode) -> None:
+    def on_disk_check(self, node: SimNode) -> None:
         disk = self._disk
-        if disk is None or not disk.is_gone or node.world.now_s < disk.gone_s + ALL_KNOW_S:
+        if disk is None or not disk.is_gone or node.world.now_s < disk.gone_s + OUTAGE_DETECTION_S:
             return
         if node.node.state.disk.lost:
             raise self.fail(f"n{node.pnn} gives up its addresses: {node.node.state.disk.lost}")
@@ -135,11 +143,13 @@ def _cannot_write(node: SimNode) -> bool:
     return not node.host.in_use and all(node.workers.is_locked(db_id) for db_id in databases)
 
 
-def fence_referee(history: History, lock: ClusterLock, disk: SharedDisk | None) -> tuple[Checker, ...]:
+def fencing_checkers(
+    history: RunHistory, lock: SimClusterLock, disk: SimSharedDisk | None
+) -> tuple[Checker, ...]:
     """The checkers of fencing, for one run."""
     return (
         FencedFirst(history),
-        FewFenceNobody(history, lock),
+        FencingNeedsQuorum(history, lock),
         NoLateFence(history),
-        LostByAll(history, disk),
+        DiskOutageKeepsAddresses(history, disk),
     )

@@ -12,7 +12,7 @@ from ctdbpy.wire.records import RecordHeader
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class RecordChange:
     """A client has increased the counter in a record. Its node is the record's dmaster."""
 
     node: SimNode
@@ -33,7 +33,7 @@ class Generation:
     #: The nodes that took part when the recovery was done.
     members: frozenset[int] = frozenset()
     #: By pnn: how long each node had run when this generation began.
-    ran_s: dict[int, float] = field(default_factory=dict)
+    runtime_s: dict[int, float] = field(default_factory=dict)
     #: The nodes in its map. Some may have left before the recovery was done.
     mapped: frozenset[int] = frozenset()
     #: The cluster lock was the quorum when it began. Its recovery may change that at its end.
@@ -45,7 +45,7 @@ class Generation:
 
 
 @dataclass(frozen=True, slots=True)
-class Copies:
+class ReplacedCopy:
     """The content of a database on one node, just before a recovery replaced it.
 
     Attributes:
@@ -60,16 +60,16 @@ class Copies:
 
 
 @dataclass(slots=True)
-class History:
+class RunHistory:
     """The facts, kept up to date by `Cluster`."""
 
     nodes: list[SimNode]
     #: All faults are harmless: every acknowledged change must survive, also if only a stopped node has it.
-    keeps_all: bool = False
+    is_lossless: bool = False
     generations: dict[int, Generation] = field(default_factory=dict)
     newest: Generation | None = None
     #: By pnn and database: the contents that recoveries have replaced since the newest generation was done.
-    copies: dict[tuple[int, int], list[Copies]] = field(default_factory=dict)
+    copies: dict[tuple[int, int], list[ReplacedCopy]] = field(default_factory=dict)
     #: The counters on nodes that have left since then.
     departed: list[Mapping[bytes, int]] = field(default_factory=list)
     #: Remote nodes that their generation continued without, until their copies are replaced.
@@ -87,12 +87,12 @@ class History:
         """Those of them that are at the main site."""
         return [node for node in self.present if not node.is_remote]
 
-    def began(self, number: int, mapped: Iterable[int] = ()) -> Generation:
+    def add_generation(self, number: int, mapped: Iterable[int] = ()) -> Generation:
         """A node has taken the map of this generation. The first time, add the generation."""
         known = self.generations.get(number)
         if known is None:
             known = Generation(number, len(self.generations), mapped=frozenset(mapped))
-            known.ran_s = {node.pnn: node.ran_s for node in self.nodes}
+            known.runtime_s = {node.pnn: node.runtime_s for node in self.nodes}
             self.generations[number] = known
         return known
 
@@ -133,7 +133,7 @@ class History:
                 if copies.order >= base.get(copies.recovery, -1):
                     for key, counter in copies.counters.items():
                         best[key] = max(best.get(key, 0), counter)
-        for counters in self.departed if self.keeps_all else ():
+        for counters in self.departed if self.is_lossless else ():
             for key, counter in counters.items():
                 best[key] = max(best.get(key, 0), counter)
         return best

@@ -14,31 +14,31 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from ctdbpy.core.quorum import Rule
-from ctdbpy.core.state import Freeze, Quorum
-from ctdbpy.sim.checkers.history import Change, Generation, History
-from ctdbpy.sim.machine.locks import ClusterLock
+from ctdbpy.core.quorum import QuorumRule
+from ctdbpy.core.state import FreezeState, Quorum
+from ctdbpy.sim.checkers.history import Generation, RecordChange, RunHistory
+from ctdbpy.sim.machine.locks import SimClusterLock
 from ctdbpy.sim.machine.network import Network
 from ctdbpy.sim.machine.node import SimNode
-from ctdbpy.sim.workloads.clients import COUNTER, Program
+from ctdbpy.sim.workloads.clients import COUNTER, SimClient
 from ctdbpy.sim.workloads.transactions import TXN_KEY
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode, RunState, flag_names
 from ctdbpy.wire.records import RecordHeader
 
 #: When a paused host continues, its clients may change records for this long until its databases are frozen.
 #: Only time in which the host runs counts.
-LATE_S: Final = 0.05
+FREEZE_GRACE_S: Final = 0.05
 #: Two machines may answer for the same address for this long. Clients' ARP entries last longer.
-TWICE_S: Final = 0.2
+DUPLICATE_IP_S: Final = 0.2
 #: One bad node may keep the others from serving for this share of the time: a few recoveries of some 50 ms.
-STOPPED_SHARE: Final = 0.02
+DOWNTIME_SHARE: Final = 0.02
 #: Larger shares for faults that only show after a recovery has taken seconds.
-STOPPED_SHARES: Final = {"hung_disk": 0.15, "loses_packets": 0.6}
+DOWNTIME_SHARES: Final = {"hung_disk": 0.15, "loses_packets": 0.6}
 #: A leader may count on nodes that sent a heartbeat within this time: a node that has died since may have
 #: confirmed the lease before.
-WITNESS_S: Final = 0.6
+LIVENESS_WINDOW_S: Final = 0.6
 #: A host that was paused may process another node's exit report this much later.
-GOODBYE_S: Final = 10.0
+EXIT_REPORT_DELAY_S: Final = 10.0
 
 
 class Violation(AssertionError):
@@ -52,7 +52,7 @@ class Violation(AssertionError):
 class Checker:
     """The base of all checkers: its methods are called when something happens, and accept everything."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: RunHistory) -> None:
         self.history = history
 
     @property
@@ -63,70 +63,70 @@ class Checker:
     def fail(self, text: str) -> Violation:
         return Violation(self, text)
 
-    def changed(self, change: Change) -> None:
+    def on_change(self, change: RecordChange) -> None:
         """A client has changed a record."""
 
-    def went_on(self, generation: Generation) -> None:
+    def on_new_generation(self, generation: Generation) -> None:
         """A client has changed a record in a new generation for the first time, or its recovery is done."""
 
-    def recovered(self, generation: Generation) -> None:
+    def on_recovered(self, generation: Generation) -> None:
         """The leader reports that the recovery to this generation is done."""
 
-    def node_gone(self, node: SimNode) -> None:
+    def on_node_gone(self, node: SimNode) -> None:
         """A node has died or was stopped. Changes that only this node had are lost."""
 
-    def joined(self, node: SimNode) -> None:
+    def on_joined(self, node: SimNode) -> None:
         """A remote node has begun to serve in the newest generation."""
 
-    def shut_out(self, node: SimNode) -> None:
+    def on_shut_out(self, node: SimNode) -> None:
         """The main site begins to reclaim the records of a remote node, without a new generation."""
 
-    def began(self, node: SimNode, value: int) -> None:
+    def on_transaction_start(self, node: SimNode, value: int) -> None:
         """A client has the lock for a transaction, and has read that this one was the last."""
 
-    def committed(self, node: SimNode, value: int) -> None:
+    def on_commit(self, node: SimNode, value: int) -> None:
         """A client on this node got the answer that its transaction is committed."""
 
-    def disk_lost(self, node: SimNode) -> None:
+    def on_disk_lost(self, node: SimNode) -> None:
         """A node that is off has got another disk."""
 
-    def wiping(self) -> None:
+    def on_wipe(self) -> None:
         """A client begins to wipe the persistent database."""
 
-    def goodbye_heard(self, node: SimNode, target: SimNode) -> None:
+    def on_exit_report(self, node: SimNode, target: SimNode) -> None:
         """The guard of `node` reports that the daemon of `target` has ended."""
 
-    def addresses_changed(self, node: SimNode) -> None:
+    def on_addresses_changed(self, node: SimNode) -> None:
         """The public addresses that a machine answers for have changed."""
 
-    def removing(self, node: SimNode, address: str) -> None:
+    def on_address_removal(self, node: SimNode, address: str) -> None:
         """The daemon of a node has a public address removed from its machine."""
 
-    def fencing(self, node: SimNode, target: SimNode) -> None:
+    def on_fence_start(self, node: SimNode, target: SimNode) -> None:
         """A node starts the fence command for another one."""
 
-    def disk_judged(self, node: SimNode) -> None:
+    def on_disk_check(self, node: SimNode) -> None:
         """A node has checked the latency of the shared disk."""
 
-    def switched_off(self, node: SimNode, target: SimNode) -> None:
+    def on_power_off(self, node: SimNode, target: SimNode) -> None:
         """The power switch turns the machine `target` off, because `node` asked for it."""
 
-    def at_rest(self) -> None:
+    def check_final_state(self) -> None:
         """Called at the end of a run, when everything is repaired and the cluster has converged."""
 
 
-class TrueGoodbyes(Checker):
+class NoFalseExitReports(Checker):
     """A guard reports another node's daemon as exited only if it has exited."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
         self._ended_s: dict[int, float] = {}
 
-    def node_gone(self, node: SimNode) -> None:
+    def on_node_gone(self, node: SimNode) -> None:
         self._ended_s[node.pnn] = node.world.now_s
 
-    def goodbye_heard(self, node: SimNode, target: SimNode) -> None:
-        since_s = node.world.now_s - GOODBYE_S
+    def on_exit_report(self, node: SimNode, target: SimNode) -> None:
+        since_s = node.world.now_s - EXIT_REPORT_DELAY_S
         if target.is_up and self._ended_s.get(target.pnn, 0.0) < since_s:
             raise self.fail(f"n{node.pnn} believes that the daemon of n{target.pnn} has ended, but it runs")
 
@@ -134,14 +134,18 @@ class TrueGoodbyes(Checker):
 class OneDmaster(Checker):
     """A record has only one dmaster among the nodes that serve it in the same generation."""
 
-    def changed(self, change: Change) -> None:
+    def on_change(self, change: RecordChange) -> None:
         node, db_id = change.node, change.db_id
         generation = node.node.state.databases[db_id].generation
         for other in self.history.nodes:
             if other is node or not other.is_up or self.history.shut_out & {node.pnn, other.pnn}:
                 continue
             database = other.node.state.databases.get(db_id)
-            if database is None or database.generation != generation or database.freeze is not Freeze.THAWED:
+            if (
+                database is None
+                or database.generation != generation
+                or database.freeze is not FreezeState.THAWED
+            ):
                 continue
             header = other.records.tdb(db_id).read_header(change.key)
             if header is not None and header[1] == other.pnn:
@@ -149,7 +153,7 @@ class OneDmaster(Checker):
                     f"{change.key!r} is owned by n{node.pnn} and n{other.pnn} in generation {generation}"
                 )
 
-    def at_rest(self) -> None:
+    def check_final_state(self) -> None:
         nodes = self.history.present
         keys = {(db_id, key) for node in nodes for db_id, key in volatile_keys(node)}
         for db_id, key in sorted(keys):
@@ -170,43 +174,43 @@ class NoLostWrites(Checker):
     decides which survive, and the values become equal again.
     """
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
-        self.least: dict[tuple[int, bytes], int] = {}
-        self.most: dict[tuple[int, bytes], int] = {}
+        self.lower_bounds: dict[tuple[int, bytes], int] = {}
+        self.upper_bounds: dict[tuple[int, bytes], int] = {}
         self.changes = 0
 
-    def changed(self, change: Change) -> None:
+    def on_change(self, change: RecordChange) -> None:
         key = (change.db_id, change.key)
         self.changes += 1
         if self.history.is_excluded(change.node):
             return
-        self.most[key] = self.most.get(key, 0) + 1
-        self.least[key] = least = self.least.get(key, 0) + 1
-        if not least <= change.counter <= self.most[key]:
+        self.upper_bounds[key] = self.upper_bounds.get(key, 0) + 1
+        self.lower_bounds[key] = least = self.lower_bounds.get(key, 0) + 1
+        if not least <= change.counter <= self.upper_bounds[key]:
             raise self.fail(
                 f"the counter of {change.key!r} is {change.counter} on n{change.node.pnn}, "
-                f"{least} to {self.most[key]} changes were made"
+                f"{least} to {self.upper_bounds[key]} changes were made"
             )
 
-    def went_on(self, generation: Generation) -> None:
-        for db_id in {db_id for db_id, _ in self.least}:
+    def on_new_generation(self, generation: Generation) -> None:
+        for db_id in {db_id for db_id, _ in self.lower_bounds}:
             survivors = self.history.survivors(db_id)
-            self._only(db_id, survivors)
-            for each, most in self.most.items():
+            self._limit_to(db_id, survivors)
+            for each, most in self.upper_bounds.items():
                 if each[0] == db_id:
                     held = (survivors or {each[1]: most}, *self.history.departed)
-                    self.most[each] = max(counters.get(each[1], 0) for counters in held)
+                    self.upper_bounds[each] = max(counters.get(each[1], 0) for counters in held)
 
-    def node_gone(self, node: SimNode) -> None:
-        for db_id in {db_id for db_id, _ in self.least}:
-            self._only(db_id, self._best_copies(node, db_id))
+    def on_node_gone(self, node: SimNode) -> None:
+        for db_id in {db_id for db_id, _ in self.lower_bounds}:
+            self._limit_to(db_id, self._best_copies(node, db_id))
 
-    def shut_out(self, node: SimNode) -> None:
-        self.node_gone(node)
+    def on_shut_out(self, node: SimNode) -> None:
+        self.on_node_gone(node)
 
-    def at_rest(self) -> None:
-        for (db_id, key), least in self.least.items():
+    def check_final_state(self) -> None:
+        for (db_id, key), least in self.lower_bounds.items():
             counters = [
                 COUNTER.unpack_from(record, RecordHeader.SIZE)[0]
                 for node in self.history.present
@@ -215,14 +219,14 @@ class NoLostWrites(Checker):
                 if (record := node.records.tdb(db_id).fetch(key)) and len(record) > RecordHeader.SIZE
                 if RecordHeader.unpack(record).dmaster == node.pnn
             ]
-            most = self.most[db_id, key]
+            most = self.upper_bounds[db_id, key]
             if not least <= max(counters, default=0) <= most:
                 raise self.fail(f"{key!r} counts {counters} at rest, {least} to {most} changes were made")
 
-    def _only(self, db_id: int, survivors: Mapping[bytes, int]) -> None:
-        for each in self.least:
+    def _limit_to(self, db_id: int, survivors: Mapping[bytes, int]) -> None:
+        for each in self.lower_bounds:
             if each[0] == db_id:
-                self.least[each] = min(self.least[each], survivors.get(each[1], 0))
+                self.lower_bounds[each] = min(self.lower_bounds[each], survivors.get(each[1], 0))
 
     def _best_copies(self, without: SimNode, db_id: int) -> dict[bytes, int]:
         """The highest counters on the other nodes, among those whose copies are of the latest generation."""
@@ -237,7 +241,7 @@ class NoLostWrites(Checker):
         best: dict[bytes, int] = {}
         for order, node in found:
             if order == latest:
-                for key in {key for each, key in self.least if each == db_id}:
+                for key in {key for each, key in self.lower_bounds if each == db_id}:
                     record = node.workers.committed(db_id, key)
                     if record is not None and len(record) > RecordHeader.SIZE:
                         counter = COUNTER.unpack_from(record, RecordHeader.SIZE)[0]
@@ -248,16 +252,16 @@ class NoLostWrites(Checker):
 class RsnRises(Checker):
     """A record's rsn never falls within a generation, and rises when the record moves to another dmaster."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
         self._last: dict[tuple[int, bytes], tuple[int, int, int]] = {}
         #: Records that were lost with a remote node. If no other node had data, vacuuming deletes them.
         self._lost: set[tuple[int, bytes]] = set()
 
-    def shut_out(self, node: SimNode) -> None:
+    def on_shut_out(self, node: SimNode) -> None:
         self._lost |= {record for record, last in self._last.items() if last[2] == node.pnn}
 
-    def changed(self, change: Change) -> None:
+    def on_change(self, change: RecordChange) -> None:
         if change.node.pnn in self.history.shut_out:
             return
         generation = change.node.node.state.databases[change.db_id].generation
@@ -278,18 +282,18 @@ class RsnRises(Checker):
 class OneLeader(Checker):
     """Only one node completes a recovery to a generation, and no other member leads then."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
         self._done: dict[int, int] = {}
 
-    def recovered(self, generation: Generation) -> None:
+    def on_recovered(self, generation: Generation) -> None:
         earlier = self._done.setdefault(generation.number, generation.leader)
         if earlier != generation.leader:
             raise self.fail(
                 f"generation {generation.number} was completed by n{earlier} and by n{generation.leader}"
             )
         for node in self.history.nodes:
-            state = node.node.state if node.is_up and not node.is_held else None
+            state = node.node.state if node.is_up and not node.is_blocked else None
             if state is None or node.pnn == generation.leader or node.pnn not in generation.members:
                 continue
             if state.is_leader and state.generation == generation.number:
@@ -304,16 +308,16 @@ class LeaderHoldsLock(Checker):
     The only node of a main site may have a lock of its own: no other node can lead.
     """
 
-    def __init__(self, history: History, lock: ClusterLock) -> None:
+    def __init__(self, history: RunHistory, lock: SimClusterLock) -> None:
         super().__init__(history)
         self._lock = lock
 
-    def recovered(self, generation: Generation) -> None:
+    def on_recovered(self, generation: Generation) -> None:
         quorum = self.history.nodes[generation.leader].quorum
         is_alone = sum(not node.is_remote for node in self.history.nodes) == 1
-        if is_alone and self._lock.has_another(generation.leader):
+        if is_alone and self._lock.has_wrong_lock(generation.leader):
             return
-        if quorum is Quorum.LOCK and not self._lock.is_held_for_all_it_knows(generation.leader):
+        if quorum is Quorum.LOCK and not self._lock.believes_it_holds(generation.leader):
             raise self.fail(
                 f"n{generation.leader} completed generation {generation.number} "
                 f"without the cluster lock (its holder: {self._lock.holder})"
@@ -326,87 +330,93 @@ class MajorityOnly(Checker):
     Stopped nodes count although they are no members. So do nodes that died within the last LIVENESS_WINDOW_S.
     """
 
-    def __init__(self, history: History, network: Network) -> None:
+    def __init__(self, history: RunHistory, network: Network) -> None:
         super().__init__(history)
         self._network = network
 
-    def recovered(self, generation: Generation) -> None:
+    def on_recovered(self, generation: Generation) -> None:
         leader = self.history.nodes[generation.leader]
-        if not leader.node.state.agreement.needs_majority:
+        if not leader.node.state.quorum_config.needs_majority:
             return
-        since_s = leader.world.now_s - WITNESS_S
-        witnesses = [pnn for pnn in leader.peers if self._network.heard_s(leader.pnn, pnn) >= since_s]
-        if not leader.node.state.agreement.is_met_by((leader.pnn, *witnesses)):
+        since_s = leader.world.now_s - LIVENESS_WINDOW_S
+        live_peers = [
+            pnn for pnn in leader.peers if self._network.last_received_s(leader.pnn, pnn) >= since_s
+        ]
+        if not leader.node.state.quorum_config.is_met_by((leader.pnn, *live_peers)):
             raise self.fail(
                 f"n{leader.pnn} completed generation {generation.number} with nodes "
-                f"{sorted(generation.members)}, but has lately heard only {witnesses} of {len(leader.peers)}"
+                f"{sorted(generation.members)}, but has lately heard only {live_peers} of {len(leader.peers)}"
             )
 
 
-class MinorityStands(Checker):
+class MinorityStops(Checker):
     """If the others continue without a node, that node does not change records any more.
 
     It must have stopped when their map was made. If the map still names the node, because it left later, it
     must have stopped when the recovery was done.
     """
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
-        #: By pnn, for nodes that were left behind: the node's incarnation, and by which `ran_s` it had to
+        #: By pnn, for nodes that were left behind: the node's incarnation, and by which `runtime_s` it had to
         #: stop.
-        self._left: dict[int, tuple[int, float]] = {}
-        #: By pnn: the node's incarnation and its `ran_s` at its last change.
+        self._excluded: dict[int, tuple[int, float]] = {}
+        #: By pnn: the node's incarnation and its `runtime_s` at its last change.
         self._changed: dict[int, tuple[int, float]] = {}
         self._number: int | None = None
 
-    def went_on(self, generation: Generation) -> None:
+    def on_new_generation(self, generation: Generation) -> None:
         before, self._number = self._number, generation.number
         for node in self.history.nodes:
             if node.pnn in generation.members or not node.is_up:
-                self._left.pop(node.pnn, None)
+                self._excluded.pop(node.pnn, None)
                 continue
-            known = self._left.get(node.pnn)
+            known = self._excluded.get(node.pnn)
             # A remote node may have been readmitted without having changed a record since.
             state = node.node.state
             was_in = node.is_remote and state.generation == before and not state.is_recovering
-            if known is None or known[0] != node.life or (was_in and node.pnn not in self.history.shut_out):
+            if (
+                known is None
+                or known[0] != node.incarnation
+                or (was_in and node.pnn not in self.history.shut_out)
+            ):
                 is_mapped = node.pnn in generation.mapped
-                began_s = node.ran_s if is_mapped else generation.ran_s.get(node.pnn, node.ran_s)
-                self._left[node.pnn] = (node.life, began_s)
+                began_s = node.runtime_s if is_mapped else generation.runtime_s.get(node.pnn, node.runtime_s)
+                self._excluded[node.pnn] = (node.incarnation, began_s)
             last = self._changed.get(node.pnn)
-            if last is not None and last[0] == node.life:
-                self._look(node, last[1])
+            if last is not None and last[0] == node.incarnation:
+                self._check(node, last[1])
 
-    def shut_out(self, node: SimNode) -> None:
-        self._left[node.pnn] = (node.life, node.ran_s)
+    def on_shut_out(self, node: SimNode) -> None:
+        self._excluded[node.pnn] = (node.incarnation, node.runtime_s)
 
-    def changed(self, change: Change) -> None:
+    def on_change(self, change: RecordChange) -> None:
         node = change.node
         number = node.node.state.databases[change.db_id].generation
         newest = self.history.newest
         if newest is not None and number == newest.number and node.pnn not in self.history.shut_out:
-            self._left.pop(node.pnn, None)
-        self._changed[node.pnn] = (node.life, node.ran_s)
-        if self._left:
-            self._look(node, node.ran_s)
+            self._excluded.pop(node.pnn, None)
+        self._changed[node.pnn] = (node.incarnation, node.runtime_s)
+        if self._excluded:
+            self._check(node, node.runtime_s)
 
-    def _look(self, node: SimNode, ran_s: float) -> None:
-        left = self._left.get(node.pnn)
-        if left is not None and left[0] == node.life and ran_s > left[1] + LATE_S:
+    def _check(self, node: SimNode, runtime_s: float) -> None:
+        left = self._excluded.get(node.pnn)
+        if left is not None and left[0] == node.incarnation and runtime_s > left[1] + FREEZE_GRACE_S:
             raise self.fail(
-                f"n{node.pnn} still changes records {ran_s - left[1]:.3f} s of its own time after the others "
+                f"n{node.pnn} still changes records {runtime_s - left[1]:.3f} s of its own time after the others "
                 f"went on without it"
             )
 
 
-class TransactionsLast(Checker):
+class DurableTransactions(Checker):
     """Every node has the transactions that TRANS3_COMMIT acknowledged. All persistent databases are equal."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
         self.acknowledged = 0
 
-    def committed(self, node: SimNode, value: int) -> None:
+    def on_commit(self, node: SimNode, value: int) -> None:
         if node.quorum is Quorum.LOCK and self.history.is_excluded(node):
             return
         members = self.history.newest.members if self.history.newest else frozenset()
@@ -416,17 +426,17 @@ class TransactionsLast(Checker):
             return
         self.acknowledged = max(self.acknowledged, value)
 
-    def disk_lost(self, node: SimNode) -> None:
+    def on_disk_lost(self, node: SimNode) -> None:
         copies = [each for node in self.history.nodes for each in node.local_disk.databases.values()]
         values = [
             COUNTER.unpack_from(each[TXN_KEY], RecordHeader.SIZE)[0] for each in copies if TXN_KEY in each
         ]
         self.acknowledged = min(self.acknowledged, max(values, default=0))
 
-    def wiping(self) -> None:
+    def on_wipe(self) -> None:
         self.acknowledged = 0
 
-    def recovered(self, generation: Generation) -> None:
+    def on_recovered(self, generation: Generation) -> None:
         values = [persistent_value(node) for node in self.history.nodes if node.pnn in generation.members]
         leader = self.history.nodes[generation.leader]
         is_by_lock = generation.began_by_lock or leader.quorum is Quorum.LOCK
@@ -440,7 +450,7 @@ class TransactionsLast(Checker):
                 f"its members have {values}"
             )
 
-    def at_rest(self) -> None:
+    def check_final_state(self) -> None:
         contents = {node.pnn: persistent_content(node) for node in self.history.present}
         first = next(iter(contents.values()))
         for pnn, content in contents.items():
@@ -451,132 +461,134 @@ class TransactionsLast(Checker):
             raise self.fail(f"transaction {self.acknowledged} was acknowledged, {value} is the last at rest")
 
 
-class ComesToRest(Checker):
+class Converges(Checker):
     """When everything is repaired, all nodes agree on one leader and one generation, and nothing waits."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
         #: The node that has another lock than the others. They have to leave it out.
-        self.odd: int | None = None
+        self.wrong_lock_pnn: int | None = None
 
-    def unrest(self) -> list[str]:
+    def convergence_blockers(self) -> list[str]:
         """What keeps the cluster from converging, as texts."""
-        found = []
+        blockers = []
         generations, leaders = set(), set()
         for node in self.history.present:
-            if not node.is_up or node.is_held:
-                found.append(f"n{node.pnn} is not up")
+            if not node.is_up or node.is_blocked:
+                blockers.append(f"n{node.pnn} is not up")
                 continue
             state = node.node.state
-            if node.pnn == self.odd:
+            if node.pnn == self.wrong_lock_pnn:
                 if state.own.is_active:
-                    found.append(f"n{node.pnn} has another lock, but is still active")
+                    blockers.append(f"n{node.pnn} has another lock, but is still active")
                 continue
             generations.add(state.generation)
             leaders.add(state.leader)
             if state.runstate is not RunState.RUNNING or state.recmode is not RecoveryMode.NORMAL:
-                found.append(f"n{node.pnn} is {state.runstate.name}, {state.recmode.name}")
+                blockers.append(f"n{node.pnn} is {state.runstate.name}, {state.recmode.name}")
             if state.lease.suspended:
-                found.append(f"n{node.pnn} is suspended: {state.lease.suspended}")
+                blockers.append(f"n{node.pnn} is suspended: {state.lease.suspended}")
             counted = {node.pnn, *node.peers} - {each.pnn for each in self.history.nodes if each.is_remote}
-            if state.agreement.rules != (Rule(node.wanted_quorum, tuple(sorted(counted))),):
-                found.append(
-                    f"n{node.pnn} follows {state.agreement.text!r}, but its files ask for another quorum"
+            if state.quorum_config.rules != (QuorumRule(node.configured_quorum, tuple(sorted(counted))),):
+                blockers.append(
+                    f"n{node.pnn} follows {state.quorum_config.text!r}, but its files ask for another quorum"
                 )
             for peer in state.nodes:
-                if peer.flags and peer.pnn != self.odd and not peer.flags & NodeFlag.DELETED:
-                    found.append(f"n{node.pnn} sees node {peer.pnn} with flags {flag_names(peer.flags)}")
+                if peer.flags and peer.pnn != self.wrong_lock_pnn and not peer.flags & NodeFlag.DELETED:
+                    blockers.append(f"n{node.pnn} sees node {peer.pnn} with flags {flag_names(peer.flags)}")
             for each in node.public_addresses:
-                hosts = [other.pnn for other in self.history.nodes if each.address in other.host.answers]
+                hosts = [other.pnn for other in self.history.nodes if each.address in other.host.reachable]
                 # If this node cannot have the address, another node that can misses it.
                 if len(hosts) > 1 or not (hosts or node.host.refuses(each.address)):
-                    found.append(f"{each.address} is on nodes {hosts}")
+                    blockers.append(f"{each.address} is on nodes {hosts}")
             for database in state.databases.values():
                 waiting = node.records.queues(database.db_id)
                 if waiting["recovery"] or waiting["late"]:
-                    found.append(f"n{node.pnn} has waiting packets {waiting}")
-                if database.freeze is not Freeze.THAWED:
-                    found.append(f"{database.name!r} on n{node.pnn} is {database.freeze.value}")
+                    blockers.append(f"n{node.pnn} has waiting packets {waiting}")
+                if database.freeze is not FreezeState.THAWED:
+                    blockers.append(f"{database.name!r} on n{node.pnn} is {database.freeze.value}")
         if len(generations) > 1 or len(leaders) > 1:
-            found.append(f"generations {sorted(generations)}, leaders {sorted(leaders)}")
-        return found
+            blockers.append(f"generations {sorted(generations)}, leaders {sorted(leaders)}")
+        return blockers
 
-    def give_up(self) -> None:
+    def raise_timeout(self) -> None:
         """Raise a `Violation`: the cluster has had enough time to converge."""
-        raise self.fail("the cluster does not converge: " + "; ".join(self.unrest()))
+        raise self.fail("the cluster does not converge: " + "; ".join(self.convergence_blockers()))
 
 
 class ClientsAnswered(Checker):
     """Every request of a client is answered, at the latest when everything is repaired."""
 
-    def __init__(self, history: History, programs: list[Program]) -> None:
+    def __init__(self, history: RunHistory, programs: list[SimClient]) -> None:
         super().__init__(history)
         self._programs = programs
 
-    def at_rest(self) -> None:
-        waiting = [program for program in self._programs if program.lives and program.asked_s is not None]
+    def check_final_state(self) -> None:
+        waiting = [
+            program for program in self._programs if program.is_alive and program.waiting_since_s is not None
+        ]
         if waiting:
             first = waiting[0]
             raise self.fail(
                 f"{len(waiting)} clients wait for an answer, one on n{first.node.pnn} for "
-                f"{first.world.now_s - (first.asked_s or 0.0):.1f} s"
+                f"{first.world.now_s - (first.waiting_since_s or 0.0):.1f} s"
             )
 
 
-class OthersGoOn(Checker):
+class OthersKeepServing(Checker):
     """One bad node, which flaps or cannot take part, does not keep the others from serving."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
-        self._looked_s = 0.0
-        self._stopped_s = 0.0
-        self._share = STOPPED_SHARE
+        self._sampled_s = 0.0
+        self._downtime_s = 0.0
+        self._share = DOWNTIME_SHARE
 
-    def look(self, kind: str, bad: SimNode, seconds: float) -> None:
+    def sample(self, kind: str, bad: SimNode, seconds: float) -> None:
         """Check whether all nodes but the bad one serve. The result counts for the last `seconds`."""
-        self._share = STOPPED_SHARES.get(kind, STOPPED_SHARE)
+        self._share = DOWNTIME_SHARES.get(kind, DOWNTIME_SHARE)
         states = [node.node.state for node in self.history.nodes if node is not bad and not node.is_remote]
-        self._looked_s += seconds
+        self._sampled_s += seconds
         if any(state.is_recovering or state.lease.suspended for state in states):
-            self._stopped_s += seconds
+            self._downtime_s += seconds
 
-    def at_rest(self) -> None:
-        if self._stopped_s > self._share * self._looked_s:
+    def check_final_state(self) -> None:
+        if self._downtime_s > self._share * self._sampled_s:
             raise self.fail(
-                f"the other nodes did not serve for {self._stopped_s:.1f} of {self._looked_s:.0f} s"
+                f"the other nodes did not serve for {self._downtime_s:.1f} of {self._sampled_s:.0f} s"
             )
 
 
 class OneHost(Checker):
     """Two machines answer for one public address only for a moment. At rest all nodes know the right one."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
         #: By address: since when more than one machine answers for it.
         self._since_s: dict[str, float] = {}
 
-    def addresses_changed(self, node: SimNode) -> None:
+    def on_addresses_changed(self, node: SimNode) -> None:
         now_s = node.world.now_s
         hosts: dict[str, list[int]] = {}
         for each in self.history.nodes:
-            for address in each.host.answers:
+            for address in each.host.reachable:
                 hosts.setdefault(address, []).append(each.pnn)
-        twice = {address: pnns for address, pnns in hosts.items() if len(pnns) > 1}
+        duplicates = {address: pnns for address, pnns in hosts.items() if len(pnns) > 1}
         for address, since_s in list(self._since_s.items()):
-            if now_s - since_s > TWICE_S:
+            if now_s - since_s > DUPLICATE_IP_S:
                 raise self.fail(f"for {now_s - since_s:.3f} s two nodes have answered for {address}")
-            if address not in twice:
+            if address not in duplicates:
                 del self._since_s[address]
-        for address in twice:
+        for address in duplicates:
             self._since_s.setdefault(address, now_s)
 
-    def at_rest(self) -> None:
+    def check_final_state(self) -> None:
         if self._since_s:
             raise self.fail(f"two nodes answer for {sorted(self._since_s)}")
         for node in self.history.present:
             table = node.node.components.addresses.table
             for address, entry in table.entries.items():
-                hosts = [each.pnn for each in self.history.nodes if address in each.host.answers]
+                hosts = [each.pnn for each in self.history.nodes if address in each.host.reachable]
                 if hosts != [entry.pnn]:
                     raise self.fail(f"n{node.pnn} has {address} on node {entry.pnn}, but it is on {hosts}")
 
@@ -584,23 +596,23 @@ class OneHost(Checker):
 class NoStaleSessions(Checker):
     """If the others continue without a node, its addresses and sessions are gone before it serves again."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
         #: By pnn: addresses that its host has had since the others continued without it.
         self._stale: dict[int, set[str]] = {}
 
-    def went_on(self, generation: Generation) -> None:
+    def on_new_generation(self, generation: Generation) -> None:
         for node in self.history.main:
             if node.pnn not in generation.members | generation.mapped and node.quorum is not Quorum.NONE:
-                self._stale[node.pnn] = set(node.host.carried)
+                self._stale[node.pnn] = set(node.host.assigned)
 
-    def addresses_changed(self, node: SimNode) -> None:
+    def on_addresses_changed(self, node: SimNode) -> None:
         if stale := self._stale.get(node.pnn):
-            stale.intersection_update(node.host.carried)
+            stale.intersection_update(node.host.assigned)
 
-    def recovered(self, generation: Generation) -> None:
+    def on_recovered(self, generation: Generation) -> None:
         for pnn in generation.members:
-            if stale := self._stale.pop(pnn, set()) & self.history.nodes[pnn].host.carried.keys():
+            if stale := self._stale.pop(pnn, set()) & self.history.nodes[pnn].host.assigned.keys():
                 raise self.fail(f"n{pnn} was left out, and serves again with its sessions at {sorted(stale)}")
 
 
@@ -628,18 +640,18 @@ def persistent_value(node: SimNode) -> int:
     return int(COUNTER.unpack(data)[0]) if len(data) == COUNTER.size else 0
 
 
-def referee(history: History, lock: ClusterLock, network: Network) -> tuple[Checker, ...]:
+def default_checkers(history: RunHistory, lock: SimClusterLock, network: Network) -> tuple[Checker, ...]:
     """Most checkers for one run. `Cluster` adds those for fencing, and those that it calls itself."""
     plain = (
         OneDmaster,
         NoLostWrites,
         RsnRises,
         OneLeader,
-        MinorityStands,
-        TransactionsLast,
+        MinorityStops,
+        DurableTransactions,
         OneHost,
         NoStaleSessions,
-        TrueGoodbyes,
+        NoFalseExitReports,
     )
     return (
         *(each(history) for each in plain),

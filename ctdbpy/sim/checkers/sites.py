@@ -3,62 +3,62 @@
 
 from __future__ import annotations
 
-from ctdbpy.sim.checkers.history import Change, Generation, History
-from ctdbpy.sim.checkers.invariants import Checker, TransactionsLast, persistent_value
+from ctdbpy.sim.checkers.history import Generation, RecordChange, RunHistory
+from ctdbpy.sim.checkers.invariants import Checker, DurableTransactions, persistent_value
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.workloads.clients import COUNTER, own_key
 from ctdbpy.wire.records import RecordHeader
 
 
-class NeverOlder(Checker):
+class MonotonicReads(Checker):
     """A remote node has the transactions of its own clients, and never loses one that it has shown."""
 
-    def __init__(self, history: History, lasting: TransactionsLast) -> None:
+    def __init__(self, history: RunHistory, durable: DurableTransactions) -> None:
         super().__init__(history)
-        self._lasting = lasting
+        self._durable = durable
         #: By pnn: the newest transaction that the node has shown, of those that must be durable.
         self._shown: dict[int, int] = {}
 
-    def committed(self, node: SimNode, value: int) -> None:
+    def on_commit(self, node: SimNode, value: int) -> None:
         if node.is_remote and _is_readable(node) and (has := persistent_value(node)) < value:
             raise self.fail(f"n{node.pnn} has transaction {has}, its client has committed {value}")
 
-    def changed(self, change: Change) -> None:
+    def on_change(self, change: RecordChange) -> None:
         node = change.node
         if node.is_remote and _is_readable(node):
             value, shown = persistent_value(node), self._shown.get(node.pnn, 0)
             if value < shown:
                 raise self.fail(f"n{node.pnn} shows transaction {value}, and has shown {shown} before")
-            self._shown[node.pnn] = min(value, self._lasting.acknowledged)
+            self._shown[node.pnn] = min(value, self._durable.acknowledged)
 
-    def recovered(self, generation: Generation) -> None:
-        self._shown = {pnn: min(shown, self._lasting.acknowledged) for pnn, shown in self._shown.items()}
+    def on_recovered(self, generation: Generation) -> None:
+        self._shown = {pnn: min(shown, self._durable.acknowledged) for pnn, shown in self._shown.items()}
 
 
 class FreshTransactions(Checker):
     """A client that has the lock of a database finds all transactions that were acknowledged before."""
 
-    def __init__(self, history: History, lasting: TransactionsLast) -> None:
+    def __init__(self, history: RunHistory, durable: DurableTransactions) -> None:
         super().__init__(history)
-        self._lasting = lasting
+        self._durable = durable
 
-    def began(self, node: SimNode, value: int) -> None:
-        if value < (last := self._lasting.acknowledged) and not node.node.state.is_recovering:
+    def on_transaction_start(self, node: SimNode, value: int) -> None:
+        if value < (last := self._durable.acknowledged) and not node.node.state.is_recovering:
             raise self.fail(
                 f"a client of n{node.pnn} begins after transaction {value}; {last} was acknowledged"
             )
 
 
-class ShutOutForGood(Checker):
+class LostChangesStayLost(Checker):
     """Changes that were lost with a remote node do not come back with it."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
         #: By key: its counter, as long as no client has changed it since the main site took it back.
-        self._taken_back: dict[bytes, int] = {}
+        self._reclaimed: dict[bytes, int] = {}
         self._db_id = 0
 
-    def shut_out(self, node: SimNode) -> None:
+    def on_shut_out(self, node: SimNode) -> None:
         # Only this node changes its own record, so no newer copy of that is in flight.
         key = own_key(node)
         mains = [
@@ -66,18 +66,18 @@ class ShutOutForGood(Checker):
         ]
         records = [each.workers.committed(self._db_id, key) or b"" for each in mains]
         counters = [COUNTER.unpack(value)[0] for each in records if (value := each[RecordHeader.SIZE :])]
-        self._taken_back[key] = max(counters, default=0)
+        self._reclaimed[key] = max(counters, default=0)
 
-    def node_gone(self, node: SimNode) -> None:
+    def on_node_gone(self, node: SimNode) -> None:
         # The remote node's copy may be the only one now.
         if not node.is_remote:
-            self._taken_back.clear()
+            self._reclaimed.clear()
 
-    def changed(self, change: Change) -> None:
+    def on_change(self, change: RecordChange) -> None:
         self._db_id = change.db_id
         if change.node.pnn in self.history.shut_out:
             return
-        before = self._taken_back.pop(change.key, change.counter)
+        before = self._reclaimed.pop(change.key, change.counter)
         if change.counter > before + 1:
             raise self.fail(f"{change.key!r} was taken back at {before}, and counts {change.counter} now")
 

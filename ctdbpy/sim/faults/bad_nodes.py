@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from ctdbpy.sim.machine.node import SimNode
 
 if TYPE_CHECKING:
-    from ctdbpy.sim.cluster import Cluster
+    from ctdbpy.sim.cluster import SimCluster
 
 #: The ways in which a node can be bad, each with a method below.
 KINDS: Final = (
@@ -27,43 +27,43 @@ KINDS: Final = (
     "wrong_mtu",
 )
 #: How long the node is away in each round, and how long it is back.
-OUT_S: Final = (0.3, 1.5)
-THERE_S: Final = (0.5, 4.0)
+DOWN_S: Final = (0.3, 1.5)
+UP_S: Final = (0.5, 4.0)
 #: For kinds that are set once and last until the end: there is no next round.
 FOREVER_S: Final = 1e6
 
 
 class BadNode:
-    """Makes one node of a cluster bad until `end`."""
+    """Makes one node of a cluster bad until `stop`."""
 
-    def __init__(self, cluster: Cluster, kind: str) -> None:
+    def __init__(self, cluster: SimCluster, kind: str) -> None:
         self._cluster = cluster
         self._random = cluster.world.random
         self.node: SimNode = self._random.choice(cluster.nodes)
         self._round: Callable[[], float] = getattr(self, f"_{kind}")
         self._is_over = False
-        cluster.world.say(f"n{self.node.pnn} is bad: {kind}")
-        self._go_on()
+        cluster.world.log(f"n{self.node.pnn} is bad: {kind}")
+        self._next_round()
 
-    def end(self) -> None:
-        """Begin no further round. `Faults.mend` repairs what is broken."""
+    def stop(self) -> None:
+        """Begin no further round. `FaultInjector.heal` repairs what is broken."""
         self._is_over = True
 
-    def _go_on(self) -> None:
+    def _next_round(self) -> None:
         if not self._is_over:
-            self._later(self._round(), self._go_on)
+            self._later(self._round(), self._next_round)
 
-    def _later(self, seconds: float, act: Callable[[], None]) -> None:
-        self._cluster.world.later(seconds, act)
+    def _later(self, seconds: float, callback: Callable[[], None]) -> None:
+        self._cluster.world.later(seconds, callback)
 
-    def _out_and_there(self) -> tuple[float, float]:
-        out_s = self._random.uniform(*OUT_S)
-        return out_s, out_s + self._random.uniform(*THERE_S)
+    def _draw_times(self) -> tuple[float, float]:
+        down_s = self._random.uniform(*DOWN_S)
+        return down_s, down_s + self._random.uniform(*UP_S)
 
     def _flaps(self) -> float:
-        out_s, next_s = self._out_and_there()
+        down_s, next_s = self._draw_times()
         self._cluster.network.split([self.node.pnn])
-        self._later(out_s, self._cluster.network.mend)
+        self._later(down_s, self._cluster.network.heal)
         return next_s
 
     def _loses_packets(self) -> float:
@@ -81,15 +81,15 @@ class BadNode:
         return FOREVER_S
 
     def _pauses(self) -> float:
-        out_s, next_s = self._out_and_there()
-        self.node.pause(out_s)
+        down_s, next_s = self._draw_times()
+        self.node.pause(down_s)
         return next_s
 
     def _dies(self) -> float:
-        out_s, next_s = self._out_and_there()
+        down_s, next_s = self._draw_times()
         if self.node.is_up:
             self.node.crash()
-        self._later(out_s, self._boot)
+        self._later(down_s, self._boot)
         return next_s
 
     def _full_disk(self) -> float:

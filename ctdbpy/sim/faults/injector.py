@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The faults of a simulated cluster: one method for each, and how often each happens.
 
-To add one, write a method and give it a weight in `FAULTS`. `Faults.mend` must repair what it breaks.
+To add one, write a method and give it a weight in `FAULTS`. `FaultInjector.heal` must repair what it breaks.
 """
 
 from __future__ import annotations
@@ -14,16 +14,16 @@ from typing import TYPE_CHECKING, Final
 from ctdbpy.core.state import NOBODY, Quorum
 from ctdbpy.net.heartbeats.protocol import Heartbeats
 from ctdbpy.sim.faults import intruders
-from ctdbpy.sim.faults.background import Everyday
+from ctdbpy.sim.faults.background import BackgroundFaults
 from ctdbpy.sim.faults.lost_disks import HISTORY_FAULTS, LostDisks
-from ctdbpy.sim.machine.node import NEWER, VERSION, SimNode
+from ctdbpy.sim.machine.node import NEWER_VERSION, VERSION, SimNode
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader
 
 if TYPE_CHECKING:
-    from ctdbpy.sim.cluster import Cluster
+    from ctdbpy.sim.cluster import SimCluster
 
 #: Names and weights. `revive` repairs everything, so that later faults happen to a working cluster, too.
 FAULTS: Final = (
@@ -79,12 +79,12 @@ ODD_LOCK_FAULTS: Final = (
     ("rename_lock", 5),
     ("boot_unmounted", 5),
 )
-#: Only in runs with public addresses. Their methods are in `Services`.
+#: Only in runs with public addresses. Their methods are in `ServiceFaults`.
 SERVICE_FAULTS: Final = (("shared_fault", 6), ("service_fails", 4))
 #: Only in runs with two sites.
 SITE_FAULTS: Final = (("cut_line", 6), ("reject_line", 4), ("return_to_election", 2), ("promote", 4))
-#: Only in runs with background faults. Those without a method here have one in `Everyday`.
-EVERYDAY_FAULTS: Final = (
+#: Only in runs with background faults. Those without a method here have one in `BackgroundFaults`.
+BACKGROUND_FAULTS: Final = (
     ("retune", 6),
     ("readdress", 4),
     ("flap", 4),
@@ -99,17 +99,17 @@ WITHIN_RECOVERY_S: Final = 0.05
 #: Longer than two runs of vacuuming, and than the return of a remote node.
 LONG_CUT_S: Final = 5.0
 #: `lost_twice` checks this often whether the node has self-fenced.
-LOOK_S: Final = 0.02
+POLL_S: Final = 0.02
 #: `stop_and_pause` pauses a stopped node within this time, in which it freezes its databases.
 STOPS_WITHIN_S: Final = 0.005
 
 
-class Faults:
+class FaultInjector:
     """Breaks and repairs one cluster."""
 
-    def __init__(self, cluster: Cluster, only: Collection[str] = (), *, everyday: bool = False) -> None:
+    def __init__(self, cluster: SimCluster, only: Collection[str] = (), *, everyday: bool = False) -> None:
         self._cluster = cluster
-        self._everyday = Everyday(cluster)
+        self._background = BackgroundFaults(cluster)
         self.lost_disks = LostDisks(cluster)
         known: tuple[tuple[str, int], ...] = FAULTS
         if cluster.switch is not None:
@@ -125,7 +125,7 @@ class Faults:
         if cluster.nodes[0].public_addresses:
             known += SERVICE_FAULTS
         if everyday:
-            known += EVERYDAY_FAULTS
+            known += BACKGROUND_FAULTS
         if only or (everyday and cluster.administrator is None and not cluster.network.remote):
             known += HISTORY_FAULTS
         chosen = [(name, weight) for name, weight in known if not only or name in only]
@@ -135,42 +135,42 @@ class Faults:
         self._world = cluster.world
         self._network = cluster.network
 
-    def one(self) -> None:
+    def inject_one(self) -> None:
         """Inject one fault, or repair everything (`revive`)."""
         (name,) = self._world.random.choices(self._names, self._weights)
         self.lost_disks.take_snapshots()
         if name == "revive":
-            self.mend()
+            self.heal()
             return
         if name.startswith("resize"):
             getattr(self._cluster.administrator, name)()
             return
-        self._world.say(f"fault: {name}")
+        self._world.log(f"fault: {name}")
         if name.startswith("lock_"):
             self._break_lock(name)
             return
         node = self._world.random.choice(self._cluster.nodes)
         if node.is_up and not node.is_paused:
-            act: Callable[[SimNode], None] = (
+            inject: Callable[[SimNode], None] = (
                 getattr(self, f"_{name}", None)
                 or getattr(self.lost_disks, name, None)
                 or getattr(self._cluster.services, name, None)
-                or getattr(self._everyday, name)
+                or getattr(self._background, name)
             )
-            act(node)
+            inject(node)
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         """Repair power, network, disks and the lock, and continue stopped nodes.
 
         Pauses and bans end by themselves.
         """
-        self._everyday.mend()
-        self._cluster.services.mend()
-        self._network.mend()
-        self._cluster.lock.mend()
+        self._background.heal()
+        self._cluster.services.heal()
+        self._network.heal()
+        self._cluster.lock.heal()
         if self._cluster.disk is not None:
-            self._cluster.disk.mend()
-        self._cluster.lock.make_one()
+            self._cluster.disk.heal()
+        self._cluster.lock.restore_shared_lock()
         for node in self._cluster.history.present:
             if node.version != VERSION:
                 # The upgrade is undone: this node gets the version of the others again.
@@ -179,19 +179,19 @@ class Faults:
                 node.version = VERSION
                 node.boot()
                 continue
-            if not node.workers.is_well:
-                node.workers.mend()
+            if not node.workers.is_healthy:
+                node.workers.heal()
             state = node.node.state
             # A node that shuts down has stopped itself.
             if (
                 state.own.flags & NodeFlag.STOPPED
-                and not node.is_held
+                and not node.is_blocked
                 and state.runstate is not RunState.SHUTDOWN
             ):
                 self.set_stopped(node, False)
         if any(node.version != VERSION for node in self._cluster.history.present) and self._others_run():
             # The upgraded node was spared, because it was the last one that ran.
-            self.mend()
+            self.heal()
 
     def _others_run(self) -> bool:
         return sum(each.is_up for each in self._cluster.history.present) > 1
@@ -210,8 +210,8 @@ class Faults:
 
     def set_stopped(self, node: SimNode, stopped: bool) -> None:
         """Run `ctdb stop` or `ctdb continue` for a node."""
-        self._world.say(f"n{node.pnn} is {'stopped' if stopped else 'continued'}")
-        self._cluster.tell(node, Control.STOP_NODE if stopped else Control.CONTINUE_NODE)
+        self._world.log(f"n{node.pnn} is {'stopped' if stopped else 'continued'}")
+        self._cluster.send_control(node, Control.STOP_NODE if stopped else Control.CONTINUE_NODE)
 
     # -- nodes ----------------------------------------------------------------------------------
 
@@ -224,16 +224,18 @@ class Faults:
     def _restart(self, node: SimNode) -> None:
         self.kill(node)
         if not node.is_up:
-            life = node.life
+            incarnation = node.incarnation
             delay_s = self._world.random.uniform(0.005, 0.3)
-            self._world.later(delay_s, lambda: node.boot() if node.life == life and not node.is_up else None)
+            self._world.later(
+                delay_s, lambda: node.boot() if node.incarnation == incarnation and not node.is_up else None
+            )
 
     def _upgrade(self, node: SimNode) -> None:
         """Restart one node with another version. The others have to continue without it."""
         if all(each.version == VERSION for each in self._cluster.nodes):
             self.kill(node)
             if not node.is_up:
-                node.version = NEWER
+                node.version = NEWER_VERSION
                 node.boot()
 
     def _shutdown(self, node: SimNode) -> None:
@@ -244,8 +246,8 @@ class Faults:
         """Shut a node down gracefully while the others are healthy, after its clients have ended."""
         # Remote nodes cannot take over the records of the main site's only node.
         is_needed = self._network.remote and self._cluster.history.main == [node]
-        if not is_needed and not self._cluster.unrest():
-            self._cluster.end_programs(node)
+        if not is_needed and not self._cluster.convergence_blockers():
+            self._cluster.kill_clients(node)
             self._cluster.shut_down(node)
 
     def _pause(self, node: SimNode) -> None:
@@ -264,19 +266,19 @@ class Faults:
         node.jump_clock(self._world.random.uniform(-7200.0, 7200.0))
 
     def _guard_dies(self, node: SimNode) -> None:
-        node.guard.die()
+        node.guard.kill()
 
     def _recover(self, node: SimNode) -> None:
-        if not node.is_held:
-            self._cluster.ask_to_recover(node)
+        if not node.is_blocked:
+            self._cluster.request_recovery(node)
 
     def _stop(self, node: SimNode) -> None:
         active = [each for each in self._cluster.nodes if each.is_up and each.node.state.own.is_active]
         has_successor = any(each is not node and not each.is_remote for each in active)
-        if has_successor and node in active and not node.is_held:
+        if has_successor and node in active and not node.is_blocked:
             # The volatile records of a stopped node count as lost, like those of a dead one. In production
             # its clients leave when its public addresses do.
-            self._cluster.end_programs(node)
+            self._cluster.kill_clients(node)
             self.set_stopped(node, True)
             self._cluster.node_gone(node)
 
@@ -289,11 +291,11 @@ class Faults:
         node.host_later(delay_s, lambda: node.pause(seconds))
 
     def _disk_full(self, node: SimNode) -> None:
-        self._world.say(f"n{node.pnn} has a full disk")
+        self._world.log(f"n{node.pnn} has a full disk")
         node.workers.fill_disk()
 
     def _hung_child(self, node: SimNode) -> None:
-        self._world.say(f"n{node.pnn} has a disk that hangs")
+        self._world.log(f"n{node.pnn} has a disk that hangs")
         node.workers.hang()
 
     def _disk_cut(self, node: SimNode) -> None:
@@ -318,34 +320,34 @@ class Faults:
 
         So the disk still says that it has self-fenced.
         """
-        random, life, disk = self._world.random, node.life, self._cluster.disk
+        random, incarnation, disk = self._world.random, node.incarnation, self._cluster.disk
         assert disk is not None
 
-        def look(times: int) -> None:
+        def poll(times: int) -> None:
             if (block := disk.blocks.get(node.pnn)) is not None and block.answers:
                 disk.cut(node.pnn)
-                self._network.mend()
+                self._network.heal()
                 self._world.later(random.uniform(1.0, 3.0), pause)
             elif times:
-                self._world.later(LOOK_S, lambda: look(times - 1))
+                self._world.later(POLL_S, lambda: poll(times - 1))
 
         def pause() -> None:
-            if node.is_up and node.life == life:
+            if node.is_up and node.incarnation == incarnation:
                 node.pause(random.uniform(2.0, 6.0))
 
         self._isolate(node)
-        look(100)
+        poll(100)
 
     # -- the network ----------------------------------------------------------------------------
 
     def _reset(self, node: SimNode) -> None:
-        self._network.reset(node.pnn, self._other(node))
+        self._network.reset(node.pnn, self._random_peer(node))
 
     def _cut(self, node: SimNode) -> None:
-        self._network.cut(node.pnn, self._other(node))
+        self._network.cut(node.pnn, self._random_peer(node))
 
     def _cut_one_way(self, node: SimNode) -> None:
-        self._network.cut(node.pnn, self._other(node), both=False)
+        self._network.cut(node.pnn, self._random_peer(node), both=False)
 
     def _partition(self, _node: SimNode) -> None:
         numbers = [each.pnn for each in self._cluster.nodes]
@@ -356,19 +358,19 @@ class Faults:
         self._network.split([node.pnn])
 
     def _cut_line(self, _node: SimNode) -> None:
-        self._network.cut_line()
+        self._network.cut_wan()
 
     def _reject_line(self, node: SimNode) -> None:
-        self._network.reject_line(node.pnn)
+        self._network.reject_wan(node.pnn)
 
     def _return_to_election(self, _node: SimNode) -> None:
         """Cut the WAN link until vacuuming has deleted records, then restore it and force an election."""
-        self._network.cut_line()
+        self._network.cut_wan()
         self._world.run(LONG_CUT_S)
-        self._network.mend()
+        self._network.heal()
         for node in [each for each in self._cluster.nodes if each.is_up and each.node.state.is_leader]:
             for role in (0, 1):
-                self._cluster.tell(node, Control.SET_RECMASTERROLE, U32.pack(role))
+                self._cluster.send_control(node, Control.SET_RECMASTERROLE, U32.pack(role))
         self._world.run(LONG_CUT_S)
 
     def _promote(self, node: SimNode) -> None:
@@ -376,26 +378,26 @@ class Faults:
         cluster = self._cluster
         if not node.is_remote or cluster.administrator is not None:
             return
-        self.mend()
+        self.heal()
         self._world.run(1.0)
-        if not cluster.unrest():
-            self._cluster.tell(node, Control.PROMOTE)
+        if not cluster.convergence_blockers():
+            self._cluster.send_control(node, Control.PROMOTE)
             self._world.run(1.0)
 
     def _flaky(self, node: SimNode) -> None:
-        self._network.make_flaky(node.pnn, self._other(node))
+        self._network.make_flaky(node.pnn, self._random_peer(node))
 
     def _block(self, node: SimNode) -> None:
         """Firewalls drop datagrams: on one host or on all, incoming, outgoing or both."""
         random = self._world.random
         numbers = [each.pnn for each in self._cluster.nodes]
         hosts = numbers if random.random() < 0.4 else [node.pnn]
-        comes_in, goes_out = random.choice(((True, False), (False, True), (True, True)))
-        ways = {(one, other) for one in numbers for other in numbers if one != other}
+        inbound, outbound = random.choice(((True, False), (False, True), (True, True)))
+        paths = {(one, other) for one in numbers for other in numbers if one != other}
         self._network.block(
             (one, other)
-            for one, other in ways
-            if (comes_in and other in hosts) or (goes_out and one in hosts)
+            for one, other in paths
+            if (inbound and other in hosts) or (outbound and one in hosts)
         )
 
     def _wrong_mtu(self, node: SimNode) -> None:
@@ -405,7 +407,7 @@ class Faults:
         if where < 0.7:
             mtus.limit_port(node.pnn, size)
         elif where < 0.9:
-            mtus.limit([(node.pnn, self._other(node))], size)
+            mtus.limit([(node.pnn, self._random_peer(node))], size)
         else:
             mtus.limit(permutations(self._network.nodes, 2), size)
 
@@ -415,45 +417,45 @@ class Faults:
         It reads all datagrams, so its own ones name the right boot id, and it sends recorded ones again. But
         it does not have the cluster key.
         """
-        random, source = self._world.random, self._other(node)
+        random, source = self._world.random, self._random_peer(node)
         boot = random.randrange(1, 1 << 64)
-        stranger, chance = Heartbeats(source, boot), Random(boot)
-        stranger.set_peers((node.pnn,))
-        stranger.tell(0, NOBODY, (node.pnn,), random.random() < 0.3, 1)
+        intruder, replay_random = Heartbeats(source, boot), Random(boot)
+        intruder.set_peers((node.pnn,))
+        intruder.update(0, NOBODY, (node.pnn,), random.random() < 0.3, 1)
         if random.random() < 0.5:
-            stranger.daemon_gone()
+            intruder.daemon_gone()
 
-        def speak() -> None:
-            stranger.tick(round(self._world.now_s * 1_000_000))
-            heard = self._network.recorded[node.pnn, source]
-            for target, data in stranger.take_datagrams():
+        def send() -> None:
+            intruder.tick(round(self._world.now_s * 1_000_000))
+            captured = self._network.recorded[node.pnn, source]
+            for target, data in intruder.pop_datagrams():
                 self._network.forge(source, target, data)
-                if heard:
+                if captured:
                     # The boot id of the node, in the place where heartbeats name it.
-                    self._network.forge(source, target, data[:48] + heard[-1][16:24] + data[56:])
+                    self._network.forge(source, target, data[:48] + captured[-1][16:24] + data[56:])
             if old := self._network.recorded[source, node.pnn]:
-                self._network.forge(source, node.pnn, chance.choice(old))
+                self._network.forge(source, node.pnn, replay_random.choice(old))
 
-        self._world.say(f"a stranger speaks as n{source} to n{node.pnn}")
+        self._world.log(f"a stranger speaks as n{source} to n{node.pnn}")
         for number in range(random.randrange(3, 40)):
-            self._world.later(0.03 * number, speak)
+            self._world.later(0.03 * number, send)
 
     def _intrude(self, node: SimNode) -> None:
         """Hosts without the cluster key connect to a node with the address of another one.
 
         If the node accepts one of them, that one gives it the records of the other node.
         """
-        source, state = self._other(node), node.node.state
-        self._world.say(f"strangers connect to n{node.pnn} as n{source}")
-        for stranger in intruders.strangers(source, node.pnn):
-            if intruders.is_believed(node.pnn, source, stranger):
+        source, state = self._random_peer(node), node.node.state
+        self._world.log(f"strangers connect to n{node.pnn} as n{source}")
+        for intruder in intruders.all_intruders(source, node.pnn):
+            if intruders.is_authenticated(node.pnn, source, intruder):
                 for db_id in [each.db_id for each in state.databases.values() if each.is_volatile]:
                     for key, record in node.records.tdb(db_id).traverse():
                         if RecordHeader.unpack(record).dmaster == source:
-                            data = intruders.gift(state.generation, source, node.pnn, db_id, key)
+                            data = intruders.forged_migration(state.generation, source, node.pnn, db_id, key)
                             self._network.intrude(source, node.pnn, data)
 
-    def _other(self, node: SimNode) -> int:
+    def _random_peer(self, node: SimNode) -> int:
         return self._world.random.choice([each.pnn for each in self._cluster.nodes if each is not node])
 
     # -- faults during a recovery --------------------------------------------------------------------
@@ -473,10 +475,10 @@ class Faults:
         random = self._world.random
         victim = random.choice(self._cluster.nodes)
         delay_s, seconds = random.uniform(0.0, WITHIN_RECOVERY_S), random.uniform(0.3, 6.0)
-        life = victim.life
+        incarnation = victim.incarnation
 
         def pause() -> None:
-            if victim.is_up and victim.life == life:
+            if victim.is_up and victim.incarnation == incarnation:
                 victim.pause(seconds)
 
         self._cluster.when_recovering(lambda: self._world.later(delay_s, pause))

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from ctdbpy.core.records.ancestry import continued
-from ctdbpy.core.records.histories import history_text
+from ctdbpy.core.records.ancestry import with_new_epoch
+from ctdbpy.core.records.histories import format_history_file
 from ctdbpy.core.records.rosters import Roster
 from ctdbpy.core.state import Quorum
 from ctdbpy.sim.machine.node import SimNode
@@ -22,9 +22,9 @@ from ctdbpy.wire.histories import Content, Copy
 from ctdbpy.wire.records import SEQNUM_KEY, RecBuffer, RecData, RecordHeader
 
 if TYPE_CHECKING:
-    from ctdbpy.sim.cluster import Cluster
+    from ctdbpy.sim.cluster import SimCluster
 
-#: Names and weights. `Faults` calls the methods of `LostDisks` by these names.
+#: Names and weights. `FaultInjector` calls the methods of `LostDisks` by these names.
 HISTORY_FAULTS: Final = (
     ("empty_disk", 2),
     ("old_disk", 2),
@@ -45,7 +45,7 @@ FOREIGN_COMMITS: Final = 100_000
 class LostDisks:
     """These faults for one cluster."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: SimCluster) -> None:
         self._cluster = cluster
         self._world = cluster.world
         #: By pnn: its disk at earlier times.
@@ -72,7 +72,7 @@ class LostDisks:
 
     def foreign_disk(self, node: SimNode) -> None:
         """A machine that ran as a single-node cluster takes the place of a node."""
-        self._restart(node, "a foreign disk", partial(self.foreign, node), misleads=True)
+        self._restart(node, "a foreign disk", partial(self.make_foreign_disk, node), misleads=True)
 
     def lost_file(self, node: SimNode) -> None:
         """A node restarts without its TDB file, but with its history."""
@@ -88,16 +88,16 @@ class LostDisks:
                 node.power_off()
                 self._world.run(random.uniform(*NEXT_OFF_S) * is_gradual)
         for node in nodes:
-            self._world.later(random.uniform(*BOOT_S), partial(_boot, node, node.life))
+            self._world.later(random.uniform(*BOOT_S), partial(_boot, node, node.incarnation))
         self._world.run(random.uniform(*BOOT_S))
 
     def accept_stale(self, _node: SimNode) -> None:
         """Run `ctdbctl db accept-stale`."""
         for node in self._cluster.nodes:
             if node.is_up and node.node.state.is_leader and node.node.state.is_recovering:
-                self._world.say(f"n{node.pnn} is told to accept stale databases")
+                self._world.log(f"n{node.pnn} is told to accept stale databases")
                 self._cluster.history.may_be_stale = True
-                self._cluster.tell(node, Control.ACCEPT_STALE)
+                self._cluster.send_control(node, Control.ACCEPT_STALE)
 
     def restore(self, node: SimNode) -> None:
         """Run `ctdb restoredb`, with a backup that has the sequence number 1."""
@@ -107,14 +107,14 @@ class LostDisks:
         """Run `ctdb wipedb`."""
         self._cluster.start_restorer(partial(Restorer, is_wipe=True), node)
 
-    def foreign(self, node: SimNode) -> LocalDisk:
+    def make_foreign_disk(self, node: SimNode) -> LocalDisk:
         """The disk of a machine that has served alone, under this node's number."""
         number = self._cluster.lineage.begin({})
         values = {SEQNUM_KEY: COUNTER.pack(FOREIGN_COMMITS), LAST_KEY: COUNTER.pack(number)}
         records = tuple(RecData.of(key, RecordHeader(1, node.pnn), value) for key, value in values.items())
         content = Content(*add_records(RecBuffer(0, records).pack()))
-        history = continued(Copy(), number, content, 1)
-        text = history_text(Roster(number, 1, frozenset({node.pnn})), {PERSISTENT: history})
+        history = with_new_epoch(Copy(), number, content, 1)
+        text = format_history_file(Roster(number, 1, frozenset({node.pnn})), {PERSISTENT: history})
         return LocalDisk({PERSISTENT: {each.key: each.data for each in records}}, text)
 
     def replace_disk(self, node: SimNode, disk: LocalDisk, *, misleads: bool) -> None:
@@ -122,16 +122,16 @@ class LostDisks:
         node.local_disk = disk
         self._cluster.history.may_be_stale |= misleads
         for checker in self._cluster.checkers:
-            checker.disk_lost(node)
+            checker.on_disk_lost(node)
 
     def _restart(self, node: SimNode, what: str, disk: Callable[[], LocalDisk], *, misleads: bool) -> None:
         self._cluster.faults.kill(node, silently=True)
         if not node.is_up:
-            self._world.say(f"n{node.pnn} gets {what}")
+            self._world.log(f"n{node.pnn} gets {what}")
             self.replace_disk(node, disk(), misleads=misleads)
-            self._world.later(self._world.random.uniform(*BOOT_S), partial(_boot, node, node.life))
+            self._world.later(self._world.random.uniform(*BOOT_S), partial(_boot, node, node.incarnation))
 
 
-def _boot(node: SimNode, life: int) -> None:
-    if node.life == life and not node.is_up:
+def _boot(node: SimNode, incarnation: int) -> None:
+    if node.incarnation == incarnation and not node.is_up:
         node.boot()

@@ -14,7 +14,7 @@ from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.wire.controls import Control
 
 if TYPE_CHECKING:
-    from ctdbpy.sim.cluster import Cluster
+    from ctdbpy.sim.cluster import SimCluster
 
 NODES_MAX: Final = 6
 NODES_MIN: Final = 2
@@ -26,22 +26,22 @@ DOWN_S: Final = (0.01, 0.3)
 #: (otherwise a node dies), and how likely at once by a cut, before any other node knows the new quorum
 #: config.
 WITHIN_CHANGE_S: Final = (0.0, 0.02)
-CUTS: Final = 0.7
-AT_ONCE: Final = 0.5
+PARTITION_PROBABILITY: Final = 0.7
+IMMEDIATE_PROBABILITY: Final = 0.5
 #: How likely a removed node starts again by mistake, and for how long.
-GHOSTS: Final = 0.3
-GHOST_S: Final = (0.5, 4.0)
+STRAY_BOOT_PROBABILITY: Final = 0.3
+STRAY_UPTIME_S: Final = (0.5, 4.0)
 
 
 class Administrator:
     """Adds nodes to one cluster and removes them."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: SimCluster) -> None:
         self._cluster = cluster
         self._world = cluster.world
         self._file = list(cluster.nodes[0].addresses)
         #: True if the next change of the quorum config is to be interrupted.
-        self._is_trap = False
+        self._interrupts_next_change = False
         self._is_over = False
         #: Until then a node that is being removed may still run, so no file without it is spread.
         self._removal_ends_s = 0.0
@@ -54,7 +54,7 @@ class Administrator:
         present = self._cluster.history.present
         if self._world.now_s < self._removal_ends_s:
             return
-        if not all(self._has_agreed(node) for node in present if node.is_up):
+        if not all(self._has_current_config(node) for node in present if node.is_up):
             return
         grows = len(present) < NODES_MAX if len(present) == NODES_MIN else self._world.random.random() < 0.5
         if grows and len(present) < NODES_MAX:
@@ -65,34 +65,34 @@ class Administrator:
     def resize_in_trouble(self) -> None:
         """As `resize`, but while nodes agree on the new quorum, some are cut off or die."""
         self.resize()
-        self._is_trap = True
+        self._interrupts_next_change = True
 
-    def agreeing(self, node: SimNode) -> None:
+    def on_quorum_config(self, node: SimNode) -> None:
         """A node has been told a new quorum config. The others may not know it yet."""
-        if not self._is_trap:
+        if not self._interrupts_next_change:
             return
-        self._is_trap = False
+        self._interrupts_next_change = False
         random, faults = self._world.random, self._cluster.faults
         present = [each.pnn for each in self._cluster.history.present]
         side = random.sample(present, random.randrange(1, len(present)))
 
-        def happen() -> None:
+        def interrupt() -> None:
             if self._is_over:
                 return
-            if random.random() < CUTS:
+            if random.random() < PARTITION_PROBABILITY:
                 self._cluster.network.split(side)
             else:
                 faults.kill(node, silently=random.random() < 0.5)
 
-        if random.random() < AT_ONCE:
+        if random.random() < IMMEDIATE_PROBABILITY:
             # What this node is about to send is lost: the nodes on the other side do not learn of the change.
             self._cluster.network.split(side)
         else:
-            self._world.later(random.uniform(*WITHIN_CHANGE_S), happen)
+            self._world.later(random.uniform(*WITHIN_CHANGE_S), interrupt)
 
     def finish(self) -> None:
         """Give every node the newest file and have it loaded."""
-        self._is_trap, self._is_over = False, True
+        self._interrupts_next_change, self._is_over = False, True
         for node in self._cluster.nodes:
             if node.is_removed and node.is_up:
                 node.crash("is shut down for good")
@@ -100,52 +100,54 @@ class Administrator:
             node.addresses = list(self._file)
             self._reload(node)
 
-    def _has_agreed(self, node: SimNode) -> bool:
-        agreement = node.node.state.agreement
+    def _has_current_config(self, node: SimNode) -> bool:
+        config = node.node.state.quorum_config
         remote = self._cluster.network.remote
         members = tuple(pnn for pnn, address in enumerate(self._file) if address and pnn not in remote)
-        return agreement.coming is None and agreement.rule.members == members
+        return config.next_rule is None and config.rule.members == members
 
     def _grow(self) -> None:
         number = len(self._file)
-        self._world.say(f"node {number} is added")
+        self._world.log(f"node {number} is added")
         self._file.append(f"10.0.0.{number + 1}")
         node = self._cluster.new_node(list(self._file))
         self._world.later(self._world.random.uniform(0.0, 2.0), lambda: None if node.is_up else node.boot())
-        self._spread()
+        self._distribute_file()
 
     def _shrink(self) -> None:
         node = self._world.random.choice([each for each in self._cluster.history.present if each.is_up])
         if self._cluster.history.main == [node]:
             return
-        self._world.say(f"node {node.pnn} is removed")
+        self._world.log(f"node {node.pnn} is removed")
         node.is_removed = True
-        self._cluster.end_programs(node)
+        self._cluster.kill_clients(node)
         self._cluster.shut_down(node)
         self._file[node.pnn] = ""
-        delay_s, life = self._world.random.uniform(0.3, 1.0), node.life
-        if node.is_fenced:
+        delay_s, incarnation = self._world.random.uniform(0.3, 1.0), node.incarnation
+        if node.has_fencing:
             # A deleted node is not fenced any more. If it hangs, the administrator powers it off first.
             self._removal_ends_s = self._world.now_s + delay_s
-            self._world.later(delay_s, lambda: node.power_off() if node.is_up and node.life == life else None)
-        self._spread(delay_s)
-        if self._world.random.random() < GHOSTS:
-            self._world.later(self._world.random.uniform(0.5, 3.0), lambda: self._haunt(node))
+            self._world.later(
+                delay_s, lambda: node.power_off() if node.is_up and node.incarnation == incarnation else None
+            )
+        self._distribute_file(delay_s)
+        if self._world.random.random() < STRAY_BOOT_PROBABILITY:
+            self._world.later(self._world.random.uniform(0.5, 3.0), lambda: self._boot_removed_node(node))
 
-    def _haunt(self, node: SimNode) -> None:
+    def _boot_removed_node(self, node: SimNode) -> None:
         """A removed machine is powered on again, with its old files."""
         if not node.is_up:
-            self._world.say(f"n{node.pnn} starts although it was removed")
+            self._world.log(f"n{node.pnn} starts although it was removed")
             node.boot()
-            life = node.life
+            incarnation = node.incarnation
 
             def end() -> None:
-                if node.is_up and node.life == life:
+                if node.is_up and node.incarnation == incarnation:
                     node.crash("is shut down for good")
 
-            self._world.later(self._world.random.uniform(*GHOST_S), end)
+            self._world.later(self._world.random.uniform(*STRAY_UPTIME_S), end)
 
-    def _spread(self, delay_s: float = 0.0) -> None:
+    def _distribute_file(self, delay_s: float = 0.0) -> None:
         random = self._world.random
         restarts = random.random() < 0.5
         nodes = [node for node in self._cluster.history.present if node.pnn in range(len(self._file))]
@@ -153,9 +155,9 @@ class Administrator:
         file = list(self._file)
         for node in nodes:
             delay_s += random.uniform(*(RESTART_S if restarts else RELOAD_S))
-            self._world.later(delay_s, lambda node=node: self._use(node, file, restarts))  # type: ignore[misc]
+            self._world.later(delay_s, lambda node=node: self._install_file(node, file, restarts))  # type: ignore[misc]
 
-    def _use(self, node: SimNode, file: list[str], restarts: bool) -> None:
+    def _install_file(self, node: SimNode, file: list[str], restarts: bool) -> None:
         node.addresses = list(self._file if self._is_over else file)
         if restarts:
             self._cluster.faults.kill(node)
@@ -168,4 +170,4 @@ class Administrator:
 
     def _reload(self, node: SimNode) -> None:
         if node.is_up:
-            self._cluster.tell(node, Control.RELOAD_NODES_FILE)
+            self._cluster.send_control(node, Control.RELOAD_NODES_FILE)

@@ -15,7 +15,7 @@ from ctdbpy.core import inputs
 from ctdbpy.wire.controls import Control
 
 if TYPE_CHECKING:
-    from ctdbpy.sim.cluster import Cluster
+    from ctdbpy.sim.cluster import SimCluster
     from ctdbpy.sim.machine.node import SimNode
 
 #: How long a shared fault lasts, unless all is repaired earlier.
@@ -23,13 +23,13 @@ SHARED_S: Final = (0.5, 8.0)
 #: When nodes notice a repair. Their usual intervals would make runs long.
 NOTICE_S: Final = (0.0, 0.5)
 #: A check that waits for a shared fault to end polls at this interval.
-LOOK_S: Final = 0.1
+POLL_S: Final = 0.1
 
 
-class Services:
-    """The services of all nodes of a cluster. `Faults` calls `service_fails` and `shared_fault` by name."""
+class ServiceFaults:
+    """The services of all nodes of a cluster. `FaultInjector` calls `service_fails` and `shared_fault` by name."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: SimCluster) -> None:
         self._cluster = cluster
         self._world = cluster.world
         #: Nodes with a fault of their own.
@@ -38,7 +38,7 @@ class Services:
         self._waiting: set[int] | None = None
         self._number = 0
         #: By pnn: when the node's service was last worse than that of another node.
-        self._worse_s: dict[int, float] = {}
+        self._degraded_s: dict[int, float] = {}
         #: By pnn: when its check last began to fail.
         self.failed_s: dict[int, float] = {}
         self._failing: set[int] = set()
@@ -47,16 +47,16 @@ class Services:
 
     def service_fails(self, node: SimNode) -> None:
         """The service of one node fails."""
-        self._note_worse()
+        self._record_degraded()
         self._broken.add(node.pnn)
-        self._cluster.tell(node, Control.CHECK_HEALTH)
+        self._cluster.send_control(node, Control.CHECK_HEALTH)
 
     def shared_fault(self, node: SimNode) -> None:
         """The service fails on all nodes for a while. This node is the first to notice each change."""
         if self._waiting is not None:
             return
         random = self._world.random
-        self._note_worse()
+        self._record_degraded()
         self._waiting = {each.pnn for each in self._cluster.nodes if random.random() < 0.3} - {node.pnn}
         self._number += 1
         number = self._number
@@ -65,35 +65,35 @@ class Services:
             if self._number == number and self._waiting is not None:
                 self._end_shared_fault()
                 if node.is_up:
-                    self._cluster.tell(node, Control.CHECK_HEALTH)
+                    self._cluster.send_control(node, Control.CHECK_HEALTH)
 
         self._world.later(random.uniform(*SHARED_S), end)
-        self._cluster.tell(node, Control.CHECK_HEALTH)
+        self._cluster.send_control(node, Control.CHECK_HEALTH)
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         """Repair all services. The nodes notice it soon, one after the other."""
-        self._note_worse()
+        self._record_degraded()
         self._broken.clear()
         if self._waiting is not None:
             self._end_shared_fault()
         for node in self._cluster.nodes:
             if node.pnn in self._failing and node.is_up:
-                check = partial(self._cluster.tell, node, Control.CHECK_HEALTH)
+                check = partial(self._cluster.send_control, node, Control.CHECK_HEALTH)
                 node.host_later(self._world.random.uniform(*NOTICE_S), check)
 
-    def worse_s(self, pnn: int) -> float | None:
+    def last_degraded_s(self, pnn: int) -> float | None:
         """When the node's service was last worse than that of another node; None if it never was."""
-        self._note_worse()
-        return self._worse_s.get(pnn)
+        self._record_degraded()
+        return self._degraded_s.get(pnn)
 
     def check(self, node: SimNode, event_id: int) -> None:
         """Run the event `monitor` on a node."""
         pnn = node.pnn
         if self._waiting is not None and pnn in self._waiting and pnn not in self._broken:
-            node.host_later(LOOK_S, lambda: self.check(node, event_id))
+            node.host_later(POLL_S, lambda: self.check(node, event_id))
             return
         if node.node.state.disk.lost:
-            self._worse_s[pnn] = self._world.now_s
+            self._degraded_s[pnn] = self._world.now_s
         ended = inputs.EventEnded(event_id, 0)
         if self._waiting is None and pnn not in self._broken:
             self._failing.discard(pnn)
@@ -105,10 +105,10 @@ class Services:
         node.later(0.0, lambda: node.step(ended))
 
     def _end_shared_fault(self) -> None:
-        self._world.say("the shared fault ends")
+        self._world.log("the shared fault ends")
         self._waiting = None
         self.ends_s.append(self._world.now_s)
 
-    def _note_worse(self) -> None:
+    def _record_degraded(self) -> None:
         if self._waiting is None and len(self._broken) < len(self._cluster.nodes):
-            self._worse_s |= dict.fromkeys(self._broken, self._world.now_s)
+            self._degraded_s |= dict.fromkeys(self._broken, self._world.now_s)

@@ -20,23 +20,23 @@ if TYPE_CHECKING:
 
 INTERFACE: Final = "pub0"
 #: How long a change of an address takes.
-DEED_S: Final = (0.0001, 0.003)
+OPERATION_S: Final = (0.0001, 0.003)
 #: How long it takes after the daemon's end until its addresses are removed.
 DROP_S: Final = (0.001, 0.01)
 #: The daemon is told of changes on the host after this time.
-SEEN_S: Final = 0.01
+NOTIFY_DELAY_S: Final = 0.01
 
-_Deed = (
-    effects.PutAddress
+_Operation = (
+    effects.AddAddress
     | effects.RemoveAddress
-    | effects.HoldAnswers
-    | effects.PartFromClients
+    | effects.HoldReplies
+    | effects.DrainConnections
     | effects.SilenceAddresses
     | effects.ResumeAddresses
 )
 
 
-class SimHost:
+class SimAddresses:
     """One machine's addresses. This object stays when the daemon or the machine is restarted."""
 
     def __init__(self, world: World, node: SimNode) -> None:
@@ -45,25 +45,25 @@ class SimHost:
         # It has its own random numbers, so that runs without public addresses do not change.
         self._random = Random(f"host {node.pnn} of {world.seed}")
         #: The addresses on the interface, with their prefix lengths.
-        self.carried: dict[str, int] = {}
+        self.assigned: dict[str, int] = {}
         #: Those of them that the current helper has added.
         self._held: set[str] = set()
         #: The addresses that the helper has silenced; None if it is not silent.
         self._silent: set[str] | None = None
-        self._free_s = 0.0
+        self._busy_until_s = 0.0
         self._wake_s: float | None = None
-        self._is_telling = False
-        self._grants_until_s: float | None = None
+        self._is_notify_scheduled = False
+        self._grace_until_s: float | None = None
 
     @property
-    def answers(self) -> frozenset[str]:
+    def reachable(self) -> frozenset[str]:
         """The addresses that this machine answers for now."""
         return self.in_use if self._node.has_power and not self._node.is_paused else frozenset()
 
     @property
     def in_use(self) -> frozenset[str]:
         """The addresses on the interface that are not silent."""
-        return frozenset(self.carried.keys() - (self._silent or ()))
+        return frozenset(self.assigned.keys() - (self._silent or ()))
 
     # -- the daemon ---------------------------------------------------------------------------------
 
@@ -71,8 +71,8 @@ class SimHost:
         """A daemon has started, and an address helper with it."""
         self._held, self._silent = set(), None
         self._wake_s = None
-        self._grants_until_s = None
-        self._is_telling = False
+        self._grace_until_s = None
+        self._is_notify_scheduled = False
         self._changed()
 
     def daemon_gone(self) -> None:
@@ -84,7 +84,7 @@ class SimHost:
         def drop() -> None:
             if self._node.has_power:
                 for address in sorted(held):
-                    self.carried.pop(address, None)
+                    self.assigned.pop(address, None)
                 self._node.on_addresses(self._node)
 
         self._world.later(self._random.uniform(*DROP_S), drop)
@@ -92,41 +92,41 @@ class SimHost:
     def power_lost(self) -> None:
         """The machine has no power, so it has no addresses either."""
         self._held = set()
-        self.carried.clear()
+        self.assigned.clear()
 
-    def carry_out(self, deed: _Deed) -> None:
+    def submit(self, operation: _Operation) -> None:
         """Execute an operation a moment later, after those that were asked for before."""
         now_s = self._world.now_s
-        self._free_s = max(self._free_s, now_s) + self._random.uniform(*DEED_S)
-        self._node.host_later(self._free_s - now_s, partial(self._do, deed))
+        self._busy_until_s = max(self._busy_until_s, now_s) + self._random.uniform(*OPERATION_S)
+        self._node.host_later(self._busy_until_s - now_s, partial(self._execute, operation))
 
-    def _do(self, deed: _Deed) -> None:
+    def _execute(self, operation: _Operation) -> None:
         error = ""
-        match deed:
-            case effects.PutAddress(_, address, prefix):
-                left_s = self._left_s()
+        match operation:
+            case effects.AddAddress(_, address, prefix):
+                left_s = self._lease_left_s()
                 if left_s is not None and left_s <= 0:
                     error = "the lease is over"
                 elif self.refuses(address):
                     error = "the kernel refuses"
                 else:
-                    self.carried[address] = prefix
+                    self.assigned[address] = prefix
                     self._held.add(address)
                     if self._silent is not None:
                         self._silent.add(address)
             case effects.RemoveAddress(_, address):
-                self.carried.pop(address, None)
+                self.assigned.pop(address, None)
                 self._held.discard(address)
-            case effects.HoldAnswers() | effects.PartFromClients():
+            case effects.HoldReplies() | effects.DrainConnections():
                 pass  # Simulated programs answer at once.
             case effects.SilenceAddresses():
                 self._silent = set(self._held)
             case effects.ResumeAddresses():
                 self._silent = None
-        if not isinstance(deed, effects.ResumeAddresses):
-            done = inputs.AddressDone(deed.deed_id, error)
+        if not isinstance(operation, effects.ResumeAddresses):
+            done = inputs.AddressDone(operation.operation_id, error)
             self._node.later(0.0, lambda: self._node.step(done))
-        self.look()
+        self.check_lease()
         self._changed()
 
     def refuses(self, address: str) -> bool:
@@ -136,39 +136,39 @@ class SimHost:
 
     def _changed(self) -> None:
         self._node.on_addresses(self._node)
-        if not self._is_telling:
-            self._is_telling = True
-            self._node.host_later(SEEN_S, self._tell)
+        if not self._is_notify_scheduled:
+            self._is_notify_scheduled = True
+            self._node.host_later(NOTIFY_DELAY_S, self._notify_daemon)
 
-    def _tell(self) -> None:
-        self._is_telling = False
-        standing = tuple(inputs.HostAddress(*each, INTERFACE) for each in sorted(self.carried.items()))
-        seen = inputs.HostSeen((inputs.LinkState(INTERFACE, True),), standing)
-        self._node.later(0.0, lambda: self._node.step(seen))
+    def _notify_daemon(self) -> None:
+        self._is_notify_scheduled = False
+        addresses = tuple(inputs.HostAddress(*each, INTERFACE) for each in sorted(self.assigned.items()))
+        event = inputs.InterfacesChanged((inputs.LinkState(INTERFACE, True),), addresses)
+        self._node.later(0.0, lambda: self._node.step(event))
 
     # -- the lease --------------------------------------------------------------------------------------
 
-    def want_lease(self, grace_s: float | None) -> None:
+    def require_lease(self, grace_s: float | None) -> None:
         """Hold addresses only while there is a lease. The guard has this long to write its first one."""
         if grace_s is None:
-            self._grants_until_s = None
-        elif self._grants_until_s is None:
-            self._grants_until_s = self._world.now_s + grace_s
+            self._grace_until_s = None
+        elif self._grace_until_s is None:
+            self._grace_until_s = self._world.now_s + grace_s
 
-    def _left_s(self) -> float | None:
+    def _lease_left_s(self) -> float | None:
         until_s: float | None = self._node.guard.hold_until_s
         if until_s is None:
-            until_s = self._grants_until_s
+            until_s = self._grace_until_s
         return None if until_s is None else until_s - self._world.now_s
 
-    def look(self) -> None:
+    def check_lease(self) -> None:
         """Silence all addresses if the lease on them has ended; otherwise check again when it will end."""
-        left_s = self._left_s() if self._held and self._silent is None else None
+        left_s = self._lease_left_s() if self._held and self._silent is None else None
         if left_s is None:
             return
         if left_s <= 0:
             self._silent = set(self._held)
-            self._world.say(f"n{self._node.pnn} silences its addresses: its lease on them is over")
+            self._world.log(f"n{self._node.pnn} silences its addresses: its lease on them is over")
             self._node.later(0.0, lambda: self._node.step(inputs.AddressesSilenced()))
             self._node.on_addresses(self._node)
             return
@@ -179,4 +179,4 @@ class SimHost:
 
     def _wake(self) -> None:
         self._wake_s = None
-        self.look()
+        self.check_lease()

@@ -13,7 +13,15 @@ from random import Random
 from typing import TYPE_CHECKING, Final
 
 from ctdbpy.core import inputs
-from ctdbpy.core.fencing.disk_heartbeat import READ_S, Confirmed, DiskBeats, EndDaemon, Event, Seen, judge
+from ctdbpy.core.fencing.disk_heartbeat import (
+    READ_INTERVAL_S,
+    DiskHeartbeatProtocol,
+    Event,
+    KillDaemon,
+    PeerChanged,
+    SelfFenceConfirmed,
+    path_state,
+)
 from ctdbpy.sim.world import World
 from ctdbpy.wire.disk_slots import Slot
 
@@ -21,18 +29,18 @@ if TYPE_CHECKING:
     from ctdbpy.sim.machine.node import SimNode
 
 #: How long a read or write takes, normally and with a slow disk.
-WORK_S: Final = (0.0005, 0.02)
-SLOW_WORK_S: Final = (0.2, 3.0)
+IO_S: Final = (0.0005, 0.02)
+SLOW_IO_S: Final = (0.2, 3.0)
 #: A machine that waits for the disk checks this often whether it is back.
-LOOK_S: Final = 0.1
+POLL_S: Final = 0.1
 #: Runs are short, so a disk counts as slow or lost earlier than in production by this factor.
-FASTER: Final = 6
+TIME_SCALE: Final = 6
 THRESHOLD: Final = 7
 #: After the daemon has exited, other nodes get answers for this long.
 LINGER_S: Final = 30.0
 
 
-class SharedDisk:
+class SimSharedDisk:
     """The disk of one cluster."""
 
     def __init__(self, world: World) -> None:
@@ -47,157 +55,157 @@ class SharedDisk:
 
     def cut(self, pnn: int) -> None:
         """Cut a machine off from the disk."""
-        self._world.say(f"n{pnn} does not reach the shared disk")
+        self._world.log(f"n{pnn} does not reach the shared disk")
         self._cut.add(pnn)
 
     def lose(self) -> None:
         """The disk is gone for all."""
         if not self.is_gone:
-            self._world.say("the shared disk is gone")
+            self._world.log("the shared disk is gone")
             self.is_gone, self.gone_s = True, self._world.now_s
 
     def slow_down(self) -> None:
         """Reads and writes take up to seconds."""
-        self._world.say("the shared disk is slow")
+        self._world.log("the shared disk is slow")
         self._is_slow = True
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         """All reach the disk again, and it is fast."""
         self._cut.clear()
         self.is_gone = self._is_slow = False
 
-    def serves(self, pnn: int) -> bool:
+    def is_reachable_from(self, pnn: int) -> bool:
         """True if this machine's reads and writes are executed."""
         return not self.is_gone and pnn not in self._cut
 
     @property
-    def work_s(self) -> float:
+    def io_time_s(self) -> float:
         """How long the next read or write takes."""
-        return self.random.uniform(*(SLOW_WORK_S if self._is_slow else WORK_S))
+        return self.random.uniform(*(SLOW_IO_S if self._is_slow else IO_S))
 
 
 class SimDiskHeartbeat:
     """The process of one daemon."""
 
-    def __init__(self, world: World, node: SimNode, disk: SharedDisk) -> None:
+    def __init__(self, world: World, node: SimNode, disk: SimSharedDisk) -> None:
         self._world = world
         self._node = node
         self._disk = disk
-        self._life = node.life
-        self._beats = DiskBeats(node.pnn, disk.random.randrange(1 << 64))
+        self._incarnation = node.incarnation
+        self._protocol = DiskHeartbeatProtocol(node.pnn, disk.random.randrange(1 << 64))
         self._on_confirmed: dict[int, Callable[[], None]] = {}
         self._number = 0
         #: When the current read or write began; None if there is none.
-        self._waits_s: float | None = None
+        self._io_started_s: float | None = None
         self._state: inputs.DiskState | None = None
         self._has_worked = False
         self._ended_s: float | None = None
 
     def begin(self) -> None:
         """The machine has booted."""
-        self._turn()
-        self._judge()
+        self._start_read()
+        self._check_timeout()
 
-    def tell(self, *, still: bool) -> None:
+    def update(self, *, quiesced: bool) -> None:
         """The daemon has given up records and addresses, or may have some from now on."""
-        self._beats.tell(still=still)
+        self._protocol.set_state(quiesced=quiesced)
 
-    def ask(self, pnn: int, on_confirmed: Callable[[], None]) -> int:
+    def request_self_fence(self, pnn: int, on_confirmed: Callable[[], None]) -> int:
         """Ask a node to self-fence. Returns the number of the request."""
         self._number += 1
         self._on_confirmed[self._number] = on_confirmed
-        self._beats.ask(self._number, pnn)
+        self._protocol.request_self_fence(self._number, pnn)
         return self._number
 
-    def drop(self, number: int) -> None:
+    def cancel(self, number: int) -> None:
         """The answer is not needed any more."""
         self._on_confirmed.pop(number, None)
-        self._beats.drop(number)
+        self._protocol.cancel_request(number)
 
     def daemon_gone(self) -> None:
         """The daemon has exited, but its machine runs."""
         self._ended_s = self._world.now_s
-        self._beats.end()
+        self._protocol.mark_exited()
 
     # -- the disk ---------------------------------------------------------------------------------
 
     @property
-    def _runs(self) -> bool:
+    def _is_running(self) -> bool:
         node = self._node
         is_over = self._ended_s is not None and self._world.now_s > self._ended_s + LINGER_S
-        return node.life == self._life and node.has_power and not is_over
+        return node.incarnation == self._incarnation and node.has_power and not is_over
 
-    def _later(self, seconds: float, act: Callable[[], None]) -> None:
-        """Call `act` after this time. If the machine is paused then, call it when the pause is over."""
+    def _later(self, seconds: float, callback: Callable[[], None]) -> None:
+        """Call `callback` after this time. If the machine is paused then, call it when the pause is over."""
 
-        def happen() -> None:
-            if not self._runs:
+        def fire() -> None:
+            if not self._is_running:
                 return
             if self._node.is_up and self._node.is_paused:
-                self._later(LOOK_S, act)
+                self._later(POLL_S, callback)
             else:
-                act()
+                callback()
 
-        self._world.later(seconds, happen)
+        self._world.later(seconds, fire)
 
-    def _turn(self) -> None:
-        if self._waits_s is None:
-            self._waits_s = self._world.now_s
-        if not self._disk.serves(self._node.pnn):
-            self._later(LOOK_S, self._turn)
+    def _start_read(self) -> None:
+        if self._io_started_s is None:
+            self._io_started_s = self._world.now_s
+        if not self._disk.is_reachable_from(self._node.pnn):
+            self._later(POLL_S, self._start_read)
             return
         began_s = self._world.now_s
         count = len(self._node.addresses)
         blocks = [self._disk.blocks.get(pnn) for pnn in range(count)]
-        self._later(self._disk.work_s, lambda: self._have_read(began_s, blocks))
+        self._later(self._disk.io_time_s, lambda: self._on_read(began_s, blocks))
 
-    def _have_read(self, began_s: float, blocks: list[Slot | None]) -> None:
+    def _on_read(self, began_s: float, blocks: list[Slot | None]) -> None:
         node = self._node
-        has_lease = node.is_up and not node.guard.lease_is_over()
-        for event in self._beats.read(began_s, blocks, has_lease=has_lease):
-            self._take(event)
-        slot = self._beats.to_write(self._world.now_s)
+        has_lease = node.is_up and not node.guard.lease_expired()
+        for event in self._protocol.read(began_s, blocks, has_lease=has_lease):
+            self._handle_event(event)
+        slot = self._protocol.to_write(self._world.now_s)
         if slot is None:
-            self._have_written()
+            self._on_written()
         else:
-            self._world.later(self._disk.work_s, lambda: self._land(slot))
+            self._world.later(self._disk.io_time_s, lambda: self._complete_write(slot))
 
-    def _land(self, slot: Slot) -> None:
+    def _complete_write(self, slot: Slot) -> None:
         """A write reaches the disk, whatever has become of its machine."""
-        if not self._disk.serves(slot.pnn):
-            self._world.later(LOOK_S, lambda: self._land(slot))
+        if not self._disk.is_reachable_from(slot.pnn):
+            self._world.later(POLL_S, lambda: self._complete_write(slot))
             return
         self._disk.blocks[slot.pnn] = slot
-        self._later(0.0, self._have_written)
+        self._later(0.0, self._on_written)
 
-    def _have_written(self) -> None:
-        self._waits_s = None
+    def _on_written(self) -> None:
+        self._io_started_s = None
         self._has_worked = True
-        self._later(READ_S, self._turn)
+        self._later(READ_INTERVAL_S, self._start_read)
 
-    def _take(self, event: Event) -> None:
+    def _handle_event(self, event: Event) -> None:
         node = self._node
         match event:
-            case Seen(pnn, sight):
-                node.later(0.0, lambda: node.step(inputs.DiskSeen(pnn, sight)))
-            case Confirmed(number):
-                if (act := self._on_confirmed.pop(number, None)) is not None:
-                    node.later(0.0, act)
-            case EndDaemon():
+            case PeerChanged(pnn, state):
+                node.later(0.0, lambda: node.step(inputs.DiskPeerChanged(pnn, state)))
+            case SelfFenceConfirmed(number):
+                if (callback := self._on_confirmed.pop(number, None)) is not None:
+                    node.later(0.0, callback)
+            case KillDaemon():
                 if node.is_up:
                     node.crash("is ended by its disk heartbeat")
             case _:
                 # While an old write lands, a restarted node finds another one in its block.
                 pass
 
-    def _judge(self) -> None:
+    def _check_timeout(self) -> None:
         """The daemon checks for a timeout, even if the disk hangs."""
         node = self._node
-        silent_s = 0.0 if self._waits_s is None else self._world.now_s - self._waits_s
-        state = judge(silent_s * FASTER, THRESHOLD)
+        silent_s = 0.0 if self._io_started_s is None else self._world.now_s - self._io_started_s
+        state = path_state(silent_s * TIME_SCALE, THRESHOLD)
         if state is not self._state and (self._has_worked or state is not inputs.DiskState.WORKS):
             self._state = state
             text = "" if state is inputs.DiskState.WORKS else "the shared disk does not answer"
             node.step(inputs.DiskChanged(state, text))
         node.on_disk(node)
-        node.later(LOOK_S, self._judge)
+        node.later(POLL_S, self._check_timeout)

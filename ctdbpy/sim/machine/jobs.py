@@ -12,20 +12,20 @@ from ctdbpy.core import inputs
 from ctdbpy.core.effects import JobKind, StartJob
 from ctdbpy.errors import StoreError
 from ctdbpy.store.workers import jobs
-from ctdbpy.store.workers.job_runner import Session
+from ctdbpy.store.workers.job_runner import JobRunner
 from ctdbpy.store.workers.jobs import (
-    Database,
     Digest,
     Gather,
     HandlesUpdate,
-    Keep,
-    Kind,
+    JobDatabase,
+    KeepCopy,
     Merge,
-    Plain,
-    Pull,
-    Push,
+    PullRecords,
+    PushRecords,
+    SimpleTask,
     Spread,
     Task,
+    TaskKind,
     Traverse,
     Update,
     VacuumScan,
@@ -60,7 +60,7 @@ class MemoryWorkers:
     def __init__(self, node: SimNode) -> None:
         self._node = node
         self._records = node.records
-        self._sessions: dict[int, Session] = {}
+        self._sessions: dict[int, JobRunner] = {}
         self._stopped: set[int] = set()
         #: By database: when its last job so far begins. Jobs on one database run in the order given.
         self._busy_until_s: dict[int, float] = {}
@@ -91,10 +91,10 @@ class MemoryWorkers:
         return self._is_disk_full
 
     @property
-    def is_well(self) -> bool:
+    def is_healthy(self) -> bool:
         return not self._is_disk_full and not self._hangs
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         """The disk works again, and jobs that hung continue."""
         self._is_disk_full = self._hangs = False
         hung, self._hung = self._hung, []
@@ -126,7 +126,7 @@ class MemoryWorkers:
     def _report_later(self, job: StartJob) -> None:
         def report() -> None:
             if self._freezing.get(job.db_id) is job:
-                self._say(job, False, 0, LockHolders(self._holders(job.db_id), True).pack(), "")
+                self._reply(job, False, 0, LockHolders(self._holders(job.db_id), True).pack(), "")
                 self._report_later(job)
 
         self._node.host_later(REPORT_INTERVAL_S, report)
@@ -150,17 +150,17 @@ class MemoryWorkers:
         if held:
             self._held.setdefault(job_id, [])
             return
-        for say in self._held.pop(job_id, []):
-            self._node.later(0.0, say)
+        for deliver in self._held.pop(job_id, []):
+            self._node.later(0.0, deliver)
 
     def committed(self, db_id: int, key: bytes) -> bytes | None:
         """A record without the changes of a transaction that is still open."""
-        before = self._session(db_id).before
+        before = self._session(db_id).rollback_records
         return self._records.tdb(db_id).fetch(key) if before is None else before.get(key)
 
     def content(self, db_id: int) -> Mapping[bytes, bytes]:
         """All records, without the changes of a transaction that is still open."""
-        before = self._session(db_id).before
+        before = self._session(db_id).rollback_records
         return dict(self._records.tdb(db_id).traverse()) if before is None else before
 
     def is_locked(self, db_id: int) -> bool:
@@ -182,51 +182,51 @@ class MemoryWorkers:
             self._hung.append(job)
             return
         if self._is_disk_full and job.kind in _WRITES:
-            self._say(job, True, errno.ENOSPC, b"", "no space left on device")
+            self._reply(job, True, errno.ENOSPC, b"", "no space left on device")
             return
         if job.db_id not in self._node.node.state.databases:
-            self._say(job, True, errno.EIO, b"", "the database is detached")
+            self._reply(job, True, errno.EIO, b"", "the database is detached")
             return
         try:
             parts = list(self._parts(job))
         except StoreError as error:
-            self._say(job, True, errno.EIO, b"", str(error))
+            self._reply(job, True, errno.EIO, b"", str(error))
             return
         for part in parts[:-1]:
-            self._say(job, False, 0, part, "")
-        self._say(job, True, 0, parts[-1], "")
+            self._reply(job, False, 0, part, "")
+        self._reply(job, True, 0, parts[-1], "")
 
-    def _say(self, job: StartJob, last: bool, status: int, data: bytes, error: str) -> None:
-        def say() -> None:
+    def _reply(self, job: StartJob, last: bool, status: int, data: bytes, error: str) -> None:
+        def deliver() -> None:
             if job.job_id not in self._stopped:
                 self._node.step(inputs.JobAnswered(job.job_id, last, status, data, error))
 
         if job.job_id in self._held:
-            self._held[job.job_id].append(say)
+            self._held[job.job_id].append(deliver)
         elif self._node.is_stalled or self._node.is_slow:
-            self._node.later(0.0, say)
+            self._node.later(0.0, deliver)
         else:
-            say()
+            deliver()
 
     def _parts(self, job: StartJob) -> Iterator[bytes]:
         """The parts of a job's answer. The last one ends the job."""
         session = self._session(job.db_id)
         match job.kind:
             case JobKind.FREEZE:
-                yield session.frozen()
+                yield session.mark_frozen()
             case JobKind.THAW:
                 if session.in_transaction:
-                    list(_drain(session, Plain(Kind.CANCEL)))
+                    list(_drain(session, SimpleTask(TaskKind.CANCEL)))
                 session.is_frozen = False
                 yield b""
             case JobKind.FETCH:
                 yield self._records.tdb(job.db_id).fetch(job.data) or b""
             case JobKind.KEEP:
-                yield self._keep(job.db_id, Keep.unpack(job.data)).encode()
+                yield self._save_kept_copy(job.db_id, KeepCopy.unpack(job.data)).encode()
             case _:
                 yield from self._perform(session, job)
 
-    def _keep(self, db_id: int, task: Keep) -> str:
+    def _save_kept_copy(self, db_id: int, task: KeepCopy) -> str:
         kept = self._node.local_disk.kept
         name = f"{task.stem}.{len(kept)}"
         if task.buffer:
@@ -235,13 +235,13 @@ class MemoryWorkers:
             kept[name] = dict(self.content(db_id))
         return name
 
-    def _perform(self, session: Session, job: StartJob) -> Iterator[bytes]:
+    def _perform(self, session: JobRunner, job: StartJob) -> Iterator[bytes]:
         if job.kind is JobKind.COMMIT:
-            self.on_commit(job.db_id, session.before or {})
+            self.on_commit(job.db_id, session.rollback_records or {})
         *parts, end = _drain(session, self._task(job))
         yield from parts
         if job.kind is JobKind.PUSH:
-            answer = jobs.Answer(job.job_id, 0, True, end)
+            answer = jobs.JobReply(job.job_id, 0, True, end)
             for key in answer.scheduled:
                 record = self._records.fetch(job.db_id, key)
                 if record is not None and len(record) == 24:
@@ -251,13 +251,13 @@ class MemoryWorkers:
             self._records.sync(job.db_id)
         yield end
 
-    def _session(self, db_id: int) -> Session:
+    def _session(self, db_id: int) -> JobRunner:
         session = self._sessions.get(db_id)
         tdb = self._records.tdb(db_id)
         if session is None or session.tdb is not tdb:
             flags = self._records.flags(db_id)
             is_volatile = not flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED)
-            session = Session(tdb, Database(self._records.path(db_id), 0, db_id, is_volatile))
+            session = JobRunner(tdb, JobDatabase(self._records.path(db_id), 0, db_id, is_volatile))
             self._sessions[db_id] = session
         return session
 
@@ -269,13 +269,13 @@ class MemoryWorkers:
             case JobKind.HANDLES_UPDATE:
                 return HandlesUpdate(job.data, pnn, lmasters)
             case JobKind.PUSH:
-                return Push(job.data, pnn, lmasters)
+                return PushRecords(job.data, pnn, lmasters)
             case JobKind.TRAVERSE:
                 reqid, owner, with_empty = _TRAVERSE.unpack(job.data)
                 return Traverse(reqid, owner, bool(with_empty))
             case JobKind.PULL:
                 lmaster, limit = _PULL.unpack(job.data)
-                return Pull(lmaster, lmasters, limit)
+                return PullRecords(lmaster, lmasters, limit)
             case JobKind.GATHER:
                 return Gather(pnn, bool(job.data[0]))
             case JobKind.MERGE:
@@ -287,10 +287,10 @@ class MemoryWorkers:
             case JobKind.VACUUM_SCAN:
                 return VacuumScan(pnn)
             case _:
-                return Plain(Kind[job.kind.name])
+                return SimpleTask(TaskKind[job.kind.name])
 
 
-def _drain(session: Session, task: Task) -> list[bytes]:
+def _drain(session: JobRunner, task: Task) -> list[bytes]:
     """All parts of a task's answer. The last one ends the task."""
     work = session.perform(task)
     parts = []

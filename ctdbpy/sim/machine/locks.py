@@ -37,26 +37,26 @@ REPLACED_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
-class _Hold:
+class _Attempt:
     node: SimNode
-    life: int
+    incarnation: int
     attempt: int
-    only_look: bool = False
+    probe_only: bool = False
 
 
-class ClusterLock:
+class SimClusterLock:
     """Knows which node holds the lock, and which faults its storage has."""
 
     def __init__(self, world: World) -> None:
         self._world = world
         #: True if nodes have a cluster lock although a majority is the quorum.
-        self.is_beside_majority = False
+        self.is_used_with_majority = False
         #: By pnn, for nodes with another lock than the others: `OTHER_NAME`, or the disk that its file is on.
-        self._others: dict[int, str] = {}
-        self._other_holders: dict[str, _Hold] = {}
-        self._holder: _Hold | None = None
+        self._wrong_locks: dict[int, str] = {}
+        self._wrong_lock_holders: dict[str, _Attempt] = {}
+        self._holder: _Attempt | None = None
         #: The last holder, if it has lost the lock and does not know it yet. A slow node learns it late.
-        self._untold: _Hold | None = None
+        self._unaware_holder: _Attempt | None = None
         self._value = INVALID_GENERATION
         self._hangs = False
         self._refuses = False
@@ -72,40 +72,44 @@ class ClusterLock:
         """The number of the node that holds the lock, or None."""
         return self._holder.node.pnn if self._holder else None
 
-    def is_held_for_all_it_knows(self, pnn: int) -> bool:
+    def believes_it_holds(self, pnn: int) -> bool:
         """True if this node holds the lock, or has lost it and does not know that yet."""
-        return pnn in (hold.node.pnn for hold in (self._holder, self._untold) if hold is not None)
+        return pnn in (hold.node.pnn for hold in (self._holder, self._unaware_holder) if hold is not None)
 
-    def has_another(self, pnn: int) -> bool:
+    def has_wrong_lock(self, pnn: int) -> bool:
         """True if this node locks another file than the cluster lock."""
-        return pnn in self._others or any(hold.node.pnn == pnn for hold in self._other_holders.values())
+        return pnn in self._wrong_locks or any(
+            hold.node.pnn == pnn for hold in self._wrong_lock_holders.values()
+        )
 
-    def take(self, node: SimNode, attempt: int, *, only_look: bool) -> None:
+    def acquire(self, node: SimNode, attempt: int, *, probe_only: bool) -> None:
         """A node's helper tries to take the lock, or only checks whether it could."""
-        hold = _Hold(node, node.life, attempt, only_look)
+        hold = _Attempt(node, node.incarnation, attempt, probe_only)
         seconds = self._world.random.uniform(*(SLOW_S if self._is_slow else HELPER_S))
         node.host_later(seconds, lambda: self._decide(hold))
 
     def write(self, node: SimNode, attempt: int, generation: int) -> None:
         """The holder's helper stores a generation for later holders."""
-        hold = _Hold(node, node.life, attempt)
+        hold = _Attempt(node, node.incarnation, attempt)
 
         def store() -> None:
             if self._hangs or node.pnn in self._cut_off:
                 self._hung.append(store)
                 return
-            if node.pnn not in self._others:
+            if node.pnn not in self._wrong_locks:
                 self._value = generation
-            self._say(hold, inputs.LockValueWritten(attempt))
+            self._notify(hold, inputs.LockValueWritten(attempt))
 
         node.host_later(WRITE_S, store)
 
-    def drop(self, node: SimNode, attempt: int) -> None:
+    def release(self, node: SimNode, attempt: int) -> None:
         """A node releases the lock, or gives up an attempt to take it."""
-        self._dropped.add((node.pnn, node.life, attempt))
-        hold = _Hold(node, node.life, attempt)
-        self._other_holders = {name: each for name, each in self._other_holders.items() if each != hold}
-        if self._holder == _Hold(node, node.life, attempt):
+        self._dropped.add((node.pnn, node.incarnation, attempt))
+        hold = _Attempt(node, node.incarnation, attempt)
+        self._wrong_lock_holders = {
+            name: each for name, each in self._wrong_lock_holders.items() if each != hold
+        }
+        if self._holder == _Attempt(node, node.incarnation, attempt):
             self._holder = None
 
     def node_gone(self, node: SimNode, *, silently: bool) -> None:
@@ -113,11 +117,11 @@ class ClusterLock:
 
         This frees the lock, after a while if `silently`.
         """
-        if node.wanted_quorum is Quorum.LOCK and self._others.get(node.pnn) == OTHER_NAME:
+        if node.configured_quorum is Quorum.LOCK and self._wrong_locks.get(node.pnn) == OTHER_NAME:
             # If this node started alone with another lock on shared storage, it could not notice that.
-            del self._others[node.pnn]
-        self._other_holders = {
-            name: hold for name, hold in self._other_holders.items() if hold.node is not node
+            del self._wrong_locks[node.pnn]
+        self._wrong_lock_holders = {
+            name: hold for name, hold in self._wrong_lock_holders.items() if hold.node is not node
         }
         hold = self._holder
         if hold is None or hold.node is not node:
@@ -138,41 +142,41 @@ class ClusterLock:
         """Take the lock away from its holder, which is told."""
         hold, self._holder = self._holder, None
         if hold is not None:
-            self._world.say(f"n{hold.node.pnn} loses the cluster lock")
-            self._untold = hold
-            self._say(hold, inputs.LockLost(hold.attempt, "the storage took it away"))
+            self._world.log(f"n{hold.node.pnn} loses the cluster lock")
+            self._unaware_holder = hold
+            self._notify(hold, inputs.LockLost(hold.attempt, "the storage took it away"))
 
     def hang(self) -> None:
-        """The storage does not answer until `mend`."""
-        self._world.say("the cluster lock hangs")
+        """The storage does not answer until `heal`."""
+        self._world.log("the cluster lock hangs")
         self._hangs = True
         self._stall()
 
     def slow_down(self) -> None:
-        """Each answer takes seconds until `mend`."""
-        self._world.say("the cluster lock is slow")
+        """Each answer takes seconds until `heal`."""
+        self._world.log("the cluster lock is slow")
         self._is_slow = True
 
     def evict(self) -> None:
-        """The holder gets no answers until `mend`, and the storage lets other nodes have the lock."""
+        """The holder gets no answers until `heal`, and the storage lets other nodes have the lock."""
         hold = self._holder
         if hold is None:
             return
-        self._world.say(f"the cluster lock hangs for n{hold.node.pnn}")
+        self._world.log(f"the cluster lock hangs for n{hold.node.pnn}")
         self._cut_off.add(hold.node.pnn)
         self._stall()
 
         def free() -> None:
             if self._holder is hold and hold.node.pnn in self._cut_off:
-                self._world.say(f"n{hold.node.pnn} loses the cluster lock, and does not know it")
-                self._holder, self._untold = None, hold
-                self._hung.append(lambda: self._say(hold, inputs.LockLost(hold.attempt, "it was evicted")))
+                self._world.log(f"n{hold.node.pnn} loses the cluster lock, and does not know it")
+                self._holder, self._unaware_holder = None, hold
+                self._hung.append(lambda: self._notify(hold, inputs.LockLost(hold.attempt, "it was evicted")))
 
         self._world.later(EVICTED_S, free)
 
     def refuse(self) -> None:
-        """Every attempt fails until `mend`."""
-        self._world.say("the cluster lock fails")
+        """Every attempt fails until `heal`."""
+        self._world.log("the cluster lock fails")
         self._refuses = True
 
     def unmount(self, node: SimNode) -> None:
@@ -180,39 +184,39 @@ class ClusterLock:
 
         If it held the cluster lock, it notices the loss.
         """
-        self._world.say(f"n{node.pnn} has no cluster file system")
-        self._others[node.pnn] = f"disk of n{node.pnn}"
+        self._world.log(f"n{node.pnn} has no cluster file system")
+        self._wrong_locks[node.pnn] = f"disk of n{node.pnn}"
         if self._holder is not None and self._holder.node is node:
             self.lose()
 
     def rename(self, node: SimNode) -> None:
         """From now on the node has another name for the lock file."""
-        self._world.say(f"n{node.pnn} has another name for the lock")
-        self._others[node.pnn] = OTHER_NAME
+        self._world.log(f"n{node.pnn} has another name for the lock")
+        self._wrong_locks[node.pnn] = OTHER_NAME
         if self._holder is not None and self._holder.node is node:
             self.lose()
 
-    def make_one(self) -> None:
+    def restore_shared_lock(self) -> None:
         """All nodes have the same lock again. The mount hides a locked file on a local disk."""
-        self._others.clear()
-        hidden = {name: hold for name, hold in self._other_holders.items() if name != OTHER_NAME}
+        self._wrong_locks.clear()
+        hidden = {name: hold for name, hold in self._wrong_lock_holders.items() if name != OTHER_NAME}
 
         def notice() -> None:
             for name, hold in hidden.items():
-                if self._other_holders.get(name) is hold:
-                    del self._other_holders[name]
-                    self._say(hold, inputs.LockLost(hold.attempt, "it is another file now"))
+                if self._wrong_lock_holders.get(name) is hold:
+                    del self._wrong_lock_holders[name]
+                    self._notify(hold, inputs.LockLost(hold.attempt, "it is another file now"))
 
         if hidden:
             self._world.later(REPLACED_S, notice)
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         """The storage works again, and helpers that hung continue."""
         self._hangs = self._refuses = self._is_slow = False
         self._cut_off.clear()
         hung, self._hung = self._hung, []
-        for act in hung:
-            act()
+        for callback in hung:
+            callback()
 
     # -- internals ------------------------------------------------------------------------------
 
@@ -220,48 +224,48 @@ class ClusterLock:
         """Tell the holder if it still gets no answers after STALLED_S, and when it gets them again."""
         hold = self._holder
 
-        def tell() -> None:
+        def report_stall() -> None:
             if hold is not None and (self._hangs or hold.node.pnn in self._cut_off):
-                self._say(hold, inputs.LockStalled(hold.attempt, is_stalled=True))
-                self._hung.append(lambda: answers(hold))
+                self._notify(hold, inputs.LockStalled(hold.attempt, is_stalled=True))
+                self._hung.append(lambda: report_resumed(hold))
 
-        def answers(hold: _Hold) -> None:
+        def report_resumed(hold: _Attempt) -> None:
             if self._holder is hold:
-                self._say(hold, inputs.LockStalled(hold.attempt, is_stalled=False))
+                self._notify(hold, inputs.LockStalled(hold.attempt, is_stalled=False))
 
-        self._world.later(STALLED_S, tell)
+        self._world.later(STALLED_S, report_stall)
 
-    def _decide(self, hold: _Hold) -> None:
-        if (hold.node.pnn, hold.life, hold.attempt) in self._dropped:
+    def _decide(self, hold: _Attempt) -> None:
+        if (hold.node.pnn, hold.incarnation, hold.attempt) in self._dropped:
             return
         if self._hangs or hold.node.pnn in self._cut_off:
             self._hung.append(lambda: self._decide(hold))
             return
-        if hold.node.life != hold.life or not hold.node.is_up:
+        if hold.node.incarnation != hold.incarnation or not hold.node.is_up:
             return
         disk = ""
-        if (name := self._others.get(hold.node.pnn)) is not None:
+        if (name := self._wrong_locks.get(hold.node.pnn)) is not None:
             disk = "" if name == OTHER_NAME else name
-            outcome = LockOutcome.CONTENDED if name in self._other_holders else LockOutcome.HELD
-            if outcome is LockOutcome.HELD and not hold.only_look:
-                self._other_holders[name] = hold
+            outcome = LockOutcome.CONTENDED if name in self._wrong_lock_holders else LockOutcome.HELD
+            if outcome is LockOutcome.HELD and not hold.probe_only:
+                self._wrong_lock_holders[name] = hold
         elif self._refuses:
             outcome = LockOutcome.ERROR
         elif self._holder is None:
-            if not hold.only_look:
+            if not hold.probe_only:
                 self._holder = hold
             outcome = LockOutcome.HELD
         else:
             outcome = LockOutcome.CONTENDED
         value = self._value if name is None else None
-        self._say(hold, inputs.LockAnswered(hold.attempt, outcome, outcome.value, disk, value))
+        self._notify(hold, inputs.LockAnswered(hold.attempt, outcome, outcome.value, disk, value))
 
-    def _say(self, hold: _Hold, happened: inputs.Input) -> None:
+    def _notify(self, hold: _Attempt, event: inputs.Input) -> None:
         node = hold.node
-        if node.life == hold.life and node.is_up:
-            node.later(0.0, lambda: self._tell(hold, happened))
+        if node.incarnation == hold.incarnation and node.is_up:
+            node.later(0.0, lambda: self._deliver(hold, event))
 
-    def _tell(self, hold: _Hold, happened: inputs.Input) -> None:
-        if isinstance(happened, inputs.LockLost) and self._untold is hold:
-            self._untold = None
-        hold.node.step(happened)
+    def _deliver(self, hold: _Attempt, event: inputs.Input) -> None:
+        if isinstance(event, inputs.LockLost) and self._unaware_holder is hold:
+            self._unaware_holder = None
+        hold.node.step(event)

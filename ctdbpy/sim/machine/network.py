@@ -23,8 +23,8 @@ from ctdbpy.sim.world import World
 RETRY_S: Final = 0.1
 #: How long bytes and datagrams travel.
 DELAY_S: Final = (0.00005, 0.002)
-#: A connection breaks if its bytes are not acknowledged for this time (`net.links.node_links.SILENCE_MS`).
-SILENCE_S: Final = 10.0
+#: A connection breaks if its bytes are not acknowledged for this time (`net.links.node_links.USER_TIMEOUT_MS`).
+TCP_TIMEOUT_S: Final = 10.0
 #: After this time without packets, a TCP keepalive finds a connection whose other end is closed.
 KEEPALIVE_S: Final = 3.0
 #: How many times a connection can send without an acknowledgement before TCP holds the bytes back.
@@ -35,10 +35,10 @@ LOSS: Final = 0.3
 FLAKY_DELAY_S: Final = (0.001, 0.06)
 RETRANSMISSION_S: Final = 0.2
 #: The WAN link between two sites: the range of its one-way delay, and its loss rate.
-LINE_DELAY_S: Final = (0.1, 0.11)
-LINE_LOSS: Final = 0.01
+WAN_DELAY_S: Final = (0.1, 0.11)
+WAN_LOSS: Final = 0.01
 #: How many heartbeats from one node to another an intruder has recorded.
-RECORDED: Final = 30
+RECORDED_MAX: Final = 30
 
 
 @dataclass(slots=True, eq=False)
@@ -53,8 +53,8 @@ class _Connection:
     target: int
     out_id: int
     in_id: int
-    from_life: int
-    to_life: int
+    source_incarnation: int
+    target_incarnation: int
     out_open: bool = True
     in_open: bool = True
     last_arrival_s: float = 0.0
@@ -69,11 +69,11 @@ class Network:
     def __init__(self, world: World) -> None:
         self._world = world
         self.nodes: dict[int, SimNode] = {}
-        #: By (node, peer), if the node wants a link to the peer: the node's `life` when it asked for it.
-        self._wanted: dict[tuple[int, int], int] = {}
+        #: By (node, peer), if the node wants a link to the peer: the node's `incarnation` when it asked for it.
+        self._requested: dict[tuple[int, int], int] = {}
         #: By source, then by target: the last connection, while at least one of its ends may still be open.
         self._connections: dict[int, dict[int, _Connection]] = {}
-        #: By (node, peer), if the node's core was told that the link is up: the node's `life` then.
+        #: By (node, peer), if the node's core was told that the link is up: the node's `incarnation` then.
         self._up: dict[tuple[int, int], int] = {}
         #: (source, target): nothing arrives on this path.
         self._cut: set[tuple[int, int]] = set()
@@ -88,36 +88,36 @@ class Network:
         #: By (node, peer): until when the node refuses connections to and from the peer.
         self._refused_s: dict[tuple[int, int], float] = {}
         #: By (target, source): when a datagram or a packet of the source last arrived at the target.
-        self._heard_s: dict[tuple[int, int], float] = {}
+        self._last_received_s: dict[tuple[int, int], float] = {}
         self._next_id = 1
         #: By source and target: the last datagrams that arrived. An intruder can read them, too.
         self.recorded: defaultdict[tuple[int, int], deque[bytes]] = defaultdict(
-            lambda: deque(maxlen=RECORDED)
+            lambda: deque(maxlen=RECORDED_MAX)
         )
 
     # -- faults ---------------------------------------------------------------------------
 
     def cut(self, one: int, other: int, *, both: bool = True) -> None:
         """Cut the path from the first node to the second; with `both`, also the path back."""
-        self._world.say(f"cut n{one} {'<->' if both else '->'} n{other}")
+        self._world.log(f"cut n{one} {'<->' if both else '->'} n{other}")
         self._cut.add((one, other))
         if both:
             self._cut.add((other, one))
 
-    def block(self, ways: Iterable[tuple[int, int]]) -> None:
+    def block(self, paths: Iterable[tuple[int, int]]) -> None:
         """Drop datagrams from the first to the second node of each pair, as a firewall does.
 
         Links stay up.
         """
-        ways = sorted(ways)
-        self._world.say(f"datagrams are blocked: {', '.join(f'n{one} -> n{other}' for one, other in ways)}")
-        self._blocked |= set(ways)
+        paths = sorted(paths)
+        self._world.log(f"datagrams are blocked: {', '.join(f'n{one} -> n{other}' for one, other in paths)}")
+        self._blocked |= set(paths)
 
     def split(self, side: Iterable[int]) -> None:
         """Cut these nodes off from all others."""
         inside = sorted(side)
         outside = [pnn for pnn in self.nodes if pnn not in inside]
-        self._world.say(f"split {inside} | {outside}")
+        self._world.log(f"split {inside} | {outside}")
         for one in inside:
             for other in outside:
                 self._cut |= {(one, other), (other, one)}
@@ -126,33 +126,37 @@ class Network:
         """The name of a node's site, "" in a cluster at one place."""
         return "" if not self.remote else "branch" if pnn in self.remote else "home"
 
-    def cut_line(self) -> None:
+    def cut_wan(self) -> None:
         """Cut the WAN link between the two sites."""
         self.split(self.remote)
 
-    def reject_line(self, pnn: int) -> None:
+    def reject_wan(self, pnn: int) -> None:
         """A firewall cuts the WAN link, and resets the connections of this node's site alone."""
-        self.cut_line()
-        for at in [each for each in self.nodes if not self._is_far(each, pnn)]:
-            for peer in [each for each in self.nodes if self._is_far(each, pnn)]:
-                self._notice_later(at, peer, self._of(at, peer) or self._of(peer, at), "reset")
+        self.cut_wan()
+        for local in [each for each in self.nodes if not self._crosses_wan(each, pnn)]:
+            for peer in [each for each in self.nodes if self._crosses_wan(each, pnn)]:
+                self._notice_later(
+                    local, peer, self._connection(local, peer) or self._connection(peer, local), "reset"
+                )
 
     def make_flaky(self, one: int, other: int) -> None:
         """Between these two nodes, much is lost or late."""
-        self._world.say(f"the path n{one} n{other} is flaky")
+        self._world.log(f"the path n{one} n{other} is flaky")
         self._flaky |= {(one, other), (other, one)}
 
     def reset(self, one: int, other: int) -> None:
         """Break the link between two nodes. Both notice it, and can connect again."""
-        self._world.say(f"the link n{one} n{other} breaks")
-        for at, peer in ((one, other), (other, one)):
-            self._notice_later(at, peer, self._of(one, other) or self._of(other, one), "reset")
+        self._world.log(f"the link n{one} n{other} breaks")
+        for local, peer in ((one, other), (other, one)):
+            self._notice_later(
+                local, peer, self._connection(one, other) or self._connection(other, one), "reset"
+            )
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         """Repair all paths. TCP sends the bytes that were held back after a while."""
         if not self._cut and not self._flaky and not self._blocked and not self.mtus.limits:
             return
-        self._world.say("the network is healed")
+        self._world.log("the network is healed")
         self._cut.clear()
         self._flaky.clear()
         self._blocked.clear()
@@ -168,17 +172,17 @@ class Network:
         """True if the target's kernel accepts a connection from the source."""
         return self.nodes[target].is_up and not {(source, target), (target, source)} & self._cut
 
-    def linked(self, at: int) -> list[int]:
+    def linked(self, local: int) -> list[int]:
         """The nodes to which a node has a link."""
-        return [pnn for pnn in self.nodes if self._up.get((at, pnn)) == self.nodes[at].life]
+        return [pnn for pnn in self.nodes if self._up.get((local, pnn)) == self.nodes[local].incarnation]
 
-    def heard(self, target: int, source: int) -> None:
+    def record_arrival(self, target: int, source: int) -> None:
         """A datagram or a packet from `source` has arrived at `target`."""
-        self._heard_s[target, source] = self._world.now_s
+        self._last_received_s[target, source] = self._world.now_s
 
-    def heard_s(self, target: int, source: int) -> float:
+    def last_received_s(self, target: int, source: int) -> float:
         """When a datagram or a packet from `source` last arrived at `target`; 0 if none has."""
-        return self._heard_s.get((target, source), 0.0)
+        return self._last_received_s.get((target, source), 0.0)
 
     def node_crashed(self, pnn: int) -> None:
         """A daemon has exited, and its kernel resets its connections.
@@ -187,41 +191,41 @@ class Network:
         """
         for pair in [pair for pair in self._refused_s if pair[0] == pnn]:
             del self._refused_s[pair]
-        for connection in self._all_of(pnn):
+        for connection in self._connections_of(pnn):
             peer = connection.target if connection.source == pnn else connection.source
             self._close_end(connection, pnn)
             if (pnn, peer) not in self._cut:
                 self._notice_later(peer, pnn, connection, "closed by the other side")
 
-    def node_silent(self, pnn: int) -> None:
+    def node_lost_power(self, pnn: int) -> None:
         """A machine has lost its power. Its peers still have their ends of its connections."""
-        for connection in self._all_of(pnn):
+        for connection in self._connections_of(pnn):
             self._close_end(connection, pnn)
 
     # -- connections --------------------------------------------------------------------------
 
-    def want(self, source: int, target: int) -> None:
+    def request_link(self, source: int, target: int) -> None:
         """A node wants a link: connect, and try again until it is there."""
-        self._wanted[source, target] = self.nodes[source].life
+        self._requested[source, target] = self.nodes[source].incarnation
         self._refused_s.pop((source, target), None)
-        self._try(source, target)
+        self._try_connect(source, target)
 
     def drop(self, source: int, target: int, reason: str, *, forget: bool) -> None:
         """A node closes its link to another one. With `forget` it does not connect again."""
         if forget:
-            self._wanted.pop((source, target), None)
+            self._requested.pop((source, target), None)
         self._tear_down(source, target, reason)
 
     def refuse(self, source: int, target: int, reason: str, seconds: float) -> None:
         """A node closes its link and refuses a new one for a while. Bytes already sent still arrive."""
-        self.collect(source)
+        self.flush(source)
         self._refused_s[source, target] = self._world.now_s + seconds
-        sent = self._of(source, target)
+        sent = self._connection(source, target)
         wait_s = max(0.0, sent.last_arrival_s - self._world.now_s) if sent is not None else 0.0
-        life = self.nodes[source].life
+        incarnation = self.nodes[source].incarnation
 
         def end() -> None:
-            if self.nodes[source].life == life:
+            if self.nodes[source].incarnation == incarnation:
                 self._tear_down(source, target, reason)
 
         self.nodes[source].later(wait_s, end)
@@ -230,127 +234,138 @@ class Network:
         now_s = self._world.now_s
         return any(now_s < self._refused_s.get(pair, 0.0) for pair in ((one, other), (other, one)))
 
-    def _try(self, source: int, target: int, *, is_answer: bool = False) -> None:
+    def _try_connect(self, source: int, target: int, *, is_answer: bool = False) -> None:
         node, peer = self.nodes[source], self.nodes[target]
-        if self._wanted.get((source, target)) != node.life or not node.is_up:
+        if self._requested.get((source, target)) != node.incarnation or not node.is_up:
             return
-        standing = self._of(source, target)
-        if standing is not None and standing.out_open and standing.from_life == node.life:
+        existing = self._connection(source, target)
+        if existing is not None and existing.out_open and existing.source_incarnation == node.incarnation:
             return
         reachable = (source, target) not in self._cut and (target, source) not in self._cut
-        answers = peer.is_up and not peer.is_held and self._wanted.get((target, source)) == peer.life
+        answers = (
+            peer.is_up and not peer.is_blocked and self._requested.get((target, source)) == peer.incarnation
+        )
         reachable = self.mtus.admits(source, target) and reachable
         if reachable and answers and not (self._refused_s and self._is_refused(source, target)):
             self._connect(node, peer, is_answer=is_answer)
         else:
-            node.later(RETRY_S, lambda: self._try(source, target))
+            node.later(RETRY_S, lambda: self._try_connect(source, target))
 
     def _connect(self, node: SimNode, peer: SimNode, *, is_answer: bool) -> None:
-        old = self._of(node.pnn, peer.pnn)
-        if old is not None and old.in_open and old.to_life == peer.life:
+        old = self._connection(node.pnn, peer.pnn)
+        if old is not None and old.in_open and old.target_incarnation == peer.incarnation:
             # The peer has not noticed yet that the old connection is gone.
             self._tear_down(peer.pnn, node.pnn, "connected anew")
-        back = self._of(peer.pnn, node.pnn)
-        is_closing = back and back.to_life == node.life and not back.in_open and self._is_open(back, peer.pnn)
-        if is_closing and self._is_far(node.pnn, peer.pnn):
+        reverse = self._connection(peer.pnn, node.pnn)
+        is_closing = (
+            reverse
+            and reverse.target_incarnation == node.incarnation
+            and not reverse.in_open
+            and self._is_open(reverse, peer.pnn)
+        )
+        if is_closing and self._crosses_wan(node.pnn, peer.pnn):
             # A new connection cannot overtake the end of the old one, which is still on the WAN link.
             self._tear_down(peer.pnn, node.pnn, "closed by the other side")
-        connection = _Connection(node.pnn, peer.pnn, self._next_id, self._next_id + 1, node.life, peer.life)
+        connection = _Connection(
+            node.pnn, peer.pnn, self._next_id, self._next_id + 1, node.incarnation, peer.incarnation
+        )
         self._next_id += 2
         self._connections.setdefault(node.pnn, {})[peer.pnn] = connection
         node.records.add_link(connection.out_id, peer.pnn, True)
         peer.records.add_link(connection.in_id, node.pnn, False)
-        back = self._of(peer.pnn, node.pnn)
-        if back is None or not (back.out_open and back.in_open):
-            if back is not None and self._is_open(back, peer.pnn):
-                peer.later(KEEPALIVE_S, lambda: self._notice_later(peer.pnn, node.pnn, back, "reset"))
+        reverse = self._connection(peer.pnn, node.pnn)
+        if reverse is None or not (reverse.out_open and reverse.in_open):
+            if reverse is not None and self._is_open(reverse, peer.pnn):
+                peer.later(KEEPALIVE_S, lambda: self._notice_later(peer.pnn, node.pnn, reverse, "reset"))
             # If an answer has replaced an old connection, the peer has closed its own, and retries later.
             if not is_answer:
-                self._try(peer.pnn, node.pnn, is_answer=True)
-        elif (back.from_life, back.to_life) == (peer.life, node.life):
+                self._try_connect(peer.pnn, node.pnn, is_answer=True)
+        elif (reverse.source_incarnation, reverse.target_incarnation) == (peer.incarnation, node.incarnation):
             # Over a WAN link, a handshake takes a round trip.
-            wait_s = 2 * self._travel_s(node.pnn, peer.pnn)
-            node.later(wait_s, lambda: self._come_up(node.pnn, peer.pnn))
-            peer.later(wait_s, lambda: self._come_up(peer.pnn, node.pnn))
+            wait_s = 2 * self._wan_delay_s(node.pnn, peer.pnn)
+            node.later(wait_s, lambda: self._report_link_up(node.pnn, peer.pnn))
+            peer.later(wait_s, lambda: self._report_link_up(peer.pnn, node.pnn))
 
-    def _come_up(self, at: int, peer: int) -> None:
-        node = self.nodes[at]
-        out, back = self._of(at, peer), self._of(peer, at)
-        if self._up.get((at, peer)) == node.life or out is None or back is None:
+    def _report_link_up(self, local: int, peer: int) -> None:
+        node = self.nodes[local]
+        out, reverse = self._connection(local, peer), self._connection(peer, local)
+        if self._up.get((local, peer)) == node.incarnation or out is None or reverse is None:
             return
-        if (out.out_open and out.from_life == node.life) and (back.in_open and back.to_life == node.life):
-            self._up[at, peer] = node.life
-            self.mtus.link_up(at, peer)
+        if (out.out_open and out.source_incarnation == node.incarnation) and (
+            reverse.in_open and reverse.target_incarnation == node.incarnation
+        ):
+            self._up[local, peer] = node.incarnation
+            self.mtus.link_up(local, peer)
             node.step(inputs.LinkUp(peer))
 
-    def _tear_down(self, at: int, peer: int, reason: str) -> None:
+    def _tear_down(self, local: int, peer: int, reason: str) -> None:
         """A node closes its ends of both connections. The peer notices it unless the path there is cut."""
-        node = self.nodes[at]
+        node = self.nodes[local]
         ended = False
-        for connection in (self._of(at, peer), self._of(peer, at)):
-            if connection is None or not self._is_open(connection, at):
+        for connection in (self._connection(local, peer), self._connection(peer, local)):
+            if connection is None or not self._is_open(connection, local):
                 continue
             ended = True
-            self._close_end(connection, at)
-            if (at, peer) not in self._cut:
-                self._notice_later(peer, at, connection, "closed by the other side")
-        if self._up.pop((at, peer), None) == node.life:
+            self._close_end(connection, local)
+            if (local, peer) not in self._cut:
+                self._notice_later(peer, local, connection, "closed by the other side")
+        if self._up.pop((local, peer), None) == node.incarnation:
             node.step(inputs.LinkDown(peer, reason))
         if ended:
-            node.later(RETRY_S, lambda: self._try(at, peer))
+            node.later(RETRY_S, lambda: self._try_connect(local, peer))
 
-    def _notice_later(self, at: int, peer: int, connection: _Connection | None, reason: str) -> None:
+    def _notice_later(self, local: int, peer: int, connection: _Connection | None, reason: str) -> None:
         """A moment later, a node notices that its end of a connection is closed."""
-        if connection is None or not self._is_open(connection, at):
+        if connection is None or not self._is_open(connection, local):
             return
 
         def notice() -> None:
-            if self._is_open(connection, at):
-                self._tear_down(at, peer, reason)
+            if self._is_open(connection, local):
+                self._tear_down(local, peer, reason)
 
-        self.nodes[at].later(self._world.random.uniform(*DELAY_S) + self._travel_s(at, peer), notice)
+        self.nodes[local].later(self._world.random.uniform(*DELAY_S) + self._wan_delay_s(local, peer), notice)
 
-    def _is_far(self, one: int, other: int) -> bool:
+    def _crosses_wan(self, one: int, other: int) -> bool:
         return bool(self.remote) and (one in self.remote) is not (other in self.remote)
 
-    def _travel_s(self, source: int, target: int) -> float:
+    def _wan_delay_s(self, source: int, target: int) -> float:
         """How long bytes travel between two sites; 0 within one, where `DELAY_S` is all."""
-        return self._world.random.uniform(*LINE_DELAY_S) if self._is_far(source, target) else 0.0
+        return self._world.random.uniform(*WAN_DELAY_S) if self._crosses_wan(source, target) else 0.0
 
-    def _is_open(self, connection: _Connection, at: int) -> bool:
-        node = self.nodes[at]
-        if connection.source == at:
-            return connection.out_open and connection.from_life == node.life and node.is_up
-        return connection.in_open and connection.to_life == node.life and node.is_up
+    def _is_open(self, connection: _Connection, local: int) -> bool:
+        node = self.nodes[local]
+        if connection.source == local:
+            return connection.out_open and connection.source_incarnation == node.incarnation and node.is_up
+        return connection.in_open and connection.target_incarnation == node.incarnation and node.is_up
 
-    def _close_end(self, connection: _Connection, at: int) -> None:
-        node = self.nodes[at]
-        if connection.source == at and connection.out_open:
+    def _close_end(self, connection: _Connection, local: int) -> None:
+        node = self.nodes[local]
+        if connection.source == local and connection.out_open:
             connection.out_open = False
-            if connection.from_life == node.life:
+            if connection.source_incarnation == node.incarnation:
                 node.records.close_link(connection.out_id, "ended")
-        elif connection.target == at and connection.in_open:
+        elif connection.target == local and connection.in_open:
             connection.in_open = False
-            if connection.to_life == node.life:
+            if connection.target_incarnation == node.incarnation:
                 node.records.close_link(connection.in_id, "ended")
 
-    def _of(self, source: int, target: int) -> _Connection | None:
+    def _connection(self, source: int, target: int) -> _Connection | None:
         return self._connections.get(source, {}).get(target)
 
-    def _all_of(self, pnn: int) -> list[_Connection]:
+    def _connections_of(self, pnn: int) -> list[_Connection]:
         found = list(self._connections.get(pnn, {}).values())
         found += [peers[pnn] for peers in self._connections.values() if pnn in peers]
         return found
 
     # -- bytes -----------------------------------------------------------------------------------
 
-    def collect(self, source: int) -> None:
+    def flush(self, source: int) -> None:
         """Take the bytes that a node's record engine has to send, and send them."""
         node = self.nodes[source]
         for connection in list(self._connections.get(source, {}).values()):
-            if not connection.out_open or connection.from_life != node.life:
+            if not connection.out_open or connection.source_incarnation != node.incarnation:
                 continue
-            data = node.records.take_link(connection.out_id)
+            data = node.records.pop_link_output(connection.out_id)
             if data:
                 self._send(connection, data)
 
@@ -383,22 +398,22 @@ class Network:
             delay_s = world.random.uniform(*FLAKY_DELAY_S)
             while world.random.random() < LOSS:
                 delay_s += RETRANSMISSION_S
-        if self._is_far(connection.source, connection.target):
-            delay_s += self._travel_s(connection.source, connection.target)
-            while world.random.random() < LINE_LOSS:
-                delay_s += RETRANSMISSION_S + 2 * LINE_DELAY_S[0]
+        if self._crosses_wan(connection.source, connection.target):
+            delay_s += self._wan_delay_s(connection.source, connection.target)
+            while world.random.random() < WAN_LOSS:
+                delay_s += RETRANSMISSION_S + 2 * WAN_DELAY_S[0]
         arrival_s = max(connection.last_arrival_s, world.now_s + delay_s)
         connection.last_arrival_s = arrival_s
 
         def arrive() -> None:
-            if not connection.in_open or connection.to_life != peer.life:
+            if not connection.in_open or connection.target_incarnation != peer.incarnation:
                 self._notice_later(
                     connection.source, connection.target, connection, "reset by the other side"
                 )
                 return
-            self.heard(connection.target, connection.source)
+            self.record_arrival(connection.target, connection.source)
             peer.records.feed_link(connection.in_id, data)
-            peer.work()
+            peer.pump()
 
         peer.later(arrival_s - world.now_s, arrive)
 
@@ -406,12 +421,12 @@ class Network:
         if not connection.held:
             connection.held_since_s = since_s = self._world.now_s
 
-            def give_up() -> None:
+            def time_out() -> None:
                 if connection.held and connection.held_since_s == since_s and connection.out_open:
                     self._tear_down(connection.source, connection.target, "timed out")
 
             node = self.nodes[connection.source]
-            node.later(SILENCE_S + node.node.state.link_allowance_s, give_up)
+            node.later(TCP_TIMEOUT_S + node.node.state.link_allowance_s, time_out)
         connection.held.append(data)
 
     def _resend_later(self, connection: _Connection, seconds: float) -> None:
@@ -427,12 +442,16 @@ class Network:
 
     def intrude(self, source: int, target: int, data: bytes) -> None:
         """An intruder that `target` has accepted as `source` sends it packets."""
-        connection, peer = self._of(source, target), self.nodes[target]
+        connection, peer = self._connection(source, target), self.nodes[target]
 
         def arrive() -> None:
-            if connection is not None and connection.in_open and connection.to_life == peer.life:
+            if (
+                connection is not None
+                and connection.in_open
+                and connection.target_incarnation == peer.incarnation
+            ):
                 peer.records.feed_link(connection.in_id, data)
-                peer.work()
+                peer.pump()
 
         peer.later(0.0, arrive)
 
@@ -448,12 +467,12 @@ class Network:
                 continue
             if self._flaky and (source, target) in self._flaky:
                 if world.random.random() >= LOSS:
-                    self._arrive_later(source, [(target, peer.life, data)], FLAKY_DELAY_S)
-            elif self._is_far(source, target):
-                if world.random.random() >= LINE_LOSS:
-                    self._arrive_later(source, [(target, peer.life, data)], LINE_DELAY_S)
+                    self._arrive_later(source, [(target, peer.incarnation, data)], FLAKY_DELAY_S)
+            elif self._crosses_wan(source, target):
+                if world.random.random() >= WAN_LOSS:
+                    self._arrive_later(source, [(target, peer.incarnation, data)], WAN_DELAY_S)
             else:
-                arriving.append((target, peer.life, data))
+                arriving.append((target, peer.incarnation, data))
         if arriving:
             self._arrive_later(source, arriving, DELAY_S)
 
@@ -461,7 +480,7 @@ class Network:
         """An intruder sends `target` a datagram with the address of `source`."""
         peer = self.nodes[target]
         if peer.is_up:
-            peer.guard_hears(source, data)
+            peer.receive_datagram(source, data)
 
     def _arrive_later(
         self, source: int, datagrams: list[tuple[int, int, bytes]], delay_s: tuple[float, float]
@@ -469,11 +488,11 @@ class Network:
         world = self._world
 
         def arrive() -> None:
-            for target, life, data in datagrams:
+            for target, incarnation, data in datagrams:
                 self.recorded[source, target].append(data)
                 peer = self.nodes[target]
-                if peer.life == life and peer.is_up:
-                    self.heard(target, source)
-                    peer.guard_hears(source, data)
+                if peer.incarnation == incarnation and peer.is_up:
+                    self.record_arrival(target, source)
+                    peer.receive_datagram(source, data)
 
         world.later(world.random.uniform(*delay_s), arrive)

@@ -15,14 +15,14 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from ctdbpy.core import inputs
-from ctdbpy.core.dispatch import carry_out
+from ctdbpy.core.dispatch import execute_effect
 from ctdbpy.core.effects import SendMessage
 from ctdbpy.core.node import Node
-from ctdbpy.core.quorum import parse_agreement
+from ctdbpy.core.quorum import parse_quorum_config
 from ctdbpy.core.state import FoundDatabase, NodeConfig, Quorum
 from ctdbpy.engine import engine as upcalls
-from ctdbpy.sim.machine.addresses import SimHost
-from ctdbpy.sim.machine.disks import SharedDisk, SimDiskHeartbeat
+from ctdbpy.sim.machine.addresses import SimAddresses
+from ctdbpy.sim.machine.disks import SimDiskHeartbeat, SimSharedDisk
 from ctdbpy.sim.machine.guards import EVENT_DELAY_S, SimGuard
 from ctdbpy.sim.machine.jobs import MemoryWorkers
 from ctdbpy.sim.machine.node_host import SimNodeHost
@@ -35,13 +35,13 @@ from ctdbpy.wire.srvids import SRVID_HEARTBEAT, SRVID_RECONFIGURE
 from ctdbpy.wire.tunables import Tunables
 
 if TYPE_CHECKING:
-    from ctdbpy.sim.machine.locks import ClusterLock
+    from ctdbpy.sim.machine.locks import SimClusterLock
     from ctdbpy.sim.machine.network import Network
     from ctdbpy.sim.machine.power import PowerSwitch
 
 #: The version that nodes report, and that of a node that is upgraded before the others.
 VERSION = (4, 17)
-NEWER = (4, 22)
+NEWER_VERSION = (4, 22)
 #: How long a machine takes to boot. No virtual time passes for it, but with each boot all wall clocks are set
 #: ahead by this time.
 BOOT_S = 60.0
@@ -58,15 +58,15 @@ class SimNode:
         self,
         world: World,
         network: Network,
-        lock: ClusterLock,
+        lock: SimClusterLock,
         pnn: int,
         addresses: list[str],
         tunables: Tunables,
         quorum: Quorum | None,
-        public_addresses: tuple[inputs.PublicAddress, ...] = (),
+        public_addresses: tuple[inputs.PublicAddressEntry, ...] = (),
         switch: PowerSwitch | None = None,
         watchdog_s: float = 0.0,
-        shared_disk: SharedDisk | None = None,
+        shared_disk: SimSharedDisk | None = None,
     ) -> None:
         """With a `switch` or a watchdog lost nodes are fenced.
 
@@ -80,7 +80,7 @@ class SimNode:
         self.has_power = False
         #: The daemon does nothing. Its machine, its child processes and its clients continue.
         self.is_stalled = False
-        self.life = 0
+        self.incarnation = 0
         self.records: MemoryRecords
         self.node: Node
         self.workers: MemoryWorkers
@@ -94,9 +94,9 @@ class SimNode:
         self.on_end: Callable[[SimNode], None] = lambda _node: None
         self.on_recovered: Callable[[SimNode], None] = lambda _node: None
         #: Called when this node has been told a new quorum config and is about to write it to its disk.
-        self.on_agreement: Callable[[SimNode], None] = lambda _node: None
+        self.on_quorum_config: Callable[[SimNode], None] = lambda _node: None
         #: Called when this node's guard reports that the daemon of another node has ended.
-        self.on_goodbye: Callable[[SimNode, int], None] = lambda _node, _pnn: None
+        self.on_exit_report: Callable[[SimNode, int], None] = lambda _node, _pnn: None
         #: Called when the public addresses that this machine answers for have changed.
         self.on_addresses: Callable[[SimNode], None] = lambda _node: None
         #: Called when the daemon has a public address removed.
@@ -109,7 +109,7 @@ class SimNode:
         self.on_disk: Callable[[SimNode], None] = lambda _node: None
         self.version = VERSION
         self.public_addresses = public_addresses
-        self.host = SimHost(world, self)
+        self.host = SimAddresses(world, self)
         #: The nodes file: by pnn, "" for a deleted node.
         self.addresses = addresses
         self.switch = switch
@@ -123,16 +123,16 @@ class SimNode:
         self._tunables = tunables
         self.local_disk = LocalDisk()
         #: The quorum configuration on this node's disk.
-        self.agreement = ""
+        self.quorum_config = ""
         self._wake_s: float | None = None
         self._core_due_s: float | None = None
         # Calls that wait until the machine, or its daemon, continues.
-        self._machine_held: list[Callable[[], None]] = []
-        self._daemon_held: list[Callable[[], None]] = []
+        self._machine_backlog: list[Callable[[], None]] = []
+        self._daemon_backlog: list[Callable[[], None]] = []
         self._slow_until_s = 0.0
         self._clock_error_s = 0.0
-        self._held_s = 0.0
-        self._held_since_s = 0.0
+        self._blocked_s = 0.0
+        self._blocked_since_s = 0.0
         self._pending: list[inputs.Input] = []
         self._is_busy = False
         #: By client id: delivers bytes to the local client.
@@ -144,13 +144,13 @@ class SimNode:
         """Start the daemon and its guard."""
         # Peers may still have connections to the machine before its restart. The new kernel resets them.
         self.network.node_crashed(self.pnn)
-        self.life += 1
+        self.incarnation += 1
         self.world.boots += 1
         self.is_up = self.has_power = True
         self.is_paused = self.is_stalled = False
         self._slow_until_s = 0.0
-        self._machine_held.clear()
-        self._daemon_held.clear()
+        self._machine_backlog.clear()
+        self._daemon_backlog.clear()
         self._wake_s = self._core_due_s = None
         self.on_client.clear()
         self.records = MemoryRecords(self.pnn, self.local_disk.databases)
@@ -162,11 +162,11 @@ class SimNode:
             databases=found,
             history=self.local_disk.history,
             public_addresses=self.public_addresses,
-            quorum=self.wanted_quorum,
-            agreement=parse_agreement(self.agreement),
-            cluster_lock="simulated" if self._has_lock or self._lock.is_beside_majority else "",
-            fences=self.switch is not None,
-            watchdog_ms=round(self.watchdog.time_s * 1000) if self.watchdog is not None else 0,
+            quorum=self.configured_quorum,
+            quorum_config=parse_quorum_config(self.quorum_config),
+            cluster_lock="simulated" if self._has_lock or self._lock.is_used_with_majority else "",
+            has_fence_devices=self.switch is not None,
+            watchdog_ms=round(self.watchdog.timeout_s * 1000) if self.watchdog is not None else 0,
             version=self.version,
         )
         self.node = Node(config, self.records)
@@ -175,12 +175,12 @@ class SimNode:
         self._clock_error_s = 0.0 if self._has_lock else error_s
         for each in self.network.nodes.values():
             if each.is_up:
-                each.count_boots(self.world.boots * BOOT_S)
+                each.add_boot_time(self.world.boots * BOOT_S)
         self.workers = MemoryWorkers(self)
         self.records.listen_for_core(SRVID_HEARTBEAT)
         self.guard = SimGuard(self.world, self)
         self.on_boot(self)
-        self.world.say(f"n{self.pnn} boots")
+        self.world.log(f"n{self.pnn} boots")
         if self.public_addresses:
             self.host.begin()
         if self._shared_disk is not None:
@@ -190,9 +190,9 @@ class SimNode:
         if self.disk is not None:
             self.disk.begin()
 
-    def nodes_file(self) -> tuple[inputs.NodeAddress, ...]:
+    def nodes_file(self) -> tuple[inputs.NodesFileEntry, ...]:
         return tuple(
-            inputs.NodeAddress(
+            inputs.NodesFileEntry(
                 pnn,
                 address or "0.0.0.0",
                 deleted=not address,
@@ -203,21 +203,21 @@ class SimNode:
         )
 
     @property
-    def is_fenced(self) -> bool:
+    def has_fencing(self) -> bool:
         """True if the others continue without this node only when it is off."""
         return self.switch is not None or self.watchdog is not None
 
     @property
     def is_remote(self) -> bool:
         """True if it is not at the main site, now or when it last ran."""
-        return self.node.state.own.is_remote if self.life else self.pnn in self.network.remote
+        return self.node.state.own.is_remote if self.incarnation else self.pnn in self.network.remote
 
     @property
     def _has_lock(self) -> bool:
         return self._quorum in (None, Quorum.LOCK)
 
     @property
-    def wanted_quorum(self) -> Quorum:
+    def configured_quorum(self) -> Quorum:
         """The quorum in this node's files; if none was given, that of `quorum = auto` with a cluster lock."""
         if self._quorum is not None:
             return self._quorum
@@ -227,16 +227,16 @@ class SimNode:
     @property
     def quorum(self) -> Quorum:
         """The quorum that this node has agreed to, now or when it last ran."""
-        return self.node.state.quorum if self.life else self.wanted_quorum
+        return self.node.state.quorum if self.incarnation else self.configured_quorum
 
     def jump_clock(self, seconds: float) -> None:
         """Set the wall clock ahead or back, as ntpd or an administrator does."""
-        self.world.say(f"the clock of n{self.pnn} jumps by {seconds:.0f} s")
+        self.world.log(f"the clock of n{self.pnn} jumps by {seconds:.0f} s")
         # The kernel's clock does not go back further than to 1970.
         offset_s = max(self.node.state.wall_offset_s + seconds, 1.0 - self.world.now_s)
         self.later(0.0, lambda: self.step(inputs.ClockSet(offset_s)))
 
-    def count_boots(self, offset_s: float) -> None:
+    def add_boot_time(self, offset_s: float) -> None:
         """Let the time of all boots have passed for this node (`BOOT_S`). This is no jump of its clock."""
         state = self.node.state
         jumped_s = state.wall_offset_s - state.config.wall_offset_s
@@ -245,7 +245,7 @@ class SimNode:
 
     def crash(self, what: str = "crashes") -> None:
         """Kill the daemon. The kernel closes its connections."""
-        self.world.say(f"n{self.pnn} {what}")
+        self.world.log(f"n{self.pnn} {what}")
         self.network.node_crashed(self.pnn)
         self.guard.daemon_gone()
         self.host.daemon_gone()
@@ -255,14 +255,14 @@ class SimNode:
 
     def power_off(self) -> None:
         """Cut the power. The other nodes only notice that this one is silent."""
-        self.world.say(f"n{self.pnn} loses power")
-        self.network.node_silent(self.pnn)
+        self.world.log(f"n{self.pnn} loses power")
+        self.network.node_lost_power(self.pnn)
         self.has_power = False
         self.host.power_lost()
         self.on_addresses(self)
         self._end(silently=True)
 
-    def switch_off(self) -> None:
+    def cut_power(self) -> None:
         """Cut the power, whether the daemon runs or not."""
         if self.is_up:
             self.power_off()
@@ -280,147 +280,147 @@ class SimNode:
     # -- paused, stalled and slow ---------------------------------------------------------
 
     @property
-    def is_held(self) -> bool:
+    def is_blocked(self) -> bool:
         """True while the daemon does nothing, because it is stalled or its machine is paused."""
         return self.is_paused or self.is_stalled
 
     @property
-    def ran_s(self) -> float:
+    def runtime_s(self) -> float:
         """The virtual time without the time in which this node was paused or stalled."""
         now_s = self.world.now_s
-        return now_s - self._held_s - (now_s - self._held_since_s if self.is_held else 0.0)
+        return now_s - self._blocked_s - (now_s - self._blocked_since_s if self.is_blocked else 0.0)
 
     def pause(self, seconds: float) -> None:
         """Pause the whole machine. Everything that would happen on it happens afterwards."""
         if self.is_paused:
             return
-        self.world.say(f"n{self.pnn} pauses for {seconds:.3f} s")
-        self._begin_hold()
+        self.world.log(f"n{self.pnn} pauses for {seconds:.3f} s")
+        self._begin_block()
         self.is_paused = True
         self.on_addresses(self)
-        self._after(seconds, self._go_on)
+        self._after(seconds, self._resume)
 
     def stall(self, seconds: float) -> None:
         """Stall the daemon. Its guard, its child processes and its clients continue."""
         if self.is_stalled:
             return
-        self.world.say(f"n{self.pnn} stalls for {seconds:.3f} s")
-        self._begin_hold()
+        self.world.log(f"n{self.pnn} stalls for {seconds:.3f} s")
+        self._begin_block()
         self.is_stalled = True
         self._after(seconds, self._end_stall)
 
     def slow_down(self, seconds: float) -> None:
         """For a while, the daemon's turns and its workers' jobs take long."""
-        self.world.say(f"n{self.pnn} is slow for {seconds:.3f} s")
+        self.world.log(f"n{self.pnn} is slow for {seconds:.3f} s")
         self._slow_until_s = self.world.now_s + seconds
 
     @property
     def is_slow(self) -> bool:
         return self.world.now_s < self._slow_until_s
 
-    def _begin_hold(self) -> None:
-        if not self.is_held:
-            self._held_since_s = self.world.now_s
+    def _begin_block(self) -> None:
+        if not self.is_blocked:
+            self._blocked_since_s = self.world.now_s
 
-    def _end_hold(self) -> None:
-        if not self.is_held:
-            self._held_s += self.world.now_s - self._held_since_s
+    def _end_block(self) -> None:
+        if not self.is_blocked:
+            self._blocked_s += self.world.now_s - self._blocked_since_s
 
-    def _go_on(self) -> None:
-        self.world.say(f"n{self.pnn} goes on")
+    def _resume(self) -> None:
+        self.world.log(f"n{self.pnn} goes on")
         self.is_paused = False
-        self._end_hold()
+        self._end_block()
         self.on_addresses(self)
         self.guard.resume()
-        held, self._machine_held = self._machine_held, []
-        for act in held:
-            act()
+        deferred, self._machine_backlog = self._machine_backlog, []
+        for callback in deferred:
+            callback()
 
     def _end_stall(self) -> None:
         if self.is_paused:
-            self._machine_held.append(self._end_stall)
+            self._machine_backlog.append(self._end_stall)
             return
-        self.world.say(f"n{self.pnn} stalls no more")
+        self.world.log(f"n{self.pnn} stalls no more")
         self.is_stalled = False
-        self._end_hold()
-        self._take_turn()
+        self._end_block()
+        self._run_backlog()
 
-    def _take_turn(self) -> None:
-        held, self._daemon_held = self._daemon_held, []
-        for act in held:
-            act()
+    def _run_backlog(self) -> None:
+        deferred, self._daemon_backlog = self._daemon_backlog, []
+        for callback in deferred:
+            callback()
 
     # -- time -----------------------------------------------------------------------------
 
-    def _after(self, seconds: float, act: Callable[[], None]) -> None:
-        """Call `act` after this virtual time, even if the machine is paused. Not if the daemon has exited."""
-        life = self.life
+    def _after(self, seconds: float, callback: Callable[[], None]) -> None:
+        """Call `callback` after this virtual time, even if the machine is paused. Not if the daemon has exited."""
+        incarnation = self.incarnation
 
-        def happen() -> None:
-            if self.life == life and self.is_up:
-                act()
+        def fire() -> None:
+            if self.incarnation == incarnation and self.is_up:
+                callback()
 
-        self.world.later(seconds, happen)
+        self.world.later(seconds, fire)
 
-    def host_later(self, seconds: float, act: Callable[[], None]) -> None:
-        """Call `act` on this machine after this time. If it is paused then, call it when the pause is over.
+    def host_later(self, seconds: float, callback: Callable[[], None]) -> None:
+        """Call `callback` on this machine after this time. If it is paused then, call it when the pause is over.
 
         If the daemon has exited since, the call is dropped.
         """
-        life = self.life
+        incarnation = self.incarnation
 
-        def happen() -> None:
-            if self.life != life or not self.is_up:
+        def fire() -> None:
+            if self.incarnation != incarnation or not self.is_up:
                 return
             if self.is_paused:
-                self._machine_held.append(act)
+                self._machine_backlog.append(callback)
             else:
-                act()
+                callback()
 
-        self.world.later(seconds, happen)
+        self.world.later(seconds, fire)
 
-    def later(self, seconds: float, act: Callable[[], None]) -> None:
-        """Call `act` in this node's daemon, as `host_later`.
+    def later(self, seconds: float, callback: Callable[[], None]) -> None:
+        """Call `callback` in this node's daemon, as `host_later`.
 
         If the daemon is stalled then, call it afterwards.
         """
-        life = self.life
+        incarnation = self.incarnation
 
-        def happen() -> None:
-            if self.life != life or not self.is_up:
+        def fire() -> None:
+            if self.incarnation != incarnation or not self.is_up:
                 return
             if self.is_paused:
-                self._machine_held.append(happen)
+                self._machine_backlog.append(fire)
             elif self.is_stalled:
-                self._daemon_held.append(act)
+                self._daemon_backlog.append(callback)
             elif self.world.now_s < self._slow_until_s:
-                if not self._daemon_held:
+                if not self._daemon_backlog:
                     turn_s = self.world.random.uniform(*SLOW_TURN_S)
-                    self.world.later(turn_s, self._slow_turn(life))
-                self._daemon_held.append(act)
+                    self.world.later(turn_s, self._slow_turn(incarnation))
+                self._daemon_backlog.append(callback)
             else:
-                act()
+                callback()
 
-        self.world.later(seconds, happen)
+        self.world.later(seconds, fire)
 
-    def _slow_turn(self, life: int) -> Callable[[], None]:
+    def _slow_turn(self, incarnation: int) -> Callable[[], None]:
         def turn() -> None:
-            if self.life != life or not self.is_up or self.is_stalled:
+            if self.incarnation != incarnation or not self.is_up or self.is_stalled:
                 return
             if self.is_paused:
-                self._machine_held.append(self._take_turn)
+                self._machine_backlog.append(self._run_backlog)
             else:
-                self._take_turn()
+                self._run_backlog()
 
         return turn
 
-    def guard_hears(self, source: int, data: bytes) -> None:
+    def receive_datagram(self, source: int, data: bytes) -> None:
         """A datagram has arrived at this machine."""
         if self.is_paused:
             guard = self.guard
-            self._machine_held.append(lambda: guard.hear(source, data))
+            self._machine_backlog.append(lambda: guard.receive(source, data))
         else:
-            self.guard.hear(source, data)
+            self.guard.receive(source, data)
 
     @property
     def peers(self) -> tuple[int, ...]:
@@ -437,50 +437,50 @@ class SimNode:
 
     # -- the pump --------------------------------------------------------------------------
 
-    def step(self, happened: inputs.Input) -> None:
+    def step(self, event: inputs.Input) -> None:
         """Give the core an input, execute its effects, and move bytes.
 
         Does nothing if the node is not up.
         """
         if not self.is_up:
             return
-        self._pending.append(happened)
-        self.work()
+        self._pending.append(event)
+        self.pump()
 
-    def work(self) -> None:
+    def pump(self) -> None:
         """Run the core and the engine until both have nothing to do, then send their output."""
         if self._is_busy or not self.is_up:
             return
         self._is_busy = True
         try:
-            self._work()
+            self._pump()
         finally:
             self._is_busy = False
 
-    def _work(self) -> None:
+    def _pump(self) -> None:
         now_s = self.world.now_s
-        if self.records.look_at_lease(self.guard.lease_is_over()):
+        if self.records.check_lease(self.guard.lease_expired()):
             # The lease is checked before any packet is handled, as the real poller does.
             self.guard.expired()
         while True:
             while self._pending:
                 for effect in self.node.step(now_s, self._pending.pop(0)):
-                    carry_out(effect, self.records, self._node_host)
+                    execute_effect(effect, self.records, self._node_host)
                     if isinstance(effect, SendMessage):
-                        self._look_at_message(effect)
+                        self._detect_recovery_end(effect)
                 self._core_due_s = self.node.deadline_s
                 self.node.validate()
                 if self.node.state.lease.suspended or self.node.state.is_inactive:
                     self.out_of_service_s = now_s
             self.records.run(now_s)
-            taken = self.records.take_upcalls()
-            for kind, number, second, data in taken:
-                self._take_upcall(kind, number, second, data)
-            if not self._pending and not taken:
+            batch = self.records.pop_upcalls()
+            for kind, number, second, data in batch:
+                self._handle_upcall(kind, number, second, data)
+            if not self._pending and not batch:
                 break
-        self.network.collect(self.pnn)
+        self.network.flush(self.pnn)
         for client_id, deliver in list(self.on_client.items()):
-            data = self.records.take_client(client_id)
+            data = self.records.pop_client_output(client_id)
             if data:
                 deliver(data)
         self._set_timer()
@@ -504,15 +504,15 @@ class SimNode:
         if self._core_due_s is not None and self._core_due_s <= self.world.now_s:
             self.step(inputs.TimeElapsed())
         else:
-            self.work()
+            self.pump()
 
-    def _take_upcall(self, kind: int, number: int, second: int, data: bytes) -> None:
+    def _handle_upcall(self, kind: int, number: int, second: int, data: bytes) -> None:
         match kind:
             case upcalls.CLIENT_CONTROL | upcalls.NODE_CONTROL | upcalls.NODE_REPLY | upcalls.KEEPALIVE:
-                self._take_packet(kind, number, packets.decode(data))
+                self._handle_packet(kind, number, packets.decode(data))
             case upcalls.MESSAGE if second == SRVID_HEARTBEAT:
                 delay_s = self.world.random.uniform(*EVENT_DELAY_S)
-                self.host_later(delay_s, lambda: self.guard.hear(number, data, by_link=True))
+                self.host_later(delay_s, lambda: self.guard.receive(number, data, by_link=True))
             case upcalls.MESSAGE:
                 self._pending.append(inputs.MessageArrived(number, second, data))
             case upcalls.CLIENT_CLOSED:
@@ -520,19 +520,19 @@ class SimNode:
                 self._pending.append(inputs.ClientGone(number, data.decode()))
             case upcalls.LINK_CLOSED:
                 pass
-            case upcalls.COMPLAINT:
-                self._pending.append(inputs.RecordsComplained(data.decode(), number, second, data.decode()))
+            case upcalls.FAULT:
+                self._pending.append(inputs.EngineFaultReported(data.decode(), number, second, data.decode()))
             case upcalls.TRAVERSE_END:
                 self._pending.append(inputs.TraverseEnded(second, number))
             case upcalls.REVOKE:
                 key, nodes, buffer = upcalls.unpack_revoke(data)
-                self._pending.append(inputs.RevokeWanted(number, key, buffer, nodes))
+                self._pending.append(inputs.RevokeRequested(number, key, buffer, nodes))
             case _:
                 raise AssertionError(
                     f"unexpected upcall {kind}: in a simulation no other program holds locks"
                 )
 
-    def _take_packet(self, kind: int, number: int, packet: packets.Packet) -> None:
+    def _handle_packet(self, kind: int, number: int, packet: packets.Packet) -> None:
         match packet:
             case packets.ReqControl():
                 if kind == upcalls.CLIENT_CONTROL:
@@ -546,7 +546,7 @@ class SimNode:
             case _:
                 raise AssertionError(f"unexpected packet {packet}")
 
-    def _look_at_message(self, message: SendMessage) -> None:
+    def _detect_recovery_end(self, message: SendMessage) -> None:
         """The leader ends each recovery with this message to all."""
         if message.srvid == SRVID_RECONFIGURE and message.destnode == BROADCAST_CONNECTED:
             self.on_recovered(self)

@@ -9,7 +9,7 @@ from ctdbpy.core import effects, inputs
 from ctdbpy.wire.structures import ConfigurationReport
 
 if TYPE_CHECKING:
-    from ctdbpy.sim.machine.locks import ClusterLock
+    from ctdbpy.sim.machine.locks import SimClusterLock
     from ctdbpy.sim.machine.node import SimNode
 
 #: How long a small file takes until it is on the disk.
@@ -17,9 +17,9 @@ WRITE_S: Final = (0.0005, 0.01)
 
 
 class SimNodeHost:
-    """The simulator's `core.dispatch.Host`."""
+    """The simulator's `core.dispatch.HostPort`."""
 
-    def __init__(self, node: SimNode, lock: ClusterLock) -> None:
+    def __init__(self, node: SimNode, lock: SimClusterLock) -> None:
         self._node = node
         self._lock = lock
 
@@ -31,9 +31,9 @@ class SimNodeHost:
     def log(self, level: int, text: str) -> None:
         """Keep it in the trace if an administrator would read it."""
         if level <= effects.LogLevel.NOTICE:
-            self._node.world.say(f"n{self._node.pnn} {text}")
+            self._node.world.log(f"n{self._node.pnn} {text}")
 
-    def defect(self, _what: str, error: Exception) -> None:
+    def report_internal_error(self, _what: str, error: Exception) -> None:
         """End the run."""
         raise error
 
@@ -48,14 +48,14 @@ class SimNodeHost:
 
     def connect(self, pnn: int, _address: str) -> None:
         """Keep a link to this node, and watch its heartbeats."""
-        self._node.guard.watch(self._node.peers)
-        self._node.network.want(self._node.pnn, pnn)
+        self._node.guard.set_peers(self._node.peers)
+        self._node.network.request_link(self._node.pnn, pnn)
 
     def disconnect(self, effect: effects.Disconnect) -> None:
         """End the link to a node."""
         node = self._node
         if effect.forget:
-            node.guard.watch(node.peers)
+            node.guard.set_peers(node.peers)
         if effect.refused_s:
             node.network.refuse(node.pnn, effect.pnn, effect.reason, effect.refused_s)
         else:
@@ -63,21 +63,21 @@ class SimNodeHost:
 
     def update_guard(self, effect: effects.UpdateGuard) -> None:
         """Tell the guard and the disk heartbeat what has changed."""
-        self._node.guard.tell(effect)
+        self._node.guard.update(effect)
         if self._node.disk is not None:
-            self._node.disk.tell(still=effect.still)
+            self._node.disk.update(quiesced=effect.quiesced)
 
-    def take_lock(self, effect: effects.TakeLock) -> None:
+    def acquire_lock(self, effect: effects.AcquireLock) -> None:
         """Try to acquire the cluster lock."""
-        self._lock.take(self._node, effect.attempt, only_look=effect.only_look)
+        self._lock.acquire(self._node, effect.attempt, probe_only=effect.probe_only)
 
     def write_lock_value(self, effect: effects.WriteLockValue) -> None:
         """Store a generation in the cluster lock."""
         self._lock.write(self._node, effect.attempt, effect.generation)
 
-    def drop_lock(self, attempt: int) -> None:
+    def release_lock(self, attempt: int) -> None:
         """Release the cluster lock, or stop trying for it."""
-        self._lock.drop(self._node, attempt)
+        self._lock.release(self._node, attempt)
 
     def fence(self, effect: effects.Fence) -> None:
         """Have the power switch turn a node off."""
@@ -132,7 +132,7 @@ class SimNodeHost:
     def stop_event(self, event_id: int) -> None:
         """A simulated event runs to its end anyway."""
 
-    def tell_administrator(self, event: str, facts: tuple[tuple[str, str], ...]) -> None:
+    def run_notify_script(self, event: str, environment: tuple[tuple[str, str], ...]) -> None:
         """Nobody reads notifications of a simulation."""
 
     def change_addresses(self, effect: effects.AddressEffect) -> None:
@@ -140,18 +140,18 @@ class SimNodeHost:
         if isinstance(effect, effects.RemoveAddress):
             self._node.on_removal(self._node, effect.address)
         match effect:
-            case effects.PutAddress() | effects.RemoveAddress():
-                self._node.host.carry_out(effect)
-            case effects.HoldAnswers() | effects.PartFromClients():
-                self._node.host.carry_out(effect)
+            case effects.AddAddress() | effects.RemoveAddress():
+                self._node.host.submit(effect)
+            case effects.HoldReplies() | effects.DrainConnections():
+                self._node.host.submit(effect)
             case effects.SilenceAddresses() | effects.ResumeAddresses():
-                self._node.host.carry_out(effect)
+                self._node.host.submit(effect)
             case effects.AnnounceAddress() | effects.StopAnnouncing():
                 pass
-            case effects.SendTickles() | effects.PausePrograms():
+            case effects.SendTickles() | effects.PauseProcesses():
                 pass
 
-    def tell_service_manager(self, text: str, *, ready: bool) -> None:
+    def notify_service_manager(self, text: str, *, ready: bool) -> None:
         """No service manager runs."""
 
     def exit(self, effect: effects.Exit) -> None:
@@ -167,23 +167,23 @@ class SimNodeHost:
         node = self._node
         match effect:
             case effects.ReadNodes(read_id):
-                self._answer(inputs.NodesRead(read_id, node.nodes_file(), "", node.wanted_quorum))
+                self._answer(inputs.NodesRead(read_id, node.nodes_file(), "", node.configured_quorum))
             case effects.ReadPublicAddresses(read_id):
                 self._answer(inputs.PublicAddressesRead(read_id, node.public_addresses))
             case effects.ReadHomeNodes(read_id):
                 self._answer(inputs.HomeNodesRead(read_id, ()))
 
-    def look_at_configuration(self, effect: effects.LookAtConfiguration) -> None:
+    def inspect_configuration(self, effect: effects.InspectConfiguration) -> None:
         """Every configuration is right."""
-        self._answer(inputs.ConfigurationSeen(effect.look_id, ConfigurationReport(0).pack()))
+        self._answer(inputs.ConfigurationInspected(effect.request_id, ConfigurationReport(0).pack()))
 
-    def look_at_scripts(self, look_id: int, event: str) -> None:
+    def get_script_status(self, request_id: int, event: str) -> None:
         """There are no scripts."""
-        self._answer(inputs.ScriptsSeen(look_id, None))
+        self._answer(inputs.ScriptStatusRead(request_id, None))
 
-    def give_keys(self, effect: effects.GiveKeys) -> None:
+    def export_keys(self, effect: effects.ExportKeys) -> None:
         """Simulated links are not encrypted, so no node gets keys by them."""
-        self._answer(inputs.KeysGiven(effect.give_id, error="the link is not secure"))
+        self._answer(inputs.KeysExported(effect.request_id, error="the link is not secure"))
 
     def change_keys(self, effect: effects.ChangeKeys) -> None:
         """Use the keys with these ids."""
@@ -194,18 +194,18 @@ class SimNodeHost:
         """Simulated links have no key."""
         self._answer(inputs.LinkRenewed(effect.renew_id, "the link is not secure"))
 
-    def keep_agreement(self, keep_id: int, text: str) -> None:
+    def store_quorum_config(self, request_id: int, text: str) -> None:
         """Write what the nodes have agreed on; it is on the disk a moment later."""
         node = self._node
 
         def write() -> None:
-            node.agreement = text
-            self._answer(inputs.AgreementKept(keep_id))
+            node.quorum_config = text
+            self._answer(inputs.QuorumConfigStored(request_id))
 
         node.host_later(node.disk_random.uniform(*WRITE_S), write)
-        node.on_agreement(node)
+        node.on_quorum_config(node)
 
-    def keep_history(self, effect: effects.KeepHistory) -> None:
+    def store_history(self, effect: effects.StoreHistory) -> None:
         """Write the history file; it is on the disk a moment later, unless that is full."""
         node = self._node
 
@@ -213,7 +213,7 @@ class SimNodeHost:
             error = "no space left on device" if node.workers.is_disk_full else ""
             if not error:
                 node.local_disk.history = effect.text
-            self._answer(inputs.HistoryKept(effect.keep_id, error))
+            self._answer(inputs.HistoryStored(effect.request_id, error))
 
         node.host_later(node.disk_random.uniform(*WRITE_S), write)
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
 from ctdbpy.core import inputs
-from ctdbpy.net.links.path_mtu import ACKNOWLEDGED_S, FAILURES, REPORT_LASTS_S
+from ctdbpy.net.links.path_mtu import ACK_TIMEOUT_S, FAILURES, REPORT_TTL_S
 from ctdbpy.sim.world import World
 from ctdbpy.wire.mtu import MtuFault, loss_text
 
@@ -18,14 +18,14 @@ if TYPE_CHECKING:
 #: The size of the packets that nodes report as lost.
 FULL_BYTES: Final = 1500
 #: How long after a lost packet a node sees that TCP retransmits without progress.
-STALL_SEEN_S: Final = (0.2, 0.35)
+STALL_DETECTION_S: Final = (0.2, 0.35)
 
 
 @dataclass(slots=True)
-class _Known:
-    """What one daemon, in this `life` of its node, knows about the path to another node."""
+class _PathState:
+    """What one daemon, in this `incarnation` of its node, knows about the path to another node."""
 
-    life: int
+    incarnation: int
     fault: MtuFault = field(default_factory=MtuFault)
     failed_probes: int = 0
     is_probing: bool = False
@@ -40,13 +40,13 @@ class PathMtus:
         self._network = network
         #: By (source, target): the most bytes that arrive in one piece. Other paths have no limit.
         self.limits: dict[tuple[int, int], int] = {}
-        self._known: dict[tuple[int, int], _Known] = {}
+        self._paths: dict[tuple[int, int], _PathState] = {}
 
-    def limit(self, ways: Iterable[tuple[int, int]], size: int) -> None:
+    def limit(self, paths: Iterable[tuple[int, int]], size: int) -> None:
         """From the first to the second node of each pair, packets of more than `size` bytes are lost."""
-        ways = sorted(ways)
-        self._world.say(f"only {size} bytes pass: {', '.join(f'n{one} -> n{other}' for one, other in ways)}")
-        self.limits |= dict.fromkeys(ways, size)
+        paths = sorted(paths)
+        self._world.log(f"only {size} bytes pass: {', '.join(f'n{one} -> n{other}' for one, other in paths)}")
+        self.limits |= dict.fromkeys(paths, size)
 
     def limit_port(self, pnn: int, size: int) -> None:
         """A node's switch port loses larger packets: incoming ones, outgoing ones, or both."""
@@ -58,90 +58,92 @@ class PathMtus:
 
     def admits(self, source: int, target: int) -> bool:
         """A node probes before it connects. False if its large packets are lost."""
-        if not self.limits and not self._known:
+        if not self.limits and not self._paths:
             return True
-        if not self._fails(source, target):
+        if not self._probe_fails(source, target):
             return True
-        if self._of(source, target).fault.outbound:
+        if self._path(source, target).fault.outbound:
             is_alone = not self._network.linked(source)
-            self._network.nodes[target].later(0.0, lambda: self._hear(target, source, is_alone))
+            self._network.nodes[target].later(0.0, lambda: self._receive_report(target, source, is_alone))
         return False
 
-    def link_up(self, at: int, peer: int) -> None:
+    def link_up(self, local: int, peer: int) -> None:
         """A link is up, so both directions are in order."""
-        if (at, peer) in self._known:
-            self._set(at, peer, MtuFault())
+        if (local, peer) in self._paths:
+            self._set_fault(local, peer, MtuFault())
 
-    def _hear(self, at: int, peer: int, is_alone: bool) -> None:
-        if peer in self._network.linked(at):
+    def _receive_report(self, local: int, peer: int, is_alone: bool) -> None:
+        if peer in self._network.linked(local):
             return
-        known = self._of(at, peer)
-        known.reported_s = reported_s = self._world.now_s
-        self._set(at, peer, replace(known.fault, inbound=FULL_BYTES, is_alone=is_alone))
+        path = self._path(local, peer)
+        path.reported_s = reported_s = self._world.now_s
+        self._set_fault(local, peer, replace(path.fault, inbound=FULL_BYTES, is_alone=is_alone))
 
         def forget() -> None:
-            if known.reported_s == reported_s:
-                self._set(at, peer, MtuFault(outbound=known.fault.outbound))
+            if path.reported_s == reported_s:
+                self._set_fault(local, peer, MtuFault(outbound=path.fault.outbound))
 
-        self._network.nodes[at].later(REPORT_LASTS_S, forget)
+        self._network.nodes[local].later(REPORT_TTL_S, forget)
 
     # -- beside a link ----------------------------------------------------------------------
 
     def stalled(self, source: int, target: int) -> None:
         """A link has lost a large packet, and delivers nothing from now on."""
-        delay_s = self._world.random.uniform(*STALL_SEEN_S)
-        self._network.nodes[source].later(delay_s, lambda: self._check(source, target, spreads=True))
+        delay_s = self._world.random.uniform(*STALL_DETECTION_S)
+        self._network.nodes[source].later(delay_s, lambda: self._check(source, target, probe_others=True))
 
-    def _check(self, source: int, target: int, *, spreads: bool = False) -> None:
-        node, known = self._network.nodes[source], self._of(source, target)
+    def _check(self, source: int, target: int, *, probe_others: bool = False) -> None:
+        node, path = self._network.nodes[source], self._path(source, target)
 
         def probe() -> None:
-            known.is_probing = False
-            if target not in self._network.linked(source) or not self._fails(source, target, spreads):
+            path.is_probing = False
+            if target not in self._network.linked(source) or not self._probe_fails(
+                source, target, probe_others
+            ):
                 return
-            if known.failed_probes < FAILURES:
-                self._check(source, target, spreads=spreads)
+            if path.failed_probes < FAILURES:
+                self._check(source, target, probe_others=probe_others)
             else:
                 reason = loss_text(FULL_BYTES, f"from node {source} to node {target}")
                 self._network.drop(source, target, reason, forget=False)
 
-        if not known.is_probing:
-            known.is_probing = True
-            node.later(ACKNOWLEDGED_S, probe)
+        if not path.is_probing:
+            path.is_probing = True
+            node.later(ACK_TIMEOUT_S, probe)
 
     # -- probes -----------------------------------------------------------------------------
 
-    def _fails(self, source: int, target: int, spreads: bool = True) -> bool:
-        known = self._of(source, target)
+    def _probe_fails(self, source: int, target: int, probe_others: bool = True) -> bool:
+        path = self._path(source, target)
         if (source, target) not in self.limits or not self._network.reaches(source, target):
-            known.failed_probes = 0
-            self._set(source, target, replace(known.fault, outbound=0))
+            path.failed_probes = 0
+            self._set_fault(source, target, replace(path.fault, outbound=0))
             return False
-        known.failed_probes += 1
-        if known.failed_probes == 1 and spreads:
-            self._spread(source, target)
-        if known.failed_probes >= FAILURES:
-            self._set(source, target, replace(known.fault, outbound=FULL_BYTES))
+        path.failed_probes += 1
+        if path.failed_probes == 1 and probe_others:
+            self._probe_other_paths(source, target)
+        if path.failed_probes >= FAILURES:
+            self._set_fault(source, target, replace(path.fault, outbound=FULL_BYTES))
         return True
 
-    def _spread(self, source: int, suspect: int) -> None:
+    def _probe_other_paths(self, source: int, suspect: int) -> None:
         for pnn in self._network.linked(source):
             if pnn != suspect:
                 self._check(source, pnn)
                 if self._network.reaches(source, pnn):
                     self._check(pnn, suspect)
 
-    def _of(self, at: int, peer: int) -> _Known:
-        life = self._network.nodes[at].life
-        known = self._known.get((at, peer))
-        if known is None or known.life != life:
-            known = self._known[at, peer] = _Known(life)
-        return known
+    def _path(self, local: int, peer: int) -> _PathState:
+        incarnation = self._network.nodes[local].incarnation
+        path = self._paths.get((local, peer))
+        if path is None or path.incarnation != incarnation:
+            path = self._paths[local, peer] = _PathState(incarnation)
+        return path
 
-    def _set(self, at: int, peer: int, fault: MtuFault) -> None:
-        known, node = self._of(at, peer), self._network.nodes[at]
-        if fault != known.fault:
-            known.fault = fault
+    def _set_fault(self, local: int, peer: int, fault: MtuFault) -> None:
+        path, node = self._path(local, peer), self._network.nodes[local]
+        if fault != path.fault:
+            path.fault = fault
             node.later(
-                0.0, lambda: node.step(inputs.MtuFaultSeen(peer, fault if fault != MtuFault() else None))
+                0.0, lambda: node.step(inputs.MtuFaultChanged(peer, fault if fault != MtuFault() else None))
             )

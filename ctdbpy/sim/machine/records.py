@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from ctdbpy.core.ports import Busy
+from ctdbpy.core.ports import RecordLocked
 from ctdbpy.engine.engine import Engine
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag
@@ -31,7 +31,7 @@ class LocalDisk:
 
 
 class MemoryRecords(Engine):
-    """Implements `core.ports.Records` without files. `disk` keeps persistent databases over a crash."""
+    """Implements `core.ports.RecordEngine` without files. `disk` keeps persistent databases over a crash."""
 
     def __init__(self, pnn: int, disk: dict[str, dict[bytes, bytes]]) -> None:
         super().__init__(pnn)
@@ -39,9 +39,9 @@ class MemoryRecords(Engine):
         self._flags: dict[int, DbFlag] = {}
         self._names: dict[int, str] = {}
         self.lmasters: tuple[int, ...] = ()
-        # `_expired`: the lease had expired at the last check. `_held`: no record is served since it ended.
+        # `_expired`: the lease had expired at the last check. `_is_suspended`: no record is served since it ended.
         self._expired = False
-        self._held = False
+        self._is_suspended = False
         #: Called with each new map that this node takes: its generation and its lmasters.
         self.on_generation: Callable[[int, tuple[int, ...]], None] = lambda _generation, _lmasters: None
         #: Called with a database and the generation that it has just got.
@@ -69,18 +69,18 @@ class MemoryRecords(Engine):
         After a lease has expired, records are served again only when a recovery ends and there is a lease.
         """
         if not active:
-            self._held = self._expired
-        super().set_recovery(active or self._held)
+            self._is_suspended = self._expired
+        super().set_recovery(active or self._is_suspended)
 
-    def look_at_lease(self, expired: bool) -> bool:
+    def check_lease(self, expired: bool) -> bool:
         """Check the lease. When it has ended, serve no record until a recovery is over.
 
         Returns True if this call has stopped the service.
         """
         self._expired = expired
-        if not expired or self._held:
+        if not expired or self._is_suspended:
             return False
-        self._held = True
+        self._is_suspended = True
         super().set_recovery(True)
         return True
 
@@ -120,18 +120,18 @@ class MemoryRecords(Engine):
 
     def set_db_flags(self, db_id: int, flags: int) -> None:
         """Set a database's flags, to make it sticky or read-only."""
-        wanted = DbFlag(flags)
+        new_flags = DbFlag(flags)
         tracking = None
-        if wanted & DbFlag.READONLY and not self._flags[db_id] & DbFlag.READONLY:
+        if new_flags & DbFlag.READONLY and not self._flags[db_id] & DbFlag.READONLY:
             tracking = Tdb.in_memory(HASH_SIZE)
-        self.set_flags(db_id, wanted, tracking)
-        self._flags[db_id] = wanted
+        self.set_flags(db_id, new_flags, tracking)
+        self._flags[db_id] = new_flags
 
     def fetch(self, db_id: int, key: bytes) -> bytes | None:
-        """The stored record with its header, or None. Raises `Busy` if it is locked."""
+        """The stored record with its header, or None. Raises `RecordLocked` if it is locked."""
         is_read, record = self.try_fetch(db_id, key)
         if not is_read:
-            raise Busy
+            raise RecordLocked
         return record
 
     def counters(self) -> dict[str, int]:

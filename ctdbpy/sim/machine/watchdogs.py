@@ -16,12 +16,12 @@ BOOT_S: Final = (2.0, 8.0)
 
 
 class SimWatchdog:
-    """Resets its node's machine if it is not fed for `time_s`."""
+    """Resets its node's machine if it is not fed for `timeout_s`."""
 
-    def __init__(self, world: World, node: SimNode, time_s: float) -> None:
+    def __init__(self, world: World, node: SimNode, timeout_s: float) -> None:
         self._world = world
         self._node = node
-        self.time_s = time_s
+        self.timeout_s = timeout_s
         self._random = Random(f"watchdog {node.pnn} of {world.seed}")
         self._due_s: float | None = None
         #: Number of resets so far.
@@ -30,29 +30,32 @@ class SimWatchdog:
     def feed(self) -> None:
         """Arm it, or postpone the reset."""
         is_armed = self._due_s is not None
-        self._due_s = self._world.now_s + self.time_s
+        self._due_s = self._world.now_s + self.timeout_s
         if not is_armed:
-            self._world.later(self.time_s, self._look)
+            self._world.later(self.timeout_s, self._check_expiry)
 
     def disarm(self) -> None:
         """The daemon has shut down gracefully."""
         self._due_s = None
 
-    def _look(self) -> None:
+    def _check_expiry(self) -> None:
         if self._due_s is None:
             return
         left_s = self._due_s - self._world.now_s
         if left_s > 0:
-            self._world.later(left_s, self._look)
+            self._world.later(left_s, self._check_expiry)
             return
         self._due_s = None
         if not self._node.has_power:
             return
         self.resets += 1
-        self._world.say(f"n{self._node.pnn} is reset by its watchdog")
-        self._node.switch_off()
-        life = self._node.life
+        self._world.log(f"n{self._node.pnn} is reset by its watchdog")
+        self._node.cut_power()
+        incarnation = self._node.incarnation
         delay_s = self._random.uniform(*BOOT_S)
         self._world.later(
-            delay_s, lambda: self._node.boot() if self._node.life == life and not self._node.is_up else None
+            delay_s,
+            lambda: (
+                self._node.boot() if self._node.incarnation == incarnation and not self._node.is_up else None
+            ),
         )

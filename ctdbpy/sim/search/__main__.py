@@ -14,7 +14,7 @@ from typing import TypeVar
 from ctdbpy.sim.search.bounds import FULL, SMALL, Bound
 from ctdbpy.sim.search.faults import GROUPS
 from ctdbpy.sim.search.paths import HOLD_S, Move, Path
-from ctdbpy.sim.search.tree import Outcome, follow, search
+from ctdbpy.sim.search.tree import SearchResult, replay, search
 
 _Result = TypeVar("_Result")
 
@@ -45,25 +45,25 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if bounds and options.replay:
         return _replay(Path(bounds[0].setup, bounds[0].start), moves)
     return _search_all(
-        bounds or (SMALL if options.small else FULL), options.jobs, keeps_going=options.keep_going
+        bounds or (SMALL if options.small else FULL), options.jobs, keep_going=options.keep_going
     )
 
 
 def _replay(path: Path, moves: Sequence[Move]) -> int:
-    outcome = follow(path, moves)
+    outcome = replay(path, moves)
     print("\n".join((*path.world.trace, outcome.failures[0].text if outcome.failures else "passed")))
     return 1 if outcome.failures else 0
 
 
-def _search_all(bounds: Iterable[Bound], jobs: int, *, keeps_going: bool) -> int:
+def _search_all(bounds: Iterable[Bound], jobs: int, *, keep_going: bool) -> int:
     for name, group in GROUPS.items():
         print(f"{name}: {', '.join(group)}")
     print(f"a path goes on for {HOLD_S} s after its last move, then is repaired and must come to rest")
     print(f"{'paths':>6} {'states':>9} {'steps':>6} {'CPU s':>6}  bound", flush=True)
-    total = Outcome()
+    total = SearchResult()
     for bound in bounds:
         before_s = _cpu_s()
-        outcome = search(bound, _fork, jobs=jobs, keeps_going=keeps_going)
+        outcome = search(bound, _fork, jobs=jobs, keep_going=keep_going)
         _print_row(outcome, _cpu_s() - before_s, str(bound))
         for failure in outcome.failures:
             print(f"FAILED: {failure.text}\nreplay: {failure.command}", flush=True)
@@ -72,7 +72,7 @@ def _search_all(bounds: Iterable[Bound], jobs: int, *, keeps_going: bool) -> int
     return 1 if total.failures else 0
 
 
-def _print_row(outcome: Outcome, cpu_s: float, text: str) -> None:
+def _print_row(outcome: SearchResult, cpu_s: float, text: str) -> None:
     print(f"{outcome.paths:6} {outcome.states:9} {outcome.longest:6} {cpu_s:6.1f}  {text}", flush=True)
 
 

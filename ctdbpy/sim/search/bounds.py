@@ -10,11 +10,11 @@ from ctdbpy.sim.search.choices import Choice
 from ctdbpy.sim.search.faults import FAULTS, GROUPS
 from ctdbpy.sim.search.paths import SETUPS, STARTS
 
-_FINER: Final = (Choice.FIRST, Choice.ENDS, Choice.CHANGES, Choice.STEPS)
+_COARSE_TO_FINE: Final = (Choice.FIRST, Choice.ENDS, Choice.CHANGES, Choice.STEPS)
 
 
 @dataclass(frozen=True, slots=True)
-class Level:
+class MoveLevel:
     """The choices for one move of a path: `steps`, or `steps=crash,links` for these faults and groups."""
 
     choice: Choice
@@ -24,7 +24,7 @@ class Level:
         return f"{self.choice.value}={','.join(self.only)}" if self.only else self.choice.value
 
     @classmethod
-    def parse(cls, text: str) -> Level:
+    def parse(cls, text: str) -> MoveLevel:
         """The opposite of `str`. Raises `ValueError`."""
         choice, _, names = text.partition("=")
         only = tuple(names.split(",")) if names else ()
@@ -37,11 +37,11 @@ class Level:
         """The names of the faults that it tries."""
         return {name for word in self.only or GROUPS for name in GROUPS.get(word, (word,))}
 
-    def includes(self, other: Level) -> bool:
+    def includes(self, other: MoveLevel) -> bool:
         """True if this level tries each move that the other one tries."""
         if Choice.DELAYS in (self.choice, other.choice):
             return self.choice is other.choice
-        is_finer = _FINER.index(self.choice) >= _FINER.index(other.choice)
+        is_finer = _COARSE_TO_FINE.index(self.choice) >= _COARSE_TO_FINE.index(other.choice)
         return is_finer and other.faults <= self.faults
 
 
@@ -51,7 +51,7 @@ class Bound:
 
     setup: str
     start: str
-    levels: tuple[Level, ...]
+    levels: tuple[MoveLevel, ...]
 
     def __str__(self) -> str:
         return " ".join(map(str, (self.setup, self.start, *self.levels)))
@@ -62,13 +62,13 @@ class Bound:
         setup, start, *levels = text.split()
         if setup not in SETUPS or start not in STARTS:
             raise ValueError(f"begin with one of {', '.join(SETUPS)}, then one of {', '.join(STARTS)}")
-        return cls(setup, start, tuple(map(Level.parse, levels)))
+        return cls(setup, start, tuple(map(MoveLevel.parse, levels)))
 
     def includes(self, other: Bound) -> bool:
         """True if each path of the other bound is one of this bound."""
         is_alike = (self.setup, self.start) == (other.setup, other.start)
         is_as_deep = len(self.levels) >= len(other.levels)
-        return is_alike and is_as_deep and all(map(Level.includes, self.levels, other.levels))
+        return is_alike and is_as_deep and all(map(MoveLevel.includes, self.levels, other.levels))
 
 
 def _table(*rows: str) -> tuple[Bound, ...]:

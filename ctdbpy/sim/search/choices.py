@@ -9,7 +9,7 @@ from typing import Any
 
 from ctdbpy.sim.machine.network import DELAY_S
 from ctdbpy.sim.machine.node import SimNode
-from ctdbpy.sim.search.faults import FAULTS, Target
+from ctdbpy.sim.search.faults import FAULTS, FaultTarget
 from ctdbpy.sim.search.paths import LATE, RESENT, Move, Path
 
 
@@ -28,20 +28,20 @@ class Choice(Enum):
     DELAYS = "delays"
 
 
-def scout(path: Path, choice: Choice, only: Collection[str] = FAULTS) -> list[Move]:
+def list_moves(path: Path, choice: Choice, only: Collection[str] = FAULTS) -> list[Move]:
     """Run the path until its repair. Returns its possible next moves, in the order of their steps.
 
     only: names of the faults to try.
     """
-    watch = _Watch(path)
+    observer = _StepObserver(path)
     if choice is Choice.DELAYS:
-        return list(_delays(path, watch))
+        return list(_delays(path, observer))
     candidates = [
         (name, pnns)
         for name, fault in FAULTS.items()
         if name in only and (path.setup.has_lock or not fault.needs_lock)
         if name != "repair" or any(move.name in FAULTS for move in path.moves)
-        for pnns in fault.target.among(len(path.nodes))
+        for pnns in fault.target.instances(len(path.nodes))
     ]
 
     def possible() -> list[Move]:
@@ -56,11 +56,11 @@ def scout(path: Path, choice: Choice, only: Collection[str] = FAULTS) -> list[Mo
     moves = possible()
     if choice is Choice.FIRST:
         return [move for move in moves if not _is_mirrored(path, move)]
-    watch.step()
+    observer.step()
     while choice is not Choice.ENDS and not path.is_over:
         before = possible()
-        watch.step()
-        moves += [move for move in before if watch.concerns(move, choice)]
+        observer.step()
+        moves += [move for move in before if observer.is_relevant(move, choice)]
     while not path.is_over:
         path.step()
     return moves + possible()
@@ -73,17 +73,17 @@ def _is_mirrored(path: Path, move: Move) -> bool:
         return False
     swapped = dict(zip(followers, reversed(followers), strict=True))
     mirror = [swapped.get(pnn, pnn) for pnn in move.numbers]
-    if FAULTS[move.name].target is Target.LINK:
+    if FAULTS[move.name].target is FaultTarget.LINK:
         mirror.sort()
     return tuple(mirror) < move.numbers
 
 
-def _delays(path: Path, watch: _Watch) -> Iterator[Move]:
+def _delays(path: Path, observer: _StepObserver) -> Iterator[Move]:
     ranges = path.timing.ranges
     while not path.is_over:
         step, first, is_fault = path.steps, len(ranges), path.has_fault_due
-        watch.step()
-        if not (is_fault or watch.acted) and set(ranges[first:]) == {DELAY_S}:
+        observer.step()
+        if not (is_fault or observer.acted) and set(ranges[first:]) == {DELAY_S}:
             # A guard has sent its periodic heartbeats.
             continue
         for number in range(first, len(ranges)):
@@ -92,7 +92,7 @@ def _delays(path: Path, watch: _Watch) -> Iterator[Move]:
                 yield Move(step, RESENT, (number,))
 
 
-class _Watch:
+class _StepObserver:
     """Takes the steps of a path, and notes which nodes and links the last one has concerned."""
 
     def __init__(self, path: Path) -> None:
@@ -103,13 +103,13 @@ class _Watch:
         #: (source, target) of the packets that were sent.
         self._sent: set[tuple[int, ...]] = set()
         self._lives: dict[int, int] = {}
-        _after(path.network, "_send", lambda _, link, _data: self._sent.add((link.source, link.target)))
+        _spy_on(path.network, "_send", lambda _, link, _data: self._sent.add((link.source, link.target)))
 
     def step(self) -> None:
         nodes = self._path.nodes
         for node in nodes:
-            if self._lives.get(node.pnn) != node.life:
-                self._lives[node.pnn] = node.life
+            if self._lives.get(node.pnn) != node.incarnation:
+                self._lives[node.pnn] = node.incarnation
                 self._listen(node)
         self.acted.clear()
         self._sent.clear()
@@ -117,22 +117,22 @@ class _Watch:
         self._path.step()
         self._changed = {node.pnn for node in nodes if self._view(node) != before[node.pnn]}
 
-    def concerns(self, move: Move, choice: Choice) -> bool:
+    def is_relevant(self, move: Move, choice: Choice) -> bool:
         """True if this fault is to be tried before the last step."""
         pnns, target = move.numbers, FAULTS[move.name].target
-        if target is Target.CLUSTER:
+        if target is FaultTarget.CLUSTER:
             # The lock's storage and a repair do not depend on single packets.
             return bool(self._changed)
-        if self._changed.intersection(pnns[:1] if target is Target.PATH else pnns):
+        if self._changed.intersection(pnns[:1] if target is FaultTarget.PATH else pnns):
             return True
         if choice is Choice.CHANGES:
             return False
-        if target is Target.NODE:
+        if target is FaultTarget.NODE:
             return pnns[0] in self.acted
-        return pnns in self._sent or (target is Target.LINK and pnns[::-1] in self._sent)
+        return pnns in self._sent or (target is FaultTarget.LINK and pnns[::-1] in self._sent)
 
     def _listen(self, node: SimNode) -> None:
-        _after(node.node, "step", lambda effects, *_: self.acted.add(node.pnn) if effects else None)
+        _spy_on(node.node, "step", lambda effects, *_: self.acted.add(node.pnn) if effects else None)
 
     def _view(self, node: SimNode) -> object:
         """What a node knows of the membership."""
@@ -150,13 +150,13 @@ class _Watch:
         )
 
 
-def _after(owner: object, name: str, note: Callable[..., None]) -> None:
-    """After each call of this object's method, call `note` with the result and the arguments."""
+def _spy_on(owner: object, name: str, callback: Callable[..., None]) -> None:
+    """After each call of this object's method, call `callback` with the result and the arguments."""
     method = getattr(owner, name)
 
-    def noted(*arguments: Any) -> Any:
+    def wrapper(*arguments: Any) -> Any:
         result = method(*arguments)
-        note(result, *arguments)
+        callback(result, *arguments)
         return result
 
-    setattr(owner, name, noted)
+    setattr(owner, name, wrapper)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The faults of the search. To add one, give it a row in `GROUPS`. `Faults.mend` must repair it."""
+"""The faults of the search. To add one, give it a row in `GROUPS`. `FaultInjector.heal` must repair it."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from enum import Enum
 from itertools import combinations, permutations
 from typing import Final
 
-from ctdbpy.sim.cluster import Cluster
+from ctdbpy.sim.cluster import SimCluster
 from ctdbpy.sim.faults.lost_disks import LostDisks
-from ctdbpy.sim.machine.locks import ClusterLock
+from ctdbpy.sim.machine.locks import SimClusterLock
 from ctdbpy.sim.machine.node import SimNode
 
 #: A daemon that restarts is away for this time: less than the others need to continue without it.
@@ -22,7 +22,7 @@ PAUSE_S: Final = 1.6
 SMALL_BYTES: Final = 150
 
 
-class Target(Enum):
+class FaultTarget(Enum):
     """What a fault happens to."""
 
     NODE = "node"
@@ -31,20 +31,20 @@ class Target(Enum):
     PATH = "path"
     CLUSTER = "cluster"
 
-    def among(self, nodes: int) -> list[tuple[int, ...]]:
+    def instances(self, nodes: int) -> list[tuple[int, ...]]:
         """All such targets in a cluster of this size, each as the numbers of its nodes."""
         match self:
-            case Target.NODE:
+            case FaultTarget.NODE:
                 return [(pnn,) for pnn in range(nodes)]
-            case Target.LINK:
+            case FaultTarget.LINK:
                 return list(combinations(range(nodes), 2))
-            case Target.PATH:
+            case FaultTarget.PATH:
                 return list(permutations(range(nodes), 2))
-            case Target.CLUSTER:
+            case FaultTarget.CLUSTER:
                 return [()]
 
 
-def _all_up(_cluster: Cluster, *nodes: SimNode) -> bool:
+def _all_up(_cluster: SimCluster, *nodes: SimNode) -> bool:
     return all(node.is_up for node in nodes)
 
 
@@ -52,8 +52,8 @@ def _all_up(_cluster: Cluster, *nodes: SimNode) -> bool:
 class Fault:
     """Both functions get the cluster and the nodes of the target."""
 
-    target: Target
-    happen: Callable[..., None]
+    target: FaultTarget
+    inject: Callable[..., None]
     is_possible: Callable[..., bool] = _all_up
     needs_lock: bool = False
     #: It only delays the answers of the lock's storage.
@@ -62,115 +62,117 @@ class Fault:
     is_outage: bool = False
 
 
-def _of_storage(happen: Callable[[ClusterLock], None], *, delays: bool = True) -> Fault:
-    return Fault(Target.CLUSTER, lambda cluster: happen(cluster.lock), needs_lock=True, is_lock_delay=delays)
-
-
-def _of_holder(happen: Callable[[ClusterLock], None], *, delays: bool = True) -> Fault:
+def _storage_fault(inject: Callable[[SimClusterLock], None], *, delays: bool = True) -> Fault:
     return Fault(
-        Target.NODE,
-        lambda cluster, _: happen(cluster.lock),
+        FaultTarget.CLUSTER, lambda cluster: inject(cluster.lock), needs_lock=True, is_lock_delay=delays
+    )
+
+
+def _holder_fault(inject: Callable[[SimClusterLock], None], *, delays: bool = True) -> Fault:
+    return Fault(
+        FaultTarget.NODE,
+        lambda cluster, _: inject(cluster.lock),
         lambda cluster, node: cluster.lock.holder == node.pnn,
         needs_lock=True,
         is_lock_delay=delays,
     )
 
 
-def _of_data(happen: Callable[[LostDisks, SimNode], None], is_possible: Callable[..., bool]) -> Fault:
-    return Fault(Target.NODE, lambda cluster, node: happen(cluster.faults.lost_disks, node), is_possible)
+def _data_fault(inject: Callable[[LostDisks, SimNode], None], is_possible: Callable[..., bool]) -> Fault:
+    return Fault(FaultTarget.NODE, lambda cluster, node: inject(cluster.faults.lost_disks, node), is_possible)
 
 
-def _is_not_last(cluster: Cluster, node: SimNode) -> bool:
+def _is_not_last(cluster: SimCluster, node: SimNode) -> bool:
     return any(each.is_up for each in cluster.nodes if each is not node)
 
 
-def _is_member(_cluster: Cluster, node: SimNode) -> bool:
-    return node.is_up and not node.is_held and not node.node.state.is_recovering
+def _is_member(_cluster: SimCluster, node: SimNode) -> bool:
+    return node.is_up and not node.is_blocked and not node.node.state.is_recovering
 
 
-def _blackout(cluster: Cluster, node: SimNode) -> None:
+def _blackout(cluster: SimCluster, node: SimNode) -> None:
     """All nodes lose power, and only this one boots again."""
     for each in cluster.nodes:
-        each.switch_off()
+        each.cut_power()
     node.boot()
 
 
-def _small_packets(cluster: Cluster, node: SimNode) -> None:
-    ways = [way for way in permutations(range(len(cluster.nodes)), 2) if node.pnn in way]
-    cluster.network.mtus.limit(ways, SMALL_BYTES)
+def _small_packets(cluster: SimCluster, node: SimNode) -> None:
+    paths = [path for path in permutations(range(len(cluster.nodes)), 2) if node.pnn in path]
+    cluster.network.mtus.limit(paths, SMALL_BYTES)
 
 
-def _runs(_cluster: Cluster, node: SimNode) -> bool:
-    return node.is_up and not node.is_held
+def _is_running(_cluster: SimCluster, node: SimNode) -> bool:
+    return node.is_up and not node.is_blocked
 
 
-def _restart(cluster: Cluster, node: SimNode) -> None:
+def _restart(cluster: SimCluster, node: SimNode) -> None:
     node.crash()
     cluster.world.later(RESTART_S, lambda: None if node.is_up else node.boot())
 
 
-def _boot_unmounted(cluster: Cluster, node: SimNode) -> None:
+def _boot_unmounted(cluster: SimCluster, node: SimNode) -> None:
     """The node boots without its private link, and so without the cluster file system."""
     _restart(cluster, node)
     cluster.network.split([node.pnn])
     cluster.lock.unmount(node)
 
 
-def _stop(cluster: Cluster, node: SimNode) -> None:
-    cluster.end_programs(node)
+def _stop(cluster: SimCluster, node: SimNode) -> None:
+    cluster.kill_clients(node)
     cluster.faults.set_stopped(node, True)
     cluster.node_gone(node)
 
 
-def _can_stop(cluster: Cluster, node: SimNode) -> bool:
+def _can_stop(cluster: SimCluster, node: SimNode) -> bool:
     active = [each for each in cluster.nodes if each.is_up and each.node.state.own.is_active]
-    return node in active and len(active) > 1 and not node.is_held
+    return node in active and len(active) > 1 and not node.is_blocked
 
 
-_OF_NODES: Final = {
-    "crash": Fault(Target.NODE, lambda _, node: node.crash(), _runs),
-    "power": Fault(Target.NODE, lambda _, node: node.power_off()),
-    "restart": Fault(Target.NODE, _restart, _runs),
-    "pause": Fault(Target.NODE, lambda _, node: node.pause(PAUSE_S), _runs),
-    "stop": Fault(Target.NODE, _stop, _can_stop),
+_NODE_FAULTS: Final = {
+    "crash": Fault(FaultTarget.NODE, lambda _, node: node.crash(), _is_running),
+    "power": Fault(FaultTarget.NODE, lambda _, node: node.power_off()),
+    "restart": Fault(FaultTarget.NODE, _restart, _is_running),
+    "pause": Fault(FaultTarget.NODE, lambda _, node: node.pause(PAUSE_S), _is_running),
+    "stop": Fault(FaultTarget.NODE, _stop, _can_stop),
 }
-_OF_LINKS: Final = {
+_LINK_FAULTS: Final = {
     "isolate": Fault(
-        Target.NODE,
+        FaultTarget.NODE,
         lambda cluster, node: cluster.network.split([node.pnn]),
         # With two nodes, this is `cut`.
         lambda cluster, node: node.is_up and len(cluster.nodes) > 2,
     ),
-    "cut": Fault(Target.LINK, lambda cluster, one, other: cluster.network.cut(one.pnn, other.pnn)),
+    "cut": Fault(FaultTarget.LINK, lambda cluster, one, other: cluster.network.cut(one.pnn, other.pnn)),
     "cut_one_way": Fault(
-        Target.PATH, lambda cluster, one, other: cluster.network.cut(one.pnn, other.pnn, both=False)
+        FaultTarget.PATH, lambda cluster, one, other: cluster.network.cut(one.pnn, other.pnn, both=False)
     ),
-    "reset": Fault(Target.LINK, lambda cluster, one, other: cluster.network.reset(one.pnn, other.pnn)),
-    "small_packets": Fault(Target.NODE, _small_packets),
+    "reset": Fault(FaultTarget.LINK, lambda cluster, one, other: cluster.network.reset(one.pnn, other.pnn)),
+    "small_packets": Fault(FaultTarget.NODE, _small_packets),
 }
-_OF_LOCK: Final = {
-    "lock_lost": _of_holder(ClusterLock.lose, delays=False),
-    "lock_evicts": _of_holder(ClusterLock.evict),
-    "lock_hangs": _of_storage(ClusterLock.hang),
-    "lock_is_slow": _of_storage(ClusterLock.slow_down),
-    "lock_fails": _of_storage(ClusterLock.refuse, delays=False),
-    "unmount": Fault(Target.NODE, lambda cluster, node: cluster.lock.unmount(node), needs_lock=True),
-    "boot_unmounted": Fault(Target.NODE, _boot_unmounted, _runs, needs_lock=True),
+_LOCK_FAULTS: Final = {
+    "lock_lost": _holder_fault(SimClusterLock.lose, delays=False),
+    "lock_evicts": _holder_fault(SimClusterLock.evict),
+    "lock_hangs": _storage_fault(SimClusterLock.hang),
+    "lock_is_slow": _storage_fault(SimClusterLock.slow_down),
+    "lock_fails": _storage_fault(SimClusterLock.refuse, delays=False),
+    "unmount": Fault(FaultTarget.NODE, lambda cluster, node: cluster.lock.unmount(node), needs_lock=True),
+    "boot_unmounted": Fault(FaultTarget.NODE, _boot_unmounted, _is_running, needs_lock=True),
 }
-_OF_DATA: Final = {
-    "empty_disk": _of_data(LostDisks.empty_disk, _is_not_last),
-    "old_disk": _of_data(LostDisks.old_disk, _is_not_last),
-    "foreign_disk": _of_data(LostDisks.foreign_disk, _is_not_last),
-    "restore": _of_data(LostDisks.restore, _is_member),
-    "wipe": _of_data(LostDisks.wipe, _is_member),
-    "blackout": Fault(Target.NODE, _blackout, lambda _cluster, _node: True, is_outage=True),
+_DATA_FAULTS: Final = {
+    "empty_disk": _data_fault(LostDisks.empty_disk, _is_not_last),
+    "old_disk": _data_fault(LostDisks.old_disk, _is_not_last),
+    "foreign_disk": _data_fault(LostDisks.foreign_disk, _is_not_last),
+    "restore": _data_fault(LostDisks.restore, _is_member),
+    "wipe": _data_fault(LostDisks.wipe, _is_member),
+    "blackout": Fault(FaultTarget.NODE, _blackout, lambda _cluster, _node: True, is_outage=True),
 }
 #: A bound may name a group instead of its faults.
 GROUPS: Final = {
-    "nodes": _OF_NODES,
-    "links": _OF_LINKS,
-    "lock": _OF_LOCK,
-    "data": _OF_DATA,
-    "repair": {"repair": Fault(Target.CLUSTER, lambda cluster: cluster.faults.mend())},
+    "nodes": _NODE_FAULTS,
+    "links": _LINK_FAULTS,
+    "lock": _LOCK_FAULTS,
+    "data": _DATA_FAULTS,
+    "repair": {"repair": Fault(FaultTarget.CLUSTER, lambda cluster: cluster.faults.heal())},
 }
 FAULTS: Final = {name: fault for group in GROUPS.values() for name, fault in group.items()}

@@ -9,11 +9,11 @@ from typing import Final
 
 from ctdbpy.core.model.roles import Leadership
 from ctdbpy.core.state import Quorum
-from ctdbpy.sim.cluster import DATABASE, HARMLESS, PERSISTENT, REST_LIMIT_S, Cluster
+from ctdbpy.sim.cluster import CONVERGE_TIMEOUT_S, DATABASE, LOSSLESS_FAULTS, PERSISTENT, SimCluster
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.search.faults import FAULTS
 from ctdbpy.sim.search.timing import Timing
-from ctdbpy.sim.workloads.clients import Client, own_key
+from ctdbpy.sim.workloads.clients import CounterClient, own_key
 from ctdbpy.sim.workloads.transactions import Transactor
 from ctdbpy.wire.constants import RunState
 
@@ -24,14 +24,14 @@ STEPS_MAX: Final = 20_000
 #: How often a client changes its record. This is less than `invariants.FREEZE_GRACE_S`.
 WRITE_S: Final = 0.045
 #: How often clients are started on nodes that have none, and check whether a transaction is due.
-LOOK_S: Final = 0.15
+POLL_S: Final = 0.15
 #: The moves that are no faults: see `Timing`.
 LATE: Final = "late"
 RESENT: Final = "resent"
 
 
 @dataclass(frozen=True, slots=True)
-class Setup:
+class Topology:
     """A kind of cluster."""
 
     nodes: int
@@ -40,10 +40,10 @@ class Setup:
 
 
 SETUPS: Final = {
-    "2-lock": Setup(2, Quorum.LOCK),
-    "3-majority": Setup(3, Quorum.MAJORITY, has_lock=False),
-    "3-majority-lock": Setup(3, Quorum.MAJORITY),
-    "3-lock": Setup(3, Quorum.LOCK),
+    "2-lock": Topology(2, Quorum.LOCK),
+    "3-majority": Topology(3, Quorum.MAJORITY, has_lock=False),
+    "3-majority-lock": Topology(3, Quorum.MAJORITY),
+    "3-lock": Topology(3, Quorum.LOCK),
 }
 #: cold: all nodes boot at once, for the first time. rest: they serve, and have committed two transactions.
 STARTS: Final = ("cold", "rest")
@@ -69,14 +69,14 @@ class Move:
         return cls(int(step), name, tuple(map(int, numbers)))
 
 
-class Path(Cluster):
+class Path(SimCluster):
     """A cluster that goes step by step. A step is a fault, or one call of the simulator's queue."""
 
     def __init__(self, setup: str, start: str) -> None:
         """Make the machines. `begin` starts them."""
         self.setup = SETUPS[setup]
         super().__init__(0, nodes=self.setup.nodes, quorum=self.setup.quorum)
-        self.lock.is_beside_majority = self.setup.has_lock and self.setup.quorum is Quorum.MAJORITY
+        self.lock.is_used_with_majority = self.setup.has_lock and self.setup.quorum is Quorum.MAJORITY
         self.timing = self.world.random = Timing()
         for node in self.nodes:
             node.disk_random = self.timing
@@ -88,7 +88,7 @@ class Path(Cluster):
         self._names = (setup, start)
         self._fault: Move | None = None
         self._end_s = 0.0
-        self._is_peace = False
+        self._is_healed = False
         self._served_s = 0.0
         #: Of the node that leads at the start, for the start `rest`.
         self._first_leadership: Leadership | None = None
@@ -102,11 +102,11 @@ class Path(Cluster):
         """Bring the cluster to the state in which the search starts."""
         for node in self.nodes:
             node.boot()
-        self._look()
+        self._poll()
         if self._names[1] == "cold":
             self.faults.lost_disks.take_snapshots()
         else:
-            self.come_to_rest()
+            self.converge()
             self._commit_once()
             self.faults.lost_disks.take_snapshots()
             self._commit_once()
@@ -129,18 +129,18 @@ class Path(Cluster):
         """True if the next step is a fault."""
         return self._fault is not None
 
-    def make(self, move: Move) -> None:
+    def apply_move(self, move: Move) -> None:
         """Go on to the step of this move, and have the move happen in it."""
-        self.go_to(move.step)
+        self.advance_to(move.step)
         self.moves.append(move)
         self._end_s = self.world.now_s + HOLD_S
         if move.name in FAULTS:
             self._fault = move
         else:
-            self.world.say(f"move {move}")
+            self.world.log(f"move {move}")
             (self.timing.late if move.name == LATE else self.timing.resent).update(move.numbers)
 
-    def go_to(self, step: int) -> None:
+    def advance_to(self, step: int) -> None:
         """Take all steps before this one."""
         while self.steps < step:
             self.step()
@@ -154,25 +154,27 @@ class Path(Cluster):
             self.world.advance()
             return
         move, self._fault = self._fault, None
-        self.world.say(f"move {move}")
+        self.world.log(f"move {move}")
         self.committed_in.clear()
-        FAULTS[move.name].happen(self, *(self.nodes[pnn] for pnn in move.numbers))
+        FAULTS[move.name].inject(self, *(self.nodes[pnn] for pnn in move.numbers))
 
     def finish(self) -> None:
         """Go on without further moves, and repair everything. The cluster must converge with all data."""
         while not self.is_over:
             self.step()
         self._check_service()
-        self.world.say("peace")
-        self._is_peace = True
-        for program in self._programs:
-            program.is_stopped = True
-        self.faults.mend()
-        self.world.run_until(lambda: self._is_answered() and not self.unrest(), REST_LIMIT_S)
-        self.come_to_rest(0.0)
-        self.history.keeps_all = HARMLESS.issuperset(move.name for move in self.moves)
+        self.world.log("peace")
+        self._is_healed = True
+        for client in self._clients:
+            client.is_stopped = True
+        self.faults.heal()
+        self.world.run_until(
+            lambda: self._is_answered() and not self.convergence_blockers(), CONVERGE_TIMEOUT_S
+        )
+        self.converge(0.0)
+        self.history.is_lossless = LOSSLESS_FAULTS.issuperset(move.name for move in self.moves)
         for checker in self.checkers:
-            checker.at_rest()
+            checker.check_final_state()
 
     def _check_service(self) -> None:
         """A cluster at rest rides out one fault, and keeps its leader unless the fault hits that node.
@@ -186,56 +188,62 @@ class Path(Cluster):
         if first is None or len(faults) > 1 or any(FAULTS[move.name].is_outage for move in faults):
             return
         if self._served_s < self._end_s - HOLD_S / 2:
-            raise self._others.fail(f"too few nodes have served in the last {HOLD_S / 2} s before the repair")
+            raise self._availability.fail(
+                f"too few nodes have served in the last {HOLD_S / 2} s before the repair"
+            )
         is_hit = any(move.numbers == (first.leader,) for move in faults)
         if not is_hit and self.nodes[first.leader].node.state.leadership != first:
-            raise self._others.fail(f"the term of leader n{first.leader} has ended, but no fault has hit it")
+            raise self._availability.fail(
+                f"the term of leader n{first.leader} has ended, but no fault has hit it"
+            )
 
     def _is_answered(self) -> bool:
-        return all(program.asked_s is None for program in self._programs if program.lives)
+        return all(client.waiting_since_s is None for client in self._clients if client.is_alive)
 
     def is_commit_due(self, node: SimNode) -> bool:
         """True if the node's generation has had no transaction since the last fault. A wipe leaves none."""
         is_wiped = bool(self.moves) and self.moves[-1].name == "wipe"
         return not is_wiped and node.node.state.generation not in self.committed_in
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         # The holder of the lock may serve alone, but not because it loses large packets.
         by_majority = self.quorum is Quorum.MAJORITY or (self.network.mtus.limits and len(self.nodes) > 2)
         needed = len(self.nodes) // 2 + 1 if by_majority else 1
         if sum(map(_serves, self.nodes)) >= needed:
             self._served_s = self.world.now_s
-        if not self._is_peace:
-            self.start_programs()
-            self.world.later(LOOK_S, self._look)
+        if not self._is_healed:
+            self.start_clients()
+            self.world.later(POLL_S, self._poll)
 
-    def start_programs(self) -> None:
+    def start_clients(self) -> None:
         """Start two clients on every node that serves: one for its own record, one for transactions."""
-        self._programs[:] = [program for program in self._programs if program.lives]
-        running = {(program.node, type(program)) for program in self._programs}
+        self._clients[:] = [client for client in self._clients if client.is_alive]
+        running = {(client.node, type(client)) for client in self._clients}
         for node in filter(_serves, self.nodes):
             if (node, _Writer) not in running:
                 own = [own_key(node)]
-                self._programs.append(_Writer(self.world, node, DATABASE, own, self._changed, (0.0, 0.0)))
+                self._clients.append(
+                    _Writer(self.world, node, DATABASE, own, self._on_record_change, (0.0, 0.0))
+                )
             if (node, _Committer) not in running:
-                committer = _Committer(self.world, node, PERSISTENT, self._turn, self._committed)
+                committer = _Committer(self.world, node, PERSISTENT, self._transaction_lock, self._on_commit)
                 committer.path = self
-                self._programs.append(committer)
+                self._clients.append(committer)
 
 
 def _serves(node: SimNode) -> bool:
-    if not node.is_up or node.is_held:
+    if not node.is_up or node.is_blocked:
         return False
     state = node.node.state
     is_running = state.runstate is RunState.RUNNING and state.own.is_active
     return is_running and not state.lease.suspended and not state.is_recovering
 
 
-class _Writer(Client):
+class _Writer(CounterClient):
     """Changes its record whenever it can, so that the checkers see each node that serves."""
 
-    def pause(self, _seconds: float, act: Callable[[], None]) -> None:
-        self.later(WRITE_S, act)
+    def pause(self, _seconds: float, callback: Callable[[], None]) -> None:
+        self.later(WRITE_S, callback)
 
 
 class _Committer(Transactor):
@@ -244,14 +252,14 @@ class _Committer(Transactor):
     think_s = (0.0, 0.0)
     path: Path
 
-    def pause(self, _seconds: float, act: Callable[[], None]) -> None:
-        self.later(LOOK_S, act)
+    def pause(self, _seconds: float, callback: Callable[[], None]) -> None:
+        self.later(POLL_S, callback)
 
-    def _try(self) -> None:
-        if self.lives and not self.path.is_commit_due(self.node):
-            self._next()
+    def _attempt(self) -> None:
+        if self.is_alive and not self.path.is_commit_due(self.node):
+            self._schedule_next()
         else:
-            super()._try()
+            super()._attempt()
 
     def _commit(self) -> None:
         self.path.committed_in.add(self.node.node.state.generation)

@@ -15,8 +15,8 @@ from functools import partial
 from typing import Protocol, TypeVar
 
 from ctdbpy.sim.checkers.invariants import Violation
-from ctdbpy.sim.search.bounds import Bound, Level
-from ctdbpy.sim.search.choices import scout
+from ctdbpy.sim.search.bounds import Bound, MoveLevel
+from ctdbpy.sim.search.choices import list_moves
 from ctdbpy.sim.search.paths import Move, Path
 
 _Result = TypeVar("_Result")
@@ -29,7 +29,7 @@ class Fork(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Failure:
+class PathFailure:
     """What went wrong on a path, and the command that repeats it."""
 
     text: str
@@ -37,7 +37,7 @@ class Failure:
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class SearchResult:
     """What a search has covered, and what it has found."""
 
     paths: int = 0
@@ -45,10 +45,10 @@ class Outcome:
     states: int = 0
     #: Steps of the longest path, until its repair.
     longest: int = 0
-    failures: tuple[Failure, ...] = ()
+    failures: tuple[PathFailure, ...] = ()
 
-    def __add__(self, other: Outcome) -> Outcome:
-        return Outcome(
+    def __add__(self, other: SearchResult) -> SearchResult:
+        return SearchResult(
             self.paths + other.paths,
             self.states + other.states,
             max(self.longest, other.longest),
@@ -56,25 +56,25 @@ class Outcome:
         )
 
 
-def search(bound: Bound, fork: Fork, *, jobs: int = 1, keeps_going: bool = False) -> Outcome:
+def search(bound: Bound, fork: Fork, *, jobs: int = 1, keep_going: bool = False) -> SearchResult:
     """Run every path of the bound.
 
-    `jobs` processes share the first moves. Each stops at its first failure, unless it `keeps_going`.
+    `jobs` processes share the first moves. Each stops at its first failure, unless it `keep_going`.
     """
-    results = [fork(partial(_Search(fork, job, jobs, keeps_going).run, bound)) for job in range(jobs)]
-    return sum((result() for result in results), Outcome())
+    results = [fork(partial(_Search(fork, job, jobs, keep_going).run, bound)) for job in range(jobs)]
+    return sum((result() for result in results), SearchResult())
 
 
-def follow(path: Path, moves: Sequence[Move]) -> Outcome:
+def replay(path: Path, moves: Sequence[Move]) -> SearchResult:
     """Run a new path with these moves."""
 
     def run() -> None:
         path.begin()
         for move in moves:
-            path.make(move)
+            path.apply_move(move)
         path.finish()
 
-    return _checked(path, run)
+    return _run_checked(path, run)
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,46 +84,50 @@ class _Search:
     fork: Fork
     job: int
     jobs: int
-    keeps_going: bool
+    keep_going: bool
 
-    def run(self, bound: Bound) -> Outcome:
+    def run(self, bound: Bound) -> SearchResult:
         # Processes are short-lived, and a collection would make the kernel copy all their pages.
         gc.disable()
         path = Path(bound.setup, bound.start)
-        outcome = _checked(path, path.begin)
+        outcome = _run_checked(path, path.begin)
         if outcome.failures:
-            return outcome if self.job == 0 else Outcome()
+            return outcome if self.job == 0 else SearchResult()
         return self._explore(path, bound.levels)
 
-    def _explore(self, path: Path, levels: Sequence[Level]) -> Outcome:
+    def _explore(self, path: Path, levels: Sequence[MoveLevel]) -> SearchResult:
         """Run the path without further moves, then each branch. Uses the path up."""
-        outcome, moves = self.fork(partial(_scout, path, levels[0]))() if levels else _scout(path, None)
+        outcome, moves = (
+            self.fork(partial(_run_and_list_moves, path, levels[0]))()
+            if levels
+            else _run_and_list_moves(path, None)
+        )
         if not path.moves:
-            outcome, moves = outcome if self.job == 0 else Outcome(), moves[self.job :: self.jobs]
+            outcome, moves = outcome if self.job == 0 else SearchResult(), moves[self.job :: self.jobs]
         for move in moves:
-            if outcome.failures and not self.keeps_going:
+            if outcome.failures and not self.keep_going:
                 break
-            path.go_to(move.step)
+            path.advance_to(move.step)
             outcome += self.fork(partial(self._branch, path, move, levels[1:]))()
         return outcome
 
-    def _branch(self, path: Path, move: Move, levels: Sequence[Level]) -> Outcome:
-        path.make(move)
+    def _branch(self, path: Path, move: Move, levels: Sequence[MoveLevel]) -> SearchResult:
+        path.apply_move(move)
         return self._explore(path, levels)
 
 
-def _scout(path: Path, level: Level | None) -> tuple[Outcome, list[Move]]:
+def _run_and_list_moves(path: Path, level: MoveLevel | None) -> tuple[SearchResult, list[Move]]:
     moves: list[Move] = []
 
     def run() -> None:
         if level is not None:
-            moves.extend(scout(path, level.choice, level.faults))
+            moves.extend(list_moves(path, level.choice, level.faults))
         path.finish()
 
-    return _checked(path, run), moves
+    return _run_checked(path, run), moves
 
 
-def _checked(path: Path, run: Callable[[], None]) -> Outcome:
+def _run_checked(path: Path, run: Callable[[], None]) -> SearchResult:
     """Any exception counts as a failure, with its traceback: it may be a bug in the simulator."""
     before, failure = path.steps, ""
     try:
@@ -134,4 +138,6 @@ def _checked(path: Path, run: Callable[[], None]) -> Outcome:
         failure = f"Invariant: {traceback.format_exc(limit=-3)}"
     except Exception:
         failure = traceback.format_exc()
-    return Outcome(1, path.steps - before, path.steps, (Failure(failure, path.command),) if failure else ())
+    return SearchResult(
+        1, path.steps - before, path.steps, (PathFailure(failure, path.command),) if failure else ()
+    )

@@ -38,7 +38,7 @@ def own_key(node: SimNode) -> bytes:
     return f"own-{node.pnn}".encode()
 
 
-class Program(ABC):
+class SimClient(ABC):
     """A local client that is connected to its node's daemon and has one database attached."""
 
     def __init__(self, world: World, node: SimNode, name: str, attach: Control, pid: int = 0) -> None:
@@ -47,10 +47,10 @@ class Program(ABC):
         self.db_id = db_id_of(name)
         self.reqid = 0
         #: Since when the client waits for an answer; None if it does not.
-        self.asked_s: float | None = None
+        self.waiting_since_s: float | None = None
         self.is_stopped = False
         self.is_dead = False
-        self._life = node.life
+        self._incarnation = node.incarnation
         self._received = b""
         self._client_id = node.records.add_client(pid=pid)
         node.on_client[self._client_id] = self._receive
@@ -58,12 +58,12 @@ class Program(ABC):
         self.control(attach, Str0.pack(name))
 
     @property
-    def lives(self) -> bool:
+    def is_alive(self) -> bool:
         """True while its node runs and its connection to the daemon is open."""
         return (
             not self.is_dead
             and self.node.is_up
-            and self.node.life == self._life
+            and self.node.incarnation == self._incarnation
             and self._client_id in self.node.on_client
         )
 
@@ -72,28 +72,28 @@ class Program(ABC):
         """True while the database is frozen: a real client would hang in libtdb until the thaw."""
         return self.node.workers.is_locked(self.db_id)
 
-    def end(self) -> None:
+    def terminate(self) -> None:
         """The client's process ends."""
         self.is_dead = True
 
     def control(self, opcode: Control, data: bytes, srvid: int = 0) -> None:
-        """Send a control to the daemon. `answered` is called with the reply."""
+        """Send a control to the daemon. `on_reply` is called with the reply."""
         self.reqid += 1
         self.send(packets.ReqControl(0, CURRENT_NODE, 0, self.reqid, opcode, srvid, 0, 0, data))
 
     def send(self, packet: packets.Packet) -> None:
         """Write a packet to the daemon's socket. The daemon reads it when it can."""
-        self.asked_s = self.world.now_s
+        self.waiting_since_s = self.world.now_s
         self.node.records.feed_client(self._client_id, packet.encode(padded=False))
-        self.node.later(0.0, self.node.work)
+        self.node.later(0.0, self.node.pump)
 
-    def later(self, seconds: float, act: Callable[[], None]) -> None:
-        """Call `act` after this time, or when the machine continues if it is paused then."""
-        self.node.host_later(seconds, act)
+    def later(self, seconds: float, callback: Callable[[], None]) -> None:
+        """Call `callback` after this time, or when the machine continues if it is paused then."""
+        self.node.host_later(seconds, callback)
 
-    def pause(self, seconds: float, act: Callable[[], None]) -> None:
+    def pause(self, seconds: float, callback: Callable[[], None]) -> None:
         """As `later`, but the pause may be longer while nothing happens in the cluster."""
-        self.node.host_later(self.world.pause_s(seconds), act)
+        self.node.host_later(self.world.pause_s(seconds), callback)
 
     def _receive(self, data: bytes) -> None:
         self._received += data
@@ -101,24 +101,24 @@ class Program(ABC):
             packet = packets.decode(self._received[:length])
             self._received = self._received[length:]
             # The client wakes up a moment later. By then the record may have moved on to another node.
-            self.later(self.world.random.expovariate(20000), partial(self._take, packet))
+            self.later(self.world.random.expovariate(20000), partial(self._handle_packet, packet))
 
-    def _take(self, packet: packets.Packet) -> None:
-        if not self.lives:
+    def _handle_packet(self, packet: packets.Packet) -> None:
+        if not self.is_alive:
             return
         match packet:
             case packets.ReplyControl() | packets.ReplyCall() if packet.reqid == self.reqid:
-                self.asked_s = None
-                self.answered(packet)
+                self.waiting_since_s = None
+                self.on_reply(packet)
             case _:
                 pass
 
     @abstractmethod
-    def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
         """Called with the answer to the last request."""
 
 
-class Client(Program):
+class CounterClient(SimClient):
     """Increases counters in the records of a volatile database."""
 
     def __init__(
@@ -136,27 +136,27 @@ class Client(Program):
         self._on_change = on_change
         super().__init__(world, node, name, Control.DB_ATTACH)
 
-    def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
         """The database is attached, or the record has arrived (and may have moved on already)."""
         if isinstance(packet, packets.ReplyCall):
-            self._try()
+            self._attempt()
         elif packet.status != 0:
             # The node has left the cluster meanwhile.
             self.is_dead = True
         else:
-            self._next()
+            self._schedule_next()
 
-    def _next(self) -> None:
+    def _schedule_next(self) -> None:
         if self.is_stopped:
             return
         self._key = self.world.random.choice(self._keys)
-        self.pause(self.world.random.uniform(*self._think_s), self._try)
+        self.pause(self.world.random.uniform(*self._think_s), self._attempt)
 
-    def _try(self) -> None:
-        if not self.lives:
+    def _attempt(self) -> None:
+        if not self.is_alive:
             return
         if self.is_locked_out:
-            self.pause(FROZEN_RETRY_S, self._try)
+            self.pause(FROZEN_RETRY_S, self._attempt)
             return
         tdb = self.node.records.tdb(self.db_id)
         record = tdb.fetch(self._key)
@@ -167,7 +167,7 @@ class Client(Program):
                 counter = (COUNTER.unpack(value)[0] if value else 0) + 1
                 tdb.store(self._key, record[: RecordHeader.SIZE] + COUNTER.pack(counter))
                 self._on_change(self.node, self.db_id, self._key, header, counter)
-                self._next()
+                self._schedule_next()
                 return
         self.reqid += 1
         flags = CallFlag.IMMEDIATE_MIGRATION

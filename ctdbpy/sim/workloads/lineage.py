@@ -29,15 +29,15 @@ class Lineage:
             self._wipes += (number,)
         return number
 
-    def held_by(self, contents: Iterable[Mapping[bytes, bytes]]) -> set[int]:
+    def ancestors_of(self, contents: Iterable[Mapping[bytes, bytes]]) -> set[int]:
         """The changes that have led to these copies."""
-        found: set[int] = set()
+        ancestors: set[int] = set()
         todo = [number for content in contents for number in self._last(content)]
         while todo:
-            if (number := todo.pop()) not in found:
-                found.add(number)
+            if (number := todo.pop()) not in ancestors:
+                ancestors.add(number)
                 todo += self._parents[number]
-        return found
+        return ancestors
 
     def _last(self, content: Mapping[bytes, bytes]) -> tuple[int, ...]:
         # An empty copy may stem from any wipe.

@@ -10,17 +10,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from ctdbpy.sim.checkers.history import History
+from ctdbpy.sim.checkers.history import RunHistory
 from ctdbpy.sim.checkers.invariants import Checker
 from ctdbpy.sim.machine.node import SimNode
-from ctdbpy.sim.workloads.clients import FROZEN_RETRY_S, Client, OnChange, Program
-from ctdbpy.sim.workloads.transactions import Transactor, Turn
+from ctdbpy.sim.workloads.clients import FROZEN_RETRY_S, CounterClient, OnChange, SimClient
+from ctdbpy.sim.workloads.transactions import TransactionLock, Transactor
 from ctdbpy.sim.world import World
 from ctdbpy.wire import packets
 from ctdbpy.wire.controls import Control
 
 #: The database in which these clients hold a record.
-OUTER: Final = "outer.tdb"
+OUTER_DATABASE: Final = "outer.tdb"
 #: Each node has one client of each kind at a time.
 CLIENT_PID: Final = 101
 TRANSACTOR_PID: Final = 102
@@ -32,28 +32,28 @@ COMMIT_RETRY_S: Final = 0.02
 RECOVERY_S: Final = 2.0
 
 
-class ChainLock(Program):
-    """A client's handle of `OUTER`, with which it locks a record of its own."""
+class ChainLock(SimClient):
+    """A client's handle of `OUTER_DATABASE`, with which it locks a record of its own."""
 
     def __init__(self, world: World, node: SimNode, pid: int, on_kill: Callable[[], None]) -> None:
         self.is_held = False
         self._pid = pid
         self._on_kill = on_kill
         self._is_attached = False
-        super().__init__(world, node, OUTER, Control.DB_ATTACH, pid)
+        super().__init__(world, node, OUTER_DATABASE, Control.DB_ATTACH, pid)
 
-    def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
         """The database is attached."""
         self._is_attached = packet.status == 0
         if not self._is_attached:
             self._kill()
 
-    def take(self, then: Callable[[], None]) -> None:
+    def acquire(self, then: Callable[[], None]) -> None:
         """Lock the record as soon as the database is not frozen, work for a moment, and call `then`."""
-        if not self.lives:
+        if not self.is_alive:
             return
         if not self._is_attached or self.is_locked_out:
-            self.pause(FROZEN_RETRY_S, lambda: self.take(then))
+            self.pause(FROZEN_RETRY_S, lambda: self.acquire(then))
             return
         self.is_held = True
         self.node.workers.lock_chain(self.db_id, self._pid, self._kill)
@@ -65,86 +65,86 @@ class ChainLock(Program):
             self.is_held = False
             self.node.workers.unlock_chain(self._pid)
 
-    def end(self) -> None:
+    def terminate(self) -> None:
         """The process has ended, so the kernel releases its lock."""
-        if self.lives:
+        if self.is_alive:
             self.release()
             self.node.records.close_client(self._client_id, "it has ended")
-            self.node.later(0.0, self.node.work)
-        super().end()
+            self.node.later(0.0, self.node.pump)
+        super().terminate()
 
     def _kill(self) -> None:
-        self.world.say(f"n{self.node.pnn} process {self._pid} ends")
-        self.end()
+        self.world.log(f"n{self.node.pnn} process {self._pid} ends")
+        self.terminate()
         self._on_kill()
 
 
-class NestingClient(Client):
-    """Holds a record of `OUTER` during each of its changes."""
+class NestingClient(CounterClient):
+    """Holds a record of `OUTER_DATABASE` during each of its changes."""
 
     def __init__(
         self, world: World, node: SimNode, name: str, keys: list[bytes], on_change: OnChange
     ) -> None:
-        self.lock = ChainLock(world, node, CLIENT_PID, self.end)
+        self.lock = ChainLock(world, node, CLIENT_PID, self.terminate)
         super().__init__(world, node, name, keys, on_change)
 
-    def end(self) -> None:
+    def terminate(self) -> None:
         """The process ends."""
-        self.lock.end()
-        super().end()
+        self.lock.terminate()
+        super().terminate()
 
-    def _try(self) -> None:
+    def _attempt(self) -> None:
         if self.lock.is_held:
-            super()._try()
-        elif self.lives:
-            self.lock.take(self._try)
+            super()._attempt()
+        elif self.is_alive:
+            self.lock.acquire(self._attempt)
 
-    def _next(self) -> None:
+    def _schedule_next(self) -> None:
         self.lock.release()
-        super()._next()
+        super()._schedule_next()
 
 
 class NestingTransactor(Transactor):
-    """Holds a record of `OUTER` until its transaction is committed."""
+    """Holds a record of `OUTER_DATABASE` until its transaction is committed."""
 
     def __init__(
         self,
         world: World,
         node: SimNode,
         name: str,
-        turn: Turn,
+        transaction_lock: TransactionLock,
         on_commit: Callable[[SimNode, int], None],
     ) -> None:
-        self.lock = ChainLock(world, node, TRANSACTOR_PID, self.end)
-        super().__init__(world, node, name, turn, on_commit)
+        self.lock = ChainLock(world, node, TRANSACTOR_PID, self.terminate)
+        super().__init__(world, node, name, transaction_lock, on_commit)
 
-    def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
         """Repeat a commit that has failed, without releasing the record."""
         if self.lock.is_held and packet.status != 0:
-            self._turn.end(self)
-            self.later(COMMIT_RETRY_S, self._try)
+            self._transaction_lock.release(self)
+            self.later(COMMIT_RETRY_S, self._attempt)
         else:
             self.lock.release()
-            super().answered(packet)
+            super().on_reply(packet)
 
-    def end(self) -> None:
+    def terminate(self) -> None:
         """The process ends."""
-        self.lock.end()
-        super().end()
+        self.lock.terminate()
+        super().terminate()
 
-    def _try(self) -> None:
+    def _attempt(self) -> None:
         if self.is_stopped:
             self.lock.release()
         if self.lock.is_held or self.is_stopped:
-            super()._try()
-        elif self.lives:
-            self.lock.take(self._try)
+            super()._attempt()
+        elif self.is_alive:
+            self.lock.acquire(self._attempt)
 
 
 class NoDeadlock(Checker):
     """Without faults, a recovery ends quickly although clients hold records and need others."""
 
-    def __init__(self, history: History, world: World) -> None:
+    def __init__(self, history: RunHistory, world: World) -> None:
         super().__init__(history)
         self._world = world
 

@@ -11,10 +11,10 @@ import itertools
 from dataclasses import replace
 from typing import Final
 
-from ctdbpy.sim.checkers.history import Generation, History, counters_in
+from ctdbpy.sim.checkers.history import Generation, RunHistory, counters_in
 from ctdbpy.sim.checkers.invariants import Checker
 from ctdbpy.sim.machine.node import SimNode
-from ctdbpy.sim.workloads.clients import COUNTER, FROZEN_RETRY_S, THINK_S, Program
+from ctdbpy.sim.workloads.clients import COUNTER, FROZEN_RETRY_S, THINK_S, SimClient
 from ctdbpy.sim.world import World
 from ctdbpy.wire import packets
 from ctdbpy.wire.constants import CallFlag, CallId, RecordFlag
@@ -25,7 +25,7 @@ from ctdbpy.wire.records import RecordHeader, db_id_of
 HANDLES: Final = "handles.tdb"
 _DB_ID: Final = db_id_of(HANDLES)
 #: The share of changes that delete the record.
-_DELETIONS: Final = 0.2
+_DELETE_PROBABILITY: Final = 0.2
 #: The time between the local store and the push.
 _DELAY_S: Final = (0.0, 0.003)
 
@@ -33,43 +33,45 @@ _DELAY_S: Final = (0.0, 0.003)
 class NoLostPushes(Checker):
     """An acknowledged push is on all members, and survives while one of them serves without a break."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
         #: Each push has the next of these as its value.
         self.numbers = itertools.count(1)
         self.pushes = 0
         #: By key: the number of the last acknowledged push.
-        self._least: dict[bytes, int] = {}
-        #: By pnn, for the members of the newest generation: `_service` when that began.
+        self._last_acknowledged: dict[bytes, int] = {}
+        #: By pnn, for the members of the newest generation: `_service_epoch` when that began.
         self._members: dict[int, tuple[int, float]] = {}
 
-    def acknowledged(self, node: SimNode, key: bytes, number: int, generation: int) -> None:
+    def on_acknowledged(self, node: SimNode, key: bytes, number: int, generation: int) -> None:
         """A push that began in this generation has succeeded."""
         self.pushes += 1
         if not self._is_current(node) or (node.is_remote and node.node.state.generation != generation):
             return
-        self._least[key] = number
+        self._last_acknowledged[key] = number
         for member in filter(self._is_current, (self.history.nodes[pnn] for pnn in self._members)):
             if (found := _number(key, member.workers.committed(_DB_ID, key))) < number:
                 raise self.fail(f"push {number} of {key!r} is acknowledged, but n{member.pnn} has {found}")
 
-    def refused(self, node: SimNode, key: bytes, stored_s: float) -> None:
+    def on_refused(self, node: SimNode, key: bytes, stored_s: float) -> None:
         """A push has failed for good, so smbd would panic."""
         if node.out_of_service_s < stored_s and not node.is_remote:
             raise self.fail(f"a push of {key!r} has failed on n{node.pnn}, which served all the time")
 
-    def deleting(self, key: bytes) -> None:
-        self._least.pop(key, None)
+    def on_delete(self, key: bytes) -> None:
+        self._last_acknowledged.pop(key, None)
 
-    def read(self, node: SimNode, key: bytes, number: int) -> None:
+    def on_read(self, node: SimNode, key: bytes, number: int) -> None:
         """A client has read a record on its dmaster."""
-        if self._is_current(node) and number < self._least.get(key, 0):
-            raise self.fail(f"n{node.pnn} reads {number} in {key!r}, after push {self._least[key]}")
+        if self._is_current(node) and number < self._last_acknowledged.get(key, 0):
+            raise self.fail(
+                f"n{node.pnn} reads {number} in {key!r}, after push {self._last_acknowledged[key]}"
+            )
 
-    def went_on(self, generation: Generation) -> None:
-        members = {pnn: _service(self.history.nodes[pnn]) for pnn in generation.members}
+    def on_new_generation(self, generation: Generation) -> None:
+        members = {pnn: _service_epoch(self.history.nodes[pnn]) for pnn in generation.members}
         if not members.items() & self._members.items():
-            self._least.clear()
+            self._last_acknowledged.clear()
         self._members = members
 
     def _is_current(self, node: SimNode) -> bool:
@@ -81,7 +83,7 @@ class NoLostPushes(Checker):
         return database.generation == node.node.state.generation == newest.number
 
 
-class Pusher(Program):
+class Pusher(SimClient):
     """Pushes ever higher numbers in its node's record."""
 
     def __init__(self, world: World, node: SimNode, checker: NoLostPushes) -> None:
@@ -91,34 +93,34 @@ class Pusher(Program):
         self._stored_s = 0.0
         super().__init__(world, node, HANDLES, Control.DB_ATTACH)
 
-    def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
         """Go on, or retry a push that has met a recovery."""
         pushed, self._pushed = self._pushed, None
         if isinstance(packet, packets.ReplyCall):
-            self._try()
+            self._attempt()
         elif packet.status == 0:
             if pushed:
                 (number,) = COUNTER.unpack(pushed.value)
-                self._checker.acknowledged(self.node, pushed.key, number, pushed.generation)
-            self._next()
+                self._checker.on_acknowledged(self.node, pushed.key, number, pushed.generation)
+            self._schedule_next()
         elif pushed and pushed.generation != self.node.node.state.generation:
             self._push(pushed)
         else:
             if pushed:
-                self._checker.refused(self.node, pushed.key, self._stored_s)
-            self.end()
+                self._checker.on_refused(self.node, pushed.key, self._stored_s)
+            self.terminate()
 
-    def _next(self) -> None:
+    def _schedule_next(self) -> None:
         if not self.is_stopped:
             random = self.world.random
             self._key = _key_of(random.choice([self.node, random.choice(self._checker.history.nodes)]))
-            self.pause(random.uniform(*THINK_S), self._try)
+            self.pause(random.uniform(*THINK_S), self._attempt)
 
-    def _try(self) -> None:
-        if not self.lives:
+    def _attempt(self) -> None:
+        if not self.is_alive:
             return
         if self.is_locked_out:
-            self.pause(FROZEN_RETRY_S, self._try)
+            self.pause(FROZEN_RETRY_S, self._attempt)
             return
         record = self.node.records.tdb(self.db_id).fetch(self._key)
         if not record or (header := RecordHeader.unpack(record)).dmaster != self.node.pnn:
@@ -126,16 +128,16 @@ class Pusher(Program):
             flags = CallFlag.IMMEDIATE_MIGRATION
             self.send(packets.ReqCall(0, 0, 0, self.reqid, flags, self.db_id, CallId.NULL, 0, self._key, b""))
             return
-        self._checker.read(self.node, self._key, _number(self._key, record))
+        self._checker.on_read(self.node, self._key, _number(self._key, record))
         if self._key != _key_of(self.node):
-            self._next()
-        elif self.world.random.random() < _DELETIONS:
+            self._schedule_next()
+        elif self.world.random.random() < _DELETE_PROBABILITY:
             self._delete(replace(header, flags=header.flags & ~RecordFlag.PERSISTENT))
         else:
             self._store(replace(header, flags=header.flags | RecordFlag.PERSISTENT))
 
     def _delete(self, header: RecordHeader) -> None:
-        self._checker.deleting(self._key)
+        self._checker.on_delete(self._key)
         self.node.records.tdb(self.db_id).store(self._key, header.pack())
         self.control(Control.SCHEDULE_FOR_DELETION, KeyData(self.db_id, header, self._key).pack())
 
@@ -148,7 +150,7 @@ class Pusher(Program):
         self.later(self.world.random.uniform(*_DELAY_S), lambda: self._push(pushed))
 
     def _push(self, pushed: PushRecord) -> None:
-        if self.lives:
+        if self.is_alive:
             self._pushed = replace(pushed, generation=self.node.node.state.generation)
             self.control(Control.PUSH_RECORD, self._pushed.pack())
 
@@ -161,6 +163,6 @@ def _number(key: bytes, record: bytes | None) -> int:
     return counters_in({key: record or b""}).get(key, 0)
 
 
-def _service(node: SimNode) -> tuple[int, float]:
+def _service_epoch(node: SimNode) -> tuple[int, float]:
     """Changes when the node restarts, or is suspended, banned or stopped."""
-    return node.life, node.out_of_service_s
+    return node.incarnation, node.out_of_service_s

@@ -8,7 +8,7 @@ from typing import Final
 
 from ctdbpy.core.records.commits import COMMIT_ENDED_BY_RECOVERY
 from ctdbpy.sim.machine.node import SimNode
-from ctdbpy.sim.workloads.clients import COUNTER, FROZEN_RETRY_S, Program
+from ctdbpy.sim.workloads.clients import COUNTER, FROZEN_RETRY_S, SimClient
 from ctdbpy.sim.workloads.lineage import LAST_KEY, Lineage
 from ctdbpy.sim.world import World
 from ctdbpy.wire import packets
@@ -27,12 +27,12 @@ THINK_S: Final = (0.02, 0.3)
 #: The database of the record that a client has to own before it begins a transaction.
 LOCKS: Final = "locks.tdb"
 #: How long a client waits if another one has the lock.
-TAKEN_S: Final = 0.02
+LOCK_RETRY_S: Final = 0.02
 #: How long a client takes to find out that a holder of the lock at another site has ended.
-FAR_DEATH_S: Final = 1.0
+REMOTE_EXIT_DETECTION_S: Final = 1.0
 
 
-class Turn:
+class TransactionLock:
     """A lock that lets one client at a time commit. Samba's g_lock does that with a volatile record.
 
     The lock is free again when its holder ends, or when the cluster continues without the holder's node.
@@ -45,33 +45,33 @@ class Turn:
         #: When a client at another site first asked for a holder that had ended.
         self._asked_s: float | None = None
 
-    def take(self, program: Transactor) -> bool:
+    def try_acquire(self, client: Transactor) -> bool:
         """Try to take the lock. Returns True if the client holds it now."""
         holder = self._holder
-        if self._is_excluded(program.node):
+        if self._is_excluded(client.node):
             return False
-        if holder is not None and self._seems_alive(holder, program) and not self._is_excluded(holder.node):
-            return holder is program
-        self._holder, self._asked_s = program, None
+        if holder is not None and self._seems_alive(holder, client) and not self._is_excluded(holder.node):
+            return holder is client
+        self._holder, self._asked_s = client, None
         return True
 
-    def _seems_alive(self, holder: Transactor, asker: Transactor) -> bool:
-        if holder.lives or holder.node.is_remote is asker.node.is_remote:
-            return holder.lives
+    def _seems_alive(self, holder: Transactor, contender: Transactor) -> bool:
+        if holder.is_alive or holder.node.is_remote is contender.node.is_remote:
+            return holder.is_alive
         if self._asked_s is None:
-            self._asked_s = asker.world.now_s
-        return asker.world.now_s < self._asked_s + FAR_DEATH_S
+            self._asked_s = contender.world.now_s
+        return contender.world.now_s < self._asked_s + REMOTE_EXIT_DETECTION_S
 
-    def is_held_by(self, program: Transactor) -> bool:
-        return self._holder is program
+    def is_held_by(self, client: Transactor) -> bool:
+        return self._holder is client
 
-    def end(self, program: Transactor) -> None:
+    def release(self, client: Transactor) -> None:
         """Release the lock."""
-        if self._holder is program:
+        if self._holder is client:
             self._holder = None
 
 
-class Transactor(Program):
+class Transactor(SimClient):
     """Increases a number in the persistent database, in transactions as Samba's dbwrap makes them."""
 
     #: The pause between two transactions.
@@ -82,16 +82,16 @@ class Transactor(Program):
         world: World,
         node: SimNode,
         name: str,
-        turn: Turn,
+        transaction_lock: TransactionLock,
         on_commit: Callable[[SimNode, int], None],
     ) -> None:
-        self._turn = turn
+        self._transaction_lock = transaction_lock
         self._on_commit = on_commit
         self._value = self._number = self._seqnum = 0
         self._is_attached = False
         super().__init__(world, node, name, Control.DB_ATTACH_PERSISTENT)
 
-    def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
         """The database is attached, or the commit has succeeded or failed.
 
         Then continue with the next one.
@@ -103,21 +103,21 @@ class Transactor(Program):
         else:
             if self._is_committed(packet):
                 self._acknowledge()
-            self._turn.end(self)
-        self._next()
+            self._transaction_lock.release(self)
+        self._schedule_next()
 
-    def _next(self) -> None:
+    def _schedule_next(self) -> None:
         if not self.is_stopped and not self.is_dead:
-            self.pause(self.world.random.uniform(*self.think_s), self._try)
+            self.pause(self.world.random.uniform(*self.think_s), self._attempt)
 
-    def _try(self) -> None:
-        if not self.lives:
+    def _attempt(self) -> None:
+        if not self.is_alive:
             return
         if self.is_stopped:
-            self._turn.end(self)
+            self._transaction_lock.release(self)
             return
-        if self.is_locked_out or not self._turn.take(self):
-            self.pause(FROZEN_RETRY_S * 5, self._try)
+        if self.is_locked_out or not self._transaction_lock.try_acquire(self):
+            self.pause(FROZEN_RETRY_S * 5, self._attempt)
             return
         self._commit()
 
@@ -126,7 +126,7 @@ class Transactor(Program):
         header, last = self._read(TXN_KEY)
         seqnum_header, seqnum = self._read(SEQNUM_KEY)
         self._seqnum = seqnum + 1
-        self._value, self._number = last + 1, self._turn.lineage.begin(self._content())
+        self._value, self._number = last + 1, self._transaction_lock.lineage.begin(self._content())
         records = (
             RecData.of(TXN_KEY, header, COUNTER.pack(last + 1)),
             RecData.of(SEQNUM_KEY, seqnum_header, COUNTER.pack(self._seqnum)),
@@ -141,7 +141,7 @@ class Transactor(Program):
         return reply.status == 0
 
     def _acknowledge(self) -> None:
-        self._turn.lineage.acknowledged.append(self._number)
+        self._transaction_lock.lineage.acknowledged.append(self._number)
         self._on_commit(self.node, self._value)
 
     def _content(self) -> dict[bytes, bytes]:
@@ -161,7 +161,7 @@ class Transactor(Program):
 class LockingTransactor(Transactor):
     """Takes a lock in a record before each transaction, as Samba does (g_lock). For clusters over two sites.
 
-    There it matters that the record cannot arrive before the transactions of its last holder. `Turn` only
+    There it matters that the record cannot arrive before the transactions of its last holder. `TransactionLock` only
     tells whether the client in the record still holds the lock.
     """
 
@@ -173,7 +173,7 @@ class LockingTransactor(Transactor):
         world: World,
         node: SimNode,
         name: str,
-        turn: Turn,
+        transaction_lock: TransactionLock,
         on_commit: Callable[[SimNode, int], None],
         on_begin: Callable[[SimNode, int], None],
     ) -> None:
@@ -182,16 +182,16 @@ class LockingTransactor(Transactor):
         self._lock_key = transaction_lock_key(db_id_of(name))
         self._step: Callable[[], None] = self._lock
         self._has_locks = False
-        super().__init__(world, node, name, turn, on_commit)
+        super().__init__(world, node, name, transaction_lock, on_commit)
 
-    def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
         """The lock's record has arrived, its database is attached, or as `Transactor`."""
         if isinstance(packet, packets.ReplyCall):
             self._step()
         elif self._is_attached and not self._has_locks:
             self._has_locks = packet.status == 0
             self.is_dead = not self._has_locks
-            self._next()
+            self._schedule_next()
         elif not self._is_attached:
             self._is_attached = packet.status == 0
             self.is_dead = not self._is_attached
@@ -202,27 +202,27 @@ class LockingTransactor(Transactor):
             self._step = self._unlock
             self._unlock()
 
-    def _try(self) -> None:
-        if self.lives and not self.is_stopped:
+    def _attempt(self) -> None:
+        if self.is_alive and not self.is_stopped:
             self._step = self._lock
             self._lock()
 
     def _lock(self) -> None:
         if not self._owns_record():
             return
-        if not self._turn.take(self):
-            self.later(TAKEN_S, self._try)
+        if not self._transaction_lock.try_acquire(self):
+            self.later(LOCK_RETRY_S, self._attempt)
             return
         self._write_lock(1)
         self._begin()
 
     def _begin(self) -> None:
-        if not self.lives:
+        if not self.is_alive:
             return
         if self.is_locked_out:
             self.pause(FROZEN_RETRY_S, self._begin)
-        elif not self._turn.is_held_by(self):
-            self._next()
+        elif not self._transaction_lock.is_held_by(self):
+            self._schedule_next()
         else:
             self._on_begin(self.node, self._read(TXN_KEY)[1])
             self._commit()
@@ -230,12 +230,12 @@ class LockingTransactor(Transactor):
     def _unlock(self) -> None:
         if self._owns_record():
             self._write_lock(0)
-            self._turn.end(self)
-            self._next()
+            self._transaction_lock.release(self)
+            self._schedule_next()
 
     def _owns_record(self) -> bool:
         """Whether this node owns the lock's record. If not, ask for it; `_step` is called when it is here."""
-        if not self.lives:
+        if not self.is_alive:
             return False
         if self.node.workers.is_locked(self._locks_id):
             self.pause(FROZEN_RETRY_S, self._step)
@@ -271,7 +271,7 @@ class Restorer(Transactor):
         self,
         world: World,
         node: SimNode,
-        turn: Turn,
+        transaction_lock: TransactionLock,
         on_commit: Callable[[SimNode, int], None],
         on_wipe: Callable[[], None],
         *,
@@ -281,12 +281,12 @@ class Restorer(Transactor):
         self._on_wipe = on_wipe
         #: What is still to be sent: node, and a control or None for a message, and its data.
         self._steps: list[tuple[int, Control | None, bytes]] | None = None
-        super().__init__(world, node, PERSISTENT, turn, on_commit)
+        super().__init__(world, node, PERSISTENT, transaction_lock, on_commit)
 
-    def answered(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
         """Send the next control. After a failure, ask for a recovery, as the tools do."""
         if self._steps is None:
-            super().answered(packet)
+            super().on_reply(packet)
         elif packet.status != 0 and not self.is_stopped:
             self.is_stopped, self._steps = True, []
             self.control(Control.SET_RECMODE, U32.pack(RecoveryMode.ACTIVE))
@@ -294,18 +294,18 @@ class Restorer(Transactor):
             self._send_next()
         else:
             if not self.is_stopped:
-                self.world.say(
+                self.world.log(
                     f"n{self.node.pnn} has {'wiped' if self._is_wipe else 'restored'} the database"
                 )
                 self._acknowledge()
-            self._turn.end(self)
-            self.end()
+            self._transaction_lock.release(self)
+            self.terminate()
 
     def _commit(self) -> None:
-        state, lineage = self.node.node.state, self._turn.lineage
+        state, lineage = self.node.node.state, self._transaction_lock.lineage
         if state.is_recovering:
-            self._turn.end(self)
-            self.pause(TAKEN_S, self._try)
+            self._transaction_lock.release(self)
+            self.pause(LOCK_RETRY_S, self._attempt)
             return
         self._number = lineage.begin(self._content(), is_wipe=self._is_wipe)
         self._value = 0 if self._is_wipe else self._read(TXN_KEY)[1] + 1

@@ -11,12 +11,12 @@ from enum import IntEnum
 from typing import Final
 
 #: Child id and a `ForkCommand`.
-ORDER: Final = struct.Struct("=QI")
+COMMAND: Final = struct.Struct("=QI")
 #: Reply: child id and pid.
 STARTED: Final = struct.Struct("=QI")
 
 
-class Order(IntEnum):
+class ForkCommand(IntEnum):
     """Start a worker, start a waiter, or kill one of them."""
 
     WORKER = 1

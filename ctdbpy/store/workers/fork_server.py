@@ -19,10 +19,10 @@ import sys
 
 from ctdbpy.store.tdb import robust_mutexes_supported
 from ctdbpy.store.workers import waiter, worker
-from ctdbpy.store.workers.fork_ipc import ORDER, STARTED, Order
+from ctdbpy.store.workers.fork_ipc import COMMAND, STARTED, ForkCommand
 from ctdbpy.store.workers.pdeathsig import die_with_parent, set_name
 
-_PROGRAMS = {Order.WORKER: worker.run, Order.WAITER: waiter.run}
+_ENTRY_POINTS = {ForkCommand.WORKER: worker.run, ForkCommand.WAITER: waiter.run}
 #: Poll interval for reaping killed children.
 _REAP_S = 0.05
 
@@ -43,54 +43,54 @@ class ForkServer:
             self._killed = [pid for pid in self._killed if not os.waitpid(pid, os.WNOHANG)[0]]
             if not select.select([self._connection], [], [], _REAP_S if self._killed else None)[0]:
                 continue
-            data, descriptors, _flags, _address = socket.recv_fds(self._connection, ORDER.size, 1)
-            if len(data) < ORDER.size:
+            data, descriptors, _flags, _address = socket.recv_fds(self._connection, COMMAND.size, 1)
+            if len(data) < COMMAND.size:
                 return
-            number, order = ORDER.unpack(data)
-            if order == Order.KILL:
-                self._kill(number)
+            child_id, command = COMMAND.unpack(data)
+            if command == ForkCommand.KILL:
+                self._kill(child_id)
             elif descriptors:
-                with socket.socket(fileno=descriptors[0]) as theirs:
-                    self._start(number, Order(order), theirs)
+                with socket.socket(fileno=descriptors[0]) as child_socket:
+                    self._start(child_id, ForkCommand(command), child_socket)
 
-    def end(self) -> None:
+    def kill_all(self) -> None:
         """Kill all children, and wait until they have closed the databases."""
-        for number in list(self._pids):
-            self._kill(number)
+        for child_id in list(self._pids):
+            self._kill(child_id)
         for pid in self._killed:
             os.waitpid(pid, 0)
 
-    def _start(self, number: int, order: Order, theirs: socket.socket) -> None:
-        me = os.getpid()
+    def _start(self, child_id: int, command: ForkCommand, child_socket: socket.socket) -> None:
+        parent_pid = os.getpid()
         try:
             pid = os.fork()
         except OSError as error:
             # The daemon notices that the socket is closed.
-            sys.stderr.write(f"cannot start a {order.name.lower()}: {error.strerror}\n")
+            sys.stderr.write(f"cannot start a {command.name.lower()}: {error.strerror}\n")
             return
         if pid == 0:
             try:
-                die_with_parent(me)
+                die_with_parent(parent_pid)
                 self._connection.close()
                 signal.signal(signal.SIGTERM, signal.SIG_DFL)
-                set_name(f"ctdbpy-{order.name.lower()}")
-                _PROGRAMS[order](theirs)
+                set_name(f"ctdbpy-{command.name.lower()}")
+                _ENTRY_POINTS[command](child_socket)
             except BaseException as error:
                 sys.excepthook(type(error), error, error.__traceback__)
             finally:
                 os._exit(1)
-        self._pids[number] = pid
-        self._connection.sendall(STARTED.pack(number, pid))
+        self._pids[child_id] = pid
+        self._connection.sendall(STARTED.pack(child_id, pid))
 
-    def _kill(self, number: int) -> None:
-        if pid := self._pids.pop(number, 0):
+    def _kill(self, child_id: int) -> None:
+        if pid := self._pids.pop(child_id, 0):
             os.kill(pid, signal.SIGKILL)
             self._killed.append(pid)
 
 
 def main() -> None:
     """Serve the socket whose descriptor is the only argument."""
-    connection = waiter.from_daemon()
+    connection = waiter.inherited_socket()
     # The daemon stops this process by closing the socket.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     # libtdb forks to find this out. The children inherit the result.
@@ -102,7 +102,7 @@ def main() -> None:
         server.run()
     except ConnectionError:
         pass
-    server.end()
+    server.kill_all()
     os._exit(0)
 
 

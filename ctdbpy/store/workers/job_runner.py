@@ -14,28 +14,28 @@ from ctdbpy.store import bulk, journal
 from ctdbpy.store.chains import are_empty, chain_starts
 from ctdbpy.store.digests import add_records
 from ctdbpy.store.kept_copies import keep_file, keep_records
-from ctdbpy.store.merge import Merge
+from ctdbpy.store.merge import MergeTable
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.store.workers import jobs
-from ctdbpy.store.workers.jobs import Database, Kind, Task
+from ctdbpy.store.workers.jobs import JobDatabase, Task, TaskKind
 from ctdbpy.wire.histories import Content
 from ctdbpy.wire.records import EMPTY_COPY
 
 #: All clients of a database wait while a file is repacked: two seconds for 150,000 records.
-REPACKED_MAX: Final = 20_000
+REPACK_RECORDS_MAX: Final = 20_000
 
 
 class WrongState(StoreError):
     """The database is not in the state that the job needs, frozen or in a transaction."""
 
 
-class Session:
+class JobRunner:
     """Runs jobs on one database, and tracks whether it is frozen and in a transaction.
 
     Freezing may block on other processes, so the caller does it, and then calls `mark_frozen`.
     """
 
-    def __init__(self, tdb: Tdb, database: Database) -> None:
+    def __init__(self, tdb: Tdb, database: JobDatabase) -> None:
         self.tdb = tdb
         self.database = database
         self.is_frozen = database.is_frozen
@@ -44,18 +44,18 @@ class Session:
         # the first change: many databases stay empty in a recovery.
         self._is_started = False
         # Content of a TDB in memory before its transaction. libtdb has no transactions for these.
-        self._before: dict[bytes, bytes] = {}
-        self._merge: Merge | None = None
+        self._rollback_records: dict[bytes, bytes] = {}
+        self._merge: MergeTable | None = None
         # Sequence number and digest of what the open transaction has stored since it wiped the database.
         # That saves reading the records again, which is slow within a transaction.
-        self._stored: tuple[int, int] | None = None
+        self._running_digest: tuple[int, int] | None = None
 
     @property
-    def before(self) -> dict[bytes, bytes] | None:
+    def rollback_records(self) -> dict[bytes, bytes] | None:
         """The content to which an in-memory TDB rolls back; None outside a transaction."""
-        return self._before if self.in_transaction else None
+        return self._rollback_records if self.in_transaction else None
 
-    def frozen(self) -> bytes:
+    def mark_frozen(self) -> bytes:
         """Note that the caller has acquired all locks. Returns the reply to FREEZE."""
         self.is_frozen = True
         if not self.database.is_volatile or self.in_transaction:
@@ -68,32 +68,32 @@ class Session:
         match task:
             case jobs.Traverse():
                 owner = None if task.owner == jobs.NO_OWNER else task.owner
-                walk = bulk.traverse(
+                scan = bulk.traverse(
                     self.tdb, reqid=task.reqid, owner=owner, with_empty=task.with_empty, limit=task.limit
                 )
-                return (yield from self._walk(walk))
-            case jobs.Pull():
-                walk = bulk.pull(
+                return (yield from self._scan(scan))
+            case jobs.PullRecords():
+                scan = bulk.pull(
                     self.tdb,
                     db_id=self.database.db_id,
                     lmaster=task.lmaster,
                     lmasters=task.lmasters,
                     limit=task.limit,
                 )
-                return (yield from self._walk(walk))
+                return (yield from self._scan(scan))
             case jobs.VacuumScan():
-                return (yield from self._walk(bulk.vacuum_scan(self.tdb, pnn=task.pnn, limit=task.limit)))
-            case jobs.Push():
-                self._need_transaction("push to")
+                return (yield from self._scan(bulk.vacuum_scan(self.tdb, pnn=task.pnn, limit=task.limit)))
+            case jobs.PushRecords():
+                self._require_transaction("push to")
                 return jobs.pack_count(*self._push(task))
             case jobs.Gather():
-                return jobs.pack_count(self._gather(task))
+                return jobs.pack_count(self._begin_merge(task))
             case jobs.Merge():
                 if self._merge is None:
                     raise WrongState(f"cannot merge into {self.database.path!r}: no merge has begun")
                 return jobs.pack_count(self._merge.add(task.buffer, task.pnn))
             case jobs.Spread():
-                return (yield from self._spread(task))
+                return (yield from self._distribute(task))
             case jobs.Update():
                 if self.is_frozen:
                     raise WrongState(f"cannot update {self.database.path!r}: it is frozen")
@@ -111,49 +111,49 @@ class Session:
                 return jobs.pack_count(stored)
             case jobs.Digest():
                 return Content(*self._digest(task.buffer)).pack()
-            case jobs.Keep(stem, buffer):
+            case jobs.KeepCopy(stem, buffer):
                 if buffer:
                     return os.fsencode(keep_records(self.tdb, stem, buffer, self.database.db_id))
                 return os.fsencode(keep_file(self.tdb, stem))
-            case jobs.Plain():
-                return self._plain(task.kind)
+            case jobs.SimpleTask():
+                return self._run_simple(task.kind)
 
     def _digest(self, buffer: bytes) -> tuple[int, int]:
         if buffer:
             return add_records(buffer)
-        if self.in_transaction and self._stored is not None:
-            return self._stored
-        found = (0, 0)
-        for part in self._walk(bulk.pull(self.tdb, db_id=self.database.db_id)):
-            found = add_records(part, *found)
-        return found
+        if self.in_transaction and self._running_digest is not None:
+            return self._running_digest
+        digest = (0, 0)
+        for part in self._scan(bulk.pull(self.tdb, db_id=self.database.db_id)):
+            digest = add_records(part, *digest)
+        return digest
 
-    def _gather(self, task: jobs.Gather) -> int:
-        self._merge = merge = Merge(self.database.db_id, self.database.is_volatile, self.tdb.hash_size)
+    def _begin_merge(self, task: jobs.Gather) -> int:
+        self._merge = merge = MergeTable(self.database.db_id, self.database.is_volatile, self.tdb.hash_size)
         if not task.with_own or are_empty(starts := self._chain_starts()):
             return 0
-        with self._marked():
-            return merge.add_own(self.tdb, task.pnn, starts)
+        with self._borrow_locks():
+            return merge.add_local(self.tdb, task.pnn, starts)
 
-    def _spread(self, task: jobs.Spread) -> Generator[bytes, None, bytes]:
+    def _distribute(self, task: jobs.Spread) -> Generator[bytes, None, bytes]:
         """Yield each buffer before storing it here, so that the other nodes store it in parallel."""
-        self._need_transaction("spread")
+        self._require_transaction("spread")
         merge, self._merge = self._merge, None
         if merge is None:
             raise WrongState(f"cannot spread {self.database.path!r}: no merge has begun")
         total = 0
         while True:
-            buffer, count = merge.take(task.pnn, task.limit)
+            buffer, count = merge.next_buffer(task.pnn, task.limit)
             if not count:
                 return jobs.pack_count(total)
             yield buffer
-            self._push(jobs.Push(buffer, task.pnn, task.lmasters))
+            self._push(jobs.PushRecords(buffer, task.pnn, task.lmasters))
             total += count
 
-    def _push(self, task: jobs.Push) -> tuple[int, list[bytes]]:
-        self._start()
-        if self._stored is not None:
-            self._stored = add_records(task.buffer, *self._stored)
+    def _push(self, task: jobs.PushRecords) -> tuple[int, list[bytes]]:
+        self._start_tdb_transaction()
+        if self._running_digest is not None:
+            self._running_digest = add_records(task.buffer, *self._running_digest)
         return bulk.push(
             self.tdb,
             task.buffer,
@@ -163,50 +163,50 @@ class Session:
             lmasters=task.lmasters,
         )
 
-    def _walk(self, walk: bulk.Walk) -> Generator[bytes, None, bytes]:
+    def _scan(self, scan: bulk.Scan) -> Generator[bytes, None, bytes]:
         if not (self.is_frozen or self.database.is_volatile):
             # Read everything at once. Otherwise a slow scan could see half of a concurrent commit.
-            walk.at_once()
+            scan.read_all()
         if are_empty(starts := self._chain_starts()):
             return jobs.pack_count(0)
-        walk.skip_empty(starts)
-        with self._marked():
-            yield from walk
-        return jobs.pack_count(walk.count)
+        scan.skip_empty(starts)
+        with self._borrow_locks():
+            yield from scan
+        return jobs.pack_count(scan.count)
 
-    def _plain(self, kind: Kind) -> bytes:
+    def _run_simple(self, kind: TaskKind) -> bytes:
         match kind:
-            case Kind.BEGIN:
+            case TaskKind.BEGIN:
                 self._begin()
-            case Kind.COMMIT:
-                self._need_transaction("commit")
+            case TaskKind.COMMIT:
+                self._require_transaction("commit")
                 self.in_transaction = False
-                self._before.clear()
+                self._rollback_records.clear()
                 if self._is_started:
                     self._is_started = False
                     self.tdb.transaction_commit(frozen=True)
-            case Kind.CANCEL:
-                self._need_transaction("cancel")
+            case TaskKind.CANCEL:
+                self._require_transaction("cancel")
                 self.in_transaction = False
                 self._cancel()
-            case Kind.WIPE:
-                self._need_transaction("wipe")
+            case TaskKind.WIPE:
+                self._require_transaction("wipe")
                 if not are_empty(self._chain_starts()):
-                    self._start()
+                    self._start_tdb_transaction()
                     self.tdb.wipe_all()
-                self._stored = None if self.database.is_volatile else (0, 0)
-            case Kind.CHECK:
-                with self._marked():
+                self._running_digest = None if self.database.is_volatile else (0, 0)
+            case TaskKind.CHECK:
+                with self._borrow_locks():
                     self.tdb.check()
-            case Kind.FREE_AREAS:
+            case TaskKind.FREELIST_SIZE:
                 return jobs.pack_count(0 if self.is_frozen else self.tdb.freelist_size())
-            case Kind.REPACK:
+            case TaskKind.REPACK:
                 if self.is_frozen:
                     raise WrongState(f"cannot repack {self.database.path!r}: it is frozen")
-                if not self.tdb.is_in_memory and bulk.count(self.tdb)[0] <= REPACKED_MAX:
+                if not self.tdb.is_in_memory and bulk.count(self.tdb)[0] <= REPACK_RECORDS_MAX:
                     self.tdb.repack()
-            case Kind.COUNT:
-                with self._marked():
+            case TaskKind.COUNT:
+                with self._borrow_locks():
                     return jobs.pack_counts(*bulk.count(self.tdb))
             case _:
                 raise WrongState(
@@ -222,12 +222,12 @@ class Session:
             self.in_transaction = False
             self._cancel()
         if self.tdb.is_in_memory:
-            self._before = dict(self.tdb.traverse())
+            self._rollback_records = dict(self.tdb.traverse())
         journal.checkpoint(self.tdb)
         self.in_transaction = True
-        self._stored = None
+        self._running_digest = None
 
-    def _start(self) -> None:
+    def _start_tdb_transaction(self) -> None:
         if not (self._is_started or self.tdb.is_in_memory):
             self.tdb.transaction_start(frozen=True)
             self._is_started = True
@@ -238,9 +238,9 @@ class Session:
             self.tdb.transaction_cancel(frozen=True)
         elif self.tdb.is_in_memory:
             self.tdb.wipe_all()
-            for key, value in self._before.items():
+            for key, value in self._rollback_records.items():
                 self.tdb.store(key, value)
-            self._before.clear()
+            self._rollback_records.clear()
 
     def thaw(self) -> None:
         """Drop merged records and cancel an open transaction. Done before the locks are released."""
@@ -256,20 +256,20 @@ class Session:
             return None
         return chain_starts(self.tdb)
 
-    def _need_transaction(self, verb: str) -> None:
+    def _require_transaction(self, verb: str) -> None:
         if not self.in_transaction:
             raise WrongState(f"cannot {verb} {self.database.path!r}: no transaction has begun")
 
-    def _marked(self) -> AbstractContextManager[None]:
+    def _borrow_locks(self) -> AbstractContextManager[None]:
         # Mark the locks, which another process holds for this one. Without that, reading would wait for them.
         # A transaction has them already.
         if self.is_frozen and not self._is_started and not self.tdb.is_in_memory:
-            return _mark(self.tdb)
+            return _mark_locked(self.tdb)
         return nullcontext()
 
 
 @contextmanager
-def _mark(tdb: Tdb) -> Iterator[None]:
+def _mark_locked(tdb: Tdb) -> Iterator[None]:
     tdb.lockall_mark()
     try:
         yield

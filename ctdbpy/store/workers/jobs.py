@@ -51,7 +51,7 @@ from ctdbpy.errors import ProtocolError
 from ctdbpy.store.bulk import LMASTER_ANY
 
 _REQUEST: Final = struct.Struct("=IIBBHII")
-_ANSWER: Final = struct.Struct("=IIiI")
+_REPLY: Final = struct.Struct("=IIiI")
 _TRAVERSE: Final = struct.Struct("=IIII")
 _PULL: Final = struct.Struct("=III")
 _STORE: Final = struct.Struct("=II")
@@ -65,7 +65,7 @@ FRAME_SIZE_MAX: Final = 256 << 20
 
 #: Size of the socket buffers between daemon and worker: room for several buffers of records. With the
 #: kernel's 208 KiB, both processes would have to wake up five times for each buffer of records.
-ON_THE_WAY_BYTES: Final = 4 << 20
+SOCKET_BUFFER_BYTES: Final = 4 << 20
 
 NO_OWNER: Final = 0xFFFFFFFF
 
@@ -76,7 +76,7 @@ _VOLATILE: Final = 1
 _FROZEN: Final = 2
 
 
-class Kind(IntEnum):
+class TaskKind(IntEnum):
     """Kinds of jobs for a worker."""
 
     UPDATE = 1
@@ -99,13 +99,13 @@ class Kind(IntEnum):
     MERGE = 19
     SPREAD = 20
     HANDLES_UPDATE = 21
-    FREE_AREAS = 22
+    FREELIST_SIZE = 22
     DIGEST = 23
     KEEP = 24
 
 
 @dataclass(frozen=True, slots=True)
-class Database:
+class JobDatabase:
     """The database that a job works on, with the flags of the daemon's handle.
 
     is_frozen: a waiter process holds the locks of all chains, so the worker takes none. It is not needed if
@@ -126,7 +126,7 @@ class Traverse:
     with_empty: read records without data, too.
     """
 
-    kind: ClassVar[Kind] = Kind.TRAVERSE
+    kind: ClassVar[TaskKind] = TaskKind.TRAVERSE
     reqid: int
     owner: int = NO_OWNER
     with_empty: bool = False
@@ -137,10 +137,10 @@ class Traverse:
 
 
 @dataclass(frozen=True, slots=True)
-class Pull:
+class PullRecords:
     """Read all records for a recovery, or only those that belong to `lmaster` in the map `lmasters`."""
 
-    kind: ClassVar[Kind] = Kind.PULL
+    kind: ClassVar[TaskKind] = TaskKind.PULL
     lmaster: int = LMASTER_ANY
     lmasters: tuple[int, ...] = ()
     limit: int = 1000000
@@ -150,7 +150,7 @@ class Pull:
 
 
 @dataclass(frozen=True, slots=True)
-class _Buffer:
+class _BufferTask:
     """A rec_buffer to be stored on node `pnn`."""
 
     buffer: bytes
@@ -166,31 +166,31 @@ class _Buffer:
 
 
 @dataclass(frozen=True, slots=True)
-class Push(_Buffer):
+class PushRecords(_BufferTask):
     """Store a rec_buffer in the transaction of a frozen database, by the rules of recovery."""
 
-    kind: ClassVar[Kind] = Kind.PUSH
+    kind: ClassVar[TaskKind] = TaskKind.PUSH
 
 
 @dataclass(frozen=True, slots=True)
-class Update(_Buffer):
+class Update(_BufferTask):
     """Store a rec_buffer by the rules of UPDATE_RECORD: see `bulk.update_records`."""
 
-    kind: ClassVar[Kind] = Kind.UPDATE
+    kind: ClassVar[TaskKind] = TaskKind.UPDATE
 
 
 @dataclass(frozen=True, slots=True)
 class HandlesUpdate(Update):
     """An update of the backups of persistent handles: see `journal.commit`."""
 
-    kind: ClassVar[Kind] = Kind.HANDLES_UPDATE
+    kind: ClassVar[TaskKind] = TaskKind.HANDLES_UPDATE
 
 
 @dataclass(frozen=True, slots=True)
 class Gather:
     """Begin to merge the copies of all nodes. with_own: add all records of this node's file first."""
 
-    kind: ClassVar[Kind] = Kind.GATHER
+    kind: ClassVar[TaskKind] = TaskKind.GATHER
     pnn: int
     with_own: bool
 
@@ -199,17 +199,17 @@ class Gather:
 
 
 @dataclass(frozen=True, slots=True)
-class Merge(_Buffer):
+class Merge(_BufferTask):
     """Add a rec_buffer from node `pnn` to the merge that `Gather` began."""
 
-    kind: ClassVar[Kind] = Kind.MERGE
+    kind: ClassVar[TaskKind] = TaskKind.MERGE
 
 
 @dataclass(frozen=True, slots=True)
 class Spread:
     """Return the merged records, with `pnn` as dmaster, for the other nodes; store them here, too."""
 
-    kind: ClassVar[Kind] = Kind.SPREAD
+    kind: ClassVar[TaskKind] = TaskKind.SPREAD
     pnn: int
     lmasters: tuple[int, ...] = ()
     limit: int = 1000000
@@ -222,7 +222,7 @@ class Spread:
 class VacuumScan:
     """Read the keys and headers of empty records with `pnn` as dmaster."""
 
-    kind: ClassVar[Kind] = Kind.VACUUM_SCAN
+    kind: ClassVar[TaskKind] = TaskKind.VACUUM_SCAN
     pnn: int
     limit: int = 131072
 
@@ -234,7 +234,7 @@ class VacuumScan:
 class Digest:
     """Calculate the digest of the database as an open transaction has changed it, or of a rec_buffer."""
 
-    kind: ClassVar[Kind] = Kind.DIGEST
+    kind: ClassVar[TaskKind] = TaskKind.DIGEST
     buffer: bytes = b""
 
     def pack(self) -> bytes:
@@ -242,10 +242,10 @@ class Digest:
 
 
 @dataclass(frozen=True, slots=True)
-class Keep:
+class KeepCopy:
     """Save a rec_buffer, or the database as it was before the open transaction (see `kept_copies`)."""
 
-    kind: ClassVar[Kind] = Kind.KEEP
+    kind: ClassVar[TaskKind] = TaskKind.KEEP
     stem: str
     buffer: bytes = b""
 
@@ -253,34 +253,46 @@ class Keep:
         return os.fsencode(self.stem) + b"\0" + self.buffer
 
     @classmethod
-    def unpack(cls, body: bytes) -> Keep:
+    def unpack(cls, body: bytes) -> KeepCopy:
         stem, _, buffer = body.partition(b"\0")
         return cls(os.fsdecode(stem), buffer)
 
 
 @dataclass(frozen=True, slots=True)
-class Plain:
+class SimpleTask:
     """A job without parameters; STOP stops the job with the request's id."""
 
-    kind: Kind
+    kind: TaskKind
 
     def pack(self) -> bytes:
         return b""
 
 
-Task = Traverse | Pull | Push | Update | Gather | Merge | Spread | VacuumScan | Digest | Keep | Plain
+Task = (
+    Traverse
+    | PullRecords
+    | PushRecords
+    | Update
+    | Gather
+    | Merge
+    | Spread
+    | VacuumScan
+    | Digest
+    | KeepCopy
+    | SimpleTask
+)
 
-_BUFFERS: Final[dict[Kind, type[Push] | type[Update] | type[Merge]]] = {
-    each.kind: each for each in (Push, Update, HandlesUpdate, Merge)
+_BUFFER_TASKS: Final[dict[TaskKind, type[PushRecords] | type[Update] | type[Merge]]] = {
+    each.kind: each for each in (PushRecords, Update, HandlesUpdate, Merge)
 }
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class JobRequest:
     """A job for a worker."""
 
     job_id: int
-    database: Database
+    database: JobDatabase
     task: Task
 
     def pack(self) -> bytes:
@@ -291,7 +303,7 @@ class Request:
         """The request's bytes in two pieces, so that a large buffer of records is not copied."""
         path = os.fsencode(self.database.path)
         task = self.task
-        body, buffer = (task.head(), task.buffer) if isinstance(task, _Buffer) else (task.pack(), b"")
+        body, buffer = (task.head(), task.buffer) if isinstance(task, _BufferTask) else (task.pack(), b"")
         bits = _VOLATILE * self.database.is_volatile | _FROZEN * self.database.is_frozen
         size = _REQUEST.size + len(path) + len(body) + len(buffer)
         head = _REQUEST.pack(
@@ -301,7 +313,7 @@ class Request:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class JobReply:
     """A partial or final reply to a job."""
 
     job_id: int
@@ -311,8 +323,8 @@ class Answer:
 
     def pack(self) -> bytes:
         """The answer's bytes."""
-        size = _ANSWER.size + len(self.data)
-        return _ANSWER.pack(size, self.job_id, self.status, self.is_last) + self.data
+        size = _REPLY.size + len(self.data)
+        return _REPLY.pack(size, self.job_id, self.status, self.is_last) + self.data
 
     @property
     def count(self) -> int:
@@ -328,26 +340,26 @@ class Answer:
     @property
     def scheduled(self) -> tuple[bytes, ...]:
         """Keys to be scheduled for deletion, of PUSH. Raises ProtocolError."""
-        keys, at = [], _U32.size
-        while at < len(self.data):
-            (size,) = _unpack(_U32, self.data[at:])
-            at += _U32.size
-            if size > len(self.data) - at:
+        keys, offset = [], _U32.size
+        while offset < len(self.data):
+            (size,) = _unpack(_U32, self.data[offset:])
+            offset += _U32.size
+            if size > len(self.data) - offset:
                 raise ProtocolError(
-                    f"cannot decode an answer: a key of {size} bytes, {len(self.data) - at} are left"
+                    f"cannot decode an answer: a key of {size} bytes, {len(self.data) - offset} are left"
                 )
-            keys.append(self.data[at : at + size])
-            at += size
+            keys.append(self.data[offset : offset + size])
+            offset += size
         return tuple(keys)
 
 
-def widen(connection: socket.socket) -> None:
-    """Set the size of the socket's send buffer to `ON_THE_WAY_BYTES`, or to the system's limit."""
+def enlarge_send_buffer(connection: socket.socket) -> None:
+    """Set the size of the socket's send buffer to `SOCKET_BUFFER_BYTES`, or to the system's limit."""
     try:
-        connection.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, ON_THE_WAY_BYTES)
+        connection.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, SOCKET_BUFFER_BYTES)
     except OSError:
         # Without root's privilege, the limit is net.core.wmem_max.
-        connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, ON_THE_WAY_BYTES)
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SOCKET_BUFFER_BYTES)
 
 
 def pack_count(count: int, scheduled: list[bytes] | tuple[bytes, ...] = ()) -> bytes:
@@ -360,34 +372,34 @@ def pack_counts(records: int, with_data: int) -> bytes:
     return _COUNTS.pack(records, with_data)
 
 
-def take_request(received: bytearray) -> Request | None:
+def pop_request(received: bytearray) -> JobRequest | None:
     """Remove the first request from the buffer; None if it is incomplete. Raises ProtocolError."""
-    frame = _take_frame(received, _REQUEST.size)
+    frame = _pop_frame(received, _REQUEST.size)
     if frame is None:
         return None
     _, job_id, number, bits, path_size, tdb_flags, db_id = _REQUEST.unpack_from(frame)
-    at = _REQUEST.size + path_size
-    if at > len(frame):
+    offset = _REQUEST.size + path_size
+    if offset > len(frame):
         raise ProtocolError(f"cannot decode a job: a path of {path_size} bytes does not fit its frame")
     try:
-        kind = Kind(number)
+        kind = TaskKind(number)
     except ValueError as error:
         raise ProtocolError(f"cannot decode a job: {error}") from error
-    path = os.fsdecode(frame[_REQUEST.size : at])
-    database = Database(path, tdb_flags, db_id, bool(bits & _VOLATILE), bool(bits & _FROZEN))
-    return Request(job_id, database, _unpack_task(kind, frame[at:]))
+    path = os.fsdecode(frame[_REQUEST.size : offset])
+    database = JobDatabase(path, tdb_flags, db_id, bool(bits & _VOLATILE), bool(bits & _FROZEN))
+    return JobRequest(job_id, database, _unpack_task(kind, frame[offset:]))
 
 
-def take_answer(received: bytearray) -> Answer | None:
+def pop_reply(received: bytearray) -> JobReply | None:
     """Remove the first reply from the buffer; None if it is incomplete. Raises ProtocolError."""
-    frame = _take_frame(received, _ANSWER.size)
+    frame = _pop_frame(received, _REPLY.size)
     if frame is None:
         return None
-    _, job_id, status, last = _ANSWER.unpack_from(frame)
-    return Answer(job_id, status, bool(last), frame[_ANSWER.size :])
+    _, job_id, status, last = _REPLY.unpack_from(frame)
+    return JobReply(job_id, status, bool(last), frame[_REPLY.size :])
 
 
-def _take_frame(received: bytearray, size_min: int) -> bytes | None:
+def _pop_frame(received: bytearray, size_min: int) -> bytes | None:
     if len(received) < _U32.size:
         return None
     (size,) = _U32.unpack_from(received)
@@ -403,34 +415,34 @@ def _take_frame(received: bytearray, size_min: int) -> bytes | None:
     return frame
 
 
-def _unpack_task(kind: Kind, body: bytes) -> Task:
+def _unpack_task(kind: TaskKind, body: bytes) -> Task:
     match kind:
-        case Kind.TRAVERSE:
+        case TaskKind.TRAVERSE:
             reqid, owner, with_empty, limit = _unpack(_TRAVERSE, body)
             return Traverse(reqid, owner, bool(with_empty), limit)
-        case Kind.PULL:
+        case TaskKind.PULL:
             lmaster, limit, size = _unpack(_PULL, body)
             lmasters, _ = _unpack_map(body, _PULL.size, size)
-            return Pull(lmaster, lmasters, limit)
-        case Kind.PUSH | Kind.UPDATE | Kind.HANDLES_UPDATE | Kind.MERGE:
+            return PullRecords(lmaster, lmasters, limit)
+        case TaskKind.PUSH | TaskKind.UPDATE | TaskKind.HANDLES_UPDATE | TaskKind.MERGE:
             pnn, size = _unpack(_STORE, body)
-            lmasters, at = _unpack_map(body, _STORE.size, size)
-            return _BUFFERS[kind](body[at:], pnn, lmasters)
-        case Kind.GATHER:
+            lmasters, offset = _unpack_map(body, _STORE.size, size)
+            return _BUFFER_TASKS[kind](body[offset:], pnn, lmasters)
+        case TaskKind.GATHER:
             pnn, with_own = _unpack(_SCAN, body)
             return Gather(pnn, bool(with_own))
-        case Kind.SPREAD:
+        case TaskKind.SPREAD:
             pnn, limit, size = _unpack(_PULL, body)
             lmasters, _ = _unpack_map(body, _PULL.size, size)
             return Spread(pnn, lmasters, limit)
-        case Kind.VACUUM_SCAN:
+        case TaskKind.VACUUM_SCAN:
             return VacuumScan(*_unpack(_SCAN, body))
-        case Kind.DIGEST:
+        case TaskKind.DIGEST:
             return Digest(body)
-        case Kind.KEEP:
-            return Keep.unpack(body)
+        case TaskKind.KEEP:
+            return KeepCopy.unpack(body)
         case _:
-            return Plain(kind)
+            return SimpleTask(kind)
 
 
 def _unpack(layout: struct.Struct, data: bytes) -> tuple[int, ...]:
@@ -443,7 +455,7 @@ def _pack_map(lmasters: tuple[int, ...]) -> bytes:
     return struct.pack(f"={len(lmasters)}I", *lmasters)
 
 
-def _unpack_map(body: bytes, at: int, size: int) -> tuple[tuple[int, ...], int]:
-    if size > (len(body) - at) // _U32.size:
-        raise ProtocolError(f"cannot decode a job: a map of {size} lmasters, {len(body) - at} bytes left")
-    return struct.unpack_from(f"={size}I", body, at), at + size * _U32.size
+def _unpack_map(body: bytes, offset: int, size: int) -> tuple[tuple[int, ...], int]:
+    if size > (len(body) - offset) // _U32.size:
+        raise ProtocolError(f"cannot decode a job: a map of {size} lmasters, {len(body) - offset} bytes left")
+    return struct.unpack_from(f"={size}I", body, offset), offset + size * _U32.size

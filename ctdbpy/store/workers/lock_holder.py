@@ -18,10 +18,10 @@ from ctdbpy.errors import StoreError
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.store.workers.pdeathsig import die_with_parent
 from ctdbpy.store.workers.waiter import serve
-from ctdbpy.store.workers.waiter_ipc import ANSWER_SIZE, Op, WaitRequest, take_answer
+from ctdbpy.store.workers.waiter_ipc import ANSWER_SIZE, Op, WaitRequest, pop_answer
 
 
-class Holder:
+class LockHolderProcess:
     """A lock waiter that belongs to this worker. `socket` is readable when it has replied or exited."""
 
     def __init__(self, inherited: Iterable[Tdb | socket.socket]) -> None:
@@ -29,23 +29,23 @@ class Holder:
 
         libtdb opens a file only once per process. None of these files may have an open transaction.
         """
-        self.socket, theirs = socket.socketpair()
-        me = os.getpid()
+        self.socket, child_socket = socket.socketpair()
+        parent_pid = os.getpid()
         self.pid = os.fork()
         if self.pid == 0:
             try:
-                die_with_parent(me)
+                die_with_parent(parent_pid)
                 for each in (self.socket, *inherited):
                     each.close()
-                serve(theirs)
+                serve(child_socket)
             finally:
                 os._exit(0)
-        theirs.close()
+        child_socket.close()
 
     def try_lock(self, tdb: Tdb) -> bool:
         """Try to lock all chains of a file without blocking. Returns whether that succeeded."""
         self._send(Op.TRY_LOCKALL, tdb)
-        return self._answer() == 0
+        return self._receive_errno() == 0
 
     def begin_lock(self, tdb: Tdb) -> None:
         """Start locking all chains of a file. Call `finish_lock` when `socket` is readable."""
@@ -53,7 +53,7 @@ class Holder:
 
     def finish_lock(self, tdb: Tdb) -> None:
         """Raises StoreError if the process could not get the locks."""
-        if self._answer():
+        if self._receive_errno():
             raise StoreError(
                 f"cannot freeze {tdb.path!r}: the process that locks it failed; can it open the file?"
             )
@@ -61,15 +61,15 @@ class Holder:
     def release(self, tdb: Tdb) -> None:
         """Release the locks of a file. If that fails, the process is killed, which releases them, too."""
         self._send(Op.RELEASE, tdb)
-        if self._answer():
+        if self._receive_errno():
             os.kill(self.pid, signal.SIGKILL)
 
     def forget(self, tdb: Tdb) -> None:
         """Close a file that is not locked."""
         self._send(Op.FORGET, tdb)
-        self._answer()
+        self._receive_errno()
 
-    def end(self) -> None:
+    def kill(self) -> None:
         """Kill the process, even if it waits for a lock."""
         self.socket.close()
         os.kill(self.pid, signal.SIGKILL)
@@ -79,12 +79,12 @@ class Holder:
         try:
             self.socket.sendall(WaitRequest(0, op, tdb.open_flags, tdb.path).pack())
         except ConnectionError:
-            pass  # `_answer` reports that the process is gone.
+            pass  # `_receive_errno` reports that the process is gone.
 
-    def _answer(self) -> int:
+    def _receive_errno(self) -> int:
         """Return 0 or an errno."""
         try:
-            answer = take_answer(bytearray(self.socket.recv(ANSWER_SIZE, socket.MSG_WAITALL)))
+            answer = pop_answer(bytearray(self.socket.recv(ANSWER_SIZE, socket.MSG_WAITALL)))
         except ConnectionError:
             answer = None
         return errno.ESRCH if answer is None else answer.errno

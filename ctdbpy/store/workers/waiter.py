@@ -21,7 +21,7 @@ from ctdbpy.errors import StoreError
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.store.whole_lock import WholeLock
 from ctdbpy.store.workers.pdeathsig import die_with_parent
-from ctdbpy.store.workers.waiter_ipc import Op, WaitAnswer, WaitRequest, take_request
+from ctdbpy.store.workers.waiter_ipc import Op, WaitAnswer, WaitRequest, pop_request
 
 # Limit of open or locked files. The kernel releases at most 2,048 robust mutexes of a process that dies.
 _OPEN_MAX = 512
@@ -36,20 +36,20 @@ class Waiter:
         self._whole: dict[str, WholeLock | Tdb] = {}
         self._held: dict[str, WaitRequest] = {}
 
-    def answer(self, request: WaitRequest) -> WaitAnswer:
+    def handle(self, request: WaitRequest) -> WaitAnswer:
         """Execute a request; wait for a lock as long as it takes."""
         try:
-            number = self._do(request)
+            error_code = self._execute(request)
         except StoreError:
-            number = errno.EIO
-        return WaitAnswer(request.id, -1 if number else 0, number)
+            error_code = errno.EIO
+        return WaitAnswer(request.id, -1 if error_code else 0, error_code)
 
-    def _do(self, request: WaitRequest) -> int:
+    def _execute(self, request: WaitRequest) -> int:
         match request.op:
             case Op.CHAIN | Op.LOCKALL:
                 if self._held:
                     return errno.EBUSY
-                tdb = self._tdb(request)
+                tdb = self._open_tdb(request)
                 if request.op is Op.CHAIN:
                     tdb.chainlock(request.key)
                 else:
@@ -58,7 +58,7 @@ class Waiter:
             case Op.TRY_LOCKALL:
                 if request.path in self._held or len(self._held) >= _OPEN_MAX:
                     return errno.EBUSY
-                tdb = self._tdb(request)
+                tdb = self._open_tdb(request)
                 if request.path not in self._whole:
                     self._whole[request.path] = WholeLock.of(tdb) or tdb
                 if not self._whole[request.path].lockall_nonblock():
@@ -82,7 +82,7 @@ class Waiter:
                     self._close(forgotten)
         return 0
 
-    def _tdb(self, request: WaitRequest) -> Tdb:
+    def _open_tdb(self, request: WaitRequest) -> Tdb:
         tdb = self._open.pop(request.path, None)
         if tdb is not None and _is_replaced(tdb, request.path):
             self._close(tdb)
@@ -113,7 +113,7 @@ def _identity(path: str) -> tuple[int, int]:
     return status.st_dev, status.st_ino
 
 
-def from_daemon() -> socket.socket:
+def inherited_socket() -> socket.socket:
     """Return the socket whose descriptor is argv[1]. This process will die with the socket's creator."""
     # Ignore Ctrl-C in a terminal. The daemon handles it, and needs its helpers until it has finished.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -129,8 +129,8 @@ def serve(connection: socket.socket) -> None:
     received = bytearray()
     while data := connection.recv(65536):
         received += data
-        while request := take_request(received):
-            connection.sendall(waiter.answer(request).pack())
+        while request := pop_request(received):
+            connection.sendall(waiter.handle(request).pack())
 
 
 def run(connection: socket.socket) -> NoReturn:
@@ -144,4 +144,4 @@ def run(connection: socket.socket) -> NoReturn:
 
 
 if __name__ == "__main__":
-    run(from_daemon())
+    run(inherited_socket())

@@ -67,30 +67,30 @@ class WaitAnswer(NamedTuple):
         return _ANSWER.pack(self.id, self.status, self.errno)
 
 
-def take_request(buffer: bytearray) -> WaitRequest | None:
+def pop_request(buffer: bytearray) -> WaitRequest | None:
     """Remove the first request from the buffer; None if it is incomplete. Raises ProtocolError."""
     if len(buffer) < 4:
         return None
-    size = int.from_bytes(buffer[:4], "little" if _LITTLE else "big")
+    size = int.from_bytes(buffer[:4], "little" if _IS_LITTLE_ENDIAN else "big")
     if not _REQUEST.size <= size <= REQUEST_SIZE_MAX:
         raise ProtocolError(
             f"cannot decode a lock request: its length is {size}, not {_REQUEST.size} to {REQUEST_SIZE_MAX}"
         )
     if len(buffer) < size:
         return None
-    _, number, op, tdb_flags, path_size = _REQUEST.unpack_from(buffer)
+    _, request_id, op, tdb_flags, path_size = _REQUEST.unpack_from(buffer)
     if path_size > size - _REQUEST.size:
         raise ProtocolError(
             f"cannot decode a lock request: a path of {path_size} bytes does not fit its length {size}"
         )
-    middle = _REQUEST.size + path_size
+    key_offset = _REQUEST.size + path_size
     try:
         request = WaitRequest(
-            number,
+            request_id,
             Op(op),
             tdb_flags,
-            os.fsdecode(bytes(buffer[_REQUEST.size : middle])),
-            bytes(buffer[middle:size]),
+            os.fsdecode(bytes(buffer[_REQUEST.size : key_offset])),
+            bytes(buffer[key_offset:size]),
         )
     except ValueError as error:
         raise ProtocolError(f"cannot decode a lock request: {error}") from error
@@ -98,7 +98,7 @@ def take_request(buffer: bytearray) -> WaitRequest | None:
     return request
 
 
-def take_answer(buffer: bytearray) -> WaitAnswer | None:
+def pop_answer(buffer: bytearray) -> WaitAnswer | None:
     """Remove the first reply from the buffer; None if it is incomplete."""
     if len(buffer) < ANSWER_SIZE:
         return None
@@ -107,4 +107,4 @@ def take_answer(buffer: bytearray) -> WaitAnswer | None:
     return answer
 
 
-_LITTLE: Final = struct.pack("=H", 1) == b"\1\0"
+_IS_LITTLE_ENDIAN: Final = struct.pack("=H", 1) == b"\1\0"

@@ -23,43 +23,50 @@ from dataclasses import dataclass
 from typing import NoReturn
 
 from ctdbpy.errors import ProtocolError, StoreError
-from ctdbpy.store.disk_errors import explained
+from ctdbpy.store.disk_errors import describe_disk_error
 from ctdbpy.store.lock_holders import find_holders
 from ctdbpy.store.tdb import SEQNUM, Tdb
-from ctdbpy.store.workers.job_runner import Session, status_of
-from ctdbpy.store.workers.jobs import Answer, Database, Kind, Request, take_request, widen
-from ctdbpy.store.workers.lock_holder import Holder
-from ctdbpy.store.workers.waiter import from_daemon
+from ctdbpy.store.workers.job_runner import JobRunner, status_of
+from ctdbpy.store.workers.jobs import (
+    JobDatabase,
+    JobReply,
+    JobRequest,
+    TaskKind,
+    enlarge_send_buffer,
+    pop_request,
+)
+from ctdbpy.store.workers.lock_holder import LockHolderProcess
+from ctdbpy.store.workers.waiter import inherited_socket
 from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S
 
 # Limit of queued request bytes. Further requests stay in the socket, as backpressure on the daemon.
-_WAITING_MAX = 4 << 20
+_QUEUED_BYTES_MAX = 4 << 20
 
 
-class Stopped(Exception):
+class JobCancelled(Exception):
     """The job was stopped by STOP."""
 
 
 @dataclass(frozen=True, slots=True)
-class Freezing:
+class PendingFreeze:
     """A FREEZE that waits for its locks, and later jobs for the same database."""
 
     job_id: int
-    holder: Holder
-    session: Session
-    held: deque[Request]
+    holder: LockHolderProcess
+    runner: JobRunner
+    deferred: deque[JobRequest]
 
 
-class Poll:
+class RequestQueue:
     """Reads the daemon's requests, also while a job runs."""
 
     def __init__(self, connection: socket.socket) -> None:
         self.socket = connection
         self.running: int | None = None
         #: Ids from STOP requests that match no running or queued job. They may belong to a pending freeze.
-        self.unknown: list[int] = []
+        self.unmatched_stops: list[int] = []
         self._received = bytearray()
-        self._waiting: deque[Request] = deque()
+        self._waiting: deque[JobRequest] = deque()
         # Bytes read since the queue was last empty.
         self._size = 0
         self._stopped = False
@@ -67,9 +74,9 @@ class Poll:
     @property
     def sockets(self) -> list[socket.socket]:
         """The sockets to read requests from; none while the queue is full."""
-        return [self.socket] if self._size < _WAITING_MAX else []
+        return [self.socket] if self._size < _QUEUED_BYTES_MAX else []
 
-    def next(self) -> Request | None:
+    def next(self) -> JobRequest | None:
         """Remove and return the next job; None if there is none."""
         self._stopped = False
         request = self._waiting.popleft() if self._waiting else None
@@ -78,11 +85,11 @@ class Poll:
         self.running = request.job_id if request else None
         return request
 
-    def put_back(self, requests: deque[Request]) -> None:
+    def put_back(self, requests: deque[JobRequest]) -> None:
         """Put requests back at the front of the queue."""
         self._waiting.extendleft(reversed(requests))
 
-    def check(self, *, block: bool) -> None:
+    def receive(self, *, block: bool) -> None:
         """Read new requests.
 
         Raises JobCancelled if the running job was stopped, EOFError if the daemon has closed the socket.
@@ -93,13 +100,13 @@ class Poll:
                 raise EOFError
             self._received += data
             self._size += len(data)
-        while request := take_request(self._received):
-            if request.task.kind == Kind.STOP:
+        while request := pop_request(self._received):
+            if request.task.kind == TaskKind.STOP:
                 self._stop(request.job_id)
             else:
                 self._waiting.append(request)
         if self._stopped:
-            raise Stopped
+            raise JobCancelled
 
     def _stop(self, job_id: int) -> None:
         if job_id == self.running:
@@ -108,39 +115,39 @@ class Poll:
         waiting = [request for request in self._waiting if request.job_id == job_id]
         for request in waiting:
             self._waiting.remove(request)
-            self.socket.sendall(Answer(job_id, errno.ECANCELED, True).pack())
+            self.socket.sendall(JobReply(job_id, errno.ECANCELED, True).pack())
         if not waiting:
-            self.unknown.append(job_id)
+            self.unmatched_stops.append(job_id)
 
 
-class Worker:
+class BulkWorker:
     """Runs the daemon's jobs, with one `JobRunner` per database."""
 
     def __init__(self, connection: socket.socket) -> None:
-        self._poll = Poll(connection)
+        self._queue = RequestQueue(connection)
         self._connection = connection
-        self._sessions: dict[str, Session] = {}
+        self._runners: dict[str, JobRunner] = {}
         #: Holds the locks of all uncontended databases. It lives on between freezes, with their files open.
-        self._shared: Holder | None = None
-        self._frozen: dict[str, Holder] = {}
-        self._freezing: dict[str, Freezing] = {}
+        self._shared_holder: LockHolderProcess | None = None
+        self._frozen: dict[str, LockHolderProcess] = {}
+        self._freezing: dict[str, PendingFreeze] = {}
         #: By path: when to report next which processes block a FREEZE.
         self._reports_s: dict[str, float] = {}
 
     def run(self) -> None:
         """Work until the daemon closes the socket (EOFError) or a frozen database is lost (StoreError)."""
         while True:
-            request = self._poll.next()
+            request = self._queue.next()
             if request is None:
                 self._wait([self._connection], self._until_report_s())
                 continue
             freezing = self._freezing.get(request.database.path)
             if freezing is not None:
-                freezing.held.append(request)
+                freezing.deferred.append(request)
             else:
-                self._answer(request)
+                self._handle(request)
             if self._freezing:
-                self._wait(self._poll.sockets, 0)
+                self._wait(self._queue.sockets, 0)
 
     def _wait(self, sockets: list[socket.socket], timeout_s: float | None) -> None:
         """Wait for requests on `sockets`, for a FREEZE to get its locks, or for the loss of such locks."""
@@ -151,138 +158,142 @@ class Worker:
             if each in holders:
                 raise StoreError(f"cannot keep {holders[each]!r} frozen: the process that locked it is gone")
             if each in freezing:
-                self._settle(freezing[each])
+                self._finish_freeze(freezing[each])
         if self._connection in ready:
-            self._poll.check(block=True)
-        while self._poll.unknown:
-            self._stop(self._poll.unknown.pop())
-        self._report()
+            self._queue.receive(block=True)
+        while self._queue.unmatched_stops:
+            self._stop(self._queue.unmatched_stops.pop())
+        self._report_lock_holders()
 
     def _until_report_s(self) -> float | None:
         due_s = [self._reports_s[path] for path in self._freezing]
         return max(min(due_s) - time.monotonic(), 0.0) if due_s else None
 
-    def _report(self) -> None:
+    def _report_lock_holders(self) -> None:
         """Tell the daemon which processes hold the locks that a FREEZE has been waiting for."""
         for path, freezing in self._freezing.items():
             if time.monotonic() >= self._reports_s[path]:
-                holders = find_holders(freezing.session.tdb, freezing.holder.pid)
-                self._connection.sendall(Answer(freezing.job_id, 0, False, holders.pack()).pack())
+                holders = find_holders(freezing.runner.tdb, freezing.holder.pid)
+                self._connection.sendall(JobReply(freezing.job_id, 0, False, holders.pack()).pack())
                 self._reports_s[path] = time.monotonic() + REPORT_INTERVAL_S
 
-    def _answer(self, request: Request) -> None:
+    def _handle(self, request: JobRequest) -> None:
         status, data = 0, b""
         try:
-            if request.task.kind == Kind.FREEZE:
+            if request.task.kind == TaskKind.FREEZE:
                 if self._begin_freeze(request):
                     return
-                data = self._sessions[request.database.path].frozen()
+                data = self._runners[request.database.path].mark_frozen()
             else:
-                data = self._do(request)
-        except Stopped:
+                data = self._execute(request)
+        except JobCancelled:
             status = errno.ECANCELED
         except StoreError as error:
             status = status_of(error)
-            text = explained(error, request.database.path) if status == errno.EIO else str(error)
+            text = describe_disk_error(error, request.database.path) if status == errno.EIO else str(error)
             data = text.encode("utf-8", "replace")
         except ProtocolError as error:
             status, data = status_of(error), str(error).encode("utf-8", "replace")
-        self._poll.running = None
-        self._connection.sendall(Answer(request.job_id, status, True, data).pack())
+        self._queue.running = None
+        self._connection.sendall(JobReply(request.job_id, status, True, data).pack())
 
-    def _do(self, request: Request) -> bytes:
+    def _execute(self, request: JobRequest) -> bytes:
         path = request.database.path
-        if request.task.kind == Kind.FORGET:
+        if request.task.kind == TaskKind.FORGET:
             self._thaw(path)
-            if forgotten := self._sessions.pop(path, None):
-                if self._shared is not None:
-                    self._shared.forget(forgotten.tdb)
+            if forgotten := self._runners.pop(path, None):
+                if self._shared_holder is not None:
+                    self._shared_holder.forget(forgotten.tdb)
                 forgotten.tdb.close()
             return b""
-        session = self._session(request.database)
-        if request.task.kind == Kind.THAW:
+        runner = self._runner_for(request.database)
+        if request.task.kind == TaskKind.THAW:
             self._thaw(path)
             return b""
-        parts = session.perform(request.task)
+        parts = runner.perform(request.task)
         try:
             while True:
                 part = next(parts)
-                self._connection.sendall(Answer(request.job_id, 0, False, part).pack())
-                self._poll.check(block=False)
+                self._connection.sendall(JobReply(request.job_id, 0, False, part).pack())
+                self._queue.receive(block=False)
         except StopIteration as end:
             return bytes(end.value)
         finally:
             parts.close()
 
-    def _begin_freeze(self, request: Request) -> bool:
+    def _begin_freeze(self, request: JobRequest) -> bool:
         """Freeze a database. Returns True if a process has to wait for its locks first."""
         path = request.database.path
         if path in self._frozen:
             return False
-        session = self._session(request.database)
-        if self._shared is None:
-            self._shared = self._start_holder(list(self._sessions.values()))
-        if self._shared.try_lock(session.tdb):
-            self._frozen[path] = self._shared
+        runner = self._runner_for(request.database)
+        if self._shared_holder is None:
+            self._shared_holder = self._start_holder(list(self._runners.values()))
+        if self._shared_holder.try_lock(runner.tdb):
+            self._frozen[path] = self._shared_holder
             return False
-        holder = self._start_holder([session])
-        holder.begin_lock(session.tdb)
+        holder = self._start_holder([runner])
+        holder.begin_lock(runner.tdb)
         self._reports_s[path] = time.monotonic() + REPORT_INTERVAL_S
-        self._freezing[path] = Freezing(request.job_id, holder, session, deque())
-        self._poll.running = None
+        self._freezing[path] = PendingFreeze(request.job_id, holder, runner, deque())
+        self._queue.running = None
         return True
 
-    def _start_holder(self, sessions: list[Session]) -> Holder:
-        others = {self._shared, *self._frozen.values(), *(each.holder for each in self._freezing.values())}
+    def _start_holder(self, runners: list[JobRunner]) -> LockHolderProcess:
+        others = {
+            self._shared_holder,
+            *self._frozen.values(),
+            *(each.holder for each in self._freezing.values()),
+        }
         sockets = [self._connection, *(holder.socket for holder in others if holder is not None)]
-        return Holder([*sockets, *(each.tdb for each in sessions if not each.in_transaction)])
+        return LockHolderProcess([*sockets, *(each.tdb for each in runners if not each.in_transaction)])
 
-    def _settle(self, path: str) -> None:
+    def _finish_freeze(self, path: str) -> None:
         """Complete a FREEZE that got its locks or failed, and requeue the jobs that waited for it."""
         freezing = self._freezing.pop(path)
         status, data = 0, b""
         try:
-            freezing.holder.finish_lock(freezing.session.tdb)
+            freezing.holder.finish_lock(freezing.runner.tdb)
         except StoreError as error:
-            freezing.holder.end()
+            freezing.holder.kill()
             status, data = status_of(error), str(error).encode("utf-8", "replace")
         else:
             self._frozen[path] = freezing.holder
-            data = freezing.session.frozen()
-        self._poll.put_back(freezing.held)
-        self._connection.sendall(Answer(freezing.job_id, status, True, data).pack())
+            data = freezing.runner.mark_frozen()
+        self._queue.put_back(freezing.deferred)
+        self._connection.sendall(JobReply(freezing.job_id, status, True, data).pack())
 
     def _stop(self, job_id: int) -> None:
         for path, freezing in list(self._freezing.items()):
             if freezing.job_id == job_id:
                 del self._freezing[path]
-                freezing.holder.end()
-                self._poll.put_back(freezing.held)
-            elif held := [request for request in freezing.held if request.job_id == job_id]:
-                freezing.held.remove(held[0])
+                freezing.holder.kill()
+                self._queue.put_back(freezing.deferred)
+            elif held := [request for request in freezing.deferred if request.job_id == job_id]:
+                freezing.deferred.remove(held[0])
             else:
                 continue
-            self._connection.sendall(Answer(job_id, errno.ECANCELED, True).pack())
+            self._connection.sendall(JobReply(job_id, errno.ECANCELED, True).pack())
 
     def _thaw(self, path: str) -> None:
-        if session := self._sessions.get(path):
-            session.thaw()
+        if runner := self._runners.get(path):
+            runner.thaw()
             if holder := self._frozen.pop(path, None):
-                holder.release(session.tdb)
-                if holder is not self._shared:
-                    holder.end()
+                holder.release(runner.tdb)
+                if holder is not self._shared_holder:
+                    holder.kill()
 
-    def _session(self, database: Database) -> Session:
-        session = self._sessions.get(database.path)
-        if session is None:
+    def _runner_for(self, database: JobDatabase) -> JobRunner:
+        runner = self._runners.get(database.path)
+        if runner is None:
             tdb = Tdb.open(database.path, flags=database.tdb_flags, open_flags=os.O_RDWR)
-            session = self._sessions[database.path] = Session(tdb, database)
-        if database.tdb_flags & SEQNUM and not session.tdb.flags & SEQNUM:
+            runner = self._runners[database.path] = JobRunner(tdb, database)
+        if database.tdb_flags & SEQNUM and not runner.tdb.flags & SEQNUM:
             # libtdb counts only changes made through handles with this flag.
-            session.tdb.enable_seqnum()
-        session.database = database
-        session.is_frozen = database.is_frozen or database.path in self._frozen
-        return session
+            runner.tdb.enable_seqnum()
+        runner.database = database
+        runner.is_frozen = database.is_frozen or database.path in self._frozen
+        return runner
 
 
 def _readable(sockets: list[socket.socket], timeout_s: float | None) -> list[socket.socket]:
@@ -297,9 +308,9 @@ def _readable(sockets: list[socket.socket], timeout_s: float | None) -> list[soc
 def run(connection: socket.socket) -> NoReturn:
     """Run a worker until the socket closes, then exit."""
     status = 0
-    widen(connection)
+    enlarge_send_buffer(connection)
     try:
-        Worker(connection).run()
+        BulkWorker(connection).run()
     except (EOFError, ConnectionError):
         pass
     except (StoreError, ProtocolError) as error:
@@ -312,4 +323,4 @@ def run(connection: socket.socket) -> NoReturn:
 
 
 if __name__ == "__main__":
-    run(from_daemon())
+    run(inherited_socket())

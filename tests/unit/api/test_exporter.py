@@ -16,8 +16,8 @@ import pytest
 from prometheus_client import Metric
 from prometheus_client.parser import text_string_to_metric_families
 
-from ctdbpy.admin.health.verdict import Cause, Sight
-from ctdbpy.api.exporter import SILENT_MAX, Server, main
+from ctdbpy.admin.health.verdict import Cause, Snapshot
+from ctdbpy.api.exporter import IDLE_MAX, ExporterServer, main
 from ctdbpy.api.metrics import FLAG_NAMES
 from ctdbpy.api.page import status_page
 from ctdbpy.client import databases
@@ -32,10 +32,10 @@ Serve = Callable[[Path], str]
 @pytest.fixture
 def serve() -> Iterator[Serve]:
     """Serve the daemon behind a socket. Returns the URL."""
-    servers: list[Server] = []
+    servers: list[ExporterServer] = []
 
     def start(path: Path) -> str:
-        server = Server("127.0.0.1", 0, str(path), str(path.with_name("eventd.socket")))
+        server = ExporterServer("127.0.0.1", 0, str(path), str(path.with_name("eventd.socket")))
         servers.append(server)
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         return f"http://127.0.0.1:{server.server_address[1]}"
@@ -78,7 +78,7 @@ def test_idle_connections_do_not_block_requests(tmp_path: Path, serve: Serve) ->
     address = ("127.0.0.1", int(url.rpartition(":")[2]))
     with ExitStack() as stack:
         silent = [
-            stack.enter_context(socket.create_connection(address, LIMIT_S)) for _ in range(SILENT_MAX + 5)
+            stack.enter_context(socket.create_connection(address, LIMIT_S)) for _ in range(IDLE_MAX + 5)
         ]
         # The first connections end before their time limit.
         assert [each.recv(1) for each in silent[:5]] == [b""] * 5
@@ -152,7 +152,7 @@ def test_there_is_a_page_for_people(daemon: Daemon, serve: Serve) -> None:
 def test_the_page_escapes_the_output_of_scripts() -> None:
     reason = Reason(1, 0, 0, int(NodeFlag.UNHEALTHY), "flags", "<script>alert(1)</script>")
     nodes = (NodeEntry(0, int(NodeFlag.UNHEALTHY), SockAddr("192.0.2.1")),)
-    sight = Sight(0, nodes, (reason,), (reason,), addresses={"192.0.2.9": None})
+    sight = Snapshot(0, nodes, (reason,), (reason,), addresses={"192.0.2.9": None})
     text = status_page(sight, {0: "alpha"}, 0.0)
     assert "<script>" not in text and "&lt;script&gt;" in text
     assert "0 alpha" in text and "Served by no node: 192.0.2.9" in text

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.api import idempotency
-from ctdbpy.api.idempotency import IdUsed, NotBegun, Once, Unsure
+from ctdbpy.api.idempotency import Deduplicator, NotStarted, OutcomeUnknown, RequestIdReused
 from ctdbpy.errors import ClientError
 
 
@@ -42,34 +42,34 @@ def story(tell: Callable[[Deeds], Awaitable[None]]) -> None:
 
 def test_an_order_goes_on_if_its_sender_leaves() -> None:
     async def tell(deeds: Deeds) -> None:
-        orders = Once()
+        orders = Deduplicator()
         for request_id in ("", "one"):
-            sender = asyncio.create_task(orders.act("anna", request_id, b"", deeds))
+            sender = asyncio.create_task(orders.run_once("anna", request_id, b"", deeds))
             await asyncio.sleep(0)
             sender.cancel()
         deeds.go.set()
         await orders.finish(5)
         assert deeds.done == 2
-        assert await orders.act("anna", "one", b"", deeds) == b"answer 2"
+        assert await orders.run_once("anna", "one", b"", deeds) == b"answer 2"
 
     story(tell)
 
 
 def test_an_order_that_runs_is_never_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(idempotency, "ORDERS_MAX", 3)
+    monkeypatch.setattr(idempotency, "REQUESTS_MAX", 3)
 
     async def tell(deeds: Deeds) -> None:
-        orders, others = Once(), Deeds()
+        orders, others = Deduplicator(), Deeds()
         others.go.set()
-        slow = asyncio.create_task(orders.act("anna", "slow", b"", deeds))
+        slow = asyncio.create_task(orders.run_once("anna", "slow", b"", deeds))
         await asyncio.sleep(0)
         for number in range(10):
-            await orders.act("anna", str(number), b"", others)
-        again = asyncio.create_task(orders.act("anna", "slow", b"", deeds))
+            await orders.run_once("anna", str(number), b"", others)
+        again = asyncio.create_task(orders.run_once("anna", "slow", b"", deeds))
         deeds.go.set()
         assert await slow == await again == b"answer 1"
         # An old one that has ended is forgotten, the last ones are not.
-        await orders.act("anna", "9", b"", others)
+        await orders.run_once("anna", "9", b"", others)
         assert others.done == 10
 
     story(tell)
@@ -79,26 +79,26 @@ def test_after_a_restart_an_order_gets_the_answer_that_it_had(tmp_path: Path) ->
     async def tell(deeds: Deeds) -> None:
         notes = tmp_path / "orders"
         deeds.go.set()
-        first = Once(notes)
-        assert await first.act("anna", "one", b"move", deeds) == b"answer 1"
+        first = Deduplicator(notes)
+        assert await first.run_once("anna", "one", b"move", deeds) == b"answer 1"
         deeds.error = ClientError("no such node")
         with pytest.raises(ClientError):
-            await first.act("anna", "two", b"move", deeds)
+            await first.run_once("anna", "two", b"move", deeds)
         deeds.go.clear()
         deeds.begun.clear()
-        killed = asyncio.create_task(first.act("anna", "three", b"move", deeds))
+        killed = asyncio.create_task(first.run_once("anna", "three", b"move", deeds))
         await deeds.begun.wait()
         # The process was killed while it wrote.
         with notes.open("a") as file:
             file.write('["anna", "fo')
-        again = Once(notes)
-        assert await again.act("anna", "one", b"move", deeds) == b"answer 1"
+        again = Deduplicator(notes)
+        assert await again.run_once("anna", "one", b"move", deeds) == b"answer 1"
         with pytest.raises(ClientError, match="no such node"):
-            await again.act("anna", "two", b"move", deeds)
-        with pytest.raises(Unsure, match="look at the cluster"):
-            await again.act("anna", "three", b"move", deeds)
-        with pytest.raises(IdUsed):
-            await again.act("anna", "one", b"another", deeds)
+            await again.run_once("anna", "two", b"move", deeds)
+        with pytest.raises(OutcomeUnknown, match="look at the cluster"):
+            await again.run_once("anna", "three", b"move", deeds)
+        with pytest.raises(RequestIdReused):
+            await again.run_once("anna", "one", b"another", deeds)
         assert deeds.done == 3
         assert notes.stat().st_mode & 0o777 == 0o600
         killed.cancel()
@@ -108,13 +108,13 @@ def test_after_a_restart_an_order_gets_the_answer_that_it_had(tmp_path: Path) ->
 
 def test_what_has_not_begun_may_be_sent_again(tmp_path: Path) -> None:
     async def tell(deeds: Deeds) -> None:
-        orders = Once(tmp_path / "orders")
+        orders = Deduplicator(tmp_path / "orders")
         deeds.go.set()
-        deeds.error = NotBegun("no daemon")
-        with pytest.raises(NotBegun):
-            await orders.act("anna", "one", b"", deeds)
+        deeds.error = NotStarted("no daemon")
+        with pytest.raises(NotStarted):
+            await orders.run_once("anna", "one", b"", deeds)
         deeds.error = None
-        assert await orders.act("anna", "one", b"", deeds) == b"answer 2"
-        assert await Once(tmp_path / "orders").act("anna", "one", b"", deeds) == b"answer 2"
+        assert await orders.run_once("anna", "one", b"", deeds) == b"answer 2"
+        assert await Deduplicator(tmp_path / "orders").run_once("anna", "one", b"", deeds) == b"answer 2"
 
     story(tell)

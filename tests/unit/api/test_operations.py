@@ -14,11 +14,11 @@ from ctdbpy.admin.commands import cluster, daemons, nodes
 from ctdbpy.admin.commands.reasons import Event
 from ctdbpy.admin.commands.table import Role
 from ctdbpy.api.event_positions import parse_position
-from ctdbpy.api.event_stream import History
-from ctdbpy.api.operations import Operations
+from ctdbpy.api.event_stream import EventLog
+from ctdbpy.api.operations import CommandRunner
 from ctdbpy.client.aio import Connection
 from ctdbpy.client.nodes import Cluster as Nodes
-from ctdbpy.daemon.files.event_numbers import RUN_MAX
+from ctdbpy.daemon.files.event_numbers import EVENTS_PER_RUN_MAX
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_EVENTS_ASKED
@@ -36,7 +36,7 @@ def test_many_callers_cost_the_daemon_one_question(daemon: Daemon, monkeypatch: 
     monkeypatch.setattr("ctdbpy.api.operations.ROLES", {counted: Role.VIEW})
 
     async def main() -> None:
-        async with Operations(daemon.socket) as operations:
+        async with CommandRunner(daemon.socket) as operations:
             answers = await asyncio.gather(*(operations.run(counted, settle_s=0) for _ in range(50)))
             assert len(asked) == 1
             assert {answer.this_node for answer in answers} == {0}
@@ -50,20 +50,20 @@ def test_an_event_ends_a_status_that_is_kept_for_many_callers(daemon, monkeypatc
     daemon.wait_log("own flags UNHEALTHY -> OK")
 
     async def main() -> None:
-        async with Operations(daemon.socket) as operations, asyncio.timeout(LIMIT_S):
+        async with CommandRunner(daemon.socket) as operations, asyncio.timeout(LIMIT_S):
             await until(operations.history.events(), lambda each: (each.kind, each.state) == ("flags", "OK"))
             assert (await operations.run(cluster.status)).nodes[0].state == "OK"
             with daemon.connect() as connection:
                 nodes.disable(Nodes(connection), node=0)
             while (await operations.run(cluster.status)).nodes[0].state == "OK":
-                await operations.call(nodes.ping)
+                await operations.run_uncached(nodes.ping)
 
     asyncio.run(main())
 
 
 def test_an_order_is_carried_out_and_answered(daemon: Daemon) -> None:
     async def main() -> None:
-        async with Operations(daemon.socket) as operations:
+        async with CommandRunner(daemon.socket) as operations:
             assert (await operations.run(nodes.disable, node=0)).done == "node 0 is disabled"
             (only,) = (await operations.run(nodes.list_)).nodes
             assert "DISABLED" in only.state
@@ -104,9 +104,9 @@ def test_a_stream_goes_on_at_another_node_when_its_node_is_killed(make: Cluster)
 
     async def main() -> None:
         async with (
-            Operations(daemons[0].socket) as first,
-            Operations(daemons[1].socket) as other,
-            Operations(daemons[2].socket) as lost,
+            CommandRunner(daemons[0].socket) as first,
+            CommandRunner(daemons[1].socket) as other,
+            CommandRunner(daemons[2].socket) as lost,
         ):
             await lost.run(nodes.disable, node=0)
             got = await until(
@@ -132,9 +132,9 @@ def test_a_stream_goes_on_at_another_node_when_its_node_is_killed(make: Cluster)
 def test_the_last_events_of_a_run_come_from_the_history_of_their_own_node(make: Cluster) -> None:
     """That history finds its new daemon later than the others do."""
     daemons = three(make)
-    far, own = History(str(daemons[0].socket)), History(str(daemons[2].socket))
+    far, own = EventLog(str(daemons[0].socket)), EventLog(str(daemons[2].socket))
 
-    async def collect(history: History, wanted: Callable[[Event], bool]) -> list[Event]:
+    async def collect(history: EventLog, wanted: Callable[[Event], bool]) -> list[Event]:
         running = asyncio.create_task(history.run())
         try:
             return await until(history.events(), wanted)
@@ -163,7 +163,7 @@ def test_the_last_events_of_a_run_come_from_the_history_of_their_own_node(make: 
             running.cancel()
 
     def is_of_next_run(old: Event, event: Event) -> bool:
-        return event.told_by == 2 and (event.number or 0) - (old.number or 0) > RUN_MAX // 2
+        return event.told_by == 2 and (event.number or 0) - (old.number or 0) > EVENTS_PER_RUN_MAX // 2
 
     async def is_connected(daemon: Connection, pnn: int) -> bool:
         return (await daemon.control(Control.GET_PID, destnode=pnn)).status > 0
@@ -175,10 +175,10 @@ def test_a_history_that_begins_late_learns_of_nodes_that_are_gone(make: Cluster)
     daemons = three(make)
 
     async def main() -> None:
-        async with Operations(daemons[0].socket) as early:
+        async with CommandRunner(daemons[0].socket) as early:
             told = await until(early.history.events(), lambda event: event.told_by == 2)
             daemons[2].process.kill()  # type: ignore[union-attr]
-            async with Operations(daemons[1].socket) as late:
+            async with CommandRunner(daemons[1].socket) as late:
                 found = await until(late.history.events(), lambda event: event.told_by == 2)
                 assert identity(found[-1]) == identity(told[-1])
 
@@ -189,7 +189,7 @@ def test_a_history_that_begins_late_learns_of_nodes_that_are_gone(make: Cluster)
 def test_what_is_no_position_is_refused(text: str) -> None:
     async def main() -> None:
         with pytest.raises(ClientError, match="it is not the position"):
-            await anext(History("nowhere").events(text))
+            await anext(EventLog("nowhere").events(text))
 
     asyncio.run(main())
     assert parse_position("") == {}

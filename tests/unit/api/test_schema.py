@@ -23,13 +23,13 @@ from ctdbpy.admin.remote.messages import (
     PACKAGE,
     POOL,
     REQUEST_ID,
-    answer_of,
     answer_type,
-    facts_of,
+    decode_answer,
+    decode_arguments,
+    encode_answer,
+    encode_request,
     message_class,
-    message_of,
     request_class,
-    request_of,
 )
 from tests.tidy import tree
 
@@ -72,16 +72,16 @@ def test_an_answer_survives_its_way_as_a_message() -> None:
     status = cluster.ClusterStatus(
         cluster.Verdict("ERROR", "text", (finding,)), 1, "RUNNING", None, "NORMAL", 7, (0, 1), None, (node,)
     )
-    found = message_class("ClusterStatus").FromString(message_of(status).SerializeToString())
-    assert answer_of(cluster.ClusterStatus, found) == status
+    found = message_class("ClusterStatus").FromString(encode_answer(status).SerializeToString())
+    assert decode_answer(cluster.ClusterStatus, found) == status
 
 
 def test_arguments_that_are_not_given_keep_their_defaults() -> None:
-    assert facts_of(nodes.disable, request_of(nodes.disable, {"node": 0})) == {"node": 0}
-    assert facts_of(nodes.disable, request_of(nodes.disable, {"wait": False})) == {"wait": False}
+    assert decode_arguments(nodes.disable, encode_request(nodes.disable, {"node": 0})) == {"node": 0}
+    assert decode_arguments(nodes.disable, encode_request(nodes.disable, {"wait": False})) == {"wait": False}
     records = (Record(b"key", b"value"), Record(b"other", b""))
     facts = {"database": "kept.tdb", "records": records}
-    assert facts_of(put, request_of(put, facts, "id")) == facts
+    assert decode_arguments(put, encode_request(put, facts, "id")) == facts
 
 
 @pytest.mark.skipif(shutil.which("protoc") is None, reason="protoc is not installed")

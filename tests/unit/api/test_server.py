@@ -28,12 +28,12 @@ from ctdbpy.admin.commands.table import ROLES, Role
 from ctdbpy.admin.remote.messages import (
     PATHS,
     REQUEST_ID,
+    encode_request,
     message_class,
     new_message,
     request_class,
-    request_of,
 )
-from ctdbpy.admin.remote.targets import begin_of
+from ctdbpy.admin.remote.targets import start_position
 from ctdbpy.api.changes.streams import STREAMS_MAX
 from ctdbpy.api.client import ApiError, AsyncClient, Client, Credentials, Follower
 from ctdbpy.cli.ctdbctl.program import main
@@ -60,9 +60,9 @@ class Api:
         with self.daemon.connect() as connection:
             return grants.grant(Cluster(connection), name, role, days, with_token=with_token)[1]
 
-    def authority(self) -> grants.Authority:
+    def authority(self) -> grants.CertificateAuthority:
         with self.daemon.connect() as connection:
-            return grants.authority(Cluster(connection))
+            return grants.get_or_create_ca(Cluster(connection))
 
 
 @pytest.fixture(scope="module")
@@ -139,14 +139,19 @@ def test_who_has_no_valid_credentials_is_told_why_and_nothing_else(api: Api) -> 
     assert "without credentials" in refusal(api, Credentials(authority.certificate)).reason
     assert "was revoked" in refusal(api, Credentials(authority.certificate, token="wrong")).reason
     tomorrow = datetime.now(UTC) + timedelta(days=1)
-    stranger = Credentials(authority.certificate, *grants.sign(grants._new_authority(), "stranger", tomorrow))
+    stranger = Credentials(
+        authority.certificate, *grants.issue_certificate(grants._create_ca(), "stranger", tomorrow)
+    )
     assert "it is of another cluster" in refusal(api, stranger).reason
     expired = Credentials(
-        authority.certificate, *grants.sign(authority, "late", datetime.now(UTC) - timedelta(minutes=1))
+        authority.certificate,
+        *grants.issue_certificate(authority, "late", datetime.now(UTC) - timedelta(minutes=1)),
     )
     assert "it has expired" in refusal(api, expired).reason
     # Signed by the authority, but never granted.
-    ungranted = Credentials(authority.certificate, *grants.sign(authority, "ungranted", tomorrow))
+    ungranted = Credentials(
+        authority.certificate, *grants.issue_certificate(authority, "ungranted", tomorrow)
+    )
     assert "was revoked" in refusal(api, ungranted).reason
 
 
@@ -175,7 +180,7 @@ def test_only_tls_1_3_is_spoken(api: Api) -> None:
 
 def test_an_order_acts_once_however_often_it_is_sent(api: Api) -> None:
     def send(command: Any, facts: dict[str, object], request_id: str) -> Any:
-        request = request_of(command, facts, request_id)
+        request = encode_request(command, facts, request_id)
         with grpc.insecure_channel(api.unix) as channel:
             method = channel.unary_unary(
                 PATHS[command], type(request).SerializeToString, message_class("Done").FromString
@@ -229,7 +234,7 @@ def test_a_stream_of_new_events_is_resumed_before_its_first_event(api: Api) -> N
         watch = channel.unary_stream(
             "/ctdbpy.api.v1.Events/Watch", type(request).SerializeToString, message_class("Event").FromString
         )(request, timeout=LIMIT_S)
-        begin = begin_of(watch.initial_metadata())
+        begin = start_position(watch.initial_metadata())
         watch.cancel()
         client.nodes.disable(node=0)
         event = next(client.events(begin))

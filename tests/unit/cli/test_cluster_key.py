@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.admin.backup.collection import belongings
+from ctdbpy.admin.backup.collection import collect_files
 from ctdbpy.cli.ctdbctl.support_bundle.masking import MASK, mask_text
 from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.paths import Paths
@@ -130,6 +130,6 @@ def test_bundles_and_backups_keep_the_secret(tmp_path: Path, run: Run) -> None:
         copy.parent.mkdir(parents=True, exist_ok=True)
         copy.write_text(path.read_text())
     for secrets in (False, True):
-        files, _missing = belongings(Paths.from_environment({}), secrets=secrets, root=tmp_path / "host")
+        files, _missing = collect_files(Paths.from_environment({}), secrets=secrets, root=tmp_path / "host")
         assert any(made.secret.hex().encode() in each.content for each in files) is secrets
         assert all(each.is_secret for each in files if "cluster.key" in each.path)

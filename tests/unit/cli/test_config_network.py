@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.admin.checks.network import Packet, blocking_rules, unreachable
+from ctdbpy.admin.checks.network import Packet, blocking_rules, diagnose_port
 from ctdbpy.admin.configuration.comparison import compare, skewed_clocks
 from ctdbpy.wire.structures import ConfigurationReport
 
@@ -103,10 +103,10 @@ def test_a_port_without_a_listener_and_an_open_one_are_distinguished() -> None:
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         number = listener.getsockname()[1]
-        assert "is refused: no daemon runs there" in unreachable("127.0.0.1", "127.0.0.1", number)
+        assert "is refused: no daemon runs there" in diagnose_port("127.0.0.1", "127.0.0.1", number)
         listener.listen()
-        assert "can be reached from here" in unreachable("127.0.0.1", "127.0.0.1", number)
-    assert "cannot be reached" in unreachable("192.0.2.1", "127.0.0.1", number)
+        assert "can be reached from here" in diagnose_port("127.0.0.1", "127.0.0.1", number)
+    assert "cannot be reached" in diagnose_port("192.0.2.1", "127.0.0.1", number)
 
 
 def test_a_clock_counts_as_wrong_only_if_the_difference_exceeds_the_answers_delay() -> None:

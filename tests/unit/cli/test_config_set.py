@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from ctdbpy.admin.configuration.rollout import carry_out, make_plan
+from ctdbpy.admin.configuration.rollout import apply_plan, make_plan
 from ctdbpy.client import nodes
 from ctdbpy.errors import ClientError
 from tests.unit.cli.conftest import Run
@@ -32,7 +32,7 @@ def test_a_value_is_stored_and_used_on_every_node(make: Cluster, run: Run) -> No
         slower = make_plan(cluster, f"{before}# mine\n", files[0], skip_unreachable=False, made_from=before)
         assert set_("MonitorInterval", "1min", "--yes").returncode == 0
         with pytest.raises(ClientError, match="nothing was changed"):
-            carry_out(cluster, slower, lambda _pnn, why: [why])
+            apply_plan(cluster, slower, lambda _pnn, why: [why])
     assert [file.read_text() for file in files] == [f"{before}tunables:\n  MonitorInterval: 1min\n"] * 2
     assert set_("MonitorInterval", "44", "-n", "1", "--yes").returncode == 0
     assert [tunable(daemon, "MonitorInterval") for daemon in daemons] == [60, 44]

@@ -21,7 +21,7 @@ import pytest
 
 from ctdbpy.cli.compat.ctdb.program import parse
 from ctdbpy.cli.compat.ctdb.table import COMMANDS
-from ctdbpy.cli.compat.ctdb.tool import Failed, Options, flags_text, parse_number
+from ctdbpy.cli.compat.ctdb.tool import CommandFailed, ToolOptions, format_flags, parse_number
 from tests.unit.cli.warm import WarmPython
 from tests.unit.daemon.conftest import LIMIT_S, Cluster, Daemon, is_alive, wait_until
 
@@ -56,21 +56,21 @@ def test_every_command_has_its_function(name: str) -> None:
 @pytest.mark.parametrize(
     ("words", "options", "rest"),
     [
-        ("status -n 1", Options(node=1), ["status"]),
-        ("-n1 -Xv status", Options(node=1, is_machine=True, is_verbose=True), ["status"]),
-        ("--node=0x2 -t7 x -Y", Options(node=2, timelimit_s=7, is_machine=True), ["x"]),
-        ("-Y -x: --separator , y", Options(is_machine=True, separator=","), ["y"]),
-        ("-T 5 -j version", Options(maxruntime_s=5, is_json=True), ["version"]),
-        ("event -d DEBUG -- run -1 x", Options(debug="DEBUG"), ["event", "run", "-1", "x"]),
+        ("status -n 1", ToolOptions(node=1), ["status"]),
+        ("-n1 -Xv status", ToolOptions(node=1, is_machine=True, is_verbose=True), ["status"]),
+        ("--node=0x2 -t7 x -Y", ToolOptions(node=2, timelimit_s=7, is_machine=True), ["x"]),
+        ("-Y -x: --separator , y", ToolOptions(is_machine=True, separator=","), ["y"]),
+        ("-T 5 -j version", ToolOptions(maxruntime_s=5, is_json=True), ["version"]),
+        ("event -d DEBUG -- run -1 x", ToolOptions(debug="DEBUG"), ["event", "run", "-1", "x"]),
     ],
 )
-def test_options_may_stand_anywhere(words: str, options: Options, rest: list[str]) -> None:
+def test_options_may_stand_anywhere(words: str, options: ToolOptions, rest: list[str]) -> None:
     assert parse(words.split()) == (options, rest)
 
 
 @pytest.mark.parametrize("words", ["-q", "--no-such", "-n", "-t x", "-T -x"])
 def test_wrong_options_are_named(words: str) -> None:
-    with pytest.raises(Failed, match=r"Invalid option \S+: "):
+    with pytest.raises(CommandFailed, match=r"Invalid option \S+: "):
         parse(words.split())
 
 
@@ -80,9 +80,9 @@ def test_numbers_are_read_as_c_reads_them() -> None:
 
 
 def test_flags_have_upstreams_order() -> None:
-    assert flags_text(0) == "OK"
-    assert flags_text(0x40) == "UNKNOWN"
-    assert flags_text(0x2F) == "DISCONNECTED|DISABLED|BANNED|UNHEALTHY|STOPPED|INACTIVE"
+    assert format_flags(0) == "OK"
+    assert format_flags(0x40) == "UNKNOWN"
+    assert format_flags(0x2F) == "DISCONNECTED|DISABLED|BANNED|UNHEALTHY|STOPPED|INACTIVE"
 
 
 def test_status_in_json_has_the_newest_form(ctdb: Ctdb, make: Cluster) -> None:

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import ctdbpy
-from ctdbpy.admin.commands.cluster import mixed_releases, unsafe_handles
+from ctdbpy.admin.commands.cluster import mixed_release_notes, unsafe_handle_notes
 from ctdbpy.admin.commands.states import NodeState
 from ctdbpy.wire import packets
 from ctdbpy.wire.constants import NodeFlag
@@ -99,7 +99,7 @@ def test_status_warns_that_handles_are_not_safe_beside_an_older_release():
     def notes(*features):
         profiles = [each and {"features": each} for each in features]
         rows = [NodeState(pnn, "", "OK", False, False, profile=each) for pnn, each in enumerate(profiles)]
-        return list(unsafe_handles(rows))
+        return list(unsafe_handle_notes(rows))
 
     assert notes("a persistent-handles", "persistent-handles") == notes(None, None) == []
     assert notes("persistent-handles", "histories", None) == [
@@ -112,8 +112,8 @@ def test_status_names_the_nodes_that_an_upgrade_has_left_out() -> None:
         profile = None if version is None else {"version": version}
         return NodeState(pnn, "192.0.2.1", state, False, False, profile=profile)
 
-    assert not list(mixed_releases([row(0, "0.2"), row(1, "0.2"), row(2, None, "DISCONNECTED")]))
-    (note,) = mixed_releases([row(0, "0.2"), row(1, None), row(2, "0.2")])
+    assert not list(mixed_release_notes([row(0, "0.2"), row(1, "0.2"), row(2, None, "DISCONNECTED")]))
+    (note,) = mixed_release_notes([row(0, "0.2"), row(1, None), row(2, "0.2")])
     assert note.startswith("nodes run different releases: 0.2 on node 0, 2; an older one on node 1.")
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.cli.ctdbctl.db.records import records_in
+from ctdbpy.cli.ctdbctl.db.records import parse_records
 from ctdbpy.client.backups import write_backup
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.store.tdb import Tdb
@@ -31,7 +31,7 @@ TEXT = '"key1" "0x41"\n"clé"\t"two words"\n\n"gone" ""'
     ],
 )
 def test_a_file_is_read_in_any_encoding_of_an_editor(data: bytes) -> None:
-    assert list(records_in(data, "records")) == PAIRS
+    assert list(parse_records(data, "records")) == PAIRS
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def test_a_file_is_read_in_any_encoding_of_an_editor(data: bytes) -> None:
 )
 def test_an_unreadable_line_is_named(data: bytes, reason: str) -> None:
     with pytest.raises(CtdbpyError) as refused:
-        list(records_in(data, "records"))
+        list(parse_records(data, "records"))
     assert reason in str(refused.value)
     assert "\n" not in str(refused.value)
 

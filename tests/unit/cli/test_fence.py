@@ -8,8 +8,8 @@ from types import SimpleNamespace
 from unittest.mock import Mock, patch
 
 from ctdbpy.admin.commands import fences
-from ctdbpy.admin.commands.fences import _devices
-from ctdbpy.cli.ctdbctl.fence import _status_text
+from ctdbpy.admin.commands.fences import _group_by_device
+from ctdbpy.cli.ctdbctl.fence import _format_status
 from ctdbpy.core.messaging.routing import TIMED_OUT
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime
@@ -25,8 +25,8 @@ def took(milliseconds: int) -> bytes:
 
 def shown(*answers: bytes) -> str:
     replies = {pnn: SimpleNamespace(status=0, data=data) for pnn, data in enumerate(answers)}
-    devices = _devices(Control.CHECK_FENCE, replies)
-    return _status_text({"devices": [asdict(each) for each in devices], "watchdogs": []})
+    devices = _group_by_device(Control.CHECK_FENCE, replies)
+    return _format_status({"devices": [asdict(each) for each in devices], "watchdogs": []})
 
 
 def test_the_time_of_the_slowest_answer_is_shown() -> None:

@@ -40,13 +40,13 @@ def test_a_nodes_name_follows_its_number(text: str, named: str) -> None:
 
 def test_json_has_one_form_for_nodes_times_and_booleans() -> None:
     old = {"pnn": 1, "told_by": 0, "time": "2026-01-02T03:04:05.678+00:00", "frozen": 0, "text": "node 1"}
-    found = fields.for_programs({"events": [old], "started": "2026-01-02 05:04:05+02:00"}, NAMES)
+    found = fields.for_json({"events": [old], "started": "2026-01-02 05:04:05+02:00"}, NAMES)
     (event,) = found["events"]
     assert event.items() >= old.items()
     assert (event["node"], event["name"], event["told_by_name"]) == (1, "beta", "alpha")
     assert (event["at"], event["is_frozen"]) == ("2026-01-02T03:04:05.678+00:00", False)
     assert found["started_at"] == "2026-01-02T03:04:05.000+00:00"
-    assert "name" not in fields.for_programs({"pnn": 1}, {})
+    assert "name" not in fields.for_json({"pnn": 1}, {})
 
 
 def test_a_single_field_is_printed_as_one_value_a_line() -> None:
@@ -54,12 +54,12 @@ def test_a_single_field_is_printed_as_one_value_a_line() -> None:
         "node": 0,
         "rows": [{"address": "192.0.2.1", "node": None}, {"address": "192.0.2.2", "node": 1}],
     }
-    assert fields.values(answer, "address") == ["192.0.2.1", "192.0.2.2"]
-    assert fields.values(answer, "node") == ["0"]
-    assert fields.values({"rows": answer["rows"]}, "node") == ["-", "1"]
-    assert fields.values({"rows": []}, "node") == []
+    assert fields.field_values(answer, "address") == ["192.0.2.1", "192.0.2.2"]
+    assert fields.field_values(answer, "node") == ["0"]
+    assert fields.field_values({"rows": answer["rows"]}, "node") == ["-", "1"]
+    assert fields.field_values({"rows": []}, "node") == []
     with pytest.raises(ClientError, match="no field 'pid' in this answer; it has node, rows, address"):
-        fields.values(answer, "pid")
+        fields.field_values(answer, "pid")
 
 
 def named_cluster(daemon: Daemon, names: tuple[str, ...]) -> str:

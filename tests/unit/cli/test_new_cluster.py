@@ -9,28 +9,28 @@ from dataclasses import asdict, replace
 import pytest
 
 from ctdbpy.admin.bootstrap.plan import (
-    Answers,
+    HostInterface,
     HostReport,
-    Interface,
+    InitAnswers,
     NewNode,
     cluster_file,
     missing_mounts,
     neighbours,
     parse_node,
     private_addresses,
-    shared_lock,
+    propose_lock,
 )
 from ctdbpy.config.yaml.reader import read_cluster
-from ctdbpy.config.yaml.writer import cluster_text
+from ctdbpy.config.yaml.writer import format_cluster
 from ctdbpy.errors import ConfigError
 
 
 def host(number: int, public: str = "eth1", **more: object) -> HostReport:
     """A host with a private network and one for clients, by which the default route goes."""
     interfaces = (
-        Interface("lo", ("127.0.0.1/8", "::1/128")),
-        Interface(public, (f"192.0.2.{number}/24", "fe80::1/64"), has_default=True),
-        Interface("eth0", (f"10.0.0.{number}/16",)),
+        HostInterface("lo", ("127.0.0.1/8", "::1/128")),
+        HostInterface(public, (f"192.0.2.{number}/24", "fe80::1/64"), has_default=True),
+        HostInterface("eth0", (f"10.0.0.{number}/16",)),
     )
     return replace(HostReport(f"host{number}", "1", "4.17", 0, interfaces), **more)  # type: ignore[arg-type]
 
@@ -57,51 +57,51 @@ def test_hosts_that_are_known_by_name_are_proposed() -> None:
 
 def test_a_lock_is_proposed_where_all_hosts_have_mounted_a_cluster_file_system() -> None:
     both, one = host(1, mounts=("/a", "/b")), host(2, mounts=("/b",))
-    assert shared_lock([both, one]) == "/b/.ctdb/lock"
-    assert shared_lock([both, host(2)]) == ""
+    assert propose_lock([both, one]) == "/b/.ctdb/lock"
+    assert propose_lock([both, host(2)]) == ""
     assert list(missing_mounts({"alpha": both, "beta": one})) == [
         "'/a' is not mounted on beta, but on the other hosts"
     ]
 
 
 def test_the_file_has_the_answers_and_is_valid() -> None:
-    answers = Answers(("192.0.2.11", "192.0.2.12/25"), (), "/b/.ctdb/lock", "majority")
+    answers = InitAnswers(("192.0.2.11", "192.0.2.12/25"), (), "/b/.ctdb/lock", "majority")
     file = cluster_file(TWO, [host(1), host(2)], answers)
     assert [(node.name, node.address) for node in file.nodes] == [("host1", "10.0.0.1"), ("beta", "10.0.0.2")]
     assert [(each.address, each.prefix, each.interfaces, each.nodes) for each in file.addresses] == [
         ("192.0.2.11", 24, ("eth1",), None),
         ("192.0.2.12", 25, ("eth1",), None),
     ]
-    again = read_cluster(cluster_text(file), file.source)
+    again = read_cluster(format_cluster(file), file.source)
     assert (again.nodes, again.addresses, again.settings) == (file.nodes, file.addresses, file.settings)
     assert again.lock == "/b/.ctdb/lock"
 
 
 def test_interfaces_may_have_another_name_on_each_host() -> None:
-    file = cluster_file(TWO, [host(1), host(2, public="ens3")], Answers(("192.0.2.11",)))
+    file = cluster_file(TWO, [host(1), host(2, public="ens3")], InitAnswers(("192.0.2.11",)))
     assert [(each.interfaces, each.nodes) for each in file.addresses] == [
         (("eth1",), frozenset({0})),
         (("ens3",), frozenset({1})),
     ]
-    read_cluster(cluster_text(file), file.source)
+    read_cluster(format_cluster(file), file.source)
 
 
 def test_hosts_with_the_same_name_are_told_apart_by_their_addresses() -> None:
     nodes = [NewNode("10.0.0.1"), NewNode("10.0.0.2")]
-    file = cluster_file(nodes, [host(1, name="debian"), host(2, name="debian")], Answers())
+    file = cluster_file(nodes, [host(1, name="debian"), host(2, name="debian")], InitAnswers())
     assert [node.name for node in file.nodes] == ["", ""]
 
 
 @pytest.mark.parametrize(
     ("nodes", "answers", "said"),
     [
-        ([TWO[0], TWO[0]], Answers(), "'10.0.0.1' for two nodes"),
-        (TWO, Answers(("198.51.100.1/24",)), "host1 has none in its network; name one of lo, eth1, eth0"),
-        (TWO, Answers(("198.51.100.1",)), "prefix length is missing"),
-        (TWO, Answers(("nowhere",)), "cannot use public address 'nowhere'"),
+        ([TWO[0], TWO[0]], InitAnswers(), "'10.0.0.1' for two nodes"),
+        (TWO, InitAnswers(("198.51.100.1/24",)), "host1 has none in its network; name one of lo, eth1, eth0"),
+        (TWO, InitAnswers(("198.51.100.1",)), "prefix length is missing"),
+        (TWO, InitAnswers(("nowhere",)), "cannot use public address 'nowhere'"),
     ],
 )
-def test_wrong_answers_are_refused(nodes: list[NewNode], answers: Answers, said: str) -> None:
+def test_wrong_answers_are_refused(nodes: list[NewNode], answers: InitAnswers, said: str) -> None:
     with pytest.raises(ConfigError, match=said):
         cluster_file(nodes, [host(1), host(2)], answers)
 

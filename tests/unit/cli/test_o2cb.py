@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.admin.checks import o2cb as o2cb_advice
-from ctdbpy.admin.qualify.actions.multipath import Wait, parse_queues, shared_disks
+from ctdbpy.admin.qualify.actions.multipath import DiskStall, parse_queues, shared_disks
 from ctdbpy.cli.ctdbctl.o2cb import group
 from ctdbpy.cli.ctdbctl.program import main
-from ctdbpy.config.schema.nodes import NodeAddress
+from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.services import o2cb
 
 HOST = socket.gethostname().partition(".")[0]
@@ -23,8 +23,8 @@ HOST = socket.gethostname().partition(".")[0]
 def etc(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The files of a host of the test's own."""
     monkeypatch.setattr(o2cb, "settings_file", lambda: tmp_path / "default" / "o2cb")
-    monkeypatch.setattr(o2cb, "CLUSTERS", tmp_path / "ocfs2" / "cluster.conf")
-    monkeypatch.setattr(o2cb, "read_clusters", lambda read=o2cb.read_clusters: read(o2cb.CLUSTERS))
+    monkeypatch.setattr(o2cb, "CLUSTER_CONF", tmp_path / "ocfs2" / "cluster.conf")
+    monkeypatch.setattr(o2cb, "read_clusters", lambda read=o2cb.read_clusters: read(o2cb.CLUSTER_CONF))
     for module in (o2cb_advice, group):
         monkeypatch.setattr(module, "devices", list)
         monkeypatch.setattr(module, "shared_disks", list)
@@ -82,7 +82,7 @@ def test_mistakes_in_the_files_are_found(etc: Path) -> None:
     def told() -> list[str]:
         return [str(each.text).replace(str(etc), "") for each in o2cb_advice.check_ocfs2(nodes)]
 
-    nodes = [NodeAddress(0, "127.0.0.1"), NodeAddress(1, "127.0.0.9")]
+    nodes = [ConfiguredNode(0, "127.0.0.1"), ConfiguredNode(1, "127.0.0.9")]
     assert told() == []  # This host does not use OCFS2.
     main(["o2cb", "configure", "--boot", "y", "--cluster", "store"])
     assert any("/ocfs2/cluster.conf does not define it" in line for line in told())
@@ -100,11 +100,13 @@ def test_mistakes_in_the_files_are_found(etc: Path) -> None:
 
 def test_a_threshold_has_to_outlive_the_repair_of_a_path() -> None:
     notes = list(
-        o2cb_advice.threshold_notes(31, [Wait("sdb", 150.0, 0.0, "30 s + 120 s"), Wait("sdc", 35.0)])
+        o2cb_advice.threshold_notes(
+            31, [DiskStall("sdb", 150.0, 0.0, "30 s + 120 s"), DiskStall("sdc", 35.0)]
+        )
     )
     assert len(notes) == 1 and "at least 77" in notes[0]
-    assert not list(o2cb_advice.threshold_notes(77, [Wait("sdb", 150.0)]))
-    (note,) = o2cb_advice.threshold_notes(31, [Wait("dm-0", 30.0, float("inf"))])
+    assert not list(o2cb_advice.threshold_notes(77, [DiskStall("sdb", 150.0)]))
+    (note,) = o2cb_advice.threshold_notes(31, [DiskStall("dm-0", 30.0, float("inf"))])
     assert "never reports" in note
 
 
@@ -134,7 +136,7 @@ def test_a_disk_with_several_paths_waits_for_iscsi_and_multipath(tmp_path: Path)
         session.mkdir(parents=True)
         (session / "recovery_tmo").write_text("120\n")
     (wait,) = shared_disks(tmp_path, parse_queues("dm-0 12 chk\ndm-1 on\ndm-2 off\n", 5.0))
-    assert (wait.disk, wait.path_s, wait.queue_s, wait.covered_s) == ("dm-0", 150.0, 60.0, 210.0)
+    assert (wait.disk, wait.path_s, wait.queue_s, wait.bounded_s) == ("dm-0", 150.0, 60.0, 210.0)
 
 
 def test_a_host_that_stays_down_after_a_panic_is_named(tmp_path: Path) -> None:

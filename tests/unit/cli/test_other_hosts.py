@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.cli.ctdbctl.framework.other_hosts import error_in
+from ctdbpy.cli.ctdbctl.framework.other_hosts import extract_error
 
 
 @pytest.mark.parametrize(
@@ -28,4 +28,4 @@ from ctdbpy.cli.ctdbctl.framework.other_hosts import error_in
     ],
 )
 def test_the_error_comes_with_its_repair(said: str, told: str) -> None:
-    assert error_in(said, "10.0.0.2").endswith(told)
+    assert extract_error(said, "10.0.0.2").endswith(told)

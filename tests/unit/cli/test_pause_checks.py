@@ -10,7 +10,7 @@ import pytest
 from ctdbpy.admin.bootstrap.plan import cluster_file
 from ctdbpy.admin.checks.pause_tolerance import pause_causes
 from ctdbpy.cli.ctdbctl.cluster import questions
-from ctdbpy.cli.ctdbctl.cluster.questions import Given, Questions
+from ctdbpy.cli.ctdbctl.cluster.questions import InitOptions, Questions
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.errors import ClientError
 from tests.unit.cli.conftest import Run
@@ -70,9 +70,9 @@ def test_keepalives_of_ctdbd_are_warned_of_and_imported(run: Run, tmp_path: Path
 
 
 def tunables_of_new_cluster(given: str | None) -> dict[str, int]:
-    session = Session(is_sure=True)
+    session = Session(assume_yes=True)
     reports = [host(1), host(2)]
-    answers = Questions(session, reports[0], Given(pause_tolerance=given)).answers(TWO, reports)
+    answers = Questions(session, reports[0], InitOptions(pause_tolerance=given)).answers(TWO, reports)
     return dict(cluster_file(TWO, reports, answers).tunables)
 
 

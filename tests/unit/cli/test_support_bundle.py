@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.cli.ctdbctl.support_bundle.command import SAMBA_LOGS, samba_logs
+from ctdbpy.cli.ctdbctl.support_bundle.command import MAX_SAMBA_LOGS, samba_logs
 from ctdbpy.cli.ctdbctl.support_bundle.masking import MASK, mask_data, mask_text
 from tests.unit.cli.conftest import Run
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
@@ -153,12 +153,12 @@ def test_modules_in_the_current_directory_are_not_run(run: Run, tmp_path: Path) 
 
 
 def test_the_newest_logs_of_samba_are_included(tmp_path: Path) -> None:
-    for number in range(SAMBA_LOGS + 3):
+    for number in range(MAX_SAMBA_LOGS + 3):
         (tmp_path / f"log.client{number}").touch()
         os.utime(tmp_path / f"log.client{number}", (number, number))
     (tmp_path / "log.smbd.1.gz").touch()
     found = [each.name for each in samba_logs(tmp_path)]
-    assert found == [f"log.client{number}" for number in range(SAMBA_LOGS + 2, 2, -1)]
+    assert found == [f"log.client{number}" for number in range(MAX_SAMBA_LOGS + 2, 2, -1)]
     assert samba_logs(tmp_path / "nowhere") == []
 
 

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ctdbpy.cli.ctdbctl.framework.tables import facts_text, span, table_text, text_of
+from ctdbpy.cli.ctdbctl.framework.tables import format_answer, format_duration, format_fields, format_table
 
 ROWS = [
     {"pnn": 0, "state": "OK", "reason": "no event script says otherwise", "well": True},
@@ -18,7 +18,7 @@ ROWS = [
 
 
 def test_columns_are_aligned_with_their_titles_and_numbers_are_right_aligned() -> None:
-    assert table_text(ROWS) == (
+    assert format_table(ROWS) == (
         "PNN  STATE   REASON                          WELL\n"
         "  0  OK      no event script says otherwise  yes\n"
         " 12  BANNED  -                               no\n"
@@ -26,7 +26,7 @@ def test_columns_are_aligned_with_their_titles_and_numbers_are_right_aligned() -
 
 
 def test_the_widest_column_is_shortened() -> None:
-    assert table_text(ROWS, 40).splitlines() == [
+    assert format_table(ROWS, 40).splitlines() == [
         "PNN  STATE   REASON                 WELL",
         "  0  OK      no event script says…  yes",
         " 12  BANNED  -                      no",
@@ -34,8 +34,8 @@ def test_the_widest_column_is_shortened() -> None:
 
 
 def test_colour_does_not_count_as_width() -> None:
-    painted = table_text(ROWS, None, lambda column, text: f"<{text}>" if column == "state" else text)
-    assert painted.replace("<", "").replace(">", "") == table_text(ROWS)
+    painted = format_table(ROWS, None, lambda column, text: f"<{text}>" if column == "state" else text)
+    assert painted.replace("<", "").replace(">", "") == format_table(ROWS)
     assert "<BANNED>" in painted and "<STATE>" not in painted
 
 
@@ -47,14 +47,14 @@ def test_no_line_is_longer_than_the_terminal(rows: list[dict[str, Any]], width: 
     for row in rows:
         for name, each in row.items():
             row[name] = "".join(filter(str.isprintable, each)) if isinstance(each, str) else each
-    assert all(len(line) <= width for line in table_text(rows, width).splitlines())
+    assert all(len(line) <= width for line in format_table(rows, width).splitlines())
 
 
 def test_facts_come_before_lists() -> None:
     answer = {"nodes": ROWS, "leader": 1, "last_recovery": None, "empty": []}
     facts = "leader:        1\nlast recovery: -\nempty:         -\n"
-    assert text_of(answer) == facts + "\n" + table_text(ROWS)
-    assert facts_text({"a": [1, 2], "b": {"min": 0.25, "max": 3.0}}) == "a: 1, 2\nb: min 0.25, max 3\n"
+    assert format_answer(answer) == facts + "\n" + format_table(ROWS)
+    assert format_fields({"a": [1, 2], "b": {"min": 0.25, "max": 3.0}}) == "a: 1, 2\nb: min 0.25, max 3\n"
 
 
 @pytest.mark.parametrize(
@@ -72,8 +72,8 @@ def test_facts_come_before_lists() -> None:
     ],
 )
 def test_spans_have_two_units_at_most(seconds: float, text: str) -> None:
-    assert span(seconds) == text
+    assert format_duration(seconds) == text
 
 
 def test_values_cannot_send_control_characters_to_the_terminal() -> None:
-    assert table_text([{"name": "a\x1b[2J\nb"}]) == "NAME\n" + r"a\x1b[2J\nb" + "\n"
+    assert format_table([{"name": "a\x1b[2J\nb"}]) == "NAME\n" + r"a\x1b[2J\nb" + "\n"

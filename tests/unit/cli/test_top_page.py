@@ -7,7 +7,7 @@ import copy
 import re
 from typing import Any
 
-from ctdbpy.cli.ctdbctl.top.screen import page
+from ctdbpy.cli.ctdbctl.top.screen import render
 
 COUNTERS = {
     "total_calls": 1000,
@@ -56,7 +56,7 @@ def cells(text: str, first: str) -> list[str]:
 def test_rates_are_calculated_from_two_samples() -> None:
     before, now = look(), look(monotonic_s=102.0)
     now["nodes"][0]["counters"] |= {"total_calls": 1500, "migrations": 60, "node_packets_recv": 504}
-    text = page([before, now], 200)
+    text = render([before, now], 200)
     assert "node 1 leads, normal, 2 of 2 nodes are healthy" in text.splitlines()[0]
     assert cells(text, "0*")[4:] == ["1", "7", "250", "10", "█", "2", "1", "0", "2"]
     assert "locking.tdb" in text and "00ff" in text and "50.samba" in text and "flags: OK: it is well" in text
@@ -66,12 +66,12 @@ def test_unknown_rates_are_not_shown_as_numbers() -> None:
     before, now = look(), look(leader=None, hot_records=[], monotonic_s=102.0)
     now["nodes"][1] |= {"state": "DISCONNECTED", "counters": None, "addresses": []}
     now["nodes"][0]["counters"]["total_calls"] = 3  # This node's daemon was restarted.
-    text = page([before, now], 200)
+    text = render([before, now], 200)
     assert "no node leads, normal, 1 of 2 nodes are healthy" in text
     assert cells(text, "0*")[6] == "-"
     assert cells(text, "1 ")[4:] == ["0", "-", "-", "-", "▁", "-", "-", "-", "-"]
     assert "no records are hot" in text
-    assert "-" in cells(page([look()], 200), "0*")[6]
+    assert "-" in cells(render([look()], 200), "0*")[6]
 
 
 def test_every_line_fits() -> None:
@@ -79,19 +79,19 @@ def test_every_line_fits() -> None:
     now["events"][0]["text"] = "x" * 500
     now["hot_records"][0]["key"] = "ab" * 300
     for width in (60, 80, 130):
-        assert all(len(line) <= width for line in page([now, now], width).splitlines())
+        assert all(len(line) <= width for line in render([now, now], width).splitlines())
 
 
 def test_states_are_coloured_if_colours_are_wanted() -> None:
     now = look()
     now["scripts"][0]["result"] = 3
-    assert "\x1b[" not in page([now], 100)
-    coloured = page([now], 100, colour=True)
+    assert "\x1b[" not in render([now], 100)
+    coloured = render([now], 100, colour=True)
     assert "\x1b[32mOK\x1b[0m" in coloured and "\x1b[31mfailed (3)\x1b[0m" in coloured
 
 
 def test_an_address_that_no_node_serves_is_shown_first_in_red() -> None:
-    text = page([look(unserved_addresses=["198.51.100.9"])], 100, colour=True)
+    text = render([look(unserved_addresses=["198.51.100.9"])], 100, colour=True)
     lines = text.splitlines()
     assert lines[2] == "\x1b[31m\x1b[1m198.51.100.9  no node!\x1b[0m"
     assert lines[3] == "node 0 serves 198.51.100.1"
@@ -101,12 +101,12 @@ def test_bars_show_the_recent_rates_of_calls_and_migrations() -> None:
     looks = [look(monotonic_s=100.0 + number) for number in range(4)]
     for each, calls in zip(looks, (0, 70, 80, 80), strict=True):
         each["nodes"][0]["counters"]["total_calls"] = calls
-    assert cells(page(looks, 200), "0*")[8] == "█▂▁"
+    assert cells(render(looks, 200), "0*")[8] == "█▂▁"
 
 
 def test_the_output_of_a_failed_script_is_shown() -> None:
     script = {"script": "60.mine", "result": 1, "seconds": 0.1, "output": "the frobnicator\nis down\n"}
-    assert cells(page([look(scripts=[script])], 100), "60.mine") == [
+    assert cells(render([look(scripts=[script])], 100), "60.mine") == [
         "60.mine",
         "failed (1)",
         "0.1",
@@ -115,11 +115,11 @@ def test_the_output_of_a_failed_script_is_shown() -> None:
 
 
 def test_a_single_node_can_be_shown() -> None:
-    text = page([look()], 100, only=1)
+    text = render([look()], 100, only=1)
     assert "\n1 " in text and "\n0*" not in text
 
 
 def test_nodes_have_their_names() -> None:
     now = look(nodes=[node(0, name="alpha"), node(1, name="beta")])
-    text = page([now], 200)
+    text = render([now], 200)
     assert "node 1 (beta) leads" in text and cells(text, "0*")[1] == "alpha"

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.admin.health.verdict import SUSPENDED, TROUBLE, Level, Sight, judge
+from ctdbpy.admin.health.verdict import SUSPENDED, TROUBLE, Level, Snapshot, evaluate
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.structures import Iface, NodeEntry, Reason, SockAddr
 
@@ -18,11 +18,11 @@ HANGS = "cluster lock '/c' does not answer: its file system or its service is sl
 UNKILLABLE = "cannot take cluster lock '/c': cannot end 4 old lock helpers (processes 5, 6, 7, 8): they hang"
 
 
-def sight(*flags: NodeFlag, **more: object) -> Sight:
+def sight(*flags: NodeFlag, **more: object) -> Snapshot:
     """Three nodes, healthy except for these flags, with two addresses."""
     worn = (*flags, *[NodeFlag(0)] * 3)[:3]
     nodes = tuple(NodeEntry(pnn, int(each), SockAddr(f"10.0.0.{pnn + 1}")) for pnn, each in enumerate(worn))
-    return replace(Sight(0, nodes, leader=1, addresses={ONE: 0, TWO: 1}), **more)  # type: ignore[arg-type]
+    return replace(Snapshot(0, nodes, leader=1, addresses={ONE: 0, TWO: 1}), **more)  # type: ignore[arg-type]
 
 
 def said(pnn: int, text: str, flag: int = 0, kind: str = "flags") -> Reason:
@@ -208,13 +208,13 @@ CAUSES = {
 @pytest.mark.parametrize("name", CAUSES)
 def test_the_worst_cause_and_its_repair_come_first(name: str) -> None:
     seen, text, repair = CAUSES[name]
-    verdict = judge(seen)
+    verdict = evaluate(seen)
     assert verdict.text == text
     assert repair in (verdict.findings[0].repair if verdict.findings else "")
 
 
 def test_consequences_of_an_outage_come_after_it() -> None:
-    found = judge(CAUSES["the majority is missing"][0]).findings
+    found = evaluate(CAUSES["the majority is missing"][0]).findings
     assert [(each.level, each.node) for each in found] == [
         (Level.ERROR, None),
         (Level.WARNING, 1),
@@ -224,13 +224,13 @@ def test_consequences_of_an_outage_come_after_it() -> None:
 
 def test_a_stopped_node_is_a_warning_and_no_outage() -> None:
     # This node is stopped, and so in recovery mode. The others serve.
-    assert judge(sight(NodeFlag.STOPPED)).level is Level.WARNING
+    assert evaluate(sight(NodeFlag.STOPPED)).level is Level.WARNING
 
 
 def test_a_link_is_named_only_if_a_third_node_reaches_both_ends() -> None:
     own = {1: True, 2: False}
-    (_, cut) = judge(sight(NodeFlag(0), NodeFlag(0), GONE, links={0: own, 1: {0: True, 2: True}})).findings
+    (_, cut) = evaluate(sight(NodeFlag(0), NodeFlag(0), GONE, links={0: own, 1: {0: True, 2: True}})).findings
     assert cut.text == "the link between node 0 and node 2 is down, but node 1 reaches both"
     assert "between 10.0.0.1 and 10.0.0.3" in cut.repair
-    dead = judge(sight(NodeFlag(0), NodeFlag(0), GONE, links={0: own, 1: {0: True, 2: False}}))
+    dead = evaluate(sight(NodeFlag(0), NodeFlag(0), GONE, links={0: own, 1: {0: True, 2: False}}))
     assert len(dead.findings) == 1

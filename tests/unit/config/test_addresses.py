@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.parsing.addresses import is_local_address
 
 HERE = ["10.9.0.3", "10.9.0.4", "10.9.0.5", "fd00::3", "fd00::4", "fd00::5", "127.0.0.1", "127.0.0.9", "::1"]
 #: Addresses of the same networks, behind the router, and of no network here.
@@ -40,4 +40,4 @@ def test_an_address_belongs_to_the_host_if_an_interface_has_it(nonlocal_bind: st
 
 
 def test_all_addresses_of_a_loopback_network_belong_to_the_host() -> None:
-    assert host_has("127.0.0.1") and host_has("127.99.0.1")
+    assert is_local_address("127.0.0.1") and is_local_address("127.99.0.1")

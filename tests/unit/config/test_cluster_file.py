@@ -12,11 +12,11 @@ from hypothesis import strategies as st
 
 from ctdbpy.config.cluster_settings import own_node
 from ctdbpy.config.configuration import Configuration, cluster_problems, host_problems, load, load_cluster
-from ctdbpy.config.parsing.values import Quorum
+from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ScriptOption
-from ctdbpy.config.schema.nodes import NodeAddress
-from ctdbpy.config.schema.public_addresses import PublicAddress
+from ctdbpy.config.schema.nodes import ConfiguredNode
+from ctdbpy.config.schema.public_addresses import ConfiguredAddress
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.tunables import Tunables
@@ -69,21 +69,21 @@ def test_every_node_gets_its_own_settings(tmp_path: Path) -> None:
         first.nodes
         == last.nodes
         == (
-            NodeAddress(0, "127.0.0.1"),
-            NodeAddress(1, "0.0.0.0", deleted=True),
-            NodeAddress(2, "0.0.0.0", deleted=True),
-            NodeAddress(3, "127.0.0.4"),
+            ConfiguredNode(0, "127.0.0.1"),
+            ConfiguredNode(1, "0.0.0.0", deleted=True),
+            ConfiguredNode(2, "0.0.0.0", deleted=True),
+            ConfiguredNode(3, "127.0.0.4"),
         )
     )
     assert [node.name for node in first.nodes] == ["alpha", "", "", "beta"]
-    everywhere = PublicAddress("192.0.2.1", 24, ("eth0", "eth1"))
+    everywhere = ConfiguredAddress("192.0.2.1", 24, ("eth0", "eth1"))
     assert first.public_addresses == (everywhere,)
-    assert last.public_addresses == (everywhere, PublicAddress("2001:db8::1", 64, ("eth0",)))
+    assert last.public_addresses == (everywhere, ConfiguredAddress("2001:db8::1", 64, ("eth0",)))
     assert (first.settings.node_address, last.settings.node_address) == ("127.0.0.1", "127.0.0.4")
     assert (first.settings.leader_capability, last.settings.leader_capability) == (True, False)
     assert (first.settings.log_level, last.settings.log_level) == (5, 10)
     assert first.settings.lock == last.settings.lock == "/clusterfs/lock"
-    assert (first.quorum, first.port, first.settings.leader_timeout_s) == (Quorum.LOCK, 4380, 7)
+    assert (first.quorum, first.port, first.settings.leader_timeout_s) == (QuorumSetting.LOCK, 4380, 7)
     assert first.tunables == Tunables().replaced("MonitorInterval", 20)
     assert last.tunables == Tunables().replaced("MonitorInterval", 30)
     assert first.script_options == (

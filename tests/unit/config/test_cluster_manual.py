@@ -19,9 +19,9 @@ def test_the_committed_page_is_current() -> None:
 
 
 def test_it_names_every_key_that_the_reader_accepts() -> None:
-    assert set(KEYS["KEYS"]) == set(reader._TOP)
-    assert set(KEYS["NODES"]) == set(reader._OF_NODE)
-    assert set(KEYS["ADDRESSES"]) == set(reader._OF_ADDRESS)
+    assert set(KEYS["KEYS"]) == set(reader._TOP_KEYS)
+    assert set(KEYS["NODES"]) == set(reader._NODE_KEYS)
+    assert set(KEYS["ADDRESSES"]) == set(reader._ADDRESS_KEYS)
 
 
 def test_its_example_is_a_cluster_file() -> None:

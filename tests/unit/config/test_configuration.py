@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.config.configuration import Configuration, host_problems, load
-from ctdbpy.config.parsing.values import Quorum
+from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.nodes import NodeAddress
-from ctdbpy.config.schema.public_addresses import PublicAddress
+from ctdbpy.config.schema.nodes import ConfiguredNode
+from ctdbpy.config.schema.public_addresses import ConfiguredAddress
 from ctdbpy.config.schema.settings import Settings
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.tunables import Tunables
@@ -38,12 +38,12 @@ def test_the_daemon_gets_the_settings_of_all_files(tmp_path: Path) -> None:
     configuration = load_files(tmp_path)
     assert configuration == Configuration(
         settings=Settings(leader_timeout_s=7, port=4380),
-        nodes=tuple(NodeAddress(pnn, f"10.0.0.{pnn + 1}") for pnn in range(3)),
-        public_addresses=(PublicAddress("10.1.1.1", 24, ("eth0",)),),
+        nodes=tuple(ConfiguredNode(pnn, f"10.0.0.{pnn + 1}") for pnn in range(3)),
+        public_addresses=(ConfiguredAddress("10.1.1.1", 24, ("eth0",)),),
         tunables=Tunables().replaced("MonitorInterval", 20),
         paths=Paths.from_environment({"CTDB_TEST_MODE": "yes", "CTDB_BASE": str(tmp_path)}),
         port=4380,
-        quorum=Quorum.MAJORITY,
+        quorum=QuorumSetting.MAJORITY,
         warnings=(),
     )
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ctdbpy.config.facts import changes, facts_of, facts_text, is_shared, parse_facts
+from ctdbpy.config.facts import changes, facts_of, format_facts, is_shared, parse_facts
 from tests.unit.config.test_cluster_file import WHOLE, configure
 
 
 def test_facts_are_sent_as_text(tmp_path: Path) -> None:
     facts = facts_of(configure(tmp_path))
-    assert parse_facts(facts_text(facts)) == facts
+    assert parse_facts(format_facts(facts)) == facts
     assert facts["[cluster] cluster lock"] == "/clusterfs/lock"
     assert facts["[logging] log level"] == "INFO"
     assert facts["node 1"] == "deleted"

@@ -14,10 +14,10 @@ from hypothesis import strategies as st
 
 from ctdbpy.config.configuration import Configuration, load_cluster, load_files
 from ctdbpy.config.importer import import_files, import_nodes
-from ctdbpy.config.legacy.script_options import parse_script_options, script_options_text
+from ctdbpy.config.legacy.script_options import format_script_options, parse_script_options
 from ctdbpy.config.parsing.values import (
-    read_automatic,
     read_boolean,
+    read_boolean_or_auto,
     read_command,
     read_device,
     read_directory,
@@ -32,12 +32,18 @@ from ctdbpy.config.parsing.values import (
     read_transport,
 )
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.cluster_file import ClusterAddress, ClusterFile, ClusterNode, Given, ScriptOption
+from ctdbpy.config.schema.cluster_file import (
+    ClusterAddress,
+    ClusterFile,
+    ClusterNode,
+    RawSetting,
+    ScriptOption,
+)
 from ctdbpy.config.schema.cluster_lock import read_deprecated_lock, read_lock
 from ctdbpy.config.schema.storage import read_storage_driver
 from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.config.yaml.reader import read_cluster
-from ctdbpy.config.yaml.writer import cluster_text
+from ctdbpy.config.yaml.writer import format_cluster
 from ctdbpy.errors import ConfigError
 
 CONF = """\
@@ -99,7 +105,7 @@ def test_the_cluster_file_has_the_meaning_of_the_old_files(tmp_path: Path) -> No
     paths = directory(tmp_path, **own)
     before = load_files(paths)
     imported = import_files(paths, "cluster.yaml")
-    text = cluster_text(imported.file)
+    text = format_cluster(imported.file)
     after = load_cluster(text, "cluster.yaml", paths, number=2)
     assert meaning(after) == meaning(before)
     assert before.settings.log_level == after.settings.log_level == 7
@@ -118,7 +124,7 @@ def test_the_cluster_file_has_the_meaning_of_the_old_files(tmp_path: Path) -> No
 
 SAMPLES = {
     read_boolean: ("yes", "No", "TRUE", "false"),
-    read_automatic: ("auto", "yes", "no"),
+    read_boolean_or_auto: ("auto", "yes", "no"),
     read_log_format: ("text", "JSON"),
     read_log_level: ("ERROR", "info", "7", "0"),
     read_string: ("/a/b", "!/bin/x --y 'z' # no", "yes", "{a: b}", "- x", '"q"', "007"),
@@ -151,7 +157,7 @@ def test_every_setting_has_the_same_meaning_afterwards(chosen: dict[tuple[str, s
         lines = [f"[{section}]\n{option} = {value}\n" for (section, option), value in chosen.items()]
         paths = directory(Path(place), **{"ctdb.conf": "".join(lines)})
         before = load_files(paths)
-        text = cluster_text(import_files(paths, "cluster.yaml").file)
+        text = format_cluster(import_files(paths, "cluster.yaml").file)
         assert meaning(load_cluster(text, "cluster.yaml", paths, number=0)) == meaning(before)
 
 
@@ -159,7 +165,7 @@ def test_the_files_of_a_new_cluster_become_a_short_list_of_nodes(tmp_path: Path)
     paths = directory(
         tmp_path, **{"ctdb.conf": "", "public_addresses": "", "ctdb.tunables": "", "script.options": ""}
     )
-    text = cluster_text(import_files(paths, "cluster.yaml").file)
+    text = format_cluster(import_files(paths, "cluster.yaml").file)
     assert [line for line in text.split("\n") if not line.startswith("#")] == [
         "nodes:",
         "  - number: 0",
@@ -191,18 +197,18 @@ def test_differences_between_nodes_are_kept(tmp_path: Path) -> None:
         },
     )
     file = import_nodes({0: first, 2: second}, "cluster.yaml").file
-    assert file == read_cluster(cluster_text(file), "cluster.yaml")
-    assert file.settings == (Given("cluster", "leader timeout", "7"),)
+    assert file == read_cluster(format_cluster(file), "cluster.yaml")
+    assert file.settings == (RawSetting("cluster", "leader timeout", "7"),)
     assert [node.settings for node in file.nodes] == [
         (),
         (),
-        (Given("cluster", "leader capability", "false"),),
+        (RawSetting("cluster", "leader capability", "false"),),
     ]
     assert file.tunables == (("RecordHoldUs", 7),)
     assert [node.tunables for node in file.nodes] == [(("MonitorInterval", 16),), (), ()]
     assert [address.nodes for address in file.addresses] == [frozenset({0}), None]
     for number, paths in ((0, first), (2, second)):
-        after = load_cluster(cluster_text(file), "cluster.yaml", paths, number=number)
+        after = load_cluster(format_cluster(file), "cluster.yaml", paths, number=number)
         assert meaning(after) == meaning(load_files(paths))
 
 
@@ -253,7 +259,7 @@ def test_options_reach_the_shell_unchanged(tmp_path: Path) -> None:
         ScriptOption("all", "B", ""),
         ScriptOption("50.samba", "C", "only samba"),
     )
-    (tmp_path / "options").write_text(script_options_text(options))
+    (tmp_path / "options").write_text(format_script_options(options))
     show = 'set -eu; _script=$1; . "$2"; printf "%s|%s|%s" "$A" "$B" "${C-unset}"'
     for script, third in (("50.samba", "only samba"), ("60.nfs", "unset")):
         argv = ["sh", "-c", show, "sh", script, str(tmp_path / "options")]
@@ -276,16 +282,16 @@ def test_every_text_is_read_back_unchanged(lock: str, value: str, level: str) ->
         source="f",
         nodes=(ClusterNode(0, "10.0.0.1", "n-1"), ClusterNode(1, "0.0.0.0", deleted=True)),
         addresses=(ClusterAddress("2001:db8::1", 64, ("eth0", "@x:1"), frozenset({0}), 0),),
-        settings=(Given("cluster", "cluster lock", lock), Given("logging", "log level", level)),
+        settings=(RawSetting("cluster", "cluster lock", lock), RawSetting("logging", "log level", level)),
         tunables=(("MonitorInterval", 5),),
         services=(ScriptOption("all", "A", value), ScriptOption("50.samba", "B", level)),
     )
-    assert read_cluster(cluster_text(file), "f") == file
+    assert read_cluster(format_cluster(file), "f") == file
 
 
 def test_a_word_behind_a_number_counts_as_left_out(tmp_path: Path) -> None:
     (tmp_path / "nodes").write_text("127.0.0.1\n")
     (tmp_path / "ctdb.conf").write_text("[cluster]\nleader timeout = 5 min\n")
     paths = Paths.from_environment({"CTDB_TEST_MODE": "1", "CTDB_BASE": str(tmp_path)})
-    (note,) = import_files(paths, "cluster.yaml").left_out
+    (note,) = import_files(paths, "cluster.yaml").skipped
     assert "reads 5 and ignores 'min'" in note

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ctdbpy.config.parsing.inifile import Item, Malformed, Option, Section, parse_items
+from ctdbpy.config.parsing.inifile import Item, MalformedLine, Option, Section, parse_items
 
 
 @pytest.mark.parametrize(
@@ -36,7 +36,7 @@ def test_a_line_reads_as_upstream_reads_it(text: str, items: list[Item]) -> None
 @pytest.mark.parametrize(("text", "word"), [("[cluster\na = b", "']'"), (" = 3\na = b", "no name")])
 def test_a_malformed_line_is_named_and_the_next_one_is_still_read(text: str, word: str) -> None:
     first, second = parse_items(text)
-    assert isinstance(first, Malformed)
+    assert isinstance(first, MalformedLine)
     assert first.line == 1
     assert word in first.reason
     assert second == Option(2, "a", "b")

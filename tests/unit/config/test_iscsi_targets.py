@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.services.iscsi_targets import Declaration, load, parse
+from ctdbpy.config.services.iscsi_targets import IscsiConfig, load, parse
 from ctdbpy.errors import ConfigError
 from ctdbpy.services.iscsi import stgt
 from tests.unit.services.stand import ROOT
@@ -65,7 +65,7 @@ def test_the_identity_of_a_disk_depends_only_on_its_names() -> None:
 
 def test_the_keeper_gets_the_same_targets() -> None:
     declaration = parse(SMALL, "here")
-    assert Declaration.from_json(declaration.to_json()) == declaration
+    assert IscsiConfig.from_json(declaration.to_json()) == declaration
     assert list(declaration.by_address()) == ["192.0.2.1"]
 
 
@@ -134,7 +134,11 @@ def test_only_the_listed_initiators_and_users_may_log_in(tmp_path: Path) -> None
         ("iqn.2026-11.com.example:mail", "[a]", "iscsi.yaml:2: 'name' is a list; write one word"),
         ("[iqn.2026-11.com.example:host]", "[any]", "iscsi.yaml:2: several initiators may share"),
         ("[iqn.2026-11.com.example:host]", "[192.0.2.0/24]", "write 'reservations: lost' if none"),
-        ("[iqn.2026-11.com.example:host]", "[host]", "iscsi.yaml:4: 'host' is not an initiator; write its name"),
+        (
+            "[iqn.2026-11.com.example:host]",
+            "[host]",
+            "iscsi.yaml:4: 'host' is not an initiator; write its name",
+        ),
         ("[iqn.2026-11.com.example:host]", "all", "iscsi.yaml:4: 'all' is not an initiator; write its name"),
         (
             "  initiators: [iqn.2026-11.com.example:host]\n",

@@ -15,7 +15,7 @@ from ctdbpy.config.configuration import (
     load_cluster,
     load_files,
 )
-from ctdbpy.config.parsing.values import Quorum
+from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema import cluster_lock
 from ctdbpy.config.schema.mounts import Mount
@@ -40,7 +40,7 @@ def from_conf(tmp_path: Path, data: bytes) -> tuple[str | None, tuple[str, ...]]
 @pytest.mark.parametrize("text", ["none", "None", "null", "~", "no", "NO", "off", "false", '"none"'])
 def test_none_means_no_lock(tmp_path: Path, text: str) -> None:
     found = from_yaml(tmp_path, text)
-    assert (found.settings.lock, found.quorum) == (None, Quorum.NONE)
+    assert (found.settings.lock, found.quorum) == (None, QuorumSetting.NONE)
     assert any("nothing prevents split brain" in line for line in found.warnings)
     if '"' not in text:
         conf = f"[cluster]\nrecovery lock = /old\ncluster lock = {text}\n"

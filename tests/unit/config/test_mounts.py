@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.schema.mounts import LINKS_MAX, cluster_mounts, mount_of
+from ctdbpy.config.schema.mounts import SYMLINKS_MAX, cluster_mounts, mount_of
 
 #: id parent device ROOT PLACE options - KIND SOURCE options
 TABLE = r"""
@@ -54,7 +54,7 @@ def table(tmp_path: Path) -> Path:
 )
 def test_a_local_disk_is_recognised(path: str, place: str, table: Path) -> None:
     found = mount_of(path, table)
-    assert found is not None and found.is_own and found.place == place
+    assert found is not None and found.is_local and found.mount_point == place
 
 
 @pytest.mark.parametrize(
@@ -75,7 +75,7 @@ def test_a_local_disk_is_recognised(path: str, place: str, table: Path) -> None:
 )
 def test_file_systems_that_may_be_shared_are_not_local(path: str, table: Path) -> None:
     found = mount_of(path, table)
-    assert found is not None and not found.is_own
+    assert found is not None and not found.is_local
 
 
 def test_symbolic_links_are_followed(tmp_path: Path, table: Path) -> None:
@@ -84,7 +84,7 @@ def test_symbolic_links_are_followed(tmp_path: Path, table: Path) -> None:
     (tmp_path / "round").symlink_to("round")
     assert str(mount_of(f"{tmp_path}/cluster/lock", table)) == "nfs4 'server:/export', mounted at '/nfs'"
     assert str(mount_of(f"{tmp_path}/deep/lock", table)) == "nfs4 'server:/export', mounted at '/nfs'"
-    assert mount_of(f"{tmp_path}/round/lock", table) is None, f"more than {LINKS_MAX} links"
+    assert mount_of(f"{tmp_path}/round/lock", table) is None, f"more than {SYMLINKS_MAX} links"
 
 
 def test_without_a_table_of_mounts_nothing_is_known(tmp_path: Path) -> None:
@@ -93,7 +93,7 @@ def test_without_a_table_of_mounts_nothing_is_known(tmp_path: Path) -> None:
 
 def test_this_host_has_a_table() -> None:
     found = mount_of("/proc/self/lock")
-    assert found is not None and (found.place, found.kind, found.is_own) == ("/proc", "proc", False)
+    assert found is not None and (found.mount_point, found.kind, found.is_local) == ("/proc", "proc", False)
 
 
 def test_cluster_file_systems_are_found(table: Path) -> None:

@@ -10,10 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.schema.nodes import NodeAddress, load_nodes, node_port, parse_nodes, remarks
+from ctdbpy.config.schema.nodes import ConfiguredNode, load_nodes, node_port, nodes_file_warnings, parse_nodes
 from ctdbpy.errors import ConfigError
 
-THREE = (NodeAddress(0, "10.0.0.1"), NodeAddress(1, "0.0.0.0", deleted=True), NodeAddress(2, "10.0.0.3"))
+THREE = (
+    ConfiguredNode(0, "10.0.0.1"),
+    ConfiguredNode(1, "0.0.0.0", deleted=True),
+    ConfiguredNode(2, "10.0.0.3"),
+)
 
 
 def test_a_line_is_a_node_and_a_comment_is_a_deleted_one() -> None:
@@ -25,7 +29,7 @@ def test_a_line_is_a_node_and_a_comment_is_a_deleted_one() -> None:
     [("2001:DB8::0:1", "2001:db8::1"), ("[::1]", "::1"), ("::ffff:192.0.2.1", "192.0.2.1")],
 )
 def test_addresses_are_converted_to_one_form(line: str, address: str) -> None:
-    assert parse_nodes(line, "nodes") == (NodeAddress(0, address),)
+    assert parse_nodes(line, "nodes") == (ConfiguredNode(0, address),)
 
 
 @pytest.mark.parametrize(
@@ -141,22 +145,24 @@ def test_a_nodes_file_has_the_same_meaning_as_for_upstream(tmp_path: Path, text:
 def test_a_warning_says_that_a_comment_is_a_deleted_node(line: str) -> None:
     nodes = parse_nodes(f"{line}\n10.0.0.1\n", "nodes")
     assert [(node.pnn, node.deleted) for node in nodes] == [(0, True), (1, False)]
-    (told,) = remarks(nodes, "nodes")
+    (told,) = nodes_file_warnings(nodes, "nodes")
     assert told.startswith(f"nodes:1: '{line}' counts as deleted node 0")
 
 
 @pytest.mark.parametrize("line", ["#10.0.0.9", "# 10.0.0.9", "#10.0.0.9 broken", "#gone", "#"])
 def test_a_deleted_node_causes_no_warning(line: str) -> None:
-    assert list(remarks(parse_nodes(f"{line}\n10.0.0.1\n", "nodes"), "nodes")) == []
+    assert list(nodes_file_warnings(parse_nodes(f"{line}\n10.0.0.1\n", "nodes"), "nodes")) == []
 
 
 def test_an_address_that_no_host_can_have_causes_a_warning() -> None:
-    (told,) = remarks(parse_nodes("0.0.0.0\n10.0.0.2\n", "nodes"), "nodes")
+    (told,) = nodes_file_warnings(parse_nodes("0.0.0.0\n10.0.0.2\n", "nodes"), "nodes")
     assert told.startswith("nodes:1: no host has the address '0.0.0.0'; write '#' before it")
 
 
 def test_the_advice_about_a_comment_depends_on_its_place() -> None:
-    above, last = remarks(parse_nodes("# first floor\n10.0.0.1\n# second floor\n", "nodes"), "nodes")
+    above, last = nodes_file_warnings(
+        parse_nodes("# first floor\n10.0.0.1\n# second floor\n", "nodes"), "nodes"
+    )
     assert "later nodes get other numbers" in above
     assert "No node follows it: remove the line" in last
     with pytest.raises(ConfigError, match=r"remove it .* would count as a deleted node"):

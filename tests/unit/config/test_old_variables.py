@@ -11,7 +11,7 @@ import pytest
 from ctdbpy.config.configuration import load_files
 from ctdbpy.config.importer import import_files
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.old_names import advice
+from ctdbpy.config.schema.old_names import migration_hint
 
 OLD = """\
 # Options to ctdbd, read by ctdbd_wrapper(1)
@@ -62,7 +62,7 @@ def test_settings_of_an_old_file_are_converted(paths: Paths, place: str) -> None
         True,
     ]
     assert not any("60.nfs" in note for note in enabled)
-    (left_out,) = imported.left_out
+    (left_out,) = imported.skipped
     assert left_out.endswith(
         "ctdb:13: CTDB_MAX_OPEN_FILES='10000' is ignored: limits of the daemon are set in its systemd unit"
     ) or left_out.startswith(f"{paths.etc}/ctdbd.conf:13: ")
@@ -104,11 +104,11 @@ def test_a_file_with_only_comments_is_no_configuration(paths: Paths) -> None:
     ],
 )
 def test_a_warning_about_an_old_name_has_the_present_one(name: str, today: str) -> None:
-    assert today in advice(name)
+    assert today in migration_hint(name)
 
 
 def test_an_option_that_never_existed_gets_no_advice() -> None:
-    assert advice("colour") == ""
+    assert migration_hint("colour") == ""
 
 
 @pytest.mark.parametrize(
@@ -122,14 +122,14 @@ def test_an_option_that_never_existed_gets_no_advice() -> None:
 )
 def test_a_line_that_needs_a_shell_is_not_dropped_in_silence(paths: Paths, line: str) -> None:
     (paths.etc / "ctdbd.conf").write_text(f"CTDB_DEBUGLEVEL=INFO\n{line}\n")
-    (left_out,) = import_files(paths, "cluster.yaml").left_out
+    (left_out,) = import_files(paths, "cluster.yaml").skipped
     assert f"ctdbd.conf:2: '{line}' is ignored: " in left_out
 
 
 def test_a_stale_nodes_file_does_not_win_in_silence(paths: Paths) -> None:
     (paths.etc / "shared").write_text("10.0.0.7\n")
     (paths.etc / "ctdbd.conf").write_text("CTDB_NODES=$CTDB_BASE/shared\n")
-    (left_out,) = import_files(paths, "cluster.yaml").left_out
+    (left_out,) = import_files(paths, "cluster.yaml").skipped
     assert left_out.startswith(f"CTDB_NODES='{paths.etc}/shared' is ignored: ")
 
 
@@ -142,5 +142,5 @@ def test_tunables_that_are_left_out_beside_an_old_file_count(
 ) -> None:
     (paths.etc / "ctdbd.conf").write_text("CTDB_DEBUGLEVEL=INFO\n")
     paths.tunables.write_bytes(content)
-    (left_out,) = import_files(paths, "cluster.yaml").left_out
+    (left_out,) = import_files(paths, "cluster.yaml").skipped
     assert cause in left_out

@@ -10,7 +10,7 @@ import pytest
 
 from ctdbpy.config.configuration import Configuration, load, load_cluster
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.validation.plausibility import fixed_addresses, mistakes_of
+from ctdbpy.config.validation.plausibility import configuration_errors, static_address_conflicts
 from ctdbpy.errors import ConfigError
 
 ALONE = "nodes: [{number: 0, address: 127.0.0.1}]\n"
@@ -32,17 +32,17 @@ def fenced(paths: Paths, *devices: str) -> list[str]:
     nodes = (
         f"- {{number: {n}, address: 127.0.0.{n + 1}, fence: [{one}]}}\n" for n, one in enumerate(devices)
     )
-    return mistakes_of(loaded(f"quorum: majority\nnodes:\n{''.join(nodes)}", paths))
+    return configuration_errors(loaded(f"quorum: majority\nnodes:\n{''.join(nodes)}", paths))
 
 
 def test_a_tunable_below_its_floor_is_a_mistake_and_has_no_effect(paths: Paths) -> None:
     old = loaded(f"{ALONE}tunables: {{StallLimit: 5}}\n", paths)
     assert old.tunables.stall_limit == 2000
-    assert mistakes_of(old) == [
+    assert configuration_errors(old) == [
         "c.yaml:2: tunable 'StallLimit' is ignored: 5 is less than 500 ms; for 5 s, write 5000"
     ]
     meant = loaded(f"{ALONE}tunables: {{StallLimit: 5s}}\n", paths)
-    assert (meant.tunables.stall_limit, mistakes_of(meant)) == (5000, [])
+    assert (meant.tunables.stall_limit, configuration_errors(meant)) == (5000, [])
 
 
 @pytest.mark.parametrize(
@@ -56,7 +56,7 @@ def test_a_tunable_below_its_floor_is_a_mistake_and_has_no_effect(paths: Paths) 
     ],
 )
 def test_implausible_values_are_mistakes(rest: str, told: str, paths: Paths) -> None:
-    found = mistakes_of(loaded(f"{ALONE}{rest}\n", paths))
+    found = configuration_errors(loaded(f"{ALONE}{rest}\n", paths))
     assert [told in each for each in found] == [True] * bool(told)
 
 
@@ -92,9 +92,9 @@ def test_an_agent_has_to_exist_on_the_hosts_that_use_it(paths: Paths) -> None:
 def test_an_address_of_the_host_itself_cannot_be_public(paths: Paths) -> None:
     addresses = "addresses: [{address: 127.0.0.9/8, interfaces: lo}, {address: 192.0.2.9/24, interfaces: lo}]"
     real = loaded(f"{ALONE}{addresses}\n", replace(paths, test_mode=False))
-    (found,) = fixed_addresses(real, ())
+    (found,) = static_address_conflicts(real, ())
     assert "c.yaml:2: '127.0.0.9' is an address of this host itself" in found
-    assert fixed_addresses(real, {"127.0.0.9"}) == []
+    assert static_address_conflicts(real, {"127.0.0.9"}) == []
 
 
 @pytest.mark.parametrize("name", ["public_addresses", "ctdb.conf", "cluster.yaml"])

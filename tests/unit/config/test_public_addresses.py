@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.config.schema.public_addresses import (
-    PublicAddress,
-    ignored_words,
+    ConfiguredAddress,
     load_public_addresses,
     parse_public_addresses,
+    trailing_text_warnings,
 )
 from ctdbpy.errors import ConfigError
 
@@ -19,8 +19,8 @@ from ctdbpy.errors import ConfigError
 def test_a_line_is_an_address_with_its_prefix_and_interfaces() -> None:
     text = "# floating\n\n10.1.1.1/24 eth0\n  2001:DB8::1/64\teth1,bond0.7 \r\n"
     assert parse_public_addresses(text, "file") == (
-        PublicAddress("10.1.1.1", 24, ("eth0",)),
-        PublicAddress("2001:db8::1", 64, ("eth1", "bond0.7")),
+        ConfiguredAddress("10.1.1.1", 24, ("eth0",)),
+        ConfiguredAddress("2001:db8::1", 64, ("eth1", "bond0.7")),
     )
 
 
@@ -28,7 +28,7 @@ def test_a_line_is_an_address_with_its_prefix_and_interfaces() -> None:
 def test_text_after_the_interfaces_is_ignored_as_by_ctdbd(rest: str) -> None:
     (found,) = parse_public_addresses(f"10.1.1.1/24 eth0{rest if rest[0] == ',' else ' ' + rest}", "file")
     assert found.interfaces == ("eth0",)
-    told = list(ignored_words([found], "file"))
+    told = list(trailing_text_warnings([found], "file"))
     assert len(told) == (rest not in (",", "# office"))
     assert all("'10.1.1.1' can only use eth0" in line for line in told)
 

@@ -14,7 +14,7 @@ from ctdbpy.config.schema.script_variables import (
     VARIABLES,
     WITHOUT_EFFECT,
     number,
-    why_not_value,
+    why_invalid,
     why_unknown,
 )
 
@@ -53,12 +53,12 @@ def test_numbers_have_the_same_bounds_as_in_the_services() -> None:
                 case ast.Call(ast.Attribute(attr="number"), [ast.Constant(str(name)), *_], keywords):
                     if all(isinstance(each.value, ast.Constant) for each in keywords):
                         bounds = {str(each.arg): ast.literal_eval(each.value) for each in keywords}
-                        assert VARIABLES[name].words == number(**bounds).words
+                        assert VARIABLES[name].description == number(**bounds).description
                         found += 1
                 case ast.Call(ast.Attribute(attr="flag"), [ast.Constant(str(name)), *_]) | ast.Call(
                     ast.Name("Sharing"), [*_, ast.Constant(str(name))]
                 ):
-                    assert VARIABLES[name].words == "'yes' or 'no'"
+                    assert VARIABLES[name].description == "'yes' or 'no'"
                     found += 1
     assert found > 10
 
@@ -80,8 +80,8 @@ def test_numbers_have_the_same_bounds_as_in_the_services() -> None:
     ],
 )
 def test_a_value_that_no_script_accepts_is_found(name: str, good: str, bad: str) -> None:
-    assert why_not_value(name, good) == ""
-    assert why_not_value(name, bad).startswith("it must be ") is bool(bad)
+    assert why_invalid(name, good) == ""
+    assert why_invalid(name, bad).startswith("it must be ") is bool(bad)
 
 
 def test_an_unknown_name_has_a_hint() -> None:

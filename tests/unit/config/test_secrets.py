@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.config.configuration import load_cluster
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.validation.secrets import file_mode, open_to_all
+from ctdbpy.config.validation.secrets import file_mode, world_readable_warning
 
 NODES = "nodes: [{number: 0, address: 10.0.0.1}]\n"
 
@@ -32,6 +32,6 @@ def test_a_file_with_a_secret_is_readable_for_its_owner_only(tmp_path: Path, res
     file = tmp_path / "cluster.yaml"
     file.touch()
     file.chmod(0o644)
-    assert bool(open_to_all(configuration, file)) == (mode == 0o640)
+    assert bool(world_readable_warning(configuration, file)) == (mode == 0o640)
     file.chmod(0o640)
-    assert not open_to_all(configuration, file)
+    assert not world_readable_warning(configuration, file)

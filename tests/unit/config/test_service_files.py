@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.config.configuration import load_cluster, load_files
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.validation.service_files import Remark, check_service_files
+from ctdbpy.config.validation.service_files import FileProblem, check_service_files
 
 ISCSI = """\
 targets:
@@ -30,13 +30,13 @@ def paths(tmp_path: Path) -> Paths:
     return Paths.from_environment({"CTDB_TEST_MODE": "1", "CTDB_BASE": str(tmp_path)})
 
 
-def remarks(paths: Paths) -> list[Remark]:
+def remarks(paths: Paths) -> list[FileProblem]:
     return list(check_service_files(paths, None, load_files(paths)))
 
 
 def mistakes(paths: Paths) -> list[str]:
     """The mistakes, without the file's name."""
-    return [each.text.removeprefix(f"{paths.etc}/") for each in remarks(paths) if each.is_mistake]
+    return [each.text.removeprefix(f"{paths.etc}/") for each in remarks(paths) if each.is_error]
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_an_option_that_no_script_reads_causes_a_warning(paths: Paths) -> None:
     own.write_text("CTDB_SAMBA_SKIP_SHARE_CHEK=yes\nCTDB_OF_MINE=1\n")
     (paths.event_scripts / "99.mine.script").write_text('echo "$CTDB_OF_MINE"\n')
     (only,) = remarks(paths)
-    assert not only.is_mistake
+    assert not only.is_error
     assert only.text.startswith(f"{own}:1: 'CTDB_SAMBA_SKIP_SHARE_CHEK' has no effect: ")
 
 
@@ -108,7 +108,7 @@ def test_options_for_a_missing_script_cause_a_warning(paths: Paths) -> None:
     own = paths.event_scripts / "50.smb.options"
     own.write_text("MINE=1\n")
     (only,) = remarks(paths)
-    assert only == Remark(f"{own}:1: there is no event script '50.smb'; did you mean '50.samba'?", False)
+    assert only == FileProblem(f"{own}:1: there is no event script '50.smb'; did you mean '50.samba'?", False)
 
 
 def test_checks_of_nfs_are_checked(paths: Paths) -> None:
@@ -127,7 +127,9 @@ def test_checks_of_nfs_are_checked(paths: Paths) -> None:
     assert "it has a character that only looks like a space" in mistakes(paths)[0]
     (directory / "20.nfs.check").rename(directory / "nfs.check")
     (only,) = remarks(paths)
-    assert only == Remark(f"'{directory}/nfs.check' is not read: its name must be NN.SERVICE.check", False)
+    assert only == FileProblem(
+        f"'{directory}/nfs.check' is not read: its name must be NN.SERVICE.check", False
+    )
 
 
 def test_targets_of_iscsi_are_checked(paths: Paths) -> None:
@@ -164,7 +166,7 @@ def test_a_home_without_effect_causes_a_warning(paths: Paths) -> None:
     assert remarks(paths) == []
     paths.home_nodes.write_text("192.0.2.1 7\n192.0.2.9 0\n")
     first, second = remarks(paths)
-    assert first == Remark(
+    assert first == FileProblem(
         f"{paths.home_nodes}:1: '192.0.2.1' has its home at node 7, and there is no such node", False
     )
     assert second.text.startswith(f"{paths.home_nodes}:2: '192.0.2.9' is not a public address")

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import ctdbpy
-from ctdbpy.config.parsing.values import Context, Quorum
+from ctdbpy.config.parsing.values import ParseContext, QuorumSetting
 from ctdbpy.config.schema.settings import Settings, load_ctdb_conf
 from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.errors import ConfigError
@@ -45,7 +45,7 @@ def test_the_documented_defaults_are_correct(tmp_path: Path) -> None:
         value = getattr(Settings(), spec.field)
         if value is None:
             continue
-        context = Context(tmp_path, warn=lambda _note: None)
+        context = ParseContext(tmp_path, warn=lambda _note: None)
         if spec.option == "location":
             assert value == spec.default
         else:
@@ -112,7 +112,7 @@ def test_every_option_can_be_set(tmp_path: Path) -> None:
         leader_timeout_s=16,
         node_address="2001:db8::1",
         nodes_list="/cluster/nodes",
-        quorum=Quorum.MAJORITY,
+        quorum=QuorumSetting.MAJORITY,
         port=4380,
         volatile_directory=tmp_path,
         persistent_directory=tmp_path,
@@ -228,17 +228,17 @@ def test_the_deprecated_lock_counts_until_the_new_one_is_set(tmp_path: Path) -> 
 @pytest.mark.parametrize(
     ("settings", "nodes", "quorum"),
     [
-        (Settings(), 1, Quorum.NONE),
-        (Settings(), 2, Quorum.NONE),
-        (Settings(cluster_lock="/lock"), 2, Quorum.LOCK),
-        (Settings(), 3, Quorum.MAJORITY),
-        (Settings(cluster_lock="/lock"), 3, Quorum.MAJORITY),
-        (Settings(cluster_lock="/lock", quorum=Quorum.LOCK), 3, Quorum.LOCK),
-        (Settings(quorum=Quorum.NONE), 5, Quorum.NONE),
+        (Settings(), 1, QuorumSetting.NONE),
+        (Settings(), 2, QuorumSetting.NONE),
+        (Settings(cluster_lock="/lock"), 2, QuorumSetting.LOCK),
+        (Settings(), 3, QuorumSetting.MAJORITY),
+        (Settings(cluster_lock="/lock"), 3, QuorumSetting.MAJORITY),
+        (Settings(cluster_lock="/lock", quorum=QuorumSetting.LOCK), 3, QuorumSetting.LOCK),
+        (Settings(quorum=QuorumSetting.NONE), 5, QuorumSetting.NONE),
     ],
 )
 def test_quorum_is_a_majority_from_three_nodes_up_else_the_lock(
-    settings: Settings, nodes: int, quorum: Quorum
+    settings: Settings, nodes: int, quorum: QuorumSetting
 ) -> None:
     assert settings.quorum_for(nodes) is quorum
 

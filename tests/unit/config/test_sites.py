@@ -11,7 +11,7 @@ from ctdbpy.config.configuration import Configuration, cluster_problems, load_cl
 from ctdbpy.config.facts import changes, facts_of
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.yaml.reader import read_cluster
-from ctdbpy.config.yaml.writer import cluster_text
+from ctdbpy.config.yaml.writer import format_cluster
 from ctdbpy.errors import ConfigError
 
 TWO_SITES = """\
@@ -53,8 +53,8 @@ def test_an_address_is_for_the_nodes_of_its_site(tmp_path: Path) -> None:
 def test_the_written_file_says_the_same() -> None:
     for text in (TWO_SITES, f"{TWO_SITES}main site: lisbon\n", TWO_SITES.replace("home: 2", "nodes: 2")):
         file = read_cluster(text, "cluster.yaml")
-        assert read_cluster(cluster_text(file), "cluster.yaml") == file
-        assert "nodes: [2]" not in cluster_text(file), "that site has no other node"
+        assert read_cluster(format_cluster(file), "cluster.yaml") == file
+        assert "nodes: [2]" not in format_cluster(file), "that site has no other node"
 
 
 def test_another_main_site_changes_the_fact_of_each_node(tmp_path: Path) -> None:

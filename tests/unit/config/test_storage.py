@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.config.fences import command_fences, unusable_fencing
-from ctdbpy.config.parsing.values import Context, Invalid, Quorum
-from ctdbpy.config.schema.fence_devices import Kind
-from ctdbpy.config.schema.nodes import NodeAddress
+from ctdbpy.config.parsing.values import InvalidValue, ParseContext, QuorumSetting
+from ctdbpy.config.schema.fence_devices import FenceKind
+from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.schema.settings import Settings
-from ctdbpy.config.schema.storage import failover_cost, read_storage_driver
+from ctdbpy.config.schema.storage import failover_delay_note, read_storage_driver
 
-_CONTEXT = Context(Path("/etc/ctdb"), print)
-_NODES = [NodeAddress(pnn, f"10.0.0.{pnn + 1}") for pnn in range(2)]
+_CONTEXT = ParseContext(Path("/etc/ctdb"), print)
+_NODES = [ConfiguredNode(pnn, f"10.0.0.{pnn + 1}") for pnn in range(2)]
 
 
 @pytest.mark.parametrize(
@@ -42,15 +42,15 @@ def test_case_and_blanks_do_not_matter(text, read):
     ],
 )
 def test_a_wrong_value_is_explained(text, why):
-    with pytest.raises(Invalid, match=why):
+    with pytest.raises(InvalidValue, match=why):
         read_storage_driver(text, _CONTEXT)
 
 
 @pytest.mark.parametrize(
     ("driver", "command", "kinds"),
     [
-        ("cephfs fs=a", None, {Kind.STORAGE}),
-        ("cephfs", "/bin/true", {Kind.COMMAND}),
+        ("cephfs fs=a", None, {FenceKind.STORAGE}),
+        ("cephfs", "/bin/true", {FenceKind.COMMAND}),
         ("glusterfs", None, set()),
         ("/bin/true", None, set()),
     ],
@@ -58,8 +58,8 @@ def test_a_wrong_value_is_explained(text, why):
 def test_only_cephfs_fences_and_each_driver_needs_a_quorum(driver, command, kinds):
     settings = Settings(storage_driver=driver, fence_command=command)
     assert {levels[0][0].kind for _pnn, levels in command_fences(settings, _NODES)} == kinds
-    assert unusable_fencing(settings, _NODES, Quorum.NONE) == "storage driver"
-    assert not unusable_fencing(settings, _NODES, Quorum.LOCK)
+    assert unusable_fencing(settings, _NODES, QuorumSetting.NONE) == "storage driver"
+    assert not unusable_fencing(settings, _NODES, QuorumSetting.LOCK)
 
 
 @pytest.mark.parametrize(
@@ -77,6 +77,6 @@ def test_only_cephfs_fences_and_each_driver_needs_a_quorum(driver, command, kind
 def test_the_cost_of_a_failover_is_named_until_it_is_gone_or_accepted(tmp_path, kind, setting, lock, said):
     table = tmp_path / "mountinfo"
     table.write_text(f"1 0 8:1 / / rw - ext4 /dev/sda rw\n2 1 0:9 / /cluster rw - {kind} nas rw\n")
-    cost = failover_cost(setting, lock, table)
+    cost = failover_delay_note(setting, lock, table)
     assert said in cost
     assert bool(cost) == bool(said)

@@ -10,7 +10,7 @@ from ctdbpy.core.effects import Effect, ReplyToNode
 from ctdbpy.core.inputs import (
     Input,
     MessageArrived,
-    PublicAddress,
+    PublicAddressEntry,
 )
 from ctdbpy.core.state import Quorum
 from ctdbpy.wire.constants import ControlFlag
@@ -20,7 +20,7 @@ from tests.unit.core.clusters import Cluster
 from tests.unit.core.fakes import Harness, of_kind
 
 ADDRESSES = tuple(f"192.0.2.{number}" for number in range(1, 13))
-LINES = tuple(PublicAddress(each, 24, ("eth0", "eth1")) for each in ADDRESSES)
+LINES = tuple(PublicAddressEntry(each, 24, ("eth0", "eth1")) for each in ADDRESSES)
 MAJORITY = {"quorum": Quorum.MAJORITY}
 
 
@@ -58,7 +58,12 @@ class Addressed(Cluster):
         for pnn, told in self._told.items():
             harness = self.nodes[pnn]
             near = [other for one, other in self.links if one == pnn and pnn in self._told[other].linked]
-            if told.keeps and len(near) < told.needed and harness.host.carried and pnn not in self.dead:
+            if (
+                told.keeps_addresses
+                and len(near) < told.needed
+                and harness.host.carried
+                and pnn not in self.dead
+            ):
                 # The helper that holds the addresses sees that the lease has ended.
                 harness.host.carried.clear()
                 self._queue.append((pnn, harness.host.seen()))

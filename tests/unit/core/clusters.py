@@ -31,7 +31,7 @@ from ctdbpy.core.inputs import (
     ReplyArrived,
     TimeElapsed,
 )
-from ctdbpy.core.quorum import parse_agreement
+from ctdbpy.core.quorum import parse_quorum_config
 from ctdbpy.core.state import NOBODY
 from ctdbpy.wire.packets import ReplyControl, ReqControl
 from tests.unit.core.fakes import Harness, several_nodes
@@ -84,7 +84,9 @@ class Cluster:
     def restart(self, pnn: int, prepare: Callable[[Harness], None] = lambda _harness: None) -> None:
         """Start a dead node again with its files, and link it with all running nodes."""
         old = self.nodes[pnn]
-        config = replace(old.config, agreement=parse_agreement(old.agreement) or old.config.agreement)
+        config = replace(
+            old.config, quorum_config=parse_quorum_config(old.agreement) or old.config.quorum_config
+        )
         harness = self.nodes[pnn] = Harness(replace(config, history=old.history), start=False)
         harness.agreement = old.agreement
         harness.now_s = old.now_s
@@ -149,8 +151,8 @@ class Cluster:
         self._deliver()
 
     def _heard(self, pnn: int) -> PeerStateChanged:
-        is_still = pnn in self._told and self._told[pnn].still
-        return PeerStateChanged(pnn, PeerState.STILL if is_still else PeerState.LIVE, "it is heard")
+        is_still = pnn in self._told and self._told[pnn].quiesced
+        return PeerStateChanged(pnn, PeerState.QUIESCED if is_still else PeerState.LIVE, "it is heard")
 
     def _deliver(self) -> None:
         while self._queue:
@@ -197,15 +199,15 @@ class Cluster:
                     )
                     self._to(own, pnn, ReplyArrived(own, reply))
                 case SendMessage(destnode, srvid, data):
-                    for pnn in harness.node.state.members(destnode):
+                    for pnn in harness.node.state.resolve_destination(destnode):
                         if pnn != own and pnn < len(self.nodes):
                             self._to(own, pnn, MessageArrived(own, srvid, data))
                 case SendKeepalive(pnn, uptime_s):
                     self._to(own, pnn, KeepaliveArrived(own, 4 << 16 | 17, uptime_s))
                 case UpdateGuard():
-                    was_still = own in self._told and self._told[own].still
+                    was_still = own in self._told and self._told[own].quiesced
                     self._told[own] = effect
-                    if effect.still is not was_still:
+                    if effect.quiesced is not was_still:
                         self._queue += [(other, self._heard(own)) for one, other in self.links if one == own]
                 case Disconnect(pnn, reason):
                     if (own, pnn) in self.links:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ctdbpy.core.ports import Busy
+from ctdbpy.core.ports import RecordLocked
 from ctdbpy.errors import StoreError
 from ctdbpy.wire.constants import (
     DbFlag,
@@ -33,7 +33,7 @@ class FakeDatabase:
 
 
 class FakeRecords:
-    """`core.ports.Records` on dictionaries.
+    """`core.ports.RecordEngine` on dictionaries.
 
     The files of databases with names in `refused` cannot be opened.
     """
@@ -66,13 +66,13 @@ class FakeRecords:
     def set_nodes(self, flags: tuple[int, ...]) -> None:
         self.flags = flags
 
-    def set_far(self, pnns: tuple[int, ...]) -> None:
+    def set_remote_peers(self, pnns: tuple[int, ...]) -> None:
         pass
 
     def shut_out(self, pnns: tuple[int, ...]) -> None:
         pass
 
-    def take_lent(self, db_id: int) -> list[bytes] | None:
+    def pop_remote_keys(self, db_id: int) -> list[bytes] | None:
         return []
 
     def reclaim(self, db_id: int, key: bytes) -> bool:
@@ -81,7 +81,7 @@ class FakeRecords:
     def repeat_calls(self) -> None:
         pass
 
-    def begin_anew(self) -> None:
+    def reset_peer_state(self) -> None:
         pass
 
     def commit_arrived(self, key: bytes) -> None:
@@ -128,7 +128,7 @@ class FakeRecords:
     def fetch(self, db_id: int, key: bytes) -> bytes | None:
         database = self.databases[db_id]
         if key in database.locked:
-            raise Busy
+            raise RecordLocked
         return database.records.get(key)
 
     def set_push_targets(self, pnns, older):
@@ -154,7 +154,7 @@ class FakeRecords:
     def count_deletions(self, db_id: int) -> int:
         return len(self.databases[db_id].deletions)
 
-    def take_deletions(self, db_id: int, limit: int) -> list[tuple[bytes, bytes]]:
+    def pop_deletions(self, db_id: int, limit: int) -> list[tuple[bytes, bytes]]:
         queue = self.databases[db_id].deletions
         return [(key, queue.pop(key)) for key in list(queue)[:limit]]
 

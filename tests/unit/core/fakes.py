@@ -8,52 +8,52 @@ from dataclasses import replace
 from typing import Any
 
 from ctdbpy.core.effects import (
+    AddAddress,
     ChangeKeys,
-    Defect,
+    DrainConnections,
     Effect,
-    GiveKeys,
-    HoldAnswers,
+    ExportKeys,
+    HoldReplies,
     JobKind,
-    KeepAgreement,
-    KeepHistory,
     Listen,
     ListKeptCopies,
-    PartFromClients,
-    PutAddress,
     ReadHomeNodes,
     ReadNodes,
     ReadPublicAddresses,
     RemoveAddress,
     RenewLink,
     ReplyToClient,
+    ReportInternalError,
     ResumeAddresses,
     RunEvent,
     SendMessage,
     SilenceAddresses,
     StartJob,
     StopJob,
+    StoreHistory,
+    StoreQuorumConfig,
     Unlisten,
 )
 from ctdbpy.core.inputs import (
     AddressDone,
-    AgreementKept,
     ClientConnected,
     ClientControlArrived,
     ClientGone,
     EventEnded,
-    HistoryKept,
+    HistoryStored,
     HomeNodesRead,
     Input,
     JobAnswered,
     KeptCopiesListed,
     KeysChanged,
-    KeysGiven,
+    KeysExported,
     KeysRead,
     LinkRenewed,
     MessageArrived,
-    NodeAddress,
+    NodesFileEntry,
     NodesRead,
     PublicAddressesRead,
+    QuorumConfigStored,
     Started,
     TimeElapsed,
 )
@@ -86,7 +86,7 @@ FIRST_GENERATION = 1_700_000_100 * 100 % 2**32
 class Workers:
     """Bulk jobs on the fake's dictionaries, with sessions and transactions.
 
-    Jobs of kinds in `failing` fail.
+    Jobs of kinds in `recovery_failure` fail.
     """
 
     def __init__(self, records: FakeRecords) -> None:
@@ -287,7 +287,7 @@ class Harness:
         state.set_map(FIRST_GENERATION, lmasters)
         state.membership.begin_map(FIRST_GENERATION, set(lmasters))
         state.set_recmode(RecoveryMode.NORMAL, "a test")
-        self.node.components.serve_lease.recovered()
+        self.node.components.lease.on_recovered()
         self.give(TimeElapsed())
         self.effects.clear()
         return state
@@ -364,7 +364,7 @@ class Harness:
 
     def _carry_out(self, effect: Effect) -> list[Input]:
         match effect:
-            case Defect(_, error):
+            case ReportInternalError(_, error):
                 if not self.keeps_defects:
                     raise error
             case Listen(srvid):
@@ -386,9 +386,9 @@ class Harness:
                 self.events.append(effect)
                 if not self.hold_events:
                     return [EventEnded(event_id, *self.verdicts.get(name, (0, "")))]
-            case PutAddress() | RemoveAddress():
+            case AddAddress() | RemoveAddress():
                 return self.host.take(effect)
-            case HoldAnswers(deed_id) | PartFromClients(deed_id):
+            case HoldReplies(deed_id) | DrainConnections(deed_id):
                 return [AddressDone(deed_id)]
             case SilenceAddresses(deed_id):
                 self.host.is_silent = True
@@ -401,25 +401,25 @@ class Harness:
                 return [] if self.homes_file is None else [replace(self.homes_file, read_id=read_id)]
             case ReadNodes(read_id):
                 return [replace(self.nodes_file, read_id=read_id)]
-            case GiveKeys(give_id):
+            case ExportKeys(give_id):
                 if not self.has_secure_links:
-                    return [KeysGiven(give_id, error="the link is not secure")]
-                return [KeysGiven(give_id, " ".join(self.keys).encode())]
+                    return [KeysExported(give_id, error="the link is not secure")]
+                return [KeysExported(give_id, " ".join(self.keys).encode())]
             case ChangeKeys(change_id, ids, text):
                 assert set(ids) <= {*self.keys, *text.decode().split()}
                 self.keys = ids
                 return [KeysRead(ids), KeysChanged(change_id)]
             case RenewLink(renew_id):
                 return [LinkRenewed(renew_id, "" if self.has_secure_links else "there is no secure link")]
-            case KeepHistory(keep_id, text):
+            case StoreHistory(keep_id, text):
                 self.history = text
-                return [HistoryKept(keep_id)]
+                return [HistoryStored(keep_id)]
             case ListKeptCopies(list_id):
                 return [KeptCopiesListed(list_id, tuple(self.workers.kept))]
-            case KeepAgreement(keep_id, text):
+            case StoreQuorumConfig(keep_id, text):
                 if not self.disk_error:
                     self.agreement = text
-                return [AgreementKept(keep_id, self.disk_error)]
+                return [QuorumConfigStored(keep_id, self.disk_error)]
             case _:
                 pass
         return []
@@ -429,7 +429,7 @@ def one_node(**changes: Any) -> NodeConfig:
     """The configuration of a cluster's only node."""
     settings: dict[str, Any] = {
         "pnn": 0,
-        "nodes": (NodeAddress(0, "10.0.0.1"),),
+        "nodes": (NodesFileEntry(0, "10.0.0.1"),),
         "tunables": Tunables(),
         "pid": 123,
         "wall_offset_s": 1_700_000_000.0,
@@ -439,7 +439,7 @@ def one_node(**changes: Any) -> NodeConfig:
 
 def several_nodes(count: int, pnn: int = 0, **changes: Any) -> NodeConfig:
     """The configuration of one of several nodes."""
-    nodes = tuple(NodeAddress(number, f"10.0.0.{number + 1}") for number in range(count))
+    nodes = tuple(NodesFileEntry(number, f"10.0.0.{number + 1}") for number in range(count))
     return one_node(**({"pnn": pnn, "nodes": nodes} | changes))
 
 

@@ -3,8 +3,8 @@
 
 from __future__ import annotations
 
-from ctdbpy.core.effects import PutAddress, RemoveAddress
-from ctdbpy.core.inputs import AddressDone, HostAddress, HostSeen, Input, LinkState
+from ctdbpy.core.effects import AddAddress, RemoveAddress
+from ctdbpy.core.inputs import AddressDone, HostAddress, Input, InterfacesChanged, LinkState
 
 
 class FakeHost:
@@ -20,9 +20,9 @@ class FakeHost:
         self.stuck: set[str] = set()
         #: While this is true, changes wait.
         self.is_held = False
-        self.held: list[PutAddress | RemoveAddress] = []
+        self.held: list[AddAddress | RemoveAddress] = []
 
-    def take(self, deed: PutAddress | RemoveAddress) -> list[Input]:
+    def take(self, deed: AddAddress | RemoveAddress) -> list[Input]:
         """Make this change, unless changes are held back."""
         if self.is_held:
             self.held.append(deed)
@@ -35,10 +35,10 @@ class FakeHost:
         held, self.held = self.held, []
         return [happened for deed in held for happened in self.do(deed)]
 
-    def do(self, deed: PutAddress | RemoveAddress) -> list[Input]:
+    def do(self, deed: AddAddress | RemoveAddress) -> list[Input]:
         """The inputs that follow from a change."""
         match deed:
-            case PutAddress(deed_id, address, prefix, interface):
+            case AddAddress(deed_id, address, prefix, interface):
                 if address in self.refusing:
                     return [AddressDone(deed_id, "the kernel refuses")]
                 self.carried[address] = (prefix, interface)
@@ -46,10 +46,12 @@ class FakeHost:
                 if address in self.stuck:
                     return [AddressDone(deed_id, "the kernel keeps it")]
                 self.carried.pop(address, None)
-        return [AddressDone(deed.deed_id), self.seen()]
+        return [AddressDone(deed.operation_id), self.seen()]
 
-    def seen(self) -> HostSeen:
+    def seen(self) -> InterfacesChanged:
         """The host as it is now."""
         links = tuple(LinkState(name, is_up) for name, is_up in self.links.items())
         carried = self.carried.items()
-        return HostSeen(links, tuple(HostAddress(each, prefix, name) for each, (prefix, name) in carried))
+        return InterfacesChanged(
+            links, tuple(HostAddress(each, prefix, name) for each, (prefix, name) in carried)
+        )

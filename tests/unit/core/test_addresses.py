@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from ctdbpy.core.effects import (
+    AddAddress,
     AnnounceAddress,
+    DrainConnections,
     Effect,
-    HoldAnswers,
-    PartFromClients,
-    PutAddress,
+    HoldReplies,
     RemoveAddress,
     ReplyToClient,
     RunEvent,
@@ -23,13 +23,13 @@ from ctdbpy.core.effects import (
 from ctdbpy.core.failover.addresses import ADDRESS_REFUSED, IN_RECOVERY
 from ctdbpy.core.inputs import (
     AddressesSilenced,
+    DuplicateIpDetected,
     EventEnded,
     HostAddress,
-    HostSeen,
+    InterfacesChanged,
     LinkState,
-    PublicAddress,
-    RivalSeen,
-    ShutdownAsked,
+    PublicAddressEntry,
+    ShutdownRequested,
 )
 from ctdbpy.core.inputs import PublicAddressesRead as Read
 from ctdbpy.core.state import NOBODY
@@ -55,11 +55,11 @@ ONE = "192.0.2.1"
 TWO = "192.0.2.2"
 SIX = "2001:db8::1"
 LINES = (
-    PublicAddress(ONE, 24, ("eth0",)),
-    PublicAddress(TWO, 24, ("eth0", "eth1")),
-    PublicAddress(SIX, 64, ("eth1",)),
+    PublicAddressEntry(ONE, 24, ("eth0",)),
+    PublicAddressEntry(TWO, 24, ("eth0", "eth1")),
+    PublicAddressEntry(SIX, 64, ("eth1",)),
 )
-ORDER = [PutAddress, RemoveAddress, AnnounceAddress, StopAnnouncing, SendMessage, RunEvent, ReplyToClient]
+ORDER = [AddAddress, RemoveAddress, AnnounceAddress, StopAnnouncing, SendMessage, RunEvent, ReplyToClient]
 
 
 def alone(**changes: Any) -> Harness:
@@ -105,9 +105,9 @@ def order(effects: list[Effect]) -> list[str]:
                 names.append("TAKE_IP" if srvid == SRVID_TAKE_IP else "RELEASE_IP")
             case RunEvent(name=name):
                 names.append(name)
-            case PutAddress() | RemoveAddress() | AnnounceAddress() | StopAnnouncing() | ReplyToClient():
+            case AddAddress() | RemoveAddress() | AnnounceAddress() | StopAnnouncing() | ReplyToClient():
                 names.append(type(effect).__name__)
-            case HoldAnswers() | PartFromClients():
+            case HoldReplies() | DrainConnections():
                 names.append(type(effect).__name__)
             case _:
                 pass
@@ -162,7 +162,7 @@ def test_clients_get_their_answers_before_an_address_leaves() -> None:
     assert release(harness).status == 0
     steps = ["HoldReplies", "StopAnnouncing", "RELEASE_IP", "DrainConnections", "RemoveAddress", "releaseip"]
     assert order(harness.effects) == [*steps, "ReplyToClient"]
-    (hold,) = of_kind(harness.effects, HoldAnswers)
+    (hold,) = of_kind(harness.effects, HoldReplies)
     assert (hold.address, hold.ports) == (ONE, (445,))
 
 
@@ -187,7 +187,7 @@ def test_a_node_that_shuts_down_does_not_delay_a_takeover_run() -> None:
     """Its own scripts stop services, which takes them a while."""
     harness = alone(scripts_first=True)
     harness.hold_events = True
-    harness.give(ShutdownAsked("for a test"))
+    harness.give(ShutdownRequested("for a test"))
     harness.effects.clear()
     assert harness.ask(Control.START_IPREALLOCATE).status == 0
     assert "startipreallocate" not in order(harness.effects)
@@ -244,21 +244,21 @@ def test_scripts_that_a_recovery_delayed_run_after_it() -> None:
 def test_a_node_reports_another_machine_with_its_address() -> None:
     harness = alone()
     take(harness)
-    harness.give(RivalSeen(ONE, "02:00:00:00:00:07"))
-    (trouble,) = harness.node.state.history.troubles
+    harness.give(DuplicateIpDetected(ONE, "02:00:00:00:00:07"))
+    (trouble,) = harness.node.state.history.warnings
     assert trouble.text.startswith(f"another machine, with MAC address 02:00:00:00:00:07, has {ONE} too")
-    harness.give(RivalSeen(ONE, ""))
-    assert harness.node.state.history.troubles == ()
+    harness.give(DuplicateIpDetected(ONE, ""))
+    assert harness.node.state.history.warnings == ()
 
 
 def test_a_node_names_interfaces_without_a_link() -> None:
     harness = alone()
     harness.host.links["eth1"] = False
     harness.give(harness.host.seen())
-    assert [each.text for each in harness.node.state.history.troubles] == ["interface eth1 has no link"]
+    assert [each.text for each in harness.node.state.history.warnings] == ["interface eth1 has no link"]
     harness.host.links["eth1"] = True
     harness.give(harness.host.seen())
-    assert harness.node.state.history.troubles == ()
+    assert harness.node.state.history.warnings == ()
 
 
 def test_an_address_goes_to_the_interface_with_fewest() -> None:
@@ -331,7 +331,7 @@ def test_addresses_of_an_earlier_run_are_removed_at_the_start() -> None:
     harness.begin()
     links = (LinkState("eth0", True), LinkState("eth1", True))
     effects = harness.give(
-        HostSeen(links, (HostAddress(ONE, 24, "eth0"), HostAddress("10.0.0.1", 8, "eth0")))
+        InterfacesChanged(links, (HostAddress(ONE, 24, "eth0"), HostAddress("10.0.0.1", 8, "eth0")))
     )
     assert [each.address for each in of_kind(effects, RemoveAddress)] == [ONE]
 
@@ -341,7 +341,7 @@ def test_an_address_of_the_host_itself_is_neither_added_nor_removed() -> None:
     own = "192.0.2.77"
     harness.host.carried[own] = (24, "eth0")
     harness.give(harness.host.seen())
-    harness.addresses_file = Read(0, (*LINES, PublicAddress(own, 24, ("eth0",))))
+    harness.addresses_file = Read(0, (*LINES, PublicAddressEntry(own, 24, ("eth0",))))
     added = harness.ask(Control.ADD_PUBLIC_IP, AddrInfo(SockAddr(own), 24, "eth0").pack())
     for reply in (added, harness.ask(Control.RELOAD_PUBLIC_IPS)):
         assert f"{own} is an address of this host itself" in reply.error
@@ -414,7 +414,7 @@ def test_a_node_that_must_not_serve_drops_everything(reason: str) -> None:
         case "left out":
             harness.give(AddressesSilenced("a test"))
         case "shutdown":
-            harness.give(ShutdownAsked("a test"))
+            harness.give(ShutdownRequested("a test"))
         case "no recovery":
             harness.pause_recoveries()
             harness.advance(6.9)
@@ -465,8 +465,8 @@ def test_an_address_deleted_while_it_is_here_is_forgotten_with_its_release() -> 
 def test_the_file_is_read_again() -> None:
     harness = alone()
     take(harness, ONE)
-    new = PublicAddress("192.0.2.9", 24, ("eth1",))
-    harness.addresses_file = Read(0, (PublicAddress(TWO, 25, ("eth1",)), new))
+    new = PublicAddressEntry("192.0.2.9", 24, ("eth1",))
+    harness.addresses_file = Read(0, (PublicAddressEntry(TWO, 25, ("eth1",)), new))
     assert harness.ask(Control.RELOAD_PUBLIC_IPS).status == 0
     assert set(ips(harness)) == {ONE, TWO, "192.0.2.9"}
     assert info(harness, TWO).ifaces == (Iface("eth1", 1),)
@@ -480,8 +480,8 @@ def test_the_file_is_read_again() -> None:
 def test_a_file_with_an_unknown_interface_changes_nothing() -> None:
     harness = alone()
     take(harness, ONE)
-    wrong = PublicAddress(ONE, 24, ("vl0",))
-    harness.addresses_file = Read(0, (wrong, PublicAddress("192.0.2.9", 24, ("eth1",))))
+    wrong = PublicAddressEntry(ONE, 24, ("vl0",))
+    harness.addresses_file = Read(0, (wrong, PublicAddressEntry("192.0.2.9", 24, ("eth1",))))
     reply = harness.ask(Control.RELOAD_PUBLIC_IPS)
     assert reply.status == 1
     assert f"none is changed: this host has no interface 'vl0' for {ONE}" in reply.error
@@ -506,7 +506,7 @@ def test_unhealthy_nodes_have_no_available_addresses() -> None:
     assert available(harness) == {ONE, TWO, SIX}
     harness.node.components.flags.change_own(NodeFlag.UNHEALTHY, NodeFlag(0), "a test")
     assert available(harness) == set()
-    assert harness.node.components.addresses.obstacle() == ""
+    assert harness.node.components.addresses.why_not_take() == ""
 
 
 def test_a_stopped_node_retries_until_the_host_has_removed_its_address():
@@ -527,10 +527,10 @@ def test_a_node_that_shuts_down_takes_no_address():
     harness = alone()
     harness.connect()
     harness.hold_events = True
-    harness.give(ShutdownAsked("a test"))
+    harness.give(ShutdownRequested("a test"))
     harness.effects.clear()
     assert take(harness).status == -1
-    assert not of_kind(harness.effects, PutAddress)
+    assert not of_kind(harness.effects, AddAddress)
 
 
 def test_a_failed_move_to_another_interface_is_retried():
@@ -556,7 +556,7 @@ def test_an_address_that_is_released_while_its_takeip_script_runs_is_never_added
     for event in list(harness.events):
         harness.give(EventEnded(event.event_id, 0, ""))
     assert harness.replies(harness.effects, taking)[0].status == -1
-    assert not of_kind(harness.effects, PutAddress)
+    assert not of_kind(harness.effects, AddAddress)
     assert ips(harness)[ONE] == 1
 
 
@@ -576,7 +576,7 @@ def test_a_take_overtakes_a_release():
 def test_an_address_that_is_listed_again_before_its_release_stays(prefix):
     harness = alone()
     take(harness)
-    for lines in ((), (PublicAddress(ONE, prefix, ("eth0",)),)):
+    for lines in ((), (PublicAddressEntry(ONE, prefix, ("eth0",)),)):
         harness.addresses_file = Read(0, lines)
         assert harness.ask(Control.RELOAD_PUBLIC_IPS).status == 0
     assert available(harness) == {ONE}

@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ctdbpy.core.effects import Log
-from ctdbpy.core.inputs import NodeAddress, NodesRead
-from ctdbpy.core.quorum import Agreement, Quorum, Rule, parse_agreement
+from ctdbpy.core.inputs import NodesFileEntry, NodesRead
+from ctdbpy.core.quorum import Quorum, QuorumConfig, QuorumRule, parse_quorum_config
 from ctdbpy.wire.codecs import Str0
 from ctdbpy.wire.constants import UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
@@ -21,12 +21,12 @@ from tests.unit.core.test_clusters import agree
 
 MAJORITY, LOCK = Quorum.MAJORITY, Quorum.LOCK
 members = st.sets(st.integers(0, 40), min_size=1, max_size=12).map(lambda found: tuple(sorted(found)))
-rules = st.builds(Rule, st.sampled_from(Quorum), members)
+rules = st.builds(QuorumRule, st.sampled_from(Quorum), members)
 
 
-@given(st.builds(Agreement, st.integers(0, 2**40), rules, st.none() | rules))
-def test_an_agreement_survives_its_text(agreement: Agreement) -> None:
-    assert parse_agreement(agreement.text) == agreement
+@given(st.builds(QuorumConfig, st.integers(0, 2**40), rules, st.none() | rules))
+def test_an_agreement_survives_its_text(agreement: QuorumConfig) -> None:
+    assert parse_quorum_config(agreement.text) == agreement
 
 
 @pytest.mark.parametrize(
@@ -34,12 +34,12 @@ def test_an_agreement_survives_its_text(agreement: Agreement) -> None:
     ["", "7", "x majority 0", "7 majority", "7 most 0-2", "7 majority 2-0", "7 lock 0-99999", "-1 lock 0"],
 )
 def test_an_invalid_text_is_no_agreement(text: str) -> None:
-    assert parse_agreement(text) is None
+    assert parse_quorum_config(text) is None
 
 
-@given(st.builds(Agreement, st.integers(1, 9), rules, st.none() | rules), members, st.data())
+@given(st.builds(QuorumConfig, st.integers(1, 9), rules, st.none() | rules), members, st.data())
 def test_enough_confirmations_of_linked_nodes_always_meet_the_agreement(
-    agreement: Agreement, nodes: tuple[int, ...], data: st.DataObject
+    agreement: QuorumConfig, nodes: tuple[int, ...], data: st.DataObject
 ) -> None:
     own = data.draw(st.sampled_from(nodes))
     linked = [pnn for pnn in nodes if pnn != own]
@@ -52,7 +52,7 @@ def test_enough_confirmations_of_linked_nodes_always_meet_the_agreement(
 def files(cluster: Cluster, pnn: int, addresses: int, quorum: Quorum, gone: int = UNKNOWN_PNN) -> None:
     """Give a node a new nodes file, and the quorum that its settings lead to."""
     lines = tuple(
-        NodeAddress(each, "0.0.0.0" if each == gone else f"10.0.0.{each + 1}", deleted=each == gone)
+        NodesFileEntry(each, "0.0.0.0" if each == gone else f"10.0.0.{each + 1}", deleted=each == gone)
         for each in range(addresses)
     )
     harness = cluster.nodes[pnn]
@@ -61,7 +61,9 @@ def files(cluster: Cluster, pnn: int, addresses: int, quorum: Quorum, gone: int 
 
 def agreements(cluster: Cluster) -> set[str]:
     return {
-        each.node.state.agreement.text for pnn, each in enumerate(cluster.nodes) if pnn not in cluster.dead
+        each.node.state.quorum_config.text
+        for pnn, each in enumerate(cluster.nodes)
+        if pnn not in cluster.dead
     }
 
 
@@ -99,14 +101,14 @@ def test_a_node_with_other_files_is_named_and_follows_the_agreement() -> None:
     assert agreements(cluster) == {"1 majority 0-2"}
     leader = cluster.nodes[0].node.state.leader
     assert leader == 2
-    assert "node 0, 1 has another nodes file" in cluster.nodes[leader].node.state.agreement_waits
+    assert "node 0, 1 has another nodes file" in cluster.nodes[leader].node.state.quorum_change_blocker
     cluster.advance(15)
-    troubles = cluster.nodes[leader].node.state.history.troubles
+    troubles = cluster.nodes[leader].node.state.history.warnings
     assert any("node 0, 1 has another nodes file" in each.text for each in troubles)
     files(cluster, 2, 3, Quorum.NONE)
     reload(cluster, 2)
     assert agreements(cluster) == {"3 none 0-2"}
-    assert not cluster.nodes[leader].node.state.history.troubles
+    assert not cluster.nodes[leader].node.state.history.warnings
 
 
 def test_nothing_changes_without_a_node_that_has_to_agree() -> None:
@@ -133,7 +135,7 @@ def test_a_majority_counts_only_when_a_majority_has_the_records() -> None:
         files(cluster, pnn, 3, MAJORITY)
     reload(cluster, 0, 1, 2)
     assert agreements(cluster) == {"1 none 0-2"}
-    assert "has to be active" in cluster.nodes[2].node.state.agreement_waits
+    assert "has to be active" in cluster.nodes[2].node.state.quorum_change_blocker
     assert cluster.ask(0, Control.CONTINUE_NODE)[0] == 0
     cluster.advance(5)
     assert agreements(cluster) == {"3 majority 0-2"}
@@ -149,17 +151,17 @@ def test_an_agreement_binds_a_node_that_starts_with_other_files() -> None:
     cluster.restart(0)
     cluster.advance(30)
     state = cluster.nodes[0].node.state
-    assert state.agreement.text == "1 majority 0-2"
+    assert state.quorum_config.text == "1 majority 0-2"
     assert state.is_recovering, "it is one of three"
 
 
 def test_a_change_that_a_death_interrupted_is_finished_by_the_next_leader() -> None:
     cluster = running()
-    half = Agreement(2, Rule(MAJORITY, (0, 1, 2)), Rule(Quorum.NONE, (0, 1, 2)))
+    half = QuorumConfig(2, QuorumRule(MAJORITY, (0, 1, 2)), QuorumRule(Quorum.NONE, (0, 1, 2)))
     for pnn in (0, 1, 2):
         files(cluster, pnn, 3, Quorum.NONE)
     # Only node 0 knows of the change when the leader dies.
-    cluster.nodes[0].node.state.agree(half)
+    cluster.nodes[0].node.state.set_quorum_config(half)
     cluster.kill(2)
     cluster.advance(5)
     assert agreements(cluster) == {half.text}, "both count until the dead node is back"
@@ -201,7 +203,7 @@ def test_a_failed_write_of_the_agreement_is_repeated() -> None:
     harness.disk_error = "no space left on device"
     harness.begin()
     effects = harness.advance(3)
-    assert harness.node.state.agreement.number == 1
+    assert harness.node.state.quorum_config.version == 1
     assert any("no space left" in each.text for each in of_kind([*harness.effects, *effects], Log))
     before = harness.agreement
     harness.disk_error = ""
@@ -211,11 +213,11 @@ def test_a_failed_write_of_the_agreement_is_repeated() -> None:
 
 def test_a_node_outside_the_agreement_does_not_lead() -> None:
     """Its own agreement may be old, because a change does not wait for such a node."""
-    agreement = Agreement(3, Rule(LOCK, (0, 1)))
+    agreement = QuorumConfig(3, QuorumRule(LOCK, (0, 1)))
     assert [agreement.may_lead(pnn) for pnn in range(3)] == [True, True, False]
-    changing = replace(agreement, coming=Rule(MAJORITY, (1, 2, 3)))
+    changing = replace(agreement, next_rule=QuorumRule(MAJORITY, (1, 2, 3)))
     assert [changing.may_lead(pnn) for pnn in range(4)] == [False, True, False, False]
     state = running().nodes[2].node.state
     assert state.can_lead()
-    state.agree(Agreement(2, Rule(MAJORITY, (0, 1))))
+    state.set_quorum_config(QuorumConfig(2, QuorumRule(MAJORITY, (0, 1))))
     assert not state.can_lead()

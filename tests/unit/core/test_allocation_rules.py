@@ -14,10 +14,10 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
-from ctdbpy.core.failover.allocation import Address, Algorithm, Plan, Rules, allocate
+from ctdbpy.core.failover.allocation import AddressState, Algorithm, AllocationPlan, Rules, allocate
 
 NODES = 5
-Start = tuple[list[Address], Rules]
+Start = tuple[list[AddressState], Rules]
 
 _nodes = st.frozensets(st.integers(0, NODES - 1))
 _ips = st.one_of(
@@ -39,7 +39,7 @@ def starts(draw: st.DrawFn, algorithm: Algorithm | None = None, *, alike: bool =
     for ip in ips:
         known_by = draw(_nodes) if has_lists else everyone
         pnn = draw(st.sampled_from((None, *sorted(known_by))))
-        addresses.append(Address(ip, pnn, known_by, known_by & up))
+        addresses.append(AddressState(ip, pnn, known_by, known_by & up))
     rules = Rules(
         NODES,
         draw(st.sampled_from(Algorithm)) if algorithm is None else algorithm,
@@ -50,7 +50,7 @@ def starts(draw: st.DrawFn, algorithm: Algorithm | None = None, *, alike: bool =
     return addresses, rules
 
 
-def _again(addresses: list[Address], plan: Plan) -> list[Address]:
+def _again(addresses: list[AddressState], plan: AllocationPlan) -> list[AddressState]:
     return [replace(address, pnn=plan[address.ip]) for address in addresses]
 
 
@@ -72,12 +72,12 @@ def _imbalance(places: dict[str, int | None], pnn: int) -> int:
     return sum(_square(*pair) for pair in combinations([ip for ip in places if places[ip] == pnn], 2))
 
 
-def _targets(addresses: list[Address], rules: Rules) -> set[int]:
+def _targets(addresses: list[AddressState], rules: Rules) -> set[int]:
     held = {address.pnn for address in addresses if address.pnn in address.available_on}
     return set(range(rules.nodes)) - held | rules.rebalance
 
 
-def _plain_lcp2(addresses: list[Address], rules: Rules) -> dict[str, int | None]:
+def _plain_lcp2(addresses: list[AddressState], rules: Rules) -> dict[str, int | None]:
     """LCP2 by its definition: calculates every sum again at every step."""
     ordered = sorted(addresses, key=lambda address: int(ip_address(address.ip)), reverse=True)
     able = {address.ip: sorted(address.available_on) for address in ordered}
@@ -139,7 +139,7 @@ def test_both_stay_equal_while_nodes_come_and_go(seed: int) -> None:
     lists = [everyone, everyone, *(frozenset(random.sample(range(NODES), 3)) for _ in range(2))]
     lists = lists[: random.choice((1, 4))]
     addresses = [
-        Address(ip, random.choice((None, random.randrange(NODES), 0)), random.choice(lists), everyone)
+        AddressState(ip, random.choice((None, random.randrange(NODES), 0)), random.choice(lists), everyone)
         for ip in sorted(ips)
     ]
     for _ in range(4):
@@ -162,7 +162,7 @@ def test_addresses_with_nothing_in_common_cost_each_other_nothing() -> None:
     """All four words differ in their first bit. So the cost is 0, and the node counts like an empty one."""
     everyone = frozenset({0, 1})
     ips = ["8000:0:8000:0:8000:0:8000:0", "10.0.0.1", "10.0.0.2"]
-    addresses = [Address(ip, None, everyone, everyone) for ip in ips]
+    addresses = [AddressState(ip, None, everyone, everyone) for ip in ips]
     plan = allocate(addresses, Rules(2))
     assert dict(plan) == {ips[0]: 0, ips[2]: 0, ips[1]: 1} == _plain_lcp2(addresses, Rules(2))
 
@@ -238,7 +238,7 @@ def test_nodes_that_can_serve_all_addresses_differ_by_one_at_most(start: Start) 
 def test_lcp2_spreads_consecutive_addresses_evenly(count: int, nodes: int) -> None:
     """Similar addresses cost much: a node with two more than another would not have got the last one."""
     everyone = frozenset(range(nodes))
-    addresses = [Address(f"10.0.0.{number}", None, everyone, everyone) for number in range(count)]
+    addresses = [AddressState(f"10.0.0.{number}", None, everyone, everyone) for number in range(count)]
     numbers = Counter(allocate(addresses, Rules(nodes)).values())
     amounts = [numbers[pnn] for pnn in everyone]
     assert max(amounts) - min(amounts) <= 1

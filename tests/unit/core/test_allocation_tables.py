@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.core.failover.allocation import Address, Algorithm, Rules, allocate
+from ctdbpy.core.failover.allocation import AddressState, Algorithm, Rules, allocate
 
 _ALGORITHMS = {
     "lcp2": Algorithm.LCP2,
@@ -39,7 +39,7 @@ def test_a_recorded_table_has_upstreams_answer(table: str) -> None:
         known_by = frozenset(map(int, knowers.split(",")))
         owner = _pnn(was)
         # A node that is not configured for an address cannot claim it.
-        addresses.append(Address(ip, owner if owner in known_by else None, known_by, known_by & able))
+        addresses.append(AddressState(ip, owner if owner in known_by else None, known_by, known_by & able))
         answers.append((ip, _pnn(answer)))
     assert list(allocate(addresses, rules).items()) == answers
 
@@ -53,7 +53,7 @@ def test_there_are_220_recorded_tables() -> None:
 
 def _table(
     rows: str, nodes: int, *, down: dict[int, str] | None = None, known: str = "", **settings: object
-) -> tuple[list[Address], Rules]:
+) -> tuple[list[AddressState], Rules]:
     """Addresses from words `last byte:pnn`; `known` has words `last byte:pnn,pnn`, `down` the reasons."""
     hindrances = down or {}
     lists = dict(word.split(":") for word in known.split())
@@ -61,11 +61,11 @@ def _table(
     for word in rows.split():
         byte, was = word.split(":")
         known_by = frozenset(map(int, lists[byte].split(","))) if byte in lists else frozenset(range(nodes))
-        addresses.append(Address(f"10.0.0.{byte}", _pnn(was), known_by, known_by - set(hindrances)))
-    return addresses, Rules(nodes, hindrances=hindrances, **settings)  # type: ignore[arg-type]
+        addresses.append(AddressState(f"10.0.0.{byte}", _pnn(was), known_by, known_by - set(hindrances)))
+    return addresses, Rules(nodes, unavailable_reasons=hindrances, **settings)  # type: ignore[arg-type]
 
 
-def _places(plan_of: tuple[list[Address], Rules]) -> str:
+def _places(plan_of: tuple[list[AddressState], Rules]) -> str:
     plan = allocate(*plan_of)
     return " ".join(
         f"{ip.rpartition('.')[2]}:{'-' if pnn is None else pnn}" for ip, pnn in reversed(list(plan.items()))
@@ -120,14 +120,14 @@ EVENLY = Algorithm.NONDETERMINISTIC
         (_table("", 3), ""),
     ],
 )
-def test_a_table_made_by_hand(start: tuple[list[Address], Rules], places: str) -> None:
+def test_a_table_made_by_hand(start: tuple[list[AddressState], Rules], places: str) -> None:
     assert _places(start) == places
 
 
 def test_ipv6_addresses_stand_before_ipv4_and_are_spread_like_them() -> None:
     everyone = frozenset({0, 1})
     ips = ["10.0.0.1", "fd00::1", "10.0.0.2", "fd00::2"]
-    plan = allocate([Address(ip, None, everyone, everyone) for ip in ips], Rules(2))
+    plan = allocate([AddressState(ip, None, everyone, everyone) for ip in ips], Rules(2))
     assert list(plan) == ["fd00::2", "fd00::1", "10.0.0.2", "10.0.0.1"]
     assert {plan["fd00::1"], plan["fd00::2"]} == {plan["10.0.0.1"], plan["10.0.0.2"]} == {0, 1}
 
@@ -136,7 +136,7 @@ def test_a_thousand_addresses_leave_the_one_node_that_had_them() -> None:
     """Upstream's sums overflow here: with 32 bits it stops at 794 addresses on node 0."""
     everyone = frozenset(range(4))
     addresses = [
-        Address(f"10.0.{number // 256}.{number % 256}", 0, everyone, everyone) for number in range(1000)
+        AddressState(f"10.0.{number // 256}.{number % 256}", 0, everyone, everyone) for number in range(1000)
     ]
     plan = allocate(addresses, Rules(4))
     assert [list(plan.values()).count(pnn) for pnn in range(4)] == [250] * 4
@@ -199,7 +199,7 @@ def test_an_algorithm_number_that_upstream_does_not_know_means_lcp2(value: int, 
         ),
     ],
 )
-def test_a_plan_says_why_in_plain_words(start: tuple[list[Address], Rules], reason: str) -> None:
+def test_a_plan_says_why_in_plain_words(start: tuple[list[AddressState], Rules], reason: str) -> None:
     assert allocate(*start).why("10.0.0.1") == reason
 
 
@@ -210,9 +210,9 @@ def test_the_reason_for_rebalancing_names_the_imbalance() -> None:
 
 
 def test_without_a_reason_a_node_that_is_down_is_called_unable() -> None:
-    address = Address("10.0.0.1", 0, frozenset({0}), frozenset())
+    address = AddressState("10.0.0.1", 0, frozenset({0}), frozenset())
     assert allocate([address], Rules(1)).why("10.0.0.1") == (
         "no node can serve it: node 0 is unable to serve it now"
     )
-    address = Address("10.0.0.1", None, frozenset(), frozenset())
+    address = AddressState("10.0.0.1", None, frozenset(), frozenset())
     assert allocate([address], Rules(1)).why("10.0.0.1") == "no node is configured for it"

@@ -11,13 +11,13 @@ from hypothesis import strategies as st
 
 from ctdbpy.core.failover.allocation import Algorithm, Rules, allocate
 from ctdbpy.core.failover.moves import (
-    Answer,
+    NodeAddresses,
     Survey,
     Transfer,
-    hindrances_of,
     may_take,
     survey_of,
     transfers_of,
+    unavailable_reasons,
 )
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.structures import PublicIp, PublicIpList, SockAddr
@@ -30,8 +30,8 @@ def _ip(ip: str, pnn: int | None) -> PublicIp:
     return PublicIp(UNKNOWN_PNN if pnn is None else pnn, SockAddr(ip))
 
 
-def _answer(pnn: int, known: dict[str, int | None], *available: str) -> Answer:
-    return Answer(
+def _answer(pnn: int, known: dict[str, int | None], *available: str) -> NodeAddresses:
+    return NodeAddresses(
         pnn,
         tuple(_ip(ip, owner) for ip, owner in known.items()),
         tuple(_ip(ip, known[ip]) for ip in available),
@@ -42,9 +42,9 @@ def _all_up(nodes: int) -> dict[int, NodeFlag]:
     return dict.fromkeys(range(nodes), HEALTHY)
 
 
-def _run(answers: list[Answer], flags: dict[int, NodeFlag]) -> tuple[Survey, tuple[Transfer, ...]]:
+def _run(answers: list[NodeAddresses], flags: dict[int, NodeFlag]) -> tuple[Survey, tuple[Transfer, ...]]:
     survey = survey_of(answers, flags)
-    plan = allocate(survey.addresses, Rules(len(flags), hindrances=hindrances_of(flags)))
+    plan = allocate(survey.addresses, Rules(len(flags), unavailable_reasons=unavailable_reasons(flags)))
     return survey, transfers_of(survey, plan)
 
 
@@ -61,10 +61,10 @@ def releases_by_node(transfers: Iterable[Transfer]) -> dict[int, tuple[PublicIp,
     transfers = tuple(transfers)
     for transfer in transfers:
         for pnn in transfer.holders:
-            orders.setdefault(pnn, []).append(transfer.order)
+            orders.setdefault(pnn, []).append(transfer.request)
     for transfer in transfers:
         for pnn in transfer.others:
-            orders.setdefault(pnn, []).append(transfer.order)
+            orders.setdefault(pnn, []).append(transfer.request)
     return {pnn: tuple(orders[pnn]) for pnn in sorted(orders)}
 
 
@@ -72,8 +72,8 @@ def takes_by_node(transfers: Iterable[Transfer]) -> dict[int, tuple[PublicIp, ..
     """The addresses that each node is told to take, in order."""
     orders: dict[int, list[PublicIp]] = {}
     for transfer in transfers:
-        if transfer.taker is not None:
-            orders.setdefault(transfer.taker, []).append(transfer.order)
+        if transfer.target is not None:
+            orders.setdefault(transfer.target, []).append(transfer.request)
     return {pnn: tuple(orders[pnn]) for pnn in sorted(orders)}
 
 
@@ -103,8 +103,8 @@ def test_an_unhealthy_node_is_a_fallback_only_if_no_node_is_healthy_and_the_addr
 
     def place(holder: int) -> int | None:
         known = (_ip(ONE, holder),)
-        answers = [Answer(pnn, known, () if own else known, known) for pnn, own in flags.items()]
-        return _run(answers, flags)[1][0].taker
+        answers = [NodeAddresses(pnn, known, () if own else known, known) for pnn, own in flags.items()]
+        return _run(answers, flags)[1][0].target
 
     assert (place(0), place(2)) == (1, 2)
     flags[3] = HEALTHY
@@ -121,7 +121,7 @@ def test_a_cluster_without_addresses_or_without_a_node_to_serve_them_is_idle() -
 
 def test_reports_are_read_as_they_are_on_the_wire() -> None:
     body = PublicIpList((_ip(ONE, 0), _ip(THREE, None))).pack()
-    survey = survey_of([Answer(0, PublicIpList.unpack(body).ips)], _all_up(1))
+    survey = survey_of([NodeAddresses(0, PublicIpList.unpack(body).ips)], _all_up(1))
     assert {each.ip: each.pnn for each in survey.addresses} == {ONE: 0, THREE: None}
 
 
@@ -135,7 +135,7 @@ def test_every_flag_has_a_word_and_the_worst_flag_counts() -> None:
         5: NodeFlag.DISCONNECTED | NodeFlag.BANNED,
         6: NodeFlag.DELETED | NodeFlag.DISCONNECTED,
     }
-    assert hindrances_of(flags) == {
+    assert unavailable_reasons(flags) == {
         1: "unhealthy",
         2: "disabled",
         3: "banned",
@@ -143,7 +143,7 @@ def test_every_flag_has_a_word_and_the_worst_flag_counts() -> None:
         5: "disconnected",
         6: "deleted",
     }
-    assert all(hindrances_of({0: flag}) for flag in NodeFlag)
+    assert all(unavailable_reasons({0: flag}) for flag in NodeFlag)
 
 
 # -- releases and takes -------------------------------------------------------------------------------
@@ -153,10 +153,10 @@ def test_a_dead_nodes_address_is_taken_without_a_release() -> None:
     flags = {0: HEALTHY, 1: HEALTHY, 2: NodeFlag.DISCONNECTED}
     answers = [_answer(0, {ONE: 0, TWO: 2}, ONE, TWO), _answer(1, {ONE: 0, TWO: 2}, ONE, TWO)]
     _, (first, second) = _run(answers, flags)
-    assert (first.order, first.holders, first.others) == (_ip(TWO, 1), (), (0,))
+    assert (first.request, first.holders, first.others) == (_ip(TWO, 1), (), (0,))
     assert first.is_urgent and not second.is_urgent
     assert may_take(first, [])
-    assert second.order == _ip(ONE, 0)
+    assert second.request == _ip(ONE, 0)
 
 
 def test_an_address_that_moves_is_released_before_it_is_taken() -> None:
@@ -164,7 +164,7 @@ def test_an_address_that_moves_is_released_before_it_is_taken() -> None:
     answers = [_answer(0, {ONE: 0}), _answer(1, {ONE: 0}, ONE)]
     _, (transfer,) = _run(answers, flags)
     assert transfer.holders == (0,)
-    assert transfer.taker == 1
+    assert transfer.target == 1
     assert not may_take(transfer, [])
     assert may_take(transfer, [0])
     assert transfer.reason == "node 0 is unhealthy; only node 1 can serve it"
@@ -172,7 +172,7 @@ def test_an_address_that_moves_is_released_before_it_is_taken() -> None:
 
 def test_an_address_on_two_nodes_leaves_one_of_them() -> None:
     _, (transfer,) = _run([_answer(0, {ONE: 0}, ONE), _answer(1, {ONE: 1}, ONE)], _all_up(2))
-    assert (transfer.order, transfer.holders, transfer.others) == (_ip(ONE, 1), (0,), ())
+    assert (transfer.request, transfer.holders, transfer.others) == (_ip(ONE, 1), (0,), ())
     assert transfer.is_urgent
     assert not may_take(transfer, [])
 
@@ -180,8 +180,8 @@ def test_an_address_on_two_nodes_leaves_one_of_them() -> None:
 def test_an_address_that_no_node_can_serve_is_released_and_not_taken() -> None:
     flags = {0: NodeFlag.STOPPED, 1: NodeFlag.BANNED}
     _, (transfer,) = _run([_answer(0, {ONE: 0}), _answer(1, {ONE: 0})], flags)
-    assert transfer.order == _ip(ONE, None)
-    assert (transfer.holders, transfer.others, transfer.taker) == ((0,), (1,), None)
+    assert transfer.request == _ip(ONE, None)
+    assert (transfer.holders, transfer.others, transfer.target) == ((0,), (1,), None)
     assert transfer.is_urgent
     assert not may_take(transfer, [0, 1])
     assert takes_by_node([transfer]) == {}
@@ -216,7 +216,7 @@ NODES = 4
 
 
 @st.composite
-def _clusters(draw: st.DrawFn) -> tuple[list[Answer], dict[int, NodeFlag]]:
+def _clusters(draw: st.DrawFn) -> tuple[list[NodeAddresses], dict[int, NodeFlag]]:
     ips = [f"10.0.0.{number}" for number in range(draw(st.integers(1, 8)))]
     kinds = st.sampled_from([HEALTHY, HEALTHY, *NodeFlag])
     flags = {pnn: draw(kinds) for pnn in range(NODES)}
@@ -231,7 +231,7 @@ def _clusters(draw: st.DrawFn) -> tuple[list[Answer], dict[int, NodeFlag]]:
 
 @given(_clusters(), st.sampled_from(Algorithm), st.booleans())
 def test_after_a_run_every_address_is_only_on_its_new_node(
-    cluster: tuple[list[Answer], dict[int, NodeFlag]], algorithm: Algorithm, no_takeover: bool
+    cluster: tuple[list[NodeAddresses], dict[int, NodeFlag]], algorithm: Algorithm, no_takeover: bool
 ) -> None:
     answers, flags = cluster
     survey = survey_of(answers, flags)
@@ -244,7 +244,7 @@ def test_after_a_run_every_address_is_only_on_its_new_node(
             places[order.address.host].discard(pnn)
     for transfer in transfers:
         # Before a node takes an address, all others have released it.
-        assert transfer.taker is None or places[transfer.order.address.host] <= {transfer.taker}
+        assert transfer.target is None or places[transfer.request.address.host] <= {transfer.target}
     for pnn, orders in takes_by_node(transfers).items():
         for order in orders:
             assert order.pnn == pnn
@@ -254,15 +254,15 @@ def test_after_a_run_every_address_is_only_on_its_new_node(
 
 @given(_clusters())
 def test_urgent_addresses_are_those_that_are_not_only_on_their_new_node(
-    cluster: tuple[list[Answer], dict[int, NodeFlag]],
+    cluster: tuple[list[NodeAddresses], dict[int, NodeFlag]],
 ) -> None:
     survey, transfers = _run(*cluster)
     urgent = [transfer.is_urgent for transfer in transfers]
     assert urgent == sorted(urgent, reverse=True)
     for transfer in transfers:
-        wanted = set() if transfer.taker is None else {transfer.taker}
-        assert transfer.is_urgent == (survey.holders[transfer.order.address.host] != wanted)
+        wanted = set() if transfer.target is None else {transfer.target}
+        assert transfer.is_urgent == (survey.holders[transfer.request.address.host] != wanted)
         assert (
             set(transfer.holders) | set(transfer.others) | wanted
-            >= survey.holders[transfer.order.address.host]
+            >= survey.holders[transfer.request.address.host]
         )

@@ -104,7 +104,7 @@ def test_a_node_that_does_not_answer_in_time_is_banned_after_two_recoveries() ->
 def test_a_successful_recovery_clears_all_credits() -> None:
     cluster = running()
     bans = cluster.nodes[leader(cluster)].node.components.bans
-    bans.blame(1, bans.limit - 1, "a test")
+    bans.add_credits(1, bans.limit - 1, "a test")
     cluster.send(0, Control.SET_RECMODE, U32.pack(1))
     cluster.advance(3)
     assert bans.credits_of(1) == 0
@@ -121,22 +121,22 @@ def leading(count: int = 3) -> Harness:
 def test_credits_are_forgotten_after_the_grace_period() -> None:
     harness = leading()
     bans = harness.node.components.bans
-    bans.blame(1, 3, "a test")
+    bans.add_credits(1, 3, "a test")
     harness.advance(119)
-    bans.blame(1, 1, "a test")
+    bans.add_credits(1, 1, "a test")
     assert bans.credits_of(1) == 4
     harness.advance(121)
-    bans.blame(1, 1, "a test")
+    bans.add_credits(1, 1, "a test")
     assert bans.credits_of(1) == 1
 
 
 def test_an_inactive_node_gives_no_credits_and_an_unknown_node_gets_none() -> None:
     harness = leading()
     bans = harness.node.components.bans
-    bans.blame(7, 100, "a test")
+    bans.add_credits(7, 100, "a test")
     assert bans.credits_of(7) == 0
     harness.ask(Control.STOP_NODE)
-    bans.blame(1, 1, "a test")
+    bans.add_credits(1, 1, "a test")
     assert bans.credits_of(1) == 0
 
 
@@ -320,7 +320,7 @@ def test_the_reason_of_a_refused_order_is_not_used_for_a_later_ban() -> None:
     cluster = running()
     target = cluster.nodes[(leader(cluster) + 1) % 3]
     outsider = cluster.nodes[(leader(cluster) + 2) % 3]
-    outsider.node.components.bans.order(target.config.pnn, 60, "it thinks it leads")
+    outsider.node.components.bans.ban(target.config.pnn, 60, "it thinks it leads")
     cluster.advance(0.1)
     assert not target.node.state.is_inactive
     by_daemon(target, outsider.config.pnn, 60, client_id=9)

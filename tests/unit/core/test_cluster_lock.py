@@ -6,8 +6,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ctdbpy.core.effects import DropLock, Effect, Log, LogLevel, TakeLock
-from ctdbpy.core.inputs import LockAnswered, LockLost, LockOutcome, NodeAddress
+from ctdbpy.core.effects import AcquireLock, Effect, Log, LogLevel, ReleaseLock
+from ctdbpy.core.inputs import LockAnswered, LockLost, LockOutcome, NodesFileEntry
 from ctdbpy.core.membership.election.cluster_lock import CHECK_TIMEOUT_S, CHECK_WAIT_S, SLOW_S, ClusterLock
 from ctdbpy.core.state import NOBODY, NodeConfig, State
 from ctdbpy.wire.constants import RecoveryMode
@@ -24,7 +24,7 @@ class Stand:
     """The lock's room on node 0 of two, and all its effects."""
 
     def __init__(self, lock: str = "/clusterfs/lock") -> None:
-        nodes = (NodeAddress(0, "10.0.0.1"), NodeAddress(1, "10.0.0.2"))
+        nodes = (NodesFileEntry(0, "10.0.0.1"), NodesFileEntry(1, "10.0.0.2"))
         config = NodeConfig(0, nodes, Tunables(), cluster_lock=lock)
         self.state = State(config, FakeRecords())
         self.latencies: list[float] = []
@@ -43,7 +43,7 @@ class Stand:
         self.room.acquire()
 
     def answer(self, attempt: int, outcome: LockOutcome, text: str = "") -> None:
-        self.room.answered(LockAnswered(attempt, outcome, text))
+        self.room.on_answer(LockAnswered(attempt, outcome, text))
 
     def advance(self, seconds: float) -> None:
         """Let time pass, and stop at every moment at which the room wants to be woken."""
@@ -66,7 +66,7 @@ class Stand:
     def hold(self) -> None:
         self.take()
         (take,) = self.done()
-        assert isinstance(take, TakeLock)
+        assert isinstance(take, AcquireLock)
         self.answer(take.attempt, HELD)
         assert self.done() == []
 
@@ -88,7 +88,7 @@ def test_an_attempt_ends_with_the_lock_held_and_its_latency_is_counted() -> None
     stand = Stand()
     stand.take()
     assert stand.room.is_wanted
-    assert stand.done() == [TakeLock(1)]
+    assert stand.done() == [AcquireLock(1)]
     stand.advance(0.25)
     stand.answer(1, HELD)
     assert stand.room.is_held
@@ -111,11 +111,11 @@ def test_an_attempt_without_an_answer_times_out_and_leaves_nothing_behind() -> N
     stand.advance(LOCK_TIMEOUT_S - 0.01)
     assert stand.done() == []
     stand.advance(0.02)
-    assert "no answer within 120 s ('cluster lock timeout')" in stand.state.history.troubles[0].text
-    assert stand.done() == [DropLock(1)]
+    assert "no answer within 120 s ('cluster lock timeout')" in stand.state.history.warnings[0].text
+    assert stand.done() == [ReleaseLock(1)]
     # A late answer: the lock must not stay with an attempt that has been given up.
     stand.answer(1, HELD)
-    assert stand.done() == [DropLock(1)]
+    assert stand.done() == [ReleaseLock(1)]
     assert not stand.room.is_held
 
 
@@ -123,11 +123,11 @@ def test_an_error_is_reported_until_the_lock_can_be_taken() -> None:
     stand = Stand()
     stand.take()
     stand.answer(1, LockOutcome.ERROR, "there is no directory '/clusterfs'")
-    [trouble] = stand.state.history.troubles
+    [trouble] = stand.state.history.warnings
     assert trouble.text.startswith("cannot take cluster lock") and "'/clusterfs'" in trouble.text
     stand.advance(1)
     stand.answer(2, HELD)
-    assert stand.state.history.troubles == ()
+    assert stand.state.history.warnings == ()
 
 
 def test_an_error_is_logged_with_its_reason() -> None:
@@ -141,7 +141,7 @@ def test_a_released_attempt_is_not_repeated() -> None:
     stand = Stand()
     stand.take()
     stand.room.release("another node leads")
-    assert stand.done() == [TakeLock(1), DropLock(1)]
+    assert stand.done() == [AcquireLock(1), ReleaseLock(1)]
     stand.answer(1, CONTENDED)
     stand.advance(10)
     stand.room.release("again")
@@ -152,17 +152,17 @@ def test_a_held_lock_is_given_back_and_can_be_taken_again() -> None:
     stand = Stand()
     stand.hold()
     stand.room.release("this node is stopped")
-    assert stand.done() == [DropLock(1)]
+    assert stand.done() == [ReleaseLock(1)]
     assert not stand.room.is_held
     stand.take()
-    assert stand.done() == [TakeLock(2)]
+    assert stand.done() == [AcquireLock(2)]
 
 
 def test_a_loss_after_the_drop_is_ignored() -> None:
     stand = Stand()
     stand.hold()
     stand.room.release("this node is stopped")
-    stand.room.lost(LockLost(1, "its helper has ended"))
+    stand.room.on_lost(LockLost(1, "its helper has ended"))
     assert not stand.room.is_wanted
 
 
@@ -170,7 +170,7 @@ def test_if_the_leader_holds_the_lock_the_recovery_may_end() -> None:
     stand = Stand()
     stand.follow()
     stand.room.begin_check()
-    assert stand.done() == [TakeLock(1, only_look=True)]
+    assert stand.done() == [AcquireLock(1, probe_only=True)]
     stand.advance(0.003)
     stand.answer(1, CONTENDED)
     assert stand.check_latencies == [0.003]
@@ -184,10 +184,10 @@ def test_if_the_lock_is_free_the_recovery_may_not_end() -> None:
     stand.follow()
     promise = stand.room.check()
     joined = stand.room.check()
-    assert stand.done() == [TakeLock(1, only_look=True)]
+    assert stand.done() == [AcquireLock(1, probe_only=True)]
     assert not promise.done
     stand.answer(1, HELD)
-    assert stand.done() == [DropLock(1)]
+    assert stand.done() == [ReleaseLock(1)]
     assert "although leader 1 holds it" in promise.result()
     assert joined.result() == promise.result()
 
@@ -200,7 +200,7 @@ def test_the_result_of_a_look_counts_for_one_recovery() -> None:
     assert stand.room.check().result()
     assert not stand.room.check().done
     stand.room.begin_check()
-    assert stand.done() == [TakeLock(1, only_look=True), DropLock(1), TakeLock(2, only_look=True)]
+    assert stand.done() == [AcquireLock(1, probe_only=True), ReleaseLock(1), AcquireLock(2, probe_only=True)]
 
 
 def test_a_slow_look_delays_no_recovery_but_still_counts() -> None:
@@ -212,7 +212,7 @@ def test_a_slow_look_delays_no_recovery_but_still_counts() -> None:
     stand.state.recmode = RecoveryMode.NORMAL
     stand.advance(1)
     stand.answer(1, HELD)
-    assert "although leader 1" in stand.state.recovery_wanted
+    assert "although leader 1" in stand.state.recovery_reason
     assert stand.state.recmode is RecoveryMode.ACTIVE
 
 
@@ -221,9 +221,9 @@ def test_a_hanging_look_times_out() -> None:
     stand.follow()
     stand.room.begin_check()
     stand.advance(CHECK_TIMEOUT_S)
-    assert stand.done() == [TakeLock(1, only_look=True), DropLock(1)]
+    assert stand.done() == [AcquireLock(1, probe_only=True), ReleaseLock(1)]
     assert stand.room.deadline_s is None
-    assert stand.state.recovery_wanted == ""
+    assert stand.state.recovery_reason == ""
 
 
 def test_a_failed_look_lets_the_recovery_end() -> None:
@@ -241,7 +241,7 @@ def test_an_election_ends_a_look() -> None:
     promise = stand.room.check()
     stand.state.leader = NOBODY
     stand.take()
-    assert stand.done() == [TakeLock(1, only_look=True), DropLock(1), TakeLock(2)]
+    assert stand.done() == [AcquireLock(1, probe_only=True), ReleaseLock(1), AcquireLock(2)]
     assert promise.result() == "an election began"
     stand.answer(1, CONTENDED)
     assert stand.room.is_wanted
@@ -300,7 +300,7 @@ def test_at_any_time_at_most_one_lock_is_held_and_each_attempt_ends(
             case "take":
                 stand.take()
             case "retake":
-                stand.room.retake("a test")
+                stand.room.reacquire("a test")
             case "drop":
                 stand.room.release("a test")
             case "held" | "contended" | "timeout" | "error":
@@ -314,7 +314,7 @@ def test_at_any_time_at_most_one_lock_is_held_and_each_attempt_ends(
                 elif act != "held":
                     open_attempts.pop(attempt, None)
             case "lost":
-                stand.room.lost(LockLost(attempt, "a test"))
+                stand.room.on_lost(LockLost(attempt, "a test"))
                 if open_attempts.get(attempt):
                     del open_attempts[attempt]
             case "begin":
@@ -328,18 +328,18 @@ def test_at_any_time_at_most_one_lock_is_held_and_each_attempt_ends(
             case _:
                 stand.state.leader = (0, 1, NOBODY)[back % 3]
         for effect in stand.done():
-            if isinstance(effect, TakeLock):
+            if isinstance(effect, AcquireLock):
                 last = effect.attempt
                 assert effect.attempt not in open_attempts
                 open_attempts[effect.attempt] = False
-            elif isinstance(effect, DropLock):
+            elif isinstance(effect, ReleaseLock):
                 open_attempts.pop(effect.attempt, None)
         assert len(open_attempts) <= 1
         assert stand.room.is_held == any(open_attempts.values())
     stand.room.release("the end")
     stand.advance(LOCK_TIMEOUT_S)
     for effect in stand.done():
-        if isinstance(effect, DropLock):
+        if isinstance(effect, ReleaseLock):
             open_attempts.pop(effect.attempt, None)
     assert not open_attempts
     assert stand.room.deadline_s is None
@@ -351,7 +351,7 @@ def test_a_contended_lock_is_tried_again_until_it_is_held():
     stand.take()
     stand.answer(1, CONTENDED)
     stand.advance(1)
-    assert stand.done() == [TakeLock(1), TakeLock(2)]
+    assert stand.done() == [AcquireLock(1), AcquireLock(2)]
     stand.answer(2, HELD)
     stand.take()
     assert (stand.room.is_held, stand.done()) == (True, [])
@@ -361,28 +361,28 @@ def test_a_slow_attempt_is_reported_and_still_counts():
     stand = Stand()
     stand.take()
     stand.advance(SLOW_S)
-    assert "is slow or hangs" in stand.state.history.troubles[0].text
+    assert "is slow or hangs" in stand.state.history.warnings[0].text
     stand.advance(100)
     stand.answer(1, HELD)
-    assert (stand.room.is_held, stand.state.history.troubles) == (True, ())
+    assert (stand.room.is_held, stand.state.history.warnings) == (True, ())
 
 
 def test_a_lost_lock_is_reported_once_and_taken_again():
     stand = Stand()
     stand.hold()
-    stand.room.lost(LockLost(7, "another attempt"))
+    stand.room.on_lost(LockLost(7, "another attempt"))
     assert stand.room.is_held
-    stand.room.lost(LockLost(1, "its file is gone"))
-    stand.room.lost(LockLost(1, "its file is gone"))
+    stand.room.on_lost(LockLost(1, "its file is gone"))
+    stand.room.on_lost(LockLost(1, "its file is gone"))
     assert (stand.room.is_held, len(stand.logged(LogLevel.ERROR))) == (False, 1)
     stand.advance(0)
-    assert stand.done() == [TakeLock(2)]
+    assert stand.done() == [AcquireLock(2)]
 
 
 def test_a_lock_in_doubt_is_given_back_and_taken_again():
     stand = Stand()
     stand.hold()
-    stand.room.retake("a test")
+    stand.room.reacquire("a test")
     assert not stand.room.is_held
     stand.advance(0)
-    assert stand.done() == [DropLock(1), TakeLock(2)]
+    assert stand.done() == [ReleaseLock(1), AcquireLock(2)]

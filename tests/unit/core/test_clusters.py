@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from ctdbpy.core.effects import JobKind, SendMessage
-from ctdbpy.core.inputs import MessageArrived, NodeAddress, NodesRead
+from ctdbpy.core.inputs import MessageArrived, NodesFileEntry, NodesRead
 from ctdbpy.wire.codecs import I32, U32, U64
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control
@@ -247,7 +247,7 @@ def test_a_detach_reaches_every_node() -> None:
 
 def test_a_node_deleted_from_the_file_is_not_missed() -> None:
     cluster = running()
-    nodes = tuple(NodeAddress(pnn, f"10.0.0.{pnn + 1}", deleted=pnn == 0) for pnn in range(3))
+    nodes = tuple(NodesFileEntry(pnn, f"10.0.0.{pnn + 1}", deleted=pnn == 0) for pnn in range(3))
     cluster.kill(0)
     cluster.advance(5)
     for pnn in (1, 2):

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from ctdbpy.core.effects import JobKind, SendControl, StopJob
-from ctdbpy.core.inputs import LinkDown, LinkUp, ReplyArrived, RevokeWanted
+from ctdbpy.core.inputs import LinkDown, LinkUp, ReplyArrived, RevokeRequested
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReplyControl
@@ -152,7 +152,7 @@ def test_a_commit_fails_when_a_node_dies() -> None:
     harness.send(client_id, Control.TRANS3_COMMIT, buffer(db_id))
     harness.give(LinkDown(1, "reset"))
     assert state.is_recovering
-    assert "the link to node 1 broke" in state.recovery_wanted
+    assert "the link to node 1 broke" in state.recovery_reason
 
 
 def test_copies_are_revoked_on_every_node_that_has_one() -> None:
@@ -162,7 +162,7 @@ def test_copies_are_revoked_on_every_node_that_has_one() -> None:
     harness.running_with_all()
     db_id = harness.attach()
     for status, good in ((0, True), (-1, False)):
-        effects = harness.give(RevokeWanted(db_id, b"k", buffer(db_id), (1, 2)))
+        effects = harness.give(RevokeRequested(db_id, b"k", buffer(db_id), (1, 2)))
         sent = of_kind(effects, SendControl)
         assert [each.pnn for each in sent] == [1, 2]
         harness.give(reply(sent[0]))
@@ -194,7 +194,7 @@ def test_an_answer_from_before_a_recovery_ends_no_revocation():
     harness.give(LinkUp(1))
     state = harness.running_with_all()
     db_id = harness.attach()
-    (sent,) = of_kind(harness.give(RevokeWanted(db_id, b"k", buffer(db_id), (1,))), SendControl)
+    (sent,) = of_kind(harness.give(RevokeRequested(db_id, b"k", buffer(db_id), (1,))), SendControl)
     state.set_map(state.generation + 1, state.lmasters)
     state.membership.end_map(state.generation, set(state.lmasters))
     state.set_db_generation(state.databases[db_id], state.generation)

@@ -233,7 +233,7 @@ def test_addresses_stay_if_all_nodes_lose_their_public_links() -> None:
         cluster._queue += [(pnn, each.host.seen()) for pnn, each in enumerate(cluster.nodes)]
         cluster.give_all(0, [])
         cluster.advance(20)
-        said = [each.text for each in cluster.nodes[0].node.state.history.troubles]
+        said = [each.text for each in cluster.nodes[0].node.state.history.warnings]
         assert ("none of its public addresses has a link" in said) is not is_up
     assert removed(cluster) == []
     assert not any(each.node.state.own.flags for each in cluster.nodes)

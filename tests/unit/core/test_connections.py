@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.core.effects import AnnounceAddress, Effect, SendControl, SendTickles
 from ctdbpy.core.failover import connections
-from ctdbpy.core.inputs import ConnectionsEnded, LinkDown, LinkUp, NodeControlArrived, PublicAddress
+from ctdbpy.core.inputs import ConnectionsEnded, LinkDown, LinkUp, NodeControlArrived, PublicAddressEntry
 from ctdbpy.wire.constants import ControlFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReqControl
@@ -26,7 +26,7 @@ def tcp(client_port: int = 50000, port: int = 445, address: str = ONE) -> Connec
 
 def member() -> Harness:
     """A running node of three, with one address here and one on node 1."""
-    lines = tuple(PublicAddress(each, 24, ("eth0",)) for each in (ONE, TWO))
+    lines = tuple(PublicAddressEntry(each, 24, ("eth0",)) for each in (ONE, TWO))
     harness = Harness(several_nodes(3, public_addresses=lines))
     for pnn in (1, 2):
         harness.give(LinkUp(pnn))
@@ -109,7 +109,7 @@ def test_connections_of_programs_that_end_with_the_release_are_left_to_the_next_
 
 def test_the_node_that_takes_an_address_tickles_its_clients_and_they_reconnect() -> None:
     harness = member()
-    harness.node.components.connections.add(tcp(address=TWO), tell_later=False)
+    harness.node.components.connections.add(tcp(address=TWO), delayed_update=False)
     harness.ask(Control.TAKEOVER_IP, PublicIp(0, SockAddr(TWO)).pack())
     assert of_kind(harness.effects, AnnounceAddress) == [AnnounceAddress(TWO, "eth0", (tcp(address=TWO),))]
     assert tickles(harness, TWO) == []
@@ -117,7 +117,7 @@ def test_the_node_that_takes_an_address_tickles_its_clients_and_they_reconnect()
 
 def test_a_client_that_connects_while_the_address_is_being_added_is_known() -> None:
     harness = member()
-    harness.node.components.connections.add(tcp(1, address=TWO), tell_later=False)
+    harness.node.components.connections.add(tcp(1, address=TWO), delayed_update=False)
     harness.host.is_held = True
     client = harness.connect(9)
     harness.send(client, Control.TAKEOVER_IP, PublicIp(0, SockAddr(TWO)).pack())
@@ -197,8 +197,8 @@ def test_a_list_from_another_node_replaces_ours_if_the_address_is_not_here() -> 
 
 
 def test_tables_have_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connections, "ADDRESS_MAX", 3)
-    monkeypatch.setattr(connections, "CLIENT_MAX", 2)
+    monkeypatch.setattr(connections, "PER_ADDRESS_MAX", 3)
+    monkeypatch.setattr(connections, "PER_CLIENT_MAX", 2)
     harness = member()
     for port in range(2):
         assert harness.ask(Control.TCP_CLIENT, tcp(port).pack()).status == 0

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.core.controls import RAW, TABLE
+from ctdbpy.core.controls import TABLE, UNDECODED
 from ctdbpy.core.effects import DropClient, Exit, SetHealth, SetLogLevel
 from ctdbpy.core.inputs import NodeControlArrived, NodesRead
 from ctdbpy.wire.codecs import I32, U32, U64, Double
@@ -50,7 +50,7 @@ GENERATION = FIRST_GENERATION
 def test_every_live_control_has_a_handler_and_no_obsolete_one_has() -> None:
     live = {spec.control for spec in CONTROLS.values() if not spec.obsolete}
     assert set(TABLE) == live
-    assert live >= RAW
+    assert live >= UNDECODED
 
 
 @pytest.mark.parametrize("control", [each.control for each in CONTROLS.values() if each.obsolete])

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from ctdbpy.core.recovery.generations import following, is_later
+from ctdbpy.core.recovery.generations import is_later, next_generation
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, RecoveryMode
 from ctdbpy.wire.controls import Control
@@ -76,5 +76,5 @@ def test_a_restarted_node_begins_a_later_generation_after_many_quick_recoveries(
 
 def test_two_leaders_that_know_the_same_generation_begin_different_ones():
     """One of them may have been cut off in a recovery of which the next leader knows nothing."""
-    known = following(INVALID_GENERATION, 1_800_000_000, 0, 3)
-    assert len({following(known, 1_800_000_001, pnn, 3) for pnn in range(3)}) == 3
+    known = next_generation(INVALID_GENERATION, 1_800_000_000, 0, 3)
+    assert len({next_generation(known, 1_800_000_001, pnn, 3) for pnn in range(3)}) == 3

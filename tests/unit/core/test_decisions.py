@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from ctdbpy.core.effects import TellAdministrator
+from ctdbpy.core.effects import RunNotifyScript
 from ctdbpy.core.inputs import Fenced
 from tests.unit.core.clusters import Cluster
 from tests.unit.core.fakes import Harness, of_kind
@@ -12,9 +12,9 @@ from tests.unit.core.test_fencing import lose, running
 
 def told(harness: Harness) -> list[dict[str, str]]:
     """The decisions that this node's scripts have heard since the last call."""
-    found = [each for each in of_kind(harness.effects, TellAdministrator) if each.facts]
+    found = [each for each in of_kind(harness.effects, RunNotifyScript) if each.environment]
     harness.effects.clear()
-    return [{"word": each.word, **dict(each.facts)} for each in found]
+    return [{"word": each.event, **dict(each.environment)} for each in found]
 
 
 def words(harness: Harness) -> list[tuple[str, str]]:
@@ -41,7 +41,7 @@ def test_a_lost_node_is_down_only_after_it_was_fenced() -> None:
     lose(cluster, 0)
     cluster.advance(10)
     assert [harness.node.state.is_recovering for harness in cluster.nodes[1:]] == [True, True]
-    assert not [each for pnn in (1, 2) for each in of_kind(cluster.nodes[pnn].effects, TellAdministrator)]
+    assert not [each for pnn in (1, 2) for each in of_kind(cluster.nodes[pnn].effects, RunNotifyScript)]
     cluster.give(2, Fenced(0))
     cluster.advance(1)
     (notice,) = told(cluster.nodes[1])

@@ -14,25 +14,27 @@ import pytest
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls import TABLE
 from ctdbpy.core.controls.handlers import Handler
-from ctdbpy.core.effects import Defect, ReplyToClient
+from ctdbpy.core.effects import ReplyToClient, ReportInternalError
 from ctdbpy.core.inputs import MessageArrived
-from ctdbpy.core.messaging.requests import Reply
+from ctdbpy.core.messaging.requests import ControlReply
 from ctdbpy.wire.controls import Control
 from tests.unit.core.fakes import Harness, of_kind
 
 Act = Callable[[Components], None]
 
 
-def raising(act: Act = lambda _components: None) -> Callable[..., Reply]:
-    def handle(components: Components, _request: object, _value: object) -> Reply:
+def raising(act: Act = lambda _components: None) -> Callable[..., ControlReply]:
+    def handle(components: Components, _request: object, _value: object) -> ControlReply:
         act(components)
         raise LookupError("a mistake")
 
     return handle
 
 
-def raising_later(components: Components, _request: object, _value: object) -> Coroutine[Any, Any, Reply]:
-    async def work() -> Reply:
+def raising_later(
+    components: Components, _request: object, _value: object
+) -> Coroutine[Any, Any, ControlReply]:
+    async def work() -> ControlReply:
         await components.runner.sleep(1.0)
         raise LookupError("a mistake")
 
@@ -60,7 +62,7 @@ def test_a_control_is_refused_if_its_handler_raises_and_the_node_continues(
     table[Control.PING] = raising()
     reply = harness.ask(Control.PING)
     assert reply.status == -1 and "internal error in node 0" in reply.error
-    (defect,) = of_kind(harness.effects, Defect)
+    (defect,) = of_kind(harness.effects, ReportInternalError)
     assert isinstance(defect.error, LookupError)
     assert defect.what == f"client 4711 sent control {int(Control.PING)}"
     assert harness.ask(Control.GET_PNN).status == 0
@@ -75,7 +77,7 @@ def test_an_exception_in_a_later_step_refuses_the_control_too(
     harness.advance(2)
     (reply,) = of_kind(harness.effects, ReplyToClient)
     assert reply.status == -1
-    (defect,) = of_kind(harness.effects, Defect)
+    (defect,) = of_kind(harness.effects, ReportInternalError)
     assert defect.what.endswith("with 4 bytes: 01000000")
 
 
@@ -85,7 +87,7 @@ def test_a_message_is_dropped_if_its_handler_raises(harness: Harness) -> None:
 
     harness.node.state.listen(0x4711, listener)
     harness.give(MessageArrived(1, 0x4711, b"odd"))
-    (defect,) = of_kind(harness.effects, Defect)
+    (defect,) = of_kind(harness.effects, ReportInternalError)
     assert defect.what == "node 1 sent message 0x4711 with 3 bytes: 6f6464"
     assert harness.ask(Control.GET_PNN).status == 0
 

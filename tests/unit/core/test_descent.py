@@ -9,7 +9,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ctdbpy.core.records.ancestry import EPOCHS_MAX, Relation, choose, compare, continued, finished, fitted
+from ctdbpy.core.records.ancestry import (
+    EPOCHS_MAX,
+    Relation,
+    choose,
+    compare,
+    final_history,
+    validated_history,
+    with_new_epoch,
+)
 from ctdbpy.wire.histories import REPLACED, Content, Copy, History
 from tests.unit.wire.strategies import STRUCTURES
 
@@ -17,7 +25,7 @@ OPPOSITE = {Relation.ANCESTOR: Relation.DESCENDANT, Relation.DESCENDANT: Relatio
 
 
 def recovered(copy: Copy, generation: int, width: int = 3) -> Copy:
-    history = continued(copy, generation, copy.content, width)
+    history = with_new_epoch(copy, generation, copy.content, width)
     return Copy(copy.content, history, True, True, True, True, generation)
 
 
@@ -29,16 +37,16 @@ def committed(copy: Copy, count: int, client: str = "a") -> Copy:
 
 
 def restored(copy: Copy, content: Content) -> Copy:
-    return replace(copy, content=content, history=continued(copy, copy.generation, content, 3, REPLACED))
+    return replace(copy, content=content, history=with_new_epoch(copy, copy.generation, content, 3, REPLACED))
 
 
 def booted(copy: Copy, content: Content | None = None) -> Copy:
     content = content or copy.content
-    return Copy(content, fitted(copy.history, content))
+    return Copy(content, validated_history(copy.history, content))
 
 
 def shut_down(copy: Copy) -> Copy:
-    return replace(copy, history=finished(copy.history, copy.content))
+    return replace(copy, history=final_history(copy.history, copy.content))
 
 
 NEW = recovered(Copy(), 10)
@@ -133,4 +141,4 @@ def test_a_long_history_drops_epochs_without_commits_first() -> None:
 @given(st.lists(STRUCTURES[Copy], min_size=1, max_size=3))
 def test_any_copies_can_be_compared(copies: list[Copy]) -> None:
     assert choose(dict(enumerate(copies))) in range(len(copies))
-    assert History.unpack(continued(copies[0], 1, Content(), 1).pack()).epochs
+    assert History.unpack(with_new_epoch(copies[0], 1, Content(), 1).pack()).epochs

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from ctdbpy.core.effects import Effect, SendMessage
 from ctdbpy.core.inputs import LeaseHeld, LinkDown, LinkUp, MessageArrived, PeerState, PeerStateChanged
-from ctdbpy.core.membership.election.state_machine import NEVER, best, is_eligible
+from ctdbpy.core.membership.election.state_machine import NEVER, best_claim, is_eligible
 from ctdbpy.core.model.roles import Role, Term
 from ctdbpy.core.quorum import Quorum
 from ctdbpy.wire.codecs import U32
@@ -245,9 +245,9 @@ messages = st.builds(
 def test_the_order_in_which_claims_arrive_does_not_matter(
     claims: list[ElectionMessage], random: Random
 ) -> None:
-    winner = best(claims)
+    winner = best_claim(claims)
     shuffled = random.sample(claims, len(claims))
-    assert best(shuffled) == winner
+    assert best_claim(shuffled) == winner
     assert all((winner.priority_time, -winner.pnn) <= (each.priority_time, -each.pnn) for each in claims)
 
 

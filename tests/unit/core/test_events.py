@@ -34,11 +34,11 @@ def test_an_event_runs_with_its_arguments_and_the_time_that_scripts_may_take(sta
 def test_each_event_gets_its_own_result(state: State) -> None:
     events = Events(state)
     first, second = events.run("monitor"), events.run("updateip", "eth0", "eth1", "10.0.0.1", "24")
-    events.ended(EventEnded(2, errno.ENOEXEC, "10.interface failed"))
+    events.on_ended(EventEnded(2, errno.ENOEXEC, "10.interface failed"))
     assert second.result().text == "10.interface failed"
     assert not second.result().is_good
     assert not first.done
-    events.ended(EventEnded(1, errno.ECANCELED, "gave way"))
+    events.on_ended(EventEnded(1, errno.ECANCELED, "gave way"))
     assert first.result().was_cancelled
     assert events.running == 0
 
@@ -65,7 +65,7 @@ def test_in_a_recovery_only_some_events_run(state: State, name: str) -> None:
 def test_some_events_ignore_scripts_that_are_too_slow(state: State, name: str) -> None:
     events = Events(state)
     promise = events.run(name)
-    events.ended(EventEnded(1, errno.ETIMEDOUT, "50.samba took too long"))
+    events.on_ended(EventEnded(1, errno.ETIMEDOUT, "50.samba took too long"))
     assert promise.result().is_good is (name in ("startrecovery", "recovered"))
     assert promise.result().timed_out is (name not in ("startrecovery", "recovered"))
 

@@ -7,20 +7,20 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.admin.health.verdict import Sight, Verdict, judge
+from ctdbpy.admin.health.verdict import HealthVerdict, Snapshot, evaluate
 from ctdbpy.core.effects import CheckFence, Fence, StopFence
 from ctdbpy.core.inputs import (
     DeviceState,
     FenceChecked,
     Fenced,
     LinkDown,
-    NodeAddress,
+    NodesFileEntry,
     NodesRead,
     PeerState,
     PeerStateChanged,
     TimeElapsed,
 )
-from ctdbpy.core.model.node_history import TROUBLES_MAX
+from ctdbpy.core.model.node_history import WARNINGS_MAX
 from ctdbpy.core.state import Quorum
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode
@@ -113,7 +113,7 @@ def test_a_failed_command_is_repeated_until_it_succeeds() -> None:
     agree(cluster, 1, 2)
 
 
-@pytest.mark.parametrize("sight", [PeerState.STILL, PeerState.GONE])
+@pytest.mark.parametrize("sight", [PeerState.QUIESCED, PeerState.GONE])
 def test_a_node_that_reported_frozen_databases_or_its_end_is_not_fenced(sight: PeerState) -> None:
     cluster = running()
     lose(cluster, 0, sight)
@@ -309,7 +309,11 @@ def test_a_node_deleted_from_the_nodes_file_is_not_waited_for(error: str) -> Non
     cluster.advance(2)
     leader = cluster.nodes[0].node.state.leader
     assert orders(cluster, leader) == [2]
-    nodes = (NodeAddress(0, "10.0.0.1"), NodeAddress(1, "10.0.0.2"), NodeAddress(2, "0.0.0.0", deleted=True))
+    nodes = (
+        NodesFileEntry(0, "10.0.0.1"),
+        NodesFileEntry(1, "10.0.0.2"),
+        NodesFileEntry(2, "0.0.0.0", deleted=True),
+    )
     for pnn in (0, 1):
         assert not cluster.nodes[pnn].node.components.links.reload(NodesRead(0, nodes))
         cluster.give(pnn, TimeElapsed())
@@ -353,7 +357,7 @@ def test_if_a_device_fails_the_next_one_is_used_at_once() -> None:
     cluster.give(2, Fenced(0, "snmp: it refuses"))
     cluster.advance(3)
     assert [each.attempt for each in of_kind(cluster.nodes[2].effects, Fence)] == [0, 1, 0]
-    cluster.give(2, Fenced(0, by="ipmi 10.0.9.1"))
+    cluster.give(2, Fenced(0, device="ipmi 10.0.9.1"))
     cluster.advance(1)
     agree(cluster, 1, 2)
     assert logged(cluster, 2, "node 0 is fenced: ipmi 10.0.9.1 says that it is off")
@@ -366,7 +370,7 @@ def test_a_device_is_not_believed_while_the_node_is_heard() -> None:
         cluster.give(other, PeerStateChanged(0, PeerState.LIVE, "its heartbeats arrive"))
     cluster.advance(3)
     assert orders(cluster, 2) == [0]
-    cluster.give(2, Fenced(0, by="snmp 10.0.9.9 outlet 3"))
+    cluster.give(2, Fenced(0, device="snmp 10.0.9.9 outlet 3"))
     cluster.advance(1)
     assert logged(cluster, 2, "does the device belong to another host?")
     assert members(cluster, 2) == (0, 1, 2)
@@ -404,7 +408,7 @@ def test_the_time_of_a_watchdog_begins_when_no_majority_confirms_the_node() -> N
     cluster.give(2, PeerStateChanged(0, PeerState.SILENT, "no heartbeat"))
     watchdogs = cluster.nodes[2].node.components.watchdogs
     about = {1: cluster.nodes[1].node.components.watchdogs.silences(), 2: watchdogs.silences()}
-    assert watchdogs._off_in(0, about) == pytest.approx(11.5, abs=0.6)
+    assert watchdogs._time_until_reset(0, about) == pytest.approx(11.5, abs=0.6)
 
 
 def test_a_lost_node_without_a_watchdog_is_not_taken_for_off_by_the_watchdogs_of_others():
@@ -442,7 +446,7 @@ def test_devices_are_asked_and_what_would_fail_is_reported() -> None:
     (second,) = of_kind(cluster.nodes[2].effects, CheckFence)[1:]
     bad = DeviceState("ipmi 10.0.9.2", 0, "", "the password is wrong")
     cluster.give(2, FenceChecked(second.check_id, (bad, DeviceState("snmp 10.0.9.9", 1, "off"))))
-    troubles = [each.text for each in cluster.nodes[2].node.state.history.troubles]
+    troubles = [each.text for each in cluster.nodes[2].node.state.history.warnings]
     text = (
         "node 1 could not be fenced if it were lost: ipmi 10.0.9.2: the password is wrong; snmp 10.0.9.9: "
         "it says that node 1 is off, but the node runs: does it belong to another host?"
@@ -471,18 +475,18 @@ def test_a_device_that_was_replaced_is_forgotten_at_the_reload() -> None:
     found = FenceStates.unpack(cluster.ask(2, Control.GET_FENCES)[1])
     assert [each.device for each in found.entries] == ["new", "new"]
     assert found.times == (FenceTime(1500, 20_000),) * 2
-    assert not cluster.nodes[2].node.state.history.troubles
+    assert not cluster.nodes[2].node.state.history.warnings
 
 
-def verdict(cluster: Cluster, pnn: int) -> Verdict:
+def verdict(cluster: Cluster, pnn: int) -> HealthVerdict:
     """What `ctdbctl status` finds on this node."""
     state = cluster.nodes[pnn].node.state
     nodes = decode_reply(Control.GET_NODEMAP, cluster.ask(pnn, Control.GET_NODEMAP)[1]).nodes
     _status, data = cluster.ask(pnn, Control.GET_REASONS, U32.pack(UNKNOWN_PNN))
     report = decode_reply(Control.GET_REASONS, data)
     leader = None if state.leader == UNKNOWN_PNN else state.leader
-    sight = Sight(pnn, nodes, report.standing.entries, report.events.entries, leader, state.is_recovering)
-    return judge(sight)
+    sight = Snapshot(pnn, nodes, report.standing.entries, report.events.entries, leader, state.is_recovering)
+    return evaluate(sight)
 
 
 def test_the_verdict_of_each_node_names_the_fencing_that_all_wait_for() -> None:
@@ -491,8 +495,8 @@ def test_the_verdict_of_each_node_names_the_fencing_that_all_wait_for() -> None:
 
     cluster = running()
     answer_checks(cluster, 2, DeviceState("ipmi", 0, "on"), DeviceState("snmp", 1, "on"))
-    for number in range(TROUBLES_MAX):
-        cluster.nodes[2].node.state.trouble(f"other {number}", f"trouble {number}")
+    for number in range(WARNINGS_MAX):
+        cluster.nodes[2].node.state.set_warning(f"other {number}", f"trouble {number}")
     lose(cluster, 0)
     cluster.advance(1)
     waits = "the cluster waits until node 0 is fenced"

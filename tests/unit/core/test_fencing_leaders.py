@@ -52,7 +52,7 @@ def test_a_node_that_another_leader_took_back_is_fenced_again():
     for pnn in (1, 2, 3):
         cluster.cut(pnn, 4)
     for pnn in (1, 2, 3):
-        cluster.give(pnn, PeerStateChanged(4, PeerState.STILL, "it is suspended"))
+        cluster.give(pnn, PeerStateChanged(4, PeerState.QUIESCED, "it is suspended"))
     cluster.advance(3)
     cluster.dead.add(4)
     cluster.restart(0)

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from ctdbpy.core.procedures import Promise
-from ctdbpy.core.recovery.step_down import PATIENCE_S, REST_S, VACANT_S
+from ctdbpy.core.recovery.step_down import BACKOFF_S, GRACE_PERIOD_S, LEADERLESS_TIMEOUT_S
 from ctdbpy.core.state import NOBODY
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode
@@ -54,37 +54,37 @@ def serving(cluster: Cluster) -> list[int]:
 
 def test_a_leader_that_most_members_refuse_resigns(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = troubled(monkeypatch, 3, lambda pnn, leader: pnn != leader == 2)
-    cluster.advance(PATIENCE_S - 1)
+    cluster.advance(GRACE_PERIOD_S - 1)
     assert leaders(cluster) == {2}, "it is patient"
     said = cluster.nodes[0].node.state.profiles[2].recovery
     assert "recoveries have failed" in said and "it has its reasons" in said
-    told = cluster.nodes[0].node.components.self_reports.report(2).standing.entries
+    told = cluster.nodes[0].node.components.flag_reasons.report(2).standing.entries
     assert any(each.text.startswith("recoveries fail: SET_RECMODE on node 0: ") for each in told)
     cluster.advance(5)
     assert leaders(cluster) == {1} and serving(cluster) == [0, 1, 2]
     assert "recoveries that it led have failed" in cluster.nodes[0].node.state.profiles[2].recovery
-    cluster.advance(REST_S[0])
-    assert not cluster.nodes[2].node.state.unfit
+    cluster.advance(BACKOFF_S[0])
+    assert not cluster.nodes[2].node.state.step_down_reason
     assert leaders(cluster) == {1}, "and nothing changes once it may lead again"
 
 
 def test_a_member_that_alone_refuses_every_recovery_is_banned(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = troubled(monkeypatch, 3, lambda pnn, _leader: pnn == 0)
-    cluster.advance(PATIENCE_S + 5)
+    cluster.advance(GRACE_PERIOD_S + 5)
     assert leaders(cluster) == {2} and serving(cluster) == [1, 2]
     own = cluster.nodes[0].node.state
-    assert "no recovery succeeds with it" in own.history.standing(0)[NodeFlag.BANNED].text
+    assert "no recovery succeeds with it" in own.history.flag_reasons(0)[NodeFlag.BANNED].text
 
 
 def test_of_two_nodes_each_leads_before_one_is_banned(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = troubled(monkeypatch, 2, lambda pnn, leader: pnn != leader == 1)
-    cluster.advance(PATIENCE_S + 5)
+    cluster.advance(GRACE_PERIOD_S + 5)
     assert leaders(cluster) == {0} and serving(cluster) == [0, 1]
 
 
 def test_a_leader_that_no_node_could_replace_stays(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = troubled(monkeypatch, 2, lambda pnn, leader: pnn != leader)
-    cluster.advance(3 * (PATIENCE_S + VACANT_S))
+    cluster.advance(3 * (GRACE_PERIOD_S + LEADERLESS_TIMEOUT_S))
     assert leaders(cluster) != {NOBODY}
-    cluster.advance(2 * REST_S[0])
+    cluster.advance(2 * BACKOFF_S[0])
     assert len(serving(cluster)) == 1, "one that refuses every other leader is banned in the end"

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from ctdbpy.core.effects import JobKind, ReplyToNode, SendMessage
 from ctdbpy.core.inputs import MessageArrived, NodeControlArrived, SessionLost
-from ctdbpy.core.records.freezes import BUFFERS_AHEAD
+from ctdbpy.core.records.freezes import BACKLOG_MAX
 from ctdbpy.wire.codecs import U32, U64
 from ctdbpy.wire.constants import LMASTER_ANY, RecoveryMode
 from ctdbpy.wire.controls import Control, encode_request
@@ -200,7 +200,7 @@ def test_a_push_is_answered_when_most_of_it_is_stored() -> None:
         return len(of_kind(harness.give(NodeControlArrived(1, ping)), ReplyToNode))
 
     harness.hold_jobs = True
-    for number in range(BUFFERS_AHEAD):
+    for number in range(BACKLOG_MAX):
         record = RecData.of(b"%d" % number, RecordHeader(2), b"new")
         harness.give(MessageArrived(0, SRVID, RecBuffer(harness.db_id, (record,)).pack()))
     assert pings() == 1

@@ -12,9 +12,9 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from ctdbpy.core.effects import (
+    AddAddress,
     AnnounceAddress,
     Effect,
-    PutAddress,
     ReplyToClient,
     ReplyToNode,
     SendControl,
@@ -23,14 +23,14 @@ from ctdbpy.core.effects import (
     StartJob,
 )
 from ctdbpy.core.inputs import (
+    EngineFaultReported,
     JobAnswered,
     KeepaliveArrived,
     LinkDown,
     LinkUp,
     MessageArrived,
     NodeControlArrived,
-    PublicAddress,
-    RecordsComplained,
+    PublicAddressEntry,
     ReplyArrived,
     SessionLost,
     TraverseEnded,
@@ -94,7 +94,7 @@ def check_onward(effects: list[Effect]) -> None:
                 assert max(pnn, reqid, client_id) < 2**32 and 0 <= srvid < 2**64, effect
             case SendMessage(destnode, srvid):
                 assert 0 <= destnode < 2**32 and 0 <= srvid < 2**64, effect
-            case AnnounceAddress(address, interface) | PutAddress(_, address, _, interface):
+            case AnnounceAddress(address, interface) | AddAddress(_, address, _, interface):
                 ip_address(address)
                 assert not why_not_interface(interface), effect
             case SetHealth(name) | StartJob(_, _, name):
@@ -161,7 +161,9 @@ def test_any_controls_of_a_node_are_answered_once(steps: list[tuple[int, bytes]]
 @pytest.mark.parametrize("is_client", [True, False], ids=["client", "node"])
 def test_every_control_accepts_or_refuses_data_that_fits_its_structure(is_client: bool, seed: int) -> None:
     random = Random(seed)
-    harness = Harness(several_nodes(3, public_addresses=(PublicAddress("10.0.0.99", 24, ("eth0", "eth1")),)))
+    harness = Harness(
+        several_nodes(3, public_addresses=(PublicAddressEntry("10.0.0.99", 24, ("eth0", "eth1")),))
+    )
     harness.give(LinkUp(1))
     harness.running_with_all()
     harness.attach(NAMES[0])
@@ -194,7 +196,7 @@ odd_inputs = st.one_of(
     st.builds(SessionLost, st.integers(0, 5), st.sampled_from(DB_IDS), st.just("killed")),
     st.builds(TraverseEnded, st.integers(0, 4), st.integers(0, 3)),
     st.builds(
-        RecordsComplained,
+        EngineFaultReported,
         st.sampled_from(("dmaster", "generation", "hot")),
         st.sampled_from(DB_IDS),
         st.integers(0, 3),

@@ -12,11 +12,11 @@ from ctdbpy.core.effects import (
     Exit,
     NotifyServiceManager,
     RunEvent,
+    RunNotifyScript,
     SendMessage,
     StopEvent,
-    TellAdministrator,
 )
-from ctdbpy.core.inputs import EventEnded, ShutdownAsked
+from ctdbpy.core.inputs import EventEnded, ShutdownRequested
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control
@@ -33,7 +33,7 @@ def names(harness: Harness) -> list[str]:
 
 
 def words(harness: Harness) -> list[str]:
-    return [each.word for each in of_kind(harness.effects, TellAdministrator)]
+    return [each.event for each in of_kind(harness.effects, RunNotifyScript)]
 
 
 def monitors(harness: Harness, seconds: float) -> list[float]:
@@ -94,7 +94,7 @@ def test_startup_runs_until_it_succeeds() -> None:
     harness.begin()
     state = harness.node.state
     assert (state.runstate, state.recmode) == (RunState.STARTUP, RecoveryMode.NORMAL)
-    assert "50.samba" in state.history.standing(0)[NodeFlag.UNHEALTHY].text
+    assert "50.samba" in state.history.flag_reasons(0)[NodeFlag.UNHEALTHY].text
     harness.attach()
     harness.advance(14.9)
     assert names(harness).count("startup") == 3
@@ -117,12 +117,12 @@ def test_scripts_make_a_node_unhealthy_and_healthy_again() -> None:
     harness.verdicts["monitor"] = BAD
     harness.advance(15)
     assert state.own.flags == NodeFlag.UNHEALTHY
-    assert state.history.standing(0)[NodeFlag.UNHEALTHY].text == BAD[1]
+    assert state.history.flag_reasons(0)[NodeFlag.UNHEALTHY].text == BAD[1]
     assert words(harness) == ["unhealthy"]
     assert [each for each in of_kind(harness.effects, SendMessage) if each.srvid == SRVID_TAKEOVER_RUN]
     harness.verdicts["monitor"] = (BAD[0], "event 'monitor': 60.nfs failed with status 2")
     harness.advance(6)
-    assert "60.nfs" in state.history.standing(0)[NodeFlag.UNHEALTHY].text
+    assert "60.nfs" in state.history.flag_reasons(0)[NodeFlag.UNHEALTHY].text
     assert words(harness) == ["unhealthy"]
     harness.verdicts.clear()
     harness.advance(15)
@@ -136,10 +136,10 @@ def test_a_healthy_node_reports_which_scripts_are_left_out() -> None:
     harness.verdicts["monitor"] = (0, "50.samba is enabled, but left out")
     harness.advance(15)
     story = harness.node.state.history
-    assert [each.text for each in story.troubles] == ["50.samba is enabled, but left out"]
+    assert [each.text for each in story.warnings] == ["50.samba is enabled, but left out"]
     harness.verdicts.clear()
     harness.advance(15)
-    assert story.troubles == ()
+    assert story.warnings == ()
 
 
 def test_hanging_scripts_make_a_node_unhealthy_only_after_many_times() -> None:
@@ -263,11 +263,11 @@ def test_addresses_wait_for_an_nfs_script_that_was_enabled_after_the_start(setti
 def test_a_node_ends_when_its_shutdown_scripts_have_ended() -> None:
     harness = Harness()
     harness.hold_events = True
-    effects = harness.give(ShutdownAsked("signal SIGTERM"))
+    effects = harness.give(ShutdownRequested("signal SIGTERM"))
     assert of_kind(effects, Exit) == []
     (event,) = of_kind(effects, RunEvent)
     assert event.name == "shutdown"
-    assert harness.give(ShutdownAsked("signal SIGTERM")) == []
+    assert harness.give(ShutdownRequested("signal SIGTERM")) == []
     effects = harness.give(EventEnded(event.event_id, errno.ETIMEDOUT, "50.samba hung"))
     assert of_kind(effects, Exit) == [Exit(0, "signal SIGTERM")]
 
@@ -280,7 +280,7 @@ def test_a_node_that_starts_can_be_stopped_without_waiting_for_its_scripts(event
     while event not in names(harness):
         harness.give(EventEnded(harness.events[-1].event_id, 0))
     held = harness.events[names(harness).index(event)]
-    assert StopEvent(held.event_id) in harness.give(ShutdownAsked("signal SIGTERM"))
+    assert StopEvent(held.event_id) in harness.give(ShutdownRequested("signal SIGTERM"))
     harness.give(EventEnded(held.event_id, errno.ECANCELED, "it was stopped"))
     assert names(harness)[-1] == "shutdown"
     harness.give(EventEnded(harness.events[-1].event_id, 0))

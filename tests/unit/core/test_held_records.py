@@ -84,7 +84,7 @@ def roles(cluster: Cluster) -> list[int]:
 
 
 def recover(cluster: Cluster, pnn: int) -> None:
-    cluster.nodes[pnn].node.state.want_recovery("a test")
+    cluster.nodes[pnn].node.state.request_recovery("a test")
     cluster.give(pnn, TimeElapsed())
     cluster.advance(0.01)
 
@@ -199,7 +199,7 @@ def test_no_commit_begins_in_a_recovery_if_a_node_would_refuse_it(cluster: Clust
     state = cluster.nodes[follower].node.state
     state.profiles[other] = state.profiles[other].changed(features=EMPTY_COPIES)
     assert cluster.ask(follower, Control.TRANS3_COMMIT, buffer(db_id_of(PERSISTENT)))[0] == -1
-    assert not state.recovery_wanted
+    assert not state.recovery_reason
     assert not stored(cluster, follower, PERSISTENT)
 
 
@@ -246,12 +246,12 @@ def test_the_holder_is_named_once_after_five_seconds(cluster: Cluster) -> None:
     holder.keep(4.5)
     assert not logged(cluster, holder.pnn, words)
     holder.keep(0.5)
-    assert [each.text for each in state.history.troubles] == [words]
+    assert [each.text for each in state.history.warnings] == [words]
     holder.keep(10)
     assert len(logged(cluster, holder.pnn, words)) == 1
     assert not of_kind(cluster.nodes[holder.pnn].effects, KillProcess)
     holder.release()
-    assert not state.history.troubles
+    assert not state.history.warnings
 
 
 @pytest.mark.parametrize("place", [0, 1], ids=["leader", "follower"])

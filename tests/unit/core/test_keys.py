@@ -6,8 +6,8 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.core.effects import ChangeKeys, Log
-from ctdbpy.core.inputs import HeartbeatsRefused, KeysRead, SignaturesSeen
-from ctdbpy.core.membership.rejected_heartbeats import AGAIN_S
+from ctdbpy.core.inputs import HeartbeatSigningChanged, HeartbeatsRejected, KeysRead
+from ctdbpy.core.membership.rejected_heartbeats import LOG_INTERVAL_S
 from ctdbpy.wire.constants import UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.profiles import Profiles
@@ -95,17 +95,17 @@ def test_keys_do_not_travel_by_plain_links_and_the_repair_is_named() -> None:
     ]
     assert len(texts) == 1
     assert "the link is not secure; run 'ctdbctl cluster key push' on node 0" in texts[0]
-    assert any("newer cluster keys" in each.text for each in cluster.nodes[1].node.state.history.troubles)
+    assert any("newer cluster keys" in each.text for each in cluster.nodes[1].node.state.history.warnings)
     put(cluster, 1, OLD, NEW)
     cluster.advance(10)
-    assert not [each for each in cluster.nodes[1].node.state.history.troubles if "cluster key" in each.text]
+    assert not [each for each in cluster.nodes[1].node.state.history.warnings if "cluster key" in each.text]
 
 
 def test_a_node_without_a_key_does_not_hold_up_the_others() -> None:
     """It may be in a release that has no keys, or its file may be damaged."""
     cluster = keyed(3, OLD)
     cluster.give(1, KeysRead((OLD,), "cannot use '/etc/ctdbpy/cluster.key': its mode is 0644, not 0400"))
-    assert any("its mode is 0644" in each.text for each in cluster.nodes[1].node.state.history.troubles)
+    assert any("its mode is 0644" in each.text for each in cluster.nodes[1].node.state.history.warnings)
     put(cluster, 0, OLD, NEW)
     assert keys(cluster) == [(NEW,)] * 3
 
@@ -131,11 +131,11 @@ def test_each_kind_of_refused_heartbeats_is_one_line_an_hour(reason: str) -> Non
     harness.effects.clear()
     for number in range(1, 600):
         harness.now_s += 1
-        harness.give(HeartbeatsRefused(1, reason, number * 100))
+        harness.give(HeartbeatsRejected(1, reason, number * 100))
     assert len(lines(harness)) == 1
     assert "from the address of node 1: they are" in lines(harness)[0] or "they have" in lines(harness)[0]
-    harness.now_s += AGAIN_S
-    harness.give(HeartbeatsRefused(1, reason, 100_000))
+    harness.now_s += LOG_INTERVAL_S
+    harness.give(HeartbeatsRejected(1, reason, 100_000))
     assert len(lines(harness)) == 2
 
 
@@ -144,14 +144,14 @@ def test_a_few_late_heartbeats_are_normal() -> None:
     harness.effects.clear()
     for number in range(1, 100):
         harness.now_s += 1
-        harness.give(HeartbeatsRefused(1, "old", number))
+        harness.give(HeartbeatsRejected(1, "old", number))
     assert lines(harness) == []
 
 
 def test_the_address_of_a_stranger_is_named() -> None:
     harness = Harness(several_nodes(2))
     harness.effects.clear()
-    harness.give(HeartbeatsRefused("10.0.0.9", "strange", 1))
+    harness.give(HeartbeatsRejected("10.0.0.9", "strange", 1))
     assert lines(harness) == [
         "a host that is not a node (10.0.0.9) sends datagrams to the port for heartbeats"
     ]
@@ -160,16 +160,16 @@ def test_the_address_of_a_stranger_is_named() -> None:
 def test_nodes_that_the_guard_does_not_know_yet_are_no_strangers() -> None:
     harness = Harness(several_nodes(2))
     harness.effects.clear()
-    harness.give(HeartbeatsRefused(harness.config.nodes[1].address, "strange", 1))
+    harness.give(HeartbeatsRejected(harness.config.nodes[1].address, "strange", 1))
     assert lines(harness) == []
 
 
 def test_counts_go_on_when_the_guard_is_restarted() -> None:
     cluster = keyed(2, OLD)
     for count in (10, 15, 3):
-        cluster.give(0, HeartbeatsRefused(1, "forged", count))
-    cluster.give(0, HeartbeatsRefused("10.0.0.9", "strange", 4))
-    cluster.give(0, SignaturesSeen(1, False))
+        cluster.give(0, HeartbeatsRejected(1, "forged", count))
+    cluster.give(0, HeartbeatsRejected("10.0.0.9", "strange", 4))
+    cluster.give(0, HeartbeatSigningChanged(1, False))
     status, data = cluster.ask(0, Control.GET_HEARTBEATS)
     assert status == 0
     assert {each.pnn: dict(each.fields) for each in Profiles.unpack(data).entries} == {

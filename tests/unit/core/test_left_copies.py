@@ -6,11 +6,11 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.core.effects import Exit, Log
-from ctdbpy.core.inputs import ShutdownAsked
-from ctdbpy.core.membership.graceful_leave import LIMIT_S
-from ctdbpy.core.messaging.requests import Reply
+from ctdbpy.core.inputs import ShutdownRequested
+from ctdbpy.core.membership.graceful_leave import TIMEOUT_S
+from ctdbpy.core.messaging.requests import ControlReply
 from ctdbpy.core.procedures import Promise
-from ctdbpy.core.recovery.inactive_copies import that_count
+from ctdbpy.core.recovery.inactive_copies import copies_to_merge
 from ctdbpy.wire.constants import INVALID_GENERATION, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader
@@ -70,7 +70,7 @@ def test_later_changes_of_the_others_are_not_undone() -> None:
     for pnn in (1, 2):
         change(cluster, pnn, b"k", b"new", rsn=3)
     # Recoveries while the node is stopped, and the one in which it returns.
-    cluster.nodes[1].node.state.want_recovery("a test")
+    cluster.nodes[1].node.state.request_recovery("a test")
     cluster.advance(3)
     cluster.ask(0, Control.CONTINUE_NODE)
     cluster.advance(5)
@@ -85,10 +85,10 @@ def test_a_stopped_node_that_does_not_send_its_copy_delays_the_others_only_brief
     cluster = running()
     change(cluster, 0, b"k", b"only here")
 
-    async def hang(*_: object) -> Reply:
-        return await Promise[Reply]()
+    async def hang(*_: object) -> ControlReply:
+        return await Promise[ControlReply]()
 
-    monkeypatch.setattr(cluster.nodes[0].node.components.freezes, "pull_left", hang)
+    monkeypatch.setattr(cluster.nodes[0].node.components.freezes, "pull_inactive_copy", hang)
     cluster.ask(0, Control.STOP_NODE)
     cluster.advance(2)
     agree(cluster, 1, 2)
@@ -107,24 +107,24 @@ def test_a_persistent_database_is_never_left() -> None:
     for database in state.databases.values():
         # A commit that was under way ends now.
         state.set_db_generation(database, current)
-    left = {each.name: each.left_generation for each in state.databases.values()}
+    left = {each.name: each.inactive_generation for each in state.databases.values()}
     assert left == {"secrets.tdb": INVALID_GENERATION, "locking.tdb": current}
 
 
 def test_copies_of_the_members_generation_count() -> None:
     copies = {1: {DB: 50}, 2: {DB: 40}}
     left = {0: {DB: 50}, 3: {DB: 40}, 4: {DB: 60}}
-    assert that_count(left, copies, copies) == {0: frozenset({DB})}
+    assert copies_to_merge(left, copies, copies) == {0: frozenset({DB})}
     # The leader knows that other nodes began generation 50.
     worth = {1: {DB: INVALID_GENERATION}, 2: {DB: 40}}
-    assert that_count(left, copies, worth) == {3: frozenset({DB})}
+    assert copies_to_merge(left, copies, worth) == {3: frozenset({DB})}
 
 
 def test_without_a_valid_copy_to_compare_with_none_counts() -> None:
     copies = {1: {DB: INVALID_GENERATION}, 2: {DB: INVALID_GENERATION}}
     left = {1: {DB: 50}, 2: {DB: 60}}
-    assert that_count(left, copies, copies) == {}
-    assert that_count({}, copies, copies) == {}
+    assert copies_to_merge(left, copies, copies) == {}
+    assert copies_to_merge({}, copies, copies) == {}
 
 
 def test_a_stopped_node_freezes_a_database_that_another_node_attaches_late() -> None:
@@ -153,7 +153,7 @@ def test_a_node_that_shuts_down_stays_until_a_slow_recovery_has_its_last_changes
     cluster = running()
     change(cluster, 0, b"k", b"only here")
     cluster.nodes[1].hold_jobs = True
-    cluster.give(0, ShutdownAsked("a test"))
+    cluster.give(0, ShutdownRequested("a test"))
     cluster.advance(1)
     assert not of_kind(cluster.nodes[0].effects, Exit)
     cluster.release(1)
@@ -167,8 +167,8 @@ def test_a_node_that_shuts_down_stays_until_a_slow_recovery_has_its_last_changes
 def test_a_shutdown_ends_although_the_others_do_not_recover():
     cluster = running()
     cluster.nodes[2].hold_jobs = True
-    cluster.give(0, ShutdownAsked("a test"))
-    cluster.advance(LIMIT_S - 0.5)
+    cluster.give(0, ShutdownRequested("a test"))
+    cluster.advance(TIMEOUT_S - 0.5)
     assert not of_kind(cluster.nodes[0].effects, Exit)
     cluster.advance(1)
     assert of_kind(cluster.nodes[0].effects, Exit)

@@ -5,14 +5,14 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.core.effects import LogLevel, TakeLock, UpdateGuard
+from ctdbpy.core.effects import AcquireLock, LogLevel, UpdateGuard
 from ctdbpy.core.inputs import (
     LockAnswered,
     LockOutcome,
     LockStalled,
-    NodeAddress,
+    NodesFileEntry,
     Paused,
-    PublicAddress,
+    PublicAddressEntry,
 )
 from ctdbpy.core.quorum import Quorum
 from ctdbpy.wire.codecs import U32
@@ -26,7 +26,7 @@ DISK = "ext4 '/dev/sda1', mounted at '/'"
 
 
 def troubles(cluster, pnn):
-    return " ".join(each.text for each in cluster.nodes[pnn].node.state.history.troubles)
+    return " ".join(each.text for each in cluster.nodes[pnn].node.state.history.warnings)
 
 
 def generation(cluster, pnn=0):
@@ -120,7 +120,9 @@ def test_a_lock_program_that_fails_on_all_nodes_is_reported_and_tried_at_interva
 
 
 def test_a_leader_that_reaches_neither_nodes_nor_clients_leaves_the_lock_to_the_other():
-    cluster = LockedCluster(Quorum.LOCK, 2, public_addresses=(PublicAddress("192.0.2.1", 24, ("eth1",)),))
+    cluster = LockedCluster(
+        Quorum.LOCK, 2, public_addresses=(PublicAddressEntry("192.0.2.1", 24, ("eth1",)),)
+    )
     cluster.advance(10)
     cluster.nodes[1].host.links["eth1"] = False
     cluster.give(1, cluster.nodes[1].host.seen())
@@ -136,7 +138,7 @@ def test_a_lock_that_takes_a_minute_is_taken():
     cluster.hanging = {0, 1}
     cluster.advance(60)
     assert "is slow or hangs" in troubles(cluster, 1)
-    first = next(each for each in of_kind(cluster.nodes[1].effects, TakeLock) if not each.only_look)
+    first = next(each for each in of_kind(cluster.nodes[1].effects, AcquireLock) if not each.probe_only)
     cluster.holder = (1, first.attempt)
     cluster.give(1, LockAnswered(first.attempt, LockOutcome.HELD))
     cluster.advance(10)
@@ -238,7 +240,7 @@ def test_a_leader_that_was_paused_does_not_trust_its_lock():
 
 def test_a_remote_node_with_another_lock_does_not_serve_for_a_moment():
     nodes = [
-        NodeAddress(pnn, f"10.0.0.{pnn + 1}", site=at, is_remote=at == "b") for pnn, at in enumerate("aab")
+        NodesFileEntry(pnn, f"10.0.0.{pnn + 1}", site=at, is_remote=at == "b") for pnn, at in enumerate("aab")
     ]
     cluster = LockedCluster(Quorum.LOCK, nodes=tuple(nodes))
     cluster.advance(10)

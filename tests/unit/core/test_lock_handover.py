@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.core.effects import TakeLock
+from ctdbpy.core.effects import AcquireLock
 from ctdbpy.core.inputs import LockAnswered, LockOutcome, MessageArrived
 from ctdbpy.core.quorum import Quorum
 from ctdbpy.wire.codecs import U32
@@ -39,7 +39,7 @@ def test_a_lock_that_is_free_while_the_leader_takes_it_again_does_not_count_agai
     before = cluster.holder
 
     def node_1_finds_it_free():
-        check = of_kind(cluster.nodes[1].effects, TakeLock)[-1]
+        check = of_kind(cluster.nodes[1].effects, AcquireLock)[-1]
         cluster.give(1, LockAnswered(check.attempt, LockOutcome.HELD))
 
     # Node 0 has a wrong lock and finds it free. So the leader gives its own back, and takes it again.

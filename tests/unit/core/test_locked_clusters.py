@@ -8,7 +8,7 @@ from types import MappingProxyType
 
 import pytest
 
-from ctdbpy.core.effects import DropLock, Effect, Log, LogLevel, TakeLock
+from ctdbpy.core.effects import AcquireLock, Effect, Log, LogLevel, ReleaseLock
 from ctdbpy.core.inputs import LockAnswered, LockLost, LockOutcome
 from ctdbpy.core.state import Quorum
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode, RunState
@@ -65,11 +65,11 @@ class LockedCluster(Cluster):
         own = harness.config.pnn
         for effect in effects:
             match effect:
-                case TakeLock(attempt, only_look):
+                case AcquireLock(attempt, only_look):
                     self.asked += 1
                     if own not in self.hanging:
                         self._queue.append((own, self._answer(own, attempt, only_look)))
-                case DropLock(attempt):
+                case ReleaseLock(attempt):
                     held = [name for name, holder in self.holders.items() if holder == (own, attempt)]
                     for name in held:
                         del self.holders[name]
@@ -274,7 +274,7 @@ def left_out(cluster: LockedCluster) -> set[int]:
 
 
 def why(cluster: LockedCluster, pnn: int) -> str:
-    return cluster.nodes[pnn].node.state.history.standing(pnn)[NodeFlag.BANNED].text
+    return cluster.nodes[pnn].node.state.history.flag_reasons(pnn)[NodeFlag.BANNED].text
 
 
 def test_a_node_with_another_lock_is_left_out_and_the_others_continue(quorum: Quorum) -> None:

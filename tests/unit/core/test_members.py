@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.core.effects import SendControl, TellAdministrator, UpdateGuard
+from ctdbpy.core.effects import RunNotifyScript, SendControl, UpdateGuard
 from ctdbpy.core.inputs import LinkDown, LinkUp, MessageArrived
 from ctdbpy.core.state import Quorum
 from ctdbpy.wire.codecs import U32
@@ -78,7 +78,7 @@ def test_a_broken_link_to_a_node_without_the_role_needs_a_recovery():
 
 def test_a_node_that_gives_up_the_role_is_not_reported_as_down():
     for harness in without_role().nodes:
-        assert not [each for each in of_kind(harness.effects, TellAdministrator) if each.word == "node-down"]
+        assert not [each for each in of_kind(harness.effects, RunNotifyScript) if each.event == "node-down"]
 
 
 def test_all_members_confirm_the_lease_of_a_node_without_the_role():
@@ -135,7 +135,7 @@ def announcement(source: int, generation: int) -> MessageArrived:
 )
 def test_the_leader_says_which_nodes_outside_the_map_are_members(messages, is_member):
     harness = recovered_by_leader(profile(LEADER), *messages)
-    assert (NO_LMASTER in harness.node.state.sharing()) is is_member
+    assert (NO_LMASTER in harness.node.state.record_holders()) is is_member
 
 
 @pytest.mark.parametrize(
@@ -148,4 +148,4 @@ def test_the_leader_says_which_nodes_outside_the_map_are_members(messages, is_me
 )
 def test_with_ctdbd_as_leader_active_nodes_are_members_unless_the_map_should_have_them(messages, is_member):
     harness = recovered_by_leader(*messages)
-    assert (NO_LMASTER in harness.node.state.sharing()) is is_member
+    assert (NO_LMASTER in harness.node.state.record_holders()) is is_member

@@ -10,7 +10,7 @@ from ctdbpy.core.inputs import (
     KeepaliveArrived,
     LinkDown,
     LinkUp,
-    NodeAddress,
+    NodesFileEntry,
     NodesRead,
     PeerState,
     PeerStateChanged,
@@ -95,10 +95,10 @@ def test_a_refused_node_is_accepted_when_its_keepalive_has_our_version() -> None
     harness = linked()
     harness.give(KeepaliveArrived(1, NEWER, 7))
     harness.give(LinkDown(1, "refused"))
-    wanted = harness.node.state.recovery_wanted
+    wanted = harness.node.state.recovery_reason
     assert [each.pnn for each in of_kind(harness.give(LinkUp(1)), SendKeepalive)] == [1]
     assert flags(harness, 1) & NodeFlag.DISCONNECTED
-    assert harness.node.state.recovery_wanted == wanted
+    assert harness.node.state.recovery_reason == wanted
     harness.give(KeepaliveArrived(1, OURS, 1))
     assert not flags(harness, 1) & NodeFlag.DISCONNECTED
 
@@ -135,7 +135,7 @@ def test_a_peer_that_becomes_healthy_while_we_start_causes_a_recovery() -> None:
     harness = Harness(several_nodes(2))
     harness.give(LinkUp(1))
     harness.ask(Control.MODIFY_FLAGS, NodeFlagChange(1, 0, 2).pack())
-    assert "became healthy" in harness.node.state.recovery_wanted
+    assert "became healthy" in harness.node.state.recovery_reason
 
 
 def test_changes_of_own_flags_are_sent_at_once() -> None:
@@ -151,10 +151,10 @@ def test_a_new_nodes_file_connects_new_nodes_and_disconnects_deleted_ones() -> N
     harness = linked()
     before = len(harness.effects)
     nodes = (
-        NodeAddress(0, "10.0.0.1"),
-        NodeAddress(1, "10.0.0.2", deleted=True),
-        NodeAddress(2, "10.0.0.3"),
-        NodeAddress(3, "10.0.0.4"),
+        NodesFileEntry(0, "10.0.0.1"),
+        NodesFileEntry(1, "10.0.0.2", deleted=True),
+        NodesFileEntry(2, "10.0.0.3"),
+        NodesFileEntry(3, "10.0.0.4"),
     )
     harness.nodes_file = NodesRead(0, nodes)
     assert harness.ask(Control.RELOAD_NODES_FILE).status == 0
@@ -170,12 +170,12 @@ def test_a_new_nodes_file_connects_new_nodes_and_disconnects_deleted_ones() -> N
     "nodes",
     [
         (),
-        (NodeAddress(0, "10.0.0.9"),),
-        (NodeAddress(0, "10.0.0.1", deleted=True),),
-        (NodeAddress(0, "10.0.0.1"), NodeAddress(2, "10.0.0.3")),
+        (NodesFileEntry(0, "10.0.0.9"),),
+        (NodesFileEntry(0, "10.0.0.1", deleted=True),),
+        (NodesFileEntry(0, "10.0.0.1"), NodesFileEntry(2, "10.0.0.3")),
     ],
 )
-def test_a_nodes_file_without_us_is_refused(nodes: tuple[NodeAddress, ...]) -> None:
+def test_a_nodes_file_without_us_is_refused(nodes: tuple[NodesFileEntry, ...]) -> None:
     harness = linked()
     harness.nodes_file = NodesRead(0, nodes)
     assert harness.ask(Control.RELOAD_NODES_FILE).status == -1

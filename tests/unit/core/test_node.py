@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import pytest
 
 from ctdbpy.core.effects import Effect, Exit, Log, LogLevel, NotifyServiceManager, SendMessage, SetHealth
-from ctdbpy.core.inputs import MessageArrived, RecordsComplained, ShutdownAsked, TimeElapsed
+from ctdbpy.core.inputs import EngineFaultReported, MessageArrived, ShutdownRequested, TimeElapsed
 from ctdbpy.core.state import FoundDatabase
 from ctdbpy.wire.codecs import I32, U32
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, ControlFlag, NodeFlag, RecoveryMode, RunState
@@ -291,15 +291,15 @@ def test_other_messages_of_tools_do_no_harm() -> None:
 
 def test_a_record_given_away_by_a_node_that_does_not_own_it_causes_a_recovery() -> None:
     harness = Harness()
-    harness.give(RecordsComplained("hot", db_id_of("a.tdb"), 1, ""))
+    harness.give(EngineFaultReported("hot", db_id_of("a.tdb"), 1, ""))
     assert harness.node.state.recoveries == 1
-    harness.give(RecordsComplained("dmaster", db_id_of("a.tdb"), 1, ""))
+    harness.give(EngineFaultReported("dmaster", db_id_of("a.tdb"), 1, ""))
     assert harness.node.state.recoveries == 2
 
 
 def test_a_record_that_cannot_be_stored_is_logged_as_an_error() -> None:
     harness = Harness()
-    said = of_kind(harness.give(RecordsComplained("unstorable", db_id_of("a.tdb"), 0, "")), Log)
+    said = of_kind(harness.give(EngineFaultReported("unstorable", db_id_of("a.tdb"), 0, "")), Log)
     assert [line.level for line in said] == [LogLevel.ERROR]
     assert "cannot store records" in said[0].text and "disk full" in said[0].text
     assert harness.node.state.recoveries == 1
@@ -311,7 +311,7 @@ def test_a_delay_longer_than_log_latency_ms_is_logged_as_a_warning() -> None:
     said = [
         line
         for text in ("call 1234567", "lock 20000")
-        for line in of_kind(harness.give(RecordsComplained("slow", db_id_of("a.tdb"), 0, text)), Log)
+        for line in of_kind(harness.give(EngineFaultReported("slow", db_id_of("a.tdb"), 0, text)), Log)
     ]
     assert [line.level for line in said] == [LogLevel.WARNING] * 2
     assert [line.text for line in said] == [
@@ -322,7 +322,7 @@ def test_a_delay_longer_than_log_latency_ms_is_logged_as_a_warning() -> None:
 
 def test_a_signal_ends_the_node_in_an_orderly_way() -> None:
     harness = Harness()
-    effects = harness.give(ShutdownAsked("SIGTERM"))
+    effects = harness.give(ShutdownRequested("SIGTERM"))
     assert isinstance(effects[-1], Exit)
     assert harness.node.state.leader == 0xFFFFFFFF
     assert harness.node.state.runstate is RunState.SHUTDOWN

@@ -3,20 +3,20 @@
 
 from __future__ import annotations
 
-from ctdbpy.core.effects import LookAtConfiguration, LookAtScripts
+from ctdbpy.core.effects import GetScriptStatus, InspectConfiguration
 from ctdbpy.core.inputs import (
     ClientGone,
-    ConfigurationSeen,
+    ConfigurationInspected,
     LinkUp,
-    NodeAddress,
+    NodesFileEntry,
     PeerState,
     PeerStateChanged,
-    PublicAddress,
-    ScriptsSeen,
+    PublicAddressEntry,
+    ScriptStatusRead,
     TimeElapsed,
 )
-from ctdbpy.core.messaging.requests import Reply
-from ctdbpy.core.model.own_events import OWN_EVENTS_MAX
+from ctdbpy.core.messaging.requests import ControlReply
+from ctdbpy.core.model.own_events import EVENT_LOG_MAX
 from ctdbpy.core.procedures import Promise
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, UNKNOWN_PNN, RunState
@@ -74,7 +74,7 @@ def test_another_node_may_ask() -> None:
 
 
 def test_the_number_of_served_connections_is_reported_when_it_changes() -> None:
-    cluster = Cluster(2, public_addresses=(PublicAddress("192.0.2.1", 24, ("eth0",)),))
+    cluster = Cluster(2, public_addresses=(PublicAddressEntry("192.0.2.1", 24, ("eth0",)),))
     for harness in cluster.nodes:
         harness.give(harness.host.seen())
     cluster.advance(10)
@@ -83,12 +83,12 @@ def test_the_number_of_served_connections_is_reported_when_it_changes() -> None:
     asking = cluster.nodes[1 - serving].node.components.routing
     assert state.runstate is RunState.RUNNING
 
-    def ask(known: int) -> Promise[Reply]:
+    def ask(known: int) -> Promise[ControlReply]:
         answer = asking.call(serving, Control.GET_CONNECTIONS, U32.pack(known))
         cluster.give(1 - serving, TimeElapsed())
         return answer
 
-    def count(answer: Promise[Reply]) -> int:
+    def count(answer: Promise[ControlReply]) -> int:
         return ServedConnections.unpack(answer.result().data).count
 
     assert count(ask(7)) == 0
@@ -128,7 +128,7 @@ def test_a_node_asked_for_later_events_answers_when_there_is_one() -> None:
     cluster.advance(5)
     last = events_after(cluster.nodes[1], 0).entries[-1].number
 
-    def ask() -> Promise[Reply]:
+    def ask() -> Promise[ControlReply]:
         wanted = EventsWanted(last, wait_ms=3000)
         answer = cluster.nodes[0].node.components.routing.call(1, Control.GET_EVENTS, wanted.pack())
         cluster.give(0, TimeElapsed())
@@ -148,8 +148,8 @@ def test_a_node_asked_for_later_events_answers_when_there_is_one() -> None:
 def test_a_node_says_which_events_it_has_forgotten() -> None:
     harness = Harness()
     harness.connect()
-    for number in range(OWN_EVENTS_MAX + 5):
-        harness.node.state.note("test", 0, f"event {number}")
+    for number in range(EVENT_LOG_MAX + 5):
+        harness.node.state.record_event("test", 0, f"event {number}")
     found = events_after(harness, 0)
     assert found.forgotten == found.entries[0].number - 1 > 0
     assert len(found.entries) == EVENTS_TOLD_MAX
@@ -167,16 +167,16 @@ def test_every_node_reports_the_leader_or_that_there_is_none() -> None:
 
 
 def test_a_configuration_is_compared_with_the_running_one() -> None:
-    harness = Harness(public_addresses=(PublicAddress("10.1.0.1", 24, ("eth0",)),))
+    harness = Harness(public_addresses=(PublicAddressEntry("10.1.0.1", 24, ("eth0",)),))
     asked = ConfigurationRequest(ConfigurationAction.CHECK, "nodes: []").pack()
     reqid, effects = harness.send(harness.connect(), Control.CONFIGURE, asked)
-    (look,) = (each for each in effects if isinstance(each, LookAtConfiguration))
+    (look,) = (each for each in effects if isinstance(each, InspectConfiguration))
     assert (look.action, look.text) == (ConfigurationAction.CHECK, "nodes: []")
-    assert look.nodes == (NodeAddress(0, "10.0.0.1"),)
-    assert look.public_addresses == (PublicAddress("10.1.0.1", 24, ("eth0",)),)
+    assert look.nodes == (NodesFileEntry(0, "10.0.0.1"),)
+    assert look.public_addresses == (PublicAddressEntry("10.1.0.1", 24, ("eth0",)),)
     assert look.tunables == harness.node.state.tunables
     assert harness.replies(effects, reqid) == []
-    (reply,) = harness.replies(harness.give(ConfigurationSeen(look.look_id, b"report")), reqid)
+    (reply,) = harness.replies(harness.give(ConfigurationInspected(look.request_id, b"report")), reqid)
     assert (reply.status, reply.data) == (0, b"report")
 
 
@@ -184,24 +184,24 @@ def test_any_node_tells_how_the_scripts_of_an_event_ended() -> None:
     harness = Harness()
     for status, data in ((0, b"results"), (-1, None)):
         reqid, effects = harness.send(harness.connect(), Control.GET_SCRIPTS, b"monitor\0")
-        (look,) = (each for each in effects if isinstance(each, LookAtScripts))
+        (look,) = (each for each in effects if isinstance(each, GetScriptStatus))
         assert look.event == "monitor"
-        (reply,) = harness.replies(harness.give(ScriptsSeen(look.look_id, data)), reqid)
+        (reply,) = harness.replies(harness.give(ScriptStatusRead(look.request_id, data)), reqid)
         assert (reply.status, reply.data) == (status, data or b"")
 
 
 def test_nodes_without_arriving_heartbeats_are_named() -> None:
-    harness = Harness(nodes=tuple(NodeAddress(pnn, f"10.0.0.{pnn + 1}") for pnn in range(3)))
+    harness = Harness(nodes=tuple(NodesFileEntry(pnn, f"10.0.0.{pnn + 1}") for pnn in range(3)))
     for pnn in (1, 2):
         harness.give(LinkUp(pnn))
     harness.give(PeerStateChanged(1, PeerState.LIVE, "a heartbeat came"))
     _reqid, effects = harness.send(harness.connect(), Control.CONFIGURE, ConfigurationRequest(0).pack())
-    (look,) = (each for each in effects if isinstance(each, LookAtConfiguration))
-    assert look.unheard == (2,)
+    (look,) = (each for each in effects if isinstance(each, InspectConfiguration))
+    assert look.without_heartbeats == (2,)
 
 
 def test_an_action_that_does_not_exist_is_refused() -> None:
     harness = Harness()
     reply = harness.ask(Control.CONFIGURE, ConfigurationRequest(3).pack())
     assert (reply.status, reply.error) == (-1, "there is no action 3 on a configuration")
-    assert not any(isinstance(each, LookAtConfiguration) for each in harness.effects)
+    assert not any(isinstance(each, InspectConfiguration) for each in harness.effects)

@@ -7,7 +7,7 @@ from itertools import combinations, product
 
 import pytest
 
-from ctdbpy.core.failover.allocation import Address, Algorithm, Rules, allocate
+from ctdbpy.core.failover.allocation import AddressState, Algorithm, Rules, allocate
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.tunables import Tunables
@@ -27,7 +27,7 @@ def test_nodes_leave_and_return_in_any_order_and_no_address_of_a_bystander_moves
     for first, second in product(groups, repeat=2):
         places: dict[str, int | None] = dict(owners)
         for able in (first, second, everyone):
-            addresses = [Address(ip, pnn, everyone, able) for ip, pnn in places.items()]
+            addresses = [AddressState(ip, pnn, everyone, able) for ip, pnn in places.items()]
             plan = allocate(addresses, Rules(4, algorithm, owners=owners))
             moved = [move.address for move in plan.moves()]
             assert not [address for address in moved if address.pnn == owners[address.ip] in able], (
@@ -42,14 +42,14 @@ def test_nodes_leave_and_return_in_any_order_and_no_address_of_a_bystander_moves
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
 def test_a_single_address_does_not_move_back(algorithm: Algorithm) -> None:
     both = frozenset({0, 1})
-    plan = allocate([Address("10.0.0.1", 1, both, both)], Rules(2, algorithm, owners={"10.0.0.1": 0}))
+    plan = allocate([AddressState("10.0.0.1", 1, both, both)], Rules(2, algorithm, owners={"10.0.0.1": 0}))
     assert plan.moves() == ()
 
 
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
 def test_a_bystander_gives_an_address_if_balance_needs_it(algorithm: Algorithm) -> None:
     both = frozenset({0, 1})
-    addresses = [Address(f"10.0.0.{number}", 1, both, both) for number in range(1, 5)]
+    addresses = [AddressState(f"10.0.0.{number}", 1, both, both) for number in range(1, 5)]
     owners = {each.ip: 1 for each in addresses} | {"10.0.0.2": 0}
     plan = allocate(addresses, Rules(2, algorithm, owners=owners))
     assert len(plan.moves()) == 2
@@ -77,7 +77,7 @@ def test_a_new_leader_that_has_just_started_learns_the_owners_from_the_others() 
     absent, third = (leader + 1) % 3, (leader + 2) % 3
     assert cluster.ask(absent, Control.DISABLE_NODE)[0] == 0
     cluster.advance(2)
-    cluster.nodes[absent].node.components.placement_reasons._known.clear()
+    cluster.nodes[absent].node.components.placement_reasons._reasons.clear()
     for pnn in (third, leader):
         assert cluster.ask(pnn, Control.SET_RECMASTERROLE, bytes(4))[0] == 0
     cluster.advance(10)

@@ -45,20 +45,20 @@ def test_a_rollback_restores_the_tunables_as_they_were_set() -> None:
     harness = Harness()
     tolerate(harness, 10)
     state = harness.node.state
-    before = state.given_tunables
+    before = state.configured_tunables
     harness.send(harness.connect(), Control.TRY_CONFIGURATION, TrialRequest(TrialStep.BEGIN, 1, 1).pack())
     tolerate(harness, 20)
     harness.advance(2)
-    assert state.given_tunables == before
+    assert state.configured_tunables == before
 
 
 def test_a_watchdog_that_is_too_short_is_reported() -> None:
     harness = Harness(watchdog_ms=10_000)
     tolerate(harness, 20)
-    (trouble,) = harness.node.state.history.troubles
+    (trouble,) = harness.node.state.history.warnings
     assert "after a pause of 10 s, in spite of PauseTolerance; restart ctdbpyd" in trouble.text
     tolerate(harness, 9)
-    assert harness.node.state.history.troubles == ()
+    assert harness.node.state.history.warnings == ()
 
 
 def fail_monitor(harness: Harness, after_s: float) -> None:
@@ -90,7 +90,7 @@ def test_a_check_that_fails_quickly_counts_at_once() -> None:
 def test_after_a_long_pause_a_leader_trusts_its_lock_only_while_all_nodes_are_linked() -> None:
     cluster = running(Quorum.LOCK, 2)
     for each in cluster.nodes:
-        each.node.state.set_tunables(each.node.state.given_tunables.replaced("PauseTolerance", 30))
+        each.node.state.set_tunables(each.node.state.configured_tunables.replaced("PauseTolerance", 30))
     holder = cluster.holder
     cluster.give(1, Paused(20.0))
     cluster.advance(1)

@@ -61,8 +61,8 @@ def test_sleepers_wake_when_their_time_has_come() -> None:
 def test_a_limit_gives_the_late_value_and_an_early_one_ends_the_alarm() -> None:
     runner = Runner()
     late, early = Promise[int](), Promise[int]()
-    runner.limit(late, 1, -1)
-    runner.limit(early, 1, -1)
+    runner.with_timeout(late, 1, -1)
+    runner.with_timeout(early, 1, -1)
     early.resolve(7)
     runner.wake(1)
     assert (late.result(), early.result(), runner.deadline_s) == (-1, 7, None)

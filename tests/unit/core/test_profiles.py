@@ -47,7 +47,7 @@ def test_a_leader_passes_on_the_profiles_before_a_recovery() -> None:
     member, other = (pnn for pnn in range(3) if pnn != leader)
     # The node's own message is still under way.
     del cluster.nodes[member].node.state.profiles[other]
-    cluster.nodes[leader].node.state.want_recovery("to see")
+    cluster.nodes[leader].node.state.request_recovery("to see")
     cluster.advance(2)
     assert set(known(cluster, member)) == {0, 1, 2}
 

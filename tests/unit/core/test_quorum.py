@@ -14,7 +14,7 @@ from ctdbpy.core.inputs import (
     Paused,
     PeerState,
     PeerStateChanged,
-    ShutdownAsked,
+    ShutdownRequested,
 )
 from ctdbpy.core.state import NOBODY, Quorum
 from ctdbpy.wire.codecs import U32
@@ -72,7 +72,7 @@ def test_a_minority_is_suspended_and_comes_back() -> None:
 def test_a_node_that_is_cut_off_at_the_end_of_its_first_recovery_does_not_trust_its_copies() -> None:
     cluster = running()
     state = cluster.nodes[0].node.state
-    # As it is in normal mode, until the event `recovered` has ended.
+    # As it is in normal mode, until the event `on_recovered` has ended.
     state.runstate = RunState.FIRST_RECOVERY
     assert state.membership.trusted_generations == {state.generation}
     cluster.cut(0, 1)
@@ -244,7 +244,7 @@ def test_a_leader_that_shuts_down_does_not_warn_that_it_is_suspended() -> None:
     cluster = running(3, Quorum.LOCK)
     cluster.cut(2, 1)
     cluster.nodes[2].effects.clear()
-    cluster.give(2, ShutdownAsked("signal SIGTERM"))
+    cluster.give(2, ShutdownRequested("signal SIGTERM"))
     lines = of_kind(cluster.nodes[2].effects, Log)
     assert [line.level for line in lines if "suspended until" in line.text] == [LogLevel.INFO]
 
@@ -273,7 +273,7 @@ def test_a_long_pause_is_followed_by_a_recovery_and_a_short_one_is_not() -> None
 def test_the_guard_is_told_what_the_node_needs() -> None:
     harness = Harness(several_nodes(5, quorum=Quorum.MAJORITY))
     (told,) = of_kind(harness.effects, UpdateGuard)
-    assert (told.needed, told.leader, told.linked, told.still) == (2, NOBODY, (), False)
+    assert (told.needed, told.leader, told.linked, told.quiesced) == (2, NOBODY, (), False)
     (told,) = of_kind(harness.give(LinkUp(3)), UpdateGuard)
     assert told.linked == (3,)
     assert not harness.node.state.can_lead()
@@ -289,7 +289,7 @@ def test_a_lease_that_ends_with_the_first_recovery_leads_to_another_one() -> Non
     state = harness.node.state
     state.runstate = RunState.FIRST_RECOVERY
     state.set_recmode(RecoveryMode.NORMAL, "a test")
-    harness.node.components.serve_lease.recovered()
+    harness.node.components.lease.on_recovered()
     harness.give(LeaseLost(""))
     assert state.is_recovering
 

@@ -143,7 +143,7 @@ def test_a_question_may_be_about_all_nodes_but_not_about_an_unknown_one() -> Non
 def test_only_the_newest_events_are_kept() -> None:
     harness = Harness()
     for number in range(EVENTS_MAX + 10):
-        harness.node.state.note("test", 0, f"event {number}")
+        harness.node.state.record_event("test", 0, f"event {number}")
     kept = events(harness, 0)
     assert len(kept) == EVENTS_MAX
     assert kept[-1].text == f"event {EVENTS_MAX + 9}"
@@ -152,11 +152,11 @@ def test_only_the_newest_events_are_kept() -> None:
 
 def test_every_node_learns_of_problems_that_an_administrator_has_to_solve_on_another() -> None:
     cluster = running(2)
-    cluster.nodes[1].node.state.trouble("interface eth1", "interface eth1 has no link")
+    cluster.nodes[1].node.state.set_warning("interface eth1", "interface eth1 has no link")
     cluster.advance(1)
     healthy = (NodeFlag(0), 1, "no event script reports a problem")
     assert why(cluster, 0, 1) == [healthy, (NodeFlag(0), 1, "interface eth1 has no link")]
-    cluster.nodes[1].node.state.trouble("interface eth1", "")
+    cluster.nodes[1].node.state.set_warning("interface eth1", "")
     cluster.advance(1)
     assert why(cluster, 0, 1) == [healthy]
 

@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.core.effects import HoldJob, JobKind, Log, LogLevel, SendControl, SendMessage
 from ctdbpy.core.inputs import JobAnswered, MessageArrived
-from ctdbpy.core.records.freezes import PACE_GO_ON, PACE_HOLD
+from ctdbpy.core.records.freezes import PACE_PAUSE, PACE_RESUME
 from ctdbpy.core.recovery import pulls
 from ctdbpy.core.recovery.rebuild import Rebuild
 from ctdbpy.core.state import Quorum
@@ -165,7 +165,7 @@ def test_no_node_thaws_before_a_ctdbd_has_committed(monkeypatch) -> None:
     """It would lose the calls of the new generation that arrive earlier."""
     cluster = with_database()
     put(cluster, 1, b"k", 1, b"v")
-    monkeypatch.setattr(Rebuild, "_is_ours", lambda _rebuild, pnn: pnn != 0)
+    monkeypatch.setattr(Rebuild, "_runs_ctdbpy", lambda _rebuild, pnn: pnn != 0)
     slow, database = cluster.nodes[0], cluster.nodes[1].node.state.databases[DB_ID]
     do = slow.workers.do
 
@@ -250,11 +250,11 @@ def test_the_others_recover_at_once_without_a_node_whose_disk_is_full(full):
 
 
 def test_the_leader_slows_a_node_down_until_its_worker_has_merged_the_records(monkeypatch):
-    monkeypatch.setattr(pulls, "BYTES_AHEAD", 2)
+    monkeypatch.setattr(pulls, "QUEUED_BYTES_MAX", 2)
     cluster = with_database()
     put(cluster, 0, b"k", 1, b"v")
     leader = cluster.nodes[LEADER]
     leader.effects.clear()
     recover(cluster)
     said = [each.data for each in of_kind(leader.effects, SendMessage) if each.destnode == 0]
-    assert [each for each in said if each in (PACE_HOLD, PACE_GO_ON)] == [PACE_HOLD, PACE_GO_ON]
+    assert [each for each in said if each in (PACE_PAUSE, PACE_RESUME)] == [PACE_PAUSE, PACE_RESUME]

@@ -9,7 +9,7 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.core.effects import JobKind
-from ctdbpy.core.inputs import ShutdownAsked, TimeElapsed
+from ctdbpy.core.inputs import ShutdownRequested, TimeElapsed
 from ctdbpy.core.state import Quorum
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
@@ -156,7 +156,7 @@ def test_the_next_leader_knows_which_nodes_come_and_go() -> None:
 def test_a_node_that_is_told_to_shut_down_does_not_wait() -> None:
     cluster = running()
     for _ in range(3):
-        cluster.give(0, ShutdownAsked("told to"))
+        cluster.give(0, ShutdownRequested("told to"))
         cluster.kill(0)
         cluster.advance(1)
         cluster.restart(0)
@@ -246,12 +246,14 @@ def test_a_returning_node_that_the_majority_needed_is_an_ordinary_member_again()
     leader = cluster.nodes[2].node.state
     for _ in range(4):
         # The node is suspended, but the leader needs it for a majority.
-        leader.stumbled.add(1)
+        leader.newly_suspended.add(1)
         cluster.give(2, TimeElapsed())
-        leader.want_recovery("node 1 stopped by itself")
+        leader.request_recovery("node 1 stopped by itself")
         cluster.advance(2)
     agree(cluster, 1, 2)
-    assert cluster.nodes[2].node.components.returns.step_limits([0, 1, 2]).keys() == {0}, "only node 0 joins"
+    assert cluster.nodes[2].node.components.flap_damping.step_timeouts([0, 1, 2]).keys() == {0}, (
+        "only node 0 joins"
+    )
     cluster.restart(0)
     cluster.advance(3)
     assert waits(cluster, 1) == 0

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.core.quorum import Rule
-from ctdbpy.core.records.rosters import awaited, parse_holding
+from ctdbpy.core.quorum import QuorumRule
+from ctdbpy.core.records.rosters import nodes_to_wait_for, parse_data_status
 
 TWO, THREE = "lock 0-1", "majority 0-2"
 
@@ -39,14 +39,19 @@ CASES = {
 @pytest.mark.parametrize("case", CASES)
 def test_the_nodes_that_are_waited_for(case: str) -> None:
     rule, said, absent = CASES[case]
-    assert awaited(Rule.parse(rule), {pnn: parse_holding(text) for pnn, text in said.items()}) == absent
+    assert (
+        nodes_to_wait_for(
+            QuorumRule.parse(rule), {pnn: parse_data_status(text) for pnn, text in said.items()}
+        )
+        == absent
+    )
 
 
 @pytest.mark.parametrize("text", ["running 7 2 0-2,4", "stored 7 2 0 1-2", "lacking"])
 def test_a_holding_is_read_as_it_is_written(text: str) -> None:
-    assert parse_holding(text).text == text
+    assert parse_data_status(text).text == text
 
 
 @pytest.mark.parametrize("text", ["", "new words", "stored 7 2", "stored 7 x 0", "stored 7 2 2-0"])
 def test_an_invalid_roster_counts_as_none(text: str) -> None:
-    assert parse_holding(text).roster is None
+    assert parse_data_status(text).roster is None

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.core.fencing.shared_disk import SURE_S
-from ctdbpy.core.inputs import DiskChanged, DiskSeen, DiskSight, DiskState
+from ctdbpy.core.fencing.shared_disk import DETECTION_MAX_S
+from ctdbpy.core.inputs import DiskChanged, DiskPeerChanged, DiskPeerState, DiskState
 from ctdbpy.wire.constants import NodeFlag
 from tests.unit.core.clusters import Cluster
 from tests.unit.core.test_fencing import lose, running
@@ -57,28 +57,28 @@ def test_if_all_have_lost_the_disk_none_gives_up() -> None:
 @pytest.mark.parametrize(
     ("sight", "words"),
     [
-        (DiskSight.STILL, "its network is cut: it still writes to the shared disk, and has given up"),
-        (DiskSight.GONE, "its daemon has ended"),
-        (DiskSight.SILENT, "it is off or hangs"),
+        (DiskPeerState.QUIESCED, "its network is cut: it still writes to the shared disk, and has given up"),
+        (DiskPeerState.GONE, "its daemon has ended"),
+        (DiskPeerState.SILENT, "it is off or hangs"),
     ],
 )
-def test_a_lost_node_is_dead_or_cut_off(sight: DiskSight, words: str) -> None:
+def test_a_lost_node_is_dead_or_cut_off(sight: DiskPeerState, words: str) -> None:
     cluster = with_disk()
-    cluster.give(1, DiskSeen(0, DiskSight.ALIVE))
+    cluster.give(1, DiskPeerChanged(0, DiskPeerState.ALIVE))
     lose(cluster, 0)
-    cluster.give(1, DiskSeen(0, sight))
+    cluster.give(1, DiskPeerChanged(0, sight))
     cluster.advance(1)
-    reason = cluster.nodes[1].node.state.history.standing(0)[NodeFlag.DISCONNECTED]
+    reason = cluster.nodes[1].node.state.history.flag_reasons(0)[NodeFlag.DISCONNECTED]
     assert reason.text.startswith(words)
 
 
 def test_a_node_that_still_writes_after_its_loss_is_cut_off() -> None:
     cluster = with_disk()
-    cluster.give(1, DiskSeen(0, DiskSight.ALIVE))
+    cluster.give(1, DiskPeerChanged(0, DiskPeerState.ALIVE))
     cluster.advance(10)
     lose(cluster, 0)
     cluster.advance(1)
-    standing = cluster.nodes[1].node.state.history.standing(0)
+    standing = cluster.nodes[1].node.state.history.flag_reasons(0)
     assert "disk" not in standing[NodeFlag.DISCONNECTED].text, "what it wrote may be older than its loss"
-    cluster.advance(SURE_S)
+    cluster.advance(DETECTION_MAX_S)
     assert "it still writes to the shared disk" in standing[NodeFlag.DISCONNECTED].text

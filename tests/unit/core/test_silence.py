@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.core.effects import PausePrograms, RemoveAddress, ResumeAddresses, SilenceAddresses
+from ctdbpy.core.effects import PauseProcesses, RemoveAddress, ResumeAddresses, SilenceAddresses
 from ctdbpy.core.inputs import AddressesSilenced, ClientConnected, Paused
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import Connection, SockAddr
@@ -27,9 +27,9 @@ def serving(**changes):
 
 
 def requests(harness):
-    kinds = (SilenceAddresses, PausePrograms, RemoveAddress, ResumeAddresses)
+    kinds = (SilenceAddresses, PauseProcesses, RemoveAddress, ResumeAddresses)
     found = [each for each in harness.effects if isinstance(each, kinds)]
-    return [each.pids if isinstance(each, PausePrograms) else type(each) for each in found]
+    return [each.pids if isinstance(each, PauseProcesses) else type(each) for each in found]
 
 
 @pytest.mark.parametrize("happened", [Paused(2.0), AddressesSilenced()])
@@ -52,5 +52,5 @@ def test_sessions_are_reset_before_their_smbd_continues():
 def test_addresses_that_another_program_puts_are_dropped_at_once():
     harness = serving(puts_addresses=False)
     harness.give(Paused(2.0))
-    assert not harness.node.components.addresses.table.here
+    assert not harness.node.components.addresses.table.local
     assert not of_kind(harness.effects, SilenceAddresses)

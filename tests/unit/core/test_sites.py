@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.core.effects import DropClient, JobKind
-from ctdbpy.core.inputs import NodeAddress
+from ctdbpy.core.inputs import NodesFileEntry
 from ctdbpy.core.sites import commit_replication, reclaims
 from ctdbpy.core.state import Quorum
 from ctdbpy.wire.codecs import U32, U64
@@ -21,7 +21,8 @@ from tests.unit.core.test_clusters import PERSISTENT, VOLATILE, agree, attach, s
 
 LEADER, REMOTE = 1, 2
 NODES = tuple(
-    NodeAddress(pnn, f"10.0.0.{pnn + 1}", site=site, is_remote=site == "b") for pnn, site in enumerate("aab")
+    NodesFileEntry(pnn, f"10.0.0.{pnn + 1}", site=site, is_remote=site == "b")
+    for pnn, site in enumerate("aab")
 )
 
 
@@ -184,7 +185,7 @@ def test_a_remote_node_does_not_wait_for_ever_for_a_commit_that_was_announced():
 
 
 def test_a_remote_node_that_falls_too_far_behind_gets_a_whole_copy(monkeypatch):
-    monkeypatch.setattr(commit_replication, "BEHIND_BYTES_MAX", 1)
+    monkeypatch.setattr(commit_replication, "BACKLOG_BYTES_MAX", 1)
     cluster = TwoSites()
     cluster.nodes[REMOTE].hold_jobs = True
     for number in (2, 3, 4):
@@ -372,10 +373,10 @@ def test_a_client_cannot_stop_or_dismiss_a_remote_node(opcode):
 
 @pytest.mark.parametrize("fault", ["the search fails", "a read-only copy", "a chain stays locked"])
 def test_a_recovery_takes_back_the_records_that_an_lmaster_cannot_reclaim(fault, monkeypatch):
-    monkeypatch.setattr(reclaims, "LIMIT_S", 0.05)
+    monkeypatch.setattr(reclaims, "STEP_TIMEOUT_S", 0.05)
     cluster = TwoSites()
     lmaster = cluster.nodes[0]
-    lmaster.records.take_lent = lambda _db_id: None
+    lmaster.records.pop_remote_keys = lambda _db_id: None
     flags = RecordFlag.RO_HAVE_READONLY if fault == "a read-only copy" else 0
     put(cluster, 0, b"lent", dmaster=REMOTE, flags=flags)
     if fault == "the search fails":

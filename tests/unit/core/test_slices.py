@@ -7,9 +7,9 @@ from collections.abc import Generator
 
 import pytest
 
-from ctdbpy.core.failover.allocation import Address, Algorithm, Rules, allocate, allocate_in_slices
-from ctdbpy.core.failover.moves import Answer, survey_in_slices, transfers_in_slices
-from ctdbpy.core.failover.slices import SLICE, Sliced, Slicer, at_once
+from ctdbpy.core.failover.allocation import AddressState, Algorithm, Rules, allocate, allocate_in_slices
+from ctdbpy.core.failover.moves import NodeAddresses, survey_in_slices, transfers_in_slices
+from ctdbpy.core.failover.slices import SLICE_BUDGET, Sliced, Slicer, run_to_end
 from ctdbpy.core.procedures import Runner
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.structures import PublicIp, SockAddr
@@ -31,27 +31,27 @@ def counted(work: Sliced[object], spent: list[int]) -> Generator[int, None, obje
 @pytest.mark.parametrize("algorithm", Algorithm)
 @pytest.mark.parametrize("crowd", [None, 0])
 def test_no_part_of_a_plan_is_longer_than_a_slice(algorithm: Algorithm, crowd: int | None) -> None:
-    addresses = [Address(ip, crowd, EVERYONE, EVERYONE) for ip in IPS]
+    addresses = [AddressState(ip, crowd, EVERYONE, EVERYONE) for ip in IPS]
     rules = Rules(NODES, algorithm)
     spent: list[int] = []
-    plan = at_once(counted(allocate_in_slices(addresses, rules), spent))
+    plan = run_to_end(counted(allocate_in_slices(addresses, rules), spent))
     assert plan == allocate(addresses, rules)
-    assert max(spent) <= SLICE
+    assert max(spent) <= SLICE_BUDGET
     if algorithm is Algorithm.LCP2:
-        assert sum(spent) > 10 * SLICE
+        assert sum(spent) > 10 * SLICE_BUDGET
 
 
 def test_no_part_of_a_survey_or_of_orders_is_longer_than_a_slice() -> None:
     known = tuple(PublicIp(0, SockAddr(ip)) for ip in IPS)
-    answers = [Answer(pnn, known, known) for pnn in range(NODES)]
+    answers = [NodeAddresses(pnn, known, known) for pnn in range(NODES)]
     spent: list[int] = []
     flags = dict.fromkeys(range(NODES), NodeFlag(0))
-    survey = at_once(survey_in_slices(answers, flags))
-    at_once(counted(survey_in_slices(answers, flags), spent))
+    survey = run_to_end(survey_in_slices(answers, flags))
+    run_to_end(counted(survey_in_slices(answers, flags), spent))
     plan = allocate(survey.addresses, Rules(NODES))
-    transfers = at_once(counted(transfers_in_slices(survey, plan), spent))
+    transfers = run_to_end(counted(transfers_in_slices(survey, plan), spent))
     assert isinstance(transfers, tuple) and len(transfers) == len(IPS)
-    assert max(spent) <= SLICE
+    assert max(spent) <= SLICE_BUDGET
 
 
 def test_work_is_interrupted_after_a_slice_and_continues_at_the_next_turn() -> None:
@@ -60,10 +60,10 @@ def test_work_is_interrupted_after_a_slice_and_continues_at_the_next_turn() -> N
 
     def work() -> Sliced[str]:
         for _ in range(5):
-            yield SLICE // 2
+            yield SLICE_BUDGET // 2
         return "done"
 
-    procedure = runner.spawn("work", slicer.do(work()))
+    procedure = runner.spawn("work", slicer.run(work()))
     turns = 0
     while not procedure.done:
         runner.wake(0.0)

@@ -46,13 +46,13 @@ def test_each_member_releases_a_lost_node_once_by_the_addresses_that_it_has_told
     cluster = running()
     lose(cluster, lost)
     cluster.advance(10)
-    next(node for node in cluster.nodes if node.node.state.pnn != lost).node.state.want_recovery("a test")
+    next(node for node in cluster.nodes if node.node.state.pnn != lost).node.state.request_recovery("a test")
     cluster.advance(10)
     found = sorted((each.is_leader, each.pnn, each.storage_addresses) for each in releases(cluster))
     assert found == [(is_leader, lost, (f"10.9.0.{lost}",)) for is_leader in (False, True)]
 
 
-@pytest.mark.parametrize("sight", [PeerState.GONE, PeerState.STILL])
+@pytest.mark.parametrize("sight", [PeerState.GONE, PeerState.QUIESCED])
 def test_a_node_that_has_said_that_it_stopped_is_not_released(sight):
     cluster = running()
     lose(cluster, 0, sight)
@@ -83,7 +83,7 @@ def test_an_eviction_counts_as_fencing_although_heartbeats_arrive():
     cluster.advance(5)
     (fence,) = of_kind(cluster.nodes[2].effects, Fence)
     assert fence.storage_addresses == ("10.9.0.0",)
-    cluster.give(2, Fenced(0, by="CephFS", keeps_running=True))
+    cluster.give(2, Fenced(0, device="CephFS", keeps_running=True))
     cluster.advance(1)
     agree(cluster, 1, 2)
 

@@ -11,15 +11,15 @@ import pytest
 
 from ctdbpy.core.leader.recovery_triggers import (
     POLL_S,
+    BanFlapping,
     ClusterView,
     FenceNodes,
-    HoldBack,
     Idle,
     NodeView,
     ReclaimRecords,
     Recover,
+    RetryAfter,
     StopRemoteNodes,
-    Wait,
     lmasters_of,
     next_action,
     reason_to_recover,
@@ -37,7 +37,7 @@ def view(pnn: int, **changes: Any) -> NodeView:
 
 
 def test_a_consistent_cluster_needs_nothing() -> None:
-    assert reason_to_recover(0, (view(0), view(1)), "", may_compare=True) == ""
+    assert reason_to_recover(0, (view(0), view(1)), "", recoveries_enabled=True) == ""
 
 
 @pytest.mark.parametrize(
@@ -51,29 +51,29 @@ def test_a_consistent_cluster_needs_nothing() -> None:
     ],
 )
 def test_a_difference_on_another_node_is_a_reason(changes: dict[str, Any], words: str) -> None:
-    assert words in reason_to_recover(0, (view(0), view(1, **changes)), "", may_compare=True)
+    assert words in reason_to_recover(0, (view(0), view(1, **changes)), "", recoveries_enabled=True)
 
 
 def test_a_known_reason_always_counts() -> None:
-    assert reason_to_recover(0, (view(0), view(1)), "because", may_compare=False) == "because"
+    assert reason_to_recover(0, (view(0), view(1)), "because", recoveries_enabled=False) == "because"
 
 
 def test_if_recoveries_are_disabled_the_present_one_ends_and_none_begins() -> None:
     other_map = (view(0), view(1, generation=8))
-    assert reason_to_recover(0, other_map, "", may_compare=False) == ""
+    assert reason_to_recover(0, other_map, "", recoveries_enabled=False) == ""
     active = (view(0), view(1, recmode=RecoveryMode.ACTIVE))
-    assert reason_to_recover(0, active, "", may_compare=False)
+    assert reason_to_recover(0, active, "", recoveries_enabled=False)
 
 
 def test_an_inactive_node_does_not_count() -> None:
     stopped = view(1, flags=NodeFlag.STOPPED, generation=1, recmode=RecoveryMode.ACTIVE)
-    assert reason_to_recover(0, (view(0, lmasters=(0,)), stopped), "", may_compare=True) == ""
+    assert reason_to_recover(0, (view(0, lmasters=(0,)), stopped), "", recoveries_enabled=True) == ""
 
 
 def test_without_any_lmaster_the_leader_is_lmaster() -> None:
     nobody = tuple(view(pnn, capabilities=Capability.RECMASTER, lmasters=(0,)) for pnn in (0, 1))
     assert lmasters_of(nobody, 0) == (0,)
-    assert reason_to_recover(0, nobody, "", may_compare=True) == ""
+    assert reason_to_recover(0, nobody, "", recoveries_enabled=True) == ""
 
 
 def action(**changes):
@@ -83,16 +83,16 @@ def action(**changes):
 
 #: What comes before a wanted recovery, the most urgent first: a change of the view, and its action.
 RULES = {
-    "held back": ({"flapping": ((1, 30),)}, HoldBack(((1, 30),))),
-    "members changed": ({"active": frozenset({0})}, Wait(0.0)),
-    "missing link": ({"mesh_wait_s": 0.7}, Wait(0.7)),
-    "returning link": ({"relink_wait_s": 0.4}, Wait(0.4)),
-    "unshown lock": ({"lock_is_unverified": True}, Wait(POLL_S)),
+    "held back": ({"flapping": ((1, 30),)}, BanFlapping(((1, 30),))),
+    "members changed": ({"active": frozenset({0})}, RetryAfter(0.0)),
+    "missing link": ({"mesh_wait_s": 0.7}, RetryAfter(0.7)),
+    "returning link": ({"relink_wait_s": 0.4}, RetryAfter(0.4)),
+    "unshown lock": ({"lock_is_unverified": True}, RetryAfter(POLL_S)),
     "remote nodes serve": ({"remotes_are_stopped": False}, StopRemoteNodes("because")),
-    "remote lease": ({"remote_lease_s": 3.0}, Wait(3.0)),
+    "remote lease": ({"remote_lease_s": 3.0}, RetryAfter(3.0)),
     "lost node": ({"unfenced": (2,)}, FenceNodes((2,))),
     "only remote nodes lost": ({"reclaim_reason": "because"}, ReclaimRecords()),
-    "members unknown": ({"knows_members": False}, Wait(POLL_S)),
+    "members unknown": ({"knows_members": False}, RetryAfter(POLL_S)),
 }
 #: The rules that apply even if no recovery is needed.
 ALWAYS = ("held back", "members changed", "missing link")
@@ -119,18 +119,25 @@ def test_most_rules_apply_only_if_a_recovery_is_needed(rule):
     ("changes", "expected"),
     [
         ({}, Idle()),
-        ({"requested_reason": "own", "remote_reason": "remote", "quorum_reason": "quorum"}, Recover("own", (0, 1))),
+        (
+            {"requested_reason": "own", "remote_reason": "remote", "quorum_reason": "quorum"},
+            Recover("own", (0, 1)),
+        ),
         ({"remote_reason": "remote", "quorum_reason": "quorum"}, Recover("remote", (0, 1))),
         ({"quorum_reason": "quorum"}, Recover("quorum", (0, 1))),
         ({"requested_reason": "own", "reclaim_reason": "remote"}, Recover("own", (0, 1))),
-        ({"requested_reason": "own", "mesh_wait_s": 0.2, "relink_wait_s": 0.4}, Wait(0.4)),
+        ({"requested_reason": "own", "mesh_wait_s": 0.2, "relink_wait_s": 0.4}, RetryAfter(0.4)),
         ({"nodes": (view(0), view(1, generation=8)), "recoveries_enabled": False}, Idle()),
         (
             {"nodes": (view(0), view(1, recmode=RecoveryMode.ACTIVE)), "members": frozenset({0})},
             Recover("node 1 joins", (0, 1)),
         ),
         (
-            {"nodes": (view(0), view(1, flags=NodeFlag.BANNED)), "active": frozenset({0}), "requested_reason": "own"},
+            {
+                "nodes": (view(0), view(1, flags=NodeFlag.BANNED)),
+                "active": frozenset({0}),
+                "requested_reason": "own",
+            },
             Recover("own", (0,)),
         ),
     ],

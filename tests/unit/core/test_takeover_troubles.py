@@ -10,7 +10,7 @@ from collections.abc import Callable
 import pytest
 
 from ctdbpy.core.failover import slices, takeover_run
-from ctdbpy.core.failover.slices import SLICE
+from ctdbpy.core.failover.slices import SLICE_BUDGET
 from ctdbpy.wire.controls import Control
 from tests.unit.core.addressed import Addressed
 
@@ -96,7 +96,13 @@ class Troubles:
 
 @pytest.mark.parametrize(
     ("seed", "slice_"),
-    [(2, 1), *(pytest.param(*each, marks=pytest.mark.long) for each in ((0, SLICE), (1, SLICE), (3, 500)))],
+    [
+        (2, 1),
+        *(
+            pytest.param(*each, marks=pytest.mark.long)
+            for each in ((0, SLICE_BUDGET), (1, SLICE_BUDGET), (3, 500))
+        ),
+    ],
 )
 def test_during_any_failure_no_address_is_on_two_nodes(
     seed: int, slice_: int, monkeypatch: pytest.MonkeyPatch

@@ -13,7 +13,7 @@ from ctdbpy.core.inputs import (
     HomeNodesRead,
     MessageArrived,
     NodeControlArrived,
-    ShutdownAsked,
+    ShutdownRequested,
     TimeElapsed,
 )
 from ctdbpy.wire.codecs import I32, U32
@@ -244,11 +244,11 @@ def test_a_script_that_refuses_one_address_affects_no_other() -> None:
         assert [harness.node.state.own.flags for harness in cluster.nodes] == [NodeFlag(0)] * 3
     cluster.check_hosted()
     pnn = cluster.holders()[address][0]
-    assert cluster.nodes[pnn].node.components.addresses.table.entries[address].owes_scripts
+    assert cluster.nodes[pnn].node.components.addresses.table.entries[address].needs_takeip
     for harness in cluster.nodes:
         harness.verdicts.clear()
     cluster.advance(10)
-    assert not cluster.nodes[pnn].node.components.addresses.table.entries[address].owes_scripts
+    assert not cluster.nodes[pnn].node.components.addresses.table.entries[address].needs_takeip
 
 
 def test_a_failure_in_simultaneous_runs_counts_once() -> None:
@@ -292,7 +292,7 @@ def test_a_long_plan_lets_other_work_run_and_starts_again_if_something_changes(
 ) -> None:
     cluster = Addressed()
     node, other = (pnn for pnn in range(3) if pnn != cluster.leader)
-    monkeypatch.setattr(slices, "SLICE", 1)
+    monkeypatch.setattr(slices, "SLICE_BUDGET", 1)
     leader = cluster.nodes[cluster.leader]
     effects = leader.give(MessageArrived(0, SRVID_TAKEOVER_RUN, SrvidMessage(0, 0).pack()))
     cluster.tell(leader, effects)
@@ -360,7 +360,7 @@ def test_long_after_moveip_a_nodes_failure_moves_addresses_at_once(what: str, le
         case "is disabled":
             cluster.ask(node, Control.DISABLE_NODE)
         case "ends":
-            cluster.give(node, ShutdownAsked("a test"))
+            cluster.give(node, ShutdownRequested("a test"))
     cluster.advance(1)
     cluster.check_hosted()
     assert cluster.counts()[node] == 0
@@ -379,7 +379,7 @@ def test_shortly_after_moveip_a_nodes_failure_moves_addresses_after_a_moment(wha
         case "is disabled":
             cluster.ask(node, Control.DISABLE_NODE)
         case "ends":
-            cluster.give(node, ShutdownAsked("a test"))
+            cluster.give(node, ShutdownRequested("a test"))
     cluster.advance(0.5)
     assert len(cluster.holders()) == (12 if what == "is disabled" else 8)
     cluster.advance(1.5)
@@ -462,7 +462,7 @@ def test_an_address_deleted_on_all_nodes_is_on_none() -> None:
 def test_a_node_that_shuts_down_hands_its_addresses_over_first() -> None:
     cluster = Addressed()
     node = (cluster.leader + 1) % 3
-    cluster.give(node, ShutdownAsked("a test"))
+    cluster.give(node, ShutdownRequested("a test"))
     assert cluster.counts()[node] == 0
     cluster.check_hosted()
     assert of_kind(cluster.nodes[node].effects, Exit)
@@ -471,7 +471,7 @@ def test_a_node_that_shuts_down_hands_its_addresses_over_first() -> None:
 def test_a_node_that_shuts_down_gives_clients_time_to_reclaim_their_files_elsewhere() -> None:
     cluster = Addressed(shutdown_extra_s=7.0)
     node = (cluster.leader + 1) % 3
-    cluster.give(node, ShutdownAsked("a test"))
+    cluster.give(node, ShutdownRequested("a test"))
     cluster.check_hosted()
     cluster.advance(6.9)
     assert not of_kind(cluster.nodes[node].effects, Exit)
@@ -483,7 +483,7 @@ def test_a_node_does_not_wait_for_claims_if_no_other_takes_its_addresses() -> No
     cluster = Addressed(shutdown_extra_s=1000.0, shutdown_wait_s=3.0)
     node = (cluster.leader + 1) % 3
     cluster.message(SRVID_DISABLE_TAKEOVER_RUNS, DisableMessage(0, 0, 60).pack())
-    cluster.give(node, ShutdownAsked("a test"))
+    cluster.give(node, ShutdownRequested("a test"))
     cluster.advance(2)
     assert not of_kind(cluster.nodes[node].effects, Exit)
     cluster.advance(2)
@@ -493,7 +493,7 @@ def test_a_node_does_not_wait_for_claims_if_no_other_takes_its_addresses() -> No
 def test_a_leader_that_shuts_down_hands_its_addresses_over_too() -> None:
     cluster = Addressed()
     node = cluster.leader
-    cluster.give(node, ShutdownAsked("a test"))
+    cluster.give(node, ShutdownRequested("a test"))
     assert cluster.counts()[node] == 0
     cluster.advance(2)
     cluster.check_hosted()

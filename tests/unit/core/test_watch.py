@@ -9,7 +9,7 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.core.effects import Effect, SendControl
-from ctdbpy.core.inputs import LinkDown, LinkUp, NodeAddress, NodeControlArrived, NodesRead, ReplyArrived
+from ctdbpy.core.inputs import LinkDown, LinkUp, NodeControlArrived, NodesFileEntry, NodesRead, ReplyArrived
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import Capability, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
@@ -100,7 +100,7 @@ def test_if_the_nodes_file_lost_a_node_meanwhile_all_nodes_are_asked_again(looki
     state = looking.harness.node.state
     state.set_map(state.generation, (0, 1))
     looking.answer(2)
-    looking.harness.nodes_file = NodesRead(0, (NodeAddress(0, "10.0.0.1"), NodeAddress(1, "10.0.0.2")))
+    looking.harness.nodes_file = NodesRead(0, (NodesFileEntry(0, "10.0.0.1"), NodesFileEntry(1, "10.0.0.2")))
     assert looking.harness.ask(Control.RELOAD_NODES_FILE).status == 0
     first = looking.asked(1)[Control.GET_NODEMAP]
     looking.answer(1)

@@ -11,34 +11,34 @@ from types import SimpleNamespace
 import pytest
 
 from ctdbpy.core import effects
-from ctdbpy.core.inputs import AddressDone, HostAddress, HostSeen, Input, LinkState
-from ctdbpy.daemon.addresses import AddressHelper, PretendedAddresses, parse_seen
+from ctdbpy.core.inputs import AddressDone, HostAddress, Input, InterfacesChanged, LinkState
+from ctdbpy.daemon.addresses import AddressHelper, FakeAddresses, parse_snapshot
 from ctdbpy.host.process.children import Children
 from ctdbpy.wire.addresses import Connection, SockAddr
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
 
 
 def test_interfaces_and_addresses_are_read_correctly_with_any_names() -> None:
-    assert parse_seen("lo=1 a=b=0 10.0.0.1/24/a=b fd00::1/64/lo") == HostSeen(
+    assert parse_snapshot("lo=1 a=b=0 10.0.0.1/24/a=b fd00::1/64/lo") == InterfacesChanged(
         (LinkState("lo", True), LinkState("a=b", False)),
         (HostAddress("10.0.0.1", 24, "a=b"), HostAddress("fd00::1", 64, "lo")),
     )
-    assert parse_seen("") == HostSeen((), ())
+    assert parse_snapshot("") == InterfacesChanged((), ())
 
 
 def test_test_mode_simulates_addresses() -> None:
     happened: list[Input] = []
 
     async def run() -> None:
-        addresses = PretendedAddresses(["eth1", "eth0", "eth1"], happened.append)
+        addresses = FakeAddresses(["eth1", "eth0", "eth1"], happened.append)
         addresses.start()
-        addresses.want_lease(True, 1)
-        addresses.carry_out(effects.PutAddress(1, "10.0.0.1", 24, "eth0"))
-        addresses.carry_out(effects.AnnounceAddress("10.0.0.1", "eth0"))
+        addresses.require_lease(True, 1)
+        addresses.execute(effects.AddAddress(1, "10.0.0.1", 24, "eth0"))
+        addresses.execute(effects.AnnounceAddress("10.0.0.1", "eth0"))
         await asyncio.sleep(0)
-        addresses.carry_out(effects.RemoveAddress(2, "10.0.0.1", 24, "eth1"))
+        addresses.execute(effects.RemoveAddress(2, "10.0.0.1", 24, "eth1"))
         await asyncio.sleep(0)
-        addresses.carry_out(effects.RemoveAddress(3, "10.0.0.1"))
+        addresses.execute(effects.RemoveAddress(3, "10.0.0.1"))
         await asyncio.sleep(0)
         addresses.stop()
 
@@ -50,12 +50,14 @@ def test_test_mode_simulates_addresses() -> None:
         AddressDone(2),
         AddressDone(3),
     ]
-    seen = [each.addresses for each in happened if isinstance(each, HostSeen) and each.links == links]
+    seen = [
+        each.addresses for each in happened if isinstance(each, InterfacesChanged) and each.links == links
+    ]
     assert seen[-2:] == [standing, ()]
 
 
 def test_orders_that_the_kernel_never_finishes_fail_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ctdbpy.daemon.addresses.DEED_LIMIT_S", 0.05)
+    monkeypatch.setattr("ctdbpy.daemon.addresses.OPERATION_TIMEOUT_S", 0.05)
 
     async def run() -> list[Input]:
         happened: list[Input] = []
@@ -69,7 +71,7 @@ def test_orders_that_the_kernel_never_finishes_fail_in_time(monkeypatch: pytest.
         # The helper is not started, which looks the same as a helper whose every call hangs.
         addresses = AddressHelper(Children(), (lease, lease), take, realtime=False)
         for deed in (1, 2):
-            addresses.carry_out(effects.RemoveAddress(deed, "10.0.0.1"))
+            addresses.execute(effects.RemoveAddress(deed, "10.0.0.1"))
             await asyncio.wait_for(failed.wait(), LIMIT_S)
             failed.clear()
         addresses.stop()
@@ -77,7 +79,7 @@ def test_orders_that_the_kernel_never_finishes_fail_in_time(monkeypatch: pytest.
         return happened
 
     happened = asyncio.run(run())
-    assert [each.deed_id for each in happened if isinstance(each, AddressDone) and each.error] == [1, 2]
+    assert [each.operation_id for each in happened if isinstance(each, AddressDone) and each.error] == [1, 2]
 
 
 def test_orders_without_a_helper_go_to_the_next_one(
@@ -94,13 +96,13 @@ def test_orders_without_a_helper_go_to_the_next_one(
     async def run() -> str:
         lease = os.memfd_create("lease")
         addresses = AddressHelper(Children(), (lease, lease), lambda _event: None, realtime=True)
-        addresses.carry_out(effects.PutAddress(1, "10.0.0.1", 24, "eth0"))
-        addresses.carry_out(effects.SendTickles((wake,)))
-        addresses.want_lease(True, 5)
+        addresses.execute(effects.AddAddress(1, "10.0.0.1", 24, "eth0"))
+        addresses.execute(effects.SendTickles((wake,)))
+        addresses.require_lease(True, 5)
         addresses.start()
-        addresses.carry_out(effects.AnnounceAddress("10.0.0.1", "eth0", (wake,)))
-        addresses.carry_out(effects.RemoveAddress(2, "10.0.0.1"))
-        addresses.carry_out(effects.StopAnnouncing("10.0.0.1"))
+        addresses.execute(effects.AnnounceAddress("10.0.0.1", "eth0", (wake,)))
+        addresses.execute(effects.RemoveAddress(2, "10.0.0.1"))
+        addresses.execute(effects.StopAnnouncing("10.0.0.1"))
         addresses.stop()
         os.close(lease)
         with theirs, theirs.makefile() as lines:

@@ -20,8 +20,8 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.schema.cluster_lock import own_disk
-from ctdbpy.core.effects import TakeLock, WriteLockValue
+from ctdbpy.config.schema.cluster_lock import local_mount_of
+from ctdbpy.core.effects import AcquireLock, WriteLockValue
 from ctdbpy.core.inputs import Input, LockAnswered, LockLost, LockOutcome, LockStalled, LockValueWritten
 from ctdbpy.daemon import cluster_lock
 from ctdbpy.daemon.cluster_lock import ClusterLocks
@@ -63,7 +63,7 @@ class Locks:
 
     async def attempt(self, *, only_look: bool = False) -> LockAnswered:
         self.last += 1
-        self.locks.take(TakeLock(self.last, only_look))
+        self.locks.acquire(AcquireLock(self.last, only_look))
         answer = await self.hear()
         assert isinstance(answer, LockAnswered)
         assert answer.attempt == self.last
@@ -85,7 +85,7 @@ class Locks:
         return loss.reason
 
     def drop(self) -> None:
-        self.locks.drop(self.last)
+        self.locks.release(self.last)
 
     async def until(self, claim: Callable[[], object]) -> None:
         """Wait until the claim holds, while the loop runs."""
@@ -111,7 +111,7 @@ def with_locks(body: Callable[..., Awaitable[None]], *made: Locks | Callable[[],
             for each in every:
                 each.locks.stop()
                 each.tasks.cancel_all()
-                assert await each.children.end_all(grace_s=0) == ()
+                assert await each.children.terminate_all(grace_s=0) == ()
                 assert not each.crashes
 
     asyncio.run(bounded())
@@ -330,7 +330,7 @@ def test_a_file_with_other_content_has_no_value(path: Path) -> None:
 
 def test_the_disk_of_the_lock_is_never_guessed(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """While the lookup of the mount hangs, the attempt hangs. A later attempt has a lookup of its own."""
-    disk = str(own_disk(str(path)) or "")
+    disk = str(local_mount_of(str(path)) or "")
     began, may_end = threading.Event(), threading.Event()
 
     def hanging(_lock: str) -> str:
@@ -340,8 +340,8 @@ def test_the_disk_of_the_lock_is_never_guessed(path: Path, monkeypatch: pytest.M
 
     async def body(one: Locks, other: Locks) -> None:
         with monkeypatch.context() as patch:
-            patch.setattr(cluster_lock, "own_disk", hanging)
-            one.locks.take(TakeLock(1))
+            patch.setattr(cluster_lock, "local_mount_of", hanging)
+            one.locks.acquire(AcquireLock(1))
             await one.until(began.is_set)
         try:
             assert await other.attempt() == LockAnswered(1, HELD, "", disk, INVALID_GENERATION)
@@ -410,8 +410,8 @@ def test_a_hanging_attempt_can_be_cancelled_and_does_not_block_the_next(path: Pa
         one.locks.start()
         (child,) = one.children.running
         os.kill(child.pid, signal.SIGSTOP)
-        one.locks.take(TakeLock(1))
-        one.locks.drop(1)
+        one.locks.acquire(AcquireLock(1))
+        one.locks.release(1)
         one.last = 1
         assert await one.outcome() is HELD
         assert not is_alive(child.pid)
@@ -425,7 +425,7 @@ def test_a_helper_that_ends_before_it_answers_is_an_error(path: Path) -> None:
         one.locks.start()
         (child,) = one.children.running
         os.kill(child.pid, signal.SIGSTOP)
-        one.locks.take(TakeLock(1))
+        one.locks.acquire(AcquireLock(1))
         os.kill(child.pid, signal.SIGKILL)
         answer = await one.hear()
         assert answer == LockAnswered(1, LockOutcome.ERROR, f"its helper (process {child.pid}) has ended")
@@ -580,7 +580,7 @@ def test_a_program_may_take_as_long_as_a_lease_to_release_the_lock(tmp_path: Pat
         assert await one.outcome() is HELD
         # Also when the daemon ends, and ends all processes that it has started.
         one.locks.stop()
-        assert await one.children.end_all(grace_s=0) == ()
+        assert await one.children.terminate_all(grace_s=0) == ()
         assert (tmp_path / "bye").read_text() == "bye\n"
 
     with_locks(body, lambda: Locks(lock))
@@ -627,10 +627,10 @@ def test_a_program_that_never_answers_can_be_cancelled(tmp_path: Path) -> None:
     lock = program(tmp_path, f"[ -e {tmp_path}/go ] && printf 1\nexec sleep 60")
 
     async def body(one: Locks) -> None:
-        one.locks.take(TakeLock(1))
+        one.locks.acquire(AcquireLock(1))
         await one.until(lambda: any("sleep" in command_of(each.pid) for each in one.children.running))
         one.drop()
-        one.locks.drop(1)
+        one.locks.release(1)
         (tmp_path / "go").touch()
         one.last = 1
         assert await one.outcome() is CONTENDED

@@ -5,12 +5,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ctdbpy.admin.configuration.comparison import troubles
+from ctdbpy.admin.configuration.comparison import reported_warnings
 from ctdbpy.config.configuration import load
 from ctdbpy.config.facts import changes, parse_facts
 from ctdbpy.config.paths import Paths
-from ctdbpy.core.effects import LookAtConfiguration
-from ctdbpy.daemon.files.configuration import ConfigurationFiles, core_nodes
+from ctdbpy.core.effects import InspectConfiguration
+from ctdbpy.daemon.files.configuration import ConfigurationFiles, to_core_nodes
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.link_security import LinkStates
 from ctdbpy.wire.structures import (
@@ -189,9 +189,9 @@ def test_a_node_is_reported_if_its_heartbeats_do_not_arrive(tmp_path: Path) -> N
     paths = Paths.from_environment({"CTDB_TEST_MODE": "1", "CTDB_BASE": str(tmp_path)})
     running = load(paths, number=0)
     files = ConfigurationFiles(paths, running, 0, lambda _options: None, lambda _setting: None, LinkStates)
-    read = (ConfigurationAction.READ, "", core_nodes(running.nodes), (), running.tunables, 3)
-    assert "heartbeats" not in files.look(LookAtConfiguration(1, *read)).notes
-    notes = files.look(LookAtConfiguration(2, *read, unheard=(1,))).notes
+    read = (ConfigurationAction.READ, "", to_core_nodes(running.nodes), (), running.tunables, 3)
+    assert "heartbeats" not in files.inspect(InspectConfiguration(1, *read)).notes
+    notes = files.inspect(InspectConfiguration(2, *read, without_heartbeats=(1,))).notes
     assert "no heartbeats arrive from node 1 (127.0.0.2)" in notes
     assert f"UDP port {running.port} is blocked" in notes
 
@@ -203,11 +203,11 @@ def test_a_stored_value_below_its_floor_is_reported_and_not_used(make: Cluster) 
     told = "tunable 'StallLimit' is ignored"
     with daemon.connect() as connection:
         assert connection.ask(Control.GET_TUNABLE, "StallLimit") == 2000
-        assert any(told in each.text for each in troubles(connection))
+        assert any(told in each.text for each in reported_warnings(connection))
         assert told in configure(daemon, ConfigurationAction.STORE, f"{text}# again\n").problems
         assert (daemon.base / "cluster.yaml").read_text() == text
         assert configure(daemon, ConfigurationAction.STORE, text.replace(": 5}", ": 5s}")).problems == ""
-        assert not any(told in each.text for each in troubles(connection))
+        assert not any(told in each.text for each in reported_warnings(connection))
 
 
 def test_a_broken_cluster_file_stops_the_start(make: Cluster) -> None:

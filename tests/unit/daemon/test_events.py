@@ -16,7 +16,14 @@ from typing import Any, TypeVar
 import pytest
 
 from ctdbpy.daemon.events.event_socket import REQUEST_BYTES_MAX, EventSocket
-from ctdbpy.daemon.events.runner import EventRunner, LastRun, Order, Outcome, Run, script_environment
+from ctdbpy.daemon.events.runner import (
+    EventOutcome,
+    EventRequest,
+    EventRun,
+    EventRunner,
+    LastEventRun,
+    script_environment,
+)
 from ctdbpy.daemon.loop.tasks import Tasks
 from ctdbpy.host.process.children import Children
 from ctdbpy.host.process.descriptions import is_running
@@ -52,18 +59,18 @@ class Place:
             debug_script=base / "debug.sh" if (base / "debug.sh").exists() else None,
             notify_script=base / "notify.sh",
             log_script=self.said.append,
-            log_trouble=self._report,
+            log_error=self._report,
             spawn=self._spawn,
         )
 
-    def order(self, event: str, *args: str, timeout_s: float = LIMIT_S, **more: Any) -> Order:
-        return Order(event, args, timeout_s, **more)
+    def order(self, event: str, *args: str, timeout_s: float = LIMIT_S, **more: Any) -> EventRequest:
+        return EventRequest(event, args, timeout_s, **more)
 
-    def begin(self, order: Order) -> tuple[Run, asyncio.Future[Outcome]]:
-        ended: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+    def begin(self, order: EventRequest) -> tuple[EventRun, asyncio.Future[EventOutcome]]:
+        ended: asyncio.Future[EventOutcome] = asyncio.get_running_loop().create_future()
         return self.runner.run(order, ended.set_result), ended
 
-    async def run(self, event: str, *args: str, **more: Any) -> Outcome:
+    async def run(self, event: str, *args: str, **more: Any) -> EventOutcome:
         return await self.begin(self.order(event, *args, **more))[1]
 
     async def until(self, claim: Callable[[], bool]) -> None:
@@ -92,7 +99,7 @@ def at(base: Path, body: Callable[[Place], Awaitable[T]]) -> T:
                 return await body(place)
         finally:
             place.tasks.cancel_all()
-            assert await place.children.end_all(grace_s=0) == ()
+            assert await place.children.terminate_all(grace_s=0) == ()
             assert place.crashes == []
 
     return asyncio.run(bounded())
@@ -113,8 +120,8 @@ def fifo(path: Path) -> Path:
 
 def test_an_event_without_scripts_succeeds(tmp_path: Path) -> None:
     async def body(place: Place) -> None:
-        assert await place.run("monitor") == Outcome(0, is_empty=True)
-        assert place.runner.last_run("legacy", "monitor") == LastRun(0, ())
+        assert await place.run("monitor") == EventOutcome(0, is_empty=True)
+        assert place.runner.last_run("legacy", "monitor") == LastEventRun(0, ())
 
     at(tmp_path, body)
 
@@ -123,7 +130,7 @@ def test_an_event_tells_that_a_script_for_nfs_has_run(tmp_path):
     script(tmp_path, "60.nfs.script", "true")
 
     async def body(place):
-        assert await place.run("init") == Outcome(0, has_nfs=True)
+        assert await place.run("init") == EventOutcome(0, has_nfs=True)
 
     at(tmp_path, body)
 
@@ -133,7 +140,7 @@ def test_troubles_of_scripts_are_the_text_of_a_successful_monitor_event(tmp_path
     script(tmp_path, "20.b.script", "echo TROUBLE: two")
 
     async def body(place: Place) -> None:
-        assert await place.run("monitor") == Outcome(0, "10.a: one; 20.b: two")
+        assert await place.run("monitor") == EventOutcome(0, "10.a: one; 20.b: two")
 
     at(tmp_path, body)
 
@@ -144,10 +151,10 @@ def test_output_of_scripts_is_logged_and_kept(tmp_path: Path) -> None:
 
     async def body(place: Place) -> None:
         outcome = await place.run("releaseip", "eth0")
-        assert outcome == Outcome(errno.ENOEXEC, "event 'releaseip': 20.b failed with status 1: 'gone'")
+        assert outcome == EventOutcome(errno.ENOEXEC, "event 'releaseip': 20.b failed with status 1: 'gone'")
         assert place.said == ["10.a: one", "10.a: two eth0", "20.b: gone"]
         last = place.runner.last_run("legacy", "releaseip")
-        assert isinstance(last, LastRun)
+        assert isinstance(last, LastEventRun)
         assert last.summary == 1
         assert [(end.name, end.result, end.output) for end in last.scripts] == [
             ("10.a", 0, b"one\ntwo eth0\n"),
@@ -163,7 +170,7 @@ def test_events_run_one_at_a_time_in_the_requested_order(tmp_path: Path) -> None
     async def body(place: Place) -> None:
         names = [f"event{number}" for number in range(8)]
         outcomes = await asyncio.gather(*(place.run(name) for name in names))
-        assert outcomes == [Outcome(0)] * 8
+        assert outcomes == [EventOutcome(0)] * 8
         order = (tmp_path / "order").read_text().splitlines()
         assert order == [f"{what} {name}" for name in names for what in ("begin", "end")]
 
@@ -191,7 +198,7 @@ def test_any_other_event_interrupts_a_monitor_event(tmp_path: Path) -> None:
     async def body(place: Place) -> None:
         _run, monitor = place.begin(place.order("monitor"))
         pid = int(await asyncio.to_thread(begun.read_text))
-        assert await place.run("takeip") == Outcome(0)
+        assert await place.run("takeip") == EventOutcome(0)
         assert (await monitor).status == errno.ECANCELED
         assert "'takeip' is to run" in (await monitor).text
         for child in place.children.running:
@@ -212,7 +219,7 @@ def test_a_monitor_event_is_refused_while_another_runs(tmp_path: Path) -> None:
         assert (await place.run("monitor")).status == errno.ECANCELED
         assert not startup.done()
         await asyncio.to_thread(go_on.write_text, "")
-        assert await startup == Outcome(0)
+        assert await startup == EventOutcome(0)
 
     at(tmp_path, body)
 
@@ -229,7 +236,7 @@ def test_an_event_can_be_stopped_while_it_runs_or_waits(tmp_path: Path) -> None:
         place.runner.stop(second)
         place.runner.stop(first)
         assert (await startup).status == (await recovered).status == errno.ECANCELED
-        assert await shutdown == Outcome(0)
+        assert await shutdown == EventOutcome(0)
         place.runner.stop(first)
 
     at(tmp_path, body)
@@ -247,18 +254,18 @@ def test_a_script_that_is_enabled_later_gets_startup_before_monitor(tmp_path: Pa
             f"case $1 in startup) echo >>{started} ;; takeip) exit 1 ;; monitor) [ -e {started} ] ;; esac",
         )
         # Until the script has started, events run without it.
-        assert await place.run("takeip") == Outcome(0)
+        assert await place.run("takeip") == EventOutcome(0)
         assert not started.exists()
-        assert await place.run("monitor") == Outcome(0)
+        assert await place.run("monitor") == EventOutcome(0)
         assert place.said == []
         last = place.runner.last_run("legacy", "startup")
-        assert isinstance(last, LastRun)
+        assert isinstance(last, LastEventRun)
         assert [end.name for end in last.scripts] == ["10.a", "50.b"]
         # The script was disabled for a while. Its service still runs, and is not started again.
         path.chmod(0o644)
-        assert await place.run("monitor") == Outcome(0)
+        assert await place.run("monitor") == EventOutcome(0)
         path.chmod(0o755)
-        assert await place.run("monitor") == Outcome(0)
+        assert await place.run("monitor") == EventOutcome(0)
         assert started.read_text() == "\n"
         assert (await place.run("takeip")).status == errno.ENOEXEC
 
@@ -273,7 +280,7 @@ def test_a_script_is_left_out_if_its_later_start_fails(tmp_path: Path) -> None:
         assert outcome.status == 0
         assert "50.b failed with status 1: 'no licence'" in outcome.text
         (tmp_path / "licence").touch()
-        assert await place.run("monitor") == Outcome(0)
+        assert await place.run("monitor") == EventOutcome(0)
         (tmp_path / "licence").unlink()
         assert (await place.run("monitor")).status == errno.ENOEXEC
 
@@ -293,7 +300,7 @@ def test_the_next_event_does_not_interrupt_the_start_of_a_service(tmp_path: Path
         assert (await monitor).status == errno.ECANCELED
         assert not takeip.done()
         await asyncio.to_thread(go_on.write_text, "")
-        assert await takeip == Outcome(0)
+        assert await takeip == EventOutcome(0)
         assert place.runner.last_run("legacy", "monitor") == errno.EINVAL
 
     at(tmp_path, body)
@@ -329,7 +336,7 @@ def test_a_hung_script_is_reported_with_its_stack_and_ended_with_its_group(tmp_p
         assert f"event_debug: looked at {first} in monitor" in trouble
         assert not is_running(int(first))
         last = place.runner.last_run("legacy", "monitor")
-        assert isinstance(last, LastRun)
+        assert isinstance(last, LastEventRun)
         assert (last.summary, last.scripts[0].output) == (-errno.ETIMEDOUT, b"waiting\n")
 
     at(tmp_path, body)
@@ -474,7 +481,7 @@ def test_a_client_that_leaves_before_its_event_ends_harms_nothing(tmp_path: Path
         asker.writer.close()
         await asker.writer.wait_closed()
         await asyncio.to_thread(go_on.write_text, "")
-        await place.until(lambda: isinstance(place.runner.last_run("legacy", "slow"), LastRun))
+        await place.until(lambda: isinstance(place.runner.last_run("legacy", "slow"), LastEventRun))
 
     asked(tmp_path, body)
 

@@ -17,11 +17,11 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.schema.fence_devices import FenceDevice, Kind
+from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind
 from ctdbpy.config.yaml.reader import read_cluster
-from ctdbpy.daemon.fencing.devices import FenceDevices, Use, _agent_input
+from ctdbpy.daemon.fencing.devices import FenceDevices, FenceOperation, _agent_input
 from ctdbpy.daemon.fencing.fencer import Fencer
-from ctdbpy.daemon.helpers.fencer.ipc import Answer, Deed
+from ctdbpy.daemon.helpers.fencer.ipc import FenceAction, FenceReply
 from ctdbpy.daemon.loop.tasks import Tasks
 from ctdbpy.errors import ConfigError
 from ctdbpy.host.process.children import Children
@@ -102,7 +102,8 @@ def test_a_documented_recipe_has_all_that_its_agent_needs(recipe: str, tmp_path:
     places = {"identity_file": str(secret), "sbd_path": "/bin/true", "ipmitool_path": "/bin/true"}
     options = tuple((name, places.get(name, value)) for name, value in device.options)
     words = _agent_input(
-        FenceDevice(Kind.AGENT, device.target, options, secrets), Use(1, "10.0.0.2", Deed.OFF)
+        FenceDevice(FenceKind.AGENT, device.target, options, secrets),
+        FenceOperation(1, "10.0.0.2", FenceAction.OFF),
     )
     # The same lines, but the agent's own parser only looks at them.
     words = words.replace(b"action=off", b"action=validate-all")
@@ -120,25 +121,25 @@ def test_the_documentation_has_recipes() -> None:
     assert len(RECIPES) >= 5
 
 
-def ask(device: FenceDevice, *deeds: Deed, address: str = "10.0.0.2") -> list[Answer]:
+def ask(device: FenceDevice, *deeds: FenceAction, address: str = "10.0.0.2") -> list[FenceReply]:
     """Have the daemon use an agent."""
 
-    async def run() -> list[Answer]:
+    async def run() -> list[FenceReply]:
         children = Children()
         tasks = Tasks(lambda _name, _error: None)
         devices = FenceDevices(children, Fencer(children, realtime=False), None, tasks.spawn)
         device_here = replace(device, target=str(AGENTS / "usr/sbin" / device.target))
-        return [await devices.use(device_here, Use(1, address, deed)) for deed in deeds]
+        return [await devices.execute(device_here, FenceOperation(1, address, deed)) for deed in deeds]
 
     return asyncio.run(run())
 
 
 def switches_off_and_on(device: FenceDevice, has_power: Callable[[], bool]) -> None:
     """An agent says how its host is, and has it switched off when it says so."""
-    before, off, after = ask(device, Deed.STATUS, Deed.OFF, Deed.STATUS)
+    before, off, after = ask(device, FenceAction.STATUS, FenceAction.OFF, FenceAction.STATUS)
     assert (before.state, off.state, after.state) == ("on", "off", "off"), (before, off, after)
     assert not has_power()
-    (on,) = ask(device, Deed.ON)
+    (on,) = ask(device, FenceAction.ON)
     assert on.state == "on", on
     assert has_power()
 
@@ -154,8 +155,8 @@ def test_fence_dummy(tmp_path: Path) -> None:
 def test_an_agent_may_take_longer_than_a_built_in_device(tmp_path: Path) -> None:
     state = tmp_path / "state"
     state.write_text("on")
-    options = f"type: file, status_file: {state}, power_wait: {Kind.IPMI.timeout_s + 2}"
-    (off,) = ask(read_device(f"{{agent: fence_dummy, options: {{{options}}}}}"), Deed.OFF)
+    options = f"type: file, status_file: {state}, power_wait: {FenceKind.IPMI.timeout_s + 2}"
+    (off,) = ask(read_device(f"{{agent: fence_dummy, options: {{{options}}}}}"), FenceAction.OFF)
     assert off.state == "off", off
 
 
@@ -165,29 +166,29 @@ def test_an_agent_may_take_longer_than_a_built_in_device(tmp_path: Path) -> None
 def test_fence_kdump_learns_which_node_to_wait_for(option: str, address: str) -> None:
     port = free_port()
     device = read_device(f"{{agent: fence_kdump, options: {{ipport: {port}, timeout: 20{option}}}}}")
-    assert ask(device, Deed.STATUS) == [Answer(0)], "it has no action 'status', which is no fault"
+    assert ask(device, FenceAction.STATUS) == [FenceReply(0)], "it has no action 'status', which is no fault"
     with ThreadPoolExecutor() as pool, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as crashed:
-        asked = pool.submit(ask, device, Deed.OFF, address=address)
+        asked = pool.submit(ask, device, FenceAction.OFF, address=address)
         # What fence_kdump_send repeats in the crash kernel: a magic number and a version.
         message = struct.pack("=II", 0x1B302A40, 1)
         wait_until(lambda: crashed.sendto(message, ("127.0.0.1", port)) and asked.done(), "the agent ends")
-    assert asked.result() == [Answer(0, state="off")]
+    assert asked.result() == [FenceReply(0, state="off")]
 
 
 def test_nodename_does_not_override_a_plug() -> None:
     """For fence_pve it would name the hypervisor."""
     device = read_device("{agent: fence_pve, options: {plug: 101}}")
-    assert b"nodename" not in _agent_input(device, Use(1, "10.0.0.2", Deed.OFF))
+    assert b"nodename" not in _agent_input(device, FenceOperation(1, "10.0.0.2", FenceAction.OFF))
 
 
 def test_an_agent_that_fails_is_reported_in_its_own_words() -> None:
-    (answer,) = ask(read_device("{agent: fence_ipmilan}"), Deed.STATUS)
+    (answer,) = ask(read_device("{agent: fence_ipmilan}"), FenceAction.STATUS)
     assert "You have to enter fence address" in answer.error
 
 
 @pytest.mark.parametrize("agent", ["fence_scsi", "fence_mpath"])
 def test_an_agent_that_needs_unfencing_is_reported(agent: str) -> None:
-    (answer,) = ask(read_device(f"{{agent: {agent}}}"), Deed.STATUS)
+    (answer,) = ask(read_device(f"{{agent: {agent}}}"), FenceAction.STATUS)
     assert "needs unfencing" in answer.error
 
 

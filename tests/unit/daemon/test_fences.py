@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.schema.fence_devices import FenceDevice, Kind, Levels
+from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind, FenceLevels
 from ctdbpy.core.effects import CheckFence, Fence
 from ctdbpy.core.inputs import DeviceState, FenceChecked, Fenced, Input
 from ctdbpy.daemon.fencing.devices import FenceDevices
 from ctdbpy.daemon.fencing.fencer import Fencer
-from ctdbpy.daemon.fencing.fences import Fences
+from ctdbpy.daemon.fencing.fences import FenceRunner
 from ctdbpy.daemon.loop.tasks import Tasks
 from ctdbpy.host.process.children import Children
 from tests.unit.daemon.conftest import is_alive, wait_until
@@ -26,7 +26,7 @@ LIMIT_S = 30.0
 
 
 def own_command(path: str, timeout_s: float = LIMIT_S, delay_s: int = 0) -> FenceDevice:
-    return FenceDevice(Kind.COMMAND, path, timeout_s=timeout_s, delay_s=delay_s)  # type: ignore[arg-type]
+    return FenceDevice(FenceKind.COMMAND, path, timeout_s=timeout_s, delay_s=delay_s)  # type: ignore[arg-type]
 
 
 def fence(
@@ -35,8 +35,8 @@ def fence(
     timeout_s: float = LIMIT_S,
     may_serve: bool = True,
     clock: Callable[[], float] = lambda: 0.0,
-    meanwhile: Callable[[Fences], Awaitable[None]] | None = None,
-    levels: Levels = (),
+    meanwhile: Callable[[FenceRunner], Awaitable[None]] | None = None,
+    levels: FenceLevels = (),
     attempt: int = 0,
 ) -> Fenced:
     """Have a node fenced, run `meanwhile`, and wait for the result."""
@@ -47,14 +47,14 @@ def fence(
         children = Children()
         tasks = Tasks(lambda _name, error: crashes.append(error))
         devices = FenceDevices(children, Fencer(children, realtime=False), None, tasks.spawn)
-        fences = Fences(
+        fences = FenceRunner(
             devices,
             said.put_nowait,
             tasks.spawn,
             may_serve=lambda: may_serve,
             clock=clock,
         )
-        fences.use({2: levels or ((own_command(command, timeout_s),),)})
+        fences.set_levels({2: levels or ((own_command(command, timeout_s),),)})
         fences.fence(Fence(2, "10.0.0.3", attempt))
         async with asyncio.timeout(LIMIT_S):
             if meanwhile is not None:
@@ -129,7 +129,7 @@ def test_a_host_that_was_paused_meanwhile_does_not_fence(script: Path) -> None:
 def stopped(command: str, *, once: Path | None) -> Fenced:
     """Have a node fenced, cancel that at once or when the file `once` exists, and wait for the result."""
 
-    async def stop(fences: Fences) -> None:
+    async def stop(fences: FenceRunner) -> None:
         if once is not None:
             await asyncio.to_thread(wait_until, once.exists, "the beginning of the command")
         fences.stop(2)
@@ -155,13 +155,13 @@ def test_each_attempt_uses_the_next_device(tmp_path: Path) -> None:
     first, second, third = (fence("", levels=levels, attempt=number) for number in range(3))
     assert first.error.startswith("/bin/false: 'false' (process ")
     assert not first.is_last
-    assert (second.error, second.by, second.is_last) == ("", "/bin/true", True)
-    assert third.by == "/bin/false"
+    assert (second.error, second.device, second.is_last) == ("", "/bin/true", True)
+    assert third.device == "/bin/false"
 
 
 def test_devices_of_one_level_all_have_to_succeed() -> None:
     good, bad = own_command("/bin/true"), own_command("/bin/false")
-    assert fence("", levels=((good, good),)).by == "/bin/true and /bin/true"
+    assert fence("", levels=((good, good),)).device == "/bin/true and /bin/true"
     assert "/bin/false" in fence("", levels=((good, bad),)).error
 
 
@@ -181,10 +181,10 @@ def asked(*level: FenceDevice) -> tuple[DeviceState, ...]:
         children = Children()
         tasks = Tasks(lambda _name, error: said.put_nowait(error))  # type: ignore[arg-type]
         devices = FenceDevices(children, Fencer(children, realtime=False), None, tasks.spawn)
-        fences = Fences(
+        fences = FenceRunner(
             devices, said.put_nowait, tasks.spawn, may_serve=lambda: True, clock=count(0, 4).__next__
         )
-        fences.use({2: (level,)})
+        fences.set_levels({2: (level,)})
         fences.check(CheckFence(7, 2, "10.0.0.3"))
         async with asyncio.timeout(LIMIT_S):
             return await said.get()
@@ -199,7 +199,7 @@ def test_a_command_is_asked_for_a_state_only_if_it_knows_that_word(script: Path)
     (script.parent / "deed").write_text("exit 2\n")
     assert asked(own_command(str(script)))[0] == DeviceState(str(script), 0, "", "", 4, LIMIT_S)
     assert not (script.parent / "said").exists(), "an old script might switch the node off"
-    knows = FenceDevice(Kind.COMMAND, str(script), (("status", "yes"),))
+    knows = FenceDevice(FenceKind.COMMAND, str(script), (("status", "yes"),))
     assert asked(knows)[0].state == "off"
     assert (script.parent / "said").read_text() == "status 2 10.0.0.3\n"
     (script.parent / "deed").write_text("echo Status: ON\n")

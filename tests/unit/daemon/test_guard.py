@@ -51,7 +51,7 @@ class Loop:
     def turn(self) -> list[int]:
         """One turn without waiting. Returns the kinds of its upcalls."""
         self.poller.wait(0)
-        return [kind for kind, _, _, _ in self.engine.take_upcalls()]
+        return [kind for kind, _, _, _ in self.engine.pop_upcalls()]
 
     def ask(self) -> None:
         self.client.sendall(call(b"key"))
@@ -110,10 +110,10 @@ def test_calls_that_arrive_as_the_lease_ends_are_not_executed(loop: Loop) -> Non
 
 
 def test_a_needed_lease_that_is_never_written_ends(loop: Loop) -> None:
-    loop.poller.want_lease(True, 60 * S)
+    loop.poller.require_lease(True, 60 * S)
     assert loop.turn() == []
-    loop.poller.want_lease(False, 0)
-    loop.poller.want_lease(True, 0)
+    loop.poller.require_lease(False, 0)
+    loop.poller.require_lease(True, 0)
     assert not loop.poller.has_lease
     assert loop.turn() == [upcalls.LEASE_LOST]
 

@@ -9,7 +9,7 @@ from collections.abc import Coroutine
 from pathlib import Path
 from typing import Any
 
-from ctdbpy.daemon.databases.long_waits import LockWait, LongWaits
+from ctdbpy.daemon.databases.long_waits import LockWait, LockWaitMonitor
 from ctdbpy.store.tdb import Tdb
 from tests.unit.daemon.conftest import Cluster, wait_until
 from tests.unit.daemon.test_helpers import send_call
@@ -32,7 +32,7 @@ class Stage:
         self.waits = [RECORD]
         self.said: list[str] = []
         self.ran: list[list[str]] = []
-        self.long = LongWaits(lambda: self.waits, script, self._run, self.said.append, self._spawn)
+        self.long = LockWaitMonitor(lambda: self.waits, script, self._run, self.said.append, self._spawn)
 
     async def _run(self, argv: list[str]) -> None:
         self.ran.append(argv)
@@ -43,10 +43,10 @@ class Stage:
 
 def test_a_long_wait_is_logged_once() -> None:
     stage = Stage()
-    stage.long.look()
+    stage.long.check()
     assert not stage.said
-    stage.long.look()
-    stage.long.look()
+    stage.long.check()
+    stage.long.check()
     first, second = stage.said
     assert "held a record of '/volatile/locking.tdb.0' locked for more than 10 s;" in first
     assert "lock debug script" in first
@@ -57,17 +57,17 @@ def test_many_short_waits_are_no_long_one() -> None:
     stage = Stage()
     for number in range(5):
         stage.waits = [LockWait(number, 40, True, RECORD.path, True)]
-        stage.long.look()
+        stage.long.check()
     assert not stage.said
 
 
 def test_the_script_is_called_as_upstream_calls_it() -> None:
     stage = Stage(Path("/etc/ctdb/debug_locks.sh"))
-    stage.long.look()
-    stage.long.look()
+    stage.long.check()
+    stage.long.check()
     stage.waits = [DATABASE]
-    stage.long.look()
-    stage.long.look()
+    stage.long.check()
+    stage.long.check()
     assert stage.ran == [
         ["/etc/ctdb/debug_locks.sh", "40", "RECORD", "/volatile/locking.tdb.0", "MUTEX"],
         ["/etc/ctdb/debug_locks.sh", "41", "DB", "/persistent/secrets.tdb.0", "FCNTL"],

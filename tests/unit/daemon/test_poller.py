@@ -13,7 +13,7 @@ import pytest
 
 from ctdbpy.daemon.loop.poller import Poller
 from ctdbpy.engine.engine import LINK_CLOSED, Engine
-from ctdbpy.net.links.tls import RECORDS_A_KEY, TlsConnection
+from ctdbpy.net.links.tls import RECORDS_PER_KEY, TlsConnection
 from ctdbpy.wire.packets import ReqMessage
 from tests.unit.store.network import GENERATION, decoded, single
 
@@ -29,7 +29,7 @@ class Waits:
         self.inner = select.epoll()
         self.bell = os.eventfd(0, os.EFD_NONBLOCK)
         self.inner.register(self.bell, select.EPOLLIN)
-        self.poller.nest(self.inner.fileno())
+        self.poller.add_inner_epoll(self.inner.fileno())
 
     def close(self) -> None:
         self.poller.close()
@@ -83,16 +83,16 @@ def test_a_long_wait_continues_when_an_earlier_timer_fires(waits: Waits) -> None
 SRVID = 0x1234
 
 
-def secure_pair(records_a_key: int = RECORDS_A_KEY) -> tuple[TlsConnection, TlsConnection]:
+def secure_pair(records_a_key: int = RECORDS_PER_KEY) -> tuple[TlsConnection, TlsConnection]:
     """Both ends of a secure connection from node 1 to node 0, after the handshake."""
     keys = [("0a0a0a0a", bytes(32))]
-    client = TlsConnection(keys, 1, 0, is_client=True, records_a_key=records_a_key)
+    client = TlsConnection(keys, 1, 0, is_client=True, records_per_key=records_a_key)
     server = TlsConnection(keys, 0, 1, is_client=False)
-    client.shake(b"")
-    server.shake(client.unsent())
-    client.shake(server.unsent())
-    server.shake(client.unsent())
-    assert client.is_done and server.is_done
+    client.do_handshake(b"")
+    server.do_handshake(client.pop_output())
+    client.do_handshake(server.pop_output())
+    server.do_handshake(client.pop_output())
+    assert client.is_established and server.is_established
     return client, server
 
 
@@ -119,7 +119,7 @@ class Hearer:
 
     def send(self, data: bytes) -> None:
         """Send these bytes as the other node."""
-        self.link.sendall(data if self.tls is None else self.tls.seal(data))
+        self.link.sendall(data if self.tls is None else self.tls.encrypt(data))
 
     def heard(self) -> list[bytes]:
         """The data of every message that arrived in one turn."""
@@ -173,7 +173,7 @@ def test_a_node_that_sends_garbage_or_disconnects_is_closed_once(hearer: Hearer)
     hearer.poller.wait(0.0)
     hearer.link.close()
     hearer.poller.wait(0.0)
-    closed = [upcall for upcall in hearer.engine.take_upcalls() if upcall[0] == LINK_CLOSED]
+    closed = [upcall for upcall in hearer.engine.pop_upcalls() if upcall[0] == LINK_CLOSED]
     assert [reason for _, _, _, reason in closed] == [b"packet shorter than its header"]
 
 
@@ -182,7 +182,7 @@ def test_packets_that_a_node_sent_before_it_disconnected_are_handled(hearer: Hea
     hearer.link.close()
     assert hearer.heard() == [b"last"]
     hearer.poller.wait(0.0)
-    closed = [upcall for upcall in hearer.engine.take_upcalls() if upcall[0] == LINK_CLOSED]
+    closed = [upcall for upcall in hearer.engine.pop_upcalls() if upcall[0] == LINK_CLOSED]
     # A secure link that ends without a farewell may lack its last packets.
     expected = b"unexpected EOF (daemon killed?)" if hearer.tls else b"closed by the other side"
     assert [reason for _, _, _, reason in closed] == [expected]
@@ -190,15 +190,15 @@ def test_packets_that_a_node_sent_before_it_disconnected_are_handled(hearer: Hea
 
 def reasons(engine: Engine) -> list[bytes]:
     """Why links have ended."""
-    return [reason for kind, _, _, reason in engine.take_upcalls() if kind == LINK_CLOSED]
+    return [reason for kind, _, _, reason in engine.pop_upcalls() if kind == LINK_CLOSED]
 
 
 def test_a_secure_link_ends_at_the_first_byte_that_was_changed_on_the_way() -> None:
     hearer = Hearer(is_secure=True)
     assert hearer.tls is not None
-    sealed = bytearray(hearer.tls.seal(message(b"pay 10")))
+    sealed = bytearray(hearer.tls.encrypt(message(b"pay 10")))
     sealed[-20] ^= 1
-    hearer.link.sendall(hearer.tls.seal(message(b"first")) + sealed)
+    hearer.link.sendall(hearer.tls.encrypt(message(b"first")) + sealed)
     assert hearer.heard() == []
     hearer.poller.wait(0.0)
     assert reasons(hearer.engine) == [b"TLS record failed authentication"]
@@ -211,7 +211,9 @@ def test_a_secure_link_that_breaks_off_is_not_taken_for_closed() -> None:
     for says_goodbye in (False, True):
         hearer = Hearer(is_secure=True)
         assert hearer.tls is not None
-        hearer.link.sendall(hearer.tls.seal(message(b"last")) + (hearer.tls.close() if says_goodbye else b""))
+        hearer.link.sendall(
+            hearer.tls.encrypt(message(b"last")) + (hearer.tls.close() if says_goodbye else b"")
+        )
         hearer.link.shutdown(socket.SHUT_WR)
         while not (ended := reasons(hearer.engine)):
             hearer.poller.wait(0.1)
@@ -239,7 +241,7 @@ class Sender:
         self.poller.wait(0.0)
         try:
             data = self.link.recv(3000, socket.MSG_DONTWAIT)
-            self.data += self.tls.open(data)
+            self.data += self.tls.decrypt(data)
             self.has_ended = not data
         except BlockingIOError:
             pass

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 
 from ctdbpy.core.effects import ReleaseNode
 from ctdbpy.core.inputs import StoragePrepared, StorageProbed
-from ctdbpy.daemon.fencing.storage import Storage
+from ctdbpy.daemon.fencing.storage import StorageDriverClient
 from ctdbpy.daemon.loop.tasks import Tasks
 from ctdbpy.host.process.children import Children
 
@@ -25,7 +25,7 @@ async def driver(folder, script, timeout_s=LIMIT_S):
     said, crashes, children = asyncio.Queue(), [], Children()
     tasks = Tasks(lambda _name, error: crashes.append(error))
     setting = f"{folder}/driver {folder}/fifo"
-    storage = Storage(
+    storage = StorageDriverClient(
         children, said.put_nowait, tasks.spawn, setting=setting, timeout_s=timeout_s, failover_cost=str
     )
     try:
@@ -34,7 +34,7 @@ async def driver(folder, script, timeout_s=LIMIT_S):
     finally:
         tasks.cancel_all()
         storage.stop("the test ends")
-        await children.end_all(grace_s=5)
+        await children.terminate_all(grace_s=5)
     assert not crashes
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ctdbpy.admin.configuration.comparison import troubles
-from ctdbpy.daemon.files.rollback_file import PreviousFile, restore_at_start
+from ctdbpy.admin.configuration.comparison import reported_warnings
+from ctdbpy.daemon.files.rollback_file import RollbackFile, restore_at_start
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import TrialRequest, TrialStep
 from ctdbpy.wire.structures import ConfigurationAction, TunableValue
@@ -31,7 +31,9 @@ def test_a_change_stays_only_if_it_is_confirmed(make: Cluster) -> None:
             connection.ask(Control.SET_TUNABLE, TunableValue("MonitorInterval", 44))
 
         def is_reported() -> bool:
-            return any("rolled back: it was not confirmed" in each.text for each in troubles(connection))
+            return any(
+                "rolled back: it was not confirmed" in each.text for each in reported_warnings(connection)
+            )
 
         change(1)
         assert "another change awaits confirmation" in take(TrialStep.BEGIN, 2)
@@ -48,7 +50,7 @@ def test_a_change_stays_only_if_it_is_confirmed(make: Cluster) -> None:
 
 def test_a_start_rolls_back_only_the_file_on_trial_of_a_daemon_that_has_ended(tmp_path: Path) -> None:
     path = tmp_path / "cluster.yaml"
-    previous = PreviousFile(path, "old")
+    previous = RollbackFile(path, "old")
     previous.save(b"new", 0o644)
     path.write_text("new")
     assert (restore_at_start(path), path.read_text()) == ([], "new"), "its daemon runs"

@@ -18,15 +18,15 @@ import pytest
 from ctdbpy.daemon.helpers.fencer.ipc import (
     TO_DAEMON,
     TO_FENCER,
-    Answer,
-    Deed,
     Device,
-    Hello,
+    FenceAction,
+    FenceReply,
+    FenceRequest,
+    FencerHello,
+    LogLine,
     Message,
-    Note,
-    Order,
     pack,
-    take,
+    pop_messages,
 )
 from ctdbpy.daemon.helpers.fencer.shared_memory import Mailbox, make_memory, make_wake_fd
 from tests.unit.daemon.conftest import wait_until
@@ -193,19 +193,19 @@ class Process:
     def send(self, message: Message) -> None:
         assert self._orders.write(pack(message))
 
-    def order(self, deed: Deed, device: int = 0, limit_s: float = LIMIT_S) -> int:
+    def order(self, deed: FenceAction, device: int = 0, limit_s: float = LIMIT_S) -> int:
         self._number += 1
-        self.send(Order(self._number, device, deed, limit_s))
+        self.send(FenceRequest(self._number, device, deed, limit_s))
         return self._number
 
-    def answer(self) -> Answer:
-        return self.next(Answer)
+    def answer(self) -> FenceReply:
+        return self.next(FenceReply)
 
     def next(self, kind: type[M]) -> M:
         """Wait for the next message of this kind, and drop others."""
         while True:
-            for message in take(self._received):
-                if isinstance(message, Note):
+            for message in pop_messages(self._received):
+                if isinstance(message, LogLine):
                     self.notes.append(message.text)
                 if isinstance(message, kind):
                     return message
@@ -215,7 +215,7 @@ class Process:
             assert ended not in found, "the fencer has ended"
             self._received += self._answers.read()
 
-    def ask(self, deed: Deed, device: int = 0, limit_s: float = LIMIT_S) -> Answer:
+    def ask(self, deed: FenceAction, device: int = 0, limit_s: float = LIMIT_S) -> FenceReply:
         self.order(deed, device, limit_s)
         return self.answer()
 
@@ -232,7 +232,7 @@ def start() -> Iterator[Callable[..., Process]]:
     running: list[Process] = []
 
     def begin(*devices: Device, realtime: bool = False) -> Process:
-        running.append(Process(Hello(devices, realtime)))
+        running.append(Process(FencerHello(devices, realtime)))
         return running[-1]
 
     yield begin

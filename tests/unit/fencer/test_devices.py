@@ -11,10 +11,10 @@ from contextlib import nullcontext
 
 import pytest
 
-from ctdbpy.config.schema.fence_devices import FenceDevice, Kind
-from ctdbpy.daemon.fencing.devices import built_in
+from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind
+from ctdbpy.daemon.fencing.devices import to_fencer_device
 from ctdbpy.daemon.helpers.fencer import device_protocol
-from ctdbpy.daemon.helpers.fencer.ipc import Deed, Device, Stop
+from ctdbpy.daemon.helpers.fencer.ipc import CancelRequest, Device, FenceAction
 from tests.unit.daemon.conftest import wait_until
 from tests.unit.fencer.conftest import EXPIRING_S, SECRET, Box, Process, free_port, ipmi
 
@@ -24,7 +24,7 @@ Start = Callable[..., Process]
 def snmp(box: Box, outlet: str = "7", model: str = "apc") -> Device:
     options = (("outlet", outlet), ("port", str(box.port)), ("model", model))
     secrets = (("community", str(box.directory / "secret")),)
-    return built_in(FenceDevice(Kind.SNMP, "127.0.0.1", options, secrets))
+    return to_fencer_device(FenceDevice(FenceKind.SNMP, "127.0.0.1", options, secrets))
 
 
 @pytest.fixture(params=["controller", "switch"])
@@ -40,12 +40,12 @@ def device(box: Box, request: pytest.FixtureRequest) -> Device:
 
 def test_a_host_is_switched_off_and_on(start: Start, box: Box, device: Device) -> None:
     fencer = start(device)
-    assert fencer.ask(Deed.STATUS).state == "on"
-    assert fencer.ask(Deed.OFF).state == "off"
+    assert fencer.ask(FenceAction.STATUS).state == "on"
+    assert fencer.ask(FenceAction.OFF).state == "off"
     assert not box.has_power
-    assert fencer.ask(Deed.STATUS).state == "off"
-    assert fencer.ask(Deed.OFF).state == "off", "off already"
-    assert fencer.ask(Deed.ON).state == "on"
+    assert fencer.ask(FenceAction.STATUS).state == "off"
+    assert fencer.ask(FenceAction.OFF).state == "off", "off already"
+    assert fencer.ask(FenceAction.ON).state == "on"
     assert box.has_power
 
 
@@ -53,7 +53,7 @@ def test_a_device_that_accepts_the_order_and_does_nothing_is_noticed(
     start: Start, box: Box, device: Device
 ) -> None:
     (box.directory / "lies").touch()
-    answer = start(device).ask(Deed.OFF, limit_s=EXPIRING_S)
+    answer = start(device).ask(FenceAction.OFF, limit_s=EXPIRING_S)
     assert answer.state == ""
     assert answer.error == "it accepts the command, but the host does not go off"
     assert box.told
@@ -62,7 +62,7 @@ def test_a_device_that_accepts_the_order_and_does_nothing_is_noticed(
 def test_a_device_that_acts_late_is_waited_for(start: Start, box: Box, device: Device) -> None:
     (box.directory / "lies").touch()
     fencer = start(device)
-    fencer.order(Deed.OFF)
+    fencer.order(FenceAction.OFF)
     wait_until(lambda: box.told, "the device has the order")
     box.lose_power()
     assert fencer.answer().state == "off"
@@ -71,7 +71,7 @@ def test_a_device_that_acts_late_is_waited_for(start: Start, box: Box, device: D
 def test_a_host_that_is_off_already_gets_no_order(start: Start, box: Box, device: Device) -> None:
     (box.directory / "refuses").touch()
     box.lose_power()
-    assert start(device).ask(Deed.OFF).state == "off"
+    assert start(device).ask(FenceAction.OFF).state == "off"
     assert not box.told
 
 
@@ -79,12 +79,12 @@ def test_a_refusal_counts_only_if_the_host_stays_on(start: Start, box: Box, devi
     (box.directory / "refuses").touch()
     (box.directory / "lies").touch()
     fencer = start(device)
-    answer = fencer.ask(Deed.OFF)
+    answer = fencer.ask(FenceAction.OFF)
     assert (answer.state, box.told) == ("", True)
     assert answer.error and "accepts" not in answer.error
     (box.directory / "lies").unlink()
     (box.directory / "told").unlink()
-    assert fencer.ask(Deed.OFF).state == "off"
+    assert fencer.ask(FenceAction.OFF).state == "off"
     assert box.told
 
 
@@ -114,27 +114,27 @@ def test_a_wrong_secret_is_named(start: Start, box: Box, device: Device) -> None
     secret = box.directory / "secret"
     secret.write_text("wrong\n")
     fencer = start(device)
-    error = fencer.ask(Deed.STATUS, limit_s=0.5).error
+    error = fencer.ask(FenceAction.STATUS, limit_s=0.5).error
     assert "password is wrong" in error or "not finished" in error, "SNMP ignores strangers"
     # The administrator writes the right one, with the line end of another system.
     secret.write_text(f"\ufeff{SECRET}\r\n")
-    assert fencer.ask(Deed.STATUS).state == "on"
+    assert fencer.ask(FenceAction.STATUS).state == "on"
     secret.unlink()
-    assert "secret': No such file" in start(device).ask(Deed.OFF).error
+    assert "secret': No such file" in start(device).ask(FenceAction.OFF).error
     assert box.has_power
 
 
 def test_an_order_that_is_given_up_is_answered_at_once(start: Start, box: Box, device: Device) -> None:
     (box.directory / "lies").touch()
     fencer = start(device)
-    fencer.send(Stop(fencer.order(Deed.OFF)))
+    fencer.send(CancelRequest(fencer.order(FenceAction.OFF)))
     assert fencer.answer().error == "it was cancelled"
 
 
 def test_a_question_gives_way_to_fencing(start: Start, box: Box, device: Device) -> None:
     fencer = start(device)
-    first, second = fencer.order(Deed.STATUS), fencer.order(Deed.OFF)
-    answers = {answer.number: answer for answer in (fencer.answer(), fencer.answer())}
+    first, second = fencer.order(FenceAction.STATUS), fencer.order(FenceAction.OFF)
+    answers = {answer.request_id: answer for answer in (fencer.answer(), fencer.answer())}
     assert answers[second].state == "off"
     assert answers[first].state == "on" or "was needed" in answers[first].error
 
@@ -142,27 +142,29 @@ def test_a_question_gives_way_to_fencing(start: Start, box: Box, device: Device)
 def test_a_device_that_is_not_there_fails_soon(start: Start, controller: Box) -> None:
     controller.port = free_port()
     fencer = start(ipmi(controller))
-    assert fencer.ask(Deed.OFF).error == "it cannot be reached: nothing answers at its port"
+    assert fencer.ask(FenceAction.OFF).error == "it cannot be reached: nothing answers at its port"
 
 
 def test_an_unknown_user_is_named(start: Start, controller: Box) -> None:
-    assert start(ipmi(controller, username="nobody")).ask(Deed.OFF).error == "it does not know this user"
+    assert (
+        start(ipmi(controller, username="nobody")).ask(FenceAction.OFF).error == "it does not know this user"
+    )
 
 
 def test_an_outlet_that_does_not_exist_is_named(start: Start, switch: Box) -> None:
-    assert "no such outlet" in start(snmp(switch, "9")).ask(Deed.OFF).error
+    assert "no such outlet" in start(snmp(switch, "9")).ask(FenceAction.OFF).error
 
 
 def test_a_community_that_may_only_read_is_named(start: Start, switch: Box) -> None:
     (switch.directory / "secret").write_text("reader")
     fencer = start(snmp(switch))
-    assert fencer.ask(Deed.STATUS).state == "on"
-    assert "may only read" in fencer.ask(Deed.OFF).error or switch.has_power
+    assert fencer.ask(FenceAction.STATUS).state == "on"
+    assert "may only read" in fencer.ask(FenceAction.OFF).error or switch.has_power
 
 
 def test_a_tripp_lite_switch_with_an_lx_card(start: Start, switch: Box) -> None:
     fencer = start(snmp(switch, model="tripplite-lx"))
-    assert [fencer.ask(deed).state for deed in (Deed.STATUS, Deed.OFF)] == ["on", "off"]
+    assert [fencer.ask(deed).state for deed in (FenceAction.STATUS, FenceAction.OFF)] == ["on", "off"]
     assert not switch.has_power
 
 
@@ -171,8 +173,8 @@ def test_failed_log_ins_do_not_use_up_the_sessions_of_a_controller(start: Start,
     secret.write_text("wrong\n")
     fencer = start(ipmi(controller))
     # The simulator has 63 sessions.
-    assert {fencer.ask(Deed.STATUS).error for _ in range(70)} == {
+    assert {fencer.ask(FenceAction.STATUS).error for _ in range(70)} == {
         "the password is wrong, or another device answers"
     }
     secret.write_text(SECRET)
-    assert fencer.ask(Deed.STATUS).state == "on"
+    assert fencer.ask(FenceAction.STATUS).state == "on"

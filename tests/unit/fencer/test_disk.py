@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.daemon.helpers.fencer.ipc import (
-    Deed,
-    DiskEnd,
     DiskHello,
-    DiskSaw,
-    DiskTell,
-    DiskWorked,
+    DiskIoResult,
+    DiskNodeState,
+    DiskPeerChanged,
+    DiskShutdown,
+    FenceAction,
 )
 from ctdbpy.wire.disk_slots import AREA_BYTES, BLOCK_BYTES, Slot, SlotFlag
 from tests.unit.fencer.conftest import Process
@@ -41,13 +41,13 @@ def begin(disk: Path) -> Iterator[Begin]:
 
     def start(pnn: int, path: Path = disk) -> Process:
         running.append(Process(DiskHello(str(path), pnn), "ctdbpy.daemon.helpers.fencer.disk", [lease_fd]))
-        running[-1].send(DiskTell(3, still=False))
+        running[-1].send(DiskNodeState(3, quiesced=False))
         return running[-1]
 
     yield start
     os.close(lease_fd)
     for process in running:
-        process.send(DiskEnd())
+        process.send(DiskShutdown())
         process.close()
 
 
@@ -59,22 +59,22 @@ def block(disk: Path, pnn: int) -> Slot | None:
 
 def test_nodes_see_each_other_and_one_gives_up(begin: Begin, disk: Path) -> None:
     first, second = begin(0), begin(1)
-    assert first.next(DiskWorked).error == ""
-    assert first.next(DiskSaw) == DiskSaw(1, "alive")
-    assert first.ask(Deed.STATUS, 1).state == "on"
-    assert "has written nothing" in first.ask(Deed.STATUS, 2).error
-    number = first.order(Deed.OFF, 1)
-    second.send(DiskTell(3, still=True))
+    assert first.next(DiskIoResult).error == ""
+    assert first.next(DiskPeerChanged) == DiskPeerChanged(1, "alive")
+    assert first.ask(FenceAction.STATUS, 1).state == "on"
+    assert "has written nothing" in first.ask(FenceAction.STATUS, 2).error
+    number = first.order(FenceAction.OFF, 1)
+    second.send(DiskNodeState(3, quiesced=True))
     answer = first.answer()
-    assert (answer.number, answer.state) == (number, "off")
+    assert (answer.request_id, answer.state) == (number, "off")
     found = block(disk, 1)
     assert found is not None and found.flags == SlotFlag.STILL
 
 
 def test_a_node_that_ends_in_order_says_so(begin: Begin, disk: Path) -> None:
     process = begin(1)
-    process.next(DiskWorked)
-    process.send(DiskEnd())
+    process.next(DiskIoResult)
+    process.send(DiskShutdown())
     assert process.process.wait(20) == 0
     found = block(disk, 1)
     assert found is not None and SlotFlag.GONE in found.flags
@@ -96,10 +96,10 @@ def test_a_disk_that_cannot_be_used_is_left_alone(
     if content is not None:
         disk.write_bytes(content)
     process = begin(0)
-    assert re.search(why, process.next(DiskWorked).error)
+    assert re.search(why, process.next(DiskIoResult).error)
     assert content is None or disk.read_bytes() == content
     # The administrator mends it, and the process goes on by itself.
     disk.write_bytes(bytes(AREA_BYTES))
-    while process.next(DiskWorked).error:
+    while process.next(DiskIoResult).error:
         pass
     assert block(disk, 0) is not None

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.daemon.helpers.fencer.ipc import Deed
+from ctdbpy.daemon.helpers.fencer.ipc import FenceAction
 from tests.unit.daemon.conftest import wait_until
 from tests.unit.fencer.conftest import LIMIT_S, Box, Process, ipmi
 
@@ -86,10 +86,10 @@ def test_a_host_is_switched_off_while_no_memory_is_free(
     group: Group, controller: Box, start: Callable[..., Process]
 ) -> None:
     fencer = start(ipmi(controller), realtime=True)
-    assert fencer.ask(Deed.STATUS).state == "on"
+    assert fencer.ask(FenceAction.STATUS).state == "on"
     assert "memory locked" in fencer.notes
     with no_memory(group, fencer):
-        assert fencer.ask(Deed.OFF).state == "off"
+        assert fencer.ask(FenceAction.OFF).state == "off"
 
 
 @pytest.mark.long
@@ -102,10 +102,10 @@ def test_the_first_request_leaves_within_a_tenth_of_a_second(
         # The kernel notes when the request arrives, however late this process runs.
         device.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMP, 1)
         fencer = start(ipmi(controller), ipmi(controller, port=str(device.getsockname()[1])), realtime=True)
-        assert fencer.ask(Deed.STATUS).state == "on"
+        assert fencer.ask(FenceAction.STATUS).state == "on"
         with no_memory(group, fencer):
             began_s = time.time()
-            fencer.order(Deed.OFF, device=1)
+            fencer.order(FenceAction.OFF, device=1)
             ordered_s = time.time()
             _request, ((_level, _kind, stamp),), *_ = device.recvmsg(512, socket.CMSG_SPACE(_TIME.size))
     seconds, microseconds = _TIME.unpack(stamp)

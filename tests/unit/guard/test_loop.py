@@ -18,7 +18,7 @@ import pytest
 
 import ctdbpy
 from ctdbpy.net.heartbeats import guard_ipc
-from ctdbpy.net.heartbeats.guard_ipc import Carried, Hello, Words
+from ctdbpy.net.heartbeats.guard_ipc import GuardHello, LogLine, TunneledHeartbeat
 from ctdbpy.net.heartbeats.notices import decode
 from ctdbpy.net.heartbeats.protocol import Heartbeats
 from ctdbpy.wire.cluster_keys import HEARTBEAT, ClusterKey
@@ -49,7 +49,7 @@ class Stand:
         self.own_socket = datagram_socket(self.addresses[0], self.port)
         self.peer = Heartbeats(1, 99)
         self.peer.set_peers((0, 1))
-        self.peer.tell(0, NOBODY, (0,), False, 5)
+        self.peer.update(0, NOBODY, (0,), False, 5)
         self.memory_fd = os.memfd_create("page")
         os.ftruncate(self.memory_fd, mmap.PAGESIZE)
         self.page = mmap.mmap(self.memory_fd, mmap.PAGESIZE)
@@ -61,7 +61,7 @@ class Stand:
                 stderr=subprocess.PIPE,
                 env={**os.environ, "PYTHONPATH": str(Path(ctdbpy.__file__).parent.parent)},
             )
-        hello = guard_ipc.pack_hello(Hello(0, self.port, False, carries))
+        hello = guard_ipc.pack_hello(GuardHello(0, self.port, False, carries))
         self.wake_fd = os.eventfd(0, os.EFD_NONBLOCK)
         fds = [self.memory_fd, self.own_socket.fileno(), self.wake_fd]
         socket.send_fds(self.control, [hello], fds)
@@ -69,7 +69,7 @@ class Stand:
         self.received = bytearray()
         self.events: list[tuple[object, ...]] = []
         self.datagrams: list[bytes] = []
-        self.carried: list[Carried] = []
+        self.carried: list[TunneledHeartbeat] = []
         self.is_quiet = False
         #: Heartbeats can also use the link between the nodes.
         self.has_link = False
@@ -89,7 +89,7 @@ class Stand:
         self.order(guard_ipc.pack_peers(enumerate(self.addresses)))
         self.order(guard_ipc.pack_limits(20_000, 5, 300_000, 60_000_000))
         self.peer.set_limits(20_000, 5, 300_000)
-        self.order(guard_ipc.pack_tell(needed, NOBODY, (1,), False, 5))
+        self.order(guard_ipc.pack_update(needed, NOBODY, (1,), False, 5))
 
     def until(self, claim: Callable[[], object]) -> None:
         """Play the other node until the claim holds."""
@@ -105,22 +105,22 @@ class Stand:
                 self.datagrams.append(data)
                 self.peer.receive(now_us(), 0, data)
             self.peer.tick(now_us())
-            for _pnn, data in self.peer.take_datagrams():
+            for _pnn, data in self.peer.pop_datagrams():
                 if not self.is_quiet:
                     self.peer_socket.sendto(data, (self.addresses[0], self.port))
-            for _pnn, data in self.peer.take_carried():
+            for _pnn, data in self.peer.pop_tunneled():
                 if self.has_link:
-                    self.order(guard_ipc.pack_carried(Carried(1, data)))
+                    self.order(guard_ipc.pack_tunneled(TunneledHeartbeat(1, data)))
 
     def _take(self) -> None:
         data = self.control.recv(65536)
         if not data:
             return
         self.received += data
-        for frame in guard_ipc.take_frames(self.received):
-            if isinstance(frame, Words):
-                assert frame == Words(True, "running")
-            elif isinstance(frame, Carried):
+        for frame in guard_ipc.pop_frames(self.received):
+            if isinstance(frame, LogLine):
+                assert frame == LogLine(True, "running")
+            elif isinstance(frame, TunneledHeartbeat):
                 self.carried.append(frame)
                 if self.has_link:
                     self.peer.receive(now_us(), 0, frame.data, by_link=True)
@@ -167,13 +167,13 @@ def test_no_lease_is_written_before_the_daemon_has_said_whether_it_needs_one(sta
     stand.order(guard_ipc.pack_peers(enumerate(stand.addresses)))
     stand.until(lambda: len(stand.datagrams) > 2)
     assert stand.serve_until_us == 7
-    stand.order(guard_ipc.pack_tell(0, NOBODY, (1,), False, 5))
+    stand.order(guard_ipc.pack_update(0, NOBODY, (1,), False, 5))
     stand.until(lambda: stand.serve_until_us == 0)
 
 
 def test_addresses_may_be_held_although_the_leader_does_not_confirm(stand: Stand) -> None:
     stand.begin()
-    stand.order(guard_ipc.pack_tell(1, 7, (1,), False, 5, keeps=True))
+    stand.order(guard_ipc.pack_update(1, 7, (1,), False, 5, keeps_addresses=True))
     stand.until(lambda: stand.hold_until_us > now_us() and stand.serve_until_us == 1)
 
 
@@ -242,7 +242,7 @@ def test_a_daemon_without_progress_has_stalled(stand: Stand) -> None:
 
 
 def sees_stalled(peer: Heartbeats) -> bool:
-    return any(event[0] == "seen" and event[2] == "stalled" for event in peer.take_events())
+    return any(event[0] == "seen" and event[2] == "stalled" for event in peer.pop_events())
 
 
 def test_the_end_of_the_daemon_is_reported_three_times(stand: Stand) -> None:
@@ -270,7 +270,7 @@ def test_heartbeats_from_an_unknown_address_are_ignored(stand: Stand) -> None:
     stand.begin(needed=0)
     with datagram_socket(stand.addresses[0].rpartition(".")[0] + ".9", stand.port) as stranger:
         stand.peer.tick(now_us())
-        for _pnn, data in stand.peer.take_datagrams():
+        for _pnn, data in stand.peer.pop_datagrams():
             stranger.sendto(data, (stand.addresses[0], stand.port))
         stand.is_quiet = True
         stand.until(lambda: len(stand.datagrams) > 10)

@@ -18,7 +18,7 @@ from typing import TypeVar
 import pytest
 
 from ctdbpy.errors import HostError
-from ctdbpy.host.process.children import Child, Children, Exit
+from ctdbpy.host.process.children import Child, ChildExit, Children
 
 T = TypeVar("T")
 
@@ -32,13 +32,13 @@ def with_children(body: Callable[[Children], Awaitable[T]], timeout_s: float = 3
             async with asyncio.timeout(timeout_s):
                 return await body(children)
         finally:
-            assert await children.end_all(grace_s=0) == ()
+            assert await children.terminate_all(grace_s=0) == ()
             assert children.running == ()
 
     return asyncio.run(bounded())
 
 
-def run(*argv: str, timeout_s: float = 30.0, **named: int) -> Exit:
+def run(*argv: str, timeout_s: float = 30.0, **named: int) -> ChildExit:
     return with_children(lambda children: children.run(argv, timeout_s=timeout_s, **named))  # type: ignore[arg-type]
 
 
@@ -70,7 +70,12 @@ def wait_until_stopped(pid: int) -> None:
 def test_output_and_status_are_returned() -> None:
     result = run("sh", "-c", "echo out; echo err >&2; exit 3")
     assert result.output == b"out\nerr\n"
-    assert (result.status, result.signal, result.timed_out, result.is_output_cut) == (3, None, False, False)
+    assert (result.status, result.signal, result.timed_out, result.is_output_truncated) == (
+        3,
+        None,
+        False,
+        False,
+    )
     assert not result.is_success
     assert str(result) == f"'sh' (process {result.pid}) ended with status 3"
 
@@ -89,7 +94,7 @@ def test_an_end_by_a_signal_is_distinguished_from_a_status() -> None:
 def test_output_beyond_the_limit_is_read_and_dropped() -> None:
     result = run("sh", "-c", "yes | head -c 1000000; exit 7", output_bytes_max=1000)
     assert result.output == b"y\n" * 500
-    assert result.is_output_cut
+    assert result.is_output_truncated
     assert result.status == 7
 
 
@@ -98,7 +103,7 @@ def test_a_full_pipe_of_output_at_the_very_end_is_kept() -> None:
 
 
 def test_only_the_given_environment_is_passed() -> None:
-    async def body(children: Children) -> Exit:
+    async def body(children: Children) -> ChildExit:
         return await children.run(["env"], timeout_s=30, environ={"CTDB_BASE": "/etc/ctdb"})
 
     assert with_children(body).output == b"CTDB_BASE=/etc/ctdb\n"
@@ -136,10 +141,10 @@ async def spawn_and_hear(children: Children, script: str) -> tuple[Child, int]:
 
 
 def test_a_child_that_ignores_sigterm_is_killed_with_its_group() -> None:
-    async def body(children: Children) -> tuple[Exit, int]:
+    async def body(children: Children) -> tuple[ChildExit, int]:
         script = "trap '' TERM; sleep 60 & echo $!; wait; sleep 60"
         child, grandchild = await spawn_and_hear(children, script)
-        return await child.end(grace_s=0.1), grandchild
+        return await child.terminate(grace_s=0.1), grandchild
 
     result, grandchild = with_children(body)
     assert result.signal == signal.SIGKILL
@@ -147,10 +152,10 @@ def test_a_child_that_ignores_sigterm_is_killed_with_its_group() -> None:
 
 
 def test_the_remaining_group_is_killed_after_the_child_has_ended() -> None:
-    async def body(children: Children) -> tuple[Exit, int]:
+    async def body(children: Children) -> tuple[ChildExit, int]:
         script = "trap 'exit 0' TERM; (trap '' TERM; exec sleep 60) & echo $!; wait"
         child, grandchild = await spawn_and_hear(children, script)
-        return await child.end(grace_s=10), grandchild
+        return await child.terminate(grace_s=10), grandchild
 
     result, grandchild = with_children(body)
     assert result.status == 0
@@ -176,11 +181,11 @@ def test_a_grandchild_that_keeps_the_output_open_is_not_waited_for() -> None:
 
 
 def test_a_stopped_child_is_ended_too() -> None:
-    async def body(children: Children) -> Exit:
+    async def body(children: Children) -> ChildExit:
         child = children.spawn(["sleep", "60"])
         os.kill(child.pid, signal.SIGSTOP)
         wait_until_stopped(child.pid)
-        return await child.end(grace_s=0.05)
+        return await child.terminate(grace_s=0.05)
 
     assert with_children(body).signal == signal.SIGKILL
 
@@ -220,7 +225,7 @@ def test_all_are_ended_at_the_same_time() -> None:
         for _ in range(8):
             children.spawn(["sh", "-c", "trap '' TERM; while :; do sleep 60; done"])
         started = time.monotonic()
-        assert await children.end_all(grace_s=1) == ()
+        assert await children.terminate_all(grace_s=1) == ()
         return time.monotonic() - started
 
     assert with_children(body) < 6

@@ -49,7 +49,7 @@ def test_without_its_module_the_same_connections_are_found(
             def refuse(*_question: object, **_more: object) -> list[TcpSocket]:
                 raise FileNotFoundError
 
-            monkeypatch.setattr(connections, "_ask_kernel", refuse)
+            monkeypatch.setattr(connections, "_query_sock_diag", refuse)
             assert ends(list_sockets(netlink, [raw], port=port)) == found
             assert not connections.can_destroy(netlink)
 

@@ -7,7 +7,7 @@ import pytest
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip import dead_man_switch, nftables
-from ctdbpy.host.ip.dead_man_switch import DeadMan
+from ctdbpy.host.ip.dead_man_switch import DeadManSwitch
 
 HELD = [b"\xc0\0\2\1"]
 
@@ -17,9 +17,9 @@ def test_without_nftables_addresses_are_held_nevertheless_and_one_warning_is_log
 ) -> None:
     monkeypatch.setattr(nftables, "_LIBRARY", "libnftables-that-is-not-there.so")
     said: list[str] = []
-    switch = DeadMan(said.append)
+    switch = DeadManSwitch(said.append)
     for _ in range(3):
-        switch.watch(HELD, 0.4)
+        switch.update(HELD, 0.4)
         assert switch.deadline_s is None, "nothing is renewed"
     (text,) = said
     assert text.startswith("cannot load 'libnftables-that-is-not-there.so' (package libnftables1)")
@@ -54,21 +54,21 @@ def test_rules_that_can_be_neither_renewed_nor_removed_are_tried_again_soon(
     monkeypatch.setattr(dead_man_switch, "time", clock)
     monkeypatch.setattr(dead_man_switch, "Nftables", Balky)
     said: list[str] = []
-    switch = DeadMan(said.append)
-    switch.watch(HELD, 0.3)
+    switch = DeadManSwitch(said.append)
+    switch.update(HELD, 0.3)
     assert switch.deadline_s == pytest.approx(0.1)
     monkeypatch.setattr(Balky, "is_refusing", True)
     for clock.now_s in (0.1, 0.25, 0.4):
-        switch.watch(HELD, 0.3)
+        switch.update(HELD, 0.3)
         assert switch.deadline_s is not None
         assert clock.now_s < switch.deadline_s <= clock.now_s + 0.1
     assert len(said) == 1
     monkeypatch.setattr(Balky, "is_refusing", False)
     clock.now_s = 0.6
-    switch.watch(HELD, 0.3)
+    switch.update(HELD, 0.3)
     assert switch.deadline_s == pytest.approx(0.7)
-    switch.watch(HELD, None)
-    switch.watch(HELD, None)
+    switch.update(HELD, None)
+    switch.update(HELD, None)
     assert (switch.deadline_s, Balky.is_open) == (None, 0)
 
 
@@ -82,8 +82,8 @@ class Clock:
 def test_without_a_lease_nothing_is_watched(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nftables, "_LIBRARY", "libnftables-that-is-not-there.so")
     said: list[str] = []
-    switch = DeadMan(said.append)
-    switch.watch(HELD, None)
+    switch = DeadManSwitch(said.append)
+    switch.update(HELD, None)
     assert (said, switch.deadline_s) == ([], None)
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.host.interface_script import RELEASED, fingerprint, skipped_code
+from ctdbpy.host.interface_script import RELEASED, fingerprint, skipped_code_warnings
 
 OURS = Path(__file__).resolve().parents[3] / "eventscripts" / "10.interface.script"
 DEBIANS = Path("/usr/share/ctdb/events/legacy/10.interface.script")
@@ -21,7 +21,7 @@ def write(path: Path, text: str, mode: int = 0o755) -> Path:
 
 
 def found(etc: Path) -> list[str]:
-    return [text.partition(" when an address moves")[0] for text in skipped_code(etc, etc)]
+    return [text.partition(" when an address moves")[0] for text in skipped_code_warnings(etc, etc)]
 
 
 @pytest.mark.parametrize("script", [OURS, DEBIANS], ids=["ours", "debians"])

@@ -20,7 +20,7 @@ import pytest
 from ctdbpy.errors import HostError
 from ctdbpy.host.logging import logs as logs_module
 from ctdbpy.host.logging.logs import NOTICE, Logs, python_level
-from ctdbpy.host.logging.rate_limit import AT_ONCE
+from ctdbpy.host.logging.rate_limit import BURST
 from ctdbpy.host.logging.syslog import LINE_BYTES_MAX, SyslogHandler
 
 LOG = logging.getLogger("ctdbpy.daemon")
@@ -104,16 +104,16 @@ def test_no_text_adds_a_line_or_sends_control_characters_to_the_terminal(tmp_pat
 
 def test_too_many_similar_lines_are_dropped_and_counted(tmp_path: Path) -> None:
     with opened(f"file:{tmp_path}/log"):
-        for number in range(3 * AT_ONCE):
+        for number in range(3 * BURST):
             LOG.warning("message 0xf100 of node 1 dropped: %d bytes in '%s'", number, "x" * (number % 9))
-            if number == 2 * AT_ONCE:
+            if number == 2 * BURST:
                 LOG.warning("something else")
     said = texts(tmp_path / "log")
     assert said.count("WARNING: something else") == 1
     dropped = [line for line in said if "dropped" in line and "left out" not in line]
-    assert AT_ONCE <= len(dropped) < 2 * AT_ONCE
+    assert BURST <= len(dropped) < 2 * BURST
     (left_out,) = [line for line in said if "left out" in line]
-    assert int(left_out.split()[3]) == 3 * AT_ONCE - len(dropped)
+    assert int(left_out.split()[3]) == 3 * BURST - len(dropped)
 
 
 def test_the_level_changes_at_run_time(tmp_path: Path) -> None:
@@ -320,7 +320,7 @@ def test_in_json_a_line_is_an_object_with_its_incident(tmp_path: Path) -> None:
     try:
         LOG.warning("before")
         incident = [0xDA93A290]
-        logs.use_incident(lambda: incident[0])
+        logs.set_incident_source(lambda: incident[0])
         LOG.log(NOTICE, 'two lines,\nä and a "quote"')
         incident[0] = 17
         LOG.error("%s", "after")

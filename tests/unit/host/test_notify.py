@@ -26,7 +26,7 @@ def manager(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[st
 def test_each_message_has_the_form_of_sd_notify(manager: tuple[str, socket.socket]) -> None:
     address, listener = manager
     notifier = Notifier(address)
-    assert notifier.ready("serving\nall") and notifier.status("recovering") and notifier.alive()
+    assert notifier.ready("serving\nall") and notifier.status("recovering") and notifier.ping_watchdog()
     assert notifier.extend_timeout(1.5) and notifier.stopping("asked to")
     assert [listener.recv(1024).decode() for _ in range(5)] == [
         f"READY=1\nSTATUS=serving all\nMAINPID={os.getpid()}",
@@ -45,10 +45,10 @@ def test_a_child_cannot_send_messages_in_the_daemons_name(manager: tuple[str, so
         "WATCHDOG_PID": str(os.getpid()),
         "A": "b",
     }
-    notifier = Notifier.take(environ)
+    notifier = Notifier.from_environment(environ)
     assert environ == {"A": "b"}
     assert notifier.watchdog_s == 3.0
-    assert notifier.alive()
+    assert notifier.ping_watchdog()
     assert listener.recv(64) == b"WATCHDOG=1"
 
 
@@ -62,7 +62,7 @@ def test_a_child_cannot_send_messages_in_the_daemons_name(manager: tuple[str, so
     ],
 )
 def test_a_watchdog_for_another_process_is_ignored(environ: dict[str, str]) -> None:
-    assert Notifier.take(environ).watchdog_s is None
+    assert Notifier.from_environment(environ).watchdog_s is None
 
 
 @pytest.mark.parametrize("address", [None, "", "relative", "/nobody/listens", "/" + "x" * 200])

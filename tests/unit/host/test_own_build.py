@@ -15,19 +15,19 @@ import pytest
 import ctdbpy
 import ctdbpy.host
 from ctdbpy.errors import HostError
-from ctdbpy.host.process.package_snapshot import OwnBuild
+from ctdbpy.host.process.package_snapshot import PackageSnapshot
 
 
 @pytest.fixture
-def build(tmp_path: Path) -> Iterator[OwnBuild]:
-    build = OwnBuild.keep([tmp_path])
+def build(tmp_path: Path) -> Iterator[PackageSnapshot]:
+    build = PackageSnapshot.create([tmp_path])
     yield build
     build.remove()
 
 
 def test_modules_are_found_in_the_copy_until_it_is_removed(tmp_path: Path) -> None:
     installed = list(ctdbpy.__path__), list(ctdbpy.host.__path__)
-    build = OwnBuild.keep([tmp_path])
+    build = PackageSnapshot.create([tmp_path])
     assert ctdbpy.__path__ == [f"{build.root}/ctdbpy"]
     assert ctdbpy.host.__path__ == [f"{build.root}/ctdbpy/host"]
     build.remove()
@@ -35,7 +35,7 @@ def test_modules_are_found_in_the_copy_until_it_is_removed(tmp_path: Path) -> No
     assert list(tmp_path.iterdir()) == []
 
 
-def test_every_helper_can_be_imported_from_the_copy_alone(build: OwnBuild) -> None:
+def test_every_helper_can_be_imported_from_the_copy_alone(build: PackageSnapshot) -> None:
     modules = (
         "fencer.__main__",
         "fencer.disk",
@@ -61,20 +61,20 @@ def test_every_helper_can_be_imported_from_the_copy_alone(build: OwnBuild) -> No
     assert all(file.is_relative_to(build.root) for file in files), files
 
 
-def test_only_our_user_can_read_the_copy(build: OwnBuild) -> None:
+def test_only_our_user_can_read_the_copy(build: PackageSnapshot) -> None:
     assert stat.S_IMODE(build.root.stat().st_mode) == 0o700
 
 
 def test_the_copy_of_a_killed_daemon_is_removed(tmp_path: Path) -> None:
     (tmp_path / "build-1" / "ctdbpy").mkdir(parents=True)
     (tmp_path / "other").mkdir()
-    build = OwnBuild.keep([tmp_path])
+    build = PackageSnapshot.create([tmp_path])
     assert {path.name for path in tmp_path.iterdir()} == {"other", f"build-{os.getpid()}"}
     build.remove()
 
 
 def test_the_next_directory_is_used_if_one_is_unsuitable(tmp_path: Path) -> None:
-    build = OwnBuild.keep([tmp_path / "missing", tmp_path])
+    build = PackageSnapshot.create([tmp_path / "missing", tmp_path])
     assert build.root.parent == tmp_path
     build.remove()
 
@@ -82,7 +82,7 @@ def test_the_next_directory_is_used_if_one_is_unsuitable(tmp_path: Path) -> None
 def test_the_error_names_the_problem_of_each_directory(tmp_path: Path) -> None:
     installed = list(ctdbpy.__path__)
     with pytest.raises(HostError) as caught:
-        OwnBuild.keep([tmp_path / "missing", Path("/proc")])
+        PackageSnapshot.create([tmp_path / "missing", Path("/proc")])
     assert str(caught.value) == (
         f"cannot copy the package 'ctdbpy': '{tmp_path}/missing': No such file or directory; "
         "'/proc': No such file or directory"

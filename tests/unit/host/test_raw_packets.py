@@ -39,7 +39,7 @@ def test_a_gratuitous_request_and_reply_name_the_address_twice() -> None:
 
 
 def test_a_question_names_no_owner_and_an_answer_is_read() -> None:
-    question = raw_packets.arp_question(_CARD, _IPV4)
+    question = raw_packets.arp_probe(_CARD, _IPV4)
     assert question == (bytes.fromhex("0001080006040001") + _CARD + bytes(4) + bytes(6) + _IPV4).ljust(
         50, b"\0"
     )

@@ -16,7 +16,7 @@ import pytest
 
 from ctdbpy.host.process.children import Children
 from ctdbpy.host.process.stacks import describe_group
-from ctdbpy.host.scripts import ScriptEnd, ScriptsRun, enable_script, last_words, list_scripts
+from ctdbpy.host.scripts import ScriptResult, ScriptsRun, enable_script, list_scripts, output_tail
 
 LIMIT_S = 30.0
 
@@ -34,27 +34,29 @@ def run(
     *arguments: str,
     timeout_s: float = LIMIT_S,
     goes_on: bool = False,
-) -> tuple[int, list[ScriptEnd]]:
+) -> tuple[int, list[ScriptResult]]:
     """Run a directory's scripts.
 
     Returns the failure and how each script ended. Hanging scripts are killed.
     """
 
-    async def body() -> tuple[int, list[ScriptEnd]]:
+    async def body() -> tuple[int, list[ScriptResult]]:
         children = Children()
         scripts_run = ScriptsRun(children, {**os.environ, "CTDB_BASE": "/etc/ctdb"})
         try:
             scripts = list_scripts(directory)
-            summary = await scripts_run.run(scripts, arguments, timeout_s=timeout_s, goes_on=goes_on)
+            summary = await scripts_run.run(
+                scripts, arguments, timeout_s=timeout_s, continue_on_error=goes_on
+            )
             assert [child.is_running for child in scripts_run.hung] == [True] * len(scripts_run.hung)
         finally:
-            assert await children.end_all(grace_s=0) == ()
-        return summary, scripts_run.ends
+            assert await children.terminate_all(grace_s=0) == ()
+        return summary, scripts_run.results
 
     return asyncio.run(body())
 
 
-def results(ends: Sequence[ScriptEnd]) -> list[tuple[str, int]]:
+def results(ends: Sequence[ScriptResult]) -> list[tuple[str, int]]:
     return [(end.name, end.result) for end in ends]
 
 
@@ -137,11 +139,11 @@ def test_a_script_without_its_interpreter_cannot_be_run(tmp_path: Path) -> None:
 
 
 def test_a_long_reason_keeps_its_front() -> None:
-    assert last_words("first\n\n  share  /x\nis gone \n") == "first share /x is gone"
-    said = last_words("earlier\nfile system '/var/lib/ctdb' is full: " + 300 * "x")
+    assert output_tail("first\n\n  share  /x\nis gone \n") == "first share /x is gone"
+    said = output_tail("earlier\nfile system '/var/lib/ctdb' is full: " + 300 * "x")
     assert said.startswith("file system '/var/lib/ctdb' is full")
     assert len(said) == 200
-    assert last_words("") == ""
+    assert output_tail("") == ""
 
 
 def test_a_missing_command_is_reported_as_such(tmp_path: Path) -> None:
@@ -226,7 +228,7 @@ def test_cancelling_kills_the_script_under_way_with_its_group(tmp_path: Path) ->
             await gone.wait()
         asyncio.get_running_loop().remove_reader(pidfd)
         os.close(pidfd)
-        assert await children.end_all(grace_s=0) == ()
+        assert await children.terminate_all(grace_s=0) == ()
         return sleeper
 
     assert asyncio.run(body()) > 0
@@ -270,7 +272,7 @@ def test_a_group_is_described_process_by_process(tmp_path: Path) -> None:
         child = children.spawn([str(path)])
         await asyncio.to_thread(begun.read_text)
         lines = [*describe_group(child.pid)]
-        assert await children.end_all(grace_s=0) == ()
+        assert await children.terminate_all(grace_s=0) == ()
         return lines
 
     lines = [line for line in asyncio.run(body()) if "process " in line]

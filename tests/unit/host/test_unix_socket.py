@@ -15,8 +15,8 @@ from ctdbpy.host.unix_socket import (
     PATH_BYTES_MAX,
     ListeningSocket,
     PeerCredentials,
-    also_at,
     peer_credentials,
+    symlink_socket,
 )
 
 
@@ -93,7 +93,7 @@ def test_a_daemon_that_answers_keeps_its_socket(tmp_path: Path) -> None:
 def test_a_daemon_that_is_too_busy_to_answer_keeps_its_socket(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ctdbpy.host.unix_socket.ANSWER_TIMEOUT_S", 0.05)
+    monkeypatch.setattr("ctdbpy.host.unix_socket.PROBE_TIMEOUT_S", 0.05)
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as busy:
         busy.bind(str(tmp_path / "s"))
         busy.listen(0)
@@ -158,7 +158,7 @@ def test_a_socket_is_also_found_at_its_other_place(tmp_path: Path) -> None:
     listening = ListeningSocket.listen(tmp_path / "ctdbd.socket")
     other = tmp_path / "samba" / "ctdb" / "ctdbd.socket"
     for _start in range(2):
-        assert also_at(listening.path, other) is None
+        assert symlink_socket(listening.path, other) is None
         with socket.socket(socket.AF_UNIX) as client:
             client.connect(str(other))
     listening.close()
@@ -166,6 +166,6 @@ def test_a_socket_is_also_found_at_its_other_place(tmp_path: Path) -> None:
 
 def test_another_programs_socket_is_not_removed(tmp_path: Path) -> None:
     listening = ListeningSocket.listen(tmp_path / "theirs")
-    assert "is another program's socket" in (also_at(tmp_path / "ours", listening.path) or "")
+    assert "is another program's socket" in (symlink_socket(tmp_path / "ours", listening.path) or "")
     assert listening.path.is_socket()
     listening.close()

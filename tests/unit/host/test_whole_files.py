@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.host.files.atomic import put_in_place, replace_file
+from ctdbpy.host.files.atomic import rename_durably, replace_file
 
 
 def test_data_then_name_then_directory_reach_the_disk(
@@ -34,5 +34,5 @@ def test_a_file_that_cannot_be_written_leaves_the_old_one(tmp_path: Path) -> Non
     path = tmp_path / "file"
     path.write_text("old")
     with pytest.raises(FileNotFoundError):
-        put_in_place(tmp_path / "missing", path)
+        rename_durably(tmp_path / "missing", path)
     assert path.read_text() == "old"

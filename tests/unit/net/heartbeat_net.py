@@ -63,7 +63,7 @@ class Net:
     def tell(
         self, pnn: int, needed: int = 1, leader: int = NOBODY, *, still: bool = False, keeps: bool = False
     ) -> None:
-        self.nodes[pnn].tell(needed, leader, tuple(sorted(self.linked[pnn])), still, 7, keeps)
+        self.nodes[pnn].update(needed, leader, tuple(sorted(self.linked[pnn])), still, 7, keeps)
 
     def tell_all(self, needed: int = 1) -> None:
         for pnn in range(len(self.nodes)):
@@ -113,13 +113,13 @@ class Net:
         self._take(pnn)
 
     def _take(self, pnn: int) -> None:
-        for target, data in self.nodes[pnn].take_datagrams():
+        for target, data in self.nodes[pnn].pop_datagrams():
             self.wire.append((pnn, target, data))
             if (pnn, target) in self.cut | self.blocked or self.random.random() < self.loss:
                 continue
             at_us = self.now_us + self.way_us + self.random.randint(0, self.delay_us)
             heapq.heappush(self.moving, (at_us, next(self.numbers), pnn, target, data, False))
-        for target, data in self.nodes[pnn].take_carried():
+        for target, data in self.nodes[pnn].pop_tunneled():
             self.carried += 1
             # TCP needs acknowledgements: a link that is cut in one direction soon carries nothing.
             if self.carries and not {(pnn, target), (target, pnn)} & self.cut and target in self.linked[pnn]:
@@ -128,7 +128,7 @@ class Net:
                     # TCP sends it again.
                     at_us += 200 * MS
                 heapq.heappush(self.moving, (at_us, next(self.numbers), pnn, target, data, True))
-        for event in self.nodes[pnn].take_events():
+        for event in self.nodes[pnn].pop_events():
             if event[0] == "refused":
                 self.refused[pnn].append(event)
                 continue

@@ -16,7 +16,7 @@ import pytest
 
 from ctdbpy.errors import HostError
 from ctdbpy.net.links.listener import listen
-from ctdbpy.net.links.node_links import Links
+from ctdbpy.net.links.node_links import NodeLinks
 from ctdbpy.net.links.tcp_info import unanswered
 from ctdbpy.net.links.tls import TlsConnection
 from ctdbpy.wire.cluster_keys import ClusterKey
@@ -79,7 +79,7 @@ class Node:
         security: LinkSecurity = LinkSecurity.ALLOW,
     ) -> None:
         self.listener = listen(self.address, self.port)
-        self.links = Links(
+        self.links = NodeLinks(
             self.listener,
             self.pnn,
             self.address,
@@ -90,7 +90,7 @@ class Node:
             on_states=self._seen,
             close=self._close,
             finish=lambda link_id: self._close(link_id, "replaced by a new connection"),
-            tell_keys=lambda pnn, data: self.send(pnn, message(self.pnn, SRVID_LINK_KEYS, data)),
+            send_key_ids=lambda pnn, data: self.send(pnn, message(self.pnn, SRVID_LINK_KEYS, data)),
             probe=self._probe,
             unanswered=lambda link_id: self.unanswered or unanswered(self.sockets[link_id][0].fileno()),
             link_fd=lambda link_id: self.sockets[link_id][0].fileno() if link_id in self.sockets else -1,
@@ -128,7 +128,7 @@ class Node:
         try:
             data = self.sockets[link_id][0].recv(1 << 16)
             if data:
-                self._hear(link_id, self.secure[link_id].open(data) if link_id in self.secure else data)
+                self._hear(link_id, self.secure[link_id].decrypt(data) if link_id in self.secure else data)
                 return
             self._end(link_id, "closed by the other side")
         except HostError as error:
@@ -146,7 +146,7 @@ class Node:
                 self.heard[packet.srvid].append(packet.data)
             if isinstance(packet, ReqMessage) and packet.srvid == SRVID_LINK_KEYS:
                 self.read = self.read.replace(stream[:length], b"", 1)
-                self.links.hear_keys(packet.srcnode, packet.data)
+                self.links.handle_key_ids(packet.srcnode, packet.data)
             if isinstance(packet, ReqMessage) and packet.srvid == SRVID_PADDING:
                 self.read = self.read.replace(stream[:length], b"", 1)
             if isinstance(packet, ReqMessage) and packet.srvid == SRVID_PROBE_PATH:
@@ -160,7 +160,7 @@ class Node:
         self.secure.pop(link_id, None)
         asyncio.get_running_loop().remove_reader(connection.fileno())
         connection.close()
-        self.links.closed(link_id, reason)
+        self.links.handle_closed(link_id, reason)
 
     def _close(self, link_id: int, reason: str) -> None:
         asyncio.get_running_loop().call_soon(
@@ -177,7 +177,9 @@ class Node:
         ]
         link_id = max(ours)
         with contextlib.suppress(ConnectionError):
-            self.sockets[link_id][0].send(self.secure[link_id].seal(data) if link_id in self.secure else data)
+            self.sockets[link_id][0].send(
+                self.secure[link_id].encrypt(data) if link_id in self.secure else data
+            )
 
     def _seen(self, states: LinkStates) -> None:
         self.states = states
@@ -242,7 +244,7 @@ class Network:
         self.nodes.append(node)
         for other, address in enumerate(self.addresses):
             if other != pnn:
-                node.links.want(other, address)
+                node.links.add_peer(other, address)
         return node
 
     def run(self, scenario: Callable[[], Awaitable[None]]) -> None:

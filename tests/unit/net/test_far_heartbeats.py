@@ -14,7 +14,7 @@ def line(round_trip_ms: int) -> Net:
     net = Net(2)
     net.way_us, net.delay_us = round_trip_ms * MS // 2, 10 * MS
     for pnn, node in enumerate(net.nodes):
-        node.set_far(((1 - pnn, round_trip_ms + 20, pnn == 0),))
+        node.set_remote_peers(((1 - pnn, round_trip_ms + 20, pnn == 0),))
         net.tell(pnn, needed=0, leader=0)
     net.run(3 * S)
     assert net.holds(1)
@@ -99,7 +99,7 @@ def test_a_remote_node_stops_an_interval_before_it_is_silent(
     net.run(S)
     net.cut = {(1, 0)}
     if is_shorter_now:
-        net.nodes[0].set_far(((1, 10, True),))
+        net.nodes[0].set_remote_peers(((1, 10, True),))
     while net.holds(1):
         net.run(MS)
     net.run(98 * MS)

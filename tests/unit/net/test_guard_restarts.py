@@ -10,7 +10,7 @@ def test_the_present_guard_is_heard_again_after_a_late_heartbeat_of_a_forgotten_
     # This guard has heard node 0, so its heartbeat does not count as forged.
     earlier = pair.nodes[1]
     earlier.tick(pair.clock(1) + 200 * MS)
-    (_, late), *_ = earlier.take_datagrams()
+    (_, late), *_ = earlier.pop_datagrams()
     # Node 0 remembers only the last two boot ids.
     for _ in range(2):
         pair.nodes[1] = pair.born(1, 2)

@@ -75,13 +75,13 @@ def test_a_node_that_never_answers_gets_few_heartbeats_over_its_link() -> None:
     """Upstream's daemons have no guard, and drop such a message."""
     node = Heartbeats(0, 1)
     node.set_peers((0, 1))
-    node.tell(1, NOBODY, (1,), False, 7)
+    node.update(1, NOBODY, (1,), False, 7)
     carried, now_us = 0, START_US
     while now_us < START_US + 60 * S:
         now_us = max(node.deadline_us, now_us)
         node.tick(now_us)
-        node.take_datagrams()
-        carried += len(node.take_carried())
+        node.pop_datagrams()
+        carried += len(node.pop_tunneled())
     assert 60 <= carried <= 120
 
 
@@ -95,7 +95,7 @@ def heartbeat(pnn: int, *, gone: bool = False, boot: int = 0) -> bytes:
     if gone:
         sender.daemon_gone()
     sender.tick(START_US)
-    return sender.take_datagrams()[0][1]
+    return sender.pop_datagrams()[0][1]
 
 
 @pytest.mark.parametrize("gone", [False, True])
@@ -115,7 +115,7 @@ def test_forged_heartbeats_are_not_answered_one_by_one(pair: Net) -> None:
         pair.nodes[0].receive(pair.clock(0), 1, heartbeat(1, boot=7))
         if pair.nodes[0].deadline_us <= pair.clock(0):
             pair.nodes[0].tick(pair.clock(0))
-            answers += len(pair.nodes[0].take_datagrams())
+            answers += len(pair.nodes[0].pop_datagrams())
         pair.now_us += 10
     assert answers <= 25
 

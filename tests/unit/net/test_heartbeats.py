@@ -28,7 +28,7 @@ def test_one_datagram_goes_to_each_node_in_an_interval() -> None:
     while now_us < START_US + S:
         now_us = max(node.deadline_us, now_us)
         node.tick(now_us)
-        sent += [pnn for pnn, _data in node.take_datagrams()]
+        sent += [pnn for pnn, _data in node.pop_datagrams()]
     assert sent.count(0) == 0
     assert 10 <= sent.count(1) <= 11
     assert sent.count(1) == sent.count(2)
@@ -168,7 +168,7 @@ def test_the_end_of_a_daemon_is_sent_three_times(pair: Net) -> None:
     for _ in range(3):
         now_us = max(now_us, pair.nodes[1].deadline_us)
         pair.nodes[1].tick(now_us)
-        sent += [(now_us - pair.clock(1), pnn) for pnn, _data in pair.nodes[1].take_datagrams()]
+        sent += [(now_us - pair.clock(1), pnn) for pnn, _data in pair.nodes[1].pop_datagrams()]
     assert [pnn for _us, pnn in sent] == [0, 0, 0]
     assert [us for us, _pnn in sent] == [0, 20 * MS, 40 * MS]
     assert pair.nodes[1].deadline_us > now_us + 1000 * S
@@ -260,7 +260,7 @@ def test_a_restarted_guard_knows_which_nodes_have_a_guard() -> None:
 def test_after_a_restart_the_new_boot_counts_and_the_old_one_does_not(pair: Net) -> None:
     old = pair.nodes[1]
     old.tick(pair.clock(1) + 200 * MS)
-    late = old.take_datagrams()[0][1]
+    late = old.pop_datagrams()[0][1]
     pair.nodes[1] = pair.born(1, 2)
     pair.tell(1)
     pair.run(S)
@@ -280,7 +280,7 @@ def test_late_packets_of_an_earlier_guard_do_not_last() -> None:
     late.set_peers((0, 1))
     late.daemon_gone()
     late.tick(START_US)
-    for pnn, data in late.take_datagrams():
+    for pnn, data in late.pop_datagrams():
         net.nodes[pnn].receive(net.clock(pnn), 1, data)
     net.run(300 * MS)
     assert net.nodes[0].outdated > 0
@@ -311,9 +311,9 @@ def test_invalid_heartbeats_are_ignored(pair: Net) -> None:
     node = pair.nodes[0]
     sender = Heartbeats(1, next(boots))
     sender.set_peers((0, 1))
-    sender.tell(0, NOBODY, (0,), False, 1)
+    sender.update(0, NOBODY, (0,), False, 1)
     sender.tick(START_US)
-    good = sender.take_datagrams()[0][1]
+    good = sender.pop_datagrams()[0][1]
     assert len(good) == 64
 
     def changed(offset: int, value: bytes) -> bytes:
@@ -336,7 +336,7 @@ def test_invalid_heartbeats_are_ignored(pair: Net) -> None:
     node.receive(pair.clock(0), 1 << 20, good)
     node.receive(pair.clock(0), 2, good, by_link=True)
     assert node.ignored == len(bad) + 3
-    assert not [event for event in node.take_events() if event[0] != "seen"]
+    assert not [event for event in node.pop_events() if event[0] != "seen"]
 
 
 @settings(max_examples=200)
@@ -344,13 +344,13 @@ def test_invalid_heartbeats_are_ignored(pair: Net) -> None:
 def test_any_bytes_are_ignored_or_accepted_without_an_error(data: bytes, kept: int) -> None:
     node = Heartbeats(0, 5)
     node.set_peers((0, 1))
-    node.tell(1, 1, (1,), False, 1)
+    node.update(1, 1, (1,), False, 1)
     sender = Heartbeats(1, 6)
     sender.set_peers((0, 1))
     sender.tick(START_US)
-    good = sender.take_datagrams()[0][1]
+    good = sender.pop_datagrams()[0][1]
     node.tick(START_US)
     node.receive(START_US + 1, 1, good[:kept] + data[kept:])
     node.tick(node.deadline_us or START_US + 2)
-    node.take_events()
+    node.pop_events()
     assert node.serve_until_us >= 1

@@ -13,10 +13,10 @@ import pytest
 
 from ctdbpy.errors import HostError
 from ctdbpy.net.links import node_links
-from ctdbpy.net.links.errno_hints import explain, explain_end
-from ctdbpy.net.links.listener import listen, listen_as_one_of
+from ctdbpy.net.links.errno_hints import explain_close, explain_errno
+from ctdbpy.net.links.listener import listen, listen_on_node_address
 from ctdbpy.net.links.peers import RETRY_FIRST_S
-from ctdbpy.net.links.pending_accepts import why_not_of
+from ctdbpy.net.links.pending_accepts import header_error
 from ctdbpy.net.links.source_ports import PRIVILEGED_PORTS
 from ctdbpy.wire.packets import ReqCall
 from tests.unit.net.link_net import LIMIT_S, Network, Node, call, ends, keepalive
@@ -39,7 +39,7 @@ def test_a_link_is_up_when_both_directions_stand() -> None:
                 assert connection.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
                 assert (
                     connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)
-                    == node_links.SILENCE_MS
+                    == node_links.USER_TIMEOUT_MS
                 )
 
     network.run(scenario)
@@ -55,12 +55,12 @@ def test_a_node_that_starts_late_is_connected_within_half_of_the_longest_wait() 
         # Until the first node tries only once a second, and has just tried.
         await first.until(lambda: first.logged)
         await first.stays(lambda: len(first.logged) == 1, 1.6)
-        assert first.links._peers[1].retry_s == node_links.RETRY_LAST_S
+        assert first.links._peers[1].retry_s == node_links.RETRY_MAX_S
         began_s = loop.time()
         second = network.node(1)
         await first.until(lambda: first.is_up)
         await second.until(lambda: second.is_up)
-        assert loop.time() - began_s < node_links.RETRY_LAST_S / 2
+        assert loop.time() - began_s < node_links.RETRY_MAX_S / 2
 
     network.run(scenario)
 
@@ -95,7 +95,7 @@ def test_a_node_that_dies_is_noticed_and_reconnected_at_once() -> None:
         down = next(text for text in first.happened if text.startswith("down 1: "))
         assert network.addresses[1] in down and str(network.port) in down
         second.start()
-        second.links.want(0, network.addresses[0])
+        second.links.add_peer(0, network.addresses[0])
         await first.until(lambda: first.is_up)
         await second.until(lambda: second.is_up)
 
@@ -183,7 +183,7 @@ def test_port_scans_change_nothing() -> None:
         for _ in range(20):
             (await call(network, 1, 0)).close()
             await ends(await call(network, 1, 0, b"GET / HTTP/1.1\r\nHost: a-node-of-the-cluster\r\n\r\n"))
-        await first.until(lambda: not first.links._callers.of(1))
+        await first.until(lambda: not first.links._pending.from_node(1))
         assert (first.happened, second.happened) == before
         assert len(first.logged) - logged <= 2, "one line for each kind at most"
         assert all("beside the link of node 1" in line for line in first.logged[logged:])
@@ -192,7 +192,7 @@ def test_port_scans_change_nothing() -> None:
 
 
 def test_a_connection_that_stays_silent_beside_a_link_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node_links, "CALLER_WAITS_S", 0.2)
+    monkeypatch.setattr(node_links, "PENDING_TIMEOUT_S", 0.2)
     network = Network(2)
 
     async def scenario() -> None:
@@ -223,7 +223,7 @@ def test_a_connection_with_packets_of_another_node_is_refused() -> None:
 
 def test_a_call_forwarded_for_another_node_may_be_the_first_packet() -> None:
     call_of_2 = ReqCall(1, 0, 2, 5, flags=0, db_id=1, callid=0, hopcount=1, key=b"k").encode()
-    assert why_not_of(call_of_2[:32], 1) == ""
+    assert header_error(call_of_2[:32], 1) == ""
 
 
 def test_a_node_that_connects_again_replaces_a_dead_link() -> None:
@@ -274,7 +274,7 @@ def test_where_only_privileged_ports_are_allowed_others_are_refused() -> None:
         network.nodes.append(first)
         first.links.stop()
         first.start(only_privileged=True)
-        first.links.want(1, network.addresses[1])
+        first.links.add_peer(1, network.addresses[1])
         await ends(await call(network, 1, 0, keepalive(1)))
         assert any("privileged ports only" in line for line in first.logged)
         second = network.node(1)
@@ -375,8 +375,8 @@ def test_without_free_descriptors_connecting_and_accepting_continue_later() -> N
         plug = [os.dup(0) for _ in range(used - len(os.listdir("/proc/self/fd")) + 1)]
         resource.setrlimit(resource.RLIMIT_NOFILE, (used, limits[1]))
         try:
-            first.links.want(1, second.address)
-            second.links.want(0, first.address)
+            first.links.add_peer(1, second.address)
+            second.links.add_peer(0, first.address)
             await first.until(lambda: any("EMFILE" in text for text in first.logged))
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, limits)
@@ -389,11 +389,11 @@ def test_without_free_descriptors_connecting_and_accepting_continue_later() -> N
 
 
 def test_an_errno_is_explained() -> None:
-    assert explain(errno.ETIMEDOUT, 4379) == (
+    assert explain_errno(errno.ETIMEDOUT, 4379) == (
         "ETIMEDOUT Connection timed out (host down, or is TCP 4379 blocked?)"
     )
-    assert explain_end("Connection reset by peer", 4379).startswith("ECONNRESET ")
-    assert explain_end("packet shorter than its header", 4379) == "packet shorter than its header"
+    assert explain_close("Connection reset by peer", 4379).startswith("ECONNRESET ")
+    assert explain_close("packet shorter than its header", 4379) == "packet shorter than its header"
 
 
 def test_a_host_is_the_node_with_an_address_that_it_has_and_can_listen_on() -> None:
@@ -401,10 +401,10 @@ def test_a_host_is_the_node_with_an_address_that_it_has_and_can_listen_on() -> N
     nodes = dict(enumerate(network.addresses))
     here = set(network.addresses[1:])
     with listen(network.addresses[1], network.port), listen(network.addresses[2], network.port):
-        pnn, listener = listen_as_one_of(nodes, network.port, None, here.__contains__)
+        pnn, listener = listen_on_node_address(nodes, network.port, None, here.__contains__)
         with listener:
             assert pnn == 3
         for number, why in ((0, "no interface of this host has it"), (2, "Address already in use")):
             address = network.addresses[number]
             with pytest.raises(HostError, match=f"'{address}': {why}"):
-                listen_as_one_of(nodes, network.port, address, here.__contains__)
+                listen_on_node_address(nodes, network.port, address, here.__contains__)

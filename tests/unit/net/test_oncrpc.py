@@ -12,7 +12,7 @@ import pytest
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.net.rpc.oncrpc import Service, Xdr, opaque, record, uint
+from ctdbpy.net.rpc.oncrpc import RpcService, XdrReader, opaque, record, uint
 
 LIMIT_S = 5.0
 HERE = "127.0.0.1"
@@ -26,8 +26,8 @@ def accepted(xid: bytes, result: bytes = b"", *, status: int = 0) -> bytes:
 
 
 def arguments_of(message: bytes) -> bytes:
-    call = Xdr(message)
-    call.take(24)
+    call = XdrReader(message)
+    call.read(24)
     for _ in ("credential", "verifier"):
         call.uint()
         call.opaque()
@@ -35,11 +35,11 @@ def arguments_of(message: bytes) -> bytes:
 
 
 @pytest.fixture
-def serve() -> Iterator[Callable[[Answer], Service]]:
+def serve() -> Iterator[Callable[[Answer], RpcService]]:
     """Returns a function that serves one TCP connection and any number of datagrams at a port."""
     sockets: list[socket.socket] = []
 
-    def start(answer: Answer) -> Service:
+    def start(answer: Answer) -> RpcService:
         listener = socket.create_server((HERE, 0))
         port = listener.getsockname()[1]
         datagrams = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -61,7 +61,7 @@ def serve() -> Iterator[Callable[[Answer], Service]]:
 
         for work in (over_tcp, over_udp):
             threading.Thread(target=_quietly(work), daemon=True).start()
-        return Service("thing", 400100, 3, port)
+        return RpcService("thing", 400100, 3, port)
 
     yield start
     for each in sockets:
@@ -80,9 +80,9 @@ def _quietly(work: Callable[[], None]) -> Callable[[], None]:
 
 
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
-def test_a_call_returns_its_result(serve: Callable[[Answer], Service], transport: str) -> None:
+def test_a_call_returns_its_result(serve: Callable[[Answer], RpcService], transport: str) -> None:
     def double(xid: bytes, arguments: bytes) -> list[bytes]:
-        reply = accepted(xid, opaque(Xdr(arguments).opaque() * 2))
+        reply = accepted(xid, opaque(XdrReader(arguments).opaque() * 2))
         return [record(reply) if transport == "tcp" else reply]
 
     reply = oncrpc.call(HERE, serve(double), 7, opaque(b"abcde"), transport=transport, timeout_s=LIMIT_S)
@@ -90,7 +90,7 @@ def test_a_call_returns_its_result(serve: Callable[[Answer], Service], transport
     assert reply.rest() == b""
 
 
-def test_a_reply_may_come_in_fragments_and_after_another(serve: Callable[[Answer], Service]) -> None:
+def test_a_reply_may_come_in_fragments_and_after_another(serve: Callable[[Answer], RpcService]) -> None:
     def answer(xid: bytes, _arguments: bytes) -> list[bytes]:
         late = record(accepted(b"late", uint(1)))
         reply = accepted(xid, uint(5))
@@ -100,7 +100,7 @@ def test_a_reply_may_come_in_fragments_and_after_another(serve: Callable[[Answer
     assert oncrpc.call(HERE, serve(answer), 1, timeout_s=LIMIT_S).uint() == 5
 
 
-def test_a_datagram_is_sent_again(serve: Callable[[Answer], Service]) -> None:
+def test_a_datagram_is_sent_again(serve: Callable[[Answer], RpcService]) -> None:
     seen = []
 
     def answer(xid: bytes, _arguments: bytes) -> list[bytes]:
@@ -124,14 +124,14 @@ def test_a_datagram_is_sent_again(serve: Callable[[Answer], Service]) -> None:
     ],
 )
 def test_an_invalid_answer_is_reported_in_one_line(
-    serve: Callable[[Answer], Service], answer: Answer, reason: str
+    serve: Callable[[Answer], RpcService], answer: Answer, reason: str
 ) -> None:
     with pytest.raises(ServiceError) as error:
         oncrpc.call(HERE, serve(answer), 1, timeout_s=LIMIT_S)
     assert str(error.value) == f"cannot call thing at '127.0.0.1' by tcp: {reason}"
 
 
-def test_a_silent_server_causes_a_timeout(serve: Callable[[Answer], Service]) -> None:
+def test_a_silent_server_causes_a_timeout(serve: Callable[[Answer], RpcService]) -> None:
     silent = serve(lambda _xid, _arguments: [])
     with pytest.raises(ServiceError, match=r"by udp: no answer within 0\.1 s"):
         oncrpc.null(HERE, silent, "udp", timeout_s=0.1)
@@ -142,14 +142,14 @@ def test_an_unreachable_udp_port_causes_a_timeout() -> None:
         taken.bind((HERE, 0))
         port = taken.getsockname()[1]
     with pytest.raises(ServiceError, match=r"by udp: no answer within 0\.4 s"):
-        oncrpc.null(HERE, Service("thing", 1, 1, port), "udp", timeout_s=0.4)
+        oncrpc.null(HERE, RpcService("thing", 1, 1, port), "udp", timeout_s=0.4)
 
 
 def test_a_closed_tcp_port_is_reported() -> None:
     with socket.create_server((HERE, 0)) as listener:
         port = listener.getsockname()[1]
     with pytest.raises(ServiceError, match="by tcp: Connection refused"):
-        oncrpc.null(HERE, Service("thing", 1, 1, port), timeout_s=LIMIT_S)
+        oncrpc.null(HERE, RpcService("thing", 1, 1, port), timeout_s=LIMIT_S)
 
 
 @pytest.mark.parametrize("size", range(5))
@@ -157,13 +157,13 @@ def test_opaque_data_is_padded_and_read_back(size: int) -> None:
     data = bytes(range(size))
     packed = opaque(data)
     assert len(packed) % 4 == 0
-    reader = Xdr(packed + uint(9))
+    reader = XdrReader(packed + uint(9))
     assert (reader.opaque(), reader.uint(), reader.rest()) == (data, 9, b"")
 
 
 def test_a_length_beyond_the_end_is_refused() -> None:
     with pytest.raises(ServiceError, match="it ends at byte 8"):
-        Xdr(uint(1 << 31) + uint(0)).opaque()
+        XdrReader(uint(1 << 31) + uint(0)).opaque()
 
 
 class Mapper:
@@ -196,9 +196,9 @@ def test_the_ipv6_port_comes_from_a_port_mapper_that_supports_ipv6(
     mapper = Mapper(versions)
     with mapper.socket:
         monkeypatch.setattr(oncrpc, "PORTMAPPER_PORT", mapper.socket.getsockname()[1])
-        status = Service("status", oncrpc.STATUS, 1)
+        status = RpcService("status", oncrpc.STATUS, 1)
         assert oncrpc.port_of("::1", status, "udp", timeout_s=LIMIT_S) == port
-    first = Xdr(mapper.asked[0][1])
+    first = XdrReader(mapper.asked[0][1])
     assert (first.uint(), first.uint(), first.opaque()) == (oncrpc.STATUS, 1, b"udp6")
 
 
@@ -213,4 +213,4 @@ def test_a_service_without_an_ipv6_port_is_reported(
     with mapper.socket:
         monkeypatch.setattr(oncrpc, "PORTMAPPER_PORT", mapper.socket.getsockname()[1])
         with pytest.raises(ServiceError, match=reason):
-            oncrpc.null("::1", Service("status", oncrpc.STATUS, 1), "udp", timeout_s=LIMIT_S)
+            oncrpc.null("::1", RpcService("status", oncrpc.STATUS, 1), "udp", timeout_s=LIMIT_S)

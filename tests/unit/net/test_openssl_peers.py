@@ -56,7 +56,7 @@ def test_a_link_with_openssl_at_the_other_end_carries_packets_both_ways() -> Non
             )
             first = Node(network, 0, keys=(KEY,), security=LinkSecurity.REQUIRE)
             network.nodes.append(first)
-            first.links.want(1, network.addresses[1])
+            first.links.add_peer(1, network.addresses[1])
             speaker = await stack.enter_async_context(
                 client(network, f"{KEY.id} 1 0", KEY.derive(LINK), "-quiet")
             )
@@ -88,7 +88,7 @@ def test_openssl_with_the_wrong_key_or_identity_is_refused(identity: str, secret
     async def scenario() -> None:
         first = Node(network, 0, keys=(KEY,))
         network.nodes.append(first)
-        first.links.want(1, network.addresses[1])
+        first.links.add_peer(1, network.addresses[1])
         async with client(network, identity, secret) as stranger:
             await first.until(lambda: any(why in line for line in first.logged))
             async with asyncio.timeout(LIMIT_S):
@@ -103,7 +103,7 @@ def test_a_client_without_a_key_is_refused() -> None:
     async def scenario() -> None:
         first = Node(network, 0, keys=(KEY,))
         network.nodes.append(first)
-        first.links.want(1, network.addresses[1])
+        first.links.add_peer(1, network.addresses[1])
         where = ("-connect", f"{network.addresses[0]}:{network.port}", "-bind", f"{network.addresses[1]}:0")
         stranger = await asyncio.create_subprocess_exec(
             "openssl", "s_client", *where, stdin=DEVNULL, stdout=DEVNULL, stderr=DEVNULL

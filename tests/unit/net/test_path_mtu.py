@@ -145,7 +145,7 @@ def test_a_report_beside_a_link_is_not_believed() -> None:
 
 
 def test_a_report_that_is_not_repeated_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(path_mtu, "REPORT_LASTS_S", 0.01)
+    monkeypatch.setattr(path_mtu, "REPORT_TTL_S", 0.01)
     network = Network(2)
 
     async def scenario() -> None:

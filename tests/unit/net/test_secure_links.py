@@ -10,7 +10,7 @@ import socket
 import pytest
 
 from ctdbpy.net.links import node_links
-from ctdbpy.net.links.handshakes import SPEAKS_PLAINLY
+from ctdbpy.net.links.handshakes import NO_TLS_REASON
 from ctdbpy.net.links.listener import listen
 from ctdbpy.net.links.tls import TlsConnection
 from ctdbpy.wire.cluster_keys import LINK, ClusterKey
@@ -29,7 +29,7 @@ def node(network: Network, pnn: int, *keys: ClusterKey, security: LinkSecurity =
     network.nodes.append(made)
     for other, address in enumerate(network.addresses):
         if other != pnn:
-            made.links.want(other, address)
+            made.links.add_peer(other, address)
     return made
 
 
@@ -108,12 +108,12 @@ def test_a_node_without_the_right_key_has_a_plain_link_or_none(keys: tuple[Clust
         await first.until(lambda: first.is_up and first.states.plain == {1})
         await second.until(lambda: second.is_up)
         first.links.set_security(LinkSecurity.REQUIRE)
-        first.links._close_plain()
+        first.links._close_unencrypted()
         await first.until(lambda: first.states.refused)
         await first.stays(lambda: not first.is_up, 0.5)
         ((pnn, why),) = first.states.refused
         assert pnn == 1
-        assert why == SPEAKS_PLAINLY or "cluster key" in why
+        assert why == NO_TLS_REASON or "cluster key" in why
         lines = [line for line in first.logged if line.startswith("refused the link")]
         assert 1 <= len(lines) <= 2
         assert all(f"node 1 ({network.addresses[1]})" in line for line in lines)
@@ -144,7 +144,7 @@ def test_a_node_of_an_older_release_keeps_a_plain_link_and_is_not_disturbed() ->
 
 
 def test_no_plain_connection_replaces_a_secure_link(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node_links, "CALLER_WAITS_S", 0.4)
+    monkeypatch.setattr(node_links, "PENDING_TIMEOUT_S", 0.4)
     network = Network(2)
 
     async def scenario() -> None:
@@ -153,7 +153,7 @@ def test_no_plain_connection_replaces_a_secure_link(monkeypatch: pytest.MonkeyPa
         before = list(first.happened), list(second.happened)
         with await call(network, 1, 0, keepalive(1)):
             await first.stays(lambda: first.is_up, 0.3)
-        await first.until(lambda: not first.links._callers.of(1))
+        await first.until(lambda: not first.links._pending.from_node(1))
         assert (first.happened, second.happened) == before
 
     network.run(scenario)
@@ -169,12 +169,12 @@ def test_a_thousand_half_handshakes_are_one_line_and_change_nothing() -> None:
         with contextlib.ExitStack() as stack:
             for _ in range(1000):
                 hello = TlsConnection([(KEY.id, KEY.derive(LINK))], 1, 0, is_client=True)
-                hello.shake(b"")
-                stack.enter_context(await call(network, 1, 0, hello.unsent()))
-                assert len(first.links._callers.of(1)) <= 8
+                hello.do_handshake(b"")
+                stack.enter_context(await call(network, 1, 0, hello.pop_output()))
+                assert len(first.links._pending.from_node(1)) <= 8
             second.send(0, keepalive(1))
             await first.until(lambda: first.read.endswith(keepalive(1)))
-        await first.until(lambda: not first.links._callers.of(1))
+        await first.until(lambda: not first.links._pending.from_node(1))
         assert first.happened == before
         assert len(first.logged) - logged <= 3
 
@@ -199,8 +199,8 @@ def test_a_stranger_with_another_key_or_number_is_one_line_that_says_why(
         first = node(network, 0, KEY, security=LinkSecurity.REQUIRE)
         for _ in range(5):
             hello = TlsConnection(keys, *whose, is_client=True)
-            hello.shake(b"")
-            connection = await call(network, 1, 0, hello.unsent())
+            hello.do_handshake(b"")
+            connection = await call(network, 1, 0, hello.pop_output())
             with connection:
                 # An alert, then the end.
                 assert (await asyncio.get_running_loop().sock_recv(connection, 100))[0] == 21
@@ -214,7 +214,7 @@ def test_a_stranger_with_another_key_or_number_is_one_line_that_says_why(
 def test_a_node_without_a_key_says_so_where_only_secure_links_are_allowed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(node_links, "SILENCE_S", 0.05)
+    monkeypatch.setattr(node_links, "FIRST_PACKET_TIMEOUT_S", 0.05)
     network = Network(2)
 
     async def scenario() -> None:
@@ -232,9 +232,9 @@ def test_the_end_of_a_secure_connection_is_told() -> None:
     with ours, theirs:
         client = TlsConnection([(KEY.id, KEY.derive(LINK))], 1, 0, is_client=True)
         server = TlsConnection([(KEY.id, KEY.derive(LINK))], 0, 1, is_client=False)
-        client.shake(b"")
-        server.shake(client.unsent())
-        client.shake(server.unsent())
-        server.shake(client.unsent())
-        assert client.is_done and server.is_done
-        assert server.open(client.seal(b"a packet")) == b"a packet"
+        client.do_handshake(b"")
+        server.do_handshake(client.pop_output())
+        client.do_handshake(server.pop_output())
+        server.do_handshake(client.pop_output())
+        assert client.is_established and server.is_established
+        assert server.decrypt(client.encrypt(b"a packet")) == b"a packet"

@@ -228,9 +228,9 @@ def test_more_keys_than_three_are_a_mistake() -> None:
     with pytest.raises(ValueError, match="3 of 32 bytes"):
         node.set_keys(((1, b"short"),))
     node.set_peers((0, 1))
-    node.tell(1, NOBODY, (1,), False, 7)
+    node.update(1, NOBODY, (1,), False, 7)
     node.tick(START_US)
-    assert len(node.take_datagrams()[0][1]) == HEAD_BYTES
+    assert len(node.pop_datagrams()[0][1]) == HEAD_BYTES
 
 
 def test_another_secret_behind_the_same_id_silences_no_node_where_unsigned_heartbeats_count() -> None:

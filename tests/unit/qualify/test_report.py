@@ -11,31 +11,39 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.admin.qualify import saved_reports
-from ctdbpy.admin.qualify.html_report import page_of
-from ctdbpy.admin.qualify.report import Distribution, Machine, Outcome, Report, Result, Verdict, compare
-from ctdbpy.cli.ctdbctl.qualify.text_report import changes_text, text_of
+from ctdbpy.admin.qualify.html_report import render_html
+from ctdbpy.admin.qualify.report import (
+    CheckOutcome,
+    CheckResult,
+    Distribution,
+    NodeInfo,
+    QualifyVerdict,
+    Report,
+    compare,
+)
+from ctdbpy.cli.ctdbctl.qualify.text_report import format_changes, format_report
 from ctdbpy.errors import ClientError
 
-PASSED = Result(
+PASSED = CheckResult(
     "locks.woken",
     "waiters are woken",
-    Outcome.PASSED,
+    CheckOutcome.PASSED,
     "after 3 ms",
     figures={"turns/s": 100.0},
     distributions={"a waiter gets a free lock": Distribution.of([0.01, 1, 2, 3, 1500])},
     pairs={"median round trip, ms": {"0-1": 0.2, "1-0": 0.3}},
     advice={"vfs objects": "fileid"},
 )
-FAILED = Result("data.counter", "counters", Outcome.FAILED, "9 are <lost>", "switch & mount")
-LIMITED = Result(
-    "hints.leases", "leases", Outcome.LIMITED, "none", counts=False, advice={"kernel oplocks": "no"}
+FAILED = CheckResult("data.counter", "counters", CheckOutcome.FAILED, "9 are <lost>", "switch & mount")
+LIMITED = CheckResult(
+    "hints.leases", "leases", CheckOutcome.LIMITED, "none", counts=False, advice={"kernel oplocks": "no"}
 )
-ABSENT = Result("names.create", "creation", Outcome.NOT_TESTED, "node 2 was lost")
+ABSENT = CheckResult("names.create", "creation", CheckOutcome.NOT_TESTED, "node 2 was lost")
 IRRELEVANT = replace(ABSENT, counts=False)
-NODE = Machine(0, "alpha", "192.0.2.1", {"kernel": "6.1"}, {"kind": "ocfs2", "source": "/dev/sda"})
+NODE = NodeInfo(0, "alpha", "192.0.2.1", {"kernel": "6.1"}, {"kind": "ocfs2", "source": "/dev/sda"})
 
 
-def report(*results: Result, **fields: object) -> Report:
+def report(*results: CheckResult, **fields: object) -> Report:
     whole = Report("/clusterfs", 1.7e9, 31.0, "quick", True, (NODE,), results)
     return replace(whole, **fields)  # type: ignore[arg-type]
 
@@ -43,14 +51,16 @@ def report(*results: Result, **fields: object) -> Report:
 @pytest.mark.parametrize(
     ("results", "verdict"),
     [
-        ([PASSED, LIMITED, IRRELEVANT], Verdict.QUALIFIED),
-        ([PASSED, ABSENT], Verdict.NOT_TESTED),
-        ([PASSED, ABSENT, FAILED], Verdict.NOT_QUALIFIED),
-        ([LIMITED], Verdict.QUALIFIED),
-        ([], Verdict.NOT_TESTED),
+        ([PASSED, LIMITED, IRRELEVANT], QualifyVerdict.QUALIFIED),
+        ([PASSED, ABSENT], QualifyVerdict.NOT_TESTED),
+        ([PASSED, ABSENT, FAILED], QualifyVerdict.NOT_QUALIFIED),
+        ([LIMITED], QualifyVerdict.QUALIFIED),
+        ([], QualifyVerdict.NOT_TESTED),
     ],
 )
-def test_the_verdict_is_that_of_the_worst_result_that_counts(results: list[Result], verdict: Verdict) -> None:
+def test_the_verdict_is_that_of_the_worst_result_that_counts(
+    results: list[CheckResult], verdict: QualifyVerdict
+) -> None:
     assert report(*results).verdict is verdict
 
 
@@ -77,7 +87,7 @@ def test_advice_for_several_modules_goes_together() -> None:
 
 
 def test_the_text_has_the_verdict_first_and_then_what_to_do() -> None:
-    lines = text_of(report(PASSED, LIMITED, FAILED)).splitlines()
+    lines = format_report(report(PASSED, LIMITED, FAILED)).splitlines()
     assert lines[0].startswith("/clusterfs: NOT QUALIFIED (quick test of 1 node, ")
     assert lines[1:3] == ["FAILED: counters: 9 are <lost>", "    repair: switch & mount"]
     assert "    kernel oplocks = no" in lines
@@ -106,7 +116,7 @@ class _Balance(HTMLParser):
 
 
 def test_the_page_is_whole_and_quotes_what_was_found() -> None:
-    page = page_of(report(PASSED, FAILED, LIMITED))
+    page = render_html(report(PASSED, FAILED, LIMITED))
     found = _Balance()
     found.feed(page)
     assert found.open == []
@@ -119,14 +129,14 @@ def test_two_runs_differ_in_versions_results_and_clear_figures() -> None:
     before = report(PASSED, LIMITED)
     slower = replace(PASSED, figures={"turns/s": 50.0})
     newer = replace(NODE, versions={"kernel": "6.12"})
-    after = report(slower, replace(LIMITED, outcome=Outcome.PASSED), nodes=(newer,))
+    after = report(slower, replace(LIMITED, outcome=CheckOutcome.PASSED), nodes=(newer,))
     found = {each.subject: (each.before, each.after) for each in compare(before, after)}
     assert found == {
         "node 0: kernel": ("6.1", "6.12"),
         "hints.leases": ("limited", "passed"),
         "locks.woken: turns/s": ("100", "50"),
     }
-    assert "6.12" in changes_text(before, after, compare(before, after))
+    assert "6.12" in format_changes(before, after, compare(before, after))
     assert (
         compare(before, replace(before, results=(replace(PASSED, figures={"turns/s": 90.0}), LIMITED))) == []
     )
@@ -137,12 +147,12 @@ def test_a_node_keeps_the_newest_reports(tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setenv("CTDB_BASE", str(tmp_path))
     with pytest.raises(ClientError, match=r"this node has none"):
         saved_reports.newest()
-    kept = [report(PASSED, tested_at=1e9 + number) for number in range(saved_reports.KEPT + 3)]
+    kept = [report(PASSED, tested_at=1e9 + number) for number in range(saved_reports.REPORTS_MAX + 3)]
     for each in kept:
-        saved_reports.keep(json.dumps(each.as_data()), saved_reports.file_name(each))
+        saved_reports.save(json.dumps(each.as_data()), saved_reports.file_name(each))
     (saved_reports.directory() / "999999999999.json").write_text("{")
-    assert len([*saved_reports.reports()]) == saved_reports.KEPT
+    assert len([*saved_reports.reports()]) == saved_reports.REPORTS_MAX
     assert saved_reports.newest("/clusterfs").tested_at == kept[-1].tested_at
-    assert saved_reports.before(kept[-1]).tested_at == kept[-2].tested_at
+    assert saved_reports.previous(kept[-1]).tested_at == kept[-2].tested_at
     with pytest.raises(ClientError, match=r"of '/elsewhere'"):
         saved_reports.newest("/elsewhere")

@@ -13,10 +13,10 @@ import pytest
 from ctdbpy.admin.commands.cluster import ClusterStatus, Verdict
 from ctdbpy.admin.commands.states import NodeState
 from ctdbpy.admin.qualify import saved_reports
-from ctdbpy.admin.qualify.drift import last_pass, with_qualification
-from ctdbpy.admin.qualify.report import Machine, Outcome, Report, Result
+from ctdbpy.admin.qualify.drift import last_qualification, with_qualification
+from ctdbpy.admin.qualify.report import CheckOutcome, CheckResult, NodeInfo, Report
 from ctdbpy.admin.qualify.versions import mount_facts, versions
-from ctdbpy.api.qualification import LastRun
+from ctdbpy.api.qualification import QualificationCache
 
 STATUS = ClusterStatus(
     Verdict("OK", "OK: 2 nodes serve"),
@@ -37,18 +37,18 @@ def report(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Report:
     """Node 0 is this host, and has passed just now."""
     monkeypatch.setenv("CTDB_TEST_MODE", "1")
     monkeypatch.setenv("CTDB_BASE", str(tmp_path))
-    nodes = tuple(Machine(pnn, "", "", versions(), mount_facts(str(tmp_path))) for pnn in (0, 1))
-    passed = Result("places.same", "one file system", Outcome.PASSED)
+    nodes = tuple(NodeInfo(pnn, "", "", versions(), mount_facts(str(tmp_path))) for pnn in (0, 1))
+    passed = CheckResult("places.same", "one file system", CheckOutcome.PASSED)
     return Report(str(tmp_path), time.time() + 60, 1, "quick", True, nodes, (passed,))
 
 
 def keep(report: Report) -> None:
-    saved_reports.keep(json.dumps(report.as_data()), saved_reports.file_name(report))
+    saved_reports.save(json.dumps(report.as_data()), saved_reports.file_name(report))
 
 
 def test_without_a_run_status_says_nothing_about_it(report: Report) -> None:
-    assert last_pass(0, {0: {}, 1: {}}) is None
-    assert with_qualification(STATUS) == LastRun().add_to(STATUS) == STATUS
+    assert last_qualification(0, {0: {}, 1: {}}) is None
+    assert with_qualification(STATUS) == QualificationCache().add_to(STATUS) == STATUS
 
 
 def test_status_says_when_the_cluster_passed(report: Report) -> None:
@@ -59,13 +59,13 @@ def test_status_says_when_the_cluster_passed(report: Report) -> None:
     assert answer.notes == ("a note", answer.qualification.text)
     assert answer.qualification.text.startswith(f"{report.path} was qualified on 2")
     # The API and the web page say the same.
-    assert LastRun().add_to(STATUS) == answer
+    assert QualificationCache().add_to(STATUS) == answer
 
 
 def test_what_has_changed_since_then_is_named(report: Report) -> None:
     before = replace(report.nodes[0], versions={**report.nodes[0].versions, "kernel": "2.6.9"})
     keep(replace(report, nodes=(before,)))
-    found = last_pass(0, {0: {}, 1: {}, 2: {}})
+    found = last_qualification(0, {0: {}, 1: {}, 2: {}})
     assert found is not None
     new, kernel = found.changes
     assert new == "node 1, 2 are new"
@@ -76,15 +76,15 @@ def test_what_has_changed_since_then_is_named(report: Report) -> None:
 def test_another_kernel_or_release_of_any_node_is_named(report: Report) -> None:
     keep(report)
     kernel = versions()["kernel"]
-    found = last_pass(0, {0: {}, 1: {"kernel": "7.1", "version": versions()["ctdbpy release"]}})
+    found = last_qualification(0, {0: {}, 1: {"kernel": "7.1", "version": versions()["ctdbpy release"]}})
     assert found is not None
     assert found.changes == (f"node 1: kernel 7.1 instead of {kernel}",)
 
 
 def test_a_run_of_a_few_tests_does_not_count_and_a_failure_does(report: Report) -> None:
     keep(replace(report, is_whole=False))
-    assert last_pass(0, {0: {}, 1: {}}) is None
-    failed = replace(report.results[0], outcome=Outcome.FAILED)
+    assert last_qualification(0, {0: {}, 1: {}}) is None
+    failed = replace(report.results[0], outcome=CheckOutcome.FAILED)
     keep(replace(report, results=(failed,), tested_at=report.tested_at + 1))
-    found = last_pass(0, {0: {}, 1: {}})
+    found = last_qualification(0, {0: {}, 1: {}})
     assert found is not None and "is not qualified" in found.text and "--last" in found.text

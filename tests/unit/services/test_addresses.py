@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.services.runtime import addresses
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 FIB_TRIE = """\
 Local:
@@ -35,8 +35,8 @@ def net(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def event(base: Path) -> Event:
-    return Event("monitor", (), base, base, {})
+def event(base: Path) -> ScriptEvent:
+    return ScriptEvent("monitor", (), base, base, {})
 
 
 def test_only_local_public_addresses_are_hosted(net: Path) -> None:

@@ -16,7 +16,7 @@ def test_a_command_gets_its_input_and_its_environment() -> None:
     done = commands.run(
         ["sh", "-c", 'cat; echo "$WORD" >&2'], timeout_s=30, input="in\n", environ={"WORD": "so"}
     )
-    assert (done.status, done.output, done.complaints) == (0, "in\n", "so\n")
+    assert (done.status, done.output, done.stderr) == (0, "in\n", "so\n")
 
 
 def test_a_failure_is_reported_with_the_last_line_of_output() -> None:
@@ -52,5 +52,5 @@ def test_a_daemon_that_keeps_its_output_open_is_not_waited_for(tmp_path: Path) -
 
 def test_a_command_that_is_left_running_has_a_session_of_its_own(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "said")
-    commands.leave_running(["sh", "-c", f"cut -d' ' -f6 /proc/$$/stat >{tmp_path}/said"])
+    commands.spawn_detached(["sh", "-c", f"cut -d' ' -f6 /proc/$$/stat >{tmp_path}/said"])
     assert int((tmp_path / "said").read_text()) not in (0, os.getsid(0))

@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import addresses, configured
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 _CLUSTER = """\
 nodes:
@@ -24,12 +24,12 @@ settings:
 
 
 @pytest.fixture
-def event(tmp_path: Path) -> Event:
+def event(tmp_path: Path) -> ScriptEvent:
     """An event of a daemon in test mode, with all files in one directory."""
-    return Event.from_environment("init", [], {"CTDB_TEST_MODE": "yes", "CTDB_BASE": str(tmp_path)})
+    return ScriptEvent.from_environment("init", [], {"CTDB_TEST_MODE": "yes", "CTDB_BASE": str(tmp_path)})
 
 
-def test_without_a_cluster_file_upstreams_files_count(event: Event) -> None:
+def test_without_a_cluster_file_upstreams_files_count(event: ScriptEvent) -> None:
     (event.base / "ctdb.conf").write_text(
         f"[cluster]\ncluster lock = /lock\n[database]\nstate database directory = {event.base}\n"
     )
@@ -43,7 +43,7 @@ def test_without_a_cluster_file_upstreams_files_count(event: Event) -> None:
     assert [each.address for each in configured.public_addresses(event)] == ["192.0.2.7"]
 
 
-def test_an_existing_cluster_file_counts(event: Event) -> None:
+def test_an_existing_cluster_file_counts(event: ScriptEvent) -> None:
     (event.base / "ctdb.conf").write_text("[cluster]\ncluster lock = /other\n")
     (event.base / "cluster.yaml").write_text(_CLUSTER.format(base=event.base))
     assert configured.settings(event).lock == f"{event.base}/locks/lock"
@@ -53,7 +53,7 @@ def test_an_existing_cluster_file_counts(event: Event) -> None:
     assert addresses.public(event) == ["192.0.2.1"]
 
 
-def test_a_mistake_in_a_file_is_reported(event: Event) -> None:
+def test_a_mistake_in_a_file_is_reported(event: ScriptEvent) -> None:
     (event.base / "ctdb.conf").write_text("[cluster]\nleader timeout = never\n")
     with pytest.raises(ServiceError, match="leader timeout"):
         configured.paths(event)

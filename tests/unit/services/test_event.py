@@ -10,28 +10,28 @@ from types import ModuleType
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.host.scripts import TROUBLE
+from ctdbpy.host.scripts import TROUBLE_PREFIX
 from ctdbpy.services.__main__ import main
-from ctdbpy.services.runtime.event import SERVICES, Event
+from ctdbpy.services.runtime.event import SERVICES, ScriptEvent
 
 
-def event(**options: str) -> Event:
-    return Event.from_environment("monitor", [], {"CTDB_BASE": "/etc/ctdb", **options})
+def event(**options: str) -> ScriptEvent:
+    return ScriptEvent.from_environment("monitor", [], {"CTDB_BASE": "/etc/ctdb", **options})
 
 
 def test_options_have_defaults() -> None:
     bare = event(EMPTY="")
-    assert bare.text("EMPTY", "so") == "so"
-    assert bare.words("NONE", "a b") == ("a", "b")
-    assert bare.flag("NONE", default=True)
-    assert bare.number("NONE", 7) == 7
+    assert bare.option("EMPTY", "so") == "so"
+    assert bare.option_list("NONE", "a b") == ("a", "b")
+    assert bare.option_bool("NONE", default=True)
+    assert bare.option_int("NONE", 7) == 7
 
 
 def test_options_are_read() -> None:
     given = event(WORDS=" a  b ", FLAG="No", NUMBER="5")
-    assert given.words("WORDS") == ("a", "b")
-    assert not given.flag("FLAG", default=True)
-    assert given.number("NUMBER", 7) == 5
+    assert given.option_list("WORDS") == ("a", "b")
+    assert not given.option_bool("FLAG", default=True)
+    assert given.option_int("NUMBER", 7) == 5
 
 
 @pytest.mark.parametrize(
@@ -39,12 +39,12 @@ def test_options_are_read() -> None:
 )
 def test_a_wrong_number_is_reported_in_one_line(value: str, rule: str) -> None:
     with pytest.raises(ServiceError, match=f"cannot use N='{value}' of '/etc/ctdb/script.options': .*{rule}"):
-        event(N=value).number("N", 3, least=1, most=9)
+        event(N=value).option_int("N", 3, minimum=1, maximum=9)
 
 
 def test_a_wrong_flag_is_reported_in_one_line() -> None:
     with pytest.raises(ServiceError, match=r"cannot use F='maybe' .*'yes' or 'no'"):
-        event(F="maybe").flag("F", default=True)
+        event(F="maybe").option_bool("F", default=True)
 
 
 def test_an_unknown_service_is_a_wrong_use(capsys: pytest.CaptureFixture[str]) -> None:
@@ -55,7 +55,7 @@ def test_an_unknown_service_is_a_wrong_use(capsys: pytest.CaptureFixture[str]) -
 def test_warnings_are_printed_before_the_reason(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def run(event: Event) -> None:
+    def run(event: ScriptEvent) -> None:
         event.warnings.append(f"{event.name} is slow")
         if event.arguments:
             raise ServiceError("cannot go on")
@@ -72,7 +72,7 @@ def test_warnings_are_printed_before_the_reason(
 def test_an_error_of_the_system_is_reported_in_one_line(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def run(event: Event) -> None:
+    def run(event: ScriptEvent) -> None:
         raise OSError(28, "No space left on device", "/var/x")
 
     module = ModuleType("stub_service")
@@ -91,4 +91,4 @@ def test_a_bug_in_a_health_check_is_a_trouble(
     monkeypatch.setenv("CTDB_SCRIPT_VARDIR", str(tmp_path))
     assert main(["samba", "monitor"]) == 0
     said = "cannot finish a check: ModuleNotFoundError: No module named 'missing_library'\n"
-    assert capsys.readouterr().out == TROUBLE + said
+    assert capsys.readouterr().out == TROUBLE_PREFIX + said

@@ -10,11 +10,11 @@ from typing import cast
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.nfs.ganesha_configuration import GaneshaConfiguration, names_from
+from ctdbpy.services.nfs.ganesha_configuration import GaneshaConfiguration, client_names
 from ctdbpy.services.nfs.locking import statd_callout
-from ctdbpy.services.nfs.shared_state import FORGET_S, Member, Records
+from ctdbpy.services.nfs.shared_state import RECORD_EXPIRY_S, NfsNode, SharedState
 from ctdbpy.services.runtime import state
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage.shares import Share
 
 NEW = "::ffff:192.0.2.9-(20:Linux NFSv4.2 clerk)"
@@ -50,7 +50,7 @@ def test_included_files_count(tmp_path: Path) -> None:
     ],
 )
 def test_a_setting_that_costs_clients_their_locks_is_named(tmp_path: Path, setting: str) -> None:
-    (complaint,) = configuration(tmp_path, f"NFSv4 {{ Server_Scope = a; {setting}; }}").complaints()
+    (complaint,) = configuration(tmp_path, f"NFSv4 {{ Server_Scope = a; {setting}; }}").warnings()
     assert f"set '{setting.split()[0]} = " in complaint
 
 
@@ -79,7 +79,7 @@ def test_paths_inside_the_storage_are_not_directories_of_this_host(tmp_path: Pat
 def test_clients_may_use_version_4_unless_the_configuration_forbids_it(
     tmp_path: Path, text: str, speaks_4: bool
 ) -> None:
-    assert configuration(tmp_path, text).speaks_4 is speaks_4
+    assert configuration(tmp_path, text).serves_v4 is speaks_4
 
 
 def test_clients_are_read_and_written_in_ganeshas_format(tmp_path: Path) -> None:
@@ -90,18 +90,18 @@ def test_clients_are_read_and_written_in_ganeshas_format(tmp_path: Path) -> None
         (tmp_path / "v4recov" / "node0" / client).mkdir(parents=True)
     (tmp_path / "v4recov" / "node0" / NEW / "\x01revoked").touch()
     assert found.clients() == {NEW, long}
-    found.offer({NEW, long, "../../out", "/etc/out"})
+    found.write_takeover_clients({NEW, long, "../../out", "/etc/out"})
     offered = tmp_path / "192.0.0.8" / "v4recov"
     assert {str(path.relative_to(offered)) for path in offered.rglob("*")} == {NEW, long, "x" * 255}
-    found.offer({NEW}, with_marker=True)
+    found.write_takeover_clients({NEW}, with_marker=True)
     assert (offered / NEW / "reclaim_complete").is_file()
-    found.offer([])
+    found.write_takeover_clients([])
     assert list(offered.iterdir()) == []
 
 
 def test_a_client_is_released_by_the_name_that_it_gave() -> None:
-    assert names_from([NEW, OLD], {"192.0.2.9"}) == ["Linux NFSv4.2 clerk"]
-    assert names_from([NEW, OLD], {"192.0.2.8"}) == ["Linux NFSv4.0 a/192.0.2.1"]
+    assert client_names([NEW, OLD], {"192.0.2.9"}) == ["Linux NFSv4.2 clerk"]
+    assert client_names([NEW, OLD], {"192.0.2.8"}) == ["Linux NFSv4.0 a/192.0.2.1"]
 
 
 def test_only_writable_remote_exports_of_nfsv3_are_locked_through_the_server(tmp_path: Path) -> None:
@@ -110,9 +110,9 @@ def test_only_writable_remote_exports_of_nfsv3_are_locked_through_the_server(tmp
         EXPORT { Path = /b; Protocols = 4; FSAL { Name = CEPH; } }
         EXPORT { Path = /c; Access_Type = RO; FSAL { Name = GLUSTER; } }
         EXPORT { Path = /d; FSAL { Name = VFS; } }"""
-    assert configuration(tmp_path, text).remote_exports_3() == ["/a"]
+    assert configuration(tmp_path, text).remote_v3_exports() == ["/a"]
     text += "NFS_CORE_PARAM { Mount_Path_Pseudo = true; }"
-    assert configuration(tmp_path, text).remote_exports_3() == ["/p"]
+    assert configuration(tmp_path, text).remote_v3_exports() == ["/p"]
 
 
 def test_a_missing_file_is_named(tmp_path: Path) -> None:
@@ -126,22 +126,22 @@ class Known:
     def __init__(self) -> None:
         self.clients = {0: {NEW}, 1: {OLD}}
 
-    def version_4(self) -> dict[int, set[str]]:
+    def v4_clients(self) -> dict[int, set[str]]:
         return self.clients
 
-    def members(self) -> list[Member]:
-        return [Member(pnn, "", is_active=pnn == 0, is_healthy=pnn == 0) for pnn in (0, 1)]
+    def members(self) -> list[NfsNode]:
+        return [NfsNode(pnn, "", is_active=pnn == 0, is_healthy=pnn == 0) for pnn in (0, 1)]
 
-    def note_version_4(self, pnn: int, clients: list[str]) -> None:
+    def record_v4_clients(self, pnn: int, clients: list[str]) -> None:
         self.clients[pnn] = set(clients)
 
 
 def test_clients_of_a_node_that_stays_away_are_forgotten(tmp_path: Path) -> None:
-    event, known = Event("monitor", (), tmp_path, tmp_path, {}), Known()
-    statd_callout.forget_nodes(event, cast(Records, known))
+    event, known = ScriptEvent("monitor", (), tmp_path, tmp_path, {}), Known()
+    statd_callout.expire_absent_nodes(event, cast(SharedState, known))
     assert known.clients == {0: {NEW}, 1: {OLD}}, "they may claim their locks elsewhere"
-    state.write(tmp_path / "60.nfs" / "nodes-away", {"1": time.time() - FORGET_S - 1})
-    statd_callout.forget_nodes(event, cast(Records, known))
+    state.write(tmp_path / "60.nfs" / "nodes-away", {"1": time.time() - RECORD_EXPIRY_S - 1})
+    statd_callout.expire_absent_nodes(event, cast(SharedState, known))
     assert known.clients == {0: {NEW}, 1: set()}
 
 

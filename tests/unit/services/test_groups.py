@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.services.lists import Member, read_members
+from ctdbpy.config.services.lists import GroupMember, read_members
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.network.groups import choose_gateway, usable
+from ctdbpy.services.network.groups import choose_gateway, usable_nodes
 from ctdbpy.services.runtime.ctdb_tool import NodeStatus
 
-MEMBERS = [Member("10.0.0.1", True), Member("10.0.0.2", True), Member("10.0.0.3", False)]
+MEMBERS = [GroupMember("10.0.0.1", True), GroupMember("10.0.0.2", True), GroupMember("10.0.0.3", False)]
 
 
 def nodes(*flags: str) -> list[NodeStatus]:
@@ -41,7 +41,7 @@ def test_the_first_node_that_is_healthy_enough_leads(
     there = nodes(*flags)
     chosen = choose_gateway(MEMBERS, there)
     assert (chosen.pnn if chosen else None) == leader
-    assert [node.pnn for node in usable(MEMBERS, there)] == serving
+    assert [node.pnn for node in usable_nodes(MEMBERS, there)] == serving
 
 
 def test_the_file_lists_members(tmp_path: Path) -> None:

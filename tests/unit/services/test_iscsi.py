@@ -29,7 +29,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.host.process.children import Children
 from ctdbpy.lab import waiting
 from ctdbpy.services.iscsi import events, health, launch, stgt, supervisor_client
-from ctdbpy.services.iscsi.portal import Post
+from ctdbpy.services.iscsi.portal import Portal
 from ctdbpy.services.runtime import checks
 from ctdbpy.wire import packets
 from tests.unit.services.stand import Ended, Stand
@@ -114,18 +114,18 @@ class Iscsi:
     @property
     def tgtd(self) -> int:
         """The process that has the address, 0 if there is none."""
-        return supervisor_client.holder(self.state / f"{ADDRESS}.note")
+        return supervisor_client.lock_holder(self.state / f"{ADDRESS}.note")
 
     @property
     def keeper(self) -> int:
-        return supervisor_client.holder(self.state / "keeper")
+        return supervisor_client.lock_holder(self.state / "keeper")
 
     def phase(self) -> str:
-        return str(supervisor_client.ask(self.state, "status")[ADDRESS]["phase"])
+        return str(supervisor_client.send_request(self.state, "status")[ADDRESS]["phase"])
 
     def fails_again(self) -> bool:
         """Whether tgtd has failed more than once. The second attempt follows at once."""
-        return int(supervisor_client.ask(self.state, "status")[ADDRESS]["failures"]) > 1
+        return int(supervisor_client.send_request(self.state, "status")[ADDRESS]["failures"]) > 1
 
     def start(self) -> None:
         assert self.run("startup") == Ended(0, "")
@@ -133,7 +133,7 @@ class Iscsi:
 
     def close(self) -> None:
         if self.state.exists():
-            events._end_everything(self.state)
+            events._kill_all(self.state)
         self.hang_up()
 
 
@@ -168,7 +168,7 @@ def test_without_targets_there_is_nothing_to_do(iscsi: Iscsi, event: tuple[str, 
 
 def test_a_tgtd_locks_its_disk_and_opens_its_portal_last(iscsi: Iscsi) -> None:
     iscsi.start()
-    assert supervisor_client.holder(iscsi.disk) == iscsi.tgtd != 0
+    assert supervisor_client.lock_holder(iscsi.disk) == iscsi.tgtd != 0
     told = iscsi.stand.calls("tgtadm")
     assert told[-1].endswith(f"--mode portal --param portal={ADDRESS}:3260")
     assert [line.split()[6] for line in told[1:]] == [
@@ -194,7 +194,7 @@ def test_a_released_address_has_no_tgtd_until_it_is_taken_again(iscsi: Iscsi) ->
     iscsi.start()
     assert iscsi.run("releaseip", "lo", ADDRESS, "8") == Ended(0, "")
     assert iscsi.tgtd == 0
-    assert supervisor_client.holder(iscsi.disk) == 0
+    assert supervisor_client.lock_holder(iscsi.disk) == 0
     assert iscsi.run("monitor") == Ended(
         1, f"cannot serve '{ADDRESS}': it is on this node, but was released; run 'ctdb ipreallocate'\n"
     )
@@ -213,7 +213,7 @@ def test_a_release_works_without_a_paused_keeper(iscsi: Iscsi) -> None:
     done = iscsi.run("releaseip", "lo", ADDRESS, "8")
     assert done.status == 0
     assert done.said.startswith("cannot ask the iSCSI supervisor: no answer to 'release 127.0.0.1' within")
-    assert (iscsi.keeper, iscsi.tgtd, supervisor_client.holder(iscsi.disk)) == (0, 0, 0)
+    assert (iscsi.keeper, iscsi.tgtd, supervisor_client.lock_holder(iscsi.disk)) == (0, 0, 0)
 
 
 def test_monitor_ends_a_paused_keeper_and_its_tgtds(iscsi: Iscsi) -> None:
@@ -323,8 +323,8 @@ def test_a_disk_with_an_incomplete_block_is_refused(iscsi: Iscsi, size: int, sai
 
 
 def test_a_disk_must_be_a_plain_file(iscsi: Iscsi) -> None:
-    with pytest.raises(launch.Refused, match="it is not a plain file"):
-        launch.look("/dev/null", os.stat("/dev/null"))
+    with pytest.raises(launch.LaunchError, match="it is not a plain file"):
+        launch.check_backing_file("/dev/null", os.stat("/dev/null"))
 
 
 def test_holes_are_reported_unless_they_are_declared(iscsi: Iscsi) -> None:
@@ -351,11 +351,11 @@ def test_an_address_that_was_released_meanwhile_is_not_served(tmp_path: Path) ->
     said: list[str] = []
 
     async def want_for_no_time() -> None:
-        post = Post(tmp_path, ADDRESS, (), Children(), said.append)
+        post = Portal(tmp_path, ADDRESS, (), Children(), said.append)
         run = asyncio.create_task(post.run())
         await asyncio.sleep(0)
-        post.want(True)
-        post.want(False)
+        post.set_enabled(True)
+        post.set_enabled(False)
         for _ in range(5):
             await asyncio.sleep(0)
         assert (post.pid, post.phase) == (0, "idle")
@@ -415,11 +415,12 @@ def test_an_added_disk_is_locked_for_as_long_as_the_running_tgtd_lives(iscsi: Is
     assert iscsi.run("ipreallocated") == Ended(0, "")
     wait_added(iscsi)
     assert iscsi.tgtd == tgtd
-    locker = supervisor_client.holder(second)
+    locker = supervisor_client.lock_holder(second)
     assert locker not in (0, tgtd, iscsi.keeper)
     os.kill(locker, signal.SIGKILL)
     wait_until(
-        "a new tgtd has both disks", lambda: supervisor_client.holder(second) == iscsi.tgtd not in (0, tgtd)
+        "a new tgtd has both disks",
+        lambda: supervisor_client.lock_holder(second) == iscsi.tgtd not in (0, tgtd),
     )
 
 
@@ -430,20 +431,20 @@ def test_a_locker_outlives_the_keeper_and_ends_with_its_tgtd(iscsi: Iscsi) -> No
     second = add_a_disk(iscsi)
     iscsi.run("ipreallocated")
     wait_added(iscsi)
-    locker = supervisor_client.holder(second)
+    locker = supervisor_client.lock_holder(second)
     supervisor_client.kill(iscsi.state / "keeper", "the keeper")
     # The kernel has sent the signal by now, so a locker that it ended could not be stopped any more.
     os.kill(locker, signal.SIGSTOP)
     wait_until("the locker is stopped", lambda: ") T " in Path(f"/proc/{locker}/stat").read_text())
     os.kill(locker, signal.SIGCONT)
-    assert supervisor_client.holder(second) == locker != 0
-    events._end_everything(iscsi.state)
-    wait_until("the disk is free", lambda: supervisor_client.holder(second) == 0)
+    assert supervisor_client.lock_holder(second) == locker != 0
+    events._kill_all(iscsi.state)
+    wait_until("the disk is free", lambda: supervisor_client.lock_holder(second) == 0)
 
 
 def test_a_disk_that_cannot_be_added_yet_does_not_disturb_the_others(iscsi: Iscsi) -> None:
     def is_reported(text: str) -> bool:
-        return text in supervisor_client.ask(iscsi.state, "status")[ADDRESS]["reason"]
+        return text in supervisor_client.send_request(iscsi.state, "status")[ADDRESS]["reason"]
 
     iscsi.start()
     tgtd, second = iscsi.tgtd, add_a_disk(iscsi, size=100)

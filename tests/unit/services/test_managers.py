@@ -16,7 +16,7 @@ import pytest
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import addresses, service_control
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 
 _serial = itertools.count()
@@ -81,9 +81,11 @@ def state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CTDB_SCRIPT_VARDIR", str(tmp_path / "state"))
 
 
-def event(**options: str) -> Event:
+def event(**options: str) -> ScriptEvent:
     state = Path(os.environ["CTDB_SCRIPT_VARDIR"])
-    return Event("startup", (), Path("/etc/ctdb"), state, {"CTDB_SERVICE_MANAGER": "commands", **options})
+    return ScriptEvent(
+        "startup", (), Path("/etc/ctdb"), state, {"CTDB_SERVICE_MANAGER": "commands", **options}
+    )
 
 
 def test_a_daemon_is_started_and_stopped(stub: Stub) -> None:
@@ -99,7 +101,7 @@ def test_stopping_a_daemon_that_does_not_run_is_harmless(stub: Stub) -> None:
 
 
 def test_a_paused_daemon_is_killed(stub: Stub, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(service_control, "_END_LIMIT_S", 0.1)
+    monkeypatch.setattr(service_control, "_STOP_TIMEOUT_S", 0.1)
     service_control.start(event(), stub.daemon)
     [pid] = service_control.processes(stub.daemon)
     os.kill(pid, signal.SIGSTOP)
@@ -121,7 +123,7 @@ def test_a_process_that_ends_just_as_it_is_stopped_is_not_waited_for(
 
     monkeypatch.setattr(os, "pidfd_open", open_too_late)
     # With any time limit, the remaining process would be reported as a survivor.
-    assert service_control._end([child.pid], signal.SIGKILL, 0.1) == []
+    assert service_control._signal_and_wait([child.pid], signal.SIGKILL, 0.1) == []
 
 
 def test_a_server_has_started_once_it_listens(stub: Stub) -> None:
@@ -131,7 +133,7 @@ def test_a_server_has_started_once_it_listens(stub: Stub) -> None:
 
 
 def test_a_server_that_does_not_listen_is_reported(stub: Stub, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(service_control, "_LISTEN_LIMIT_S", 0.2)
+    monkeypatch.setattr(service_control, "_LISTEN_TIMEOUT_S", 0.2)
     with pytest.raises(ServiceError, match=r"process \d+ listens on no TCP port after 0\.2 s"):
         service_control.start(event(), replace(stub.daemon, listens=True))
 
@@ -144,7 +146,7 @@ def test_a_server_that_ends_at_once_is_reported(stub: Stub) -> None:
 def test_a_start_does_not_interfere_with_an_earlier_one_that_hangs(
     stub: Stub, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(service_control, "_TURN_LIMIT_S", 0.1)
+    monkeypatch.setattr(service_control, "_START_LOCK_TIMEOUT_S", 0.1)
     at_home = replace(event(), state=stub.home)
     waits = f"echo hangs >{stub.home}/said; exec sleep 60"
     argv = [sys.executable, "-c", _RESTART, str(stub.home), stub.daemon.process, waits]
@@ -162,7 +164,7 @@ def test_a_start_does_not_interfere_with_an_earlier_one_that_hangs(
 
 
 def test_a_started_daemon_does_not_delay_its_next_start(stub: Stub, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(service_control, "_TURN_LIMIT_S", 0.1)
+    monkeypatch.setattr(service_control, "_START_LOCK_TIMEOUT_S", 0.1)
     at_home = replace(event(), state=stub.home)
     service_control.start(at_home, stub.daemon)
     [pid] = service_control.processes(stub.daemon)
@@ -233,7 +235,7 @@ def test_a_unit_that_does_not_stop_is_killed(
     systemctl.write_text(f'#!/bin/sh\necho "$*" >>{asked}\ngrep -q kill {asked} || exec tail -f /dev/null\n')
     systemctl.chmod(0o755)
     monkeypatch.setenv("PATH", str(systemctl.parent), prepend=":")
-    monkeypatch.setattr(service_control, "_END_LIMIT_S", 3.0)
+    monkeypatch.setattr(service_control, "_STOP_TIMEOUT_S", 3.0)
     service_control.restart(event(CTDB_SERVICE_MANAGER="systemd"), stub.daemon)
     assert asked.read_text().splitlines() == [
         "stop stub",

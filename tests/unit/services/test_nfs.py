@@ -10,14 +10,14 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.config.schema import mounts
-from ctdbpy.config.services.nfs_checks import Check
+from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.net.rpc.oncrpc import Service
+from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.services.nfs import rpc_checks
-from ctdbpy.services.nfs.servers import Ganesha, Kernel, Offer
+from ctdbpy.services.nfs.servers import Ganesha, KernelServer, ServerProfile
 from ctdbpy.services.runtime import connections
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage.shares import Share
 from tests.unit.services.stand import Ended, Stand
 
@@ -119,8 +119,8 @@ def test_the_kernels_server_gets_its_ports_before_it_starts(nfs: Nfs) -> None:
 def test_a_mount_that_keeps_lockd_running_is_reported(nfs: Nfs, monkeypatch: pytest.MonkeyPatch) -> None:
     rows = (("/a", "nfs", "vers=3"), ("/b", "nfs", "vers=3,nolock"), ("/c", "nfs4", "vers=4.2"))
     table = {place: mounts.Mount(place, kind, "host:/", "/", options) for place, kind, options in rows}
-    monkeypatch.setattr(mounts, "table", lambda _file: table)
-    (complaint,) = Kernel(Event("check", (), nfs.base, nfs.state, {})).complaints()
+    monkeypatch.setattr(mounts, "read_mounts", lambda _file: table)
+    (complaint,) = KernelServer(ScriptEvent("check", (), nfs.base, nfs.state, {})).configuration_warnings()
     assert complaint.startswith("the NFSv3 mount '/a' keeps lockd running")
 
 
@@ -128,14 +128,16 @@ def test_the_kernels_server_is_restarted_when_its_grace_period_gets_old(
     nfs: Nfs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", f"{nfs.directory}/bin:{os.environ['PATH']}")
-    kernel = Kernel(Event("reclaim", (), nfs.base, nfs.state, {"CTDB_SERVICE_MANAGER": "systemd"}))
+    kernel = KernelServer(
+        ScriptEvent("reclaim", (), nfs.base, nfs.state, {"CTDB_SERVICE_MANAGER": "systemd"})
+    )
     kernel.start_nfs()
-    life = kernel.life()
+    life = kernel.incarnation()
     os.utime(nfs.state / "60.nfs" / "kernel-life", (0, 0))
     kernel.renew_grace()
     kernel.renew_grace()
     assert [call.split()[0] for call in nfs.units()] == ["start", "stop", "start"]
-    assert kernel.life() == life, "another life would begin another epoch, and another wait"
+    assert kernel.incarnation() == life, "another life would begin another epoch, and another wait"
 
 
 def test_a_short_grace_period_is_advised(nfs: Nfs) -> None:
@@ -292,8 +294,10 @@ def test_nfsv4_clients_are_released_in_the_way_of_the_release(
     nfs.program("dbus-send", f'case "$*" in *{accepted[0]}) echo boolean true; esac')
     monkeypatch.setenv("PATH", f"{nfs.directory}/bin:{os.environ['PATH']}")
     monkeypatch.setattr(connections, "clients", lambda *_: {"192.0.2.9"})
-    server = Ganesha(Event("releaseip", (), nfs.base, nfs.state, {"CTDB_GANESHA_CONF": str(nfs.config)}))
-    assert server.let_go_4(ADDRESS) == {"192.0.2.9-(3:one)"}
+    server = Ganesha(
+        ScriptEvent("releaseip", (), nfs.base, nfs.state, {"CTDB_GANESHA_CONF": str(nfs.config)})
+    )
+    assert server.release_v4_clients(ADDRESS) == {"192.0.2.9-(3:one)"}
     assert {call.partition(GRACE)[2] for call in nfs.calls("dbus-send")} == {*accepted, "2:one"}
 
 
@@ -484,12 +488,12 @@ def test_a_busy_server_does_not_count_as_dead(nfs: Nfs) -> None:
     """It does not answer, but its statistics change."""
     count = nfs.directory / "count"
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        wanted = Check("nfs", unhealthy_after=1, commands=(("service_stats_cmd", f"cat {count}"),))
-        service = Service("nfs", oncrpc.NFS, 3, listener.getsockname()[1])
-        event = Event("monitor", (), nfs.base, nfs.state, {})
+        wanted = NfsCheck("nfs", unhealthy_after=1, commands=(("service_stats_cmd", f"cat {count}"),))
+        service = RpcService("nfs", oncrpc.NFS, 3, listener.getsockname()[1])
+        event = ScriptEvent("monitor", (), nfs.base, nfs.state, {})
         with pytest.MonkeyPatch.context() as patch:
             patch.setitem(rpc_checks._PROGRAMS, "nfs", service)
-            patch.setattr(rpc_checks, "_RPC_LIMIT_S", 0.1)
+            patch.setattr(rpc_checks, "_RPC_TIMEOUT_S", 0.1)
             count.write_text("1")
             with pytest.raises(ServiceError, match=r"no answer within 0\.1 s \(1 failure\)"):
                 rpc_checks.run(event, [wanted], lambda _name: None, nfs.directory)
@@ -511,15 +515,15 @@ def test_a_server_that_waits_for_its_storage_is_not_restarted(
     def null(*_: object, **__: object) -> None:
         calls.append("call")
         if calls.count("call") <= silent_calls:
-            raise oncrpc.SilenceError("no answer")
+            raise oncrpc.RpcTimeoutError("no answer")
 
     monkeypatch.setattr(oncrpc, "null", null)
     rpc_checks.run(
-        Event("monitor", (), nfs.base, nfs.state, {}),
-        [Check("nlockmgr", restart_every=1)],
+        ScriptEvent("monitor", (), nfs.base, nfs.state, {}),
+        [NfsCheck("nlockmgr", restart_every=1)],
         restarted.append,
         nfs.directory,
-        offer=Offer(has_remote_storage=is_remote),
+        profile=ServerProfile(has_remote_storage=is_remote),
         wait_for_storage=lambda: calls.append("wait") is None,
     )
     assert (calls, restarted) == (["call", "wait", *["call"] * silent_calls], [])
@@ -541,19 +545,19 @@ def test_only_the_services_that_ganesha_offers_are_checked(
 
     monkeypatch.setattr(oncrpc, "null", null)
     nfs.configure(f"NFS_CORE_PARAM {{ {parameters} }}")
-    event = Event("monitor", (), nfs.base, nfs.state, {"CTDB_GANESHA_CONF": str(nfs.config)})
-    wanted = [Check(check.service, unhealthy_after=0, restart_every=1) for check in rpc_checks.DEFAULTS]
+    event = ScriptEvent("monitor", (), nfs.base, nfs.state, {"CTDB_GANESHA_CONF": str(nfs.config)})
+    wanted = [NfsCheck(check.service, unhealthy_after=0, restart_every=1) for check in rpc_checks.DEFAULTS]
     restarted: list[str] = []
-    rpc_checks.run(event, wanted, restarted.append, nfs.directory, offer=Ganesha(event).offer())
+    rpc_checks.run(event, wanted, restarted.append, nfs.directory, profile=Ganesha(event).profile())
     assert restarted == failed
 
 
 def test_the_exports_of_a_stopped_kernel_server_come_from_its_files(
     nfs: Nfs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Kernel, "_ETAB", nfs.directory / "etab")
+    monkeypatch.setattr(KernelServer, "_ETAB", nfs.directory / "etab")
     (nfs.base / "exports").write_text('# /no *(rw)\n"/a b" *(ro) \\\n host(sync,rw)\n/c\\040d *(ro) # (rw)\n')
-    kernel = Kernel(Event("monitor", (), nfs.base, nfs.state, {"CTDB_SYS_ETCDIR": str(nfs.base)}))
+    kernel = KernelServer(ScriptEvent("monitor", (), nfs.base, nfs.state, {"CTDB_SYS_ETCDIR": str(nfs.base)}))
     assert kernel.exports() == [Share("/a b", is_writable=True), Share("/c d")]
     (nfs.directory / "etab").write_text("/e\t*(rw,sync)\n")
     assert kernel.exports() == [Share("/e", is_writable=True)]
@@ -561,8 +565,10 @@ def test_the_exports_of_a_stopped_kernel_server_come_from_its_files(
 
 def test_commands_of_a_check_file_know_the_functions_of_event_scripts(nfs: Nfs) -> None:
     own = {"check": "die gone", "debug": "type program_stack_traces", "start": "true"}
-    wanted = Check("mine", restart_every=1, commands=tuple((f"service_{k}_cmd", v) for k, v in own.items()))
-    event = Event("monitor", (), nfs.base, nfs.state, {})
+    wanted = NfsCheck(
+        "mine", restart_every=1, commands=tuple((f"service_{k}_cmd", v) for k, v in own.items())
+    )
+    event = ScriptEvent("monitor", (), nfs.base, nfs.state, {})
     with pytest.raises(ServiceError, match=r": gone \(1 failure"):
         rpc_checks.run(event, [wanted], lambda _name: None, nfs.directory)
     assert event.warnings[1].endswith(" function")
@@ -572,7 +578,7 @@ def test_a_check_file_from_any_editor_has_the_same_meaning(nfs: Nfs) -> None:
     text = '\ufeff# nfs\r\nversion = "3 4"\r\n\r\nunhealthy_after = 2\r\n'
     file = nfs.checks / "20.nfs.check"
     file.write_bytes(text.encode())
-    assert rpc_checks.read(file) == Check("nfs", versions=(3, 4), unhealthy_after=2)
+    assert rpc_checks.read(file) == NfsCheck("nfs", versions=(3, 4), unhealthy_after=2)
 
 
 def test_an_administrators_own_callout_is_reported_as_ignored(nfs: Nfs) -> None:

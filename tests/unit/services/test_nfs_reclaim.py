@@ -10,11 +10,11 @@ from unittest.mock import MagicMock
 import pytest
 
 from ctdbpy.services.nfs.grace import extension, requests
-from ctdbpy.services.nfs.grace.extension import Reclaims, Sentinels
+from ctdbpy.services.nfs.grace.extension import ReclaimCoordinator, Sentinels
 from ctdbpy.services.nfs.grace.requests import LOCK_NODE
 from ctdbpy.services.nfs.sentinel_locks import NAME, MountSentinel, on_mounts
-from ctdbpy.services.nfs.shared_state import Holder
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.nfs.shared_state import LockingClient
+from ctdbpy.services.runtime.event import ScriptEvent
 
 
 class Node:
@@ -23,12 +23,12 @@ class Node:
     def __init__(self, directory: Path) -> None:
         self.file = directory / NAME
         self.previous = MountSentinel(str(directory), LOCK_NODE)
-        self.event = Event("reclaim", (), directory, directory, {})
-        self.records = MagicMock(holders=lambda: [Holder("192.0.2.9", "", 1)])
+        self.event = ScriptEvent("reclaim", (), directory, directory, {})
+        self.records = MagicMock(holders=lambda: [LockingClient("192.0.2.9", "", 1)])
         self.records.__enter__.return_value = self.records
         self.sentinels = Sentinels(self.event, lambda role: on_mounts([str(directory)], role))
-        self.reclaims = Reclaims(self.event, MagicMock(incarnation=str), self.sentinels, 360)
-        requests.want(self.event, {LOCK_NODE: 2})
+        self.reclaims = ReclaimCoordinator(self.event, MagicMock(incarnation=str), self.sentinels, 360)
+        requests.set_wanted_roles(self.event, {LOCK_NODE: 2})
 
     def tells_at(self, *times_s: float) -> list[bool]:
         found = []
@@ -42,11 +42,11 @@ class Node:
 @pytest.fixture
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
     monkeypatch.setattr(requests, "start", lambda _event: None)
-    monkeypatch.setattr(Reclaims, "_resign_if_inactive", lambda _self: None)
+    monkeypatch.setattr(ReclaimCoordinator, "_resign_if_inactive", lambda _self: None)
     node = Node(tmp_path)
-    monkeypatch.setattr(extension, "Records", lambda _event: node.records)
+    monkeypatch.setattr(extension, "SharedState", lambda _event: node.records)
     yield node
-    requests.want(node.event, {})
+    requests.set_wanted_roles(node.event, {})
     node.sentinels.step(0)
     node.previous.release()
 
@@ -54,10 +54,10 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
 def test_clients_are_told_after_the_release_and_the_grace_period_is_held_until_then(node: Node) -> None:
     assert node.previous.acquire()
     assert node.tells_at(0, 300) == [False, False]
-    assert "storage" in requests.holds(node.event)
+    assert "storage" in requests.active_holds(node.event)
     node.previous.release()
     assert node.tells_at(301, 302, 303) == [False, True, True]
-    assert not requests.holds(node.event)
+    assert not requests.active_holds(node.event)
 
 
 def test_a_lock_that_is_never_released_ends_in_a_warning(node: Node) -> None:
@@ -78,7 +78,7 @@ def test_without_clients_nothing_waits(node: Node) -> None:
     assert node.previous.acquire()
     node.records.holders = list
     assert node.tells_at(0) == [True]
-    assert not requests.holds(node.event)
+    assert not requests.active_holds(node.event)
 
 
 def test_a_link_in_place_of_the_file_is_a_trouble_and_costs_a_fixed_wait(node: Node) -> None:
@@ -86,7 +86,7 @@ def test_a_link_in_place_of_the_file_is_a_trouble_and_costs_a_fixed_wait(node: N
     assert node.tells_at(0, 59, 60) == [False, False, True]
     assert not node.file.exists()
     requests.monitor(node.event)
-    assert node.event.troubles[0].startswith(f"cannot lock '{NAME}' in the export ")
+    assert node.event.status_warnings[0].startswith(f"cannot lock '{NAME}' in the export ")
 
 
 def test_the_lock_lasts_as_long_as_the_role_even_if_its_file_is_deleted(node: Node) -> None:
@@ -95,6 +95,6 @@ def test_the_lock_lasts_as_long_as_the_role_even_if_its_file_is_deleted(node: No
     node.file.unlink()
     node.tells_at(60)
     assert not node.previous.acquire()
-    requests.want(node.event, {})
+    requests.set_wanted_roles(node.event, {})
     node.tells_at(61)
     assert node.previous.acquire()

@@ -7,18 +7,18 @@ import pytest
 
 from ctdbpy.errors import ClientError
 from ctdbpy.services.nfs import shared_state
-from ctdbpy.services.nfs.shared_state import Holder, Records
+from ctdbpy.services.nfs.shared_state import LockingClient, SharedState
 
 
 def test_clients_without_end_do_not_fill_every_nodes_disk(monkeypatch: pytest.MonkeyPatch) -> None:
-    recorded = [Holder("192.0.2.1", "", 1), Holder("192.0.2.2", "", 1)]
+    recorded = [LockingClient("192.0.2.1", "", 1), LockingClient("192.0.2.2", "", 1)]
     monkeypatch.setattr(shared_state, "HOLDERS_MAX", 2)
-    monkeypatch.setattr(Records, "holders", lambda _self: recorded)
+    monkeypatch.setattr(SharedState, "holders", lambda _self: recorded)
     monkeypatch.setattr(
-        Records,
+        SharedState,
         "recorded_epoch",
         lambda _self, holder: next((each.epoch for each in recorded if each == holder), None),
     )
-    records = object.__new__(Records)
+    records = object.__new__(SharedState)
     with pytest.raises(ClientError, match="cannot record more NFS clients: 2 hold locks already"):
-        records.note([Holder("192.0.2.3", "", 1)])
+        records.record_holders([LockingClient("192.0.2.3", "", 1)])

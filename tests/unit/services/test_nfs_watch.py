@@ -13,10 +13,10 @@ from typing import Any, cast
 import pytest
 
 from ctdbpy.services.nfs.locking import statd_callout
-from ctdbpy.services.nfs.locking.client_watch import Watcher
+from ctdbpy.services.nfs.locking.client_watch import ClientWatcher
 from ctdbpy.services.nfs.servers import Ganesha
-from ctdbpy.services.nfs.shared_state import Records
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.nfs.shared_state import SharedState
+from ctdbpy.services.runtime.event import ScriptEvent
 
 LIMIT_S = 5
 CLIENT = "::ffff:192.0.2.9-(20:Linux NFSv4.2 clerk)"
@@ -37,7 +37,7 @@ class Cluster:
     def epoch(self) -> int:
         return 1
 
-    def note_version_4(self, _pnn: int, clients: set[str]) -> None:
+    def record_v4_clients(self, _pnn: int, clients: set[str]) -> None:
         self.noted.put(clients)
 
     def end(self) -> None:
@@ -53,17 +53,17 @@ class Stage:
         configuration = directory / "ganesha.conf"
         configuration.write_text(f'NFSv4 {{ RecoveryRoot = "{directory}"; }}')
         options = {"CTDB_SOCKET": str(directory / "socket"), "CTDB_GANESHA_CONF": str(configuration)}
-        event = Event("watch", (), directory, directory, options)
+        event = ScriptEvent("watch", (), directory, directory, options)
         server = Ganesha(event)
         patch.setattr(server, "statd_directory", lambda: self.statd.parent)
         self.cluster = Cluster()
-        patch.setattr(statd_callout, "note_watched", self._note)
+        patch.setattr(statd_callout, "record_monitored", self._note)
         self.acknowledged = directory / "nfs-clients"
-        watcher = Watcher(event, server, cast(Records, self.cluster))
-        self.thread = threading.Thread(target=lambda: all(iter(watcher.work, False)), daemon=True)
+        watcher = ClientWatcher(event, server, cast(SharedState, self.cluster))
+        self.thread = threading.Thread(target=lambda: all(iter(watcher.step, False)), daemon=True)
         self.thread.start()
 
-    def _note(self, _event: Event, _records: Any, watched: dict[str, float]) -> None:
+    def _note(self, _event: ScriptEvent, _records: Any, watched: dict[str, float]) -> None:
         self.cluster.noted.put(set(watched))
 
     def next(self) -> object:

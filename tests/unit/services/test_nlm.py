@@ -14,9 +14,9 @@ import pytest
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.nfs.locking import nlm_forwarding, nsm
-from ctdbpy.services.nfs.locking.nlm import fit
-from ctdbpy.services.nfs.locking.nlm_forwarding import Forwarding
-from ctdbpy.services.nfs.shared_state import Member
+from ctdbpy.services.nfs.locking.nlm import eligible_nodes
+from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
+from ctdbpy.services.nfs.shared_state import NfsNode
 from tests.unit.services.stand import ROOT, Ended, Stand
 
 NODES = {0: "198.51.100.1", 1: "198.51.100.2", 2: "198.51.100.3"}
@@ -176,19 +176,19 @@ def test_without_a_watcher_a_lock_does_not_wait(tmp_path: Path) -> None:
 
 
 def test_healthy_nodes_come_first_and_in_order() -> None:
-    ill = Member(0, NODES[0], is_active=True, is_healthy=False)
-    gone = Member(1, NODES[1], is_active=False, is_healthy=False)
-    well = [Member(pnn, "", is_active=True, is_healthy=True) for pnn in (2, 3)]
-    assert fit([ill, gone, *well]) == [2, 3]
-    assert fit([ill, gone]) == [0], "better one that is ill than none"
-    assert fit([gone]) == []
+    ill = NfsNode(0, NODES[0], is_active=True, is_healthy=False)
+    gone = NfsNode(1, NODES[1], is_active=False, is_healthy=False)
+    well = [NfsNode(pnn, "", is_active=True, is_healthy=True) for pnn in (2, 3)]
+    assert eligible_nodes([ill, gone, *well]) == [2, 3]
+    assert eligible_nodes([ill, gone]) == [0], "better one that is ill than none"
+    assert eligible_nodes([gone]) == []
 
 
 # -- rules --------------------------------------------------------------------------------------
 
 
-def forwarding(pnn: int, lock_node: int | None) -> Forwarding:
-    return Forwarding(pnn, NODES, lock_node, PUBLIC, (599, 595))
+def forwarding(pnn: int, lock_node: int | None) -> LockRouting:
+    return LockRouting(pnn, NODES, lock_node, PUBLIC, (599, 595))
 
 
 def rules(pnn: int, lock_node: int | None) -> list[dict[str, Any]]:
@@ -216,7 +216,7 @@ def test_without_a_lock_node_all_lock_traffic_is_dropped() -> None:
 
 def test_the_lock_node_drops_nothing() -> None:
     assert dropped(rules(0, 0)) == set()
-    alone = Forwarding(0, {0: NODES[0]}, 0, PUBLIC, (599,))
+    alone = LockRouting(0, {0: NODES[0]}, 0, PUBLIC, (599,))
     assert dropped(nlm_forwarding.rules(alone)) == set()
 
 
@@ -230,17 +230,17 @@ def test_a_table_is_replaced_as_a_whole(pnn: int, lock_node: int | None) -> None
 
 def test_an_address_that_cannot_be_forwarded_to_is_refused() -> None:
     with pytest.raises(ServiceError, match="node address 'fd00::1' is not an IPv4 address"):
-        nlm_forwarding.apply(Forwarding(0, {0: "fd00::1"}, 0, PUBLIC, (599,)))
+        nlm_forwarding.apply(LockRouting(0, {0: "fd00::1"}, 0, PUBLIC, (599,)))
     many = dict.fromkeys(range(64), "198.51.100.1")
     with pytest.raises(ServiceError, match="there are more than 63 nodes"):
-        nlm_forwarding.apply(Forwarding(0, many, 0, PUBLIC, (599,)))
+        nlm_forwarding.apply(LockRouting(0, many, 0, PUBLIC, (599,)))
 
 
 # -- notices ------------------------------------------------------------------------------------
 
 
 def test_each_client_is_notified_from_each_address_under_its_names() -> None:
-    found = nsm.notices(["192.0.2.9", "2001:db8::9"], PUBLIC, ["nas.example"])
+    found = nsm.build_notifications(["192.0.2.9", "2001:db8::9"], PUBLIC, ["nas.example"])
     told = {(notice.client, notice.source, notice.name) for notice in found}
     assert told == {
         ("192.0.2.9", "192.0.2.1", "192.0.2.1"),
@@ -254,15 +254,15 @@ def test_each_client_is_notified_from_each_address_under_its_names() -> None:
 
 @pytest.mark.parametrize("epoch", [1, 1795251239, 1 << 33])
 def test_each_epoch_has_a_different_odd_state(epoch: int) -> None:
-    assert nsm.state_of(epoch) % 2 == 1
-    assert nsm.state_of(epoch) != nsm.state_of(epoch + 1)
-    assert 0 < nsm.state_of(epoch) < 1 << 31
+    assert nsm.state_number(epoch) % 2 == 1
+    assert nsm.state_number(epoch) != nsm.state_number(epoch + 1)
+    assert 0 < nsm.state_number(epoch) < 1 << 31
 
 
 def test_a_client_that_does_not_answer_remains_in_the_list() -> None:
-    nowhere = nsm.Notice("127.9.9.9", "127.0.0.1", "127.0.0.1")
-    assert nsm.send([nowhere], 1, limit_s=0.1) == [nowhere]
-    assert nsm.send([], 1, limit_s=0.1) == []
+    nowhere = nsm.SmNotify("127.9.9.9", "127.0.0.1", "127.0.0.1")
+    assert nsm.send([nowhere], 1, timeout_s=0.1) == [nowhere]
+    assert nsm.send([], 1, timeout_s=0.1) == []
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs a network namespace")

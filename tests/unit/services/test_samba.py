@@ -196,7 +196,7 @@ def test_a_missing_share_directory_is_a_trouble(stage: Stage) -> None:
 @pytest.fixture
 def volume(stage: Stage) -> Path:
     """An empty mount point on a local disk, and a share below it."""
-    if not mount_of(str(stage.home)).is_own:
+    if not mount_of(str(stage.home)).is_local:
         pytest.skip("needs a temporary directory on a local disk")
     (stage.home / "volume").mkdir()
     configure(stage, f"[docs]\n\tpath = {stage.home}/volume/docs\n")

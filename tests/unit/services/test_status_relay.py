@@ -14,10 +14,10 @@ import pytest
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.net.rpc.oncrpc import Service, opaque, uint
+from ctdbpy.net.rpc.oncrpc import RpcService, opaque, uint
 from ctdbpy.services.nfs.locking.status_relay import StatusRelay
 from ctdbpy.services.nfs.servers import NLM_SM_NOTIFY
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 LIMIT_S = 10.0
 RESTARTED = opaque(b"192.0.2.9") + uint(3) + b"\0" * 16
@@ -58,15 +58,15 @@ def lock_manager() -> Iterator[LockManager]:
 @pytest.fixture
 def relay(lock_manager: LockManager, tmp_path: Path) -> Iterator[StatusRelay]:
     options = {"CTDB_NFS_SERVER": "ganesha", "CTDB_NFS_LOCK_PORT": str(lock_manager.port)}
-    relay = StatusRelay(Event("watch", (), tmp_path, tmp_path, options))
+    relay = StatusRelay(ScriptEvent("watch", (), tmp_path, tmp_path, options))
     yield relay
     relay.close()
 
 
 def test_a_clients_restart_is_forwarded(relay: StatusRelay, lock_manager: LockManager) -> None:
-    thread = threading.Thread(target=relay.pass_on)
+    thread = threading.Thread(target=relay.relay_call)
     thread.start()
-    status_monitors = Service("nlockmgr", oncrpc.LOCK_MANAGER, 4, relay.port)
+    status_monitors = RpcService("nlockmgr", oncrpc.LOCK_MANAGER, 4, relay.port)
     oncrpc.call("127.0.0.1", status_monitors, NLM_SM_NOTIFY, RESTARTED, transport="udp", timeout_s=LIMIT_S)
     thread.join(LIMIT_S)
     assert [call[24:] for call in lock_manager.heard] == [b"\0" * 16 + RESTARTED]
@@ -77,17 +77,17 @@ def test_lock_requests_are_not_forwarded(
     relay: StatusRelay, lock_manager: LockManager, procedure: int
 ) -> None:
     """The lock manager would treat them as requests from this host."""
-    call = oncrpc.encode_call(1, Service("", oncrpc.LOCK_MANAGER, 4), procedure, RESTARTED)
+    call = oncrpc.encode_call(1, RpcService("", oncrpc.LOCK_MANAGER, 4), procedure, RESTARTED)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
         client.sendto(call, ("127.0.0.1", relay.port))
-        relay.pass_on()
+        relay.relay_call()
     assert lock_manager.heard == []
 
 
 @pytest.mark.parametrize("size", [0, 3, 24, 30])
 def test_a_call_that_ends_too_early_is_an_error(relay: StatusRelay, size: int) -> None:
-    call = oncrpc.encode_call(1, Service("", oncrpc.LOCK_MANAGER, 4), NLM_SM_NOTIFY, RESTARTED)
+    call = oncrpc.encode_call(1, RpcService("", oncrpc.LOCK_MANAGER, 4), NLM_SM_NOTIFY, RESTARTED)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
         client.sendto(call[:size], ("127.0.0.1", relay.port))
         with pytest.raises(ServiceError, match="it ends at byte"):
-            relay.pass_on()
+            relay.relay_call()

@@ -12,8 +12,8 @@ import pytest
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import service_control, state, supervisor
-from ctdbpy.services.runtime.event import Event
-from ctdbpy.services.runtime.supervisor import Supervised
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.supervisor import SupervisedService
 from tests.unit.services.test_managers import Stub
 
 
@@ -23,7 +23,7 @@ class Service:
     def __init__(self, home: Path) -> None:
         (home / "socket").touch()
         self.options = {"CTDB_SERVICE_MANAGER": "commands", "CTDB_SOCKET": str(home / "socket")}
-        self.event = Event("monitor", (), home, home / "state", self.options)
+        self.event = ScriptEvent("monitor", (), home, home / "state", self.options)
         self.daemon = Stub(home).daemon
         self.note = service_control.supervision_file(self.event, self.daemon)
 
@@ -34,10 +34,10 @@ class Service:
         return service_control.reported_pid(self.event, self.daemon)
 
     def crash(self) -> None:
-        assert not service_control._end([self.pid()], signal.SIGKILL, 60)
+        assert not service_control._signal_and_wait([self.pid()], signal.SIGKILL, 60)
 
     def monitor(self, check=lambda: None) -> None:
-        supervisor.monitor(self.event, Supervised("50.stub", self.daemon, self.start), check)
+        supervisor.monitor(self.event, SupervisedService("50.stub", self.daemon, self.start), check)
 
 
 @pytest.fixture
@@ -49,7 +49,7 @@ def service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Service
     service.monitor()
     yield service
     service_control.stop(service.event, service.daemon)
-    assert not service.event.troubles
+    assert not service.event.status_warnings
 
 
 def test_a_check_that_meets_the_crash_is_repeated(service: Service) -> None:
@@ -129,5 +129,5 @@ def test_a_unit_that_fails_while_it_is_stopped_has_not_crashed(
     (tmp_path / "systemctl").write_text(f"#!/bin/sh\nprintf '%s\\n' MainPID=0 Result={result} {times}\n")
     (tmp_path / "systemctl").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
-    event = Event("monitor", (), tmp_path, tmp_path, {"CTDB_SERVICE_MANAGER": "systemd"})
+    event = ScriptEvent("monitor", (), tmp_path, tmp_path, {"CTDB_SERVICE_MANAGER": "systemd"})
     assert service_control.has_crashed(event, service_control.Daemon(("stub",), (), "stub")) is has_crashed

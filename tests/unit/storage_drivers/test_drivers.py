@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.daemon.helpers.storage_drivers.cephfs import hosts_in, serving_mds
-from ctdbpy.daemon.helpers.storage_drivers.glusterfs import danger_in
+from ctdbpy.daemon.helpers.storage_drivers.glusterfs import quorum_risk
 from ctdbpy.errors import HostError
 
 
@@ -60,4 +60,4 @@ def test_each_started_gluster_volume_needs_a_quorum(status, replicas, redundancy
         f"<replicaCount>{replicas}</replicaCount><redundancyCount>{redundancy}</redundancyCount>"
         f"<options>{options}</options></volume></volumes></volInfo></cliOutput>"
     )
-    assert (not danger_in(info)) is is_safe
+    assert (not quorum_risk(info)) is is_safe

@@ -70,7 +70,7 @@ class WaiterProcess(Process):
         self.socket.sendall(WaitRequest(number, op, self.flags, self.path, key).pack())
 
     def answer(self) -> WaitAnswer:
-        while (answer := waiter_ipc.take_answer(self._received)) is None:
+        while (answer := waiter_ipc.pop_answer(self._received)) is None:
             self.receive()
         return answer
 
@@ -96,26 +96,26 @@ class WorkerProcess(Process):
         super().__init__("ctdbpy.store.workers.worker")
         self._jobs = 0
 
-    def send(self, database: jobs.Database, task: jobs.Task) -> int:
+    def send(self, database: jobs.JobDatabase, task: jobs.Task) -> int:
         self._jobs += 1
-        self.socket.sendall(jobs.Request(self._jobs, database, task).pack())
+        self.socket.sendall(jobs.JobRequest(self._jobs, database, task).pack())
         return self._jobs
 
-    def stop(self, database: jobs.Database, job_id: int) -> None:
-        self.socket.sendall(jobs.Request(job_id, database, jobs.Plain(jobs.Kind.STOP)).pack())
+    def stop(self, database: jobs.JobDatabase, job_id: int) -> None:
+        self.socket.sendall(jobs.JobRequest(job_id, database, jobs.SimpleTask(jobs.TaskKind.STOP)).pack())
 
-    def answer(self) -> jobs.Answer:
-        while (answer := jobs.take_answer(self._received)) is None:
+    def answer(self) -> jobs.JobReply:
+        while (answer := jobs.pop_reply(self._received)) is None:
             self.receive()
         return answer
 
-    def next_end(self) -> jobs.Answer:
+    def next_end(self) -> jobs.JobReply:
         """The next end of a job. A freeze that waits sends reports before it."""
         while not (answer := self.answer()).is_last:
             pass
         return answer
 
-    def run(self, database: jobs.Database, task: jobs.Task) -> tuple[list[bytes], jobs.Answer]:
+    def run(self, database: jobs.JobDatabase, task: jobs.Task) -> tuple[list[bytes], jobs.JobReply]:
         """Run a job. Returns the parts and the end of its answer."""
         job_id = self.send(database, task)
         parts: list[bytes] = []

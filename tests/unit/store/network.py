@@ -131,11 +131,11 @@ class Network:
     def run(self, node: Node) -> None:
         """One turn of a node: due work, output to the wires, and upcalls to the stand-in for the core."""
         node.engine.run(self.now_s)
-        for kind, number, second, data in node.engine.take_upcalls():
+        for kind, number, second, data in node.engine.pop_upcalls():
             self._upcall(node, kind, number, second, data)
         for peer in range(len(self.nodes)):
             if peer != node.pnn:
-                self.wires[node.pnn, peer] += self.carry(node.engine.take_link(100 + peer))
+                self.wires[node.pnn, peer] += self.carry(node.engine.pop_link_output(100 + peer))
 
     def carry(self, data: bytes) -> bytes:
         """The part of this data that the wire delivers. A working one delivers everything."""
@@ -238,7 +238,7 @@ class Network:
             if not revoke.left:
                 del node.controls[reply.reqid]
                 node.engine.revoked(DB, revoke.key, revoke.good)
-        elif kind == upcalls.COMPLAINT:
+        elif kind == upcalls.FAULT:
             node.complaints.append(data.decode())
 
     def update(self, node: Node, data: bytes) -> int:
@@ -306,7 +306,7 @@ class Counting:
     def advance(self, client: Client, begin: bool) -> None:
         """Do the next step of a client."""
         engine = client.node.engine
-        for packet in decoded(engine.take_client(client.id)):
+        for packet in decoded(engine.pop_client_output(client.id)):
             assert isinstance(packet, packets.ReplyCall), packet
             assert packet.reqid == client.reqid and packet.status == 0 and client.waits
             client.waits = False

@@ -16,14 +16,14 @@ from ctdbpy.store import bulk
 from ctdbpy.store.bulk import RecordRefused
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.store.workers import jobs
-from ctdbpy.store.workers.job_runner import Session, WrongState, status_of
-from ctdbpy.store.workers.jobs import Kind, Plain
+from ctdbpy.store.workers.job_runner import JobRunner, WrongState, status_of
+from ctdbpy.store.workers.jobs import SimpleTask, TaskKind
 from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader, jenkins_hash
 
 DB_ID = 0x1234
 MIGRATED_WITH_DATA, VACUUM_MIGRATED, AUTOMATIC = 0x10000, 0x20000, 0x40000
 HAVE_DELEGATIONS = 0x01000000
-DATABASE = jobs.Database("", 0, DB_ID, is_volatile=True)
+DATABASE = jobs.JobDatabase("", 0, DB_ID, is_volatile=True)
 
 
 @pytest.fixture
@@ -283,7 +283,7 @@ def test_lengths_are_checked_before_anything_is_stored(tdb: Tdb, data: bytes, re
 # -- sessions in memory ------------------------------------------------------------------------------------
 
 
-def perform(session: Session, task: jobs.Task) -> tuple[list[bytes], bytes]:
+def perform(session: JobRunner, task: jobs.Task) -> tuple[list[bytes], bytes]:
     parts = []
     steps = session.perform(task)
     while True:
@@ -295,46 +295,53 @@ def perform(session: Session, task: jobs.Task) -> tuple[list[bytes], bytes]:
 
 def test_a_recovery_in_memory_commits_or_cancels(tdb: Tdb) -> None:
     fill(tdb, record(b"old", b"1"))
-    session = Session(tdb, DATABASE)
+    session = JobRunner(tdb, DATABASE)
     session.is_frozen = True
     before = dict(tdb.traverse())
-    for end in (Kind.CANCEL, Kind.COMMIT):
-        perform(session, Plain(Kind.BEGIN))
-        perform(session, Plain(Kind.WIPE))
-        parts, last = perform(session, jobs.Push(buffer(record(b"new", b"1", dmaster=1)), 0))
+    for end in (TaskKind.CANCEL, TaskKind.COMMIT):
+        perform(session, SimpleTask(TaskKind.BEGIN))
+        perform(session, SimpleTask(TaskKind.WIPE))
+        parts, last = perform(session, jobs.PushRecords(buffer(record(b"new", b"1", dmaster=1)), 0))
         assert parts == []
-        assert jobs.Answer(1, 0, True, last).count == 1
-        perform(session, Plain(end))
-        assert (dict(tdb.traverse()) == before) == (end is Kind.CANCEL)
+        assert jobs.JobReply(1, 0, True, last).count == 1
+        perform(session, SimpleTask(end))
+        assert (dict(tdb.traverse()) == before) == (end is TaskKind.CANCEL)
     assert [key for key, _ in tdb.traverse()] == [b"new"]
 
 
 def test_a_second_begin_drops_the_first_and_thaw_drops_both(tdb: Tdb) -> None:
     fill(tdb, record(b"old", b"1"))
-    session = Session(tdb, DATABASE)
+    session = JobRunner(tdb, DATABASE)
     session.is_frozen = True
     for _ in range(2):
-        perform(session, Plain(Kind.BEGIN))
+        perform(session, SimpleTask(TaskKind.BEGIN))
         assert [key for key, _ in tdb.traverse()] == [b"old"]
-        perform(session, Plain(Kind.WIPE))
+        perform(session, SimpleTask(TaskKind.WIPE))
     session.thaw()
     assert [key for key, _ in tdb.traverse()] == [b"old"]
     assert not session.in_transaction
 
 
 @pytest.mark.parametrize(
-    "task", [Plain(Kind.BEGIN), Plain(Kind.COMMIT), Plain(Kind.CANCEL), Plain(Kind.WIPE), jobs.Push(b"", 0)]
+    "task",
+    [
+        SimpleTask(TaskKind.BEGIN),
+        SimpleTask(TaskKind.COMMIT),
+        SimpleTask(TaskKind.CANCEL),
+        SimpleTask(TaskKind.WIPE),
+        jobs.PushRecords(b"", 0),
+    ],
 )
 def test_recovery_work_needs_a_frozen_database(tdb: Tdb, task: jobs.Task) -> None:
     with pytest.raises(WrongState) as caught:
-        perform(Session(tdb, DATABASE), task)
+        perform(JobRunner(tdb, DATABASE), task)
     assert status_of(caught.value) == errno.EINVAL
 
 
 def test_a_frozen_database_takes_no_update(tdb: Tdb) -> None:
-    session = Session(tdb, DATABASE)
+    session = JobRunner(tdb, DATABASE)
     session.is_frozen = True
-    for task in (jobs.Update(buffer(), 0), Plain(Kind.REPACK)):
+    for task in (jobs.Update(buffer(), 0), SimpleTask(TaskKind.REPACK)):
         with pytest.raises(WrongState, match="it is frozen"):
             perform(session, task)
 
@@ -349,5 +356,5 @@ def test_a_pruned_record_may_start_again_with_rsn_1():
     tdb = Tdb.in_memory()
     for rsn, value in ((5, b"open"), (6, b""), (1, b""), (1, b"again")):
         buffer = RecBuffer(1, (RecData.of(b"k", RecordHeader(rsn), value),)).pack()
-        bulk.update_records(tdb, buffer, db_id=1, prunes=True)
+        bulk.update_records(tdb, buffer, db_id=1, deletes_empty=True)
         assert tdb.fetch(b"k") == (RecordHeader(rsn).pack() + value if value else None)

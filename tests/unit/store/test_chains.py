@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.store import bulk
 from ctdbpy.store.chains import are_empty, chain_starts
-from ctdbpy.store.merge import Merge
+from ctdbpy.store.merge import MergeTable
 from ctdbpy.store.tdb import Tdb
 
 
@@ -24,7 +24,7 @@ def test_no_record_is_in_a_chain_that_counts_as_empty(tdb: Tdb, count: int) -> N
     walk = bulk.pull(tdb, db_id=1)
     walk.skip_empty(starts)
     assert list(walk) == list(bulk.pull(tdb, db_id=1))
-    assert Merge(1, True, tdb.hash_size).add_own(tdb, 0, starts) == walk.count == count
+    assert MergeTable(1, True, tdb.hash_size).add_local(tdb, 0, starts) == walk.count == count
 
 
 @pytest.mark.parametrize("offset", [32, 36, 60, 64], ids=["version", "chains", "features", "mutexes"])

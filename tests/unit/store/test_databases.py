@@ -14,7 +14,7 @@ from ctdbpy.errors import StoreError
 from ctdbpy.store.databases import (
     CorruptDatabase,
     DatabaseKind,
-    Health,
+    HealthDatabase,
     open_database,
     open_flags,
     persistent_files,
@@ -118,14 +118,14 @@ def test_only_persistent_files_of_this_node_are_found(tmp_path: Path) -> None:
 
 
 def test_health_survives_the_daemon(tmp_path: Path) -> None:
-    health = Health(tmp_path, 2)
+    health = HealthDatabase(tmp_path, 2)
     assert health.reason("a.tdb") is None
     health.set_unhealthy("a.tdb", "corrupt")
     health.set_unhealthy("b.tdb", "lost")
     health.set_healthy("b.tdb")
     health.set_healthy("c.tdb")
     health.close()
-    health = Health(tmp_path, 2)
+    health = HealthDatabase(tmp_path, 2)
     assert list(health) == [("a.tdb", "corrupt")]
     assert health.reason("a.tdb") == "corrupt"
     health.close()
@@ -135,7 +135,7 @@ def test_health_survives_the_daemon(tmp_path: Path) -> None:
 
 def test_a_corrupt_health_file_is_replaced(tmp_path: Path) -> None:
     (tmp_path / "persistent_health.tdb.0").write_bytes(b"x" * 5000)
-    health = Health(tmp_path, 0)
+    health = HealthDatabase(tmp_path, 0)
     assert list(health) == []
     health.close()
 
@@ -149,7 +149,7 @@ def test_a_file_with_an_invalid_database_name_is_reported_separately(tmp_path: P
 
 
 def test_health_is_kept_for_any_name(tmp_path: Path) -> None:
-    health = Health(tmp_path, 0)
+    health = HealthDatabase(tmp_path, 0)
     health.set_unhealthy("\udcff.tdb", "\udcff")
     assert health.reason("\udcff.tdb") == r"\udcff"
     health.set_healthy("\udcff.tdb")

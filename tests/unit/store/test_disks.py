@@ -10,7 +10,7 @@ import pytest
 
 from ctdbpy.errors import StoreError
 from ctdbpy.store.databases import DatabaseKind, open_database
-from ctdbpy.store.disk_errors import explained
+from ctdbpy.store.disk_errors import describe_disk_error
 
 _MIB = 1 << 20
 _ERROR = StoreError("cannot commit: TDB_ERR_NOEXIST")
@@ -43,4 +43,4 @@ def test_an_error_names_the_disk_if_that_is_the_cause(
     database = tmp_path / "locking.tdb.0"
     database.write_bytes(bytes(2 * _MIB))
     _disk(monkeypatch, free, flags)
-    assert explained(_ERROR, str(database)) == text.format(tmp_path)
+    assert describe_disk_error(_ERROR, str(database)) == text.format(tmp_path)

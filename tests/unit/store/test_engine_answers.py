@@ -45,18 +45,18 @@ def ask(
     """The engine's immediate answer to a new client."""
     client = engine.add_client()
     engine.feed_client(client, ReqControl(GENERATION, destnode, 0, 9, opcode, 0, 0, flags, data).encode())
-    return decoded(engine.take_client(client))
+    return decoded(engine.pop_client_output(client))
 
 
 def passed_up(engine: Engine) -> list[int]:
-    return [kind for kind, *_ in engine.take_upcalls()]
+    return [kind for kind, *_ in engine.pop_upcalls()]
 
 
 @pytest.mark.parametrize("destnode", [CURRENT_NODE, 0])
 def test_an_empty_record_is_queued_for_vacuuming(engine: Engine, destnode: int) -> None:
     data = KeyData(DB, HEADER, b"key").pack()
     assert ask(engine, Control.SCHEDULE_FOR_DELETION, data, destnode, ControlFlag.NOREPLY) == []
-    assert engine.take_deletions(DB, 10) == [(b"key", HEADER.pack())]
+    assert engine.pop_deletions(DB, 10) == [(b"key", HEADER.pack())]
     assert passed_up(engine) == []
 
 
@@ -69,7 +69,7 @@ def test_a_client_process_exists(engine: Engine) -> None:
     data = PidSrvid(PID, SRVID).pack()
     assert ask(engine, Control.CHECK_PID_SRVID, data) == [ReplyControl(GENERATION, 0, 0, 9, 0)]
     engine.feed_link(201, ReqControl(GENERATION, 0, 1, 12, Control.CHECK_PID_SRVID, data=data).encode())
-    assert decoded(engine.take_link(101)) == [ReplyControl(GENERATION, 1, 0, 12, 0)]
+    assert decoded(engine.pop_link_output(101)) == [ReplyControl(GENERATION, 1, 0, 12, 0)]
     assert passed_up(engine) == []
 
 
@@ -93,7 +93,7 @@ def test_all_other_controls_go_to_the_core(
 ) -> None:
     assert ask(engine, opcode, data, destnode) == []
     assert passed_up(engine) == [upcalls.CLIENT_CONTROL]
-    assert engine.take_deletions(DB, 10) == []
+    assert engine.pop_deletions(DB, 10) == []
 
 
 def test_the_engine_does_not_answer_for_a_process_that_is_gone(engine: Engine) -> None:

@@ -38,15 +38,15 @@ def ask(engine: Engine, packet: bytes) -> tuple[int, list[packets.Packet]]:
     client = engine.add_client()
     engine.feed_client(client, packet)
     engine.run(1.0)
-    return client, decoded(engine.take_client(client))
+    return client, decoded(engine.pop_client_output(client))
 
 
 def complaints(engine: Engine) -> list[str]:
-    return [data.decode() for kind, _, _, data in engine.take_upcalls() if kind == upcalls.COMPLAINT]
+    return [data.decode() for kind, _, _, data in engine.pop_upcalls() if kind == upcalls.FAULT]
 
 
 def closed(engine: Engine) -> dict[int, str]:
-    return {n: data.decode() for kind, n, _, data in engine.take_upcalls() if kind == upcalls.CLIENT_CLOSED}
+    return {n: data.decode() for kind, n, _, data in engine.pop_upcalls() if kind == upcalls.CLIENT_CLOSED}
 
 
 # -- answers -------------------------------------------------------------------------------
@@ -74,7 +74,7 @@ def test_an_empty_record_is_queued_for_deletion_as_the_last_call_left_it() -> No
     for _ in range(2):
         ask(engine, call(b"key"))
     assert engine.tdb(DB).fetch(b"key") == record(5, 0, b"", 0x00010000)
-    assert engine.take_deletions(DB, 10) == [(b"key", record(5, 0, b"", 0x00010000))]
+    assert engine.pop_deletions(DB, 10) == [(b"key", record(5, 0, b"", 0x00010000))]
 
 
 def test_a_record_that_does_not_exist_is_created_on_its_lmaster() -> None:
@@ -82,7 +82,7 @@ def test_a_record_that_does_not_exist_is_created_on_its_lmaster() -> None:
     _, replies = ask(engine, call(b"key", CallId.FETCH))
     assert replies == [ReplyCall(GENERATION, 0, 0, 1, 0, b"")]
     assert engine.tdb(DB).fetch(b"key") == record(2, 0)
-    assert engine.take_deletions(DB, 10) == [(b"key", record(2, 0))]
+    assert engine.pop_deletions(DB, 10) == [(b"key", record(2, 0))]
 
 
 def test_a_record_shorter_than_a_header_counts_as_missing() -> None:
@@ -98,7 +98,7 @@ def test_an_unknown_database_is_not_answered() -> None:
     client, replies = ask(engine, call(b"key", db_id=4711))
     assert replies == [] and not closed(engine)
     engine.feed_client(client, call(b"key", reqid=2))
-    assert [reply.reqid for reply in decoded(engine.take_client(client))] == [2]
+    assert [reply.reqid for reply in decoded(engine.pop_client_output(client))] == [2]
 
 
 def test_calls_may_arrive_in_pieces_of_any_size() -> None:
@@ -107,7 +107,7 @@ def test_calls_may_arrive_in_pieces_of_any_size() -> None:
     stream = b"".join(call(b"key", reqid=n, padded=n % 2 == 0) for n in range(1, 6))
     for at in range(len(stream)):
         engine.feed_client(client, stream[at : at + 1])
-    assert [reply.reqid for reply in decoded(engine.take_client(client))] == [1, 2, 3, 4, 5]
+    assert [reply.reqid for reply in decoded(engine.pop_client_output(client))] == [1, 2, 3, 4, 5]
 
 
 def test_the_backlog_of_a_client_is_its_unread_output() -> None:
@@ -115,7 +115,7 @@ def test_the_backlog_of_a_client_is_its_unread_output() -> None:
     client = engine.add_client()
     engine.feed_client(client, call(b"key") * 3)
     assert engine.client_backlog(client) == 3 * 40
-    engine.take_client(client)
+    engine.pop_client_output(client)
     assert engine.client_backlog(client) == 0
     assert engine.client_backlog(999) == 0
 
@@ -150,7 +150,7 @@ def test_a_bad_packet_ends_only_its_own_client(packet: bytes, reason: str) -> No
     assert replies == []
     assert closed(engine) == {bad: reason}
     engine.feed_client(good, call(b"key", reqid=5))
-    assert [reply.reqid for reply in decoded(engine.take_client(good))] == [5]
+    assert [reply.reqid for reply in decoded(engine.pop_client_output(good))] == [5]
 
 
 def test_a_client_with_too_many_calls_waiting_is_ended() -> None:
@@ -185,7 +185,7 @@ def test_a_frozen_database_defers_calls() -> None:
     client, replies = ask(engine, call(b"key") + call(b"other", reqid=2))
     assert replies == [] and engine.queues(DB)["recovery"] == 2
     engine.set_frozen(DB, False)
-    assert [reply.reqid for reply in decoded(engine.take_client(client))] == [1, 2]
+    assert [reply.reqid for reply in decoded(engine.pop_client_output(client))] == [1, 2]
 
 
 def test_during_recovery_calls_wait_until_the_database_belongs_to_the_new_generation() -> None:
@@ -195,9 +195,9 @@ def test_during_recovery_calls_wait_until_the_database_belongs_to_the_new_genera
     assert replies == []
     engine.set_map(GENERATION + 1, (0,))
     engine.set_recovery(False)
-    assert engine.take_client(client) == b""
+    assert engine.pop_client_output(client) == b""
     engine.set_db_generation(DB, GENERATION + 1)
-    assert len(decoded(engine.take_client(client))) == 1
+    assert len(decoded(engine.pop_client_output(client))) == 1
 
 
 def test_clients_of_an_inactive_node_wait() -> None:
@@ -206,7 +206,7 @@ def test_clients_of_an_inactive_node_wait() -> None:
     client, replies = ask(engine, call(b"key"))
     assert replies == []
     engine.set_nodes((0,))
-    assert len(decoded(engine.take_client(client))) == 1
+    assert len(decoded(engine.pop_client_output(client))) == 1
 
 
 def test_a_detached_database_answers_its_waiting_clients_with_an_error() -> None:
@@ -216,7 +216,7 @@ def test_a_detached_database_answers_its_waiting_clients_with_an_error() -> None
     engine.set_frozen(DB, True)
     engine.feed_client(client, call(b"key", reqid=3))
     engine.detach(DB)
-    replies = decoded(engine.take_client(client))
+    replies = decoded(engine.pop_client_output(client))
     assert [(r.reqid, r.status) for r in replies if isinstance(r, ReplyCall)] == [(1, -1), (2, -1), (3, -1)]
     assert engine.counters_by_name()["pending_calls"] == 0
     with pytest.raises(StoreError, match="not attached"):
@@ -230,15 +230,15 @@ def test_work_is_due_at_the_engines_deadline() -> None:
     for number in range(200):
         engine.run(1.0 + number * 0.123457)
         engine.feed_client(client, call(key_of(1)))
-        (sent,) = decoded(engine.take_link(OUT))
+        (sent,) = decoded(engine.pop_link_output(OUT))
         engine.feed_link(IN, ReplyError(GENERATION, 0, 1, sent.reqid, -1).encode())
         deadline_s = engine.deadline_s
         assert deadline_s is not None
         engine.run(deadline_s)
-        (again,) = decoded(engine.take_link(OUT))
+        (again,) = decoded(engine.pop_link_output(OUT))
         key, rsn = key_of(1), 1
         engine.feed_link(IN, ReplyDmaster(GENERATION, 0, 1, again.reqid, DB, rsn, key).encode())
-        engine.take_client(client)
+        engine.pop_client_output(client)
         engine.tdb(DB).delete(key)
 
 
@@ -250,11 +250,11 @@ def test_a_call_goes_to_the_lmaster_and_its_record_comes_back() -> None:
     key = key_of(1)
     client, replies = ask(engine, call(key, CallId.FETCH, reqid=9))
     assert replies == []
-    (sent,) = decoded(engine.take_link(OUT))
+    (sent,) = decoded(engine.pop_link_output(OUT))
     assert isinstance(sent, ReqCall)
     assert (sent.key, sent.hopcount, sent.srcnode, sent.destnode) == (key, 0, 0, 1)
     engine.feed_link(IN, ReplyDmaster(GENERATION, 0, 1, sent.reqid, DB, 4, key, b"data", 0x10000).encode())
-    assert decoded(engine.take_client(client)) == [ReplyCall(GENERATION, 0, 0, 9, 0, b"data")]
+    assert decoded(engine.pop_client_output(client)) == [ReplyCall(GENERATION, 0, 0, 9, 0, b"data")]
     assert engine.tdb(DB).fetch(key) == record(5, 0, b"data", 0x10000)
     assert engine.hot_keys(DB) == [(1, key)]
 
@@ -265,9 +265,9 @@ def test_calls_for_a_record_that_is_being_fetched_share_one_request() -> None:
     clients = [engine.add_client() for _ in range(3)]
     for client in clients:
         engine.feed_client(client, call(key))
-    (sent,) = decoded(engine.take_link(OUT))
+    (sent,) = decoded(engine.pop_link_output(OUT))
     engine.feed_link(IN, ReplyDmaster(GENERATION, 0, 1, sent.reqid, DB, 1, key).encode())
-    assert [len(decoded(engine.take_client(client))) for client in clients] == [1, 1, 1]
+    assert [len(decoded(engine.pop_client_output(client))) for client in clients] == [1, 1, 1]
     assert not any(engine.queues(DB).values())
 
 
@@ -279,7 +279,7 @@ def test_an_owner_stores_before_it_gives_away() -> None:
     engine.tdb(DB).store(other, record(5, 0, b"b"))
     for key in (mine, other):
         engine.feed_link(IN, ReqCall(GENERATION, 0, 1, 8, 1, DB, CallId.NULL, 2, key).encode())
-    assert decoded(engine.take_link(OUT)) == [
+    assert decoded(engine.pop_link_output(OUT)) == [
         ReplyDmaster(GENERATION, 1, 0, 8, DB, 3, mine, b"a", 0x10000, former=1),
         ReqDmaster(GENERATION, 1, 0, 8, DB, 5, 1, other, b"b", 0x10000),
     ]
@@ -307,7 +307,7 @@ def test_a_call_without_a_link_starts_again_with_the_next_generation() -> None:
     engine.set_nodes((0, 1))
     engine.set_map(GENERATION + 1, (0,))
     engine.set_db_generation(DB, GENERATION + 1)
-    assert len(decoded(engine.take_client(client))) == 1
+    assert len(decoded(engine.pop_client_output(client))) == 1
     assert not any(engine.queues(DB).values())
 
 
@@ -316,7 +316,7 @@ def test_packets_of_another_generation_are_dropped() -> None:
     key = key_of(0)
     engine.tdb(DB).store(key, record(3, 0, b"a"))
     engine.feed_link(IN, ReqCall(GENERATION - 1, 0, 1, 8, 1, DB, CallId.NULL, 0, key).encode())
-    assert engine.take_link(OUT) == b""
+    assert engine.pop_link_output(OUT) == b""
     assert engine.counters_by_name()["dropped"] == 1
 
 
@@ -324,13 +324,13 @@ def test_a_record_stays_here_if_its_client_is_gone() -> None:
     engine = pair()
     key = key_of(1)
     client, _ = ask(engine, call(key))
-    (sent,) = decoded(engine.take_link(OUT))
+    (sent,) = decoded(engine.pop_link_output(OUT))
     engine.close_client(client, "it is gone")
     engine.run(1.0)
     other = engine.add_client()
     engine.feed_client(other, call(key, reqid=2))
     engine.feed_link(IN, ReplyDmaster(GENERATION, 0, 1, sent.reqid, DB, 1, key, b"x").encode())
-    assert [reply.reqid for reply in decoded(engine.take_client(other))] == [2]
+    assert [reply.reqid for reply in decoded(engine.pop_client_output(other))] == [2]
     header = engine.tdb(DB).read_header(key)
     # Once for the record's arrival, and once for the call that found it here.
     assert header is not None and header[:2] == (3, 0)
@@ -339,19 +339,19 @@ def test_a_record_stays_here_if_its_client_is_gone() -> None:
 def test_a_database_that_another_node_does_not_know_is_asked_for_again_soon() -> None:
     engine = pair()
     client, _ = ask(engine, call(key_of(1)))
-    (sent,) = decoded(engine.take_link(OUT))
+    (sent,) = decoded(engine.pop_link_output(OUT))
     engine.feed_link(IN, ReplyError(GENERATION, 0, 1, sent.reqid, -1).encode())
-    assert engine.take_link(OUT) == b"" and engine.queues(DB)["late"] == 1
+    assert engine.pop_link_output(OUT) == b"" and engine.queues(DB)["late"] == 1
     engine.run(1.2)
-    (again,) = decoded(engine.take_link(OUT))
+    (again,) = decoded(engine.pop_link_output(OUT))
     assert isinstance(again, ReqCall) and again.reqid != sent.reqid
-    assert engine.take_client(client) == b""
+    assert engine.pop_client_output(client) == b""
 
 
 def test_a_node_that_asks_for_an_unknown_database_gets_an_error() -> None:
     engine = pair()
     engine.feed_link(IN, ReqCall(GENERATION, 0, 1, 8, 0, 4711, CallId.NULL, 0, b"key").encode())
-    (answer,) = decoded(engine.take_link(OUT))
+    (answer,) = decoded(engine.pop_link_output(OUT))
     assert isinstance(answer, ReplyError) and (answer.reqid, answer.status) == (8, -1)
 
 
@@ -360,14 +360,14 @@ def test_a_record_given_away_by_a_node_that_does_not_own_it_is_refused_and_repor
     key = key_of(0)
     engine.tdb(DB).store(key, record(9, 1, b"a"))
     client, _ = ask(engine, call(key))
-    (sent,) = decoded(engine.take_link(OUT))
+    (sent,) = decoded(engine.pop_link_output(OUT))
     engine.set_nodes((0, 0, 0))
     engine.add_link(IN + 1, 2, outgoing=False)
     stranger = ReqDmaster(GENERATION, 0, 2, sent.reqid, DB, 20, 0, key, b"b")
     engine.feed_link(IN + 1, stranger.encode())
     assert complaints(engine) == ["dmaster"]
     assert engine.tdb(DB).fetch(key) == record(9, 1, b"a")
-    assert engine.take_client(client) == b"" and engine.queues(DB)["calls"] == 1
+    assert engine.pop_client_output(client) == b"" and engine.queues(DB)["calls"] == 1
 
 
 def test_a_node_sends_packets_only_in_its_own_name_except_for_forwarded_calls() -> None:
@@ -375,11 +375,11 @@ def test_a_node_sends_packets_only_in_its_own_name_except_for_forwarded_calls() 
     engine.set_nodes((0, 0, 0))
     engine.add_link(OUT + 1, 2, outgoing=True)
     engine.feed_link(IN, ReqCall(GENERATION, 0, 2, 8, 0, 4711, CallId.NULL, 1, b"key").encode())
-    (answer,) = decoded(engine.take_link(OUT + 1))
+    (answer,) = decoded(engine.pop_link_output(OUT + 1))
     assert isinstance(answer, ReplyError) and answer.reqid == 8
     engine.feed_link(IN, ReqMessage(GENERATION, 0, 2, 0, 1, b"in the name of node 2").encode())
     engine.run(0.1)
-    ((_, number, pnn, why),) = [each for each in engine.take_upcalls() if each[0] == upcalls.LINK_CLOSED]
+    ((_, number, pnn, why),) = [each for each in engine.pop_upcalls() if each[0] == upcalls.LINK_CLOSED]
     assert (number, pnn) == (IN, 1) and b"it claims to be another node" in why
 
 
@@ -387,12 +387,12 @@ def test_an_answer_for_another_record_does_not_end_a_call() -> None:
     engine = pair()
     key = key_of(1)
     client, _ = ask(engine, call(key))
-    (sent,) = decoded(engine.take_link(OUT))
+    (sent,) = decoded(engine.pop_link_output(OUT))
     wrong = key_of(1, number=1)
     engine.feed_link(IN, ReplyDmaster(GENERATION, 0, 1, sent.reqid, DB, 4, wrong, b"x").encode())
-    assert engine.queues(DB)["calls"] == 1 and engine.take_client(client) == b""
+    assert engine.queues(DB)["calls"] == 1 and engine.pop_client_output(client) == b""
     engine.feed_link(IN, ReplyDmaster(GENERATION, 0, 1, sent.reqid, DB, 4, key, b"y").encode())
-    assert len(decoded(engine.take_client(client))) == 1
+    assert len(decoded(engine.pop_client_output(client))) == 1
 
 
 def test_a_record_with_an_unconfigured_dmaster_is_reported() -> None:
@@ -407,7 +407,9 @@ def test_a_call_that_finds_no_owner_is_reported() -> None:
     engine.tdb(DB).store(key_of(0), record(3, 1, b"a"))
     for hopcount in (98, 9999):
         engine.feed_link(IN, ReqCall(GENERATION, 0, 1, 8, 1, DB, CallId.NULL, hopcount, key_of(0)).encode())
-    assert [packet.hopcount for packet in decoded(engine.take_link(OUT)) if isinstance(packet, ReqCall)] == [
+    assert [
+        packet.hopcount for packet in decoded(engine.pop_link_output(OUT)) if isinstance(packet, ReqCall)
+    ] == [
         99,
         10000,
     ]
@@ -424,7 +426,7 @@ def test_replicated_records_follow_the_rules_of_persistent_ones() -> None:
     assert len(replies) == 1
     assert engine.tdb(DB).fetch(b"key") == record(0, 0)
     engine.schedule_deletion(DB, record(0, 0), b"key")
-    assert engine.take_deletions(DB, 10) == []
+    assert engine.pop_deletions(DB, 10) == []
 
 
 # -- vacuuming ------------------------------------------------------------------------------------------
@@ -434,10 +436,10 @@ def test_a_late_report_of_an_older_version_does_not_replace_the_queued_one() -> 
     engine = single()
     engine.schedule_deletion(DB, record(4, 0), b"key")
     engine.schedule_deletion(DB, record(3, 0), b"key")
-    assert engine.take_deletions(DB, 10) == [(b"key", record(4, 0))]
+    assert engine.pop_deletions(DB, 10) == [(b"key", record(4, 0))]
     engine.schedule_deletion(DB, record(3, 0), b"key")
     engine.schedule_deletion(DB, record(4, 0), b"key")
-    assert engine.take_deletions(DB, 10) == [(b"key", record(4, 0))]
+    assert engine.pop_deletions(DB, 10) == [(b"key", record(4, 0))]
 
 
 def test_a_vacuum_fetch_brings_an_empty_record_to_its_lmaster_and_deletes_it() -> None:
@@ -446,7 +448,7 @@ def test_a_vacuum_fetch_brings_an_empty_record_to_its_lmaster_and_deletes_it() -
     engine.tdb(DB).store(key, record(3, 1))
     engine.vacuum_fetch(DB, key)
     engine.vacuum_fetch(DB, key)
-    (sent,) = decoded(engine.take_link(OUT))
+    (sent,) = decoded(engine.pop_link_output(OUT))
     assert isinstance(sent, ReqCall) and sent.flags == CallFlag.VACUUM_MIGRATION | 1
     assert engine.count_fetches(DB) == 1
     engine.feed_link(IN, ReqDmaster(GENERATION, 0, 1, sent.reqid, DB, 3, 0, key).encode())
@@ -460,7 +462,7 @@ def test_vacuuming_does_not_move_a_record_that_has_data_again() -> None:
     engine.tdb(DB).store(key, record(3, 0, b"again"))
     flags = CallFlag.VACUUM_MIGRATION | CallFlag.IMMEDIATE_MIGRATION
     engine.feed_link(IN, ReqCall(GENERATION, 0, 1, 8, flags, DB, CallId.NULL, 0, key).encode())
-    (answer,) = decoded(engine.take_link(OUT))
+    (answer,) = decoded(engine.pop_link_output(OUT))
     assert isinstance(answer, ReplyCall) and (answer.reqid, answer.status) == (8, -1)
     assert engine.tdb(DB).fetch(key) == record(3, 0, b"again")
 
@@ -470,10 +472,10 @@ def test_a_client_that_waits_behind_a_refused_vacuum_fetch_asks_for_itself() -> 
     key = key_of(0)
     engine.tdb(DB).store(key, record(3, 1))
     engine.vacuum_fetch(DB, key)
-    (sent,) = decoded(engine.take_link(OUT))
+    (sent,) = decoded(engine.pop_link_output(OUT))
     assert ask(engine, call(key))[1] == []
     engine.feed_link(IN, ReplyCall(GENERATION, 0, 1, sent.reqid, -1, b"").encode())
-    (again,) = decoded(engine.take_link(OUT))
+    (again,) = decoded(engine.pop_link_output(OUT))
     assert isinstance(again, ReqCall) and not again.flags & CallFlag.VACUUM_MIGRATION
     assert engine.count_fetches(DB) == 0
 
@@ -499,7 +501,7 @@ def test_try_delete_refuses_records_that_another_node_may_need() -> None:
 def test_only_an_unchanged_empty_record_is_deleted() -> None:
     engine = single()
     ask(engine, call(b"key"))
-    ((key, header),) = engine.take_deletions(DB, 10)
+    ((key, header),) = engine.pop_deletions(DB, 10)
     engine.tdb(DB).store(b"key", header + b"x")
     assert not engine.delete_if_unchanged(DB, key, header)
     engine.tdb(DB).store(b"key", RecordHeader(3, 0, 0, 0).pack())
@@ -517,6 +519,6 @@ def test_a_deferred_call_is_executed_only_when_its_client_is_resumed():
     engine.defer_calls(client)
     assert engine.awaits_call(client)
     engine.set_frozen(DB, False)
-    assert not engine.awaits_call(client) and not engine.take_client(client)
+    assert not engine.awaits_call(client) and not engine.pop_client_output(client)
     engine.resume_calls(client)
-    assert [each.status for each in decoded(engine.take_client(client))] == [0]
+    assert [each.status for each in decoded(engine.pop_client_output(client))] == [0]

@@ -53,7 +53,7 @@ def write_from(engine: Engine, pnn: int, reqid: int = 6) -> None:
 
 
 def revokes(engine: Engine) -> list[tuple[bytes, tuple[int, ...], bytes]]:
-    return [unpack_revoke(data) for kind, _, _, data in engine.take_upcalls() if kind == upcalls.REVOKE]
+    return [unpack_revoke(data) for kind, _, _, data in engine.pop_upcalls() if kind == upcalls.REVOKE]
 
 
 def counted(engine: Engine) -> tuple[int, int]:
@@ -66,8 +66,8 @@ def test_a_readers_copy_has_an_older_version_than_the_record() -> None:
     read_from(engine, 1)
     read_from(engine, 2, reqid=8)
     copy = record(11, 0, b"data", HAVE_READONLY | MIGRATED)
-    assert decoded(engine.take_link(101)) == [ReplyCall(GENERATION, 1, 0, 5, 0, copy)]
-    assert decoded(engine.take_link(102)) == [ReplyCall(GENERATION, 2, 0, 8, 0, copy)]
+    assert decoded(engine.pop_link_output(101)) == [ReplyCall(GENERATION, 1, 0, 5, 0, copy)]
+    assert decoded(engine.pop_link_output(102)) == [ReplyCall(GENERATION, 2, 0, 8, 0, copy)]
     assert engine.tdb(DB).fetch(KEY) == record(13, 0, b"data", HAVE_DELEGATIONS | MIGRATED)
     assert counted(engine) == (2, 0)
 
@@ -78,17 +78,17 @@ def test_a_writer_waits_until_every_copy_is_revoked() -> None:
     read_from(engine, 2)
     client = engine.add_client()
     engine.feed_client(client, call(KEY, reqid=3))
-    assert engine.take_client(client) == b""
+    assert engine.pop_client_output(client) == b""
     recall = RecBuffer(DB, (RecData.of(KEY, RecordHeader(12, 0, 0, MIGRATED), b"data"),)).pack()
     assert revokes(engine) == [(KEY, (1, 2), recall)]
     header = engine.tdb(DB).read_header(KEY)
     assert header is not None and header[2] & REVOKING
-    engine.take_link(102)
+    engine.pop_link_output(102)
     write_from(engine, 2)
     assert revokes(engine) == [] and engine.queues(DB)["revoke"] == 2
     engine.revoked(DB, KEY, True)
-    assert [reply.reqid for reply in decoded(engine.take_client(client))] == [3]
-    assert [(p.reqid, type(p)) for p in decoded(engine.take_link(102))] == [(6, ReplyDmaster)]
+    assert [reply.reqid for reply in decoded(engine.pop_client_output(client))] == [3]
+    assert [(p.reqid, type(p)) for p in decoded(engine.pop_link_output(102))] == [(6, ReplyDmaster)]
     assert engine.tdb(DB).fetch(KEY) == record(15, 2, b"data", MIGRATED)
     assert counted(engine) == (2, 1)
     assert not any(engine.queues(DB).values())
@@ -97,15 +97,15 @@ def test_a_writer_waits_until_every_copy_is_revoked() -> None:
 def test_a_reader_that_asks_during_a_revocation_is_served_a_little_later() -> None:
     engine = owner()
     read_from(engine, 1)
-    engine.take_link(101)
+    engine.pop_link_output(101)
     client = engine.add_client()
     engine.feed_client(client, call(KEY, reqid=3))
     read_from(engine, 1, reqid=9)
     engine.revoked(DB, KEY, True)
-    assert len(decoded(engine.take_client(client))) == 1
-    assert engine.take_link(101) == b""
+    assert len(decoded(engine.pop_client_output(client))) == 1
+    assert engine.pop_link_output(101) == b""
     engine.run(1.11)
-    assert [reply.reqid for reply in decoded(engine.take_link(101))] == [9]
+    assert [reply.reqid for reply in decoded(engine.pop_link_output(101))] == [9]
 
 
 def test_a_failed_revocation_is_repeated() -> None:
@@ -117,11 +117,11 @@ def test_a_failed_revocation_is_repeated() -> None:
     engine.revoked(DB, KEY, False)
     header = engine.tdb(DB).read_header(KEY)
     assert header is not None and header[2] == HAVE_DELEGATIONS | MIGRATED
-    assert engine.take_client(client) == b""
+    assert engine.pop_client_output(client) == b""
     engine.run(1.11)
     assert len(revokes(engine)) == 1
     engine.revoked(DB, KEY, True)
-    assert len(decoded(engine.take_client(client))) == 1
+    assert len(decoded(engine.pop_client_output(client))) == 1
 
 
 def test_an_unexpected_answer_changes_nothing() -> None:
@@ -141,7 +141,7 @@ def test_readers_on_the_owners_node_need_no_revocation() -> None:
     read_from(engine, 1)
     client = engine.add_client()
     engine.feed_client(client, call(KEY, CallId.FETCH, flags=READ))
-    assert decoded(engine.take_client(client)) == [ReplyCall(GENERATION, 0, 0, 1, 0, b"data")]
+    assert decoded(engine.pop_client_output(client)) == [ReplyCall(GENERATION, 0, 0, 1, 0, b"data")]
     assert revokes(engine) == []
     # The record's rsn must stay above that of the copies by exactly this much.
     assert engine.tdb(DB).fetch(KEY) == record(13, 0, b"data", HAVE_DELEGATIONS | MIGRATED)
@@ -152,7 +152,7 @@ def test_flags_of_a_revocation_that_another_process_finished_are_cleared() -> No
     engine.tdb(DB).store(KEY, record(10, 0, b"data", HAVE_DELEGATIONS | REVOKING | COMPLETE))
     client = engine.add_client()
     engine.feed_client(client, call(KEY))
-    assert len(decoded(engine.take_client(client))) == 1
+    assert len(decoded(engine.pop_client_output(client))) == 1
     assert engine.tdb(DB).fetch(KEY) == record(12, 0, b"data", MIGRATED)
 
 
@@ -167,10 +167,10 @@ def test_a_recovery_ends_delegations_and_restarts_their_writers() -> None:
     engine.tdb(DB).store(KEY, record(15, 0, b"data"))
     engine.set_db_generation(DB, GENERATION + 1)
     engine.set_recovery(False)
-    assert len(decoded(engine.take_client(client))) == 1
+    assert len(decoded(engine.pop_client_output(client))) == 1
     engine.revoked(DB, KEY, True)
     assert engine.tdb(DB).fetch(KEY) == record(16, 0, b"data")
-    engine.take_link(101)
+    engine.pop_link_output(101)
     engine.feed_link(201, ReqCall(GENERATION + 1, 0, 1, 5, READ, DB, 0xFF000003, 0, KEY).encode())
     client = engine.add_client()
     engine.feed_client(client, call(KEY))
@@ -198,10 +198,10 @@ def reader() -> Engine:
 def copied(engine: Engine, callid: CallId, copy: bytes) -> tuple[int, ReplyCall]:
     client = engine.add_client()
     engine.feed_client(client, call(KEY, callid, flags=READ))
-    (sent,) = decoded(engine.take_link(100))
+    (sent,) = decoded(engine.pop_link_output(100))
     assert isinstance(sent, ReqCall) and (sent.flags, sent.callid) == (READ, CallId.FETCH_WITH_HEADER)
     engine.feed_link(200, ReplyCall(GENERATION, 1, 0, sent.reqid, 0, copy).encode())
-    (reply,) = decoded(engine.take_client(client))
+    (reply,) = decoded(engine.pop_client_output(client))
     assert isinstance(reply, ReplyCall)
     return client, reply
 
@@ -215,9 +215,9 @@ def test_a_copy_is_kept_and_answers_the_next_reader() -> None:
     assert reply.data == b"data"
     assert engine.tdb(DB).fetch(KEY) == COPY
     engine.feed_client(client, call(KEY, CallId.FETCH_WITH_HEADER, flags=READ, reqid=2))
-    assert decoded(engine.take_client(client)) == [ReplyCall(GENERATION, 1, 1, 2, 0, COPY)]
+    assert decoded(engine.pop_client_output(client)) == [ReplyCall(GENERATION, 1, 1, 2, 0, COPY)]
     engine.feed_client(client, call(KEY, reqid=3))
-    assert len(decoded(engine.take_link(100))) == 1
+    assert len(decoded(engine.pop_link_output(100))) == 1
 
 
 def test_a_reader_that_wants_the_header_gets_it() -> None:
@@ -244,8 +244,8 @@ def test_a_copy_that_arrives_while_the_database_is_frozen_is_not_kept() -> None:
     engine = reader()
     client = engine.add_client()
     engine.feed_client(client, call(KEY, CallId.FETCH, flags=READ))
-    (sent,) = decoded(engine.take_link(100))
+    (sent,) = decoded(engine.pop_link_output(100))
     engine.set_frozen(DB, True)
     engine.feed_link(200, ReplyCall(GENERATION, 1, 0, sent.reqid, 0, COPY).encode())
-    assert len(decoded(engine.take_client(client))) == 1
+    assert len(decoded(engine.pop_client_output(client))) == 1
     assert engine.tdb(DB).fetch(KEY) is None

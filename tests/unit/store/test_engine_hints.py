@@ -36,7 +36,7 @@ def third() -> Engine:
 
 
 def said(engine: Engine) -> dict[int, list[Packet]]:
-    return {peer: packets for peer in (1, 2) if (packets := decoded(engine.take_link(OUT + peer)))}
+    return {peer: packets for peer in (1, 2) if (packets := decoded(engine.pop_link_output(OUT + peer)))}
 
 
 def asks(engine: Engine, former: int, flags: int = 0) -> int:
@@ -51,7 +51,7 @@ def asks(engine: Engine, former: int, flags: int = 0) -> int:
     assert isinstance(packet, ReqCall) and (packet.destnode, packet.hopcount) == (asked, 0)
     reply = ReplyDmaster(GENERATION, 0, 1, packet.reqid, DB, 4, KEY, b"", 0, former)
     engine.feed_link(IN + 1, reply.encode())
-    assert len(decoded(engine.take_client(client))) == 1
+    assert len(decoded(engine.pop_client_output(client))) == 1
     engine.close_client(client, "done")
     engine.run(1.0)
     return asked
@@ -139,7 +139,7 @@ def test_a_record_that_always_takes_the_same_way_needs_as_few_packets_as_possibl
             node = network.nodes[pnn]
             node.engine.feed_client(clients[pnn], call(KEY, flags=CallFlag.IMMEDIATE_MIGRATION))
             network.settle()
-            assert len(decoded(node.engine.take_client(clients[pnn]))) == 1
+            assert len(decoded(node.engine.pop_client_output(clients[pnn]))) == 1
             header = node.header(KEY)
             assert header is not None and header.dmaster == pnn
         return network.packets - before

@@ -21,12 +21,12 @@ Start = Callable[[Tdb], WaiterProcess]
 
 
 def reqids(engine: Engine, client: int) -> list[int]:
-    return [reply.reqid for reply in decoded(engine.take_client(client))]
+    return [reply.reqid for reply in decoded(engine.pop_client_output(client))]
 
 
 def lock_upcalls(engine: Engine) -> list[int]:
     wanted = {upcalls.LOCK_WAIT, upcalls.LOCK_DROPPED}
-    return [kind for kind, _, _, _ in engine.take_upcalls() if kind in wanted]
+    return [kind for kind, _, _, _ in engine.pop_upcalls() if kind in wanted]
 
 
 def test_a_locked_record_is_tried_again_until_it_is_free(tdb: Tdb, start_waiter: Start) -> None:
@@ -40,7 +40,7 @@ def test_a_locked_record_is_tried_again_until_it_is_free(tdb: Tdb, start_waiter:
     for _ in range(5):
         assert deadline_s is not None
         engine.run(deadline_s)
-        assert engine.take_client(client) == b""
+        assert engine.pop_client_output(client) == b""
         deadline_s = engine.deadline_s
     assert engine.counters_by_name()["locks.num_pending"] == 1
     assert waiter.ask(Op.RELEASE).status == 0
@@ -121,7 +121,7 @@ def test_a_lock_that_took_too_long_is_reported(
     engine.run(1.05)
     holder.ask(Op.RELEASE)
     engine.run(1.1)
-    assert [text for kind, _, _, text in engine.take_upcalls() if kind == upcalls.COMPLAINT] == told
+    assert [text for kind, _, _, text in engine.pop_upcalls() if kind == upcalls.FAULT] == told
 
 
 def test_a_call_that_took_too_long_is_reported(tdb: Tdb) -> None:
@@ -134,10 +134,10 @@ def test_a_call_that_took_too_long_is_reported(tdb: Tdb) -> None:
     for number, took_s in enumerate((0.1, 0.3)):
         key = b"key %d" % number
         engine.feed_client(client, call(key, CallId.FETCH))
-        (sent,) = decoded(engine.take_link(101))
+        (sent,) = decoded(engine.pop_link_output(101))
         engine.run(1.0 + took_s)
         engine.feed_link(201, ReplyDmaster(GENERATION, 0, 1, sent.reqid, DB, 7, key, b"").encode())
-    told = [(number, text) for kind, number, _, text in engine.take_upcalls() if kind == upcalls.COMPLAINT]
+    told = [(number, text) for kind, number, _, text in engine.pop_upcalls() if kind == upcalls.FAULT]
     assert told == [(DB, b"slow call 200000")]
 
 
@@ -178,7 +178,7 @@ def test_packets_for_a_locked_record_keep_their_order(tdb: Tdb, start_waiter: St
     engine.feed_link(200, ReqCall(GENERATION, 1, 0, 6, 1, DB, CallId.NULL, 0, b"key").encode())
     holder.ask(Op.RELEASE)
     engine.run(1.1)
-    (given,) = decoded(engine.take_link(100))
+    (given,) = decoded(engine.pop_link_output(100))
     assert (given.reqid, given.OPERATION.name) == (6, "REQ_DMASTER")
     assert tdb.fetch(b"key") == record(8, 0, b"data", 0x10000)
 
@@ -209,7 +209,7 @@ def test_a_database_may_be_detached_while_calls_wait_for_a_lock(tdb: Tdb, start_
     engine.run(1.0041)
     engine.detach(DB)
     assert lock_upcalls(engine) == [upcalls.LOCK_WAIT, upcalls.LOCK_DROPPED]
-    (reply,) = decoded(engine.take_client(client))
+    (reply,) = decoded(engine.pop_client_output(client))
     assert isinstance(reply, ReplyCall) and reply.status == -1
     engine.lock_granted(DB, b"key")
     engine.run(2.0)
@@ -238,19 +238,17 @@ def test_a_record_that_cannot_be_stored_is_kept_and_no_client_is_told_that_it_is
     engine.set_map(GENERATION, (1,))
     client = engine.add_client()
     engine.feed_client(client, call(b"key", CallId.FETCH))
-    (sent,) = decoded(engine.take_link(101))
+    (sent,) = decoded(engine.pop_link_output(101))
     data = bytes(16 << 20)
     full_disk(True)
     try:
         engine.feed_link(201, ReplyDmaster(GENERATION, 0, 1, sent.reqid, DB, 7, b"key", data).encode())
-        assert engine.take_client(client) == b""
+        assert engine.pop_client_output(client) == b""
         assert tdb.fetch(b"key") is None
         assert engine.counters_by_name()["write_errors"] == 1
-        assert [text for kind, _, _, text in engine.take_upcalls() if kind == upcalls.COMPLAINT] == [
-            b"unstorable"
-        ]
+        assert [text for kind, _, _, text in engine.pop_upcalls() if kind == upcalls.FAULT] == [b"unstorable"]
     finally:
         full_disk(False)
     engine.run(2.1)
-    assert decoded(engine.take_client(client)) == [ReplyCall(GENERATION, 0, 0, 1, 0, data)]
+    assert decoded(engine.pop_client_output(client)) == [ReplyCall(GENERATION, 0, 0, 1, 0, data)]
     assert tdb.fetch(b"key") == record(8, 0, data)

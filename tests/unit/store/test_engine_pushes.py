@@ -53,7 +53,7 @@ class Smbd:
         self.network.run(self.network.nodes[0])
 
     def answers(self):
-        return statuses(self.engine.take_client(self.id))
+        return statuses(self.engine.pop_client_output(self.id))
 
     def outcome(self):
         """The answers, and the values on the other nodes, when nothing more happens."""
@@ -159,7 +159,7 @@ def test_a_waiting_push_fails_when_its_database_is_detached():
 def test_the_engine_tells_smbd_the_generation():
     engine = single(nodes=3)
     engine.feed_client(client := engine.add_client(), control(Control.GETVNNMAP))
-    assert VnnMap.unpack(decoded(engine.take_client(client))[0].data) == VnnMap(GENERATION, (0, 1, 2))
+    assert VnnMap.unpack(decoded(engine.pop_client_output(client))[0].data) == VnnMap(GENERATION, (0, 1, 2))
 
 
 # -- on the node that gets a copy ----------------------------------------------------------------
@@ -192,7 +192,7 @@ def test_a_copy_replaces_only_an_older_one(held, value, is_stored):
     engine = receiver()
     engine.tdb(DB).store(KEY, held)
     send_copy(engine, 10, value)
-    assert statuses(engine.take_link(2)) == [0]
+    assert statuses(engine.pop_link_output(2)) == [0]
     assert engine.tdb(DB).fetch(KEY) == (record(10, 1, value, COPIED) if is_stored else held)
 
 
@@ -203,9 +203,9 @@ def test_a_copy_waits_for_a_locked_chain_and_for_the_end_of_a_freeze(tdb, start_
     engine.set_frozen(DB, True)
     waiter.ask(Op.RELEASE)
     engine.run(2.0)
-    assert not engine.take_link(2) and tdb.fetch(KEY) is None
+    assert not engine.pop_link_output(2) and tdb.fetch(KEY) is None
     engine.set_frozen(DB, False)
-    assert statuses(engine.take_link(2)) == [0]
+    assert statuses(engine.pop_link_output(2)) == [0]
     assert tdb.fetch(KEY) == record(4, 1, b"v", COPIED)
 
 
@@ -214,19 +214,19 @@ def test_the_ctdb_tool_may_keep_the_chain_locked_while_it_pushes(tdb, start_wait
     start_waiter(tdb).ask(Op.CHAIN, KEY)
     pushed = PushRecord(GENERATION, DB, RecordHeader(1, 0), KEY, b"v")
     engine.feed_client(client := engine.add_client(), control(Control.PUSH_RECORD, pushed.pack()))
-    assert statuses(engine.take_client(client)) == [0]
+    assert statuses(engine.pop_client_output(client)) == [0]
 
 
 def test_a_copy_from_a_remote_node_that_is_shut_out_is_refused():
     engine = receiver()
     engine.shut_out((1,))
     send_copy(engine, 4, b"v")
-    assert statuses(engine.take_link(2)) == [-1] and engine.tdb(DB).fetch(KEY) is None
+    assert statuses(engine.pop_link_output(2)) == [-1] and engine.tdb(DB).fetch(KEY) is None
 
 
 def test_a_truncated_copy_is_left_to_the_core():
     engine = receiver()
     for size in range(44):
         send_copy(engine, 4, b"v", size)
-        assert [each[0] for each in engine.take_upcalls()] == [upcalls.NODE_CONTROL]
+        assert [each[0] for each in engine.pop_upcalls()] == [upcalls.NODE_CONTROL]
     assert engine.tdb(DB).fetch(KEY) is None

@@ -39,7 +39,7 @@ def ask(engine: Engine, reqid: int = 9, *, pnn: int = 1, flags: int = 0, data: b
 
 def sent(engine: Engine) -> list[ReqControl]:
     """The controls that were passed on to node 1."""
-    packets = decoded(engine.take_link(101))
+    packets = decoded(engine.pop_link_output(101))
     assert all(isinstance(packet, ReqControl) for packet in packets)
     return [packet for packet in packets if isinstance(packet, ReqControl)]
 
@@ -54,10 +54,10 @@ def test_each_client_gets_its_own_answer(engine: Engine) -> None:
     assert (first.opcode, first.destnode, first.client_id, bytes(first.data)) == (151, 1, clients[0], DATA)
     reply(engine, second.reqid, -1, error="there is no such process")
     reply(engine, first.reqid, 0, b"yes")
-    assert decoded(engine.take_client(clients[0])) == [ReplyControl(GENERATION, 0, 0, 9, 0, b"yes")]
+    assert decoded(engine.pop_client_output(clients[0])) == [ReplyControl(GENERATION, 0, 0, 9, 0, b"yes")]
     refused = ReplyControl(GENERATION, 0, 0, 9, -1, b"", "there is no such process")
-    assert decoded(engine.take_client(clients[1])) == [refused]
-    assert engine.take_upcalls() == []
+    assert decoded(engine.pop_client_output(clients[1])) == [refused]
+    assert engine.pop_upcalls() == []
     assert engine.deadline_s is None
 
 
@@ -68,8 +68,8 @@ def test_a_second_answer_and_one_for_a_client_that_is_gone_are_dropped(engine: E
     engine.run(1.1)
     for reqid in (first.reqid, first.reqid, second.reqid):
         reply(engine, reqid)
-    assert len(decoded(engine.take_client(client))) == 1
-    assert [kind for kind, *_ in engine.take_upcalls()] == [upcalls.CLIENT_CLOSED]
+    assert len(decoded(engine.pop_client_output(client))) == 1
+    assert [kind for kind, *_ in engine.pop_upcalls()] == [upcalls.CLIENT_CLOSED]
 
 
 def test_a_lost_link_refuses_what_waits_for_that_node(engine: Engine) -> None:
@@ -77,17 +77,17 @@ def test_a_lost_link_refuses_what_waits_for_that_node(engine: Engine) -> None:
     engine.close_link(LINK_IN, "cut")
     engine.run(1.1)
     refused = ReplyControl(GENERATION, 0, 0, 9, -1, b"", "node is disconnected")
-    assert decoded(engine.take_client(client)) == [refused]
+    assert decoded(engine.pop_client_output(client)) == [refused]
 
 
 def test_an_answer_that_never_comes_is_a_refusal_in_time(engine: Engine) -> None:
     client = ask(engine)
     assert engine.deadline_s == 61.0
     engine.run(60.9)
-    assert engine.take_client(client) == b""
+    assert engine.pop_client_output(client) == b""
     engine.run(61.0)
     refused = ReplyControl(GENERATION, 0, 0, 9, -1, b"", "ctdb_control timed out")
-    assert decoded(engine.take_client(client)) == [refused]
+    assert decoded(engine.pop_client_output(client)) == [refused]
 
 
 def test_the_core_handles_what_cannot_be_passed_on(engine: Engine) -> None:
@@ -96,11 +96,11 @@ def test_the_core_handles_what_cannot_be_passed_on(engine: Engine) -> None:
     ask(engine, flags=ControlFlag.NOREPLY)
     engine.set_nodes((0, int(NodeFlag.DISCONNECTED), 0))
     ask(engine)
-    assert [kind for kind, *_ in engine.take_upcalls()] == [upcalls.CLIENT_CONTROL] * 4
+    assert [kind for kind, *_ in engine.pop_upcalls()] == [upcalls.CLIENT_CONTROL] * 4
     assert sent(engine) == []
 
 
 def test_answers_to_the_core_still_reach_it(engine: Engine) -> None:
     ask(engine)
     reply(engine, 12)
-    assert [kind for kind, *_ in engine.take_upcalls()] == [upcalls.NODE_REPLY]
+    assert [kind for kind, *_ in engine.pop_upcalls()] == [upcalls.NODE_REPLY]

@@ -32,7 +32,7 @@ def fetch(engine: Engine, clients: int, key: bytes = b"key") -> None:
     """Let this many clients here wait for a record, and deliver it."""
     for _ in range(clients):
         engine.feed_client(engine.add_client(), call(key))
-    (sent,) = decoded(engine.take_link(100))
+    (sent,) = decoded(engine.pop_link_output(100))
     arrive(engine, key, sent.reqid)
 
 
@@ -63,12 +63,12 @@ def test_a_record_that_has_just_arrived_for_a_client_is_held_until_it_is_used() 
     engine = follower()
     fetch(engine, 1)
     want(engine)
-    assert engine.take_link(100) == b"" and engine.db_counters(DB)["holds"] == 1
+    assert engine.pop_link_output(100) == b"" and engine.db_counters(DB)["holds"] == 1
     assert engine.deadline_s == pytest.approx(1.0003)
     engine.run(1.0002)
-    assert engine.take_link(100) == b""
+    assert engine.pop_link_output(100) == b""
     engine.run(1.0003)
-    assert len(decoded(engine.take_link(100))) == 1
+    assert len(decoded(engine.pop_link_output(100))) == 1
 
 
 def test_a_record_that_was_used_moves_on_at_once() -> None:
@@ -76,7 +76,7 @@ def test_a_record_that_was_used_moves_on_at_once() -> None:
     fetch(engine, 1)
     engine.tdb(DB).store(b"key", record(8, 1, b"changed"))
     want(engine)
-    assert len(decoded(engine.take_link(100))) == 1
+    assert len(decoded(engine.pop_link_output(100))) == 1
 
 
 def test_a_client_here_does_not_wait_behind_a_request_that_is_held() -> None:
@@ -85,7 +85,7 @@ def test_a_client_here_does_not_wait_behind_a_request_that_is_held() -> None:
     want(engine)
     client = engine.add_client()
     engine.feed_client(client, call(b"key", reqid=4))
-    assert [reply.reqid for reply in decoded(engine.take_client(client))] == [4]
+    assert [reply.reqid for reply in decoded(engine.pop_client_output(client))] == [4]
 
 
 def test_a_sticky_record_stays_for_its_pindown_on_any_node() -> None:
@@ -96,16 +96,16 @@ def test_a_sticky_record_stays_for_its_pindown_on_any_node() -> None:
     )
     arrive(engine)
     want(engine, hopcount=5)
-    assert len(decoded(engine.take_link(100))) == 1
+    assert len(decoded(engine.pop_link_output(100))) == 1
     arrive(engine)
     want(engine)
     assert engine.deadline_s == pytest.approx(1.2)
     engine.run(1.2)
-    assert len(decoded(engine.take_link(100))) == 1
+    assert len(decoded(engine.pop_link_output(100))) == 1
     engine.run(11.1)
     arrive(engine)
     want(engine)
-    assert len(decoded(engine.take_link(100))) == 1
+    assert len(decoded(engine.pop_link_output(100))) == 1
 
 
 def bounce(engine: Engine, times: int, clients: int) -> None:
@@ -116,7 +116,7 @@ def bounce(engine: Engine, times: int, clients: int) -> None:
         deadline_s = engine.deadline_s
         if deadline_s is not None:
             engine.run(deadline_s)
-        assert len(decoded(engine.take_link(100))) == 1
+        assert len(decoded(engine.pop_link_output(100))) == 1
 
 
 def test_a_record_that_bounces_between_waiting_clients_is_held_longer_for_a_while() -> None:
@@ -133,7 +133,7 @@ def test_a_record_that_bounces_between_waiting_clients_is_held_longer_for_a_whil
     deadline_s = engine.deadline_s
     assert deadline_s is not None and deadline_s <= 1.0 + 11 * 0.0004 + 0.001 + 0.0005
     engine.run(30.0)
-    engine.take_link(100)
+    engine.pop_link_output(100)
     bounce(engine, 3, clients=3)
     assert engine.db_counters(DB)["relieved"] == 1
 

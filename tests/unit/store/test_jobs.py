@@ -12,31 +12,41 @@ from hypothesis import strategies as st
 
 from ctdbpy.errors import ProtocolError
 from ctdbpy.store.workers import jobs
-from ctdbpy.store.workers.jobs import Answer, Database, Kind, Plain, Request
+from ctdbpy.store.workers.jobs import JobDatabase, JobReply, JobRequest, SimpleTask, TaskKind
 
-DATABASE = Database("/var/lib/a.tdb.0", 7233, 0xDEADBEEF, is_volatile=True, is_frozen=True)
+DATABASE = JobDatabase("/var/lib/a.tdb.0", 7233, 0xDEADBEEF, is_volatile=True, is_frozen=True)
 TASKS: list[jobs.Task] = [
     jobs.Traverse(7),
     jobs.Traverse(7, owner=3, with_empty=True, limit=99),
-    jobs.Pull(),
-    jobs.Pull(lmaster=2, lmasters=(0, 1, 2), limit=5),
-    jobs.Push(b"buffer", 1, (4, 5)),
+    jobs.PullRecords(),
+    jobs.PullRecords(lmaster=2, lmasters=(0, 1, 2), limit=5),
+    jobs.PushRecords(b"buffer", 1, (4, 5)),
     jobs.Gather(1, True),
     jobs.Merge(b"buffer", 2),
     jobs.Spread(1, (4, 5), 1000),
     jobs.Update(b"", 1),
     jobs.VacuumScan(9, limit=7),
-    *(Plain(kind) for kind in (Kind.FREEZE, Kind.THAW, Kind.BEGIN, Kind.COMMIT, Kind.STOP, Kind.COUNT)),
+    *(
+        SimpleTask(kind)
+        for kind in (
+            TaskKind.FREEZE,
+            TaskKind.THAW,
+            TaskKind.BEGIN,
+            TaskKind.COMMIT,
+            TaskKind.STOP,
+            TaskKind.COUNT,
+        )
+    ),
 ]
 
 
 def test_requests_may_be_split_anywhere() -> None:
-    requests = [Request(number, DATABASE, task) for number, task in enumerate(TASKS)]
+    requests = [JobRequest(number, DATABASE, task) for number, task in enumerate(TASKS)]
     received = bytearray()
     taken = []
     for byte in b"".join(request.pack() for request in requests):
         received.append(byte)
-        while request := jobs.take_request(received):
+        while request := jobs.pop_request(received):
             taken.append(request)
     assert taken == requests
     assert not received
@@ -44,25 +54,25 @@ def test_requests_may_be_split_anywhere() -> None:
 
 @pytest.mark.parametrize("bits", [(False, False), (True, False), (False, True)])
 def test_the_kind_of_a_database_travels(bits: tuple[bool, bool]) -> None:
-    request = Request(1, Database("/ä", 0, 1, *bits), Plain(Kind.CHECK))
-    assert jobs.take_request(bytearray(request.pack())) == request
+    request = JobRequest(1, JobDatabase("/ä", 0, 1, *bits), SimpleTask(TaskKind.CHECK))
+    assert jobs.pop_request(bytearray(request.pack())) == request
 
 
 def test_answers_carry_counts_and_keys() -> None:
-    answer = Answer(3, 0, True, jobs.pack_count(5, [b"a", b"", b"key"]))
-    taken = jobs.take_answer(bytearray(answer.pack()))
+    answer = JobReply(3, 0, True, jobs.pack_count(5, [b"a", b"", b"key"]))
+    taken = jobs.pop_reply(bytearray(answer.pack()))
     assert taken == answer
     assert taken.count == 5
     assert taken.scheduled == (b"a", b"", b"key")
-    assert Answer(3, 0, True, jobs.pack_counts(7, 1 << 40)).counts == (7, 1 << 40)
+    assert JobReply(3, 0, True, jobs.pack_counts(7, 1 << 40)).counts == (7, 1 << 40)
 
 
 @given(st.sampled_from(TASKS), st.integers(0, 80), st.binary(max_size=8))
 def test_mutated_requests_parse_or_are_refused(task: jobs.Task, position: int, replacement: bytes) -> None:
-    data = bytearray(Request(1, DATABASE, task).pack())
+    data = bytearray(JobRequest(1, DATABASE, task).pack())
     data[position : position + len(replacement)] = replacement
     try:
-        jobs.take_request(data)
+        jobs.pop_request(data)
     except ProtocolError as error:
         assert "cannot decode a job" in str(error)
 
@@ -70,7 +80,7 @@ def test_mutated_requests_parse_or_are_refused(task: jobs.Task, position: int, r
 @given(st.binary(max_size=40))
 def test_any_bytes_are_an_answer_or_refused(data: bytes) -> None:
     try:
-        answer = jobs.take_answer(bytearray(data))
+        answer = jobs.pop_reply(bytearray(data))
         if answer is not None:
             _ = (answer.count, answer.scheduled, answer.counts)
     except ProtocolError as error:
@@ -84,5 +94,5 @@ def test_buffers_of_records_are_sent_before_the_other_end_reads() -> None:
     here, there = socket.socketpair()
     with here, there:
         here.setblocking(False)
-        jobs.widen(here)
+        jobs.enlarge_send_buffer(here)
         assert here.send(records) == len(records)

@@ -13,7 +13,7 @@ from ctdbpy.store import bulk, journal
 from ctdbpy.store.databases import CorruptDatabase, DatabaseKind, open_database
 from ctdbpy.store.tdb import NOSYNC
 from ctdbpy.store.workers import jobs
-from ctdbpy.store.workers.job_runner import Session
+from ctdbpy.store.workers.job_runner import JobRunner
 from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader
 
 
@@ -25,7 +25,7 @@ class Handles:
 
     def open(self):
         self.tdb = open_database(self._directory, "h.tdb", 0, DatabaseKind.PERSISTENT, hash_size=7)
-        self.session = Session(self.tdb, jobs.Database(self.tdb.path, 0, 1, is_volatile=False))
+        self.session = JobRunner(self.tdb, jobs.JobDatabase(self.tdb.path, 0, 1, is_volatile=False))
         return {key: record[RecordHeader.SIZE :] for key, record in self.tdb.traverse()}
 
     def commit(self, key, value, rsn=1, kind=jobs.HandlesUpdate):
@@ -88,8 +88,8 @@ def test_the_journal_starts_again_instead_of_growing(handles, monkeypatch):
 @pytest.mark.parametrize("change", ["update", "recovery", "large file"])
 def test_any_other_change_ends_the_journal_first(handles, monkeypatch, change):
     if change == "recovery":
-        handles.session.frozen()
-        list(handles.session.perform(jobs.Plain(jobs.Kind.BEGIN)))
+        handles.session.mark_frozen()
+        list(handles.session.perform(jobs.SimpleTask(jobs.TaskKind.BEGIN)))
     else:
         monkeypatch.setattr(journal, "FILE_BYTES_MAX", 0)
         handles.commit(b"k", b"v", kind=jobs.Update if change == "update" else jobs.HandlesUpdate)

@@ -197,12 +197,12 @@ def test_requests_may_be_split_anywhere() -> None:
     taken = []
     for byte in stream:
         received.append(byte)
-        while request := waiter_ipc.take_request(received):
+        while request := waiter_ipc.pop_request(received):
             taken.append(request)
     assert taken == requests
     answer = WaitAnswer(5, -1, errno.EIO)
-    assert waiter_ipc.take_answer(bytearray(answer.pack())) == answer
-    assert waiter_ipc.take_answer(bytearray(answer.pack()[:-1])) is None
+    assert waiter_ipc.pop_answer(bytearray(answer.pack())) == answer
+    assert waiter_ipc.pop_answer(bytearray(answer.pack()[:-1])) is None
 
 
 @pytest.mark.parametrize(
@@ -217,4 +217,4 @@ def test_requests_may_be_split_anywhere() -> None:
 )
 def test_a_malformed_request_is_refused(data: bytes) -> None:
     with pytest.raises(ProtocolError, match="cannot decode a lock request"):
-        waiter_ipc.take_request(bytearray(data))
+        waiter_ipc.pop_request(bytearray(data))

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from ctdbpy.errors import ProtocolError
 from ctdbpy.store.bulk import pull
-from ctdbpy.store.merge import Merge
+from ctdbpy.store.merge import MergeTable
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import RecordFlag
 from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader
@@ -26,10 +26,10 @@ def buffer(*records: tuple[bytes, int, int, bytes]) -> bytes:
     return RecBuffer(DB_ID, tuple(packed)).pack()
 
 
-def taken(merge: Merge, limit: int = 1 << 20) -> list[RecData]:
+def taken(merge: MergeTable, limit: int = 1 << 20) -> list[RecData]:
     found: list[RecData] = []
     while True:
-        part, count = merge.take(LEADER, limit)
+        part, count = merge.next_buffer(LEADER, limit)
         if not count:
             assert part == b""
             return found
@@ -40,7 +40,7 @@ def taken(merge: Merge, limit: int = 1 << 20) -> list[RecData]:
 
 
 def test_the_copy_with_the_highest_rsn_is_kept_and_belongs_to_the_leader() -> None:
-    merge = Merge(DB_ID, True, 3)
+    merge = MergeTable(DB_ID, True, 3)
     assert merge.add(buffer((b"k", 5, 0, b"old"), (b"other", 1, 0, b"x")), 0) == 2
     assert merge.add(buffer((b"k", 6, 1, b"a longer new one")), 1) == 1
     assert merge.add(buffer((b"k", 4, 2, b"older")), 2) == 1
@@ -53,35 +53,35 @@ def test_the_copy_with_the_highest_rsn_is_kept_and_belongs_to_the_leader() -> No
 
 def test_among_equal_rsns_the_dmasters_own_copy_is_kept() -> None:
     for order in ((0, 1), (1, 0)):
-        merge = Merge(DB_ID, True, 1)
+        merge = MergeTable(DB_ID, True, 1)
         for pnn in order:
             merge.add(buffer((b"k", 5, 1, b"of node %d" % pnn)), pnn)
         assert [record.value for record in taken(merge)] == [b"of node 1"]
 
 
 def test_empty_records_are_left_out() -> None:
-    merge = Merge(DB_ID, True, 1)
+    merge = MergeTable(DB_ID, True, 1)
     merge.add(buffer((b"a", 1, 0, b"x"), (b"gone", 3, 0, b"x"), (b"z", 1, 0, b"x")), 0)
     merge.add(buffer((b"gone", 4, 1, b"")), 1)
     assert sorted(record.key for record in taken(merge)) == [b"a", b"z"]
 
 
 def test_headers_of_a_persistent_database_stay_as_they_are() -> None:
-    merge = Merge(DB_ID, False, 1)
+    merge = MergeTable(DB_ID, False, 1)
     merge.add(buffer((b"k", 5, 3, b"v")), 3)
     assert taken(merge) == [RecData.of(b"k", RecordHeader(5, 3), b"v")]
 
 
 def test_without_copies_there_is_no_result() -> None:
-    assert taken(Merge(DB_ID, True, 10)) == []
+    assert taken(MergeTable(DB_ID, True, 10)) == []
 
 
 def test_records_of_the_local_file_are_merged_too() -> None:
     tdb = Tdb.in_memory(11)
     for number in range(100):
         tdb.store(b"key %d" % number, RecordHeader(2, 0).pack() + b"own")
-    merge = Merge(DB_ID, True, tdb.hash_size)
-    assert merge.add_own(tdb, 0) == 100
+    merge = MergeTable(DB_ID, True, tdb.hash_size)
+    assert merge.add_local(tdb, 0) == 100
     merge.add(buffer((b"key 5", 3, 1, b"theirs"), (b"key 6", 1, 1, b"stale")), 1)
     found = {record.key: record.value for record in taken(merge, 500)}
     assert (len(found), found[b"key 5"], found[b"key 6"]) == (100, b"theirs", b"own")
@@ -89,7 +89,7 @@ def test_records_of_the_local_file_are_merged_too() -> None:
 
 def test_records_come_chain_by_chain_as_in_the_file() -> None:
     tdb = Tdb.in_memory(11)
-    merge = Merge(DB_ID, True, tdb.hash_size)
+    merge = MergeTable(DB_ID, True, tdb.hash_size)
     merge.add(buffer(*((b"key %d" % number, 1, 0, b"v") for number in range(200))), 0)
     given = [record.key for record in taken(merge)]
     for key in given:
@@ -119,7 +119,7 @@ def test_records_come_chain_by_chain_as_in_the_file() -> None:
 def test_the_result_equals_that_of_a_dictionary(
     copies: list[tuple[int, list[tuple[bytes, int, bytes]]]], chains: int
 ) -> None:
-    merge = Merge(DB_ID, True, chains)
+    merge = MergeTable(DB_ID, True, chains)
     model: dict[bytes, tuple[int, bytes]] = {}
     for pnn, records in copies:
         # No sender names itself as dmaster. So only the rsn counts, and the first of equal ones.
@@ -133,7 +133,7 @@ def test_the_result_equals_that_of_a_dictionary(
 
 @given(st.binary(max_size=80))
 def test_an_invalid_buffer_is_refused(data: bytes) -> None:
-    merge = Merge(DB_ID, True, 4)
+    merge = MergeTable(DB_ID, True, 4)
     head = struct.pack("=II", DB_ID, 3)
     try:
         merge.add(head + data, 0)
@@ -146,12 +146,12 @@ def test_a_cut_buffer_is_refused() -> None:
     whole = buffer((b"key", 1, 0, b"value"))
     for size in range(len(whole)):
         with pytest.raises(ProtocolError, match="cannot merge"):
-            Merge(DB_ID, True, 1).add(whole[:size], 0)
+            MergeTable(DB_ID, True, 1).add(whole[:size], 0)
 
 
 def test_pulled_records_can_be_merged() -> None:
     tdb = Tdb.in_memory(7)
     tdb.store(b"k", RecordHeader(2, 1).pack() + b"v")
-    merge = Merge(DB_ID, True, 7)
+    merge = MergeTable(DB_ID, True, 7)
     assert sum(merge.add(part, 1) for part in pull(tdb, db_id=DB_ID)) == 1
     assert [record.key for record in taken(merge)] == [b"k"]

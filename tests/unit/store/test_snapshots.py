@@ -82,7 +82,7 @@ def test_a_backup_is_one_committed_state(changing: Tdb, tmp_path: Path) -> None:
 
 
 def test_a_traverse_of_a_worker_is_one_committed_state(changing: Tdb, worker: WorkerProcess) -> None:
-    database = jobs.Database(changing.path, changing.flags, DB_ID, is_volatile=False)
+    database = jobs.JobDatabase(changing.path, changing.flags, DB_ID, is_volatile=False)
 
     def traverse() -> list[RecData]:
         # One record a chunk: between chunks there is time for commits.
@@ -103,7 +103,7 @@ def test_commits_continue_while_a_copy_is_written(tmp_path: Path, worker: Worker
     with Tdb.open(tmp_path / "p.tdb.0", hash_size=1009, flags=PERSISTENT) as tdb:
         for number in range(3000):
             tdb.store(b"%d" % number, RecordHeader(1).pack() + bytes(100))
-        database = jobs.Database(tdb.path, tdb.flags, DB_ID, is_volatile=False)
+        database = jobs.JobDatabase(tdb.path, tdb.flags, DB_ID, is_volatile=False)
         update = jobs.Update(RecBuffer(DB_ID, (RecData.of(b"new", RecordHeader(1), b"v"),)).pack(), 0)
         answers: list[int] = []
 

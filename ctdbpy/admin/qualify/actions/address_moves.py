@@ -13,78 +13,81 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from ctdbpy.admin.qualify.actions.state import State
+from ctdbpy.admin.qualify.actions.state import AgentState
 from ctdbpy.host.ip import netlink
-from ctdbpy.host.ip.announcements import Announcer, bytes_of, text_of
-from ctdbpy.host.ip.duplicate_ip import Rivals
+from ctdbpy.host.ip.announcements import Announcer, format_address, pack_address
+from ctdbpy.host.ip.duplicate_ip import DuplicateIpDetector
 
-_COMMAND_LIMIT_S: Final = 10.0
+_COMMAND_TIMEOUT_S: Final = 10.0
 #: The kernel removes the address by itself after this time, if the worker has not.
-_LIFE_S: Final = 60
-_RIVALS_S: Final = 0.3
-_ASK_EVERY_S: Final = 0.005
+_ADDRESS_LIFETIME_S: Final = 60
+_ARP_TIMEOUT_S: Final = 0.3
+_PROBE_INTERVAL_S: Final = 0.005
 
 
-def is_taken(_state: State, *, address: str) -> bool:
+def is_taken(_state: AgentState, *, address: str) -> bool:
     """Whether a machine answers for an IPv4 address that this host does not have."""
-    link, wanted = _link_for(address), bytes_of(address.partition("/")[0])
-    others, announcer = Rivals(), Announcer()
-    announcer.ask_for(wanted, link)
-    until_s = time.monotonic() + _RIVALS_S
-    while (left_s := until_s - time.monotonic()) > 0:
-        ready = select.select([others], [], [], left_s)[0]
-        if ready and others.read(time.monotonic(), {wanted: link.name}):
+    link, packed = _link_for(address), pack_address(address.partition("/")[0])
+    detector, announcer = DuplicateIpDetector(), Announcer()
+    announcer.send_arp_probe(packed, link)
+    deadline_s = time.monotonic() + _ARP_TIMEOUT_S
+    while (remaining_s := deadline_s - time.monotonic()) > 0:
+        ready = select.select([detector], [], [], remaining_s)[0]
+        if ready and detector.read(time.monotonic(), {packed: link.name}):
             return True
     return False
 
 
-def take_address(_state: State, *, address: str) -> None:
+def take_address(_state: AgentState, *, address: str) -> None:
     """Put an address on the interface of its network, and announce it once."""
     link = _link_for(address)
-    life = ["valid_lft", str(_LIFE_S), "preferred_lft", str(_LIFE_S)]
-    _ip("add", address, link.name, *life)
-    Announcer().announce(time.monotonic(), bytes_of(address.partition("/")[0]), link, ())
+    lifetime = ["valid_lft", str(_ADDRESS_LIFETIME_S), "preferred_lft", str(_ADDRESS_LIFETIME_S)]
+    _run_ip("add", address, link.name, *lifetime)
+    Announcer().announce(time.monotonic(), pack_address(address.partition("/")[0]), link, ())
 
 
-def release_address(_state: State, *, address: str) -> None:
-    _ip("del", address, _link_for(address).name)
+def release_address(_state: AgentState, *, address: str) -> None:
+    _run_ip("del", address, _link_for(address).name)
 
 
-def await_answer(_state: State, *, to: str, port: int, limit_s: float) -> float | None:
+def await_answer(_state: AgentState, *, to: str, port: int, limit_s: float) -> float | None:
     """Probe an address until it replies. Returns the seconds, None if it never does."""
-    began_s = time.monotonic()
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as line:
-        while (now_s := time.monotonic()) < began_s + limit_s:
+    started_s = time.monotonic()
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        while (now_s := time.monotonic()) < started_s + limit_s:
             with suppress(OSError):  # While no node has the address, the kernel may report that.
-                line.sendto(bytes(12), (to, port))
-                if select.select([line], [], [], _ASK_EVERY_S)[0]:
-                    line.recv(64)
-                    return time.monotonic() - began_s
-            select.select([], [], [], max(0.0, now_s + _ASK_EVERY_S - time.monotonic()))
+                sock.sendto(bytes(12), (to, port))
+                if select.select([sock], [], [], _PROBE_INTERVAL_S)[0]:
+                    sock.recv(64)
+                    return time.monotonic() - started_s
+            select.select([], [], [], max(0.0, now_s + _PROBE_INTERVAL_S - time.monotonic()))
     return None
 
 
-def _ip(verb: str, address: str, interface: str, *more: str) -> None:
-    argv = ["ip", "address", verb, address, "dev", interface, *more]
-    done = subprocess.run(argv, capture_output=True, text=True, timeout=_COMMAND_LIMIT_S, check=False)
-    if done.returncode:
-        raise OSError(0, f"'{' '.join(argv)}': {done.stderr.strip()}")
+def _run_ip(verb: str, address: str, interface: str, *args: str) -> None:
+    argv = ["ip", "address", verb, address, "dev", interface, *args]
+    result = subprocess.run(argv, capture_output=True, text=True, timeout=_COMMAND_TIMEOUT_S, check=False)
+    if result.returncode:
+        raise OSError(0, f"'{' '.join(argv)}': {result.stderr.strip()}")
 
 
 def _link_for(address: str) -> netlink.Link:
     """The interface that has another address of the same network."""
     network = ipaddress.ip_interface(address).network
-    asked = netlink.Netlink()
+    route = netlink.Netlink()
     try:
-        links = netlink.links(asked)
-        for each in netlink.addresses(asked):
-            if ipaddress.ip_address(text_of(each.address)) in network and links[each.index].name != "lo":
+        links = netlink.links(route)
+        for each in netlink.addresses(route):
+            if (
+                ipaddress.ip_address(format_address(each.address)) in network
+                and links[each.index].name != "lo"
+            ):
                 return links[each.index]
     finally:
-        asked.close()
+        route.close()
     raise OSError(errno.EADDRNOTAVAIL, f"no interface has an address in {network}")
 
 
-DEEDS: Final[Mapping[str, Callable[..., object]]] = {
+ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
     each.__name__: each for each in (is_taken, take_address, release_address, await_answer)
 }

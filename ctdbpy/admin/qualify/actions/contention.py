@@ -11,25 +11,25 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from ctdbpy.admin.qualify.actions import locking
-from ctdbpy.admin.qualify.actions.state import State, wait_until
+from ctdbpy.admin.qualify.actions.state import AgentState, wait_until
 
 _COUNTER: Final = struct.Struct("<Q")
 #: A loop fails if it cannot acquire a lock within this time.
-_LOCK_LIMIT_S: Final = 10.0
+_LOCK_TIMEOUT_S: Final = 10.0
 
 
-def clock(_state: State) -> float:
+def clock(_state: AgentState) -> float:
     """This host's monotonic clock."""
     return time.monotonic()
 
 
-def wall_clock(_state: State) -> float:
+def wall_clock(_state: AgentState) -> float:
     """This host's time since 1970."""
     return time.time()
 
 
 def take_turns(
-    state: State, *, file: str, seconds: float, hold_s: float, pause_s: float = 0.0
+    state: AgentState, *, file: str, seconds: float, hold_s: float, pause_s: float = 0.0
 ) -> dict[str, list[float]]:
     """Hold the lock repeatedly, for `hold_s` each time.
 
@@ -40,9 +40,9 @@ def take_turns(
     begins: list[float] = []
     ends: list[float] = []
     waits: list[float] = []
-    over_s = time.monotonic() + seconds
-    while time.monotonic() < over_s:
-        waits.append(locking.wait_for_lock(fd, "write", 0, 1, _LOCK_LIMIT_S))
+    deadline_s = time.monotonic() + seconds
+    while time.monotonic() < deadline_s:
+        waits.append(locking.wait_for_lock(fd, "write", 0, 1, _LOCK_TIMEOUT_S))
         begins.append(time.monotonic())
         wait_until(begins[-1] + hold_s)
         ends.append(time.monotonic())
@@ -53,7 +53,7 @@ def take_turns(
 
 
 def count(
-    state: State, *, file: str, seconds: float, mapped: bool = False, pause_s: float = 0.0
+    state: AgentState, *, file: str, seconds: float, mapped: bool = False, pause_s: float = 0.0
 ) -> dict[str, int | float]:
     """Add 1 to the number in a file, under a lock, repeatedly. Returns how often, and how long it took.
 
@@ -62,9 +62,9 @@ def count(
     fd = state.file(file)
     mapping = mmap.mmap(fd, mmap.PAGESIZE) if mapped else None
     done = 0
-    began_s = time.monotonic()
-    while time.monotonic() < began_s + seconds:
-        locking.wait_for_lock(fd, "write", 0, 1, _LOCK_LIMIT_S)
+    started_s = time.monotonic()
+    while time.monotonic() < started_s + seconds:
+        locking.wait_for_lock(fd, "write", 0, 1, _LOCK_TIMEOUT_S)
         if mapping is not None:
             (number,) = _COUNTER.unpack_from(mapping)
             _COUNTER.pack_into(mapping, 0, number + 1)
@@ -76,25 +76,25 @@ def count(
         done += 1
         if pause_s:
             wait_until(time.monotonic() + pause_s)
-    return {"count": done, "seconds": time.monotonic() - began_s}
+    return {"count": done, "seconds": time.monotonic() - started_s}
 
 
-def counted(_state: State, *, file: str) -> int:
+def counted(_state: AgentState, *, file: str) -> int:
     """Reopen the file, and read its counter under the lock."""
     with open(file, "r+b", buffering=0) as stream:
-        locking.wait_for_lock(stream.fileno(), "write", 0, 1, _LOCK_LIMIT_S)
+        locking.wait_for_lock(stream.fileno(), "write", 0, 1, _LOCK_TIMEOUT_S)
         return int(_COUNTER.unpack(stream.read(_COUNTER.size))[0])
 
 
-def append(state: State, *, file: str, seconds: float, name: str, pause_s: float = 0.0) -> int:
+def append(state: AgentState, *, file: str, seconds: float, name: str, pause_s: float = 0.0) -> int:
     """Append lines to a file, each under a lock of another file. Returns how many."""
     lock = state.file(f"{file}.lock")
     fd = os.open(file, os.O_WRONLY | os.O_APPEND)
     done = 0
-    over_s = time.monotonic() + seconds
+    deadline_s = time.monotonic() + seconds
     try:
-        while time.monotonic() < over_s:
-            locking.wait_for_lock(lock, "write", 0, 1, _LOCK_LIMIT_S)
+        while time.monotonic() < deadline_s:
+            locking.wait_for_lock(lock, "write", 0, 1, _LOCK_TIMEOUT_S)
             os.write(fd, f"{name} {done}\n".encode())
             locking.set_lock(lock, "none", 0, 1)
             done += 1
@@ -105,7 +105,7 @@ def append(state: State, *, file: str, seconds: float, name: str, pause_s: float
     return done
 
 
-def appended(_state: State, *, file: str) -> dict[str, int]:
+def appended(_state: AgentState, *, file: str) -> dict[str, int]:
     """How many different whole lines each agent has in the file; the key "" counts damaged lines."""
     found: dict[str, set[str]] = {"": set()}
     with open(file, "rb") as stream:
@@ -118,6 +118,6 @@ def appended(_state: State, *, file: str) -> dict[str, int]:
     return {name: len(lines) for name, lines in found.items()}
 
 
-DEEDS: Final[Mapping[str, Callable[..., object]]] = {
+ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
     each.__name__: each for each in (clock, wall_clock, take_turns, count, counted, append, appended)
 }

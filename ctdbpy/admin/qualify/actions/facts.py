@@ -12,16 +12,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from ctdbpy.admin.qualify.actions.disks import heartbeat_limit
+from ctdbpy.admin.qualify.actions.disks import o2cb_timeout_s
 from ctdbpy.admin.qualify.actions.multipath import paths_of
-from ctdbpy.admin.qualify.actions.state import State, wait_until
-from ctdbpy.admin.qualify.saved_reports import keep
+from ctdbpy.admin.qualify.actions.state import AgentState, wait_until
+from ctdbpy.admin.qualify.saved_reports import save
 from ctdbpy.admin.qualify.versions import mount_facts, versions
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ConfigError
 from ctdbpy.host.process import realtime
 
-_SETTINGS: Final = (
+_SYSCTLS: Final = (
     *("net.ipv4.ip_nonlocal_bind", "net.ipv4.conf.all.arp_ignore", "net.ipv4.conf.all.arp_announce"),
     *("net.netfilter.nf_conntrack_max", "net.netfilter.nf_conntrack_count", "fs.lease-break-time"),
 )
@@ -30,52 +30,52 @@ _TIME_ERROR: Final = 5
 _TIMEX_BYTES: Final = 512
 
 
-def facts(_state: State, *, path: str) -> dict[str, Any]:
+def facts(_state: AgentState, *, path: str) -> dict[str, Any]:
     """All facts that need no measurement."""
     paths = Paths.from_environment(os.environ)
     return {
         "versions": versions(),
         "mount": mount_facts(path),
-        "settings": {name: found for name in _SETTINGS if (found := _setting(name)) is not None},
-        "signals": _signals(),
-        "daemon": _daemon(paths.pidfile),
+        "settings": {name: found for name in _SYSCTLS if (found := _read_sysctl(name)) is not None},
+        "signals": _signal_queue(),
+        "daemon": _daemon_scheduling(paths.pidfile),
         "wall_s": time.time(),
         "clock_is_kept": ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES)) != _TIME_ERROR,
         "disks": _disks_below(path),
-        "heartbeat_limit_s": heartbeat_limit(),
-        "state_directory": _present(paths.persistent.parent),
-        **_configured(paths),
+        "heartbeat_limit_s": o2cb_timeout_s(),
+        "state_directory": _nearest_directory(paths.persistent.parent),
+        **_configuration_facts(paths),
     }
 
 
-def priority(_state: State) -> dict[str, str]:
+def priority(_state: AgentState) -> dict[str, str]:
     """Try what the daemon does when it starts. Returns what failed, with advice. Changes this agent only."""
-    tried = {"memory": realtime.lock_memory(), "precedence": realtime.take_precedence()}
-    return {name: outcome.text for name, outcome in tried.items() if not outcome.done}
+    outcomes = {"memory": realtime.lock_memory(), "precedence": realtime.set_nice()}
+    return {name: outcome.text for name, outcome in outcomes.items() if not outcome.succeeded}
 
 
-def sync_times(_state: State, *, directory: str, count: int, every_s: float) -> list[float]:
+def sync_times(_state: AgentState, *, directory: str, count: int, every_s: float) -> list[float]:
     """Write and sync a small file repeatedly. Returns the seconds that each sync took."""
     path = f"{directory}/.ctdbpy-qualify-{os.getpid()}"
-    took = []
+    durations_s = []
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
         os.unlink(path)  # So nothing is left, even if this process is killed.
         for number in range(count):
             os.pwrite(fd, os.urandom(4096), number % 16 * 4096)
-            began_s = time.monotonic()
+            started_s = time.monotonic()
             os.fsync(fd)
-            took.append(time.monotonic() - began_s)
+            durations_s.append(time.monotonic() - started_s)
             if every_s:
                 wait_until(time.monotonic() + every_s)
     finally:
         os.close(fd)
-    return took
+    return durations_s
 
 
-def keep_report(_state: State, *, text: str, name: str) -> None:
+def keep_report(_state: AgentState, *, text: str, name: str) -> None:
     """Store the report of the run on this node."""
-    keep(text, name)
+    save(text, name)
 
 
 def _disks_below(path: str) -> list[dict[str, str | float]]:
@@ -87,28 +87,28 @@ def _disks_below(path: str) -> list[dict[str, str | float]]:
     return paths_of(found.st_rdev if stat.S_ISBLK(found.st_mode) else found.st_dev)
 
 
-def _present(path: Path) -> str:
+def _nearest_directory(path: Path) -> str:
     """The path, or the nearest directory above it that exists."""
     return str(next(each for each in (path, *path.parents) if each.is_dir()))
 
 
-def _setting(name: str) -> int | None:
+def _read_sysctl(name: str) -> int | None:
     try:
         return int(Path("/proc/sys", *name.split(".")).read_text())
     except (OSError, ValueError):
         return None
 
 
-def _signals() -> dict[str, int]:
+def _signal_queue() -> dict[str, int]:
     """The number of pending real-time signals of this user, and its limit."""
     for line in Path("/proc/self/status").read_text().splitlines():
         if line.startswith("SigQ:"):
-            waiting, _, most = line.split()[1].partition("/")
-            return {"waiting": int(waiting), "most": int(most)}
+            waiting, _, maximum = line.split()[1].partition("/")
+            return {"waiting": int(waiting), "most": int(maximum)}
     return {}
 
 
-def _daemon(pidfile: Path) -> dict[str, int] | None:
+def _daemon_scheduling(pidfile: Path) -> dict[str, int] | None:
     """Locked memory and scheduling of this node's daemon, None if it does not run."""
     with suppress(OSError, ValueError):
         pid = int(pidfile.read_text())
@@ -122,7 +122,7 @@ def _daemon(pidfile: Path) -> dict[str, int] | None:
     return None
 
 
-def _configured(paths: Paths) -> dict[str, Any]:
+def _configuration_facts(paths: Paths) -> dict[str, Any]:
     # Imported here because that takes half of a worker's time to start, and only this agent needs it.
     from ctdbpy.config.configuration import load
     from ctdbpy.config.schema.nodes import PORT_DEFAULT
@@ -140,6 +140,6 @@ def _configured(paths: Paths) -> dict[str, Any]:
     }
 
 
-DEEDS: Final[Mapping[str, Callable[..., object]]] = {
+ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
     each.__name__: each for each in (facts, priority, sync_times, keep_report)
 }

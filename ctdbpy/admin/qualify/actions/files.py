@@ -11,13 +11,13 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from ctdbpy.admin.qualify.actions import locking
-from ctdbpy.admin.qualify.actions.state import State, wait_until
+from ctdbpy.admin.qualify.actions.state import AgentState, wait_until
 
 #: How often to poll for something that another node has changed.
-_LOOK_EVERY_S: Final = 0.01
+_POLL_INTERVAL_S: Final = 0.01
 
 
-def make(_state: State, *, file: str, text: str = "", size: int = 0) -> None:
+def make(_state: AgentState, *, file: str, text: str = "", size: int = 0) -> None:
     """Create or replace a file with this text, or with zeros, and close it."""
     fd = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     try:
@@ -28,17 +28,17 @@ def make(_state: State, *, file: str, text: str = "", size: int = 0) -> None:
         os.close(fd)
 
 
-def make_many(_state: State, *, directory: str, count: int) -> None:
+def make_many(_state: AgentState, *, directory: str, count: int) -> None:
     """Create empty files with the names 0, 1 and so on."""
     for number in range(count):
         os.close(os.open(f"{directory}/{number}", os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
 
 
-def make_directory(_state: State, *, path: str) -> None:
+def make_directory(_state: AgentState, *, path: str) -> None:
     os.mkdir(path, 0o700)
 
 
-def remove(_state: State, *, path: str) -> None:
+def remove(_state: AgentState, *, path: str) -> None:
     """Remove a file, or a directory with everything in it."""
     if os.path.isdir(path) and not os.path.islink(path):
         shutil.rmtree(path)
@@ -46,7 +46,7 @@ def remove(_state: State, *, path: str) -> None:
         os.unlink(path)
 
 
-def names(_state: State, *, path: str) -> list[str]:
+def names(_state: AgentState, *, path: str) -> list[str]:
     """The names in a directory."""
     return sorted(os.listdir(path))
 
@@ -55,7 +55,7 @@ def names(_state: State, *, path: str) -> list[str]:
 
 
 def lock(
-    state: State,
+    state: AgentState,
     *,
     file: str,
     start: int = 0,
@@ -65,26 +65,26 @@ def lock(
     smbd: bool = False,
 ) -> float:
     """Wait for a lock. Returns the seconds that it took."""
-    return locking.wait_for_lock(state.file(file), kind, start, length, limit_s, smbd=smbd)
+    return locking.wait_for_lock(state.file(file), kind, start, length, limit_s, ofd=smbd)
 
 
 def try_lock(
-    state: State, *, file: str, start: int = 0, length: int = 1, kind: str = "write", smbd: bool = False
+    state: AgentState, *, file: str, start: int = 0, length: int = 1, kind: str = "write", smbd: bool = False
 ) -> bool:
     """Take a lock if it is free."""
-    return locking.try_lock(state.file(file), kind, start, length, smbd=smbd)
+    return locking.try_lock(state.file(file), kind, start, length, ofd=smbd)
 
 
-def try_locks(state: State, *, files: list[str]) -> int:
+def try_locks(state: AgentState, *, files: list[str]) -> int:
     """Try to lock each of these files. Returns how many locks were free."""
     return sum(locking.try_lock(state.file(each), "write", 0, 1) for each in files)
 
 
-def unlock(state: State, *, file: str, start: int = 0, length: int = 1, smbd: bool = False) -> None:
-    locking.set_lock(state.file(file), "none", start, length, smbd=smbd)
+def unlock(state: AgentState, *, file: str, start: int = 0, length: int = 1, smbd: bool = False) -> None:
+    locking.set_lock(state.file(file), "none", start, length, ofd=smbd)
 
 
-def is_locked(state: State, *, file: str, start: int = 0, length: int = 1) -> bool:
+def is_locked(state: AgentState, *, file: str, start: int = 0, length: int = 1) -> bool:
     """Whether another process holds a lock there."""
     return locking.is_held(state.file(file), start, length)
 
@@ -92,19 +92,19 @@ def is_locked(state: State, *, file: str, start: int = 0, length: int = 1) -> bo
 # -- data ------------------------------------------------------------------------------------------
 
 
-def write(state: State, *, file: str, text: str, sync: bool = False) -> None:
+def write(state: AgentState, *, file: str, text: str, sync: bool = False) -> None:
     """Write at the beginning of a file, which stays open."""
     os.pwrite(state.file(file), text.encode(), 0)
     if sync:
         os.fsync(state.file(file))
 
 
-def read_open(state: State, *, file: str, size: int) -> str:
+def read_open(state: AgentState, *, file: str, size: int) -> str:
     """Read the beginning of a file that stays open from one call to the next."""
     return os.pread(state.file(file), size, 0).decode(errors="replace")
 
 
-def read(_state: State, *, file: str) -> str | None:
+def read(_state: AgentState, *, file: str) -> str | None:
     """Open a file, read all of it and close it. None if there is no such file."""
     try:
         with open(file, "rb") as stream:
@@ -114,24 +114,24 @@ def read(_state: State, *, file: str) -> str | None:
 
 
 def await_text(
-    state: State, *, file: str, text: str | None, limit_s: float, is_open: bool = False
+    state: AgentState, *, file: str, text: str | None, limit_s: float, is_open: bool = False
 ) -> float | None:
     """Read a file until it has this text; None: until it is gone. Returns the seconds, None on timeout."""
-    began_s = time.monotonic()
+    started_s = time.monotonic()
     while True:
         # Take the time first: a slow read that returns the new data is not a stale read.
         now_s = time.monotonic()
         found = read_open(state, file=file, size=len(text or "")) if is_open else read(state, file=file)
         if found == text:
-            return now_s - began_s
-        if now_s - began_s > limit_s:
+            return now_s - started_s
+        if now_s - started_s > limit_s:
             return None
-        wait_until(now_s + _LOOK_EVERY_S)
+        wait_until(now_s + _POLL_INTERVAL_S)
 
 
-def await_size(_state: State, *, file: str, size: int, limit_s: float) -> float | None:
+def await_size(_state: AgentState, *, file: str, size: int, limit_s: float) -> float | None:
     """Ask for a file's size until it is this one. Returns the seconds, None on timeout."""
-    began_s = time.monotonic()
+    started_s = time.monotonic()
     while True:
         try:
             found = os.stat(file).st_size
@@ -139,27 +139,27 @@ def await_size(_state: State, *, file: str, size: int, limit_s: float) -> float 
             found = -1
         now_s = time.monotonic()
         if found == size:
-            return now_s - began_s
-        if now_s - began_s > limit_s:
+            return now_s - started_s
+        if now_s - started_s > limit_s:
             return None
-        wait_until(now_s + _LOOK_EVERY_S)
+        wait_until(now_s + _POLL_INTERVAL_S)
 
 
 # -- attributes ------------------------------------------------------------------------------------
 
 
-def status(_state: State, *, path: str) -> dict[str, int]:
+def status(_state: AgentState, *, path: str) -> dict[str, int]:
     """The numbers that identify a file for Samba."""
     found, system = os.stat(path), os.statvfs(path)
     return {"device": found.st_dev, "inode": found.st_ino, "fsid": system.f_fsid}
 
 
-def set_attribute(_state: State, *, path: str, name: str, value: str) -> None:
+def set_attribute(_state: AgentState, *, path: str, name: str, value: str) -> None:
     """Set an extended attribute. The value is in hexadecimal digits."""
     os.setxattr(path, name, bytes.fromhex(value))
 
 
-def attribute(_state: State, *, path: str, name: str) -> str | None:
+def attribute(_state: AgentState, *, path: str, name: str) -> str | None:
     """An extended attribute in hexadecimal digits, None if the file does not have it."""
     try:
         return os.getxattr(path, name).hex()
@@ -169,7 +169,7 @@ def attribute(_state: State, *, path: str, name: str) -> str | None:
         raise
 
 
-DEEDS: Final[Mapping[str, Callable[..., object]]] = {
+ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
     each.__name__: each
     for each in (
         *(

@@ -9,12 +9,12 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from ctdbpy.admin.qualify.actions.nfs import nfs_unlock
-from ctdbpy.admin.qualify.actions.state import State, wait_until
+from ctdbpy.admin.qualify.actions.state import AgentState, wait_until
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip.nftables import Nftables
 
 TABLE: Final = "inet ctdbpy_qualify"
-_CUT: Final = f"""
+_DROP_RULES: Final = f"""
 table {TABLE} {{
     chain arriving {{
         type filter hook input priority -300
@@ -27,10 +27,10 @@ table {TABLE} {{
 }}
 """
 #: Delay before packets are dropped, so that the reply still leaves the host.
-BEGIN_S: Final = 0.3
+START_DELAY_S: Final = 0.3
 
 
-def cut_off(state: State, *, seconds: float) -> None:
+def cut_off(state: AgentState, *, seconds: float) -> None:
     """Drop all packets from and to other hosts for some time. Returns before that begins.
 
     A detached process adds the rules. It removes them even if the worker or its ssh session dies.
@@ -45,16 +45,16 @@ def cut_off(state: State, *, seconds: float) -> None:
             os.setsid()
             # If the agent's socket stayed open here, the worker would not notice that the agent exits.
             os.closerange(0, 1024)
-            packets = Nftables()
-            wait_until(time.monotonic() + BEGIN_S)
-            packets.run(_CUT)
+            nftables = Nftables()
+            wait_until(time.monotonic() + START_DELAY_S)
+            nftables.run(_DROP_RULES)
             try:
                 wait_until(time.monotonic() + seconds)
             finally:
-                packets.run(f"delete table {TABLE}")
+                nftables.run(f"delete table {TABLE}")
             nfs_unlock(state)
         finally:
             os._exit(0)
 
 
-DEEDS: Final[Mapping[str, Callable[..., object]]] = {"cut_off": cut_off}
+ACTIONS: Final[Mapping[str, Callable[..., object]]] = {"cut_off": cut_off}

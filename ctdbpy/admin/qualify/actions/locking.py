@@ -20,25 +20,27 @@ from typing import Final
 
 #: struct flock: type, whence, start, length, pid.
 _FLOCK: Final = "hhqqi"
-_HELD: Final = (errno.EAGAIN, errno.EACCES)
+_CONFLICT_ERRNOS: Final = (errno.EAGAIN, errno.EACCES)
 _KINDS: Final = {"write": fcntl.F_WRLCK, "read": fcntl.F_RDLCK, "none": fcntl.F_UNLCK}
 
 
-def set_lock(fd: int, kind: str, start: int, length: int, *, waits: bool = False, smbd: bool = False) -> None:
+def set_lock(
+    fd: int, kind: str, start: int, length: int, *, blocking: bool = False, ofd: bool = False
+) -> None:
     """Take, change or release ("none") a lock. With `ofd`, it belongs to the open file. Raises OSError."""
-    if smbd:
-        command = fcntl.F_OFD_SETLKW if waits else fcntl.F_OFD_SETLK
+    if ofd:
+        command = fcntl.F_OFD_SETLKW if blocking else fcntl.F_OFD_SETLK
     else:
-        command = fcntl.F_SETLKW if waits else fcntl.F_SETLK
+        command = fcntl.F_SETLKW if blocking else fcntl.F_SETLK
     fcntl.fcntl(fd, command, struct.pack(_FLOCK, _KINDS[kind], os.SEEK_SET, start, length, 0))
 
 
-def try_lock(fd: int, kind: str, start: int, length: int, *, smbd: bool = False) -> bool:
+def try_lock(fd: int, kind: str, start: int, length: int, *, ofd: bool = False) -> bool:
     """Take a lock if it is free. Returns False if another holder has it. Raises OSError."""
     try:
-        set_lock(fd, kind, start, length, smbd=smbd)
+        set_lock(fd, kind, start, length, ofd=ofd)
     except OSError as error:
-        if error.errno in _HELD:
+        if error.errno in _CONFLICT_ERRNOS:
             return False
         raise
     return True
@@ -46,32 +48,32 @@ def try_lock(fd: int, kind: str, start: int, length: int, *, smbd: bool = False)
 
 def is_held(fd: int, start: int, length: int) -> bool:
     """Whether another process has a lock in this range, as F_GETLK tells. Raises OSError."""
-    asked = struct.pack(_FLOCK, fcntl.F_WRLCK, os.SEEK_SET, start, length, 0)
-    found: bytes = fcntl.fcntl(fd, fcntl.F_GETLK, asked)
-    return bool(struct.unpack(_FLOCK, found[: len(asked)])[0] != fcntl.F_UNLCK)
+    request = struct.pack(_FLOCK, fcntl.F_WRLCK, os.SEEK_SET, start, length, 0)
+    reply: bytes = fcntl.fcntl(fd, fcntl.F_GETLK, request)
+    return bool(struct.unpack(_FLOCK, reply[: len(request)])[0] != fcntl.F_UNLCK)
 
 
 def wait_for_lock(
-    fd: int, kind: str, start: int, length: int, limit_s: float, *, smbd: bool = False
+    fd: int, kind: str, start: int, length: int, timeout_s: float, *, ofd: bool = False
 ) -> float:
     """Wait for a lock, and return the seconds. Raises OSError, with ETIMEDOUT on timeout."""
-    began_s = time.monotonic()
-    with _time_limit(limit_s):
-        set_lock(fd, kind, start, length, waits=True, smbd=smbd)
-    return time.monotonic() - began_s
+    started_s = time.monotonic()
+    with _timeout(timeout_s):
+        set_lock(fd, kind, start, length, blocking=True, ofd=ofd)
+    return time.monotonic() - started_s
 
 
 @contextmanager
-def _time_limit(limit_s: float) -> Iterator[None]:
+def _timeout(timeout_s: float) -> Iterator[None]:
     """Interrupt a system call in the block after this time."""
 
     def interrupt(_number: int, _frame: FrameType | None) -> None:
         raise OSError(errno.ETIMEDOUT, "timed out waiting for the lock")
 
-    before = signal.signal(signal.SIGALRM, interrupt)
-    signal.setitimer(signal.ITIMER_REAL, limit_s)
+    old_handler = signal.signal(signal.SIGALRM, interrupt)
+    signal.setitimer(signal.ITIMER_REAL, timeout_s)
     try:
         yield
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, before)
+        signal.signal(signal.SIGALRM, old_handler)

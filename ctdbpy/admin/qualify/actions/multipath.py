@@ -22,14 +22,14 @@ from typing import Final
 from ctdbpy.admin.qualify.actions.disks import disks_of
 
 _SYS: Final = Path("/sys")
-_LIMIT_S: Final = 5.0
+_COMMAND_TIMEOUT_S: Final = 5.0
 #: multipathd checks a path at least once in this time, unless its configuration says otherwise.
 _POLLING_S: Final = 5.0
-_FOR_EVER: Final = float("inf")
+_FOREVER: Final = float("inf")
 
 
 @dataclass(frozen=True, slots=True)
-class Wait:
+class DiskStall:
     """A disk, and after how many seconds the host uses another path to it, or reports an error.
 
     queue_s: how much longer multipath keeps requests while no path is left; infinite if it never gives up.
@@ -38,32 +38,34 @@ class Wait:
     disk: str
     path_s: float
     queue_s: float = 0.0
-    parts: str = ""
+    breakdown: str = ""
 
     @property
-    def covered_s(self) -> float:
+    def bounded_s(self) -> float:
         """The finite part of the stall, which a threshold can cover."""
-        return self.path_s + (0.0 if self.queue_s == _FOR_EVER else self.queue_s)
+        return self.path_s + (0.0 if self.queue_s == _FOREVER else self.queue_s)
 
 
-def shared_disks(sys: Path = _SYS, queues: Mapping[str, float] | None = None) -> list[Wait]:
+def shared_disks(sys: Path = _SYS, queues: Mapping[str, float] | None = None) -> list[DiskStall]:
     """All disks of this host that use iSCSI or have several paths. A disk counts once, with its paths."""
-    tops = [
-        place
-        for place in sorted((sys / "block").glob("*"))
-        if not any((place / "holders").glob("*")) and (place / "dev").exists()
+    top_devices = [
+        directory
+        for directory in sorted((sys / "block").glob("*"))
+        if not any((directory / "holders").glob("*")) and (directory / "dev").exists()
     ]
-    return waits((_number(place / "dev") for place in tops), sys, queues)
+    return disk_stalls((_read_device_number(directory / "dev") for directory in top_devices), sys, queues)
 
 
-def waits(devices: Iterable[int], sys: Path = _SYS, queues: Mapping[str, float] | None = None) -> list[Wait]:
+def disk_stalls(
+    devices: Iterable[int], sys: Path = _SYS, queues: Mapping[str, float] | None = None
+) -> list[DiskStall]:
     """How long each of these devices may stall. Local disks are left out."""
     queues = multipath_queues() if queues is None else queues
     found = []
     for device in devices:
         paths = list(disks_of(device, sys))
-        place = (sys / "dev" / "block" / f"{os.major(device)}:{os.minor(device)}").resolve()
-        maps = list(_maps(place))
+        directory = (sys / "dev" / "block" / f"{os.major(device)}:{os.minor(device)}").resolve()
+        maps = list(_multipath_maps(directory))
         if not maps and not any("recovery_s" in each for each in paths):
             continue
         command_s = max((float(each.get("timeout_s", 0)) for each in paths), default=0.0)
@@ -72,11 +74,13 @@ def waits(devices: Iterable[int], sys: Path = _SYS, queues: Mapping[str, float] 
         if session_s > 0:
             parts.append(f"{session_s:g} s for a lost iSCSI session")
         queue_s = max((queues.get(each, 0.0) for each in maps), default=0.0)
-        if 0 < queue_s < _FOR_EVER:
+        if 0 < queue_s < _FOREVER:
             parts.append(f"{queue_s:g} s in multipath's queue")
         path_s = command_s + max(session_s, 0.0)
         # A session that never reports its loss is as bad as unlimited queueing.
-        found.append(Wait(place.name, path_s, _FOR_EVER if session_s < 0 else queue_s, " + ".join(parts)))
+        found.append(
+            DiskStall(directory.name, path_s, _FOREVER if session_s < 0 else queue_s, " + ".join(parts))
+        )
     return found
 
 
@@ -87,7 +91,7 @@ def paths_of(
 
     Unlimited queueing is left out: no threshold covers it, and it does not delay the change of a path.
     """
-    queue_s = sum(each.covered_s - each.path_s for each in waits([device], sys, queues))
+    queue_s = sum(each.bounded_s - each.path_s for each in disk_stalls([device], sys, queues))
     return [{**disk, "queue_s": queue_s} for disk in disks_of(device, sys)]
 
 
@@ -96,45 +100,49 @@ def multipath_queues() -> dict[str, float]:
     program = shutil.which("multipathd")
     if program is None:
         return {}
-    said = _ask([program, "show", "maps", "raw", "format", "%d %Q"])
-    polling = re.search(r"^\s*polling_interval\s+\"?(\d+)", _ask([program, "show", "config"]), re.MULTILINE)
-    return parse_queues(said, float(polling[1]) if polling else _POLLING_S)
+    output = _output_of([program, "show", "maps", "raw", "format", "%d %Q"])
+    polling = re.search(
+        r"^\s*polling_interval\s+\"?(\d+)", _output_of([program, "show", "config"]), re.MULTILINE
+    )
+    return parse_queues(output, float(polling[1]) if polling else _POLLING_S)
 
 
-def parse_queues(said: str, polling_s: float) -> dict[str, float]:
+def parse_queues(output: str, polling_s: float) -> dict[str, float]:
     """Lines such as `dm-0 12 chk`, `dm-1 on` and `dm-2 off`."""
     found = {}
-    for line in said.splitlines():
+    for line in output.splitlines():
         name, _, queue = line.strip().partition(" ")
         number, _, unit = queue.strip().partition(" ")
         if queue.strip() == "on":
-            found[name] = _FOR_EVER
+            found[name] = _FOREVER
         elif number.isdecimal():
             found[name] = float(number) * (polling_s if unit == "chk" else 1.0)
     return found
 
 
-def _maps(place: Path) -> Iterator[str]:
+def _multipath_maps(directory: Path) -> Iterator[str]:
     """The multipath devices at or below a block device."""
-    if (place / "partition").exists():
-        place = place.parent
+    if (directory / "partition").exists():
+        directory = directory.parent
     try:
-        if (place / "dm" / "uuid").read_text().startswith("mpath-"):
-            yield place.name
+        if (directory / "dm" / "uuid").read_text().startswith("mpath-"):
+            yield directory.name
     except OSError:
         pass
-    for below in sorted((place / "slaves").glob("*")):
-        yield from _maps(below.resolve())
+    for below in sorted((directory / "slaves").glob("*")):
+        yield from _multipath_maps(below.resolve())
 
 
-def _number(path: Path) -> int:
+def _read_device_number(path: Path) -> int:
     major, _, minor = path.read_text().strip().partition(":")
     return os.makedev(int(major), int(minor))
 
 
-def _ask(argv: list[str]) -> str:
+def _output_of(argv: list[str]) -> str:
     try:
-        done = subprocess.run(argv, capture_output=True, text=True, errors="replace", timeout=_LIMIT_S)
+        result = subprocess.run(
+            argv, capture_output=True, text=True, errors="replace", timeout=_COMMAND_TIMEOUT_S
+        )
     except (OSError, subprocess.TimeoutExpired):
         return ""
-    return done.stdout if done.returncode == 0 else ""
+    return result.stdout if result.returncode == 0 else ""

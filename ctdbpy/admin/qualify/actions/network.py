@@ -17,18 +17,18 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.qualify.actions.state import State
+from ctdbpy.admin.qualify.actions.state import AgentState
 from ctdbpy.host.ip import netlink
-from ctdbpy.host.ip.announcements import Announcer, bytes_of
-from ctdbpy.host.ip.duplicate_ip import Rivals
+from ctdbpy.host.ip.announcements import Announcer, pack_address
+from ctdbpy.host.ip.duplicate_ip import DuplicateIpDetector
 
 _PROBE: Final = struct.Struct("!IQ")
 _PROBE_BYTES_MAX: Final = 1 << 16
 _CHUNK: Final = bytes(1 << 17)
 #: How long to wait for the answers to the last probes.
-_LAST_ANSWERS_S: Final = 0.5
-_SIZE_TRIES: Final = 3
-_SIZE_ANSWER_S: Final = 0.15
+_REPLY_TIMEOUT_S: Final = 0.5
+_MTU_PROBE_TRIES: Final = 3
+_MTU_PROBE_TIMEOUT_S: Final = 0.15
 
 _IP_MTU_DISCOVER: Final = 10
 _IPV6_MTU_DISCOVER: Final = 23
@@ -40,86 +40,86 @@ def _family(address: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
-def listen(state: State, *, address: str, port: int) -> int:
+def listen(state: AgentState, *, address: str, port: int) -> int:
     """Bind a port for UDP and TCP, this one if it is free. Returns its number."""
-    for wanted in (port, 0, 0, 0):
-        datagrams = socket.socket(_family(address), socket.SOCK_DGRAM)
-        streams = socket.socket(_family(address), socket.SOCK_STREAM)
+    for candidate in (port, 0, 0, 0):
+        udp = socket.socket(_family(address), socket.SOCK_DGRAM)
+        tcp = socket.socket(_family(address), socket.SOCK_STREAM)
         try:
-            streams.bind((address, wanted))
-            datagrams.bind((address, streams.getsockname()[1]))
+            tcp.bind((address, candidate))
+            udp.bind((address, tcp.getsockname()[1]))
         except OSError as error:
-            datagrams.close()
-            streams.close()
+            udp.close()
+            tcp.close()
             if error.errno != errno.EADDRINUSE:
                 raise
             continue
-        streams.listen()
-        state.sockets |= {"datagrams": datagrams, "streams": streams}
-        return int(streams.getsockname()[1])
+        tcp.listen()
+        state.sockets |= {"datagrams": udp, "streams": tcp}
+        return int(tcp.getsockname()[1])
     raise OSError(errno.EADDRINUSE, "no port is free")
 
 
-def answer(state: State, *, seconds: float) -> dict[str, int]:
+def answer(state: AgentState, *, seconds: float) -> dict[str, int]:
     """Answer probes for some time. Returns how many came from each address."""
-    datagrams = state.sockets["datagrams"]
-    heard: Counter[str] = Counter()
-    over_s = time.monotonic() + seconds
-    while (left_s := over_s - time.monotonic()) > 0:
-        if select.select([datagrams], [], [], left_s)[0]:
-            data, source = datagrams.recvfrom(_PROBE_BYTES_MAX)
-            heard[source[0]] += 1
+    udp = state.sockets["datagrams"]
+    received: Counter[str] = Counter()
+    deadline_s = time.monotonic() + seconds
+    while (remaining_s := deadline_s - time.monotonic()) > 0:
+        if select.select([udp], [], [], remaining_s)[0]:
+            data, source = udp.recvfrom(_PROBE_BYTES_MAX)
+            received[source[0]] += 1
             with suppress(OSError):
-                datagrams.sendto(data[: _PROBE.size], source)
-    return dict(heard)
+                udp.sendto(data[: _PROBE.size], source)
+    return dict(received)
 
 
 def probe(
-    _state: State, *, address: str, to: str, port: int, count: int, every_s: float
+    _state: AgentState, *, address: str, to: str, port: int, count: int, every_s: float
 ) -> dict[str, int | list[float]]:
     """Send probes to another node. Returns how many were sent, and the RTT of each answer."""
-    trips: list[float] = []
+    rtts_s: list[float] = []
     sent = 0
-    with socket.socket(_family(to), socket.SOCK_DGRAM) as line:
-        line.bind((address, 0))
-        line.connect((to, port))
-        line.setblocking(False)
-        began_s = time.monotonic()
-        over_s = began_s + count * every_s + _LAST_ANSWERS_S
-        while len(trips) < count and (now_s := time.monotonic()) < over_s:
-            due_s = began_s + sent * every_s if sent < count else over_s
+    with socket.socket(_family(to), socket.SOCK_DGRAM) as sock:
+        sock.bind((address, 0))
+        sock.connect((to, port))
+        sock.setblocking(False)
+        started_s = time.monotonic()
+        deadline_s = started_s + count * every_s + _REPLY_TIMEOUT_S
+        while len(rtts_s) < count and (now_s := time.monotonic()) < deadline_s:
+            due_s = started_s + sent * every_s if sent < count else deadline_s
             if now_s >= due_s:
                 with suppress(OSError):  # A refusal by ICMP, or a firewall of this host: the probe is lost.
-                    line.send(_PROBE.pack(sent, time.monotonic_ns()))
+                    sock.send(_PROBE.pack(sent, time.monotonic_ns()))
                 sent += 1
                 continue
-            if select.select([line], [], [], due_s - now_s)[0]:
+            if select.select([sock], [], [], due_s - now_s)[0]:
                 try:
-                    data = line.recv(_PROBE.size)
+                    data = sock.recv(_PROBE.size)
                 except OSError:
                     continue
-                trips.append((time.monotonic_ns() - _PROBE.unpack(data)[1]) / 1e9)
-    return {"sent": sent, "trips": trips}
+                rtts_s.append((time.monotonic_ns() - _PROBE.unpack(data)[1]) / 1e9)
+    return {"sent": sent, "trips": rtts_s}
 
 
-def largest_packet(_state: State, *, address: str, to: str, port: int, mtu: int) -> int:
+def largest_packet(_state: AgentState, *, address: str, to: str, port: int, mtu: int) -> int:
     """The size of the largest IP packet, up to `mtu`, that another node receives unfragmented; 0 if none."""
     family = _family(to)
     headers = 48 if family == socket.AF_INET6 else 28
-    with socket.socket(family, socket.SOCK_DGRAM) as line:
+    with socket.socket(family, socket.SOCK_DGRAM) as sock:
         if family == socket.AF_INET6:
-            line.setsockopt(socket.IPPROTO_IPV6, _IPV6_MTU_DISCOVER, _PMTUDISC_PROBE)
+            sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_MTU_DISCOVER, _PMTUDISC_PROBE)
         else:
-            line.setsockopt(socket.IPPROTO_IP, _IP_MTU_DISCOVER, _PMTUDISC_PROBE)
-        line.bind((address, 0))
-        line.connect((to, port))
+            sock.setsockopt(socket.IPPROTO_IP, _IP_MTU_DISCOVER, _PMTUDISC_PROBE)
+        sock.bind((address, 0))
+        sock.connect((to, port))
 
         def arrives(size: int) -> bool:
-            for _ in range(_SIZE_TRIES):
+            for _ in range(_MTU_PROBE_TRIES):
                 with suppress(OSError):
-                    line.send(bytes(size - headers))
-                    if select.select([line], [], [], _SIZE_ANSWER_S)[0]:
-                        line.recv(_PROBE.size)
+                    sock.send(bytes(size - headers))
+                    if select.select([sock], [], [], _MTU_PROBE_TIMEOUT_S)[0]:
+                        sock.recv(_PROBE.size)
                         return True
             return False
 
@@ -137,79 +137,79 @@ def largest_packet(_state: State, *, address: str, to: str, port: int, mtu: int)
     return fits
 
 
-def receive(state: State, *, seconds: float) -> None:
+def receive(state: AgentState, *, seconds: float) -> None:
     """Accept connections for some time, and read all that they send."""
     listener = state.sockets["streams"]
-    lines: list[socket.socket] = []
-    over_s = time.monotonic() + seconds
-    while (left_s := over_s - time.monotonic()) > 0:
-        for ready in select.select([listener, *lines], [], [], left_s)[0]:
+    connections: list[socket.socket] = []
+    deadline_s = time.monotonic() + seconds
+    while (remaining_s := deadline_s - time.monotonic()) > 0:
+        for ready in select.select([listener, *connections], [], [], remaining_s)[0]:
             if ready is listener:
-                lines.append(listener.accept()[0])
+                connections.append(listener.accept()[0])
                 continue
             try:
-                is_over = not ready.recv(len(_CHUNK), socket.MSG_TRUNC)
+                is_closed = not ready.recv(len(_CHUNK), socket.MSG_TRUNC)
             except ConnectionError:
-                is_over = True
-            if is_over:
+                is_closed = True
+            if is_closed:
                 ready.close()
-                lines.remove(ready)
-    for line in lines:
-        line.close()
+                connections.remove(ready)
+    for sock in connections:
+        sock.close()
 
 
-def send(_state: State, *, address: str, to: str, port: int, seconds: float, bytes_max: int) -> float:
+def send(_state: AgentState, *, address: str, to: str, port: int, seconds: float, bytes_max: int) -> float:
     """Send to another node as fast as it reads. Returns bytes per second, without the warm-up."""
-    with socket.socket(_family(to), socket.SOCK_STREAM) as line:
-        line.bind((address, 0))
-        line.settimeout(seconds + 1)
-        line.connect((to, port))
-        sent = counted = 0
-        began_s = from_s = time.monotonic()
-        while (now_s := time.monotonic()) < began_s + seconds and sent < bytes_max:
-            if not counted and now_s > began_s + seconds / 4:
+    with socket.socket(_family(to), socket.SOCK_STREAM) as sock:
+        sock.bind((address, 0))
+        sock.settimeout(seconds + 1)
+        sock.connect((to, port))
+        sent = warm_up_bytes = 0
+        started_s = from_s = time.monotonic()
+        while (now_s := time.monotonic()) < started_s + seconds and sent < bytes_max:
+            if not warm_up_bytes and now_s > started_s + seconds / 4:
                 # By now, slow start is over, and the buffers are full.
-                from_s, counted = now_s, sent
+                from_s, warm_up_bytes = now_s, sent
             try:
-                sent += line.send(_CHUNK)
+                sent += sock.send(_CHUNK)
             except (TimeoutError, ConnectionError):
                 # The link is so slow that the buffers have stayed full until the receiver ended.
                 break
-        return (sent - counted) / (time.monotonic() - from_s)
+        return (sent - warm_up_bytes) / (time.monotonic() - from_s)
 
 
-def interface(_state: State, *, address: str) -> dict[str, str | int]:
+def interface(_state: AgentState, *, address: str) -> dict[str, str | int]:
     """Name and MTU of the interface that has this address."""
     link = _link_of(address)
     return {"name": link.name, "mtu": int(Path(f"/sys/class/net/{link.name}/mtu").read_text())}
 
 
-def rivals(_state: State, *, address: str, seconds: float) -> list[str]:
+def rivals(_state: AgentState, *, address: str, seconds: float) -> list[str]:
     """Hardware addresses of other machines that answer for an IPv4 address of this host."""
-    link, own = _link_of(address), bytes_of(address)
+    link, own = _link_of(address), pack_address(address)
     held = {own: link.name}
-    others, announcer = Rivals(), Announcer()
+    detector, announcer = DuplicateIpDetector(), Announcer()
     found: list[str] = []
-    over_s = time.monotonic() + seconds
-    announcer.ask_for(own, link)
-    while (left_s := over_s - time.monotonic()) > 0:
-        if select.select([others], [], [], left_s)[0]:
-            found += [hardware for _address, hardware in others.read(time.monotonic(), held)]
+    deadline_s = time.monotonic() + seconds
+    announcer.send_arp_probe(own, link)
+    while (remaining_s := deadline_s - time.monotonic()) > 0:
+        if select.select([detector], [], [], remaining_s)[0]:
+            found += [hardware for _address, hardware in detector.read(time.monotonic(), held)]
     return found
 
 
 def _link_of(address: str) -> netlink.Link:
-    asked = netlink.Netlink()
+    route = netlink.Netlink()
     try:
-        links, own = netlink.links(asked), bytes_of(address)
-        for each in netlink.addresses(asked):
+        links, own = netlink.links(route), pack_address(address)
+        for each in netlink.addresses(route):
             if each.address == own:
                 return links[each.index]
     finally:
-        asked.close()
+        route.close()
     raise OSError(errno.EADDRNOTAVAIL, f"no interface has the address {address}")
 
 
-DEEDS: Final[Mapping[str, Callable[..., object]]] = {
+ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
     each.__name__: each for each in (listen, answer, probe, largest_packet, receive, send, interface, rivals)
 }

@@ -8,10 +8,12 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from ctdbpy.admin.qualify.actions.state import State, wait_until
+from ctdbpy.admin.qualify.actions.state import AgentState, wait_until
 
 
-def race_to_create(_state: State, *, directory: str, begin_s: float, step_s: float, rounds: int) -> list[int]:
+def race_to_create(
+    _state: AgentState, *, directory: str, begin_s: float, step_s: float, rounds: int
+) -> list[int]:
     """Create one file in each round, exclusively. Returns the rounds in which this agent created it."""
     won = []
     for number in range(rounds):
@@ -25,7 +27,7 @@ def race_to_create(_state: State, *, directory: str, begin_s: float, step_s: flo
 
 
 def race_to_rename(
-    _state: State, *, directory: str, name: str, begin_s: float, step_s: float, rounds: int
+    _state: AgentState, *, directory: str, name: str, begin_s: float, step_s: float, rounds: int
 ) -> list[int]:
     """Rename the file of each round to this agent's name. Returns the rounds in which that succeeded."""
     won = []
@@ -39,11 +41,11 @@ def race_to_rename(
     return won
 
 
-def replace(_state: State, *, file: str, seconds: float, pause_s: float) -> int:
+def replace(_state: AgentState, *, file: str, seconds: float, pause_s: float) -> int:
     """Replace a file by rename, repeatedly. Returns how often."""
     done = 0
-    over_s = time.monotonic() + seconds
-    while time.monotonic() < over_s:
+    deadline_s = time.monotonic() + seconds
+    while time.monotonic() < deadline_s:
         with open(f"{file}.new", "w") as stream:
             stream.write(f"{done:08}")
         os.rename(f"{file}.new", file)
@@ -53,11 +55,11 @@ def replace(_state: State, *, file: str, seconds: float, pause_s: float) -> int:
     return done
 
 
-def find_always(_state: State, *, file: str, seconds: float, pause_s: float) -> dict[str, int]:
+def find_always(_state: AgentState, *, file: str, seconds: float, pause_s: float) -> dict[str, int]:
     """Open a file that is being replaced, repeatedly. Counts how often it was missing or incomplete."""
     found = {"looks": 0, "missing": 0, "incomplete": 0}
-    over_s = time.monotonic() + seconds
-    while time.monotonic() < over_s:
+    deadline_s = time.monotonic() + seconds
+    while time.monotonic() < deadline_s:
         found["looks"] += 1
         try:
             with open(file) as stream:
@@ -69,6 +71,6 @@ def find_always(_state: State, *, file: str, seconds: float, pause_s: float) -> 
     return found
 
 
-DEEDS: Final[Mapping[str, Callable[..., object]]] = {
+ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
     each.__name__: each for each in (race_to_create, race_to_rename, replace, find_always)
 }

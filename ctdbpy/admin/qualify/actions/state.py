@@ -10,17 +10,17 @@ import time
 from dataclasses import dataclass, field
 
 from ctdbpy.host.files.inotify import Inotify
-from ctdbpy.net.rpc.nfs3 import Lock
+from ctdbpy.net.rpc.nfs3 import NlmLock
 
 
 @dataclass(slots=True)
-class State:
+class AgentState:
     """Open files by path, sockets by name, the directory that is watched, and a lock at the NFS server."""
 
     files: dict[str, int] = field(default_factory=dict)
     sockets: dict[str, socket.socket] = field(default_factory=dict)
     watch: Inotify | None = None
-    nfs_lock: Lock | None = None
+    nfs_lock: NlmLock | None = None
 
     def file(self, path: str) -> int:
         """The descriptor of a file. It is opened for reading and writing at first use, and stays open."""
@@ -29,7 +29,7 @@ class State:
         return self.files[path]
 
 
-def wait_until(moment_s: float) -> None:
+def wait_until(deadline_s: float) -> None:
     """Wait until this time of the monotonic clock."""
-    while (left_s := moment_s - time.monotonic()) > 0:
-        select.select([], [], [], left_s)
+    while (remaining_s := deadline_s - time.monotonic()) > 0:
+        select.select([], [], [], remaining_s)

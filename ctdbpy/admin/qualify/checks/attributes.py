@@ -9,82 +9,82 @@ import struct
 from collections.abc import Mapping
 from typing import Any, Final
 
-from ctdbpy.admin.qualify.context import Advice, Failed, Found, Stage, Test
-from ctdbpy.admin.qualify.pool import Refused
+from ctdbpy.admin.qualify.context import Advice, CheckFailed, Measurement, RunContext, Test
+from ctdbpy.admin.qualify.pool import ActionFailed
 
-_SOME_BYTES: Final = "5a" * 2000
+_SMALL_VALUE: Final = "5a" * 2000
 #: The most that Linux allows. Streams of files, such as macOS makes, may be this long with vfs_streams_xattr.
 _LARGE_BYTES: Final = 65536
 _ACL: Final = "system.posix_acl_access"
 #: POSIX ACL in an attribute: version 2, then tag, permissions and id of each entry.
 #: Source: linux/posix_acl_xattr.h.
-_ENTRIES: Final = ((1, 6, -1), (2, 4, 20001), (4, 0, -1), (0x10, 4, -1), (0x20, 0, -1))
+_ACL_ENTRIES: Final = ((1, 6, -1), (2, 4, 20001), (4, 0, -1), (0x10, 4, -1), (0x20, 0, -1))
 
 
-def user(stage: Stage) -> Found:
+def check_user_xattrs(context: RunContext) -> Measurement:
     """DOS attributes, and streams."""
-    _carry(stage, "user.DOSATTRIB", _SOME_BYTES)
+    _set_and_verify(context, "user.DOSATTRIB", _SMALL_VALUE)
     try:
-        _carry(stage, "user.DosStream.test:$DATA", "5a" * _LARGE_BYTES)
-    except (Refused, Failed):
-        return Found("small ones only: long streams of vfs_streams_xattr do not fit")
-    return Found("up to 64 KiB")
+        _set_and_verify(context, "user.DosStream.test:$DATA", "5a" * _LARGE_BYTES)
+    except (ActionFailed, CheckFailed):
+        return Measurement("small ones only: long streams of vfs_streams_xattr do not fit")
+    return Measurement("up to 64 KiB")
 
 
-def security(stage: Stage) -> Found:
+def check_ntacl(context: RunContext) -> Measurement:
     """Windows ACLs, where vfs_acl_xattr keeps them by default."""
     try:
-        _carry(stage, "security.NTACL", _SOME_BYTES)
-    except (Refused, Failed) as error:
-        raise Failed(str(error), advice={"acl_xattr:security_acl_name": "user.NTACL"}) from None
-    return Found("kept")
+        _set_and_verify(context, "security.NTACL", _SMALL_VALUE)
+    except (ActionFailed, CheckFailed) as error:
+        raise CheckFailed(str(error), advice={"acl_xattr:security_acl_name": "user.NTACL"}) from None
+    return Measurement("kept")
 
 
-def acls(stage: Stage) -> Found:
+def check_posix_acls(context: RunContext) -> Measurement:
     """POSIX ACLs."""
     value = struct.pack("<I", 2) + b"".join(
-        struct.pack("<HHI", tag, rights, who & 0xFFFFFFFF) for tag, rights, who in _ENTRIES
+        struct.pack("<HHI", tag, rights, entry_id & 0xFFFFFFFF) for tag, rights, entry_id in _ACL_ENTRIES
     )
     try:
-        _carry(stage, _ACL, value.hex())
-    except (Refused, Failed) as error:
-        raise Failed(str(error), advice={"acl_xattr:ignore system acls": "yes"}) from None
-    return Found("kept")
+        _set_and_verify(context, _ACL, value.hex())
+    except (ActionFailed, CheckFailed) as error:
+        raise CheckFailed(str(error), advice={"acl_xattr:ignore system acls": "yes"}) from None
+    return Measurement("kept")
 
 
-def _carry(stage: Stage, name: str, value: str) -> None:
+def _set_and_verify(context: RunContext, name: str, value: str) -> None:
     """Set an attribute on one node, and read it on the others."""
-    first, *others = stage.hands()
-    path = stage.make(first, "attributes")
+    first, *others = context.new_agents()
+    path = context.create_file(first, "attributes")
     try:
-        first.ask("set_attribute", path=path, name=name, value=value)
-    except Refused as error:
+        first.call("set_attribute", path=path, name=name, value=value)
+    except ActionFailed as error:
         if error.errno in (errno.EOPNOTSUPP, errno.EPERM, errno.EINVAL, errno.ENOSPC, errno.E2BIG):
-            raise Failed(
+            raise CheckFailed(
                 f"the file system does not accept the attribute '{name}': {os.strerror(error.errno)}"
             ) from None
         raise
     for other in others:
-        if other.ask("attribute", path=path, name=name) != value:
-            raise Failed(f"{other.node} does not see the attribute '{name}' that {first.node} has set")
+        if other.call("attribute", path=path, name=name) != value:
+            raise CheckFailed(f"{other.node} does not see the attribute '{name}' that {first.node} has set")
 
 
-def numbers(stage: Stage) -> Found:
+def check_file_ids(context: RunContext) -> Measurement:
     """Device and inode of a file, which are its key in Samba's databases."""
-    hands = stage.hands()
-    path = stage.make(hands[0], "numbers")
-    found = {hand.node.pnn: hand.ask("status", path=path) for hand in hands}
+    agents = context.new_agents()
+    path = context.create_file(agents[0], "numbers")
+    found = {agent.node.pnn: agent.call("status", path=path) for agent in agents}
     inodes = {pnn: each["inode"] for pnn, each in found.items()}
     if len(set(inodes.values())) > 1:
-        told = ", ".join(f"{inode} on node {pnn}" for pnn, inode in inodes.items())
-        raise Failed(
-            f"one file has different inode numbers: {told}. Samba's nodes would take it for several files, "
+        listed = ", ".join(f"{inode} on node {pnn}" for pnn, inode in inodes.items())
+        raise CheckFailed(
+            f"one file has different inode numbers: {listed}. Samba's nodes would take it for several files, "
             "and two clients could open it exclusively"
         )
-    advice = device_advice(found, stage.facts)
+    advice = device_advice(found, context.facts)
     if advice:
-        return Found("inodes agree; device numbers come from the module fileid", advice=advice)
-    return Found("device and inode agree")
+        return Measurement("inodes agree; device numbers come from the module fileid", advice=advice)
+    return Measurement("device and inode agree")
 
 
 def device_advice(found: Mapping[int, Mapping[str, int]], facts: Mapping[int, Mapping[str, Any]]) -> Advice:
@@ -98,10 +98,10 @@ def device_advice(found: Mapping[int, Mapping[str, int]], facts: Mapping[int, Ma
     sources = {facts.get(pnn, {}).get("mount", {}).get("source", "") for pnn in found}
     if len(sources) == 1 and sources != {""}:
         return {"vfs objects": "fileid", "fileid:algorithm": "fsname"}
-    systems = {each["fsid"] for each in found.values()}
-    if len(systems) == 1 and systems != {0}:
+    fsids = {each["fsid"] for each in found.values()}
+    if len(fsids) == 1 and fsids != {0}:
         return {"vfs objects": "fileid", "fileid:algorithm": "fsid"}
-    raise Failed(
+    raise CheckFailed(
         "device numbers differ between the nodes, and so do the names and the ids of the file system: "
         "Samba's nodes cannot agree on what a file is",
         repair="mount it with the same source on all nodes, and use 'vfs objects = fileid'",
@@ -113,11 +113,15 @@ TESTS: Final = (
         "files.numbers",
         "device and inode numbers",
         "clients of two nodes open a file exclusively at the same time",
-        numbers,
+        check_file_ids,
     ),
-    Test("files.attributes", "extended attributes", "DOS attributes and streams get lost", user),
+    Test("files.attributes", "extended attributes", "DOS attributes and streams get lost", check_user_xattrs),
     Test(
-        "files.ntacl", "Windows ACLs in attributes", "Windows permissions get lost", security, is_needed=False
+        "files.ntacl",
+        "Windows ACLs in attributes",
+        "Windows permissions get lost",
+        check_ntacl,
+        is_required=False,
     ),
-    Test("files.acl", "POSIX ACLs", "permissions are coarser than set", acls, is_needed=False),
+    Test("files.acl", "POSIX ACLs", "permissions are coarser than set", check_posix_acls, is_required=False),
 )

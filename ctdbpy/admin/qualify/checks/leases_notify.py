@@ -5,49 +5,55 @@ from __future__ import annotations
 
 from typing import Final
 
-from ctdbpy.admin.qualify.context import Failed, Found, Stage, Test
-from ctdbpy.admin.qualify.pool import Refused
+from ctdbpy.admin.qualify.context import CheckFailed, Measurement, RunContext, Test
+from ctdbpy.admin.qualify.pool import ActionFailed
 
 
-def leases(stage: Stage) -> Found:
+def check_leases(context: RunContext) -> Measurement:
     """A lease ends when another node opens the file."""
-    first, second, *_ = stage.hands()
-    file = stage.make(first, "lease")
-    off = {"kernel oplocks": "no"}
+    first, second, *_ = context.new_agents()
+    file = context.create_file(first, "lease")
+    advice = {"kernel oplocks": "no"}
     try:
-        if not first.ask("take_lease", file=file):
-            raise Failed("the file system has no leases", advice=off)
-    except Refused as error:
-        raise Failed(f"leases do not work: {error}", advice=off) from None
-    broken = first.begin("await_break", file=file, limit_s=stage.pace.patience_s)
-    opened = second.begin("open_file", file=file)
-    is_broken, _ = stage.crew.wait([broken, opened], stage.pace.patience_s + 15)
+        if not first.call("take_lease", file=file):
+            raise CheckFailed("the file system has no leases", advice=advice)
+    except ActionFailed as error:
+        raise CheckFailed(f"leases do not work: {error}", advice=advice) from None
+    broken = first.submit("await_break", file=file, limit_s=context.pace.timeout_s)
+    opened = second.submit("open_file", file=file)
+    is_broken, _ = context.pool.wait([broken, opened], context.pace.timeout_s + 15)
     if not is_broken:
-        raise Failed("a lease of one node does not end when another node opens the file", advice=off)
-    return Found("seen by all nodes: 'kernel oplocks = yes' may be used")
+        raise CheckFailed("a lease of one node does not end when another node opens the file", advice=advice)
+    return Measurement("seen by all nodes: 'kernel oplocks = yes' may be used")
 
 
-def notification(stage: Stage) -> Found:
+def check_notify(context: RunContext) -> Measurement:
     """A node is notified of files that another one creates."""
-    first, second, *_ = stage.hands()
-    first.ask("watch", path=stage.directory)
-    heard = first.begin("await_change", limit_s=stage.pace.patience_s)
-    stage.make(second, "new")
-    if not stage.crew.wait([heard], stage.pace.patience_s + 10)[0]:
-        raise Failed(
+    first, second, *_ = context.new_agents()
+    first.call("watch", path=context.directory)
+    notified = first.submit("await_change", limit_s=context.pace.timeout_s)
+    context.create_file(second, "new")
+    if not context.pool.wait([notified], context.pace.timeout_s + 10)[0]:
+        raise CheckFailed(
             "a node is not notified of files that others create", advice={"kernel change notify": "no"}
         )
-    return Found("other nodes are notified")
+    return Measurement("other nodes are notified")
 
 
 TESTS: Final = (
-    Test("hints.leases", "leases", "with 'kernel oplocks', clients keep old data", leases, is_needed=False),
+    Test(
+        "hints.leases",
+        "leases",
+        "with 'kernel oplocks', clients keep old data",
+        check_leases,
+        is_required=False,
+    ),
     Test(
         "hints.notify",
         "change notification",
         "with 'kernel change notify', open folders do not show what is new",
-        notification,
-        is_needed=False,
-        rest_s=0.5,
+        check_notify,
+        is_required=False,
+        fixed_s=0.5,
     ),
 )

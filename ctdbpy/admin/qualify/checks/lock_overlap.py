@@ -6,19 +6,21 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from ctdbpy.admin.qualify.pool import Clock
+from ctdbpy.admin.qualify.pool import ClockOffset
 
 
 @dataclass(frozen=True, slots=True)
-class Meeting:
+class Overlap:
     """How many of all turns began while another holder had the lock, and the two agents of the first case."""
 
     count: int
     turns: int
-    hands: tuple[int, int]
+    agents: tuple[int, int]
 
 
-def meet(turns: Sequence[Mapping[str, Sequence[float]]], clocks: Sequence[Clock]) -> Meeting | None:
+def find_overlap(
+    turns: Sequence[Mapping[str, Sequence[float]]], clocks: Sequence[ClockOffset]
+) -> Overlap | None:
     """Compare the turns of all agents. A turn is one hold of the lock. `clocks` is in the same order.
 
     Turns count as overlapping only if they do so beyond the uncertainty of the clocks.
@@ -29,11 +31,11 @@ def meet(turns: Sequence[Mapping[str, Sequence[float]]], clocks: Sequence[Clock]
         for begin, end in zip(each["begins"], each["ends"], strict=True)
     )
     count, first = 0, (0, 0)
-    last_end_s, last_error_s, last_hand = float("-inf"), 0.0, -1
+    last_end_s, last_error_s, last_agent = float("-inf"), 0.0, -1
     for begin_s, end_s, error_s, number in held:
-        if number != last_hand and begin_s + error_s < last_end_s - last_error_s:
-            first = first if count else (last_hand, number)
+        if number != last_agent and begin_s + error_s < last_end_s - last_error_s:
+            first = first if count else (last_agent, number)
             count += 1
         if end_s > last_end_s:
-            last_end_s, last_error_s, last_hand = end_s, error_s, number
-    return Meeting(count, len(held), first) if count else None
+            last_end_s, last_error_s, last_agent = end_s, error_s, number
+    return Overlap(count, len(held), first) if count else None

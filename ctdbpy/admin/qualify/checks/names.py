@@ -7,70 +7,72 @@ import time
 from collections import Counter
 from typing import Final
 
-from ctdbpy.admin.qualify.context import Failed, Found, Stage, Test
+from ctdbpy.admin.qualify.context import CheckFailed, Measurement, RunContext, Test
 
 #: From one round of a race to the next.
-_STEP_S: Final = 0.01
+_ROUND_INTERVAL_S: Final = 0.01
 #: A race begins this long after the requests are sent, so that all of them are ready.
-_READY_S: Final = 0.1
+_START_DELAY_S: Final = 0.1
 
 
-def create(stage: Stage) -> Found:
+def check_create(context: RunContext) -> Measurement:
     """All nodes create the same name exclusively at the same moment. One of them may succeed."""
-    won = _race(stage, "race_to_create")
-    twice = sum(count > 1 for count in won.values())
-    if twice:
-        raise Failed(
-            f"{twice} of {stage.pace.rounds} files were created exclusively by several nodes at once"
+    won = _race(context, "race_to_create")
+    duplicates = sum(count > 1 for count in won.values())
+    if duplicates:
+        raise CheckFailed(
+            f"{duplicates} of {context.pace.rounds} files were created exclusively by several nodes at once"
         )
-    if len(won) < stage.pace.rounds:
-        raise Failed(
-            f"{stage.pace.rounds - len(won)} of {stage.pace.rounds} files could be created by no node"
+    if len(won) < context.pace.rounds:
+        raise CheckFailed(
+            f"{context.pace.rounds - len(won)} of {context.pace.rounds} files could be created by no node"
         )
-    return Found(f"{len(won)} files, one creator each")
+    return Measurement(f"{len(won)} files, one creator each")
 
 
-def rename(stage: Stage) -> Found:
+def check_rename(context: RunContext) -> Measurement:
     """All nodes rename the same file at the same moment; and a file that is replaced is never missing."""
-    first = stage.hands()[0]
-    first.ask("make_many", directory=stage.directory, count=stage.pace.rounds, within_s=60)
-    won = _race(stage, "race_to_rename")
-    twice = sum(count > 1 for count in won.values())
-    if twice:
-        raise Failed(f"{twice} of {stage.pace.rounds} files were renamed by several nodes at once")
-    if len(won) < stage.pace.rounds:
-        raise Failed(
-            f"{stage.pace.rounds - len(won)} of {stage.pace.rounds} files could be renamed by no node"
+    first = context.new_agents()[0]
+    first.call("make_many", directory=context.directory, count=context.pace.rounds, timeout_s=60)
+    won = _race(context, "race_to_rename")
+    duplicates = sum(count > 1 for count in won.values())
+    if duplicates:
+        raise CheckFailed(
+            f"{duplicates} of {context.pace.rounds} files were renamed by several nodes at once"
         )
-    left = first.ask("names", path=stage.directory)
-    if len(left) != stage.pace.rounds:
-        raise Failed(f"{stage.pace.rounds} files were renamed, and now there are {len(left)}")
-    writer, *readers = stage.hands()
-    file = stage.make(writer, "replaced", text="00000000")
-    seconds, pause_s = stage.pace.seconds / 2, max(stage.pace.pause_s, 0.001)
-    asked = [writer.begin("replace", file=file, seconds=seconds, pause_s=pause_s)]
-    asked += [each.begin("find_always", file=file, seconds=seconds, pause_s=pause_s) for each in readers]
-    replaced, *looks = stage.crew.wait(asked, seconds + 20)
-    for reader, found in zip(readers, looks, strict=True):
+    if len(won) < context.pace.rounds:
+        raise CheckFailed(
+            f"{context.pace.rounds - len(won)} of {context.pace.rounds} files could be renamed by no node"
+        )
+    remaining = first.call("names", path=context.directory)
+    if len(remaining) != context.pace.rounds:
+        raise CheckFailed(f"{context.pace.rounds} files were renamed, and now there are {len(remaining)}")
+    writer, *readers = context.new_agents()
+    file = context.create_file(writer, "replaced", text="00000000")
+    seconds, pause_s = context.pace.seconds / 2, max(context.pace.pause_s, 0.001)
+    calls = [writer.submit("replace", file=file, seconds=seconds, pause_s=pause_s)]
+    calls += [each.submit("find_always", file=file, seconds=seconds, pause_s=pause_s) for each in readers]
+    replaced, *observations = context.pool.wait(calls, seconds + 20)
+    for reader, found in zip(readers, observations, strict=True):
         if found["missing"] or found["incomplete"]:
-            raise Failed(
+            raise CheckFailed(
                 f"while one node replaced a file by rename, {reader.node} looked {found['looks']} times: "
                 f"the file was missing {found['missing']} times, and incomplete {found['incomplete']} times"
             )
-    return Found(f"{len(won)} files, renamed by one node each; {replaced} replacements")
+    return Measurement(f"{len(won)} files, renamed by one node each; {replaced} replacements")
 
 
-def _race(stage: Stage, do: str) -> Counter[int]:
+def _race(context: RunContext, action: str) -> Counter[int]:
     """By round, how many agents were successful."""
-    hands = stage.hands()
-    clocks = stage.clocks(hands)
-    begin_s = time.monotonic() + _READY_S
-    asked = []
-    for hand in hands:
-        given: dict[str, object] = {"name": hand.name} if do == "race_to_rename" else {}
-        given |= {"directory": stage.directory, "begin_s": begin_s + clocks[hand.node.pnn].ahead_s}
-        asked.append(hand.begin(do, step_s=_STEP_S, rounds=stage.pace.rounds, **given))
-    won = stage.crew.wait(asked, 60 + stage.pace.rounds * 0.2)
+    agents = context.new_agents()
+    clocks = context.clocks(agents)
+    begin_s = time.monotonic() + _START_DELAY_S
+    calls = []
+    for agent in agents:
+        args: dict[str, object] = {"name": agent.name} if action == "race_to_rename" else {}
+        args |= {"directory": context.directory, "begin_s": begin_s + clocks[agent.node.pnn].ahead_s}
+        calls.append(agent.submit(action, step_s=_ROUND_INTERVAL_S, rounds=context.pace.rounds, **args))
+    won = context.pool.wait(calls, 60 + context.pace.rounds * 0.2)
     return Counter(number for each in won for number in each)
 
 
@@ -79,15 +81,15 @@ TESTS: Final = (
         "names.create",
         "exclusive creation by all nodes",
         "two nodes believe that they made the same file, as with lock files and new messages",
-        create,
-        rest_s=1.3,
+        check_create,
+        fixed_s=1.3,
     ),
     Test(
         "names.rename",
         "renaming by all nodes",
         "a file gets lost or doubled, or is missing for a moment while it is replaced",
-        rename,
+        check_rename,
         loops=0.5,
-        rest_s=1.4,
+        fixed_s=1.4,
     ),
 )

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping
 from statistics import median
 from typing import Any, Final
 
-from ctdbpy.admin.qualify.context import Failed, Found, NotTested, Stage, Test
-from ctdbpy.admin.qualify.pool import Clock, clock_of
+from ctdbpy.admin.qualify.context import CheckFailed, Measurement, NotTested, RunContext, Test
+from ctdbpy.admin.qualify.pool import ClockOffset, measure_offset
 from ctdbpy.config.services import o2cb
 
 #: A commit to a persistent database waits for several syncs, and Samba commits at logins of new users.
@@ -16,93 +16,97 @@ _SYNC_SLOW_MS: Final = 50.0
 #: Kerberos allows five minutes. Times of files and logs are confusing long before.
 _SKEW_S: Final = 1.0
 #: With `kernel oplocks`, smbd gets a signal for each oplock that breaks.
-_SIGNALS_LEAST: Final = 4096
-_CONNECTIONS_SHARE: Final = 0.8
+_SIGNALS_MIN: Final = 4096
+_CONNTRACK_USAGE_MAX: Final = 0.8
 _NICE: Final = -20
 
 Facts = Mapping[str, Any]
 
 
-def disk(stage: Stage) -> Found:
+def check_disk(context: RunContext) -> Measurement:
     """How long the disk of the databases takes to sync."""
-    hands = stage.hands()
-    asked = [
-        hand.begin("sync_times", directory=stage.facts[hand.node.pnn]["state_directory"], count=60, every_s=0)
-        for hand in hands
+    agents = context.new_agents()
+    calls = [
+        agent.submit(
+            "sync_times", directory=context.facts[agent.node.pnn]["state_directory"], count=60, every_s=0
+        )
+        for agent in agents
     ]
-    times = stage.crew.wait(asked, 60)
+    times = context.pool.wait(calls, 60)
     samples = {
-        f"sync of {hand.node}": [took * 1000 for took in each]
-        for hand, each in zip(hands, times, strict=True)
+        f"sync of {agent.node}": [duration_s * 1000 for duration_s in each]
+        for agent, each in zip(agents, times, strict=True)
     }
-    found = Found(
+    found = Measurement(
         "", {f"{name}, median ms": round(median(each), 3) for name, each in samples.items()}, samples
     )
     slowest = max(samples, key=lambda name: median(samples[name]))
     slowest_ms = median(samples[slowest])
     if slowest_ms > _SYNC_SLOW_MS:
-        raise Failed(
+        raise CheckFailed(
             f"a {slowest} takes {slowest_ms:.0f} ms: each change of a persistent database waits for several",
             repair="put /var/lib/ctdb on an SSD, or on a controller with a protected cache",
-            found=found,
+            measurement=found,
         )
-    return Found(f"{slowest_ms:.1f} ms for a sync on the slowest node", found.figures, samples)
+    return Measurement(f"{slowest_ms:.1f} ms for a sync on the slowest node", found.figures, samples)
 
 
-def timeouts(stage: Stage) -> Found:
+def check_disk_timeouts(context: RunContext) -> Measurement:
     """The timeouts of disks, against those of the file system's heartbeat and of the disk heartbeat."""
     disks = [
-        disk for facts in stage.facts.values() for disk in (*facts["disks"], *facts.get("fence_disks", ()))
+        disk for facts in context.facts.values() for disk in (*facts["disks"], *facts.get("fence_disks", ()))
     ]
     if not disks:
         raise NotTested("the file system uses no disks of these nodes", counts=False)
     problems = {
-        text: setting for pnn, facts in stage.facts.items() for text, setting in _late_disks(pnn, facts)
+        text: setting for pnn, facts in context.facts.items() for text, setting in _slow_disks(pnn, facts)
     }
     if problems:
-        raise Failed(
+        raise CheckFailed(
             "; ".join(problems),
             repair="shorten the recovery time of iSCSI (node.session.timeo.replacement_timeout) and of "
             f"multipath (no_path_retry), or raise {' and '.join(sorted(set(problems.values())))}",
         )
-    longest_s = max(map(_wait_of, disks))
+    longest_s = max(map(_stall_s, disks))
     if not longest_s:
         raise NotTested("the kernel shows no timeouts for these disks", counts=False)
-    return Found(f"a lost path is reported after {longest_s:g} s at most")
+    return Measurement(f"a lost path is reported after {longest_s:g} s at most")
 
 
-def _wait_of(disk: Mapping[str, Any]) -> float:
+def _stall_s(disk: Mapping[str, Any]) -> float:
     recovery_s = disk.get("recovery_s", 0.0)
     if recovery_s < 0:
         return float("inf")
     return float(disk.get("timeout_s", 0.0) + recovery_s + disk.get("queue_s", 0.0))
 
 
-def _late_disks(pnn: int, facts: Facts) -> Iterator[tuple[str, str]]:
+def _slow_disks(pnn: int, facts: Facts) -> Iterator[tuple[str, str]]:
     """For each disk that may stall for too long: what happens then, and the setting with the limit."""
     heartbeats = [(facts["disks"], facts["heartbeat_limit_s"], "resets itself", "O2CB_HEARTBEAT_THRESHOLD")]
     if facts.get("fence_disks"):
-        own_s = o2cb.limit_s(facts["fence_threshold"])
+        own_s = o2cb.timeout_for(facts["fence_threshold"])
         heartbeats.append(
             (facts["fence_disks"], own_s, "gives up its addresses", "'disk heartbeat threshold'")
         )
     for disks, limit_s, reaction, setting in heartbeats:
         for disk in disks:
-            if limit_s is not None and _wait_of(disk) >= limit_s:
-                late = f"disk {disk['disk']} may take {_wait_of(disk):g} s to report a lost path"
+            if limit_s is not None and _stall_s(disk) >= limit_s:
+                late = f"disk {disk['disk']} may take {_stall_s(disk):g} s to report a lost path"
                 yield f"node {pnn}: {late}, and the node {reaction} after {limit_s:g} s", setting
 
 
-def limits(stage: Stage) -> Found:
+def check_limits(context: RunContext) -> Measurement:
     """Memory lock and priority of the daemon, and the queue for real-time signals."""
-    hands = stage.hands()
-    refused = dict(zip((hand.node.pnn for hand in hands), stage.together(hands, "priority"), strict=True))
+    agents = context.new_agents()
+    refused = dict(
+        zip((agent.node.pnn for agent in agents), context.call_all(agents, "priority"), strict=True)
+    )
     problems = [
-        text for pnn, facts in stage.facts.items() for text in _limit_problems(facts, refused.get(pnn, {}))
+        text for pnn, facts in context.facts.items() for text in _limit_problems(facts, refused.get(pnn, {}))
     ]
     if problems:
-        raise Failed("; ".join(dict.fromkeys(problems)))
-    return Found("the daemon can lock its memory and raise its priority")
+        raise CheckFailed("; ".join(dict.fromkeys(problems)))
+    return Measurement("the daemon can lock its memory and raise its priority")
 
 
 def _limit_problems(facts: Facts, refused: Mapping[str, str]) -> Iterator[str]:
@@ -115,104 +119,117 @@ def _limit_problems(facts: Facts, refused: Mapping[str, str]) -> Iterator[str]:
         if daemon["nice"] != _NICE and not daemon["policy"]:
             yield "the daemon runs with normal priority: a busy node may be declared dead"
     signals = facts["signals"]
-    if signals and signals["most"] - signals["waiting"] < _SIGNALS_LEAST:
+    if signals and signals["most"] - signals["waiting"] < _SIGNALS_MIN:
         yield f"only {signals['most']} signals may wait (RLIMIT_SIGPENDING): smbd may miss broken oplocks"
 
 
-def clocks(stage: Stage) -> Found:
+def check_clocks(context: RunContext) -> Measurement:
     """The clocks of the nodes agree, and are synchronized."""
-    found = {hand.node.pnn: clock_of(hand, "wall_clock") for hand in stage.hands()}
-    apart_s = _apart(found)
-    alone = [f"node {pnn}" for pnn, facts in stage.facts.items() if not facts["clock_is_kept"]]
-    if apart_s > _SKEW_S:
-        raise Failed(f"the clocks of the nodes differ by {apart_s:.1f} s", repair="run NTP on all nodes")
-    if alone:
-        raise Failed(f"the clock of {', '.join(alone)} is not synchronized", repair="run NTP on all nodes")
-    return Found(f"{apart_s * 1000:.0f} ms apart at most")
+    found = {agent.node.pnn: measure_offset(agent, "wall_clock") for agent in context.new_agents()}
+    skew_s = _skew_s(found)
+    unsynchronized = [f"node {pnn}" for pnn, facts in context.facts.items() if not facts["clock_is_kept"]]
+    if skew_s > _SKEW_S:
+        raise CheckFailed(f"the clocks of the nodes differ by {skew_s:.1f} s", repair="run NTP on all nodes")
+    if unsynchronized:
+        raise CheckFailed(
+            f"the clock of {', '.join(unsynchronized)} is not synchronized", repair="run NTP on all nodes"
+        )
+    return Measurement(f"{skew_s * 1000:.0f} ms apart at most")
 
 
-def _apart(clocks: Mapping[int, Clock]) -> float:
+def _skew_s(clocks: Mapping[int, ClockOffset]) -> float:
     """A lower bound for the skew between the clocks."""
     earliest = min(clocks.values(), key=lambda clock: clock.ahead_s)
     latest = max(clocks.values(), key=lambda clock: clock.ahead_s)
     return max(0.0, latest.ahead_s - latest.error_s - earliest.ahead_s - earliest.error_s)
 
 
-def kernel(stage: Stage) -> Found:
+def check_sysctls(context: RunContext) -> Measurement:
     """Settings of the kernel that a cluster depends on."""
     problems = []
-    for pnn, facts in stage.facts.items():
+    for pnn, facts in context.facts.items():
         count = facts["settings"].get("net.netfilter.nf_conntrack_count", 0)
-        most = facts["settings"].get("net.netfilter.nf_conntrack_max", 0)
-        if most and count > _CONNECTIONS_SHARE * most:
+        maximum = facts["settings"].get("net.netfilter.nf_conntrack_max", 0)
+        if maximum and count > _CONNTRACK_USAGE_MAX * maximum:
             problems.append(
-                f"node {pnn} tracks {count} connections of {most} (nf_conntrack_max): it will refuse new ones"
+                f"node {pnn} tracks {count} connections of {maximum} (nf_conntrack_max): it will refuse new ones"
             )
     settings = {
         pnn: {name: value for name, value in facts["settings"].items() if "conntrack" not in name}
-        for pnn, facts in stage.facts.items()
+        for pnn, facts in context.facts.items()
     }
     problems += _differences(settings)
     if problems:
-        raise Failed("; ".join(problems), repair="set them alike in /etc/sysctl.d on all nodes")
-    return Found("alike on all nodes")
+        raise CheckFailed("; ".join(problems), repair="set them alike in /etc/sysctl.d on all nodes")
+    return Measurement("alike on all nodes")
 
 
-def versions(stage: Stage) -> Found:
+def check_versions(context: RunContext) -> Measurement:
     """Kernel, Samba, file system and mount options are the same on all nodes."""
-    things = {
+    by_node = {
         pnn: {**facts["versions"], "mount options": facts["mount"].get("options", "")}
-        for pnn, facts in stage.facts.items()
+        for pnn, facts in context.facts.items()
     }
-    if problems := list(_differences(things)):
-        raise Failed("; ".join(problems), repair="finish the update on all nodes")
-    first = next(iter(stage.facts.values()))["versions"]
-    return Found(", ".join(f"{name} {version}" for name, version in first.items()))
+    if problems := list(_differences(by_node)):
+        raise CheckFailed("; ".join(problems), repair="finish the update on all nodes")
+    first = next(iter(context.facts.values()))["versions"]
+    return Measurement(", ".join(f"{name} {version}" for name, version in first.items()))
 
 
-def _differences(things: Mapping[int, Mapping[str, object]]) -> Iterator[str]:
-    for name in dict.fromkeys(name for each in things.values() for name in each):
+def _differences(by_node: Mapping[int, Mapping[str, object]]) -> Iterator[str]:
+    for name in dict.fromkeys(name for each in by_node.values() for name in each):
         values: dict[object, list[int]] = {}
-        for pnn, each in things.items():
+        for pnn, each in by_node.items():
             values.setdefault(each.get(name, "none"), []).append(pnn)
         if len(values) > 1:
-            told = ", ".join(f"{value} on node {', '.join(map(str, pnns))}" for value, pnns in values.items())
-            yield f"{name} differs: {told}"
+            listed = ", ".join(
+                f"{value} on node {', '.join(map(str, pnns))}" for value, pnns in values.items()
+            )
+            yield f"{name} differs: {listed}"
 
 
 TESTS: Final = (
-    Test("nodes.versions", "versions", "nodes behave differently", versions, is_needed=False, nodes=1),
+    Test(
+        "nodes.versions",
+        "versions",
+        "nodes behave differently",
+        check_versions,
+        is_required=False,
+        nodes_min=1,
+    ),
     Test(
         "nodes.disk",
         "the disk of the databases",
         "logins and new users wait",
-        disk,
-        is_needed=False,
-        nodes=1,
-        rest_s=0.6,
+        check_disk,
+        is_required=False,
+        nodes_min=1,
+        fixed_s=0.6,
     ),
     Test(
         "nodes.timeouts",
         "disk timeouts",
         "a lost path to a disk resets all nodes at once",
-        timeouts,
-        nodes=1,
+        check_disk_timeouts,
+        nodes_min=1,
     ),
     Test(
         "nodes.limits",
         "memory lock, priority, signals",
         "a busy node is declared dead",
-        limits,
-        is_needed=False,
-        nodes=1,
+        check_limits,
+        is_required=False,
+        nodes_min=1,
     ),
-    Test("nodes.clocks", "clocks", "logins fail, and times of files are wrong", clocks, is_needed=False),
+    Test(
+        "nodes.clocks", "clocks", "logins fail, and times of files are wrong", check_clocks, is_required=False
+    ),
     Test(
         "nodes.kernel",
         "kernel settings",
         "clients are refused, or answered by the wrong node",
-        kernel,
-        is_needed=False,
-        nodes=1,
+        check_sysctls,
+        is_required=False,
+        nodes_min=1,
     ),
 )

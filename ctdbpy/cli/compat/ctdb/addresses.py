@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ctdbpy.cli.compat.ctdb.tool import BadUsage, Failed, Tool, code_of, parse_number, warn
+from ctdbpy.cli.compat.ctdb.tool import BadUsage, CommandFailed, Tool, exit_code_for, parse_number, warn
 from ctdbpy.client import addresses
 from ctdbpy.client.connection import Refused
 from ctdbpy.client.nodes import active
@@ -25,35 +25,35 @@ def do_ip(tool: Tool, which: str | None = None) -> None:
         ips = addresses.addresses_of(tool.connection, tool.cmd_pnn)
     is_verbose = tool.options.is_verbose
     if tool.options.is_machine:
-        more = ("ActiveInterfaces", "AvailableInterfaces", "ConfiguredInterfaces") if is_verbose else ()
-        tool.row("Public IP", "Node", *more)
+        extra = ("ActiveInterfaces", "AvailableInterfaces", "ConfiguredInterfaces") if is_verbose else ()
+        tool.print_row("Public IP", "Node", *extra)
     else:
         print("Public IPs on ALL nodes" if which == "all" else f"Public IPs on node {tool.cmd_pnn}")
     for ip in ips:
-        where = -1 if ip.pnn == UNKNOWN_PNN else ip.pnn
-        asked = ip.pnn if which == "all" else tool.cmd_pnn
+        holder = -1 if ip.pnn == UNKNOWN_PNN else ip.pnn
+        query_pnn = ip.pnn if which == "all" else tool.cmd_pnn
         if not is_verbose:
             if tool.options.is_machine:
-                tool.row(ip.address.host, where)
+                tool.print_row(ip.address.host, holder)
             else:
-                print(f"{ip.address.host} {where}")
+                print(f"{ip.address.host} {holder}")
             continue
-        here, available, configured = _ifaces(tool, ip, asked)
+        active_iface, available, configured = _ifaces(tool, ip, query_pnn)
         if tool.options.is_machine:
-            tool.row(ip.address.host, where, here, available, configured)
+            tool.print_row(ip.address.host, holder, active_iface, available, configured)
         else:
-            text = f"active[{here}] available[{available}] configured[{configured}]"
-            print(f"{ip.address.host} node[{where}] {text}")
+            text = f"active[{active_iface}] available[{available}] configured[{configured}]"
+            print(f"{ip.address.host} node[{holder}] {text}")
 
 
 def do_ipinfo(tool: Tool, text: str) -> int:
-    address = _address(text)
+    address = _parse_address(text)
     try:
         info: PublicIpInfo = tool.ask(Control.GET_PUBLIC_IP_INFO, address)
     except Refused as error:
         if error.status == -1:
             print(f"Node {tool.cmd_pnn} does not know about IP {text}")
-        return code_of(error)
+        return exit_code_for(error)
     print(f"Public IP[{info.ip.address.host}] info on node {tool.cmd_pnn}")
     print(f"IP:{info.ip.address.host}\nCurrentNode:{info.ip.pnn}\nNumInterfaces:{len(info.ifaces)}")
     for number, iface in enumerate(info.ifaces):
@@ -66,17 +66,17 @@ def do_ipinfo(tool: Tool, text: str) -> int:
 
 
 def do_ifaces(tool: Tool) -> None:
-    found: IfaceList = tool.ask(Control.GET_IFACES)
-    if not found.ifaces:
+    reply: IfaceList = tool.ask(Control.GET_IFACES)
+    if not reply.ifaces:
         print(f"No interfaces configured on node {tool.cmd_pnn}")
         return
     if tool.options.is_machine:
-        tool.row("Name", "LinkStatus", "References")
+        tool.print_row("Name", "LinkStatus", "References")
     else:
         print(f"Interfaces on node {tool.cmd_pnn}")
-    for iface in found.ifaces:
+    for iface in reply.ifaces:
         if tool.options.is_machine:
-            tool.row(iface.name, iface.link_state, iface.references)
+            tool.print_row(iface.name, iface.link_state, iface.references)
         else:
             link = "up" if iface.link_state else "down"
             print(f"name:{iface.name} link:{link} references:{iface.references}")
@@ -84,31 +84,31 @@ def do_ifaces(tool: Tool) -> None:
 
 def do_setifacelink(tool: Tool, name: str, state: str) -> None:
     if len(name) >= Iface.NAME_SIZE - 2:
-        raise Failed(1, f"Interface name '{name}' too long")
-    with tool.saying(f"Failed to get interface information from node {tool.cmd_pnn}"):
-        found: IfaceList = tool.ask(Control.GET_IFACES)
-    for iface in found.ifaces:
+        raise CommandFailed(1, f"Interface name '{name}' too long")
+    with tool.on_error(f"Failed to get interface information from node {tool.cmd_pnn}"):
+        reply: IfaceList = tool.ask(Control.GET_IFACES)
+    for iface in reply.ifaces:
         if iface.name == name:
             break
     else:
         print(f"Interface {name} not configured on node {tool.cmd_pnn}")
-        raise Failed(1)
+        raise CommandFailed(1)
     if state not in ("up", "down"):
         raise BadUsage
     tool.ask(Control.SET_IFACE_LINK_STATE, replace(iface, link_state=int(state == "up"), references=0))
 
 
 def do_gratarp(tool: Tool, text: str, iface: str) -> None:
-    with tool.saying(f"Unable to send gratuitous arp from node {tool.cmd_pnn}"):
-        tool.ask(Control.SEND_GRATUITOUS_ARP, AddrInfo(_address(text), 0, iface))
+    with tool.on_error(f"Unable to send gratuitous arp from node {tool.cmd_pnn}"):
+        tool.ask(Control.SEND_GRATUITOUS_ARP, AddrInfo(_parse_address(text), 0, iface))
 
 
 def do_moveip(tool: Tool, text: str, pnn_text: str) -> None:
-    address = _address(text)
+    address = _parse_address(text)
     pnn = parse_number(pnn_text) if pnn_text.lstrip("+").isdigit() else None
     if pnn is None or pnn >= UNKNOWN_PNN:
-        raise Failed(1, f"Invalid PNN {pnn_text}")
-    with tool.saying(f"Failed to move IP {text} to node {pnn}"):
+        raise CommandFailed(1, f"Invalid PNN {pnn_text}")
+    with tool.on_error(f"Failed to move IP {text} to node {pnn}"):
         addresses.keep_trying(
             tool.connection,
             lambda: addresses.move(tool.all_nodes, address, pnn),
@@ -120,17 +120,17 @@ def do_addip(tool: Tool, text: str, iface: str) -> None:
     try:
         address, bits = addresses.parse_network(text)
     except ClientError:
-        raise Failed(1, f"Invalid IP/Mask {text}") from None
-    _check_list(tool)
-    with tool.saying(f"Failed to add public IP to node {tool.cmd_pnn}. Giving up"):
+        raise CommandFailed(1, f"Invalid IP/Mask {text}") from None
+    _require_address_list(tool)
+    with tool.on_error(f"Failed to add public IP to node {tool.cmd_pnn}. Giving up"):
         if not addresses.add(tool.connection, tool.cmd_pnn, address, bits, iface):
             warn(f"Node already knows about IP {address.host}")
 
 
 def do_delip(tool: Tool, text: str) -> None:
-    address = _address(text)
-    _check_list(tool)
-    with tool.saying(f"Failed to delete public IP from node {tool.cmd_pnn}"):
+    address = _parse_address(text)
+    _require_address_list(tool)
+    with tool.on_error(f"Failed to delete public IP from node {tool.cmd_pnn}"):
         if not addresses.delete(tool.connection, tool.cmd_pnn, address):
             warn(f"Node does not know about IP address {address.host}")
 
@@ -138,12 +138,12 @@ def do_delip(tool: Tool, text: str) -> None:
 def do_reloadips(tool: Tool, which: str | None = None) -> None:
     nodes = active(tool.parse_nodes(which))
     if not nodes:
-        raise Failed(1, "None of these nodes takes part in the cluster")
+        raise CommandFailed(1, "None of these nodes takes part in the cluster")
     addresses.reload(tool.all_nodes, nodes)
 
 
-def _check_list(tool: Tool) -> None:
-    with tool.saying(f"Failed to get Public IPs from node {tool.cmd_pnn}", code=1):
+def _require_address_list(tool: Tool) -> None:
+    with tool.on_error(f"Failed to get Public IPs from node {tool.cmd_pnn}", code=1):
         addresses.addresses_of(tool.connection, tool.cmd_pnn)
 
 
@@ -152,13 +152,13 @@ def _ifaces(tool: Tool, ip: PublicIp, pnn: int) -> tuple[str, str, str]:
     if pnn == UNKNOWN_PNN:
         return "", "", ""
     info: PublicIpInfo = tool.ask(Control.GET_PUBLIC_IP_INFO, ip.address.without_port(), pnn=pnn)
-    here = info.ifaces[info.active_idx].name if info.active_idx < len(info.ifaces) else ""
+    active_iface = info.ifaces[info.active_idx].name if info.active_idx < len(info.ifaces) else ""
     available = ",".join(iface.name for iface in info.ifaces if iface.link_state)
-    return here, available, ",".join(iface.name for iface in info.ifaces)
+    return active_iface, available, ",".join(iface.name for iface in info.ifaces)
 
 
-def _address(text: str) -> SockAddr:
+def _parse_address(text: str) -> SockAddr:
     try:
         return addresses.parse_address(text)
     except ClientError:
-        raise Failed(1, f"Invalid IP address {text}") from None
+        raise CommandFailed(1, f"Invalid IP address {text}") from None

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import Final
 
-from ctdbpy.cli.compat.ctdb.nodes import ago
+from ctdbpy.cli.compat.ctdb.nodes import format_age
 from ctdbpy.cli.compat.ctdb.tool import Tool, leading_number
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.statistics import HOT_KEYS_MAX, DbStatistics, HotKey, LatencyCounter, Statistics
@@ -59,25 +59,25 @@ def do_statisticsreset(tool: Tool) -> None:
 
 def do_stats(tool: Tool, count_text: str = "0") -> None:
     count = leading_number(count_text)
-    found: StatisticsList = tool.ask(Control.GET_STAT_HISTORY)
-    entries = found.entries[: count + 1] if count > 0 else found.entries
+    reply: StatisticsList = tool.ask(Control.GET_STAT_HISTORY)
+    entries = reply.entries[: count + 1] if count > 0 else reply.entries
     _print(tool, [each for each in entries if each.start.sec])
 
 
 def do_dbstatistics(tool: Tool, name: str) -> None:
     database = tool.database(name)
-    with tool.saying(f"Failed to get statistics for DB {database.name}"):
-        found: DbStatistics = tool.ask(Control.GET_DB_STATISTICS, database.db_id)
+    with tool.on_error(f"Failed to get statistics for DB {database.name}"):
+        reply: DbStatistics = tool.ask(Control.GET_DB_STATISTICS, database.db_id)
     print(f"DB Statistics {database.name}")
-    _print_counters(found, _DB_COUNTERS)
-    _print_buckets("hop_count_buckets", found.hop_count_bucket)
-    _print_buckets("lock_buckets", found.locks.buckets)
-    _print_latency("locks_latency", found.locks.latency)
-    _print_latency("vacuum_latency", found.vacuum)
+    _print_counters(reply, _DB_COUNTERS)
+    _print_buckets("hop_count_buckets", reply.hop_count_bucket)
+    _print_buckets("lock_buckets", reply.locks.buckets)
+    _print_latency("locks_latency", reply.locks.latency)
+    _print_latency("vacuum_latency", reply.vacuum)
     print(f" Num Hot Keys:     {HOT_KEYS_MAX}")
     # Unused slots come first: upstream sorts the slots by their counts.
-    unused = (HotKey(0, b""),) * (HOT_KEYS_MAX - len(found.hot_keys))
-    for hot in (*unused, *found.hot_keys):
+    unused = (HotKey(0, b""),) * (HOT_KEYS_MAX - len(reply.hot_keys))
+    for hot in (*unused, *reply.hot_keys):
         print(f"     Count:{hot.count} Key:{hot.key.hex()}")
 
 
@@ -113,7 +113,7 @@ def _print_fields(tool: Tool, fields: Iterable[str]) -> None:
 def _print_block(entry: Statistics) -> None:
     print(f"CTDB version {_VERSION}")
     print(f"Current time of statistics  :                {time.ctime(entry.current.sec)}")
-    since = ago(entry.current.sec - entry.start.sec)
+    since = format_age(entry.current.sec - entry.start.sec)
     print(f"Statistics collected since  : ({since}) {time.ctime(entry.start.sec)}")
     _print_counters(entry, _COUNTERS)
     _print_buckets("hop_count_buckets", entry.hop_count_bucket)

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from ctdbpy.cli.compat.ctdb.records import print_record
-from ctdbpy.cli.compat.ctdb.tool import BadUsage, Failed, Tool, code_of, warn
+from ctdbpy.cli.compat.ctdb.tool import BadUsage, CommandFailed, Tool, exit_code_for, warn
 from ctdbpy.client import databases
 from ctdbpy.client.connection import Refused, TimeUp
 from ctdbpy.client.databases import Database
@@ -25,39 +25,39 @@ _KINDS = {
 def do_getdbmap(tool: Tool) -> None:
     found = databases.list_databases(tool.connection, tool.cmd_pnn)
     if tool.options.is_machine:
-        tool.row("ID", "Name", "Path", "Persistent", "Sticky", "Unhealthy", "Readonly", "Replicated")
+        tool.print_row("ID", "Name", "Path", "Persistent", "Sticky", "Unhealthy", "Readonly", "Replicated")
     else:
         print(f"Number of databases:{len(found)}")
     for database in found:
-        about = databases.describe(tool.connection, database, tool.cmd_pnn)
-        words = {
+        info = databases.describe(tool.connection, database, tool.cmd_pnn)
+        labels = {
             "PERSISTENT": database.flags & DbFlag.PERSISTENT,
             "STICKY": database.flags & DbFlag.STICKY,
             "READONLY": database.flags & DbFlag.READONLY,
             "REPLICATED": database.flags & DbFlag.REPLICATED,
-            "UNHEALTHY": about.health,
+            "UNHEALTHY": info.health,
         }
         if tool.options.is_machine:
             order = ("PERSISTENT", "STICKY", "UNHEALTHY", "READONLY", "REPLICATED")
-            flags = (int(bool(words[word])) for word in order)
-            tool.row(f"0x{database.db_id:08X}", database.name, about.path, *flags)
+            flags = (int(bool(labels[word])) for word in order)
+            tool.print_row(f"0x{database.db_id:08X}", database.name, info.path, *flags)
         else:
-            text = "".join(f" {word}" for word, holds in words.items() if holds)
-            print(f"dbid:0x{database.db_id:08x} name:{database.name} path:{about.path}{text}")
+            text = "".join(f" {word}" for word, is_set in labels.items() if is_set)
+            print(f"dbid:0x{database.db_id:08x} name:{database.name} path:{info.path}{text}")
 
 
 def do_getdbstatus(tool: Tool, name: str) -> None:
     database = tool.database(name)
-    about = databases.describe(tool.connection, database, tool.cmd_pnn)
-    print(f"dbid: 0x{database.db_id:08x}\nname: {database.name}\npath: {about.path}")
+    info = databases.describe(tool.connection, database, tool.cmd_pnn)
+    print(f"dbid: 0x{database.db_id:08x}\nname: {database.name}\npath: {info.path}")
     for flag in (DbFlag.PERSISTENT, DbFlag.REPLICATED, DbFlag.STICKY, DbFlag.READONLY):
         print(f"{flag.name}: {'yes' if database.flags & flag else 'no'}")
-    print(f"HEALTH: {about.health or 'OK'}")
+    print(f"HEALTH: {info.health or 'OK'}")
 
 
 def do_getdbseqnum(tool: Tool, name: str) -> None:
     database = tool.database(name)
-    with tool.saying(f"Failed to get sequence number for DB {database.name}"):
+    with tool.on_error(f"Failed to get sequence number for DB {database.name}"):
         print(f"0x{tool.ask(Control.GET_DB_SEQNUM, database.db_id):x}")
 
 
@@ -67,7 +67,9 @@ def do_attach(tool: Tool, name: str, kind: str = "") -> None:
     try:
         databases.attach(tool.connection, name, _KINDS.get(kind, DbFlag(0)))
     except Refused as error:
-        raise Failed(code_of(error), f"attach: {name} failed to get db_id, ret={error.status}") from None
+        raise CommandFailed(
+            exit_code_for(error), f"attach: {name} failed to get db_id, ret={error.status}"
+        ) from None
     # Upstream's program opens the file next. That also shows whether this process may use it.
     databases.open_file(tool.connection, tool.database(name)).close()
 
@@ -78,16 +80,16 @@ def do_detach(tool: Tool, *names: str) -> int:
     for name in names:
         try:
             database = tool.database(name)
-        except Failed as failed:
+        except CommandFailed as failed:
             warn(failed.text)
             continue
         if not database.is_volatile:
-            raise Failed(1, "Only volatile databases can be detached")
+            raise CommandFailed(1, "Only volatile databases can be detached")
         try:
             databases.detach(tool.all_nodes, database)
         except ClientError as error:
             warn(f"Database {database.name} detach failed")
-            code = code_of(error)
+            code = exit_code_for(error)
     return code
 
 
@@ -110,7 +112,7 @@ def do_catdb(tool: Tool, name: str) -> int:
                 print_record(record.key, record.header, record.value)
                 count += 1
     except (TimeUp, Refused) as error:
-        code = code_of(error)
+        code = exit_code_for(error)
     print(f"Dumped {count} records")
     return code
 
@@ -127,29 +129,31 @@ def do_cattdb(tool: Tool, name: str) -> None:
 
 def open_file(tool: Tool, database: Database) -> Tdb:
     """Open this node's file of a database."""
-    with tool.saying(f"Failed to attach to DB {database.name}"):
+    with tool.on_error(f"Failed to attach to DB {database.name}"):
         return databases.open_file(tool.connection, database)
 
 
 def _set_mode(tool: Tool, name: str, opcode: Control, mode: str) -> None:
     database = tool.database(name)
     if not database.is_volatile:
-        raise Failed(1, f"{mode} can be set only on volatile DB")
+        raise CommandFailed(1, f"{mode} can be set only on volatile DB")
     tool.ask(opcode, database.db_id)
 
 
 def _check_detachable(tool: Tool) -> None:
     if tool.status(Control.GET_RECMODE) == RecoveryMode.ACTIVE:
-        raise Failed(1, "Database cannot be detached when recovery is active")
+        raise CommandFailed(1, "Database cannot be detached when recovery is active")
     for node in tool.nodes:
         if node.pnn not in connected(tool.nodes):
             continue
         if node.flags & NodeFlag.INACTIVE:
-            raise Failed(1, f"Database cannot be detached on inactive (stopped or banned) node {node.pnn}")
-        with tool.saying(f"Unable to get tunable AllowClientDBAttach from node {node.pnn}"):
+            raise CommandFailed(
+                1, f"Database cannot be detached on inactive (stopped or banned) node {node.pnn}"
+            )
+        with tool.on_error(f"Unable to get tunable AllowClientDBAttach from node {node.pnn}"):
             allowed = tool.ask(Control.GET_TUNABLE, "AllowClientDBAttach", pnn=node.pnn)
         if allowed == 1:
-            raise Failed(
+            raise CommandFailed(
                 1,
                 f"Database access is still active on node {node.pnn}. "
                 "Set AllowclientDBAttach=0 on all nodes.",

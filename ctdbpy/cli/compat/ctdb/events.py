@@ -15,14 +15,14 @@ import time
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.cli.compat.ctdb.tool import Failed, Tool, leading_number, warn
-from ctdbpy.cli.ctdbctl.ip.service_programs import path_of
+from ctdbpy.cli.compat.ctdb.tool import CommandFailed, Tool, leading_number, warn
+from ctdbpy.cli.ctdbctl.ip.service_programs import program_path
 from ctdbpy.client import event_socket
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.events import RUN_ALL, EventStatus, RunRequest, ScriptStatus, StatusRequest
 
-_ENDED_BY_HAND: Final = 64
+_ERRNO_EXIT_BASE: Final = 64
 _NO_STATUS: Final = 255
 
 _USAGE: Final = (
@@ -35,34 +35,36 @@ _USAGE: Final = (
 
 
 def do_natgw(_tool: Tool, what: str) -> int:
-    return _run_helper("NAT gateway helper", path_of("ctdb_natgw"), what)
+    return _run_helper("NAT gateway helper", program_path("ctdb_natgw"), what)
 
 
 def do_lvs(_tool: Tool, what: str) -> int:
-    return _run_helper("LVS helper", path_of("ctdb_lvs"), what)
+    return _run_helper("LVS helper", program_path("ctdb_lvs"), what)
 
 
 def _run_helper(name: str, path: str, *arguments: str) -> int:
     try:
         status = subprocess.run([path, *arguments], check=False).returncode
     except OSError as error:
-        status = _ENDED_BY_HAND + (error.errno or errno.ENOEXEC)
+        status = _ERRNO_EXIT_BASE + (error.errno or errno.ENOEXEC)
     if status < 0:
-        raise Failed(errno.EINTR, f"{name} terminated with signal {-status}")
-    if _ENDED_BY_HAND <= status < _NO_STATUS:
-        raise Failed(status - _ENDED_BY_HAND, f"{name} failed with error {status - _ENDED_BY_HAND}")
+        raise CommandFailed(errno.EINTR, f"{name} terminated with signal {-status}")
+    if _ERRNO_EXIT_BASE <= status < _NO_STATUS:
+        raise CommandFailed(
+            status - _ERRNO_EXIT_BASE, f"{name} failed with error {status - _ERRNO_EXIT_BASE}"
+        )
     return status
 
 
 # -- events -----------------------------------------------------------------------------------------
 
 
-def do_event(_tool: Tool, *words: str) -> int:
+def do_event(_tool: Tool, *args: str) -> int:
     helper = os.environ.get("CTDB_EVENT_HELPER")
     if helper:
-        return _run_helper("event daemon helper", helper, *words)
+        return _run_helper("event daemon helper", helper, *args)
     paths = Paths.from_environment(os.environ)
-    match words:
+    match args:
         case ["run", timeout, component, event, *arguments]:
             return _run(paths, leading_number(timeout), component, event, " ".join(arguments))
         case ["status", component, event]:
@@ -94,14 +96,14 @@ def _run(paths: Paths, timeout_s: int, component: str, event: str, arguments: st
     except ClientError as error:
         warn(f"ctdb: {error}")
         return 1
-    said = {
+    messages = {
         errno.ENOENT: f"Event dir for {component} does not exist",
         errno.ETIMEDOUT: f"Event {event} in {component} timed out",
         errno.ECANCELED: f"Event {event} in {component} got cancelled",
         errno.ENOEXEC: f"Event {event} in {component} failed",
     }
     if result:
-        print(said.get(result, f"Failed to run event {event} in {component}, result={result}"))
+        print(messages.get(result, f"Failed to run event {event} in {component}, result={result}"))
     return abs(result)
 
 
@@ -113,12 +115,12 @@ def _status(paths: Paths, component: str, event: str) -> int:
         warn(f"ctdb: {error}")
         return 1
     if reply.result or reply.status is None:
-        said = {
+        messages = {
             errno.ENOENT: f"Event dir for {component} does not exist",
             errno.EINVAL: f"Event {event} has never run in {component}",
         }
         unknown = f"Unknown error ({reply.result}) for event {event} in {component}"
-        print(said.get(reply.result, unknown))
+        print(messages.get(reply.result, unknown))
         return abs(reply.result)
     return _print_status(reply.status)
 
@@ -161,14 +163,14 @@ def _list(paths: Paths, component: str) -> int:
     # Imported here because it imports asyncio, which takes a while.
     from ctdbpy.host.scripts import Script, list_scripts
 
-    provided_in = paths.data / "events" / component
-    if not provided_in.exists():
+    package_dir = paths.data / "events" / component
+    if not package_dir.exists():
         return errno.ENOENT
-    provided_in = provided_in.resolve()
+    package_dir = package_dir.resolve()
     try:
-        provided = list_scripts(provided_in)
+        packaged = list_scripts(package_dir)
     except OSError:
-        provided = ()
+        packaged = ()
     try:
         enabled = list_scripts(paths.etc / "events" / component)
     except OSError as error:
@@ -177,30 +179,30 @@ def _list(paths: Paths, component: str) -> int:
     def is_link_to(link: Script, script: Script) -> bool:
         return link.path.is_symlink() and os.readlink(link.path) == str(script.path)
 
-    own = {link.name: link for link in enabled}
-    for script in provided:
-        link = own.get(script.name)
+    custom = {link.name: link for link in enabled}
+    for script in packaged:
+        link = custom.get(script.name)
         is_enabled = link is not None and is_link_to(link, script)
         if is_enabled:
-            del own[script.name]
+            del custom[script.name]
         print(f"{'*' if is_enabled else ' '} {script.name}")
-    if provided and own:
+    if packaged and custom:
         print()
-    for link in own.values():
+    for link in custom.values():
         print(f"{'*' if link.is_enabled else ' '} {link.name}")
     return 0
 
 
 def _enable(paths: Paths, component: str, name: str) -> int:
-    script = _script(paths.etc, component, name)
+    script = _script_path(paths.etc, component, name)
     mode = _mode(script)
     if mode is None:
-        provided = _script(paths.data, component, name)
-        if not provided.exists():
+        packaged = _script_path(paths.data, component, name)
+        if not packaged.exists():
             print(f"Script {name} does not exist in {component}")
             return errno.ENOENT
         try:
-            script.symlink_to(provided.resolve())
+            script.symlink_to(packaged.resolve())
         except OSError:
             print(f"Failed to create symlink {script}")
             return errno.EIO
@@ -211,7 +213,7 @@ def _enable(paths: Paths, component: str, name: str) -> int:
 
 
 def _disable(paths: Paths, component: str, name: str) -> int:
-    script = _script(paths.etc, component, name)
+    script = _script_path(paths.etc, component, name)
     mode = _mode(script)
     if mode is None:
         return 0
@@ -244,7 +246,7 @@ def _make_executable(
     return 0
 
 
-def _script(root: Path, component: str, name: str) -> Path:
+def _script_path(root: Path, component: str, name: str) -> Path:
     return root / "events" / component / f"{name}.script"
 
 

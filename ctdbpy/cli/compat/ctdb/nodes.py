@@ -15,17 +15,17 @@ from typing import Any, Final
 
 from ctdbpy.cli.compat.ctdb.tool import (
     UNKNOWN,
-    Failed,
+    CommandFailed,
     Tool,
-    flags_text,
+    format_flags,
     leading_number,
+    mark_unknown,
     parse_number,
-    unknown_yet,
     warn,
 )
-from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.nodes import NodeAddress, load_nodes
+from ctdbpy.config.schema.nodes import ConfiguredNode, load_nodes
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.wire.constants import (
     INVALID_GENERATION,
@@ -61,7 +61,7 @@ def do_version(tool: Tool, *_ignored: str) -> None:
 
 
 def do_status(tool: Tool) -> None:
-    nodes = _current(tool, tool.nodes)
+    nodes = _with_known_state(tool, tool.nodes)
     online = _partially_online(tool, nodes)
     if tool.options.is_machine:
         _print_table(tool, nodes, online)
@@ -72,7 +72,7 @@ def do_status(tool: Tool) -> None:
     if tool.options.is_json:
         print(json.dumps(_as_json(tool, nodes, online, vnnmap, mode, leader)))
         return
-    _print_nodes(tool, nodes, online, with_number=True)
+    _print_nodes(tool, nodes, online, with_count=True)
     invalid = vnnmap.generation == INVALID_GENERATION
     print(f"Generation:{'INVALID' if invalid else vnnmap.generation}")
     print(f"Size:{len(vnnmap.map)}")
@@ -83,12 +83,12 @@ def do_status(tool: Tool) -> None:
 
 
 def do_nodestatus(tool: Tool, which: str | None = None) -> int:
-    nodes = _current(tool, tool.parse_nodes(which))
+    nodes = _with_known_state(tool, tool.parse_nodes(which))
     online = _partially_online(tool, nodes)
     if tool.options.is_machine:
         _print_table(tool, nodes, online)
     else:
-        _print_nodes(tool, nodes, online, with_number=which == "all")
+        _print_nodes(tool, nodes, online, with_count=which == "all")
     flags = 0
     for node in nodes:
         if not node.flags & NodeFlag.DELETED:
@@ -99,8 +99,8 @@ def do_nodestatus(tool: Tool, which: str | None = None) -> int:
 def do_uptime(tool: Tool, *_ignored: str) -> None:
     uptime: Uptime = tool.ask(Control.UPTIME)
 
-    def line(label: str, moment_s: int) -> None:
-        print(f"{label}: ({ago(uptime.now.sec - moment_s)}) {time.ctime(moment_s)}")
+    def line(label: str, time_s: int) -> None:
+        print(f"{label}: ({format_age(uptime.now.sec - time_s)}) {time.ctime(time_s)}")
 
     print(f"Current time of node {tool.cmd_pnn:<4}     :                {time.ctime(uptime.now.sec)}")
     line("Ctdbd start time              ", uptime.start.sec)
@@ -116,17 +116,17 @@ def do_ping(tool: Tool, *_ignored: str) -> None:
     print(f"response from {tool.cmd_pnn} time={took_s:.6f} sec  ({clients} clients)")
 
 
-def do_runstate(tool: Tool, *wanted: str) -> int:
+def do_runstate(tool: Tool, *expected: str) -> int:
     state = RunState(tool.ask(Control.GET_RUNSTATE))
     known = {each.name for each in RunState if each is not RunState.UNKNOWN}
-    for name in wanted:
+    for name in expected:
         if name.upper() not in known:
             print(f"Invalid run state ({name})")
             return 1
         if name.upper() == state.name:
             break
     else:
-        if wanted:
+        if expected:
             print(f"CTDB not in required run state (got {state.name})")
             return 1
     print(state.name)
@@ -136,7 +136,7 @@ def do_runstate(tool: Tool, *wanted: str) -> int:
 def do_process_exists(tool: Tool, pid_text: str, srvid_text: str = "0") -> int:
     pid, srvid = leading_number(pid_text), parse_number(srvid_text)
     if srvid is None:
-        raise Failed(errno.EINVAL)
+        raise CommandFailed(errno.EINVAL)
     srvid &= 0xFFFFFFFFFFFFFFFF
     if srvid:
         status = tool.status(Control.CHECK_PID_SRVID, PidSrvid(pid, srvid))
@@ -152,8 +152,8 @@ def do_getcapabilities(tool: Tool) -> None:
     found = tool.ask(Control.GET_CAPABILITIES)
     roles = {"LEADER": Capability.RECMASTER, "LMASTER": Capability.LMASTER}
     if tool.options.is_machine:
-        tool.row(*roles)
-        tool.row(*(int(bool(found & role)) for role in roles.values()))
+        tool.print_row(*roles)
+        tool.print_row(*(int(bool(found & role)) for role in roles.values()))
         return
     for name, role in roles.items():
         print(f"{name}: {'YES' if found & role else 'NO'}")
@@ -190,7 +190,7 @@ def do_listnodes(tool: Tool) -> None:
         if node.deleted:
             continue
         if tool.options.is_machine:
-            tool.row(node.pnn, node.address)
+            tool.print_row(node.pnn, node.address)
         else:
             print(node.address)
 
@@ -211,7 +211,7 @@ def nodes_path() -> str:
     return str(base / "nodes")
 
 
-def configured_nodes() -> tuple[NodeAddress, ...]:
+def configured_nodes() -> tuple[ConfiguredNode, ...]:
     """The nodes, from the cluster file if this host has one, else from the nodes file. Raises ConfigError."""
     paths = Paths.from_environment(os.environ)
     if not paths.cluster.exists():
@@ -222,7 +222,7 @@ def configured_nodes() -> tuple[NodeAddress, ...]:
     return load_cluster_nodes(paths)
 
 
-def nodes_file() -> tuple[NodeAddress, ...]:
+def nodes_file() -> tuple[ConfiguredNode, ...]:
     """`configured_nodes`, with the error text of upstream's tool."""
     path = nodes_path()
     try:
@@ -230,17 +230,17 @@ def nodes_file() -> tuple[NodeAddress, ...]:
             path = str(cluster)
         return configured_nodes()
     except CtdbpyError:
-        raise Failed(1, f'Failed to read nodes from "{path}"') from None
+        raise CommandFailed(1, f'Failed to read nodes from "{path}"') from None
 
 
 def is_own_address_listed() -> bool:
     """Whether this host has an address of the nodes file."""
     try:
         nodes = nodes_file()
-    except Failed as failed:
+    except CommandFailed as failed:
         warn(failed.text)
         nodes = ()
-    if any(host_has(node.address) for node in nodes if not node.deleted):
+    if any(is_local_address(node.address) for node in nodes if not node.deleted):
         return True
     warn("Failed to detect PNN of the current node.")
     return False
@@ -249,17 +249,17 @@ def is_own_address_listed() -> bool:
 # -- the table of nodes -----------------------------------------------------------------------------
 
 
-def _current(tool: Tool, nodes: Sequence[NodeEntry]) -> list[NodeEntry]:
+def _with_known_state(tool: Tool, nodes: Sequence[NodeEntry]) -> list[NodeEntry]:
     if tool.ask(Control.GET_RUNSTATE) <= RunState.FIRST_RECOVERY:
-        return unknown_yet(nodes, tool.cmd_pnn)
+        return mark_unknown(nodes, tool.cmd_pnn)
     return list(nodes)
 
 
 def _partially_online(tool: Tool, nodes: Sequence[NodeEntry]) -> set[int]:
     """Healthy nodes that have an interface without a link. Nodes that do not answer are left out."""
-    asked = [node.pnn for node in nodes if not node.flags]
+    healthy = [node.pnn for node in nodes if not node.flags]
     partial = set()
-    for pnn, reply in tool.connection.controls(Control.GET_IFACES, nodes=asked).items():
+    for pnn, reply in tool.connection.controls(Control.GET_IFACES, nodes=healthy).items():
         if reply.status == 0:
             found: IfaceList = decode_reply(Control.GET_IFACES, reply.data)
             if any(not iface.link_state for iface in found.ifaces):
@@ -277,21 +277,21 @@ def _print_table(tool: Tool, nodes: Sequence[NodeEntry], partial: set[int]) -> N
         ("Stopped", NodeFlag.STOPPED),
         ("Inactive", NodeFlag.INACTIVE),
     )
-    tool.row("Node", "IP", *(name for name, _flag in columns), "PartiallyOnline", "ThisNode")
+    tool.print_row("Node", "IP", *(name for name, _flag in columns), "PartiallyOnline", "ThisNode")
     for node in nodes:
         if not node.flags & NodeFlag.DELETED:
             flags = (int(bool(node.flags & flag)) for _name, flag in columns)
             is_this = "Y" if node.pnn == tool.cmd_pnn else "N"
-            tool.row(node.pnn, node.address.host, *flags, int(node.pnn in partial), is_this)
+            tool.print_row(node.pnn, node.address.host, *flags, int(node.pnn in partial), is_this)
 
 
-def _print_nodes(tool: Tool, nodes: Sequence[NodeEntry], partial: set[int], *, with_number: bool) -> None:
+def _print_nodes(tool: Tool, nodes: Sequence[NodeEntry], partial: set[int], *, with_count: bool) -> None:
     deleted = sum(bool(node.flags & NodeFlag.DELETED) for node in nodes)
-    if with_number:
+    if with_count:
         print(f"Number of nodes:{len(nodes)}" + (f" (including {deleted} deleted nodes)" if deleted else ""))
     for node in nodes:
         if not node.flags & NodeFlag.DELETED:
-            state = "PARTIALLYONLINE" if node.pnn in partial else flags_text(node.flags)
+            state = "PARTIALLYONLINE" if node.pnn in partial else format_flags(node.flags)
             this = " (THIS NODE)" if node.pnn == tool.cmd_pnn else ""
             print(f"pnn:{node.pnn} {node.address.host:<16} {state}{this}")
 
@@ -345,7 +345,7 @@ def _pnn_text(pnn: int | None) -> str:
     return "UNKNOWN" if pnn is None else str(pnn)
 
 
-def ago(seconds: int) -> str:
+def format_age(seconds: int) -> str:
     """Format a duration as days, hours, minutes and seconds."""
     minutes, seconds = divmod(seconds, 60)
     hours, minutes = divmod(minutes, 60)

@@ -17,14 +17,14 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from ctdbpy.cli.compat.ctdb.table import COMMANDS, OLD_NAMES, Command
+from ctdbpy.cli.compat.ctdb.table import COMMANDS, OLD_NAMES, CommandSpec
 from ctdbpy.cli.compat.ctdb.tool import (
     BadUsage,
-    Failed,
-    Options,
+    CommandFailed,
     Tool,
-    code_of,
-    flags_text,
+    ToolOptions,
+    exit_code_for,
+    format_flags,
     parse_number,
     warn,
 )
@@ -36,7 +36,7 @@ from ctdbpy.wire.constants import NodeFlag
 MAXRUNTIME_S: Final = 120
 
 #: Options with a value: the field of Options, and whether it is a number.
-_VALUED: Final = {
+_VALUE_OPTIONS: Final = {
     "debug": ("debug", False),
     "timelimit": ("timelimit_s", True),
     "node": ("node", True),
@@ -71,7 +71,7 @@ OPTION_LINES: Final = (
 )
 
 
-class _Help(Exception):
+class _HelpRequested(Exception):
     """The user asks for help. The text is the name of the option, `help` or `usage`."""
 
 
@@ -86,12 +86,12 @@ def main(argv: Sequence[str]) -> int:
     try:
         options, words = parse(argv)
         code = _run(options, words)
-    except _Help as asked:
-        print_help(brief=str(asked) == "usage")
+    except _HelpRequested as request:
+        print_help(brief=str(request) == "usage")
         code = 0
     except BadUsage:
         code = 1
-    except Failed as failed:
+    except CommandFailed as failed:
         if failed.text:
             warn(failed.text)
         code = failed.code
@@ -102,108 +102,112 @@ def main(argv: Sequence[str]) -> int:
 # -- options ----------------------------------------------------------------------------------------
 
 
-def parse(argv: Sequence[str]) -> tuple[Options, list[str]]:
+def parse(argv: Sequence[str]) -> tuple[ToolOptions, list[str]]:
     """Split the command line into options and positional arguments. Raises Failed."""
     values: dict[str, Any] = {}
     words: list[str] = []
-    left = list(argv)
-    while left:
-        word = left.pop(0)
+    remaining = list(argv)
+    while remaining:
+        word = remaining.pop(0)
         if word == "--":
-            words += left
+            words += remaining
             break
         if word.startswith("--"):
             name, equals, value = word[2:].partition("=")
-            _take(values, word, name, value if equals else None, left)
+            _parse_option(values, word, name, value if equals else None, remaining)
         elif word.startswith("-") and len(word) > 1:
-            _parse_short(values, word, left)
+            _parse_short(values, word, remaining)
         else:
             words.append(word)
-    return replace(Options(), **values), words
+    return replace(ToolOptions(), **values), words
 
 
-def _parse_short(values: dict[str, Any], word: str, left: list[str]) -> None:
+def _parse_short(values: dict[str, Any], word: str, remaining: list[str]) -> None:
     letters = word[1:]
     while letters:
         letter, letters = letters[0], letters[1:]
         name = _SHORT.get(letter)
         if name is None:
-            raise Failed(1, f"Invalid option -{letter}: unknown option")
-        if name in _VALUED:
-            _take(values, f"-{letter}", name, letters.removeprefix("=") if letters else None, left)
+            raise CommandFailed(1, f"Invalid option -{letter}: unknown option")
+        if name in _VALUE_OPTIONS:
+            _parse_option(
+                values, f"-{letter}", name, letters.removeprefix("=") if letters else None, remaining
+            )
             return
-        _take(values, f"-{letter}", name, None, left)
+        _parse_option(values, f"-{letter}", name, None, remaining)
 
 
-def _take(values: dict[str, Any], shown: str, name: str, value: str | None, left: list[str]) -> None:
+def _parse_option(
+    values: dict[str, Any], spelling: str, name: str, value: str | None, remaining: list[str]
+) -> None:
     if name in ("help", "usage"):
-        raise _Help(name)
-    if name == "machine" and shown in ("-X", "-Y"):
+        raise _HelpRequested(name)
+    if name == "machine" and spelling in ("-X", "-Y"):
         values["is_machine"] = True
         return
     if name in _FLAGS:
         values[_FLAGS[name]] = True
         return
-    if name not in _VALUED:
-        raise Failed(1, f"Invalid option {shown}: unknown option")
-    field, is_number = _VALUED[name]
+    if name not in _VALUE_OPTIONS:
+        raise CommandFailed(1, f"Invalid option {spelling}: unknown option")
+    field, is_number = _VALUE_OPTIONS[name]
     if value is None:
-        if not left:
-            raise Failed(1, f"Invalid option {shown}: missing argument")
-        value = shown = left.pop(0)
+        if not remaining:
+            raise CommandFailed(1, f"Invalid option {spelling}: missing argument")
+        value = spelling = remaining.pop(0)
     if not is_number:
         values[field] = value
         return
     number = parse_number(value)
     if number is None:
-        raise Failed(1, f"Invalid option {shown}: invalid numeric value")
+        raise CommandFailed(1, f"Invalid option {spelling}: invalid numeric value")
     values[field] = number
 
 
 # -- running ------------------------------------------------------------------------------------------
 
 
-def _run(options: Options, words: list[str]) -> int:
-    limit_s = _maxruntime(options)
+def _run(options: ToolOptions, words: list[str]) -> int:
+    timeout_s = _maxruntime(options)
     if not words:
         print_help()
         return 1
     name, arguments = OLD_NAMES.get(words[0], words[0]), words[1:]
     command = COMMANDS.get(name)
     if command is None:
-        raise Failed(1, f"Unknown command '{name}'")
+        raise CommandFailed(1, f"Unknown command '{name}'")
     if options.is_json:
         if options.is_machine:
-            raise Failed(1, "Machine readable output and JSON cannot be asked for at the same time")
+            raise CommandFailed(1, "Machine readable output and JSON cannot be asked for at the same time")
         if name not in ("status", "version"):
-            raise Failed(1, f"--json not supported by the {name} subcommand")
-    with _limited_runtime(limit_s):
+            raise CommandFailed(1, f"--json not supported by the {name} subcommand")
+    with _limited_runtime(timeout_s):
         return _run_command(options, command, arguments)
 
 
-def _run_command(options: Options, command: Command, arguments: list[str]) -> int:
+def _run_command(options: ToolOptions, command: CommandSpec, arguments: list[str]) -> int:
     name = command.name
     if not command.needs_daemon:
         if options.node != -1:
-            raise Failed(1, f"Cannot specify node for command {name}")
-        return _perform(command, Tool(options, None), arguments)
+            raise CommandFailed(1, f"Cannot specify node for command {name}")
+        return _dispatch(command, Tool(options, None), arguments)
     with _connect(options) as connection:
         tool = Tool(options, connection)
         if options.node != -1:
             _check_node(tool)
         if not command.is_remote and tool.cmd_pnn != tool.pnn:
-            raise Failed(1, f"Node cannot be specified for command {name}")
+            raise CommandFailed(1, f"Node cannot be specified for command {name}")
         try:
             tool.all_nodes.listen_for_leader()
         except CtdbpyError:
-            raise Failed(1, "Failed to setup leader handler") from None
-        return _perform(command, tool, arguments)
+            raise CommandFailed(1, "Failed to setup leader handler") from None
+        return _dispatch(command, tool, arguments)
 
 
-def _perform(command: Command, tool: Tool, arguments: list[str]) -> int:
-    least, most = command.counts
+def _dispatch(command: CommandSpec, tool: Tool, arguments: list[str]) -> int:
+    min_args, max_args = command.arg_range
     try:
-        if not least <= len(arguments) <= most:
+        if not min_args <= len(arguments) <= max_args:
             raise BadUsage
         module = importlib.import_module(f"ctdbpy.cli.compat.ctdb.{command.module}")
         code: int | None = getattr(module, command.function)(tool, *arguments)
@@ -213,11 +217,11 @@ def _perform(command: Command, tool: Tool, arguments: list[str]) -> int:
     except CtdbpyError as error:
         if tool.options.debug.upper() != "ERROR":
             warn(f"ctdb: {error}")
-        return code_of(error)
+        return exit_code_for(error)
     return code or 0
 
 
-def _connect(options: Options) -> Connection:
+def _connect(options: ToolOptions) -> Connection:
     path = str(Paths.from_environment(os.environ).socket)
     try:
         return Connection(path, timeout_s=max(1, options.timelimit_s))
@@ -226,37 +230,37 @@ def _connect(options: Options) -> Connection:
             warn(f"connect() failed, errno={error.__cause__.errno}")
         warn(f"Failed to connect to CTDB daemon ({path})")
     except CtdbpyError as error:
-        raise Failed(code_of(error), f"ctdb: {error}") from None
+        raise CommandFailed(exit_code_for(error), f"ctdb: {error}") from None
     from ctdbpy.cli.compat.ctdb.nodes import is_own_address_listed
 
-    raise Failed(1, "" if is_own_address_listed() else "Is this node part of CTDB cluster?")
+    raise CommandFailed(1, "" if is_own_address_listed() else "Is this node part of CTDB cluster?")
 
 
 def _check_node(tool: Tool) -> None:
     node = tool.find_node(tool.options.node)
     if node.flags & (NodeFlag.DISCONNECTED | NodeFlag.DELETED):
-        raise Failed(1, f"Node {node.pnn} has status {flags_text(node.flags)}")
+        raise CommandFailed(1, f"Node {node.pnn} has status {format_flags(node.flags)}")
 
 
-def _maxruntime(options: Options) -> int:
+def _maxruntime(options: ToolOptions) -> int:
     if options.maxruntime_s:
         return options.maxruntime_s
     text = os.environ.get("CTDB_TIMEOUT")
     if text is None:
         return MAXRUNTIME_S
-    limit_s = parse_number(text)
-    if limit_s is None:
-        raise Failed(1, "Invalid value CTDB_TIMEOUT")
-    return limit_s
+    timeout_s = parse_number(text)
+    if timeout_s is None:
+        raise CommandFailed(1, "Invalid value CTDB_TIMEOUT")
+    return timeout_s
 
 
 @contextmanager
-def _limited_runtime(limit_s: int) -> Iterator[None]:
+def _limited_runtime(timeout_s: int) -> Iterator[None]:
     # Use a thread. A signal handler would not run while the main thread waits, for example for a lock of
     # libtdb.
-    watchdog = threading.Timer(limit_s, _give_up)
+    watchdog = threading.Timer(timeout_s, _exit_on_timeout)
     watchdog.daemon = True
-    if limit_s > 0:
+    if timeout_s > 0:
         watchdog.start()
     try:
         yield
@@ -264,7 +268,7 @@ def _limited_runtime(limit_s: int) -> Iterator[None]:
         watchdog.cancel()
 
 
-def _give_up() -> None:
+def _exit_on_timeout() -> None:
     """Terminate the helpers that this program has started, then the program itself."""
     sys.stderr.write("Maximum runtime exceeded - exiting\n")
     sys.stderr.flush()
@@ -299,12 +303,12 @@ def print_help(*, brief: bool = False) -> None:
         print(_help_line(row))
 
 
-def print_usage(command: Command) -> None:
+def print_usage(command: CommandSpec) -> None:
     """Print how one command is used."""
     print_help(brief=True)
     print("\nCommands:")
     print(_help_line(command))
 
 
-def _help_line(row: Command) -> str:
+def _help_line(row: CommandSpec) -> str:
     return f"  {row.name:<15} {row.arguments:<27}  {row.text}"

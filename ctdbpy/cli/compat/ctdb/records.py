@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterator
 from typing import IO, Final
 
-from ctdbpy.cli.compat.ctdb.tool import BadUsage, Failed, Tool, leading_number, parse_number, warn
+from ctdbpy.cli.compat.ctdb.tool import BadUsage, CommandFailed, Tool, leading_number, parse_number, warn
 from ctdbpy.client.databases import Database, open_file
 from ctdbpy.client.records import locked, store_and_push
 from ctdbpy.client.transactions import Transaction
@@ -40,52 +40,52 @@ _SHOWN_FLAGS: Final = (
 
 
 def do_pfetch(tool: Tool, name: str, key_text: str) -> None:
-    database = _replicated(tool, name)
+    database = _transactional_database(tool, name)
     key = _parse(key_text, "key")
-    with _begun(tool, database, readonly=True) as transaction:
+    with _begin_transaction(tool, database, readonly=True) as transaction:
         value = transaction.fetch(key)
     _print_bytes(value.split(b"\0", 1)[0] + b"\n")
 
 
 def do_pstore(tool: Tool, name: str, key_text: str, value_text: str) -> None:
-    database = _replicated(tool, name)
+    database = _transactional_database(tool, name)
     key, value = _parse(key_text, "key"), _parse(value_text, "value")
-    with _begun(tool, database) as transaction:
+    with _begin_transaction(tool, database) as transaction:
         transaction.store(key, value)
 
 
 def do_pdelete(tool: Tool, name: str, key_text: str) -> None:
-    database = _replicated(tool, name)
+    database = _transactional_database(tool, name)
     key = _parse(key_text, "key")
-    with _begun(tool, database) as transaction:
+    with _begin_transaction(tool, database) as transaction:
         transaction.store(key, b"")
 
 
 def do_ptrans(tool: Tool, name: str, path: str | None = None) -> None:
-    database = _replicated(tool, name)
-    with _input(path) as file, _begun(tool, database) as transaction:
+    database = _transactional_database(tool, name)
+    with _open_input(path) as file, _begin_transaction(tool, database) as transaction:
         for key, value in _read_pairs(file):
             transaction.store(key, value)
 
 
-def _input(path: str | None) -> IO[bytes]:
+def _open_input(path: str | None) -> IO[bytes]:
     if path is None:
         return sys.stdin.buffer
     try:
         return open(path, "rb")
     except OSError:
-        raise Failed(1, f"Failed to open file {path}") from None
+        raise CommandFailed(1, f"Failed to open file {path}") from None
 
 
-def _replicated(tool: Tool, name: str) -> Database:
+def _transactional_database(tool: Tool, name: str) -> Database:
     database = tool.database(name)
     if database.is_volatile:
-        raise Failed(1, f"Transactions not supported on DB {database.name}")
+        raise CommandFailed(1, f"Transactions not supported on DB {database.name}")
     return database
 
 
-def _begun(tool: Tool, database: Database, *, readonly: bool = False) -> Transaction:
-    with tool.saying(f"Failed to start transaction on db {database.name}"):
+def _begin_transaction(tool: Tool, database: Database, *, readonly: bool = False) -> Transaction:
+    with tool.on_error(f"Failed to start transaction on db {database.name}"):
         return Transaction(tool.connection, database, readonly=readonly, limit_s=10 * 365 * 86400.0)
 
 
@@ -98,17 +98,17 @@ def _read_pairs(file: IO[bytes]) -> Iterator[tuple[bytes, bytes]]:
             if key:
                 value, _text = _parse_quoted(text)
                 yield key, value
-        except Failed as failed:
+        except CommandFailed as failed:
             warn(failed.text)
 
 
 def _parse_quoted(text: str) -> tuple[bytes, str]:
     text = text.lstrip(" \t")
     if not text.startswith('"'):
-        raise Failed(1, f"Unsupported input format in {text}")
+        raise CommandFailed(1, f"Unsupported input format in {text}")
     inside, quote, rest = text[1:].partition('"')
     if not quote:
-        raise Failed(1, f'Unmatched " in input {text}')
+        raise CommandFailed(1, f'Unmatched " in input {text}')
     return parse_data(inside), rest
 
 
@@ -118,11 +118,11 @@ def _parse_quoted(text: str) -> tuple[bytes, str]:
 def do_readkey(tool: Tool, name: str, key_text: str, mode: str = "") -> None:
     if mode not in ("", "readonly"):
         raise BadUsage
-    database = _volatile(tool, name)
-    with _attached(tool, database) as tdb:
+    database = _volatile_database(tool, name)
+    with _open_database(tool, database) as tdb:
         key = _parse(key_text, "key")
         with (
-            tool.saying(f"Failed to read record for key {key_text}"),
+            tool.on_error(f"Failed to read record for key {key_text}"),
             locked(tool.connection, tdb, database, key, readonly=bool(mode)) as record,
         ):
             value = record.value
@@ -131,42 +131,42 @@ def do_readkey(tool: Tool, name: str, key_text: str, mode: str = "") -> None:
 
 
 def do_writekey(tool: Tool, name: str, key_text: str, value_text: str) -> None:
-    database = _volatile(tool, name)
-    with _attached(tool, database) as tdb:
+    database = _volatile_database(tool, name)
+    with _open_database(tool, database) as tdb:
         key, value = _parse(key_text, "key"), _parse(value_text, "value")
         with (
-            tool.saying(f"Failed to store record for key {key_text}"),
+            tool.on_error(f"Failed to store record for key {key_text}"),
             locked(tool.connection, tdb, database, key) as record,
         ):
             record.store(value)
 
 
 def do_deletekey(tool: Tool, name: str, key_text: str) -> None:
-    database = _volatile(tool, name)
-    with _attached(tool, database) as tdb:
+    database = _volatile_database(tool, name)
+    with _open_database(tool, database) as tdb:
         key = _parse(key_text, "key")
         with (
-            tool.saying(f"Failed to delete record for key {key_text}"),
+            tool.on_error(f"Failed to delete record for key {key_text}"),
             locked(tool.connection, tdb, database, key) as record,
         ):
             record.delete()
 
 
 def do_pushrecord(tool: Tool, name: str, key_text: str, value_text: str) -> None:
-    database = _volatile(tool, name)
-    with _attached(tool, database) as tdb:
+    database = _volatile_database(tool, name)
+    with _open_database(tool, database) as tdb:
         store_and_push(tool.connection, tdb, database, _parse(key_text, "key"), _parse(value_text, "value"))
 
 
-def _volatile(tool: Tool, name: str) -> Database:
+def _volatile_database(tool: Tool, name: str) -> Database:
     database = tool.database(name)
     if not database.is_volatile:
-        raise Failed(1, f"DB {database.name} is not a volatile database")
+        raise CommandFailed(1, f"DB {database.name} is not a volatile database")
     return database
 
 
-def _attached(tool: Tool, database: Database) -> Tdb:
-    with tool.saying(f"Failed to attach to DB {database.name}"):
+def _open_database(tool: Tool, database: Database) -> Tdb:
+    with tool.on_error(f"Failed to attach to DB {database.name}"):
         return open_file(tool.connection, database)
 
 
@@ -177,9 +177,9 @@ def do_tfetch(_tool: Tool, path: str, key_text: str, out: str | None = None) -> 
     with _open(path) as tdb:
         data = tdb.fetch(_parse(key_text, "key"))
     if data is None:
-        raise Failed(1, f"No record for key {key_text}")
+        raise CommandFailed(1, f"No record for key {key_text}")
     if len(data) < RecordHeader.SIZE:
-        raise Failed(1, f"Invalid record for key {key_text}")
+        raise CommandFailed(1, f"Invalid record for key {key_text}")
     if out is not None:
         _write(out, data)
     print(_header_text(RecordHeader.unpack(data)))
@@ -193,19 +193,19 @@ def do_tstore(
         key, value = _parse(key_text, "key"), _parse(value_text, "value")
         rsn = parse_number(rsn_text)
         if rsn is None:
-            raise Failed(errno.EINVAL)
+            raise CommandFailed(errno.EINVAL)
         header = RecordHeader(rsn & 0xFFFFFFFFFFFFFFFF, leading_number(dmaster_text) & 0xFFFFFFFF)
         try:
             tdb.store(key, header.pack() + value)
         except StoreError:
-            raise Failed(1, f"Failed to write record {key_text} to file {path}") from None
+            raise CommandFailed(1, f"Failed to write record {key_text} to file {path}") from None
 
 
 def _open(path: str) -> Tdb:
     try:
         return Tdb.open(path, open_flags=os.O_RDWR)
     except StoreError:
-        raise Failed(1, f"Failed to open TDB file {path}") from None
+        raise CommandFailed(1, f"Failed to open TDB file {path}") from None
 
 
 def _write(path: str, data: bytes) -> None:
@@ -230,19 +230,19 @@ def parse_data(text: str) -> bytes:
         return os.fsencode(text)
     digits = text[2:]
     if len(digits) % 2:
-        raise Failed(errno.EINVAL, f"Key ({digits}) contains odd number of hex digits")
+        raise CommandFailed(errno.EINVAL, f"Key ({digits}) contains odd number of hex digits")
     try:
         return b"".join(struct.pack("B", int(digits[at : at + 2], 16)) for at in range(0, len(digits), 2))
     except ValueError:
-        raise Failed(errno.EINVAL, f"Invalid hex: {digits}") from None
+        raise CommandFailed(errno.EINVAL, f"Invalid hex: {digits}") from None
 
 
 def _parse(text: str, what: str) -> bytes:
     try:
         return parse_data(text)
-    except Failed as failed:
+    except CommandFailed as failed:
         warn(failed.text)
-        raise Failed(failed.code, f"Failed to parse {what} {text}") from None
+        raise CommandFailed(failed.code, f"Failed to parse {what} {text}") from None
 
 
 def print_record(key: bytes, header: RecordHeader, value: bytes) -> None:
@@ -257,10 +257,10 @@ def _header_text(header: RecordHeader) -> str:
 
 
 def _data_text(what: str, data: bytes) -> str:
-    return f"{what}({len(data)}) = {quoted(data)}"
+    return f"{what}({len(data)}) = {quote_bytes(data)}"
 
 
-def quoted(data: bytes) -> str:
+def quote_bytes(data: bytes) -> str:
     """Bytes in quotes. Those that are not printable ASCII become hexadecimal digits."""
     return f'"{data.decode("latin-1").translate(_ESCAPES)}"'
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import errno
 
-from ctdbpy.cli.compat.ctdb.tool import BadUsage, Failed, Tool, parse_number, warn
+from ctdbpy.cli.compat.ctdb.tool import BadUsage, CommandFailed, Tool, parse_number, warn
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS, parse_log_level
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import TunableValue, VarList
@@ -49,7 +49,7 @@ def do_setdebug(tool: Tool, text: str) -> None:
     level = parse_log_level(text)
     if level is None:
         names = " | ".join(LOG_LEVELS)
-        raise Failed(1, f"Invalid debug level '{text}'. Valid levels are:\n\t{names}")
+        raise CommandFailed(1, f"Invalid debug level '{text}'. Valid levels are:\n\t{names}")
     tool.ask(Control.SET_DEBUG, level)
 
 
@@ -74,7 +74,7 @@ def _on_or_off(text: str) -> int:
 
 
 def _is_known(tool: Tool, name: str) -> bool:
-    with tool.saying(f"Failed to get list of variables from node {tool.cmd_pnn}"):
+    with tool.on_error(f"Failed to get list of variables from node {tool.cmd_pnn}"):
         found: VarList = tool.ask(Control.LIST_TUNABLES)
     if name.lower() in (each.lower() for each in found.names):
         return True

@@ -8,19 +8,19 @@ import socket
 import sys
 from collections.abc import Iterator
 
-from ctdbpy.cli.compat.ctdb.tool import BadUsage, Failed, Tool, leading_number, warn
+from ctdbpy.cli.compat.ctdb.tool import BadUsage, CommandFailed, Tool, leading_number, warn
 from ctdbpy.client.addresses import parse_address, parse_endpoint
 from ctdbpy.errors import ClientError, HostError
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import Connection, SockAddr, TickleList
 
 
-def do_tickle(_tool: Tool, *ends: str) -> None:
-    from ctdbpy.host.ip.announcements import bytes_of
+def do_tickle(_tool: Tool, *endpoints: str) -> None:
+    from ctdbpy.host.ip.announcements import pack_address
     from ctdbpy.host.ip.connections import RawSender
     from ctdbpy.host.ip.raw_packets import tickle
 
-    connections = _connections(ends)
+    connections = _connections(endpoints)
     failed = 0
     try:
         sender = RawSender()
@@ -28,7 +28,7 @@ def do_tickle(_tool: Tool, *ends: str) -> None:
         failed = len(connections)
     else:
         for each in connections:
-            client, server = bytes_of(each.src.host), bytes_of(each.dst.host)
+            client, server = pack_address(each.src.host), pack_address(each.dst.host)
             try:
                 # The packet's source is the first address, and its destination the second.
                 sender.send(tickle(client, each.src.port, server, each.dst.port), server)
@@ -36,38 +36,40 @@ def do_tickle(_tool: Tool, *ends: str) -> None:
                 failed += 1
         sender.close()
     if failed:
-        raise Failed(1, "Failed to send tickle ack" if ends else f"Failed to send {failed} tickles")
+        raise CommandFailed(
+            1, "Failed to send tickle ack" if endpoints else f"Failed to send {failed} tickles"
+        )
 
 
 def do_gettickles(tool: Tool, text: str, port_text: str = "0") -> None:
     if not port_text.isdecimal():
-        raise Failed(errno.EINVAL)
+        raise CommandFailed(errno.EINVAL)
     try:
         address = parse_address(text)
     except ClientError:
-        raise Failed(1, f"Invalid IP address {text}") from None
-    with tool.saying("Failed to get list of connections"):
-        found: TickleList = tool.ask(
+        raise CommandFailed(1, f"Invalid IP address {text}") from None
+    with tool.on_error("Failed to get list of connections"):
+        reply: TickleList = tool.ask(
             Control.GET_TCP_TICKLE_LIST, SockAddr(address.host, int(port_text) & 0xFFFF)
         )
     if tool.options.is_machine:
         # The titles of upstream's newest release. 4.17 misspells "Destination".
-        tool.row("Source IP", "Port", "Destination IP", "Port")
-        for each in found.connections:
-            tool.row(each.src.host, each.src.port, each.dst.host, each.dst.port)
+        tool.print_row("Source IP", "Port", "Destination IP", "Port")
+        for each in reply.connections:
+            tool.print_row(each.src.host, each.src.port, each.dst.host, each.dst.port)
         return
-    print(f"Connections for IP: {found.address.host}")
-    print(f"Num connections: {len(found.connections)}")
-    for each in found.connections:
-        print(f"SRC: {_endpoint(each.src)}   DST: {_endpoint(each.dst)}")
+    print(f"Connections for IP: {reply.address.host}")
+    print(f"Num connections: {len(reply.connections)}")
+    for each in reply.connections:
+        print(f"SRC: {_format_endpoint(each.src)}   DST: {_format_endpoint(each.dst)}")
 
 
-def do_addtickle(tool: Tool, *ends: str) -> None:
-    _for_each(tool, ends, Control.TCP_ADD_DELAYED_UPDATE, "add", "register")
+def do_addtickle(tool: Tool, *endpoints: str) -> None:
+    _for_each(tool, endpoints, Control.TCP_ADD_DELAYED_UPDATE, "add", "register")
 
 
-def do_deltickle(tool: Tool, *ends: str) -> None:
-    _for_each(tool, ends, Control.TCP_REMOVE, "remove", "unregister")
+def do_deltickle(tool: Tool, *endpoints: str) -> None:
+    _for_each(tool, endpoints, Control.TCP_REMOVE, "remove", "unregister")
 
 
 def do_checktcpport(_tool: Tool, port_text: str) -> int:
@@ -81,43 +83,50 @@ def do_checktcpport(_tool: Tool, port_text: str) -> int:
     return 0
 
 
-def _for_each(tool: Tool, ends: tuple[str, ...], opcode: Control, many: str, one: str) -> None:
+def _for_each(
+    tool: Tool, endpoints: tuple[str, ...], opcode: Control, batch_verb: str, single_verb: str
+) -> None:
     failed = 0
-    for connection in _connections(ends):
+    for connection in _connections(endpoints):
         try:
             tool.ask(opcode, connection)
         except ClientError:
             failed += 1
     if failed:
-        raise Failed(1, f"Failed to {one} connection" if ends else f"Failed to {many} {failed} tickles")
+        raise CommandFailed(
+            1,
+            f"Failed to {single_verb} connection"
+            if endpoints
+            else f"Failed to {batch_verb} {failed} tickles",
+        )
 
 
-def _connections(ends: tuple[str, ...]) -> list[Connection]:
+def _connections(endpoints: tuple[str, ...]) -> list[Connection]:
     """The connection between the two ends. Without arguments, those from standard input, one on a line."""
-    if len(ends) == 1:
+    if len(endpoints) == 1:
         raise BadUsage
-    return [_connection(*ends)] if ends else list(_read())
+    return [_parse_connection(*endpoints)] if endpoints else list(_read_stdin())
 
 
-def _read() -> Iterator[Connection]:
+def _read_stdin() -> Iterator[Connection]:
     for line in sys.stdin:
         words = line.split("#", 1)[0].split()
         if not words:
             continue
         if len(words) != 2:
-            raise Failed(errno.EINVAL)
-        yield _connection(*words)
+            raise CommandFailed(errno.EINVAL)
+        yield _parse_connection(*words)
 
 
-def _connection(src: str, dst: str) -> Connection:
-    ends = []
+def _parse_connection(src: str, dst: str) -> Connection:
+    endpoints = []
     for text in (src, dst):
         try:
-            ends.append(parse_endpoint(text))
+            endpoints.append(parse_endpoint(text))
         except ClientError:
-            raise Failed(1, f"Invalid IP address {text}") from None
-    return Connection(ends[0], ends[1])
+            raise CommandFailed(1, f"Invalid IP address {text}") from None
+    return Connection(endpoints[0], endpoints[1])
 
 
-def _endpoint(address: SockAddr) -> str:
+def _format_endpoint(address: SockAddr) -> str:
     return f"[{address.host}]:{address.port}" if address.is_ipv6 else f"{address.host}:{address.port}"

@@ -21,11 +21,11 @@ from ctdbpy.wire.structures import NodeEntry, NodeMap
 #: Shown for nodes that a daemon which has just started knows nothing about. No daemon sets this flag.
 UNKNOWN: Final = 0x40
 
-_ENDLESS_S: Final = 10 * 365 * 86400.0
+_NO_TIMEOUT_S: Final = 10 * 365 * 86400.0
 
 
 @dataclass(frozen=True, slots=True)
-class Options:
+class ToolOptions:
     """The options of the program. They may appear anywhere on the command line."""
 
     timelimit_s: int = 10
@@ -38,7 +38,7 @@ class Options:
     debug: str = "ERROR"
 
 
-class Failed(Exception):
+class CommandFailed(Exception):
     """Abort the command: print `text` to stderr, and exit with `code`."""
 
     def __init__(self, code: int, text: str = "") -> None:
@@ -54,12 +54,12 @@ class BadUsage(Exception):
 class Tool:
     """One run of the program; `cmd_pnn` is the node that the command is about."""
 
-    def __init__(self, options: Options, connection: Connection | None) -> None:
+    def __init__(self, options: ToolOptions, connection: Connection | None) -> None:
         self.options = options
         self._connection = connection
         self._nodes: tuple[NodeEntry, ...] | None = None
         # No timeout here: --maxruntime limits the whole command.
-        self.cluster = Cluster(self.connection, limit_s=_ENDLESS_S) if connection is not None else None
+        self.cluster = Cluster(self.connection, limit_s=_NO_TIMEOUT_S) if connection is not None else None
         self.pnn = connection.pnn if connection is not None else -1
         self.cmd_pnn = self.pnn if options.node == -1 else options.node
 
@@ -101,30 +101,30 @@ class Tool:
     def _find_nodes(self) -> tuple[NodeEntry, ...]:
         pnn = self.pnn
         while True:
-            with self.saying(f"Failed to get nodemap from node {pnn}", code=1):
+            with self.on_error(f"Failed to get nodemap from node {pnn}", code=1):
                 found: NodeMap = self.connection.ask(Control.GET_NODEMAP, destnode=pnn)
             nodes = found.nodes
             if not nodes[pnn].flags & NodeFlag.BANNED:
                 return nodes
             others = [(pnn + step) % len(nodes) for step in range(1, len(nodes))]
-            gone = NodeFlag.DELETED | NodeFlag.DISCONNECTED
+            unreachable = NodeFlag.DELETED | NodeFlag.DISCONNECTED
             for other in others:
                 if other == self.pnn:
                     break
-                if not nodes[other].flags & gone:
+                if not nodes[other].flags & unreachable:
                     pnn = other
                     break
             else:
                 other = self.pnn
             if other == self.pnn:
-                raise Failed(1, "Warning: All nodes are banned.")
+                raise CommandFailed(1, "Warning: All nodes are banned.")
 
     def find_node(self, pnn: int) -> NodeEntry:
         """A node by number."""
         for node in self.nodes:
             if node.pnn == pnn:
                 return node
-        raise Failed(1, f"Node {pnn} does not exist")
+        raise CommandFailed(1, f"Node {pnn} does not exist")
 
     def parse_nodes(self, text: str | None) -> list[NodeEntry]:
         """The nodes for `all` or a list of numbers. For None the node that the command is about."""
@@ -136,7 +136,7 @@ class Tool:
         for word in filter(None, text.split(",")):
             pnn = parse_number(word)
             if pnn is None:
-                raise Failed(1, f"Invalid node {word}")
+                raise CommandFailed(1, f"Invalid node {word}")
             found.append(self.find_node(pnn & 0xFFFFFFFF))
         return found
 
@@ -145,27 +145,27 @@ class Tool:
         try:
             return find_database(self.connection, name)
         except Unknown:
-            raise Failed(1, f"No database matching '{name}' found") from None
+            raise CommandFailed(1, f"No database matching '{name}' found") from None
         except ClientError:
-            raise Failed(1) from None
+            raise CommandFailed(1) from None
 
     # -- output --------------------------------------------------------------------------
 
-    def row(self, *fields: object) -> None:
+    def print_row(self, *fields: object) -> None:
         """Print one line of machine readable output."""
         separator = self.options.separator
         print(separator, separator.join(str(field) for field in fields), separator, sep="")
 
     @contextmanager
-    def saying(self, text: str, *, code: int | None = None) -> Iterator[None]:
+    def on_error(self, text: str, *, code: int | None = None) -> Iterator[None]:
         """If an error occurs inside, fail with this text, and with `code` or the error's own code."""
         try:
             yield
         except CtdbpyError as error:
-            raise Failed(code_of(error) if code is None else code, text) from None
+            raise CommandFailed(exit_code_for(error) if code is None else code, text) from None
 
 
-def code_of(error: Exception) -> int:
+def exit_code_for(error: Exception) -> int:
     """The exit code of upstream's program for such an error."""
     match error:
         case Refused(status=status):
@@ -178,15 +178,16 @@ def code_of(error: Exception) -> int:
             return 1
 
 
-def unknown_yet(nodes: Sequence[NodeEntry], own_pnn: int) -> list[NodeEntry]:
+def mark_unknown(nodes: Sequence[NodeEntry], own_pnn: int) -> list[NodeEntry]:
     """The nodes as a daemon before its first recovery sees them: the state of most others is unknown."""
-    gone = NodeFlag.DELETED | NodeFlag.DISCONNECTED
+    unreachable = NodeFlag.DELETED | NodeFlag.DISCONNECTED
     return [
-        node if node.flags & gone or node.pnn == own_pnn else replace(node, flags=UNKNOWN) for node in nodes
+        node if node.flags & unreachable or node.pnn == own_pnn else replace(node, flags=UNKNOWN)
+        for node in nodes
     ]
 
 
-def flags_text(flags: int) -> str:
+def format_flags(flags: int) -> str:
     """Flags as the table of nodes shows them."""
     if not flags:
         return "OK"

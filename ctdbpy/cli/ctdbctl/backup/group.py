@@ -12,15 +12,15 @@ from typing import Any, Final
 import click
 
 from ctdbpy.admin.backup.manifest import Manifest
-from ctdbpy.admin.commands.targets import need_active, nodes_of
+from ctdbpy.admin.commands.targets import nodes_of, require_active
 from ctdbpy.cli.ctdbctl.framework import tables
-from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, waits
-from ctdbpy.cli.ctdbctl.framework.session import Session, paint, terminal_width
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, wait_option
+from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, terminal_width
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.databases import Database
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.nodes import NodeAddress
+from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.wire.constants import DbFlag
 
@@ -34,7 +34,7 @@ backup = group(
 EXIT_PARTIAL: Final = 3
 
 
-def with_key(function: Any) -> Any:
+def secrets_option(function: Any) -> Any:
     """Add the option --secrets KEYFILE. The command gets the passphrase, or b"" without the option."""
     return click.option(
         "--secrets",
@@ -60,8 +60,8 @@ def _read_key(_context: click.Context, _param: click.Parameter, value: str | Non
     help="Keep only the newest NUMBER backups in DIRECTORY.",
 )
 @click.option("--if-leader", is_flag=True, help="Do nothing unless this node is the leader.")
-@with_key
-@waits
+@secrets_option
+@wait_option
 @click.pass_obj
 def create(session: Session, target: Path, keep: int | None, if_leader: bool, key: bytes) -> int:
     """Back up databases, configuration, event scripts and smb.conf of all nodes into one file.
@@ -83,7 +83,7 @@ def create(session: Session, target: Path, keep: int | None, if_leader: bool, ke
         if if_leader and cluster.leader(session.timeout_s) != cluster.connection.pnn:
             session.done("this node does not lead the cluster: nothing to do here", file=None)
             return 0
-        need_active(cluster.connection, "back the cluster up")
+        require_active(cluster.connection, "back the cluster up")
         nodes = _nodes(cluster.connection)
         parts, missing = fetch_parts(session, nodes, secrets=bool(key))
         try:
@@ -95,11 +95,11 @@ def create(session: Session, target: Path, keep: int | None, if_leader: bool, ke
             path = creation.new_path(target, is_whole=is_whole) if is_directory else target
             session.progress(f"'{path}' is written")
             manifest = creation.write_cluster(path, parts, stored, missing, key)
-            old = creation.forget_old(directory, keep) if keep is not None else []
+            old = creation.prune_backups(directory, keep) if keep is not None else []
         except OSError as error:
             raise ClientError(f"cannot write the backup into '{directory}': {error.strerror}") from error
     session.done(
-        f"{path} has {_content(manifest)}",
+        f"{path} has {_summary(manifest)}",
         file=str(path),
         missing=manifest.missing,
         removed=[str(each) for each in old],
@@ -117,26 +117,26 @@ def show(session: Session, file: Path) -> None:
     from ctdbpy.admin.backup.extraction import read_manifest
 
     manifest = read_manifest(file)
-    session.show(_answer(manifest), _text)
+    session.show(_manifest_fields(manifest), _format_manifest)
 
 
 @backup.command("verify")
 @click.argument("file", type=click.Path(path_type=Path))
-@with_key
+@secrets_option
 @click.pass_obj
 def verify(session: Session, file: Path, key: bytes) -> None:
     """Verify all checksums of a backup. With --secrets, also check the secrets."""
     from ctdbpy.admin.backup import extraction
 
     manifest = extraction.verify(file, key)
-    left = "; its secrets were not checked" if manifest.sealed is not None and not key else ""
-    session.done(f"{file} is sound: it has {_content(manifest)}{left}", file=str(file))
+    caveat = "; its secrets were not checked" if manifest.sealed is not None and not key else ""
+    session.done(f"{file} is sound: it has {_summary(manifest)}{caveat}", file=str(file))
 
 
 # -- output ---------------------------------------------------------------------------------------------
 
 
-def moment_of(manifest: Manifest) -> str:
+def creation_time(manifest: Manifest) -> str:
     """When the backup was made, in this host's time zone."""
     try:
         return datetime.fromisoformat(manifest.made).astimezone().isoformat(sep=" ", timespec="seconds")
@@ -144,7 +144,7 @@ def moment_of(manifest: Manifest) -> str:
         return manifest.made
 
 
-def _content(manifest: Manifest) -> str:
+def _summary(manifest: Manifest) -> str:
     files = len({each.path for each in manifest.files})
     secrets = "with" if manifest.sealed is not None else "without"
     return (
@@ -153,9 +153,9 @@ def _content(manifest: Manifest) -> str:
     )
 
 
-def _answer(manifest: Manifest) -> Answer:
+def _manifest_fields(manifest: Manifest) -> Answer:
     return {
-        "made": moment_of(manifest),
+        "made": creation_time(manifest),
         "program": manifest.program,
         "secrets": "encrypted" if manifest.sealed is not None else "none",
         "missing": list(manifest.missing),
@@ -184,21 +184,21 @@ def _answer(manifest: Manifest) -> Answer:
     }
 
 
-def _text(answer: Answer) -> str:
+def _format_manifest(answer: Answer) -> str:
     width = terminal_width()
     head = f"made {answer['made']} by {answer['program']}; secrets: {answer['secrets']}\n"
-    lacks = "".join(f"it lacks {each}\n" for each in answer["missing"])
-    parts = [tables.table_text(answer[name], width, paint) for name in ("nodes", "databases", "files")]
-    return head + lacks + "\n" + "\n".join(part for part in parts if part)
+    missing = "".join(f"it lacks {each}\n" for each in answer["missing"])
+    parts = [tables.format_table(answer[name], width, colourize) for name in ("nodes", "databases", "files")]
+    return head + missing + "\n" + "\n".join(part for part in parts if part)
 
 
-def _nodes(connection: Connection) -> list[NodeAddress]:
+def _nodes(connection: Connection) -> list[ConfiguredNode]:
     """The nodes of the cluster, with the names that its configuration gives them."""
     try:
         names = {each.pnn: each.name for each in load(Paths.from_environment(os.environ)).nodes}
     except ConfigError:
         names = {}
     return [
-        NodeAddress(each.pnn, each.address.host, name=names.get(each.pnn, ""))
+        ConfiguredNode(each.pnn, each.address.host, name=names.get(each.pnn, ""))
         for each in nodes_of(connection)
     ]

@@ -15,16 +15,16 @@ from typing import IO
 
 import click
 
-from ctdbpy.admin.backup.collection import belongings
+from ctdbpy.admin.backup.collection import collect_files
 from ctdbpy.admin.backup.creation import NodePart, read_part, write_part
-from ctdbpy.admin.backup.installation import install, why_not_free
-from ctdbpy.admin.backup.manifest import BackedNode, Damaged
+from ctdbpy.admin.backup.installation import find_restore_obstacle, install
+from ctdbpy.admin.backup.manifest import DamagedBackup, NodeEntry
 from ctdbpy.cli.ctdbctl.backup.group import backup
-from ctdbpy.cli.ctdbctl.framework.other_hosts import LOOK_LIMIT_S, in_memory, run_there
+from ctdbpy.cli.ctdbctl.framework.other_hosts import QUERY_TIMEOUT_S, memory_file, run_ctdbctl
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.nodes import NodeAddress
+from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.errors import ClientError, ConfigError
 
 
@@ -44,9 +44,9 @@ def node_files(number: int, secrets: bool) -> None:
         if configuration.cluster is None:
             nodes = configuration.paths.nodes
     source = nodes if nodes.startswith("!") else os.path.realpath(nodes)
-    found, missing = belongings(paths, secrets=secrets)
-    node = BackedNode(number, "", "", str(persistent), source)
-    write_part(sys.stdout.buffer, NodePart(node, found, missing))
+    files, missing = collect_files(paths, secrets=secrets)
+    node = NodeEntry(number, "", "", str(persistent), source)
+    write_part(sys.stdout.buffer, NodePart(node, files, missing))
 
 
 @backup.command("node-install", hidden=True)
@@ -60,20 +60,20 @@ def node_install(look: str | None, overwrite: bool) -> None:
     """Install the node that standard input describes on this host, for `restore` on another host."""
     paths = Paths.from_environment(os.environ)
     if look is not None:
-        click.echo(json.dumps({"problem": why_not_free(paths, look, overwrite=overwrite)}))
+        click.echo(json.dumps({"problem": find_restore_obstacle(paths, look, overwrite=overwrite)}))
         return
     try:
-        done = install(sys.stdin.buffer, paths, overwrite=overwrite)
+        result = install(sys.stdin.buffer, paths, overwrite=overwrite)
     except OSError as error:
         raise ClientError(f"cannot write '{error.filename}': {error.strerror}") from error
-    click.echo(json.dumps(asdict(done)))
+    click.echo(json.dumps(asdict(result)))
 
 
 # -- asking hosts -------------------------------------------------------------------------------------
 
 
 def fetch_parts(
-    session: Session, nodes: list[NodeAddress], *, secrets: bool
+    session: Session, nodes: list[ConfiguredNode], *, secrets: bool
 ) -> tuple[list[NodePart], list[str]]:
     """Fetch the files of all nodes at the same time.
 
@@ -81,11 +81,11 @@ def fetch_parts(
     without files.
     """
 
-    def fetch(node: NodeAddress) -> NodePart | ClientError:
-        words = ["backup", "node-files", str(node.pnn), *(["--secrets"] if secrets else [])]
+    def fetch(node: ConfiguredNode) -> NodePart | ClientError:
+        args = ["backup", "node-files", str(node.pnn), *(["--secrets"] if secrets else [])]
         try:
-            with in_memory() as answer:
-                run_there(node.address, words, stdout=answer, limit_s=LOOK_LIMIT_S)
+            with memory_file() as answer:
+                run_ctdbctl(node.address, args, stdout=answer, timeout_s=QUERY_TIMEOUT_S)
                 answer.seek(0)
                 part = _read(answer)
         except ClientError as error:
@@ -99,7 +99,7 @@ def fetch_parts(
     for node, answer in zip(nodes, answers, strict=True):
         if isinstance(answer, ClientError):
             missing.append(f"files of node {node.pnn}: {answer}")
-            parts.append(NodePart(BackedNode(node.pnn, node.address, node.name, "/", "/"), ()))
+            parts.append(NodePart(NodeEntry(node.pnn, node.address, node.name, "/", "/"), ()))
         else:
             parts.append(answer)
     return parts, missing
@@ -108,7 +108,7 @@ def fetch_parts(
 def _read(answer: IO[bytes]) -> NodePart:
     try:
         return read_part(answer)
-    except Damaged as error:
+    except DamagedBackup as error:
         raise ClientError(
             f"cannot read what it sends: {error}; does a login there print something?"
         ) from error

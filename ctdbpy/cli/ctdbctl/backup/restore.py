@@ -13,21 +13,27 @@ from pathlib import Path
 import click
 
 from ctdbpy.admin.backup.creation import (
-    SAMBAS_SECRETS,
+    SAMBA_SECRET_DATABASES,
     SECRET_DATABASES,
     DatabasePart,
     NodePart,
     write_part,
 )
-from ctdbpy.admin.backup.extraction import Unpacked, unpack_cluster
-from ctdbpy.admin.backup.installation import scratch_in
-from ctdbpy.admin.backup.remapping import Renewal, files_with, read_words, renewal, renewed_part
-from ctdbpy.cli.ctdbctl.backup.group import backup, moment_of, with_key
-from ctdbpy.cli.ctdbctl.framework.commands import Answer, asks, waits
-from ctdbpy.cli.ctdbctl.framework.other_hosts import CHANGE_LIMIT_S, HERE, ask_there
+from ctdbpy.admin.backup.extraction import UnpackedBackup, unpack_cluster
+from ctdbpy.admin.backup.installation import scratch_directory
+from ctdbpy.admin.backup.remapping import (
+    Remapping,
+    files_containing,
+    parse_replacements,
+    plan_remapping,
+    remap_part,
+)
+from ctdbpy.cli.ctdbctl.backup.group import backup, creation_time, secrets_option
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, wait_option, yes_option
+from ctdbpy.cli.ctdbctl.framework.other_hosts import CHANGE_TIMEOUT_S, LOCAL, query_ctdbctl
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.client import backups, databases
-from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import DbFlag
@@ -56,9 +62,9 @@ from ctdbpy.wire.constants import DbFlag
     metavar="NUMBER",
     help="Restore only this host, as node NUMBER. For hosts that cannot reach each other by ssh.",
 )
-@with_key
-@asks
-@waits
+@secrets_option
+@yes_option
+@wait_option
 @click.pass_obj
 def restore(
     session: Session,
@@ -76,74 +82,76 @@ def restore(
     """
     paths = Paths.from_environment(os.environ)
     addresses = [each.strip() for each in nodes.split(",")] if nodes else []
-    with _unpacked(file, paths, key) as (found, scratch):
-        how = renewal(found.parts, addresses, read_words(words))
-        parts = [renewed_part(found.parts, number, how, paths) for number in sorted(how.nodes)]
-        if unused := sorted(read_words(words).keys() - how.words.used):
+    with _unpacked(file, paths, key) as (unpacked, scratch):
+        mapping = plan_remapping(unpacked.parts, addresses, parse_replacements(words))
+        parts = [remap_part(unpacked.parts, number, mapping, paths) for number in sorted(mapping.nodes)]
+        if unused := sorted(parse_replacements(words).keys() - mapping.words.used):
             raise ClientError(
                 f"cannot replace '{unused[0]}': it is nowhere in the configuration of the backup"
             )
-        chosen = _chosen(parts, this_node)
-        places = {part.node.number: HERE if this_node is not None else part.node.address for part in chosen}
-        _look(chosen, places, overwrite)
+        chosen = _select_nodes(parts, this_node)
+        targets = {part.node.number: LOCAL if this_node is not None else part.node.address for part in chosen}
+        _check_hosts(chosen, targets, overwrite)
         hosts = ", ".join(f"node {part.node.number} on {part.node.address}" for part in chosen)
-        session.confirm(f"the cluster of {moment_of(found.manifest)} is restored: {hosts}")
+        session.confirm(f"the cluster of {creation_time(unpacked.manifest)} is restored: {hosts}")
         rows = []
         for part in chosen:
             session.progress(f"node {part.node.number} is restored")
-            rows.append(_install(part, places[part.node.number], found, overwrite, scratch))
-    to_do = [*_left_to_do(found, how, parts, has_key=bool(key))]
+            rows.append(_install(part, targets[part.node.number], unpacked, overwrite, scratch))
+    to_do = [*_remaining_steps(unpacked, mapping, parts, has_key=bool(key))]
     session.clear_progress()
-    session.show({"nodes": rows, "to_do": to_do}, _outcome)
+    session.show({"nodes": rows, "to_do": to_do}, _format_result)
     return int(any(row["problem"] for row in rows))
 
 
 @backup.command("restore-db")
 @click.argument("file", type=click.Path(path_type=Path))
 @click.argument("names", metavar="DB...", nargs=-1, required=True)
-@with_key
-@asks
-@waits
+@secrets_option
+@yes_option
+@wait_option
 @click.pass_obj
 def restore_db(session: Session, file: Path, names: tuple[str, ...], key: bytes) -> None:
     """Replace all records of databases of the running cluster by those in a backup."""
     paths = Paths.from_environment(os.environ)
-    with _unpacked(file, paths, key) as (found, _scratch):
-        known = {each.name: (each, place) for each, place in found.databases}
+    with _unpacked(file, paths, key) as (unpacked, _scratch):
+        known = {each.name: (each, path) for each, path in unpacked.databases}
         for name in names:
             if name not in known:
                 hint = "; it is among the secrets: name the passphrase with --secrets"
                 raise ClientError(
                     f"cannot find database '{name}' in '{file}'"
-                    + (hint if name in SECRET_DATABASES and found.manifest.sealed and not key else "")
+                    + (hint if name in SECRET_DATABASES and unpacked.manifest.sealed and not key else "")
                 )
-        moment = moment_of(found.manifest)
-        session.confirm(f"all records of {', '.join(names)} are replaced on every node by those of {moment}")
+        timestamp = creation_time(unpacked.manifest)
+        session.confirm(
+            f"all records of {', '.join(names)} are replaced on every node by those of {timestamp}"
+        )
         with session.cluster() as cluster:
             for name in names:
-                each, place = known[name]
-                stored = backups.read_backup(str(place))
+                each, path = known[name]
+                stored = backups.read_backup(str(path))
                 backups.check_backup(stored)
                 database = databases.attach(cluster.connection, name, DbFlag(each.flags))
                 databases.replace_records(
                     cluster, database, backups.read_buffers(stored), count=stored.records, renumber=True
                 )
-    session.done(f"{', '.join(names)}: as of {moment}", databases=names)
+    session.done(f"{', '.join(names)}: as of {timestamp}", databases=names)
 
 
 @contextmanager
-def _unpacked(file: Path, paths: Paths, key: bytes) -> Iterator[tuple[Unpacked, Path]]:
+def _unpacked(file: Path, paths: Paths, key: bytes) -> Iterator[tuple[UnpackedBackup, Path]]:
     """Unpack the backup beside the databases, where there is enough space and other users cannot read it."""
     with ExitStack() as stack:
         try:
-            scratch = stack.enter_context(scratch_in(paths.var))
-            found = unpack_cluster(file, scratch, key)
+            scratch = stack.enter_context(scratch_directory(paths.var))
+            unpacked = unpack_cluster(file, scratch, key)
         except OSError as error:
             raise ClientError(f"cannot unpack '{file}' in '{paths.var}': {error.strerror}") from error
-        yield found, scratch
+        yield unpacked, scratch
 
 
-def _chosen(parts: Sequence[NodePart], this_node: int | None) -> list[NodePart]:
+def _select_nodes(parts: Sequence[NodePart], this_node: int | None) -> list[NodePart]:
     """The nodes to restore. This host's node is last, which allows a retry after a failure elsewhere.
 
     Raises ClientError.
@@ -154,19 +162,19 @@ def _chosen(parts: Sequence[NodePart], this_node: int | None) -> list[NodePart]:
             known = ", ".join(str(part.node.number) for part in parts)
             raise ClientError(f"cannot restore node {this_node}: there is no such node; there are {known}")
         return found
-    if not any(host_has(part.node.address) for part in parts):
+    if not any(is_local_address(part.node.address) for part in parts):
         known = ", ".join(part.node.address for part in parts)
         raise ClientError(
             f"cannot restore the cluster: this host has none of the addresses {known}; "
             "run it on one of the new nodes, and give their addresses with --nodes if they are others"
         )
-    return sorted(parts, key=lambda part: host_has(part.node.address))
+    return sorted(parts, key=lambda part: is_local_address(part.node.address))
 
 
-def _look(parts: Sequence[NodePart], places: Mapping[int, str], overwrite: bool) -> None:
+def _check_hosts(parts: Sequence[NodePart], targets: Mapping[int, str], overwrite: bool) -> None:
     """Ask every host whether it can be restored. Raises ClientError with the problems of all hosts."""
 
-    def look(part: NodePart) -> object:
+    def check(part: NodePart) -> object:
         words = [
             "backup",
             "node-install",
@@ -175,18 +183,20 @@ def _look(parts: Sequence[NodePart], places: Mapping[int, str], overwrite: bool)
             *(["--overwrite"] if overwrite else []),
         ]
         try:
-            return ask_there(places[part.node.number], words).get("problem")
+            return query_ctdbctl(targets[part.node.number], words).get("problem")
         except ClientError as error:
             return error
 
     with ThreadPoolExecutor(len(parts)) as pool:
-        found = dict(zip(places, pool.map(look, parts), strict=True))
-    problems = [f"node {pnn}, {places[pnn] or 'this host'}: {each}" for pnn, each in found.items() if each]
+        replies = dict(zip(targets, pool.map(check, parts), strict=True))
+    problems = [f"node {pnn}, {targets[pnn] or 'this host'}: {each}" for pnn, each in replies.items() if each]
     if problems:
         raise ClientError("cannot restore the cluster, nothing was changed: " + "\n".join(problems))
 
 
-def _install(part: NodePart, place: str, found: Unpacked, overwrite: bool, scratch: Path) -> Answer:
+def _install(
+    part: NodePart, address: str, unpacked: UnpackedBackup, overwrite: bool, scratch: Path
+) -> Answer:
     """Install a node on its host. Returns the node's row of the answer."""
     row: Answer = {
         "node": part.node.number,
@@ -195,54 +205,56 @@ def _install(part: NodePart, place: str, found: Unpacked, overwrite: bool, scrat
         "kept": "",
         "to_do": [],
     }
-    words = ["backup", "node-install", *(["--overwrite"] if overwrite else [])]
+    args = ["backup", "node-install", *(["--overwrite"] if overwrite else [])]
     try:
         with ExitStack() as stack:
             stored = [
                 DatabasePart(
                     each.name, DbFlag(each.flags), each.records, stack.enter_context(file.open("rb"))
                 )
-                for each, file in found.databases
+                for each, file in unpacked.databases
             ]
             archive = stack.enter_context(tempfile.TemporaryFile(dir=scratch))
             write_part(archive, part, stored)
             archive.seek(0)
-            return row | ask_there(place, words, archive, limit_s=CHANGE_LIMIT_S)
+            return row | query_ctdbctl(address, args, archive, timeout_s=CHANGE_TIMEOUT_S)
     except OSError as error:
         return row | {"problem": f"cannot write the node's archive into '{scratch.parent}': {error.strerror}"}
     except ClientError as error:
         return row | {"problem": str(error)}
 
 
-def _left_to_do(found: Unpacked, how: Renewal, parts: Sequence[NodePart], *, has_key: bool) -> Iterator[str]:
+def _remaining_steps(
+    unpacked: UnpackedBackup, mapping: Remapping, parts: Sequence[NodePart], *, has_key: bool
+) -> Iterator[str]:
     """The steps that are left to the administrator."""
-    yield from (f"the backup lacks {each}" for each in found.manifest.missing)
-    for number in how.added:
+    yield from (f"the backup lacks {each}" for each in unpacked.manifest.missing)
+    for number in mapping.added:
         yield f"node {number} is new, and has the files of the first node: check them"
-    for part in found.parts:
-        if part.node.number in how.gone and (files := files_with(part.node.address, parts)):
+    for part in unpacked.parts:
+        if part.node.number in mapping.gone and (files := files_containing(part.node.address, parts)):
             yield f"{part.node.address} is no longer a node, but still stands in {', '.join(files)}"
-    names = {each.name for each, _place in found.databases}
+    names = {each.name for each, _place in unpacked.databases}
     if has_key and "passdb.tdb" in names:
         yield "Samba's local users need their Unix accounts on every node (useradd, or a directory service)"
-    elif not names & SAMBAS_SECRETS:
+    elif not names & SAMBA_SECRET_DATABASES:
         yield (
             "Samba's secrets are not restored: join the domain again (net ads join), or create local "
             "users again (smbpasswd -a)"
-            + ("; --secrets restores them" if found.manifest.sealed is not None else "")
+            + ("; --secrets restores them" if unpacked.manifest.sealed is not None else "")
         )
     if not has_key:
         yield (
             "if the cluster had them, make these again: its key (ctdbctl cluster key make, then push), "
             "password files of fence devices and iSCSI, grants of the API"
         )
-    replicated = [each.name for each, _place in found.databases if not each.flags & DbFlag.PERSISTENT]
+    replicated = [each.name for each, _place in unpacked.databases if not each.flags & DbFlag.PERSISTENT]
     if replicated:
         yield f"when the cluster runs: ctdbctl backup restore-db FILE {' '.join(replicated)}"
     yield "start it: systemctl enable --now ctdbpyd ctdbpy-exporter, on every node; then ctdbctl status"
 
 
-def _outcome(answer: Answer) -> str:
+def _format_result(answer: Answer) -> str:
     lines, to_do = [], []
     for row in answer["nodes"]:
         name = f"node {row['node']}"

@@ -6,8 +6,8 @@ from __future__ import annotations
 import click
 
 from ctdbpy.admin.commands import cluster as commands
-from ctdbpy.admin.commands.answers import record_of
-from ctdbpy.cli.ctdbctl.framework.commands import Answer, about_node, answers, group, waits
+from ctdbpy.admin.commands.answers import to_json_data
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, node_option, prints_result, wait_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
 
 cluster = group(
@@ -21,41 +21,41 @@ cluster = group(
 
 
 @cluster.command("leader")
-@answers
+@prints_result
 def leader(session: Session) -> commands.Leader:
     """Show which node is the leader."""
     return session.run(commands.leader)
 
 
 @cluster.command("lmasters")
-@about_node
-@answers
+@node_option
+@prints_result
 def lmasters(session: Session, node: int | None) -> commands.Lmasters:
     """Show the vnnmap: its generation and its lmasters."""
     return session.run(commands.lmasters, node=node)
 
 
 @cluster.command("mode")
-@about_node
-@answers
+@node_option
+@prints_result
 def mode(session: Session, node: int | None) -> commands.Mode:
     """Show whether a recovery is in progress."""
     return session.run(commands.mode, node=node)
 
 
 @cluster.command("lock-status")
-@about_node
-@answers
+@node_option
+@prints_result
 def lock(session: Session, node: int | None) -> Answer:
     """Show the cluster lock that a leader has to hold, and the node that holds it."""
     found = session.run(commands.lock_status, node=node)
-    return {"lock": None} if found.lock is None else record_of(found)
+    return {"lock": None} if found.lock is None else to_json_data(found)
 
 
 @cluster.command("recover")
-@about_node
-@waits
+@node_option
+@wait_option
 @click.pass_obj
 def recover(session: Session, node: int | None) -> None:
     """Run a recovery of the databases. Clients wait for a moment, and no data is lost."""
-    session.tell(session.run(commands.recover, node=node, wait=session.wait is not False))
+    session.show_result(session.run(commands.recover, node=node, wait=session.wait is not False))

@@ -17,58 +17,58 @@ from typing import Final
 
 import click
 
-from ctdbpy.admin.bootstrap.host_facts import look
-from ctdbpy.admin.bootstrap.plan import SOURCE, Answers, NewNode, cluster_file, without_place
-from ctdbpy.admin.checks.pause_tolerance import PROPOSED_S
-from ctdbpy.admin.commands.answers import record_of
+from ctdbpy.admin.bootstrap.host_facts import collect_report
+from ctdbpy.admin.bootstrap.plan import SOURCE, InitAnswers, NewNode, cluster_file, strip_location
+from ctdbpy.admin.checks.pause_tolerance import PROPOSED_TOLERANCE_S
+from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.admin.commands.cluster import verdict_of
 from ctdbpy.admin.health.link_security import security_notes
-from ctdbpy.admin.health.snapshot import look as look_at_cluster
-from ctdbpy.admin.health.verdict import judge
+from ctdbpy.admin.health.snapshot import collect as look_at_cluster
+from ctdbpy.admin.health.verdict import evaluate
 from ctdbpy.cli.ctdbctl.cluster.group import cluster
 from ctdbpy.cli.ctdbctl.cluster.host_requests import (
-    NOTHING,
+    UNCHANGED_PREFIX,
     check_all,
-    everywhere,
+    collect_reports,
     names_of,
-    need_all,
-    reports_of,
+    raise_on_problems,
+    request_all,
 )
-from ctdbpy.cli.ctdbctl.cluster.questions import Given, Questions
-from ctdbpy.cli.ctdbctl.framework.commands import Answer, FormerlyN, asks, waits
+from ctdbpy.cli.ctdbctl.cluster.questions import InitOptions, Questions
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, LegacyNOption, wait_option, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
-from ctdbpy.cli.ctdbctl.framework.verdicts import findings_text
+from ctdbpy.cli.ctdbctl.framework.verdicts import format_findings
 from ctdbpy.client.connection import Connection, TimeUp
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.config.key_file import read_keys
-from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
-from ctdbpy.config.schema.cluster_file import Given as Setting
+from ctdbpy.config.schema.cluster_file import RawSetting as Setting
 from ctdbpy.config.yaml.reader import read_cluster
-from ctdbpy.config.yaml.writer import cluster_text
+from ctdbpy.config.yaml.writer import format_cluster
 from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.wire.cluster_keys import SECRET_BYTES, ClusterKey, keys_text, new_key
 from ctdbpy.wire.link_security import LinkSecurity
 
-_SAMBA: Final = (
+_SAMBA_HINT: Final = (
     "Samba: docs/operations.md, 'First start', has the commands; on Debian it is in /usr/share/doc/ctdbpy"
 )
-_UNHEALTHY: Final = (
+_UNHEALTHY_HINT: Final = (
     "repair the above, then run 'ctdbctl cluster init' again: it waits until all nodes are healthy, and "
     "changes nothing else"
 )
 #: All nodes of a new cluster have its key.
-_SECURE: Final = (Setting("cluster", "link security", LinkSecurity.REQUIRE.value),)
+_SECURE_SETTINGS: Final = (Setting("cluster", "link security", LinkSecurity.REQUIRE.value),)
 #: A new cluster is healthy in seconds, unless something is wrong. Busy hosts may take longer.
-_HEALTHY_S: Final = 60.0
-_AGAIN: Final = "cannot make the cluster; after the repair run 'ctdbctl cluster init' again: "
+_HEALTHY_TIMEOUT_S: Final = 60.0
+_RETRY_PREFIX: Final = "cannot make the cluster; after the repair run 'ctdbctl cluster init' again: "
 
 
 @dataclass(frozen=True, slots=True)
-class Setup:
+class ClusterSetup:
     """The configuration and keys to install on all hosts."""
 
     file: ClusterFile
@@ -77,7 +77,7 @@ class Setup:
 
     @property
     def text(self) -> str:
-        return cluster_text(self.file)
+        return format_cluster(self.file)
 
 
 @cluster.command("init")
@@ -116,7 +116,7 @@ class Setup:
     "--pause-tolerance",
     metavar="SECONDS",
     help="Pauses of hosts and network gaps up to this time cause no failover; a real failover takes that "
-    f"much longer. Default: {PROPOSED_S} on virtual machines and bonds, else 0. Give some seconds if you "
+    f"much longer. Default: {PROPOSED_TOLERANCE_S} on virtual machines and bonds, else 0. Give some seconds if you "
     "will use power fencing.",
 )
 @click.option(
@@ -129,12 +129,12 @@ class Setup:
 @click.option(
     "-n",
     "--dry-run",
-    cls=FormerlyN,
+    cls=LegacyNOption,
     is_flag=True,
     help="Check the hosts and show the files, but change nothing.",
 )
-@asks
-@waits
+@yes_option
+@wait_option
 @click.pass_obj
 def init(
     session: Session,
@@ -160,17 +160,17 @@ def init(
     paths = Paths.from_environment(os.environ)
     if os.geteuid() != 0 and not paths.test_mode:
         raise ClientError("cannot make a cluster: run this as root")
-    own = look(paths)
+    own = collect_report(paths)
     if own.taken:
-        raise ClientError(f"{NOTHING}this host cannot be in a new cluster: {own.taken}")
-    given = Given(nodes, addresses, interfaces, lock, quorum, key, pause_tolerance, storage_driver)
-    questions = Questions(session, own, given)
-    setup = _earlier(paths) if own.is_unfinished and given == Given() else None
+        raise ClientError(f"{UNCHANGED_PREFIX}this host cannot be in a new cluster: {own.taken}")
+    options = InitOptions(nodes, addresses, interfaces, lock, quorum, key, pause_tolerance, storage_driver)
+    questions = Questions(session, own, options)
+    setup = _load_unfinished_setup(paths) if own.is_unfinished and options == InitOptions() else None
     try:
         if setup is None:
-            setup = _asked(session, questions, paths)
+            setup = _prompt_for_setup(session, questions, paths)
         else:
-            reports_of(session, [NewNode(node.address, node.name) for node in setup.file.nodes])
+            collect_reports(session, [NewNode(node.address, node.name) for node in setup.file.nodes])
         check_all(session, setup.file, [key.id for key in setup.keys])
     except (ClientError, ConfigError) as error:
         if questions.has_asked:
@@ -178,55 +178,57 @@ def init(
         raise
     session.clear_progress()
     if dry_run:
-        session.show(_files(setup, paths), _files_text)
+        session.show(_describe_files(setup, paths), _format_files)
         return 0
-    if not session.is_sure:
-        click.echo(_files_text(_files(setup, paths)), err=True)
+    if not session.assume_yes:
+        click.echo(_format_files(_describe_files(setup, paths)), err=True)
     session.confirm(f"these files are written on {names_of(setup.file.nodes)}, and ctdbpyd is started there")
-    _make(session, setup)
-    return _outcome(session, setup)
+    _install(session, setup)
+    return _wait_and_report(session, setup)
 
 
-def _earlier(paths: Paths) -> Setup | None:
+def _load_unfinished_setup(paths: Paths) -> ClusterSetup | None:
     """Load the files that an unfinished run wrote on this host. None if it wrote none."""
     text, keys = read_text(paths.cluster), read_keys(paths.cluster_key)
     if text is None or not keys:
         return None
     click.echo("continuing an earlier run, with its answers", err=True)
-    return Setup(read_cluster(text, SOURCE), keys, "of the earlier run")
+    return ClusterSetup(read_cluster(text, SOURCE), keys, "of the earlier run")
 
 
-def _asked(session: Session, questions: Questions, paths: Paths) -> Setup:
+def _prompt_for_setup(session: Session, questions: Questions, paths: Paths) -> ClusterSetup:
     """Prompt for all settings, and generate the files. Raises ClientError, ConfigError."""
     nodes = questions.nodes()
-    if not any(host_has(node.address) for node in nodes):
+    if not any(is_local_address(node.address) for node in nodes):
         raise ClientError(
-            f"{NOTHING}this host has none of the addresses {', '.join(node.address for node in nodes)}; "
+            f"{UNCHANGED_PREFIX}this host has none of the addresses {', '.join(node.address for node in nodes)}; "
             "run this on one of the nodes, and name it, too: --node NAME=ADDRESS"
         )
-    reports = reports_of(session, nodes)
+    reports = collect_reports(session, nodes)
     answers = questions.answers(nodes, reports)
-    _need_quorum(answers, len(nodes))
-    file = cluster_file(nodes, reports, answers, _SECURE)
+    _validate_quorum(answers, len(nodes))
+    file = cluster_file(nodes, reports, answers, _SECURE_SETTINGS)
     try:
-        read_cluster(cluster_text(file), SOURCE)
+        read_cluster(format_cluster(file), SOURCE)
     except ConfigError as error:
-        raise ClientError(NOTHING + "\n".join(map(without_place, str(error).split("\n")))) from error
-    keys, source = _keys(questions.key(), paths)
-    return Setup(file, keys, source)
+        raise ClientError(
+            UNCHANGED_PREFIX + "\n".join(map(strip_location, str(error).split("\n")))
+        ) from error
+    keys, source = _load_or_generate_keys(questions.key(), paths)
+    return ClusterSetup(file, keys, source)
 
 
-def _need_quorum(answers: Answers, count: int) -> None:
+def _validate_quorum(answers: InitAnswers, count: int) -> None:
     if answers.quorum == "lock" and not answers.lock:
-        raise ClientError(f"{NOTHING}quorum 'lock' needs a lock; name it with --lock")
+        raise ClientError(f"{UNCHANGED_PREFIX}quorum 'lock' needs a lock; name it with --lock")
     if count == 2 and not answers.lock and not answers.quorum:
         raise ClientError(
-            f"{NOTHING}two nodes need a lock on the cluster file system, or both serve when they lose each "
+            f"{UNCHANGED_PREFIX}two nodes need a lock on the cluster file system, or both serve when they lose each "
             "other, and destroy data; name it with --lock FILE, or take a third node"
         )
 
 
-def _keys(source: str, paths: Paths) -> tuple[tuple[ClusterKey, ...], str]:
+def _load_or_generate_keys(source: str, paths: Paths) -> tuple[tuple[ClusterKey, ...], str]:
     """The cluster's keys, and where they come from. Raises ConfigError."""
     file = Path(source) if source else paths.cluster_key
     if keys := read_keys(file):
@@ -239,7 +241,7 @@ def _keys(source: str, paths: Paths) -> tuple[tuple[ClusterKey, ...], str]:
 # -- the files ------------------------------------------------------------------------------------------
 
 
-def _files(setup: Setup, paths: Paths) -> Answer:
+def _describe_files(setup: ClusterSetup, paths: Paths) -> Answer:
     return {
         "nodes": [node.name or node.address for node in setup.file.nodes],
         "cluster_file": {"path": str(paths.cluster), "text": setup.text},
@@ -248,7 +250,7 @@ def _files(setup: Setup, paths: Paths) -> Answer:
     }
 
 
-def _files_text(answer: Answer) -> str:
+def _format_files(answer: Answer) -> str:
     file, keys = answer["cluster_file"], answer["key_file"]
     return (
         f"# {file['path']}, on {', '.join(answer['nodes'])}\n{file['text']}\n"
@@ -260,71 +262,77 @@ def _files_text(answer: Answer) -> str:
 # -- the changes ------------------------------------------------------------------------------------------
 
 
-def _make(session: Session, setup: Setup) -> None:
+def _install(session: Session, setup: ClusterSetup) -> None:
     """Write the files, locally first, and start the daemons. Idempotent. Raises ClientError."""
     nodes = _this_host_last(setup.file.nodes)
-    _make_directory(setup.file.lock)
-    for some in (nodes[-1:], nodes[:-1]):
-        session.progress(f"the files are on {names_of(some)}")
-        _order(some, "store", text=setup.text, keys=keys_text(setup.keys))
+    _make_lock_directory(setup.file.lock)
+    for batch in (nodes[-1:], nodes[:-1]):
+        session.progress(f"the files are on {names_of(batch)}")
+        _run_step(batch, "store", text=setup.text, keys=keys_text(setup.keys))
     session.progress("the daemons have started")
-    _order(nodes, "start")
+    _run_step(nodes, "start")
 
 
-def _make_directory(lock: str) -> None:
+def _make_lock_directory(lock: str) -> None:
     """Make the directory of a lock file. All nodes see it: `check_all` has verified that."""
     if lock.startswith("/"):
         try:
             Path(lock).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
-            raise ClientError(f"{NOTHING}cannot make '{error.filename}': {error.strerror}") from error
+            raise ClientError(
+                f"{UNCHANGED_PREFIX}cannot make '{error.filename}': {error.strerror}"
+            ) from error
 
 
-def _order(nodes: Sequence[ClusterNode], do: str, **more: object) -> None:
-    answers = everywhere(nodes, do, **more)
-    need_all(nodes, [str(each) if isinstance(each, ClientError) else "" for each in answers], _AGAIN)
+def _run_step(nodes: Sequence[ClusterNode], action: str, **params: object) -> None:
+    answers = request_all(nodes, action, **params)
+    raise_on_problems(
+        nodes, [str(each) if isinstance(each, ClientError) else "" for each in answers], _RETRY_PREFIX
+    )
 
 
 def _this_host_last(nodes: Sequence[ClusterNode]) -> list[ClusterNode]:
-    return sorted(nodes, key=lambda node: host_has(node.address))
+    return sorted(nodes, key=lambda node: is_local_address(node.address))
 
 
-def _outcome(session: Session, setup: Setup) -> int:
+def _wait_and_report(session: Session, setup: ClusterSetup) -> int:
     """Wait until the cluster is healthy, and show the verdict. Returns the exit code."""
     is_healthy = True
-    with session.cluster() as found:
-        found.limit_s = _HEALTHY_S
+    with session.cluster() as running:
+        running.limit_s = _HEALTHY_TIMEOUT_S
         if session.wait is not False:
             try:
-                found.wait_healthy()
-                found.until("all links are secure", lambda: not _insecure(found.connection) or None)
+                running.wait_healthy()
+                running.until(
+                    "all links are secure", lambda: not _link_security_notes(running.connection) or None
+                )
             except TimeUp:
                 is_healthy = False
-        verdict = judge(look_at_cluster(found.connection))
-        notes = _insecure(found.connection)
+        verdict = evaluate(look_at_cluster(running.connection))
+        notes = _link_security_notes(running.connection)
     if is_healthy:
         nodes = _this_host_last(setup.file.nodes)
-        for some in (nodes[:-1], nodes[-1:]):
-            _order(some, "finish")
-    to_do = [_SAMBA if is_healthy else _UNHEALTHY]
+        for batch in (nodes[:-1], nodes[-1:]):
+            _run_step(batch, "finish")
+    to_do = [_SAMBA_HINT if is_healthy else _UNHEALTHY_HINT]
     answer = {
-        "verdict": record_of(verdict_of(verdict)),
+        "verdict": to_json_data(verdict_of(verdict)),
         "is_healthy": is_healthy,
         "notes": notes,
         "to_do": to_do,
     }
-    session.show(answer, _outcome_text)
+    session.show(answer, _format_result)
     return int(not is_healthy)
 
 
-def _insecure(connection: Connection) -> list[str]:
+def _link_security_notes(connection: Connection) -> list[str]:
     """The steps that are still needed to keep out hosts without the key."""
     others = [pnn for pnn in connected(Cluster(connection).nodes()) if pnn != connection.pnn]
     return list(security_notes(profiles_of(connection), connection.pnn, others))
 
 
-def _outcome_text(answer: Answer) -> str:
+def _format_result(answer: Answer) -> str:
     verdict = answer["verdict"]
-    found = findings_text(verdict["findings"]) or f"{verdict['text']}\n"
-    found += "".join(f"{each}\n" for each in answer["notes"])
-    return found + "".join(f"next: {each}\n" for each in answer["to_do"])
+    text = format_findings(verdict["findings"]) or f"{verdict['text']}\n"
+    text += "".join(f"{each}\n" for each in answer["notes"])
+    return text + "".join(f"next: {each}\n" for each in answer["to_do"])

@@ -20,32 +20,32 @@ import click
 
 from ctdbpy.cli.ctdbctl.cluster.group import cluster
 from ctdbpy.cli.ctdbctl.framework import tables
-from ctdbpy.cli.ctdbctl.framework.commands import Answer, asks, group, watches
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, watch_option, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
-from ctdbpy.cli.ctdbctl.node.hosts import login
+from ctdbpy.cli.ctdbctl.node.hosts import ssh_argv
 from ctdbpy.client.cluster_keys import NodeKeys, keys_of, newer_than, unsigned_at
 from ctdbpy.client.connection import NoDaemon
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.configuration import load
 from ctdbpy.config.key_file import MODE, read_keys
-from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.wire.cluster_keys import SECRET_BYTES, ClusterKey, keys_text, new_key, next_ids
 from ctdbpy.wire.controls import Control
 
-_VIA_S: Final = 60.0
+_COPY_TIMEOUT_S: Final = 60.0
 #: Nodes with secure links fetch new keys automatically within this time.
-_FOLLOWS_S: Final = 3.0
+_PROPAGATION_S: Final = 3.0
 
 key = group(
     "The key that all nodes share. It protects their links and heartbeats.",
-    first={"In this order": ("make", "push", "status", "rotate")},
+    sections={"In this order": ("make", "push", "status", "rotate")},
 )
 cluster.add_command(key, "key")
 
-_via = click.option(
+_via_option = click.option(
     "--via",
     metavar="COMMAND",
     help="Reach nodes with this command, for example 'ssh -p 2222 root@{address}'. A shell command is "
@@ -73,7 +73,7 @@ def make(session: Session) -> None:
             f"cannot make a key: node {other.pnn} has key {other.ids[0]} already; "
             "run 'ctdbctl cluster key push' there"
         )
-    made = _made(())
+    made = _generate_key(())
     _write(path, (made,))
     session.done(
         f"'{path}' has key {made.id}; 'ctdbctl cluster key push' copies it to the other nodes", key=made.id
@@ -81,8 +81,8 @@ def make(session: Session) -> None:
 
 
 @key.command("push")
-@_via
-@asks
+@_via_option
+@yes_option
 @click.pass_obj
 def push(session: Session, via: str | None) -> int:
     """Copy this node's key file to all other nodes.
@@ -90,7 +90,7 @@ def push(session: Session, via: str | None) -> int:
     Nodes with secure links fetch it automatically. Others get it by ssh. No daemon needs a restart.
     """
     path = _path()
-    keys = _present(path)
+    keys = _require_keys(path)
     ids = _ids(keys)
     try:
         with session.cluster() as found:
@@ -100,25 +100,27 @@ def push(session: Session, via: str | None) -> int:
                     f"cannot copy '{path}': node {newer.pnn} has a newer one; run this command there"
                 )
             if any(node.is_connected and node.ids and node.ids != ids for node in keys_of(connection)):
-                _wait(found, ids, _FOLLOWS_S)
-            lacking = [node for node in keys_of(connection) if node.ids != ids and node.pnn != connection.pnn]
+                _wait_for_propagation(found, ids, _PROPAGATION_S)
+            outdated = [
+                node for node in keys_of(connection) if node.ids != ids and node.pnn != connection.pnn
+            ]
     except NoDaemon:
-        lacking = _from_files()
-    if lacking:
-        session.confirm(f"'{path}' is copied to node {_numbers(lacking)}")
-        if _present(path) != keys:
+        outdated = _configured_peers()
+    if outdated:
+        session.confirm(f"'{path}' is copied to node {_format_pnns(outdated)}")
+        if _require_keys(path) != keys:
             raise ClientError("the cluster keys have changed meanwhile; run this command again")
-    failures = [failure for node in lacking if (failure := _carry(node, path, keys, via))]
-    reached = sorted(set(_numbers_of(lacking)) - {pnn for pnn, _why in failures})
+    failures = [failure for node in outdated if (failure := _copy_to_node(node, path, keys, via))]
+    reached = sorted(set(_pnns(outdated)) - {pnn for pnn, _why in failures})
     answer: Answer = {"key": keys[0].id, "copied": reached, "failed": [why for _pnn, why in failures]}
-    session.show(answer, lambda shown: f"{_copied(shown)}\n")
+    session.show(answer, lambda shown: f"{_format_push(shown)}\n")
     for _pnn, why in failures:
-        click.echo(f"ctdbctl: {session.named(why)}", err=True)
+        click.echo(f"ctdbctl: {session.add_node_names(why)}", err=True)
     return int(bool(failures))
 
 
 @key.command("status")
-@watches
+@watch_option
 @click.pass_obj
 def status(session: Session) -> None:
     """Show which keys each node has, and whether its links and heartbeats are protected."""
@@ -131,14 +133,14 @@ def status(session: Session) -> None:
                 "pnn": node.pnn,
                 "uses": node.ids[0] if node.ids else None,
                 "accepts": list(node.ids[1:]),
-                "links": _links(node),
-                "heartbeats": _heartbeats(node, unsigned.get(node.pnn)),
+                "links": _link_state(node),
+                "heartbeats": _heartbeat_state(node, unsigned.get(node.pnn)),
             }
             for node in nodes
         ],
-        "rotation": _rotation(nodes),
+        "rotation": _rotation_state(nodes),
     }
-    session.show(answer, _status_text)
+    session.show(answer, _format_status)
 
 
 @key.command("rotate")
@@ -147,8 +149,8 @@ def status(session: Session) -> None:
     is_flag=True,
     help="For a compromised key: do not wait for missing nodes, and reconnect all links, one at a time.",
 )
-@_via
-@asks
+@_via_option
+@yes_option
 @click.pass_obj
 def rotate(session: Session, now: bool, via: str | None) -> int:
     """Replace the key on all nodes. Nothing restarts, and clients notice nothing.
@@ -159,7 +161,7 @@ def rotate(session: Session, now: bool, via: str | None) -> int:
     """
     path = _path()
     with session.cluster() as found:
-        keys = _present(path)
+        keys = _require_keys(path)
         nodes = keys_of(found.connection)
         if newer := newer_than(_ids(keys), nodes):
             raise ClientError(
@@ -167,43 +169,43 @@ def rotate(session: Session, now: bool, via: str | None) -> int:
             )
         session.confirm(f"all nodes replace key {keys[0].id}")
         # Another rotation may have begun or ended before the confirmation.
-        keys = _present(path)
+        keys = _require_keys(path)
         if len(keys) == 1:
-            keys = (*keys, _made(keys))
+            keys = (*keys, _generate_key(keys))
             _write(path, keys)
-        wanted, missing = _rotate(found, path, max(_ids(keys)), via, now=now)
+        key_id, missing = _rotate(found, path, max(_ids(keys)), via, now=now)
         if now:
             _renew_links(found)
     if missing and now:
         session.done(
-            f"key {wanted} is in use, but {_absent(missing)}; before it starts again, copy the key there: "
+            f"key {key_id} is in use, but {_describe_missing(missing)}; before it starts again, copy the key there: "
             "'ctdbctl cluster key push'",
-            key=wanted,
-            missing=_numbers_of(missing),
+            key=key_id,
+            missing=_pnns(missing),
         )
-    elif missing and _present(path)[0].id == wanted:
+    elif missing and _require_keys(path)[0].id == key_id:
         session.done(
-            f"key {wanted} is in use, but {_absent(missing)}. The old key is accepted until it is back, or "
+            f"key {key_id} is in use, but {_describe_missing(missing)}. The old key is accepted until it is back, or "
             "until this command runs with --now",
-            key=wanted,
-            missing=_numbers_of(missing),
+            key=key_id,
+            missing=_pnns(missing),
         )
         return 1
     elif missing:
         session.done(
-            f"{_absent(missing)}, so key {wanted} is not in use yet. The other nodes have it. They use it as "
+            f"{_describe_missing(missing)}, so key {key_id} is not in use yet. The other nodes have it. They use it as "
             "soon as all nodes have it, or with --now",
-            key=wanted,
-            missing=_numbers_of(missing),
+            key=key_id,
+            missing=_pnns(missing),
         )
         return 1
     else:
-        session.done(f"all nodes use key {wanted}, and the old one is gone", key=wanted, missing=[])
+        session.done(f"all nodes use key {key_id}, and the old one is gone", key=key_id, missing=[])
     return 0
 
 
 def _rotate(
-    found: Cluster, path: Path, wanted: str, via: str | None, *, now: bool
+    found: Cluster, path: Path, key_id: str, via: str | None, *, now: bool
 ) -> tuple[str, list[NodeKeys]]:
     """Wait until all nodes use the new key alone; if some are missing, until the others have it.
 
@@ -216,40 +218,40 @@ def _rotate(
     stuck_since_s = time.monotonic()
     seen: object = None
 
-    def look() -> tuple[str, list[NodeKeys]] | None:
+    def poll() -> tuple[str, list[NodeKeys]] | None:
         nonlocal stuck_since_s, seen
         # A node may be lost at any step. If the others dropped the old key then, it could not return.
-        every = keys_of(found.connection)
-        nodes = [node for node in every if node.knows_keys]
-        missing = [node for node in every if not node.knows_keys]
+        all_nodes = keys_of(found.connection)
+        nodes = [node for node in all_nodes if node.knows_keys]
+        missing = [node for node in all_nodes if not node.knows_keys]
         keys = read_keys(path)
         ids = _ids(keys)
         state = (ids, [node.ids for node in nodes])
         if state != seen:
             stuck_since_s, seen = time.monotonic(), state
-        lacking = [node for node in nodes if node.ids != ids]
-        if not lacking:
-            if len(ids) == 1 and ids[0] >= wanted:
+        outdated = [node for node in nodes if node.ids != ids]
+        if not outdated:
+            if len(ids) == 1 and ids[0] >= key_id:
                 return ids[0], missing if now else []
             if missing and not now:
                 return max(ids), missing
             following = next_ids(ids)
-            if time.monotonic() - stuck_since_s > _FOLLOWS_S / 2:
+            if time.monotonic() - stuck_since_s > _PROPAGATION_S / 2:
                 _write(path, tuple(each for name in following for each in keys if each.id == name))
-        elif time.monotonic() - stuck_since_s > _FOLLOWS_S:
+        elif time.monotonic() - stuck_since_s > _PROPAGATION_S:
             stuck_since_s = time.monotonic()
-            for node in _out_of_reach(lacking, found.connection.pnn):
-                if failure := _carry(node, path, keys, via):
+            for node in _without_secure_link(outdated, found.connection.pnn):
+                if failure := _copy_to_node(node, path, keys, via):
                     raise ClientError(
                         f"the new key is not in use yet, because {failure[1]}; repair that, "
                         "and run this command again"
                     )
         return None
 
-    return found.until(f"all nodes have key {wanted}", look)
+    return found.until(f"all nodes have key {key_id}", poll)
 
 
-def _out_of_reach(nodes: Collection[NodeKeys], own: int) -> list[NodeKeys]:
+def _without_secure_link(nodes: Collection[NodeKeys], own: int) -> list[NodeKeys]:
     """Nodes that do not get newer keys from the daemon of node `own`: the link between them is not secure."""
     return [
         node for node in nodes if node.pnn != own and (node.links is None or own not in node.links.secure)
@@ -273,7 +275,7 @@ def _path() -> Path:
     return Paths.from_environment(os.environ).cluster_key
 
 
-def _present(path: Path) -> tuple[ClusterKey, ...]:
+def _require_keys(path: Path) -> tuple[ClusterKey, ...]:
     keys = read_keys(path)
     if not keys:
         raise ClientError(
@@ -282,7 +284,7 @@ def _present(path: Path) -> tuple[ClusterKey, ...]:
     return keys
 
 
-def _made(known: Collection[ClusterKey]) -> ClusterKey:
+def _generate_key(known: Collection[ClusterKey]) -> ClusterKey:
     return new_key(known, time.time(), secrets.token_bytes(SECRET_BYTES))
 
 
@@ -294,7 +296,7 @@ def _write(path: Path, keys: tuple[ClusterKey, ...]) -> None:
         raise ClientError(f"cannot write '{path}': {error.strerror}") from error
 
 
-def _carry(
+def _copy_to_node(
     node: NodeKeys, path: Path, keys: tuple[ClusterKey, ...], via: str | None
 ) -> tuple[int, str] | None:
     """Write the file atomically on another host. On failure, returns the pnn and the error."""
@@ -309,13 +311,15 @@ def _carry(
     what = f"'{path}' cannot be copied to node {node.pnn} at {node.address}"
     try:
         carrier = (
-            shlex.split(via.format(address=node.address, name=node.pnn)) if via else [*login(), node.address]
+            shlex.split(via.format(address=node.address, name=node.pnn))
+            if via
+            else [*ssh_argv(), node.address]
         )
         done = subprocess.run(
             [*carrier, script],
             input=keys_text(keys).encode(),
             capture_output=True,
-            timeout=_VIA_S,
+            timeout=_COPY_TIMEOUT_S,
             check=False,
         )
     except (OSError, subprocess.TimeoutExpired, ValueError, KeyError, IndexError) as wrong:
@@ -326,23 +330,23 @@ def _carry(
     return node.pnn, f"{what}: '{carrier[0]}' says: {said}"
 
 
-def _wait(found: Cluster, ids: tuple[str, ...], limit_s: float) -> None:
+def _wait_for_propagation(found: Cluster, ids: tuple[str, ...], limit_s: float) -> None:
     """Give nodes with secure links time to fetch the keys."""
     end_s = time.monotonic() + limit_s
 
-    def look() -> bool | None:
+    def poll() -> bool | None:
         return all(node.ids == ids for node in keys_of(found.connection)) or time.monotonic() > end_s or None
 
-    found.until("the other nodes have taken the key", look)
+    found.until("the other nodes have taken the key", poll)
 
 
-def _from_files() -> list[NodeKeys]:
+def _configured_peers() -> list[NodeKeys]:
     """The other nodes, from this host's configuration. Used when no local daemon runs."""
     nodes = load(Paths.from_environment(os.environ)).nodes
     return [
         NodeKeys(node.pnn, node.address, False, False)
         for node in nodes
-        if not node.deleted and not host_has(node.address)
+        if not node.deleted and not is_local_address(node.address)
     ]
 
 
@@ -353,29 +357,29 @@ def _ids(keys: Iterable[ClusterKey]) -> tuple[str, ...]:
     return tuple(each.id for each in keys)
 
 
-def _numbers_of(nodes: Iterable[NodeKeys]) -> list[int]:
+def _pnns(nodes: Iterable[NodeKeys]) -> list[int]:
     return sorted(node.pnn for node in nodes)
 
 
-def _numbers(nodes: Iterable[NodeKeys]) -> str:
-    return ", ".join(map(str, _numbers_of(nodes)))
+def _format_pnns(nodes: Iterable[NodeKeys]) -> str:
+    return ", ".join(map(str, _pnns(nodes)))
 
 
-def _status_text(answer: Answer) -> str:
+def _format_status(answer: Answer) -> str:
     rows = [
         {"node": row["pnn"], **{name: row[name] for name in row if name != "pnn"}} for row in answer["nodes"]
     ]
     rotation = f"\nrotation: {answer['rotation']}\n" if answer["rotation"] else ""
-    return f"{tables.table_text(rows, terminal_width())}{rotation}"
+    return f"{tables.format_table(rows, terminal_width())}{rotation}"
 
 
-def _copied(answer: Answer) -> str:
+def _format_push(answer: Answer) -> str:
     if answer["copied"]:
         return f"key {answer['key']} was copied to node {', '.join(map(str, answer['copied']))}"
     return "no node got the key" if answer["failed"] else f"all nodes have key {answer['key']}"
 
 
-def _links(node: NodeKeys) -> str | None:
+def _link_state(node: NodeKeys) -> str | None:
     if not node.is_connected:
         return None
     if node.links is None or not (node.links.secure or node.links.plain):
@@ -384,7 +388,7 @@ def _links(node: NodeKeys) -> str | None:
     return f"plain with node {plain}" if plain else "secure"
 
 
-def _heartbeats(node: NodeKeys, unsigned: tuple[int, ...] | None) -> str | None:
+def _heartbeat_state(node: NodeKeys, unsigned: tuple[int, ...] | None) -> str | None:
     if not node.is_connected:
         return None
     if unsigned is None or not node.ids:
@@ -392,18 +396,18 @@ def _heartbeats(node: NodeKeys, unsigned: tuple[int, ...] | None) -> str | None:
     return f"not signed by node {', '.join(map(str, unsigned))}" if unsigned else "signed"
 
 
-def _absent(missing: Collection[NodeKeys]) -> str:
+def _describe_missing(missing: Collection[NodeKeys]) -> str:
     """Why nodes do not take part in a rotation."""
     old = [node for node in missing if node.is_connected]
     if old:
-        return f"node {_numbers(old)} runs a release without cluster keys"
-    return f"node {_numbers(missing)} is missing"
+        return f"node {_format_pnns(old)} runs a release without cluster keys"
+    return f"node {_format_pnns(missing)} is missing"
 
 
-def _rotation(nodes: Collection[NodeKeys]) -> str | None:
+def _rotation_state(nodes: Collection[NodeKeys]) -> str | None:
     """What a rotation waits for, None if there is none."""
     ids = {each for node in nodes for each in node.ids}
     if len(ids) < 2:
         return None
     missing = [node for node in nodes if not node.knows_keys]
-    return f"key {max(ids)} is distributed{f', but {_absent(missing)}' if missing else ''}"
+    return f"key {max(ids)} is distributed{f', but {_describe_missing(missing)}' if missing else ''}"

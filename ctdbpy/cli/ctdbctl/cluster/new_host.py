@@ -25,7 +25,13 @@ from typing import Any, Final
 
 import click
 
-from ctdbpy.admin.bootstrap.host_facts import Wanted, has_files, look, mark_path, problems
+from ctdbpy.admin.bootstrap.host_facts import (
+    PlannedFiles,
+    collect_report,
+    has_files,
+    problems,
+    unfinished_marker,
+)
 from ctdbpy.cli.ctdbctl.cluster.group import cluster
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.key_file import MODE
@@ -36,36 +42,36 @@ from ctdbpy.wire.cluster_keys import parse_keys
 from ctdbpy.wire.controls import Control
 
 _FILE_MODE: Final = 0o644
-_MARK: Final = (
+_MARKER_TEXT: Final = (
     "`ctdbctl cluster init` has not finished. Run it again on the host where it was started.\n"
     "If the cluster works all the same, remove this file on all nodes.\n"
 )
 _SYSTEMD: Final = Path("/run/systemd/system")
 _UNITS: Final = ("ctdbpyd", "ctdbpy-exporter")
 #: Longer than the time that the unit gives the daemon.
-_START_LIMIT_S: Final = 150.0
-_STOP_LIMIT_S: Final = 60.0
+_START_TIMEOUT_S: Final = 150.0
+_STOP_TIMEOUT_S: Final = 60.0
 
 
 @cluster.command("new-host", hidden=True)
 def new_host() -> None:
     """Do one step of `cluster init` on this host."""
-    order: dict[str, Any] = json.loads(sys.stdin.buffer.read())
+    request: dict[str, Any] = json.loads(sys.stdin.buffer.read())
     paths = Paths.from_environment(os.environ)
     answer: dict[str, Any] = {}
     try:
-        match order["do"]:
+        match request["do"]:
             case "look":
-                answer = asdict(look(paths))
+                answer = asdict(collect_report(paths))
             case "check":
-                wanted = Wanted(order["text"], tuple(order["key_ids"]), order["probe"])
-                answer = {"problems": list(problems(paths, wanted))}
+                expected = PlannedFiles(request["text"], tuple(request["key_ids"]), request["probe"])
+                answer = {"problems": list(problems(paths, expected))}
             case "store":
-                _store(paths, order["text"], order["keys"])
+                _store(paths, request["text"], request["keys"])
             case "start":
                 _start(paths)
             case "finish":
-                mark_path(paths).unlink(missing_ok=True)
+                unfinished_marker(paths).unlink(missing_ok=True)
             case other:
                 raise ClientError(
                     f"cannot do {other!r}: install the same package here as where you run 'cluster init'"
@@ -78,14 +84,14 @@ def new_host() -> None:
 
 def _store(paths: Paths, text: str, keys: str) -> None:
     """Write the files. First stop a daemon that an unfinished run started with different files."""
-    wanted = Wanted(text, tuple(key.id for key in parse_keys(keys, "the new key")))
-    if has_files(paths, wanted):
+    expected = PlannedFiles(text, tuple(key.id for key in parse_keys(keys, "the new key")))
+    if has_files(paths, expected):
         return
     # A host may have changed since it was checked.
-    if problem := next(problems(paths, wanted), ""):
+    if problem := next(problems(paths, expected), ""):
         raise ClientError(problem)
     paths.cluster.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
-    replace_file(mark_path(paths), _MARK.encode(), _FILE_MODE)
+    replace_file(unfinished_marker(paths), _MARKER_TEXT.encode(), _FILE_MODE)
     _stop(paths)
     # The quorum configuration of the unfinished cluster would otherwise apply to the new one.
     for old in (*paths.state.glob("quorum.*"), *paths.persistent.glob("ctdb.tdb.*")):
@@ -105,8 +111,10 @@ def _stop(paths: Paths) -> None:
     except (NoDaemon, ProcessLookupError):
         return
     with open(process, "rb", buffering=0):
-        if not select.select([process], [], [], _STOP_LIMIT_S)[0]:
-            raise ClientError(f"the daemon does not exit within {_STOP_LIMIT_S:g} s; stop it, and try again")
+        if not select.select([process], [], [], _STOP_TIMEOUT_S)[0]:
+            raise ClientError(
+                f"the daemon does not exit within {_STOP_TIMEOUT_S:g} s; stop it, and try again"
+            )
 
 
 def _start(paths: Paths) -> None:
@@ -116,35 +124,35 @@ def _start(paths: Paths) -> None:
         try:
             _run(["systemctl", "enable", "--now", *_UNITS])
         except ClientError as error:
-            raise ClientError(f"{error}\n{_last_words()}".rstrip()) from error
+            raise ClientError(f"{error}\n{_journal_tail()}".rstrip()) from error
         return
     with suppress(NoDaemon), Connection(paths.socket):
         return
     _run([sys.executable, "-P", "-m", "ctdbpy.daemon.ctdbd"])
 
 
-def _last_words() -> str:
+def _journal_tail() -> str:
     """The daemon's last log lines, from the journal."""
     try:
-        said = subprocess.run(
+        output = subprocess.run(
             ["journalctl", "--unit=ctdbpyd", "--identifier=ctdbpyd", "--output=cat", "--lines=3", "--quiet"],
             capture_output=True,
-            timeout=_STOP_LIMIT_S,
+            timeout=_STOP_TIMEOUT_S,
             check=False,
         )
     except (OSError, subprocess.TimeoutExpired):
         return ""
-    return said.stdout.decode(errors="replace").strip()
+    return output.stdout.decode(errors="replace").strip()
 
 
 def _run(argv: Iterable[str]) -> None:
-    words = list(argv)
+    args = list(argv)
     try:
-        done = subprocess.run(
-            words, stdin=subprocess.DEVNULL, capture_output=True, timeout=_START_LIMIT_S, check=False
+        result = subprocess.run(
+            args, stdin=subprocess.DEVNULL, capture_output=True, timeout=_START_TIMEOUT_S, check=False
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise ClientError(f"cannot start the daemon: {error}") from error
-    if done.returncode:
-        said = done.stderr.decode(errors="replace").strip() or f"status {done.returncode}"
-        raise ClientError(f"cannot start the daemon: {said}")
+    if result.returncode:
+        output = result.stderr.decode(errors="replace").strip() or f"status {result.returncode}"
+        raise ClientError(f"cannot start the daemon: {output}")

@@ -18,22 +18,22 @@ from typing import Final
 import click
 
 from ctdbpy.admin.bootstrap.plan import (
-    Answers,
     HostReport,
+    InitAnswers,
     NewNode,
-    fitting,
+    matching_interfaces,
     missing_mounts,
     neighbours,
     parse_node,
     private_addresses,
-    shared_lock,
+    propose_lock,
 )
 from ctdbpy.admin.checks.network import interface_of
-from ctdbpy.admin.checks.pause_tolerance import PROPOSED_S, pause_causes
+from ctdbpy.admin.checks.pause_tolerance import PROPOSED_TOLERANCE_S, pause_causes
 from ctdbpy.cli.ctdbctl.framework.session import Session
-from ctdbpy.config.legacy.tunables_file import plain_number, read_tunable
-from ctdbpy.config.parsing.values import Invalid
-from ctdbpy.config.schema.storage import failover_cost, fitting_driver
+from ctdbpy.config.legacy.tunables_file import normalize_tunable, parse_tunable
+from ctdbpy.config.parsing.values import InvalidValue
+from ctdbpy.config.schema.storage import detect_driver, failover_delay_note
 from ctdbpy.errors import ClientError
 
 NONE: Final = "none"
@@ -41,7 +41,7 @@ _HOSTS: Final = Path("/etc/hosts")
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class InitOptions:
     """The options of the command line, None or empty if they are not given."""
 
     nodes: tuple[str, ...] = ()
@@ -57,11 +57,11 @@ class Given:
 class Questions:
     """Asks on the terminal, and remembers the answers as options."""
 
-    def __init__(self, session: Session, own: HostReport, given: Given) -> None:
+    def __init__(self, session: Session, local: HostReport, preset: InitOptions) -> None:
         self._session = session
-        self._own = own
-        self._given = given
-        self._can_ask = not session.is_sure and sys.stdin.isatty() and sys.stderr.isatty()
+        self._local_report = local
+        self._preset = preset
+        self._can_ask = not session.assume_yes and sys.stdin.isatty() and sys.stderr.isatty()
         #: True if the user has answered a question.
         self.has_asked = False
         self._options: list[str] = []
@@ -72,56 +72,60 @@ class Questions:
 
     def nodes(self) -> list[NewNode]:
         """The nodes, by their numbers. Raises ClientError, ConfigError."""
-        words = list(self._given.nodes)
+        words = list(self._preset.nodes)
         if not words:
             if not self._can_ask:
                 raise ClientError(
                     "cannot make a cluster without nodes: give --node NAME=ADDRESS for each of them, also "
                     "for this host"
                 )
-            proposals = private_addresses(self._own)
-            own = self._ask("Private address of this host, for the links between nodes", *proposals[:1])
+            proposals = private_addresses(self._local_report)
+            local = self._ask("Private address of this host, for the links between nodes", *proposals[:1])
             hosts = _HOSTS.read_text(errors="replace") if _HOSTS.exists() else ""
             others = self._ask(
                 "The other nodes: private addresses or names, with blanks between them",
-                " ".join(neighbours(hosts, self._own, own)) or NONE,
+                " ".join(neighbours(hosts, self._local_report, local)) or NONE,
             )
-            words = [own, *(word for word in others.replace(",", " ").split() if word != NONE)]
-        nodes = [parse_node(word, _resolved(word)) for word in words]
+            words = [local, *(word for word in others.replace(",", " ").split() if word != NONE)]
+        nodes = [parse_node(word, _resolve(word)) for word in words]
         for node in nodes:
             self._options += ["--node", f"{node.name}={node.address}" if node.name else node.address]
         return nodes
 
-    def answers(self, nodes: Sequence[NewNode], reports: Sequence[HostReport]) -> Answers:
+    def answers(self, nodes: Sequence[NewNode], reports: Sequence[HostReport]) -> InitAnswers:
         """Prompt for the other settings of the cluster file."""
-        addresses = self._several(
-            self._given.addresses, "Public addresses for clients, such as 192.0.2.11/24", "--address"
+        addresses = self._ask_list(
+            self._preset.addresses, "Public addresses for clients, such as 192.0.2.11/24", "--address"
         )
-        interfaces = self._given.interfaces
-        if addresses and not interfaces and not all(fitting(each, addresses[0]) for each in reports):
+        interfaces = self._preset.interfaces
+        if (
+            addresses
+            and not interfaces
+            and not all(matching_interfaces(each, addresses[0]) for each in reports)
+        ):
             proposed = self._public_interface(reports, {node.address for node in nodes})
             interfaces = tuple(self._ask("Interface for the public addresses", proposed).split())
         for interface in interfaces:
             self._options += ["--interface", interface]
-        lock = self._given.lock
+        lock = self._preset.lock
         if lock is None and len(nodes) > 1:
             names = [node.name or report.name for node, report in zip(nodes, reports, strict=True)]
             for text in missing_mounts(dict(zip(names, reports, strict=True))):
                 click.echo(f"note: {text}", err=True)
-            lock = self._ask("Cluster lock: a file on the cluster file system", shared_lock(reports) or NONE)
+            lock = self._ask("Cluster lock: a file on the cluster file system", propose_lock(reports) or NONE)
         if lock is not None:
             self._options += ["--lock", lock]
-        if self._given.quorum:
-            self._options += ["--quorum", self._given.quorum]
+        if self._preset.quorum:
+            self._options += ["--quorum", self._preset.quorum]
         lock = "" if lock in (None, NONE) else str(lock)
         tolerance_s, driver = self._pause_tolerance_s(nodes), self._storage_driver(nodes)
-        return Answers(addresses, interfaces, lock, self._given.quorum or "", tolerance_s, driver)
+        return InitAnswers(addresses, interfaces, lock, self._preset.quorum or "", tolerance_s, driver)
 
     def _storage_driver(self, nodes: Sequence[NewNode]) -> str:
         """The setting `storage driver`. It evicts nodes and needs a key, so it is never a default."""
-        driver = self._given.storage_driver
-        if driver is None and len(nodes) > 1 and (proposal := fitting_driver()):
-            click.echo(f"note: {failover_cost(None, '')}", err=True)
+        driver = self._preset.storage_driver
+        if driver is None and len(nodes) > 1 and (proposal := detect_driver()):
+            click.echo(f"note: {failover_delay_note(None, '')}", err=True)
             driver = self._ask("Storage driver", proposal) if self._can_ask else None
         if driver:
             self._options += ["--storage-driver", driver]
@@ -129,52 +133,52 @@ class Questions:
 
     def _pause_tolerance_s(self, nodes: Sequence[NewNode]) -> int | None:
         """The tunable PauseTolerance, None if there was no reason to set it. Raises ClientError."""
-        text = self._given.pause_tolerance
-        is_decided = text is not None
+        text = self._preset.pause_tolerance
+        is_explicit = text is not None
         if text is None:
             if len(nodes) < 2:
                 return None
             causes = pause_causes(next(filter(None, (interface_of(node.address) for node in nodes)), ""))
             for cause in causes:
                 click.echo(f"note: {cause}", err=True)
-            is_decided = bool(causes)
+            is_explicit = bool(causes)
             text = self._ask(
                 "Seconds that a host may be paused or cut off without a failover; a dead host's clients wait "
-                f"as much longer (with virtual machines, bonds or power fencing: {PROPOSED_S})",
-                str(PROPOSED_S if causes else 0),
+                f"as much longer (with virtual machines, bonds or power fencing: {PROPOSED_TOLERANCE_S})",
+                str(PROPOSED_TOLERANCE_S if causes else 0),
             )
         try:
-            found = read_tunable("PauseTolerance", plain_number("PauseTolerance", text))
-        except Invalid as error:
+            found = parse_tunable("PauseTolerance", normalize_tunable("PauseTolerance", text))
+        except InvalidValue as error:
             found = str(error)
         if isinstance(found, str):
             raise ClientError(f"cannot use pause tolerance '{text}': {found}")
         seconds = found[1]
         self._options += ["--pause-tolerance", str(seconds)]
-        return seconds if seconds or is_decided else None
+        return seconds if seconds or is_explicit else None
 
     def key(self) -> str:
         """The path of the key file; "" to use this host's key, or a new one."""
-        key = self._given.key
+        key = self._preset.key
         if key:
             self._options += ["--key", key]
         return key or ""
 
-    def _several(self, given: tuple[str, ...], question: str, option: str) -> tuple[str, ...]:
-        words = given or self._ask(question, NONE).replace(",", " ").split()
+    def _ask_list(self, preset: tuple[str, ...], question: str, option: str) -> tuple[str, ...]:
+        words = preset or self._ask(question, NONE).replace(",", " ").split()
         for word in words:
             self._options += [option, word]
         return tuple(word for word in words if word != NONE)
 
-    def _ask(self, question: str, proposal: str | None = None) -> str:
+    def _ask(self, question: str, default: str | None = None) -> str:
         """Prompt for a value. Raises ClientError if prompting is impossible and there is no default."""
         if not self._can_ask:
-            if proposal is None:
+            if default is None:
                 raise ClientError(f"cannot go on without an answer: {question}")
-            return proposal
+            return default
         self._session.clear_progress()
         self.has_asked = True
-        answer: str = click.prompt(question, default=proposal, err=True)
+        answer: str = click.prompt(question, default=default, err=True)
         return answer.strip()
 
     @staticmethod
@@ -189,7 +193,7 @@ class Questions:
         return min(names, key=lambda pair: pair[0])[1] if names else None
 
 
-def _resolved(word: str) -> str:
+def _resolve(word: str) -> str:
     """The address of a name, "" if it has none that other hosts can use."""
     if "=" in word:
         return ""

@@ -7,13 +7,13 @@ import click
 
 from ctdbpy.admin.commands.answers import Done
 from ctdbpy.cli.ctdbctl.cluster.group import cluster
-from ctdbpy.cli.ctdbctl.framework.commands import Answer, answers, asks
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, prints_result, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.client import sites
 
 
 @cluster.command("sites")
-@answers
+@prints_result
 def list_sites(session: Session) -> Answer:
     """Show the sites: which is the main one, which nodes can be reached, and their RTT."""
     with session.cluster() as nodes:
@@ -33,7 +33,7 @@ def list_sites(session: Session) -> Answer:
 
 @cluster.command("promote")
 @click.argument("name", metavar="SITE")
-@asks
+@yes_option
 @click.pass_obj
 def promote(session: Session, name: str) -> None:
     """Make a remote site the main site.
@@ -46,13 +46,13 @@ def promote(session: Session, name: str) -> None:
         known = sites.sites_of(nodes)
     site = sites.find_site(known, name)
     if site.is_main:
-        session.tell(Done(f"'{site.name}' is the main site already"))
+        session.show_result(Done(f"'{site.name}' is the main site already"))
         return
     if site.reached:
         session.confirm(_warning(next(each for each in known if each.is_main), site))
     with session.cluster() as nodes:
         sites.promote(nodes, site)
-    session.tell(Done(f"'{site.name}' is the main site now"))
+    session.show_result(Done(f"'{site.name}' is the main site now"))
 
 
 def _warning(main: sites.Site, site: sites.Site) -> str:

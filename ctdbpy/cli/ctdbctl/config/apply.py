@@ -17,13 +17,18 @@ from typing import Final
 
 import click
 
-from ctdbpy.admin.checks.host import cluster_text_of
+from ctdbpy.admin.checks.host import read_cluster_text
 from ctdbpy.admin.commands import configuration
-from ctdbpy.admin.configuration.comparison import ask_nodes, with_name
+from ctdbpy.admin.configuration.comparison import request_reports, with_file_name
 from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S
-from ctdbpy.admin.configuration.rollout import KEEP_THERE_S, TOGETHER, carry_out, make_plan
+from ctdbpy.admin.configuration.rollout import (
+    NEED_FULL_RESTART,
+    STORE_ON_HOST_TIMEOUT_S,
+    apply_plan,
+    make_plan,
+)
 from ctdbpy.cli.ctdbctl.framework.session import Session
-from ctdbpy.cli.ctdbctl.node.hosts import login
+from ctdbpy.cli.ctdbctl.node.hosts import ssh_argv
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.config.paths import Paths
@@ -34,40 +39,46 @@ from ctdbpy.errors import ClientError
 from ctdbpy.wire.structures import ConfigurationAction, ConfigurationRequest
 
 #: The command with which a node's administrator stores the file there. The file is its standard input.
-_KEEP: Final = "ctdbctl config apply --this-node --yes -"
+_STORE_COMMAND: Final = "ctdbctl config apply --this-node --yes -"
 _ROLLED_BACK: Final = "rolled back; the nodes keep the new file as cluster.yaml.rejected\n"
 
 
 @dataclass(frozen=True, slots=True)
-class Ways:
+class ApplyOptions:
     """The options of `config apply`."""
 
-    only_say: bool
+    dry_run: bool
     skip_unreachable: bool
     via: str | None
     this_node: bool = False
     rollback_after_s: int = ROLLBACK_AFTER_S
 
 
-def apply_file(session: Session, paths: Paths, file: Path | None, ways: Ways) -> int:
+def apply_file(session: Session, paths: Paths, file: Path | None, options: ApplyOptions) -> int:
     """Apply the file, and print the outcome. Returns the exit code.
 
     Raises ClientError and ConfigError. The text says whether some nodes have stored the file already.
     """
-    if session.api and (file is None or ways.this_node or ways.via is not None):
+    if session.api and (file is None or options.this_node or options.via is not None):
         raise click.UsageError("with --api, give a FILE, and neither --via nor --this-node")
     source = file or paths.cluster
-    text = decode_text(sys.stdin.buffer.read(), "-") if str(source) == "-" else cluster_text_of(source)
+    text = decode_text(sys.stdin.buffer.read(), "-") if str(source) == "-" else read_cluster_text(source)
     if session.api:
-        return _apply_by_api(session, text, source, ways)
-    if ways.this_node:
+        return _apply_by_api(session, text, source, options)
+    if options.this_node:
         read_cluster(text, str(source))
-        return _keep_here(session, text, source)
-    return apply_text(session, paths, text, source, ways)
+        return _store_locally(session, text, source)
+    return apply_text(session, paths, text, source, options)
 
 
 def apply_text(
-    session: Session, paths: Paths, text: str, source: Path, ways: Ways, *, made_from: str | None = None
+    session: Session,
+    paths: Paths,
+    text: str,
+    source: Path,
+    options: ApplyOptions,
+    *,
+    made_from: str | None = None,
 ) -> int:
     """Apply a file's text through this node's daemon, as `apply_file` does. made_from: See `make_plan`."""
     with closing(session.connect()) as connection:
@@ -76,54 +87,56 @@ def apply_text(
             cluster,
             text,
             source,
-            skip_unreachable=ways.skip_unreachable or ways.via is not None,
+            skip_unreachable=options.skip_unreachable or options.via is not None,
             made_from=made_from,
         )
-        said = plan.told()
-        _show_changes(session, said, plan.warnings, ways)
-        if ways.only_say:
+        changes = plan.told()
+        _show_changes(session, changes, plan.warnings, options)
+        if options.dry_run:
             return 0
-        if said:
-            session.confirm(f"'{source}' is copied to node {_numbers(plan.reachable)}")
-        done = carry_out(
+        if changes:
+            session.confirm(f"'{source}' is copied to node {_format_pnns(plan.reachable)}")
+        result = apply_plan(
             cluster,
             plan,
-            lambda pnn, why: _keep_there(cluster, pnn, text, why, ways.via),
-            rollback_after_s=ways.rollback_after_s,
+            lambda pnn, reason: _store_by_ssh(cluster, pnn, text, reason, options.via),
+            rollback_after_s=options.rollback_after_s,
         )
-        _warn(done.warnings)
-        failures = list(done.failed)
-        if done.rolled_back:
-            return _report(session, (), (), {}, failures, done.rolled_back)
-        if ways.via is not None:
+        _warn(result.warnings)
+        failures = list(result.failed)
+        if result.rolled_back:
+            return _report(session, (), (), {}, failures, result.rolled_back)
+        if options.via is not None:
             for pnn in (*plan.absent, *plan.fresh):
-                failures += _bring(ways.via, pnn, plan.wanted, text, paths)
+                failures += _copy_to_offline_node(options.via, pnn, plan.wanted, text, paths)
     return _report(session, plan.reachable, plan.fresh, plan.restarts(), failures)
 
 
-def _apply_by_api(session: Session, text: str, source: Path, ways: Ways) -> int:
-    skips = ways.skip_unreachable
+def _apply_by_api(session: Session, text: str, source: Path, options: ApplyOptions) -> int:
+    skips = options.skip_unreachable
     plan = session.run(configuration.apply, text=text, dry_run=True, skip_unreachable=skips)
-    said = plan.changes
-    _show_changes(session, said, plan.warnings, ways)
-    if ways.only_say:
+    changes = plan.changes
+    _show_changes(session, changes, plan.warnings, options)
+    if options.dry_run:
         return 0
-    if said:
+    if changes:
         session.confirm(f"'{source}' is copied to the nodes")
-    done = session.run(
-        configuration.apply, text=text, skip_unreachable=skips, rollback_after_s=ways.rollback_after_s
+    result = session.run(
+        configuration.apply, text=text, skip_unreachable=skips, rollback_after_s=options.rollback_after_s
     )
-    _warn([each for each in done.warnings if each not in plan.warnings])
-    restarts = {each.node: list(each.settings) for each in done.restart}
-    return _report(session, done.kept, done.new, restarts, done.failed, done.rolled_back)
+    _warn([each for each in result.warnings if each not in plan.warnings])
+    restarts = {each.node: list(each.settings) for each in result.restart}
+    return _report(session, result.kept, result.new, restarts, result.failed, result.rolled_back)
 
 
-def _show_changes(session: Session, said: Sequence[str], warnings: Sequence[str], ways: Ways) -> None:
+def _show_changes(
+    session: Session, changes: Sequence[str], warnings: Sequence[str], options: ApplyOptions
+) -> None:
     show = click.echo if not session.as_json else _to_stderr
-    show("".join(f"{line}\n" for line in said) or "every node has this configuration already\n", nl=False)
+    show("".join(f"{line}\n" for line in changes) or "every node has this configuration already\n", nl=False)
     _warn(warnings)
-    if ways.only_say and session.as_json:
-        session.show({"changes": said, "warnings": warnings})
+    if options.dry_run and session.as_json:
+        session.show({"changes": changes, "warnings": warnings})
 
 
 def _warn(warnings: Sequence[str]) -> None:
@@ -133,25 +146,27 @@ def _warn(warnings: Sequence[str]) -> None:
 
 def _report(
     session: Session,
-    kept: Collection[int],
-    fresh: Collection[int],
+    stored: Collection[int],
+    new_nodes: Collection[int],
     restarts: Mapping[int, list[str]],
     failures: Sequence[str],
     rolled_back: str = "",
 ) -> int:
-    answer = {"kept": sorted(kept), "new": list(fresh), "failed": failures, "restart": restarts}
-    told = _ROLLED_BACK if rolled_back else _outcome(kept, fresh, restarts)
-    session.show({**answer, "rolled_back": rolled_back}, lambda _answer: told)
+    answer = {"kept": sorted(stored), "new": list(new_nodes), "failed": failures, "restart": restarts}
+    text = _ROLLED_BACK if rolled_back else _format_result(stored, new_nodes, restarts)
+    session.show({**answer, "rolled_back": rolled_back}, lambda _answer: text)
     for failure in failures:
         _to_stderr(f"ctdbctl: {failure}")
     return 1 if failures else 0
 
 
-def _outcome(kept: Collection[int], fresh: Collection[int], restarts: Mapping[int, list[str]]) -> str:
-    lines = [f"stored on node {_numbers(kept)}"]
-    lines += [f"node {pnn} is new: copy the file there, then start ctdbpyd" for pnn in fresh]
+def _format_result(
+    stored: Collection[int], new_nodes: Collection[int], restarts: Mapping[int, list[str]]
+) -> str:
+    lines = [f"stored on node {_format_pnns(stored)}"]
+    lines += [f"node {pnn} is new: copy the file there, then start ctdbpyd" for pnn in new_nodes]
     lines += [f"node {pnn}: restart ctdbpyd there for {', '.join(names)}" for pnn, names in restarts.items()]
-    if any(name in TOGETHER for names in restarts.values() for name in names):
+    if any(name in NEED_FULL_RESTART for names in restarts.values() for name in names):
         lines.append(
             "stop all nodes before you start the first one again: all must change these settings together"
         )
@@ -161,7 +176,7 @@ def _outcome(kept: Collection[int], fresh: Collection[int], restarts: Mapping[in
 # -- storing it locally or by ssh ---------------------------------------------------------------------
 
 
-def _keep_here(session: Session, text: str, source: Path) -> int:
+def _store_locally(session: Session, text: str, source: Path) -> int:
     """Have this node alone store the file.
 
     The file may name programs that run as root: only an administrator can use the daemon's socket.
@@ -169,38 +184,42 @@ def _keep_here(session: Session, text: str, source: Path) -> int:
     session.confirm(f"'{source}' is stored on this node")
     with closing(session.connect()) as connection:
         request = ConfigurationRequest(ConfigurationAction.STORE, text)
-        reports, findings = ask_nodes(connection, request, [connection.pnn])
+        reports, findings = request_reports(connection, request, [connection.pnn])
         problems = [each.text for each in findings]
         for report in reports.values():
-            problems += [with_name(line, source) for line in report.problems.splitlines()]
+            problems += [with_file_name(line, source) for line in report.problems.splitlines()]
         if problems:
             raise ClientError("cannot apply it, nothing was changed: " + "\n".join(problems))
         session.done(f"stored on node {connection.pnn}", kept=[connection.pnn])
     return 0
 
 
-def _keep_there(cluster: Cluster, pnn: int, text: str, why: str, via: str | None) -> list[str]:
+def _store_by_ssh(cluster: Cluster, pnn: int, text: str, reason: str, via: str | None) -> list[str]:
     """Log in on a node, and store the file there as its administrator. Returns the errors."""
     address = next(node.address.host for node in cluster.nodes() if node.pnn == pnn)
-    carrier = shlex.split(via.format(address=address, name=pnn)) if via else [*login(), address]
+    carrier = shlex.split(via.format(address=address, name=pnn)) if via else [*ssh_argv(), address]
     try:
-        done = subprocess.run(
-            [*carrier, _KEEP], input=text.encode(), capture_output=True, timeout=KEEP_THERE_S, check=False
+        result = subprocess.run(
+            [*carrier, _STORE_COMMAND],
+            input=text.encode(),
+            capture_output=True,
+            timeout=STORE_ON_HOST_TIMEOUT_S,
+            check=False,
         )
     except (OSError, subprocess.TimeoutExpired) as wrong:
-        return [f"node {pnn}: {why}; '{carrier[0]}' could not reach it: {wrong}"]
-    if done.returncode == 0:
+        return [f"node {pnn}: {reason}; '{carrier[0]}' could not reach it: {wrong}"]
+    if result.returncode == 0:
         return []
-    said = done.stderr.decode(errors="replace").strip() or f"status {done.returncode}"
-    return [f"node {pnn}: {why}; '{carrier[0]}' could not store the file: {said}"]
+    said = result.stderr.decode(errors="replace").strip() or f"status {result.returncode}"
+    return [f"node {pnn}: {reason}; '{carrier[0]}' could not store the file: {said}"]
 
 
-def _bring(via: str, pnn: int, wanted: ClusterFile, text: str, paths: Paths) -> list[str]:
+def _copy_to_offline_node(via: str, pnn: int, file: ClusterFile, text: str, paths: Paths) -> list[str]:
     """Write the file on a node without a daemon, atomically. Returns the errors."""
-    node = wanted.node(pnn)
+    node = file.node(pnn)
     assert node is not None, "only nodes of the file are absent"
     path, directory = shlex.quote(str(paths.cluster)), shlex.quote(str(paths.cluster.parent))
-    mode = "640" if has_secrets(wanted) else "644"
+    mode = "640" if has_secrets(file) else "644"
     script = (
         f"umask 022 && mkdir -p {directory} && umask 077 && cat >{path}.new"
         f" && chmod {mode} {path}.new && sync {path}.new"
@@ -208,18 +227,18 @@ def _bring(via: str, pnn: int, wanted: ClusterFile, text: str, paths: Paths) -> 
     )
     try:
         argv = [*shlex.split(via.format(address=node.address, name=node.name or node.number)), script]
-        done = subprocess.run(
-            argv, input=text.encode(), capture_output=True, timeout=KEEP_THERE_S, check=False
+        result = subprocess.run(
+            argv, input=text.encode(), capture_output=True, timeout=STORE_ON_HOST_TIMEOUT_S, check=False
         )
     except (OSError, subprocess.TimeoutExpired, ValueError, KeyError, IndexError) as wrong:
         return [f"node {pnn}: cannot copy the file there with '{via}': {wrong}"]
-    if done.returncode != 0:
-        said = done.stderr.decode(errors="replace").strip()
-        return [f"node {pnn}: cannot copy the file there with '{via}': status {done.returncode}: {said}"]
+    if result.returncode != 0:
+        said = result.stderr.decode(errors="replace").strip()
+        return [f"node {pnn}: cannot copy the file there with '{via}': status {result.returncode}: {said}"]
     return []
 
 
-def _numbers(pnns: Collection[int]) -> str:
+def _format_pnns(pnns: Collection[int]) -> str:
     return ", ".join(map(str, sorted(pnns)))
 
 

@@ -8,16 +8,16 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import closing
 from pathlib import Path
 
-from ctdbpy.admin.checks.host import cluster_text_of
-from ctdbpy.admin.checks.network import unreachable
+from ctdbpy.admin.checks.host import read_cluster_text
+from ctdbpy.admin.checks.network import diagnose_port
 from ctdbpy.admin.configuration.comparison import (
     Finding,
-    ask_nodes,
     compare,
     error,
-    mistakes,
+    reported_errors,
+    reported_warnings,
+    request_reports,
     skewed_clocks,
-    troubles,
     warning,
 )
 from ctdbpy.admin.health.link_security import NO_KEY, security_notes
@@ -41,7 +41,7 @@ from ctdbpy.wire.structures import (
 )
 
 
-def facts_running(connection: Connection) -> dict[str, str]:
+def running_settings(connection: Connection) -> dict[str, str]:
     """The running configuration of the local daemon. Raises ClientError."""
     reply = connection.control(Control.CONFIGURE, ConfigurationRequest(ConfigurationAction.READ))
     if reply.status != 0:
@@ -54,13 +54,13 @@ def facts_running(connection: Connection) -> dict[str, str]:
 
 
 def check_cluster(
-    session: Session, paths: Paths, file: Path | None, said: Collection[Finding]
+    session: Session, paths: Paths, file: Path | None, reported: Collection[Finding]
 ) -> list[Finding]:
     """Ask all nodes, if a daemon runs here. Findings that are already in `reported` are left out."""
     request = ConfigurationRequest(ConfigurationAction.READ)
     if file is not None and file.is_file():
         try:
-            text = cluster_text_of(file)
+            text = read_cluster_text(file)
             read_cluster(text, str(file))
         except ConfigError:
             return []  # `check_host` has reported this already, and other nodes have nothing to add.
@@ -73,12 +73,12 @@ def check_cluster(
         nodes = Cluster(connection).nodes()
         reachable = connected(nodes)
         began_us = time.time_ns() // 1000
-        reports, findings = ask_nodes(connection, request, reachable)
+        reports, findings = request_reports(connection, request, reachable)
         ended_us = time.time_ns() // 1000
         findings += skewed_clocks(reports, began_us, ended_us)
-        findings += mistakes(reports, {each.text for each in said}, file)
+        findings += reported_errors(reports, {each.text for each in reported}, file)
         findings += compare(reports, is_file=file is not None)
-        findings += troubles(connection)
+        findings += reported_warnings(connection)
         findings += unreachable_nodes(connection, nodes, reachable, _port(reports.get(connection.pnn)))
     return findings
 
@@ -108,14 +108,14 @@ def unreachable_nodes(
     for pnn, node in known.items():
         if pnn not in reachable:
             yield error(
-                f"node {pnn}: this node has no link to it: {unreachable(own, node.address.host, port)}"
+                f"node {pnn}: this node has no link to it: {diagnose_port(own, node.address.host, port)}"
             )
     maps = connection.controls(Control.GET_NODEMAP, nodes=[pnn for pnn in reachable if pnn != connection.pnn])
     for pnn, reply in sorted(maps.items()):
         if reply.status != 0:
             continue
-        theirs: NodeMap = decode_reply(Control.GET_NODEMAP, reply.data)
-        for node in theirs.nodes:
+        nodemap: NodeMap = decode_reply(Control.GET_NODEMAP, reply.data)
+        for node in nodemap.nodes:
             if node.pnn in reachable and node.flags & NodeFlag.DISCONNECTED and node.pnn != pnn:
                 yield error(
                     f"node {pnn}: it has no link to node {node.pnn} ({node.address.host}), this node has; "

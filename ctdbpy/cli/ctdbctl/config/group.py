@@ -9,27 +9,27 @@ from pathlib import Path
 
 import click
 
-from ctdbpy.admin.checks.host import check_host, cluster_text_of, fence_notes, files_in
+from ctdbpy.admin.checks.host import check_host, fence_notes, paths_in_directory, read_cluster_text
 from ctdbpy.admin.commands import configuration as commands
 from ctdbpy.admin.configuration.comparison import Finding
 from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S, ROLLBACK_AFTER_S_MAX
-from ctdbpy.cli.ctdbctl.config.apply import Ways, apply_file, apply_text
-from ctdbpy.cli.ctdbctl.config.check import check_cluster, facts_running, link_notes
-from ctdbpy.cli.ctdbctl.framework.commands import NODE, FormerlyN, asks, group
-from ctdbpy.cli.ctdbctl.framework.remote import only_on_a_node
+from ctdbpy.cli.ctdbctl.config.apply import ApplyOptions, apply_file, apply_text
+from ctdbpy.cli.ctdbctl.config.check import check_cluster, link_notes, running_settings
+from ctdbpy.cli.ctdbctl.framework.commands import NODE, LegacyNOption, group, yes_option
+from ctdbpy.cli.ctdbctl.framework.remote import local_only_error
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.config.configuration import load
-from ctdbpy.config.facts import facts_of, facts_text
+from ctdbpy.config.facts import facts_of, format_facts
 from ctdbpy.config.importer import export_file, import_nodes
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.validation.secrets import has_secrets
 from ctdbpy.config.yaml.edits import HEADINGS, with_setting
-from ctdbpy.config.yaml.writer import cluster_data, cluster_text
+from ctdbpy.config.yaml.writer import cluster_data, format_cluster
 from ctdbpy.errors import ConfigError
 
-_ETC = click.Path(exists=True, file_okay=False, path_type=Path)
+_DIRECTORY = click.Path(exists=True, file_okay=False, path_type=Path)
 _FILE = click.Path(path_type=Path)
-_rolls_back = click.option(
+_rollback_option = click.option(
     "--rollback-after",
     type=click.IntRange(0, ROLLBACK_AFTER_S_MAX),
     default=ROLLBACK_AFTER_S,
@@ -52,17 +52,17 @@ def show(session: Session, running: bool) -> None:
     """Show this node's configuration as a cluster file. JSON has the individual settings as well."""
     if session.api:
         # The API has no files, only the running configuration.
-        session.show(dict(sorted(session.run(commands.show).settings.items())), facts_text)
+        session.show(dict(sorted(session.run(commands.show).settings.items())), format_facts)
         return
     if running:
         with session.connect() as connection:
-            session.show(facts_running(connection), facts_text)
+            session.show(running_settings(connection), format_facts)
         return
     paths = _paths()
     configuration = load(paths)
     file = export_file(configuration, paths)
     answer = {**facts_of(configuration), "cluster_file": cluster_data(file)}
-    session.show(answer, lambda _answer: cluster_text(file))
+    session.show(answer, lambda _answer: format_cluster(file))
 
 
 @config.command("check")
@@ -82,10 +82,10 @@ def check(session: Session, file: Path | None, local: bool) -> int:
         file /= paths.cluster.name
     if session.api:
         if local:
-            raise only_on_a_node()
-        checked = session.run(commands.check, text="" if file is None else cluster_text_of(file) or "\n")
+            raise local_only_error()
+        checked = session.run(commands.check, text="" if file is None else read_cluster_text(file) or "\n")
         findings = [Finding(each.level, each.text) for each in checked.findings]
-        session.show(checked, lambda _answer: _told(findings))
+        session.show(checked, lambda _answer: _format_findings(findings))
         return int(any(each.is_error for each in findings))
     findings = check_host(paths, file)
     if not local:
@@ -96,12 +96,12 @@ def check(session: Session, file: Path | None, local: bool) -> int:
         answer["notes"] = notes
     for note in () if session.as_json else notes:
         click.echo(f"note: {note}", err=True)
-    session.show(answer, lambda _answer: _told(findings))
+    session.show(answer, lambda _answer: _format_findings(findings))
     return 1 if any(each.is_error for each in findings) else 0
 
 
 @config.command("import")
-@click.argument("directory", required=False, type=_ETC)
+@click.argument("directory", required=False, type=_DIRECTORY)
 @click.option(
     "--node",
     "nodes",
@@ -124,13 +124,13 @@ def import_(session: Session, directory: Path | None, nodes: tuple[str, ...], ou
         number, equals, path = text.partition("=")
         if not equals or not number.isdecimal() or not Path(path).is_dir():
             raise click.BadParameter(f"'{text}' is not NUMBER=DIRECTORY with an existing directory")
-        directories[int(number)] = files_in(paths, Path(path))
+        directories[int(number)] = paths_in_directory(paths, Path(path))
     if directories and directory is not None:
         raise click.UsageError("give DIRECTORY or --node, not both")
     if not directories:
-        directories[None] = paths if directory is None else files_in(paths, directory)
+        directories[None] = paths if directory is None else paths_in_directory(paths, directory)
     imported = import_nodes(directories, str(output or paths.cluster), paths.etc)
-    text = cluster_text(imported.file)
+    text = format_cluster(imported.file)
     if output is not None:
         try:
             mode = 0o640 if has_secrets(imported.file) else 0o666
@@ -143,18 +143,18 @@ def import_(session: Session, directory: Path | None, nodes: tuple[str, ...], ou
         click.echo(f"note: {note}", err=True)
     facts = {"text": text, "file": None if output is None else str(output), "notes": list(imported.notes)}
     session.show(facts, lambda _facts: text if output is None else "")
-    if not imported.left_out:
+    if not imported.skipped:
         return 0
     if not session.as_json:
-        lines = "a line was" if len(imported.left_out) == 1 else f"{len(imported.left_out)} lines were"
+        lines = "a line was" if len(imported.skipped) == 1 else f"{len(imported.skipped)} lines were"
         click.echo(f"{lines} left out, see the notes; check the cluster file before you use it", err=True)
     return 1
 
 
 @config.command("apply")
 @click.argument("file", required=False, type=_FILE)
-@asks
-@click.option("-n", "--dry-run", cls=FormerlyN, is_flag=True, help="Only show what would be changed.")
+@yes_option
+@click.option("-n", "--dry-run", cls=LegacyNOption, is_flag=True, help="Only show what would be changed.")
 @click.option("--skip-unreachable", is_flag=True, help="Leave out nodes whose daemon cannot be reached.")
 @click.option(
     "--via",
@@ -162,7 +162,7 @@ def import_(session: Session, directory: Path | None, nodes: tuple[str, ...], ou
     help="Reach such nodes with this command, for example 'ssh root@{address}'. A shell command is appended.",
 )
 @click.option("--this-node", is_flag=True, help="Store FILE on this node only; - is standard input.")
-@_rolls_back
+@_rollback_option
 @click.pass_obj
 def apply(
     session: Session,
@@ -185,19 +185,19 @@ def apply(
     A node accepts programs that run as root, and variables that name such a program, from its own
     administrator only. If FILE changes them, it is copied by ssh, or with --via.
     """
-    ways = Ways(
-        only_say=dry_run,
+    options = ApplyOptions(
+        dry_run=dry_run,
         skip_unreachable=skip_unreachable,
         via=via,
         this_node=this_node,
         rollback_after_s=rollback_after,
     )
-    return apply_file(session, _paths(), file, ways)
+    return apply_file(session, _paths(), file, options)
 
 
-def _complete_names(_context: click.Context, _param: click.Parameter, begun: str) -> list[str]:
+def _complete_names(_context: click.Context, _param: click.Parameter, prefix: str) -> list[str]:
     names = (name.replace(" ", "-") for name in HEADINGS)
-    return [name for name in names if name.lower().startswith(begun.lower())]
+    return [name for name in names if name.lower().startswith(prefix.lower())]
 
 
 @config.command("set")
@@ -205,10 +205,10 @@ def _complete_names(_context: click.Context, _param: click.Parameter, begun: str
 @click.argument("value")
 @click.option("-n", "--node", type=NODE, metavar="NODE", help="Set it for this node alone (number or name).")
 @click.option("--script", metavar="SCRIPT", help="NAME is an option of this event script, or of 'all'.")
-@asks
+@yes_option
 @click.option("--dry-run", is_flag=True, help="Only show what would be changed.")
 @click.option("--skip-unreachable", is_flag=True, help="Leave out nodes whose daemon cannot be reached.")
-@_rolls_back
+@_rollback_option
 @click.pass_obj
 def set_(
     session: Session,
@@ -226,19 +226,19 @@ def set_(
     (CTDB_SAMBA_SKIP_SHARE_CHECK). Comments and all other lines of the file stay as they are.
     """
     paths = _paths()
-    before = cluster_text_of(paths.cluster)
+    before = read_cluster_text(paths.cluster)
     text = with_setting(before, str(paths.cluster), name, value, node=node, script=script)
-    ways = Ways(
-        only_say=dry_run, skip_unreachable=skip_unreachable, via=None, rollback_after_s=rollback_after
+    options = ApplyOptions(
+        dry_run=dry_run, skip_unreachable=skip_unreachable, via=None, rollback_after_s=rollback_after
     )
-    return apply_text(session, paths, text, paths.cluster, ways, made_from=before)
+    return apply_text(session, paths, text, paths.cluster, options, made_from=before)
 
 
 def _paths() -> Paths:
     return Paths.from_environment(os.environ)
 
 
-def _told(findings: list[Finding]) -> str:
+def _format_findings(findings: list[Finding]) -> str:
     lines = [f"{each.level}: {each.text}" for each in findings]
     errors = sum(each.is_error for each in findings)
     if sys.stdout.isatty():

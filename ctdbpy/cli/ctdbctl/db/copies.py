@@ -7,9 +7,9 @@ from typing import Final
 
 import click
 
-from ctdbpy.admin.commands.targets import target
+from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.cli.ctdbctl.db.group import db
-from ctdbpy.cli.ctdbctl.framework.commands import Answer, NodeType, answers, asks
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, NodeType, prints_result, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.errors import ClientError
@@ -21,7 +21,7 @@ _LEADER_WAIT_S: Final = 5.0
 
 
 @db.command("accept-stale")
-@asks
+@yes_option
 @click.pass_obj
 def accept_stale(session: Session) -> None:
     """Let the cluster serve although an absent node may have newer persistent databases.
@@ -37,15 +37,15 @@ def accept_stale(session: Session) -> None:
 
 
 @db.command("kept")
-@answers
+@prints_result
 def kept(session: Session) -> Answer:
     """Show the files in which the connected nodes keep copies that were replaced or damaged.
 
     `db show-backup` shows the records of such a file, and `db restore` brings them back, on its node.
     """
     with session.cluster() as cluster:
-        found = _kept(cluster)
-    return {"kept": [{"node": pnn, "database": database_of(path), "file": path} for pnn, path in found]}
+        copies = _list_kept_copies(cluster)
+    return {"kept": [{"node": pnn, "database": database_of(path), "file": path} for pnn, path in copies]}
 
 
 @db.command("dismiss")
@@ -58,17 +58,19 @@ def dismiss(session: Session, name: str, node: int | None) -> None:
     The files stay, and their names get the suffix `.dismissed`. Delete them when you no longer need them.
     """
     with session.cluster() as cluster:
-        only = None if node is None else target(cluster.connection, node)
-        found = [
-            pnn for pnn, path in _kept(cluster) if only in (None, pnn) and name in ("", database_of(path))
+        only = None if node is None else resolve_node(cluster.connection, node)
+        copies = [
+            pnn
+            for pnn, path in _list_kept_copies(cluster)
+            if only in (None, pnn) and name in ("", database_of(path))
         ]
-        for pnn in sorted(set(found)):
+        for pnn in sorted(set(copies)):
             cluster.connection.ask(Control.DISMISS_KEPT_COPIES, name, destnode=pnn)
-    text = "1 kept copy is" if len(found) == 1 else f"{len(found)} kept copies are"
-    session.done(f"{text} dismissed", dismissed=len(found))
+    text = "1 kept copy is" if len(copies) == 1 else f"{len(copies)} kept copies are"
+    session.done(f"{text} dismissed", dismissed=len(copies))
 
 
-def _kept(cluster: Cluster) -> list[tuple[int, str]]:
+def _list_kept_copies(cluster: Cluster) -> list[tuple[int, str]]:
     """Node and path of each kept copy. ctdbd and earlier releases reject the control, and keep none."""
     replies = cluster.connection.controls(Control.GET_KEPT_COPIES, nodes=connected(cluster.nodes()))
     return [

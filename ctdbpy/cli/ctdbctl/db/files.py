@@ -13,8 +13,8 @@ from tempfile import TemporaryDirectory
 import click
 
 from ctdbpy.cli.ctdbctl.db.group import db
-from ctdbpy.cli.ctdbctl.db.records import data_of, record_answer, record_text, show_records
-from ctdbpy.cli.ctdbctl.framework.commands import a_database, asks, waits
+from ctdbpy.cli.ctdbctl.db.records import format_record, parse_bytes, record_fields, show_records
+from ctdbpy.cli.ctdbctl.framework.commands import database_argument, wait_option, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.client import backups, databases
 from ctdbpy.client.backups import Backup
@@ -26,55 +26,55 @@ from ctdbpy.wire.records import RecordHeader, db_id_of
 
 
 @db.command("backup")
-@a_database
+@database_argument
 @click.argument("file")
-@waits
+@wait_option
 @click.pass_obj
 def backup(session: Session, database: str, file: str) -> None:
     """Write this node's copy of a database into FILE; upstream's `ctdb restoredb` reads it too."""
     with session.connect() as connection:
-        found = databases.find_database(connection, database)
-        with databases.open_file(connection, found) as tdb:
+        attached = databases.find_database(connection, database)
+        with databases.open_file(connection, attached) as tdb:
             try:
                 written = backups.write_backup(
                     file,
-                    found.name,
-                    found.flags,
-                    found.db_id,
+                    attached.name,
+                    attached.flags,
+                    attached.db_id,
                     tdb,
                     lambda records: session.progress(f"all records are written; {records} are"),
                 )
             except OSError as error:
                 raise ClientError(f"cannot write '{file}': {error.strerror}") from error
-    text = f"{written.records} records of {found.name} are in {file}"
+    text = f"{written.records} records of {attached.name} are in {file}"
     session.done(text, file=file, records=written.records)
 
 
 @db.command("restore")
 @click.argument("file")
 @click.option("--to", "name", metavar="NAME", help="Restore into the database NAME.")
-@asks
-@waits
+@yes_option
+@wait_option
 @click.pass_obj
 def restore(session: Session, file: str, name: str | None) -> None:
     """Replace all records of a database by those in FILE, a backup or a kept copy, on every node."""
-    with _read(file) as found:
-        _restore(session, found, name)
+    with _open_backup(file) as source:
+        _restore(session, source, name)
 
 
-def _restore(session: Session, found: Backup, name: str | None) -> None:
-    backups.check_backup(found)
-    target = name or found.name
-    moment = datetime.fromtimestamp(found.time_s, UTC).astimezone().isoformat(sep=" ", timespec="seconds")
+def _restore(session: Session, source: Backup, name: str | None) -> None:
+    backups.check_backup(source)
+    target = name or source.name
+    timestamp = datetime.fromtimestamp(source.time_s, UTC).astimezone().isoformat(sep=" ", timespec="seconds")
     session.confirm(
-        f"all records of '{target}' are replaced on every node by the {found.records} of {moment}"
+        f"all records of '{target}' are replaced on every node by the {source.records} of {timestamp}"
     )
     with session.cluster() as cluster:
-        database = databases.attach(cluster.connection, target, found.flags)
+        database = databases.attach(cluster.connection, target, source.flags)
         databases.replace_records(
-            cluster, database, backups.read_buffers(found), count=found.records, renumber=True
+            cluster, database, backups.read_buffers(source), count=source.records, renumber=True
         )
-    session.done(f"{target} has the {found.records} records of {moment}", records=found.records)
+    session.done(f"{target} has the {source.records} records of {timestamp}", records=source.records)
 
 
 @db.command("show-backup")
@@ -82,8 +82,8 @@ def _restore(session: Session, found: Backup, name: str | None) -> None:
 @click.pass_obj
 def show_backup(session: Session, file: str) -> None:
     """Show the records in FILE, a backup or a kept copy, without the daemon."""
-    with _read(file) as found:
-        records = (each for buffer in backups.read_buffers(found) for each in buffer.records)
+    with _open_backup(file) as source:
+        records = (each for buffer in backups.read_buffers(source) for each in buffer.records)
         show_records(session, ((each.key, each.header, each.value) for each in records))
 
 
@@ -97,7 +97,7 @@ def show_backup(session: Session, file: str) -> None:
 @click.pass_obj
 def file_get(session: Session, file: str, key: str, output: str | None, nul: bool) -> None:
     """Show a record of a TDB file, without asking the daemon."""
-    raw = data_of(key, nul=nul)
+    raw = parse_bytes(key, nul=nul)
     with Tdb.open(file, open_flags=os.O_RDWR) as tdb:
         data = tdb.fetch(raw)
     if data is None or len(data) < RecordHeader.SIZE:
@@ -108,8 +108,8 @@ def file_get(session: Session, file: str, key: str, output: str | None, nul: boo
                 out.write(data)
         except OSError as error:
             raise ClientError(f"cannot write '{output}': {error.strerror}") from error
-    answer = record_answer(raw, RecordHeader.unpack(data), data[RecordHeader.SIZE :])
-    session.show(answer, record_text)
+    answer = record_fields(raw, RecordHeader.unpack(data), data[RecordHeader.SIZE :])
+    session.show(answer, format_record)
 
 
 @db.command("file-put")
@@ -119,18 +119,18 @@ def file_get(session: Session, file: str, key: str, output: str | None, nul: boo
 @click.option("--rsn", type=click.IntRange(0, 2**64 - 1), default=0, show_default=True)
 @click.option("--dmaster", type=click.IntRange(0, 2**32 - 1), default=0, show_default=True)
 @click.option("--nul", is_flag=True, help="The key ends with a NUL.")
-@asks
+@yes_option
 @click.pass_obj
 def file_put(session: Session, file: str, key: str, value: str, rsn: int, dmaster: int, nul: bool) -> None:
     """Store a record directly in a TDB file. The daemon does not notice, and checks nothing."""
     session.confirm(f"'{file}' is changed without the daemon, on this node only")
     with Tdb.open(file, open_flags=os.O_RDWR) as tdb:
-        tdb.store(data_of(key, nul=nul), RecordHeader(rsn, dmaster).pack() + data_of(value))
+        tdb.store(parse_bytes(key, nul=nul), RecordHeader(rsn, dmaster).pack() + parse_bytes(value))
     session.done(f"the record is stored in {file}")
 
 
 @contextmanager
-def _read(path: str) -> Iterator[Backup]:
+def _open_backup(path: str) -> Iterator[Backup]:
     """The backup in a file. A kept copy is a TDB file, and is turned into a temporary backup."""
     with ExitStack() as stack:
         try:
@@ -138,10 +138,10 @@ def _read(path: str) -> Iterator[Backup]:
                 kept_s = int(os.stat(path).st_mtime)
                 scratch = os.path.join(stack.enter_context(TemporaryDirectory()), "backup")
                 with Tdb.open(path, open_flags=os.O_RDWR) as tdb:
-                    found = backups.write_backup(scratch, name, DbFlag.PERSISTENT, db_id_of(name), tdb)
-                found = replace(found, time_s=kept_s)
+                    source = backups.write_backup(scratch, name, DbFlag.PERSISTENT, db_id_of(name), tdb)
+                source = replace(source, time_s=kept_s)
             else:
-                found = backups.read_backup(path)
+                source = backups.read_backup(path)
         except OSError as error:
             raise ClientError(f"cannot read '{path}': {error.strerror}") from error
-        yield found
+        yield source

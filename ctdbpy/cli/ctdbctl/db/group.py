@@ -6,7 +6,14 @@ from __future__ import annotations
 import click
 
 from ctdbpy.admin.commands import databases as commands
-from ctdbpy.cli.ctdbctl.framework.commands import Answer, a_database, about_node, answers, asks, group
+from ctdbpy.cli.ctdbctl.framework.commands import (
+    Answer,
+    database_argument,
+    group,
+    node_option,
+    prints_result,
+    yes_option,
+)
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.wire.records import db_id_of
 
@@ -19,50 +26,50 @@ db = group(
 
 
 @db.command("list")
-@about_node
-@answers
+@node_option
+@prints_result
 def list_(session: Session, node: int | None) -> commands.DatabaseList:
     """Show the databases a node has attached."""
     return session.run(commands.list_, node=node)
 
 
 @db.command("status")
-@a_database
-@about_node
-@answers
+@database_argument
+@node_option
+@prints_result
 def status(session: Session, database: str, node: int | None) -> commands.DatabaseState:
     """Show kind, modes, health and file of a database."""
     return session.run(commands.status, database=database, node=node)
 
 
 @db.command("seqnum")
-@a_database
-@about_node
-@answers
+@database_argument
+@node_option
+@prints_result
 def seqnum(session: Session, database: str, node: int | None) -> commands.SequenceNumber:
     """Show how often a persistent or replicated database has been changed."""
     return session.run(commands.seqnum, database=database, node=node)
 
 
 @db.command("statistics")
-@a_database
-@about_node
-@answers
+@database_argument
+@node_option
+@prints_result
 def statistics(session: Session, database: str, node: int | None) -> Answer:
     """Show a node's counters for a database, and its hot records."""
-    from ctdbpy.cli.ctdbctl.node.counters import flat
+    from ctdbpy.cli.ctdbctl.node.counters import flatten_counters
 
     found = session.run(commands.statistics, database=database, node=node)
     return {
-        **flat(found),
+        **flatten_counters(found),
         "hot_records": [{"hops": each.hops, "key": each.key} for each in found.hot_records],
     }
 
 
 @db.command("hot")
-@a_database
-@about_node
-@answers
+@database_argument
+@node_option
+@prints_result
 def hot(session: Session, database: str, node: int | None) -> Answer:
     """Show the records of a database that migrate most often."""
     found = session.run(commands.hot, database=database, node=node).hot_records
@@ -84,7 +91,7 @@ def attach(session: Session, name: str, kind: str) -> None:
 
 @db.command("detach")
 @click.argument("names", nargs=-1, required=True, metavar="DB...")
-@asks
+@yes_option
 @click.pass_obj
 def detach(session: Session, names: tuple[str, ...]) -> None:
     """Detach volatile databases on every node. Before that, set AllowClientDBAttach to 0 on all nodes."""
@@ -95,9 +102,9 @@ def detach(session: Session, names: tuple[str, ...]) -> None:
 
 
 @db.command("mode")
-@a_database
+@database_argument
 @click.argument("mode", type=click.Choice(commands.MODES))
-@about_node
+@node_option
 @click.pass_obj
 def mode(session: Session, database: str, mode: str, node: int | None) -> None:
     """Allow read-only copies of the records of a volatile database, or have nodes keep hot records longer.
@@ -108,8 +115,8 @@ def mode(session: Session, database: str, mode: str, node: int | None) -> None:
 
 
 @db.command("wipe")
-@a_database
-@asks
+@database_argument
+@yes_option
 @click.pass_obj
 def wipe(session: Session, database: str) -> None:
     """Remove all records of a database, on every node."""
@@ -118,9 +125,9 @@ def wipe(session: Session, database: str) -> None:
 
 
 @db.command("freeze")
-@a_database
-@about_node
-@asks
+@database_argument
+@node_option
+@yes_option
 @click.pass_obj
 def freeze(session: Session, database: str, node: int | None) -> None:
     """Freeze a node's copy of a database: clients wait until `thaw` or a recovery."""
@@ -129,8 +136,8 @@ def freeze(session: Session, database: str, node: int | None) -> None:
 
 
 @db.command("thaw")
-@a_database
-@about_node
+@database_argument
+@node_option
 @click.pass_obj
 def thaw(session: Session, database: str, node: int | None) -> None:
     """Let clients use a node's copy of a database again."""
@@ -138,9 +145,9 @@ def thaw(session: Session, database: str, node: int | None) -> None:
 
 
 @db.command("vacuum")
-@a_database
+@database_argument
 @click.option("--full", is_flag=True, help="Scan all records, not only those queued for deletion.")
-@about_node
+@node_option
 @click.pass_obj
 def vacuum(session: Session, database: str, full: bool, node: int | None) -> None:
     """Remove the deleted records of a volatile database now, without waiting for the next regular run."""

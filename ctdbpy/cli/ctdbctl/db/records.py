@@ -14,9 +14,9 @@ from typing import Any, Final, TypeVar
 import click
 
 from ctdbpy.admin.commands import databases as commands
-from ctdbpy.admin.commands.targets import need_active
+from ctdbpy.admin.commands.targets import require_active
 from ctdbpy.cli.ctdbctl.db.group import db
-from ctdbpy.cli.ctdbctl.framework.commands import a_database, asks
+from ctdbpy.cli.ctdbctl.framework.commands import database_argument, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.client import databases
 from ctdbpy.config.parsing.files import decode_text
@@ -28,99 +28,101 @@ _F = TypeVar("_F", bound=Callable[..., Any])
 _OTHER_QUOTES: Final = "'`\u00b4\u2018\u2019\u201a\u201b\u201c\u201d\u201e\u201f\u2033\u00ab\u00bb"
 
 
-def _nul(function: _F) -> _F:
+def _nul_option(function: _F) -> _F:
     return click.option("--nul", is_flag=True, help="The key ends with a NUL.")(function)
 
 
 @db.command("cat")
-@a_database
+@database_argument
 @click.option(
     "--local", is_flag=True, help="Show the records in this node's file only, including deleted ones."
 )
 @click.pass_obj
 def cat(session: Session, database: str, local: bool) -> None:
     """Show all records of a database in the cluster."""
-    count = show_records(session, _local(session, database) if local else _everywhere(session, database))
+    count = show_records(
+        session, _traverse_local(session, database) if local else _traverse_cluster(session, database)
+    )
     if not session.as_json:
         click.echo(f"{count} records")
 
 
-def _everywhere(session: Session, database: str) -> Iterator[tuple[bytes, RecordHeader, bytes]]:
+def _traverse_cluster(session: Session, database: str) -> Iterator[tuple[bytes, RecordHeader, bytes]]:
     if session.api:
         for each, header in session.client().traverse_with_headers(database):
             yield each.key, header, each.value
         return
     with session.connect() as connection:
-        found = databases.find_database(connection, database)
-        need_active(connection, f"show the records of '{found.name}' in the cluster")
-        for record in connection.traverse(found.db_id):
+        attached = databases.find_database(connection, database)
+        require_active(connection, f"show the records of '{attached.name}' in the cluster")
+        for record in connection.traverse(attached.db_id):
             # The traverse also returns deleted records of persistent databases that are not vacuumed yet.
             if record.value:
                 yield record.key, record.header, record.value
 
 
-def _local(session: Session, database: str) -> Iterator[tuple[bytes, RecordHeader, bytes]]:
+def _traverse_local(session: Session, database: str) -> Iterator[tuple[bytes, RecordHeader, bytes]]:
     with session.connect() as connection:
-        found = databases.find_database(connection, database)
-        with databases.open_file(connection, found) as tdb:
-            for record in databases.read_all(found, tdb):
+        attached = databases.find_database(connection, database)
+        with databases.open_file(connection, attached) as tdb:
+            for record in databases.read_all(attached, tdb):
                 yield record.key, record.header, record.value
 
 
 @db.command("keys")
-@a_database
+@database_argument
 @click.pass_obj
 def keys(session: Session, database: str) -> None:
     """Show the keys of all records of a database in the cluster."""
-    shown = sorted(escaped(key) for key, _header, _value in _everywhere(session, database))
+    shown = sorted(escape_bytes(key) for key, _header, _value in _traverse_cluster(session, database))
     session.show({"keys": shown}, lambda answer: "".join(f"{key}\n" for key in answer["keys"]))
 
 
 @db.command("get")
-@a_database
+@database_argument
 @click.argument("key")
 @click.option("--copy", is_flag=True, help="Read a read-only copy. The record stays on its node.")
-@_nul
+@_nul_option
 @click.pass_obj
 def get(session: Session, database: str, key: str, copy: bool, nul: bool) -> None:
     """Show a record. A record of a volatile database moves to this node."""
-    raw = data_of(key, nul=nul)
+    raw = parse_bytes(key, nul=nul)
     value = session.run(commands.get, database=database, key=raw, copy=copy).value
-    answer = {"key": escaped(raw), "value": escaped(value), "value_hex": value.hex()}
+    answer = {"key": escape_bytes(raw), "value": escape_bytes(value), "value_hex": value.hex()}
     session.show(answer, lambda shown: f"{shown['value']}\n")
 
 
 @db.command("put")
-@a_database
+@database_argument
 @click.argument("key")
 @click.argument("value")
-@_nul
+@_nul_option
 @click.pass_obj
 def put(session: Session, database: str, key: str, value: str, nul: bool) -> None:
     """Store a record. In a persistent or replicated database, one transaction stores it on every node.
 
     An empty VALUE deletes the record.
     """
-    record = commands.Record(data_of(key, nul=nul), data_of(value))
+    record = commands.Record(parse_bytes(key, nul=nul), parse_bytes(value))
     session.done(session.run(commands.put, database=database, records=(record,)).done)
 
 
 @db.command("delete")
-@a_database
+@database_argument
 @click.argument("key")
-@_nul
-@asks
+@_nul_option
+@yes_option
 @click.pass_obj
 def delete(session: Session, database: str, key: str, nul: bool) -> None:
     """Delete a record."""
-    record = commands.Record(data_of(key, nul=nul), b"")
+    record = commands.Record(parse_bytes(key, nul=nul), b"")
     session.confirm(f"the record '{key}' of '{database}' is lost")
     session.run(commands.put, database=database, records=(record,))
     session.done(f"the record is deleted from {database}")
 
 
 @db.command("load")
-@a_database
+@database_argument
 @click.argument("file", type=click.File("rb"), default="-")
 @click.pass_obj
 def load(session: Session, database: str, file: Any) -> None:
@@ -129,28 +131,28 @@ def load(session: Session, database: str, file: Any) -> None:
     Each line is "KEY" "VALUE", including the quotes. 0x and hexadecimal digits stand for bytes. An empty
     value deletes the record. If a line is not valid, nothing is stored.
     """
-    records = tuple(commands.Record(*each) for each in records_in(file.read(), file.name))
-    session.tell(session.run(commands.load, database=database, records=records))
+    records = tuple(commands.Record(*each) for each in parse_records(file.read(), file.name))
+    session.show_result(session.run(commands.load, database=database, records=records))
 
 
-def records_in(data: bytes, source: str) -> Iterator[tuple[bytes, bytes]]:
+def parse_records(data: bytes, source: str) -> Iterator[tuple[bytes, bytes]]:
     """Key and value of each line of a file called `source`. Raises ConfigError, ClientError."""
     for number, line in enumerate(decode_text(data, source).split("\n"), start=1):
         if line.strip():
-            yield _pair(line, f"{source}:{number}")
+            yield _parse_line(line, f"{source}:{number}")
 
 
-def _pair(line: str, where: str) -> tuple[bytes, bytes]:
+def _parse_line(line: str, where: str) -> tuple[bytes, bytes]:
     parts = line.split('"')
     if len(parts) != 5 or any(part.strip() for part in parts[::2]) or not parts[1]:
-        raise ClientError(f'cannot load {where}: it is not "KEY" "VALUE"{_why_no_pair(parts)}')
+        raise ClientError(f'cannot load {where}: it is not "KEY" "VALUE"{_syntax_hint(parts)}')
     try:
-        return data_of(parts[1]), data_of(parts[3])
+        return parse_bytes(parts[1]), parse_bytes(parts[3])
     except ClientError as error:
         raise ClientError(f"cannot load {where}: {error}") from None
 
 
-def _why_no_pair(parts: list[str]) -> str:
+def _syntax_hint(parts: list[str]) -> str:
     """A hint for lines that a word processor or a spreadsheet has changed; "" if there is none."""
     outside = "".join(parts[::2])
     if other := next((letter for letter in outside if letter in _OTHER_QUOTES), ""):
@@ -161,21 +163,21 @@ def _why_no_pair(parts: list[str]) -> str:
 
 
 @db.command("push")
-@a_database
+@database_argument
 @click.argument("key")
 @click.argument("value")
-@_nul
+@_nul_option
 @click.pass_obj
 def push(session: Session, database: str, key: str, value: str, nul: bool) -> None:
     """Store a record of a volatile database on this node, and copies of it on all active nodes."""
-    raw, data = data_of(key, nul=nul), data_of(value)
+    raw, data = parse_bytes(key, nul=nul), parse_bytes(value)
     session.done(session.run(commands.push, database=database, key=raw, value=data).done)
 
 
 # -- text -------------------------------------------------------------------------------------------
 
 
-def data_of(text: str, *, nul: bool = False) -> bytes:
+def parse_bytes(text: str, *, nul: bool = False) -> bytes:
     """Parse a key or value: text, or 0x and hexadecimal digits."""
     if text.startswith("0x"):
         try:
@@ -187,7 +189,7 @@ def data_of(text: str, *, nul: bool = False) -> bytes:
     return data + b"\0" if nul else data
 
 
-def escaped(data: bytes) -> str:
+def escape_bytes(data: bytes) -> str:
     r"""Bytes as text. Printable UTF-8 stays as it is; other bytes, and backslashes, become \xNN."""
     text = data.decode("utf-8", "surrogateescape")
     if text.isprintable() and "\\" not in text:
@@ -199,16 +201,16 @@ def _bytes_of(character: str) -> str:
     return "".join(f"\\x{byte:02x}" for byte in character.encode("utf-8", "surrogateescape"))
 
 
-def record_answer(key: bytes, header: RecordHeader, value: bytes) -> dict[str, Any]:
+def record_fields(key: bytes, header: RecordHeader, value: bytes) -> dict[str, Any]:
     """A record as JSON fields."""
     flags = [flag.name for flag in RecordFlag if header.flags & flag]
     return {
-        "key": escaped(key),
+        "key": escape_bytes(key),
         "key_hex": key.hex(),
         "dmaster": header.dmaster,
         "rsn": header.rsn,
         "flags": flags,
-        "value": escaped(value),
+        "value": escape_bytes(value),
         "value_hex": value.hex(),
     }
 
@@ -220,19 +222,19 @@ def show_records(session: Session, records: Iterable[tuple[bytes, RecordHeader, 
     """
     count = 0
     for key, header, value in records:
-        answer = record_answer(key, header, value)
+        answer = record_fields(key, header, value)
         if session.as_json:
             click.echo(("," if count else '{"records": [') + "\n" + json.dumps(answer), nl=False)
-            session.has_answered = True
+            session.has_output = True
         else:
-            click.echo(record_text(answer), nl=False)
+            click.echo(format_record(answer), nl=False)
         count += 1
     if session.as_json:
         click.echo("\n]}" if count else '{"records": []}')
     return count
 
 
-def record_text(answer: dict[str, Any]) -> str:
+def format_record(answer: dict[str, Any]) -> str:
     """A record as text."""
     flags = f" {' '.join(answer['flags'])}" if answer["flags"] else ""
     head = f"{answer['key']}  (dmaster {answer['dmaster']}, rsn {answer['rsn']}{flags})\n"

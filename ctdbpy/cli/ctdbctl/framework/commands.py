@@ -26,7 +26,7 @@ from click.shell_completion import CompletionItem
 
 from ctdbpy.admin.commands.answers import Answer as Typed
 from ctdbpy.cli.ctdbctl.framework.completers import complete_databases, complete_nodes
-from ctdbpy.cli.ctdbctl.framework.remote import need_remote
+from ctdbpy.cli.ctdbctl.framework.remote import require_api_support
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.client.connection import NoDaemon
 from ctdbpy.wire.constants import UNKNOWN_PNN
@@ -37,7 +37,7 @@ _P = ParamSpec("_P")
 _F = TypeVar("_F", bound=Callable[..., Any])
 
 #: Names of nodes in cluster.yaml: letters, digits, dots and hyphens, at least one of them a letter.
-_NAME: Final = re.compile(r"(?=.*[A-Za-z])[A-Za-z0-9][A-Za-z0-9.-]*")
+_NODE_NAME: Final = re.compile(r"(?=.*[A-Za-z])[A-Za-z0-9][A-Za-z0-9.-]*")
 
 
 class NodeType(click.ParamType):  # type: ignore[type-arg]  # click before 8.2 has none
@@ -51,7 +51,7 @@ class NodeType(click.ParamType):  # type: ignore[type-arg]  # click before 8.2 h
         if value.isdecimal() and int(value) < UNKNOWN_PNN:
             return int(value)
         session = ctx.find_object(Session) if ctx is not None else None
-        if session is None or _NAME.fullmatch(value) is None:
+        if session is None or _NODE_NAME.fullmatch(value) is None:
             self.fail(f"{value!r} is neither the number nor the name of a node", param, ctx)
         try:
             return session.find_node(value)
@@ -69,7 +69,7 @@ class NodeType(click.ParamType):  # type: ignore[type-arg]  # click before 8.2 h
 NODE: Final = NodeType()
 
 
-class FormerlyN(click.Option):
+class LegacyNOption(click.Option):
     """An option with -n as a hidden alias for old scripts. Elsewhere -n means --node."""
 
     def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
@@ -77,27 +77,31 @@ class FormerlyN(click.Option):
         return None if record is None else (record[0].removeprefix("-n, "), record[1])
 
 
-class Command(click.Command):
+class CtlCommand(click.Command):
     """A command with the options --json and --only."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.params += [
             click.Option(
-                ["--json"], is_flag=True, expose_value=False, callback=_set("as_json"), help="Print JSON."
+                ["--json"],
+                is_flag=True,
+                expose_value=False,
+                callback=_session_setter("as_json"),
+                help="Print JSON.",
             ),
             click.Option(
                 ["--only"],
                 metavar="FIELD",
                 expose_value=False,
-                callback=_set("only"),
+                callback=_session_setter("only"),
                 help="Print only this field of the answer, one value per line.",
             ),
         ]
 
     def invoke(self, ctx: click.Context) -> Any:
         if (session := ctx.find_object(Session)) is not None and session.api:
-            need_remote(ctx)
+            require_api_support(ctx)
         return super().invoke(ctx)
 
 
@@ -109,40 +113,40 @@ class Group(click.Group):
     aliases: Old name -> current name. Old names still work.
     """
 
-    command_class = Command
+    command_class = CtlCommand
 
     def __init__(
         self,
         *args: Any,
-        parts: Sequence[str] = (),
-        first: Mapping[str, Sequence[str]] | None = None,
+        modules: Sequence[str] = (),
+        sections: Mapping[str, Sequence[str]] | None = None,
         aliases: Mapping[str, str] | None = None,
         **kwargs: Any,
     ) -> None:
         super().__init__(*args, **kwargs)
-        self._parts = parts
-        self._first = first or {}
+        self._modules = modules
+        self._sections = sections or {}
         self._aliases = aliases or {}
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        for part in self._parts:
-            importlib.import_module(part)
-        first = [name for names in self._first.values() for name in names]
+        for module in self._modules:
+            importlib.import_module(module)
+        first = [name for names in self._sections.values() for name in names]
         return [*first, *(name for name in super().list_commands(ctx) if name not in first)]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         cmd_name = self._aliases.get(cmd_name, cmd_name)
-        found = super().get_command(ctx, cmd_name)
-        for part in self._parts:
-            if found is not None:
+        command = super().get_command(ctx, cmd_name)
+        for module in self._modules:
+            if command is not None:
                 break
-            importlib.import_module(part)
-            found = super().get_command(ctx, cmd_name)
-        return found
+            importlib.import_module(module)
+            command = super().get_command(ctx, cmd_name)
+        return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         names = self.list_commands(ctx)
-        sections = {**self._first}
+        sections = {**self._sections}
         sections["Other commands" if sections else "Commands"] = names[sum(map(len, sections.values())) :]
         for title, members in sections.items():
             if not members:
@@ -164,34 +168,34 @@ class LazyGroup(Group):
 
     def __init__(self, *args: Any, rows: Mapping[str, tuple[str, str, str]], **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self._rows = rows
+        self._entries = rows
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(self._rows)
+        return list(self._entries)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        row = self._rows.get(self._aliases.get(cmd_name, cmd_name))
+        row = self._entries.get(self._aliases.get(cmd_name, cmd_name))
         if row is None:
             return None
-        found: click.Command = getattr(importlib.import_module(row[0]), row[1])
-        return found
+        command: click.Command = getattr(importlib.import_module(row[0]), row[1])
+        return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Commands"):
-            formatter.write_dl([(name, row[2]) for name, row in self._rows.items()])
+            formatter.write_dl([(name, row[2]) for name, row in self._entries.items()])
 
 
 def group(
     text: str,
-    *parts: str,
-    first: Mapping[str, Sequence[str]] | None = None,
+    *modules: str,
+    sections: Mapping[str, Sequence[str]] | None = None,
     aliases: Mapping[str, str] | None = None,
 ) -> Group:
     """A group with this help text. The other parameters are those of `Group`."""
-    return Group(help=text, parts=parts, first=first, aliases=aliases)
+    return Group(help=text, modules=modules, sections=sections, aliases=aliases)
 
 
-def answers(function: Callable[Concatenate[Session, _P], Answer | Typed]) -> Callable[_P, None]:
+def prints_result(function: Callable[Concatenate[Session, _P], Answer | Typed]) -> Callable[_P, None]:
     """Make a command print the answer that its function returns."""
 
     @functools.wraps(function)
@@ -202,29 +206,29 @@ def answers(function: Callable[Concatenate[Session, _P], Answer | Typed]) -> Cal
     return show
 
 
-def _set(field: str) -> Callable[[click.Context, click.Parameter, Any], None]:
-    def note(context: click.Context, _param: click.Parameter, value: Any) -> None:
+def _session_setter(field: str) -> Callable[[click.Context, click.Parameter, Any], None]:
+    def callback(context: click.Context, _param: click.Parameter, value: Any) -> None:
         # The option may come before or after the command. Its absence in one place must not reset it.
         if value is not None and value is not False:
             setattr(context.find_object(Session), field, value)
 
-    return note
+    return callback
 
 
-def asks(function: _F) -> _F:
+def yes_option(function: _F) -> _F:
     """Add the option --yes, for a command that calls Session.confirm."""
     option = click.option(
         "-y",
         "--yes",
         is_flag=True,
         expose_value=False,
-        callback=_set("is_sure"),
+        callback=_session_setter("is_sure"),
         help="Do not ask for confirmation.",
     )
     return option(function)
 
 
-def waits(function: _F) -> _F:
+def wait_option(function: _F) -> _F:
     """Add the options --wait and --no-wait, for a command that takes a while."""
     option = click.option(
         "--wait/--no-wait",
@@ -242,7 +246,7 @@ def _set_wait(context: click.Context, _param: click.Parameter, value: bool | Non
         session.wait = value
 
 
-def about_node(function: _F) -> _F:
+def node_option(function: _F) -> _F:
     """Add the option --node, for a command about this node or another one."""
     option = click.option(
         "-n", "--node", type=NODE, metavar="NODE", help="The node (number or name), if it is not this one."
@@ -250,24 +254,24 @@ def about_node(function: _F) -> _F:
     return option(function)
 
 
-def a_node(function: _F) -> _F:
+def node_argument(function: _F) -> _F:
     """Add the argument NODE. Without it the command is about this node."""
 
     @functools.wraps(function)
-    def choose(*args: Any, node: int | None, other: int | None, **kwargs: Any) -> Any:
+    def wrapper(*args: Any, node: int | None, other: int | None, **kwargs: Any) -> Any:
         return function(*args, node=other if node is None else node, **kwargs)
 
     argument = click.argument("node", type=NODE, required=False, metavar="[NODE]")
     # Accept -n as well, because commands with other arguments have it.
     option = click.option("-n", "--node", "other", type=NODE, hidden=True)
-    return cast(_F, argument(option(choose)))
+    return cast(_F, argument(option(wrapper)))
 
 
-def watches(function: _F) -> _F:
+def watch_option(function: _F) -> _F:
     """Add the option --watch, which shows the answer again whenever it has changed."""
 
     @functools.wraps(function)
-    def look(*args: Any, watch: bool, **kwargs: Any) -> Any:
+    def wrapper(*args: Any, watch: bool, **kwargs: Any) -> Any:
         if not watch:
             return function(*args, **kwargs)
         from ctdbpy.cli.ctdbctl.framework.watch import repeat
@@ -277,9 +281,9 @@ def watches(function: _F) -> _F:
     option = click.option(
         "-w", "--watch", is_flag=True, help="Keep running, and show the answer again whenever it changes."
     )
-    return cast(_F, option(look))
+    return cast(_F, option(wrapper))
 
 
-def a_database(function: _F) -> _F:
+def database_argument(function: _F) -> _F:
     """Add the argument DB: the name of a database, or its number with 0x."""
     return click.argument("database", metavar="DB", shell_complete=complete_databases)(function)

@@ -13,7 +13,7 @@ from typing import Final
 
 import click
 
-from ctdbpy.admin.commands.targets import PATIENCE_S
+from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_names
 from ctdbpy.config.paths import Paths
@@ -29,18 +29,18 @@ Completer = Callable[[click.Context, click.Parameter, str], list[str]]
 def _completer(find: Callable[[Connection], Iterable[str]]) -> Completer:
     """A completer that offers what `find` gets from this node's daemon."""
 
-    def complete(_context: click.Context, _param: click.Parameter, begun: str) -> list[str]:
-        return _known(find, begun)
+    def complete(_context: click.Context, _param: click.Parameter, prefix: str) -> list[str]:
+        return _matches(find, prefix)
 
     return complete
 
 
-def _known(find: Callable[[Connection], Iterable[str]], begun: str) -> list[str]:
+def _matches(find: Callable[[Connection], Iterable[str]], prefix: str) -> list[str]:
     with (
         suppress(CtdbpyError),
-        Connection(Paths.from_environment(os.environ).socket, timeout_s=PATIENCE_S) as connection,
+        Connection(Paths.from_environment(os.environ).socket, timeout_s=SHORT_TIMEOUT_S) as connection,
     ):
-        return [each for each in find(connection) if each.lower().startswith(begun.lower())]
+        return [each for each in find(connection) if each.lower().startswith(prefix.lower())]
     return []
 
 
@@ -72,19 +72,19 @@ complete_interfaces: Final = _completer(_find_interfaces)
 complete_databases: Final = _completer(_find_databases)
 
 
-def complete_scripts(_context: click.Context, _param: click.Parameter, begun: str) -> list[str]:
+def complete_scripts(_context: click.Context, _param: click.Parameter, prefix: str) -> list[str]:
     """The event scripts of this host, enabled or not."""
     from ctdbpy.cli.ctdbctl.script.enable import known_scripts
 
     with suppress(CtdbpyError, OSError):
-        return [name for name in known_scripts() if name.startswith(begun)]
+        return [name for name in known_scripts() if name.startswith(prefix)]
     return []
 
 
-def complete_why(context: click.Context, param: click.Parameter, begun: str) -> list[str]:
+def complete_why(context: click.Context, param: click.Parameter, prefix: str) -> list[str]:
     """Arguments of `why`: nodes, addresses, `recovery`, and `record` with a database."""
     words = context.params.get(param.name or "") or ()
     if isinstance(words, tuple) and words[:1] == ("record",):
-        return _known(_find_databases, begun) if len(words) == 1 else []
-    found = [*_known(_find_nodes, begun), *_known(_find_addresses, begun)]
-    return found + [each for each in ("record", "recovery") if each.startswith(begun)]
+        return _matches(_find_databases, prefix) if len(words) == 1 else []
+    found = [*_matches(_find_nodes, prefix), *_matches(_find_addresses, prefix)]
+    return found + [each for each in ("record", "recovery") if each.startswith(prefix)]

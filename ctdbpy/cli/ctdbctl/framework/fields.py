@@ -16,11 +16,11 @@ from ctdbpy.errors import ClientError
 from ctdbpy.wire.names import with_node_names
 
 #: Fields with the number of the node that a record is about.
-_NODE: Final = ("node", "pnn")
+_NODE_FIELDS: Final = ("node", "pnn")
 #: Fields with the number of another node.
-_OTHERS: Final = ("leader", "led_by", "told_by", "lmaster", "dmaster", "held_by")
+_OTHER_NODE_FIELDS: Final = ("leader", "led_by", "told_by", "lmaster", "dmaster", "held_by")
 #: Old fields with a time, in ISO 8601 or in seconds since 1970 -> the current fields.
-_MOMENTS: Final = {
+_TIME_FIELDS: Final = {
     "time": "at",
     "since": "since_at",
     "now": "now_at",
@@ -33,7 +33,7 @@ _MOMENTS: Final = {
     "statistics_current_time": "now_at",
 }
 #: Old fields with 0 or 1 -> the current fields.
-_TRUTHS: Final = {"frozen": "is_frozen", "recovering": "is_recovering"}
+_BOOLEAN_FIELDS: Final = {"frozen": "is_frozen", "recovering": "is_recovering"}
 
 
 def with_names(answer: Any, names: Mapping[int, str]) -> Any:
@@ -46,79 +46,79 @@ def with_names(answer: Any, names: Mapping[int, str]) -> Any:
         case list():
             return [with_names(each, names) for each in answer]
         case dict():
-            return _named({key: with_names(value, names) for key, value in answer.items()}, names)
+            return _add_name_fields({key: with_names(value, names) for key, value in answer.items()}, names)
         case _:
             return answer
 
 
-def for_programs(answer: Any, names: Mapping[int, str]) -> Any:
+def for_json(answer: Any, names: Mapping[int, str]) -> Any:
     """An answer for JSON, with the fields that this module describes. Texts stay as they are."""
     match answer:
         case list() | tuple():
-            return [for_programs(each, names) for each in answer]
+            return [for_json(each, names) for each in answer]
         case Mapping():
-            fields = {key: for_programs(value, names) for key, value in answer.items()}
-            return _ruled(_named(fields, names) if names else fields)
+            fields = {key: for_json(value, names) for key, value in answer.items()}
+            return _add_standard_fields(_add_name_fields(fields, names) if names else fields)
         case _:
             return answer
 
 
-def _named(record: dict[str, Any], names: Mapping[int, str]) -> dict[str, Any]:
+def _add_name_fields(record: dict[str, Any], names: Mapping[int, str]) -> dict[str, Any]:
     """Add the name of the record's node after its number, and the names of other nodes at the end."""
-    found: dict[str, Any] = {}
+    result: dict[str, Any] = {}
     for key, value in record.items():
-        found[key] = value
-        if key in _NODE and "name" not in record and "name" not in found and _is_number(value):
-            found["name"] = names.get(value)
-    for key in _OTHERS:
+        result[key] = value
+        if key in _NODE_FIELDS and "name" not in record and "name" not in result and _is_number(value):
+            result["name"] = names.get(value)
+    for key in _OTHER_NODE_FIELDS:
         if key in record and _is_number(record[key]) and f"{key}_name" not in record:
-            found[f"{key}_name"] = names.get(record[key])
-    return found
+            result[f"{key}_name"] = names.get(record[key])
+    return result
 
 
 def _is_number(value: object) -> bool:
     return value is None or (isinstance(value, int) and not isinstance(value, bool))
 
 
-def _ruled(record: dict[str, Any]) -> dict[str, Any]:
+def _add_standard_fields(record: dict[str, Any]) -> dict[str, Any]:
     if "pnn" in record:
         record.setdefault("node", record["pnn"])
-    for old, new in _MOMENTS.items():
+    for old, new in _TIME_FIELDS.items():
         if old in record and new not in record:
-            moment = _moment(record[old])
-            if moment is not None:
-                record[new] = moment
-    for old, new in _TRUTHS.items():
+            timestamp = _utc_timestamp(record[old])
+            if timestamp is not None:
+                record[new] = timestamp
+    for old, new in _BOOLEAN_FIELDS.items():
         if old in record:
             record.setdefault(new, bool(record[old]))
     return record
 
 
-def _moment(value: object) -> str | None:
+def _utc_timestamp(value: object) -> str | None:
     """A time in UTC; None if the value is not a time."""
     try:
         match value:
             case str():
-                found = datetime.fromisoformat(value)
+                result = datetime.fromisoformat(value)
             case float() if value > 0:
-                found = datetime.fromtimestamp(value, UTC)
+                result = datetime.fromtimestamp(value, UTC)
             case _:
                 return None
     except (ValueError, OverflowError, OSError):
         return None
-    return found.astimezone(UTC).isoformat(timespec="milliseconds")
+    return result.astimezone(UTC).isoformat(timespec="milliseconds")
 
 
-def values(answer: Mapping[str, Any], field: str) -> list[str]:
+def field_values(answer: Mapping[str, Any], field: str) -> list[str]:
     """The values of one field, from the answer itself or from each record in it. Raises ClientError."""
     name = field.lower().replace("-", "_")
     if name in answer:
         value = answer[name]
-        return [tables.cell(each) for each in (value if isinstance(value, list) else [value])]
+        return [tables.format_cell(each) for each in (value if isinstance(value, list) else [value])]
     rows = [row for value in answer.values() if isinstance(value, list) for row in value]
     records = [row for row in rows if isinstance(row, Mapping)]
     if any(name in record for record in records):
-        return [tables.cell(record.get(name)) for record in records if name in record]
+        return [tables.format_cell(record.get(name)) for record in records if name in record]
     known = dict.fromkeys(key for record in (answer, *records) for key in record)
     if not records and any(isinstance(value, list) for value in answer.values()):
         return []

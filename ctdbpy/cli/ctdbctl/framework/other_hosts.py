@@ -14,22 +14,22 @@ import subprocess
 import sys
 from typing import IO, Final
 
-from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.errors import ClientError
 
 #: The address value that means this host.
-HERE: Final = ""
+LOCAL: Final = ""
 #: A host that has not answered by then is considered hung.
-LOOK_LIMIT_S: Final = 60.0
+QUERY_TIMEOUT_S: Final = 60.0
 #: For changes: databases are sent, written and synced.
-CHANGE_LIMIT_S: Final = 3600.0
+CHANGE_TIMEOUT_S: Final = 3600.0
 
 _ADD_KEY: Final = (
     "root must be able to log in there without a password: add a public key of this host's root "
     "(~/.ssh/*.pub) to root's ~/.ssh/authorized_keys there"
 )
 #: Error messages of ssh or of the remote shell, each with its fix.
-_REPAIRS: Final = (
+_FIXES: Final = (
     ("Permission denied", _ADD_KEY),
     ("IDENTIFICATION HAS CHANGED", "if the host was reinstalled, run 'ssh-keygen -R {address}' here"),
     ("Host key verification failed", "run 'ssh {address} true' here once, and confirm the host's key"),
@@ -41,61 +41,61 @@ _REPAIRS: Final = (
 )
 
 
-def ask_there(
-    address: str, words: list[str], stdin: IO[bytes] | None = None, *, limit_s: float = LOOK_LIMIT_S
+def query_ctdbctl(
+    address: str, args: list[str], stdin: IO[bytes] | None = None, *, timeout_s: float = QUERY_TIMEOUT_S
 ) -> dict[str, object]:
     """Run `ctdbctl` with these arguments on a host, and return its JSON answer. Raises ClientError."""
-    with in_memory() as answer:
-        run_there(address, words, stdin=stdin, stdout=answer, limit_s=limit_s)
+    with memory_file() as answer:
+        run_ctdbctl(address, args, stdin=stdin, stdout=answer, timeout_s=timeout_s)
         answer.seek(0)
         try:
-            found: dict[str, object] = json.loads(answer.read())
+            reply: dict[str, object] = json.loads(answer.read())
         except ValueError:
             raise ClientError(f"cannot understand what {address} answers: is it the same release?") from None
-    return found
+    return reply
 
 
-def run_there(
-    address: str, words: list[str], *, stdin: IO[bytes] | None = None, stdout: IO[bytes], limit_s: float
+def run_ctdbctl(
+    address: str, args: list[str], *, stdin: IO[bytes] | None = None, stdout: IO[bytes], timeout_s: float
 ) -> None:
     """Run `ctdbctl` with these arguments on the host at `address`, or LOCAL. Raises ClientError."""
-    if address == HERE or host_has(address):
-        argv = [sys.executable, "-P", "-m", "ctdbpy.cli", *words]
+    if address == LOCAL or is_local_address(address):
+        argv = [sys.executable, "-P", "-m", "ctdbpy.cli", *args]
     else:
         # Imported here because that module imports half of the program.
-        from ctdbpy.cli.ctdbctl.node.hosts import login
+        from ctdbpy.cli.ctdbctl.node.hosts import ssh_argv
 
-        argv = [*login(), address, shlex.join(["ctdbctl", *words])]
-    with in_memory() as said:
+        argv = [*ssh_argv(), address, shlex.join(["ctdbctl", *args])]
+    with memory_file() as stderr:
         try:
-            process = subprocess.Popen(argv, stdin=stdin or subprocess.DEVNULL, stdout=stdout, stderr=said)
+            process = subprocess.Popen(argv, stdin=stdin or subprocess.DEVNULL, stdout=stdout, stderr=stderr)
         except OSError as error:
             install = "; install openssh-client" if argv[0] == "ssh" else ""
             raise ClientError(f"cannot run '{argv[0]}': {error.strerror}{install}") from error
         try:
-            code = process.wait(limit_s)
+            code = process.wait(timeout_s)
         except subprocess.TimeoutExpired:
             # Do not wait for it to exit: it may hang in the kernel.
             process.kill()
-            raise ClientError(f"no answer in {limit_s:g} s") from None
+            raise ClientError(f"no answer in {timeout_s:g} s") from None
         if code != 0:
-            said.seek(0)
-            text = error_in(said.read().decode(errors="replace"), address)
+            stderr.seek(0)
+            text = extract_error(stderr.read().decode(errors="replace"), address)
             raise ClientError(text or f"'{argv[0]}' ended with {code}")
 
 
-def error_in(said: str, address: str) -> str:
+def extract_error(stderr: str, address: str) -> str:
     """Extract the error from a remote command's stderr. Add the fix if the login failed."""
-    lines = [line.strip() for line in said.split("\n") if line.strip()]
+    lines = [line.strip() for line in stderr.split("\n") if line.strip()]
     own = [number for number, line in enumerate(lines) if line.startswith("ctdbctl: ")]
     if own:  # It may have several lines.
         return "\n".join(lines[own[-1] :]).removeprefix("ctdbctl: ")
     # The login itself may have printed lines before the error.
     text = "".join(lines[-1:])
-    repair = next((repair for sign, repair in _REPAIRS if sign in said), "")
+    repair = next((repair for sign, repair in _FIXES if sign in stderr), "")
     return f"{text.rstrip('.')}; {repair.format(address=address)}" if repair else text
 
 
-def in_memory() -> IO[bytes]:
+def memory_file() -> IO[bytes]:
     """A file in memory only, because it may hold secrets."""
     return open(os.memfd_create("ctdbpy"), "w+b")

@@ -7,21 +7,21 @@ from typing import Any, Final
 
 import click
 
-from ctdbpy.config.parsing.quantities import whole_number
-from ctdbpy.config.parsing.values import Invalid
+from ctdbpy.config.parsing.quantities import parse_quantity
+from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.errors import ClientError
 
-_MOST: Final = 2**32 - 1
+_MAX: Final = 2**32 - 1
 
 
-def parse(text: str, unit: str, cannot: str) -> int:
+def parse(text: str, unit: str, prefix: str) -> int:
     """Parse a number of this unit. Raises a ClientError whose text begins with `prefix`."""
     try:
-        number = whole_number(text, unit)
-    except Invalid as error:
-        raise ClientError(f"{cannot}: {error}") from None
-    if number > _MOST:
-        raise ClientError(f"{cannot}: the maximum is {_MOST}")
+        number = parse_quantity(text, unit)
+    except InvalidValue as error:
+        raise ClientError(f"{prefix}: {error}") from None
+    if number > _MAX:
+        raise ClientError(f"{prefix}: the maximum is {_MAX}")
     return number
 
 

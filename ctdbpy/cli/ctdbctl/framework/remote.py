@@ -15,7 +15,7 @@ import click
 from ctdbpy.errors import ClientError
 
 #: The commands and groups that work, each with its exceptions.
-_WORKING: Final[Mapping[str, tuple[str, ...]]] = {
+_SUPPORTED: Final[Mapping[str, tuple[str, ...]]] = {
     **dict.fromkeys(("status", "why", "events", "top", "tunable", "fence", "completion"), ()),
     "node": ("exec", "push", "file", "memory", "port-free"),
     "ip": ("gateway", "kill", "wake"),
@@ -27,18 +27,18 @@ _WORKING: Final[Mapping[str, tuple[str, ...]]] = {
 }
 
 
-def only_on_a_node() -> ClientError:
+def local_only_error() -> ClientError:
     """The error for a command or an option that does not work with `--api`."""
     return ClientError(
         "cannot do this over the API: run it on a node; docs/api.md lists what works with --api"
     )
 
 
-def need_remote(context: click.Context) -> None:
+def require_api_support(context: click.Context) -> None:
     """Raise ClientError unless the command of this context works with `--api`."""
     words: list[str] = []
     while context.parent is not None:
         words.insert(0, context.info_name or "")
         context = context.parent
-    if words[0] not in _WORKING or set(words[1:2]) & set(_WORKING[words[0]]):
-        raise only_on_a_node()
+    if words[0] not in _SUPPORTED or set(words[1:2]) & set(_SUPPORTED[words[0]]):
+        raise local_only_error()

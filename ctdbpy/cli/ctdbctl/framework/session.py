@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar
 
 import click
 
-from ctdbpy.admin.commands.answers import Answer, names_in, record_of
+from ctdbpy.admin.commands.answers import Answer, names_in, to_json_data
 from ctdbpy.cli.ctdbctl.framework import fields, tables
-from ctdbpy.cli.ctdbctl.framework.remote import only_on_a_node
+from ctdbpy.cli.ctdbctl.framework.remote import local_only_error
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import find_node, no_such_node, node_names
 from ctdbpy.errors import ClientError
@@ -32,10 +32,10 @@ _A = TypeVar("_A", bound=Answer)
 #: Generous: a working daemon answers at once, and a recovery takes far less than this.
 TIMEOUT_S: Final = 10.0
 #: The timeout of commands that change something.
-WAIT_S: Final = 120.0
+CHANGE_TIMEOUT_S: Final = 120.0
 
 _COLOURS: Final = {"OK": "green", "yes": "green", "NORMAL": "green"}
-_PAINTED: Final = frozenset({"state", "recovery_mode", "status", "health"})
+_COLOURED_COLUMNS: Final = frozenset({"state", "recovery_mode", "status", "health"})
 
 
 @dataclass(slots=True)
@@ -45,9 +45,9 @@ class Session:
     socket: str = ""
     timeout_s: float = TIMEOUT_S
     as_json: bool = False
-    is_sure: bool = False
+    assume_yes: bool = False
     wait: bool | None = None
-    is_waiting: bool = False
+    has_progress_line: bool = False
     #: The one field to show, "" for the whole answer.
     only: str = ""
     #: Names of nodes by pnn. Empty before the first connection.
@@ -60,13 +60,13 @@ class Session:
     #: With --watch: receives each answer and its text, which are then not printed.
     watch: Callable[[Mapping[str, Any], str], None] | None = None
     #: True once an answer, or its beginning, has been printed.
-    has_answered: bool = False
+    has_output: bool = False
     _client: Client | None = None
 
     def connect(self) -> Connection:
         """A connection to the daemon of this node. Raises ClientError."""
         if self.api:
-            raise only_on_a_node()
+            raise local_only_error()
         connection = Connection(self.socket, timeout_s=self.timeout_s)
         try:
             self.names = node_names(connection)
@@ -89,7 +89,7 @@ class Session:
         with self.connect() as connection:
             return find_node(connection, name)
 
-    def named(self, text: str) -> str:
+    def add_node_names(self, text: str) -> str:
         """Add the names of nodes after their numbers, in a human-readable message."""
         return with_node_names(text, self.names)
 
@@ -100,7 +100,7 @@ class Session:
 
         with self.connect() as connection:
             try:
-                yield Cluster(connection, limit_s=WAIT_S, progress=self.progress)
+                yield Cluster(connection, limit_s=CHANGE_TIMEOUT_S, progress=self.progress)
             finally:
                 self.clear_progress()
 
@@ -118,7 +118,7 @@ class Session:
             from ctdbpy.admin.remote.blocking import Client
 
             self._client = Client(
-                *self.api, credentials=self.credentials, timeout_s=self.timeout_s, limit_s=WAIT_S
+                *self.api, credentials=self.credentials, timeout_s=self.timeout_s, limit_s=CHANGE_TIMEOUT_S
             )
             self.names = names_in(self._client.nodes.list())
         return self._client
@@ -130,76 +130,76 @@ class Session:
 
     def show(self, answer: Mapping[str, Any] | Answer, to_text: Callable[[Any], str] | None = None) -> None:
         """Print an answer: as text, as JSON, or one field of it alone."""
-        record = record_of(answer)
-        text = self._text(record, to_text)
-        self.has_answered = True
+        record = to_json_data(answer)
+        text = self._render(record, to_text)
+        self.has_output = True
         if self.watch is not None:
             self.watch(record, text)
         else:
             click.echo(text, nl=False)
 
-    def _text(self, answer: Mapping[str, Any], to_text: Callable[[Any], str] | None) -> str:
+    def _render(self, answer: Mapping[str, Any], to_text: Callable[[Any], str] | None) -> str:
         if self.only:
-            found = fields.values(fields.for_programs(answer, self.names), self.only)
+            found = fields.field_values(fields.for_json(answer, self.names), self.only)
             return "".join(f"{each}\n" for each in found)
         if self.as_json:
             indent = None if self.is_compact else 2
-            answer = fields.for_programs(answer, self.names)
+            answer = fields.for_json(answer, self.names)
             return json.dumps(answer, indent=indent, ensure_ascii=False) + "\n"
         # Add names before tables are made, so that the columns have room for them.
         answer = fields.with_names(answer, self.names)
         if to_text is not None:
-            return self.named(to_text(answer))
-        return tables.text_of(answer, terminal_width(), paint)
+            return self.add_node_names(to_text(answer))
+        return tables.format_answer(answer, terminal_width(), colourize)
 
     def show_error(self, text: str, exit_code: int) -> None:
         """With --json, print an error in place of the answer. A single answer stays a single document."""
-        if self.as_json and not self.only and (self.is_compact or not self.has_answered):
+        if self.as_json and not self.only and (self.is_compact or not self.has_output):
             click.echo(json.dumps({"error": text, "exit_code": exit_code}))
 
-    def done(self, text: str, **facts: object) -> None:
+    def done(self, text: str, **extra: object) -> None:
         """Print a success message. JSON output has the extra fields as well."""
         self.clear_progress()
-        self.show({"done": text, **facts}, lambda answer: f"{answer['done']}\n")
+        self.show({"done": text, **extra}, lambda answer: f"{answer['done']}\n")
 
-    def tell(self, done: Answer) -> None:
+    def show_result(self, result: Answer) -> None:
         """Print the result of a command that changed something."""
-        facts = {name: value for name, value in record_of(done).items() if value is not None}
-        self.done(facts.pop("done"), **facts)
+        extra = {name: value for name, value in to_json_data(result).items() if value is not None}
+        self.done(extra.pop("done"), **extra)
 
-    def confirm(self, what: str) -> None:
+    def confirm(self, consequence: str) -> None:
         """Ask the user whether to continue, unless --yes is given.
 
         Raises ClientError if there is no terminal. The answer "no" aborts the program.
         """
-        if self.is_sure:
+        if self.assume_yes:
             return
         if not (sys.stdin.isatty() and sys.stderr.isatty()):
-            raise ClientError(f"cannot go on without a confirmation: {what}; add --yes")
-        click.confirm(f"{self.named(what)}. Go on?", abort=True, err=True)
+            raise ClientError(f"cannot go on without a confirmation: {consequence}; add --yes")
+        click.confirm(f"{self.add_node_names(consequence)}. Go on?", abort=True, err=True)
 
     # -- progress ----------------------------------------------------------------------------
 
-    def progress(self, what: str) -> None:
+    def progress(self, condition: str) -> None:
         """Show what the command waits for.
 
         On a terminal this is one line that changes. Elsewhere there are lines only with --wait.
         """
-        what = self.named(what)
+        condition = self.add_node_names(condition)
         if sys.stderr.isatty():
             width = terminal_width(sys.stderr.fileno()) or 80
-            sys.stderr.write(f"\r\x1b[K{f'waiting until {what}'[: width - 1]}")
+            sys.stderr.write(f"\r\x1b[K{f'waiting until {condition}'[: width - 1]}")
             sys.stderr.flush()
-            self.is_waiting = True
+            self.has_progress_line = True
         elif self.wait:
-            sys.stderr.write(f"waiting until {what}\n")
+            sys.stderr.write(f"waiting until {condition}\n")
 
     def clear_progress(self) -> None:
         """Remove the progress line from the terminal."""
-        if self.is_waiting:
+        if self.has_progress_line:
             sys.stderr.write("\r\x1b[K")
             sys.stderr.flush()
-            self.is_waiting = False
+            self.has_progress_line = False
 
 
 def terminal_width(descriptor: int | None = None) -> int | None:
@@ -214,8 +214,8 @@ def terminal_width(descriptor: int | None = None) -> int | None:
     return shutil.get_terminal_size().columns
 
 
-def paint(column: str, text: str) -> str:
+def colourize(column: str, text: str) -> str:
     """Colour a state cell, if the output is a terminal and NO_COLOR is not set."""
-    if column not in _PAINTED or "NO_COLOR" in os.environ or terminal_width() is None:
+    if column not in _COLOURED_COLUMNS or "NO_COLOR" in os.environ or terminal_width() is None:
         return text
     return click.style(text, fg=_COLOURS.get(text, "red"))

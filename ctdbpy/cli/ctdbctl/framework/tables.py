@@ -9,69 +9,73 @@ from typing import Any, Final
 from ctdbpy.wire.names import printable
 
 #: Shown for an unknown or empty value.
-NOTHING: Final = "-"
+EMPTY_CELL: Final = "-"
 _GAP: Final = "  "
 #: A column is not made narrower than this.
-_NARROWEST: Final = 8
+_MIN_COLUMN_WIDTH: Final = 8
 
 #: Adds colour to a cell. It gets the name of the column and the cell's text.
-Paint = Callable[[str, str], str]
+Colourizer = Callable[[str, str], str]
 
 
-def plain(_column: str, text: str) -> str:
+def no_colour(_column: str, text: str) -> str:
     """No colour."""
     return text
 
 
-def text_of(answer: Mapping[str, Any], width: int | None = None, paint: Paint = plain) -> str:
+def format_answer(
+    answer: Mapping[str, Any], width: int | None = None, colourize: Colourizer = no_colour
+) -> str:
     """An answer as text. Lists of records become tables; all other fields are lines above them."""
-    facts = {name: value for name, value in answer.items() if not _is_rows(value)}
+    fields = {name: value for name, value in answer.items() if not _is_rows(value)}
     tables = [value for value in answer.values() if _is_rows(value)]
-    parts = [facts_text(facts, paint)] if facts else []
-    parts += [table_text(rows, width, paint) for rows in tables]
+    parts = [format_fields(fields, colourize)] if fields else []
+    parts += [format_table(rows, width, colourize) for rows in tables]
     return "\n".join(part for part in parts if part)
 
 
-def facts_text(facts: Mapping[str, Any], paint: Paint = plain) -> str:
+def format_fields(fields: Mapping[str, Any], colourize: Colourizer = no_colour) -> str:
     """One line for each field, with aligned values."""
-    if not facts:
+    if not fields:
         return ""
-    widest = max(len(name) for name in facts) + 1
+    widest = max(len(name) for name in fields) + 1
     lines = []
-    for name, value in facts.items():
+    for name, value in fields.items():
         label = f"{name.replace('_', ' ')}:"
-        lines.append(f"{label:<{widest}} {paint(name, cell(value))}\n")
+        lines.append(f"{label:<{widest}} {colourize(name, format_cell(value))}\n")
     return "".join(lines)
 
 
-def table_text(rows: Sequence[Mapping[str, Any]], width: int | None = None, paint: Paint = plain) -> str:
+def format_table(
+    rows: Sequence[Mapping[str, Any]], width: int | None = None, colourize: Colourizer = no_colour
+) -> str:
     """A table of records that have the same fields, no line of it longer than `width`."""
     if not rows:
         return ""
     columns = list(rows[0])
-    cells = [[cell(row.get(column)) for column in columns] for row in rows]
+    cells = [[format_cell(row.get(column)) for column in columns] for row in rows]
     titles = [column.replace("_", " ").upper() for column in columns]
     widths = [max(len(line[number]) for line in (titles, *cells)) for number in range(len(columns))]
-    _fit(widths, width)
+    _shrink_to_fit(widths, width)
     is_number = [all(_is_number(row.get(column)) for row in rows) for column in columns]
 
-    def line(texts: Sequence[str], colour: Paint) -> str:
+    def line(texts: Sequence[str], colour: Colourizer) -> str:
         parts = []
-        for column, text, room, right in zip(columns, texts, widths, is_number, strict=True):
-            text = text if len(text) <= room else f"{text[: room - 1]}…"
-            padding = " " * (room - len(text))
-            painted = colour(column, text)
-            parts.append(padding + painted if right else painted + padding)
+        for column, text, column_width, right in zip(columns, texts, widths, is_number, strict=True):
+            text = text if len(text) <= column_width else f"{text[: column_width - 1]}…"
+            padding = " " * (column_width - len(text))
+            coloured = colour(column, text)
+            parts.append(padding + coloured if right else coloured + padding)
         return _GAP.join(parts).rstrip() + "\n"
 
-    return line(titles, plain) + "".join(line(each, paint) for each in cells)
+    return line(titles, no_colour) + "".join(line(each, colourize) for each in cells)
 
 
-def cell(value: object) -> str:
+def format_cell(value: object) -> str:
     """Format a value for display."""
     match value:
         case None | "":
-            return NOTHING
+            return EMPTY_CELL
         case bool():
             return "yes" if value else "no"
         case float():
@@ -79,14 +83,14 @@ def cell(value: object) -> str:
         case str():
             return printable(value)
         case Mapping():
-            return ", ".join(f"{name} {cell(each)}" for name, each in value.items()) or NOTHING
+            return ", ".join(f"{name} {format_cell(each)}" for name, each in value.items()) or EMPTY_CELL
         case Sequence():
-            return ", ".join(cell(each) for each in value) or NOTHING
+            return ", ".join(format_cell(each) for each in value) or EMPTY_CELL
         case _:
             return printable(str(value))
 
 
-def span(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration in its two largest units."""
     whole = max(0, int(seconds))
     units = (("d", 86400), ("h", 3600), ("min", 60), ("s", 1))
@@ -108,12 +112,12 @@ def _is_rows(value: object) -> bool:
     return isinstance(value, list) and bool(value) and all(isinstance(each, Mapping) for each in value)
 
 
-def _fit(widths: list[int], width: int | None) -> None:
+def _shrink_to_fit(widths: list[int], width: int | None) -> None:
     """Make the widest columns narrower until a line fits, or all have the minimum width."""
     if width is None:
         return
     while sum(widths) + len(_GAP) * (len(widths) - 1) > width:
         widest = max(range(len(widths)), key=lambda number: widths[number])
-        if widths[widest] <= _NARROWEST:
+        if widths[widest] <= _MIN_COLUMN_WIDTH:
             return
         widths[widest] -= 1

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from ctdbpy.cli.ctdbctl.framework.commands import Answer
 
 
-def findings_text(findings: Sequence[Answer]) -> str:
+def format_findings(findings: Sequence[Answer]) -> str:
     """Each finding with its repair below it."""
     return "".join(
         f"{each['level']}: {each['text']}\n" + (f"    repair: {each['repair']}\n" if each["repair"] else "")

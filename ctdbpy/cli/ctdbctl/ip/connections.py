@@ -8,7 +8,7 @@ import sys
 import click
 
 from ctdbpy.admin.commands import addresses as commands
-from ctdbpy.cli.ctdbctl.framework.commands import about_node, answers, asks
+from ctdbpy.cli.ctdbctl.framework.commands import node_option, prints_result, yes_option
 from ctdbpy.cli.ctdbctl.framework.completers import complete_addresses
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.ip.group import ip
@@ -22,8 +22,8 @@ _PAIR = "[CLIENT:PORT ADDRESS:PORT]"
 @ip.command("connections")
 @click.argument("address", shell_complete=complete_addresses)
 @click.option("--port", type=click.IntRange(0, 65535), default=0, help="Show only connections to this port.")
-@about_node
-@answers
+@node_option
+@prints_result
 def connections(session: Session, address: str, port: int, node: int | None) -> commands.Connections:
     """Show clients' connections to an address. The node that takes it over sends them tickle ACKs."""
     return session.run(commands.connections, address=address, port=port, node=node)
@@ -31,20 +31,24 @@ def connections(session: Session, address: str, port: int, node: int | None) -> 
 
 @ip.command("connection-add")
 @click.argument("ends", nargs=-1, metavar=_PAIR)
-@about_node
+@node_option
 @click.pass_obj
 def connection_add(session: Session, ends: tuple[str, ...], node: int | None) -> None:
     """Add a connection to the tickle list. Without arguments, read them from stdin."""
-    session.tell(session.run(commands.connection_add, connections=_connections(ends), node=node))
+    session.show_result(
+        session.run(commands.connection_add, connections=_client_connections(ends), node=node)
+    )
 
 
 @ip.command("connection-delete")
 @click.argument("ends", nargs=-1, metavar=_PAIR)
-@about_node
+@node_option
 @click.pass_obj
 def connection_delete(session: Session, ends: tuple[str, ...], node: int | None) -> None:
     """Delete a connection from the tickle list. Without arguments, read them from stdin."""
-    session.tell(session.run(commands.connection_delete, connections=_connections(ends), node=node))
+    session.show_result(
+        session.run(commands.connection_delete, connections=_client_connections(ends), node=node)
+    )
 
 
 @ip.command("wake")
@@ -52,19 +56,19 @@ def connection_delete(session: Session, ends: tuple[str, ...], node: int | None)
 @click.pass_obj
 def wake(session: Session, ends: tuple[str, ...]) -> None:
     """Send a tickle ACK for a connection. Without arguments, read them from stdin."""
-    from ctdbpy.host.ip.announcements import bytes_of
+    from ctdbpy.host.ip.announcements import pack_address
     from ctdbpy.host.ip.connections import RawSender
     from ctdbpy.host.ip.raw_packets import tickle
 
-    pairs = _pairs(ends)
+    pairs = _read_connections(ends)
     try:
         sender = RawSender()
     except (OSError, HostError) as error:
         raise ClientError(f"cannot send raw packets: {error}; this needs root") from error
     try:
         for each in pairs:
-            to = bytes_of(each.dst.host)
-            sender.send(tickle(bytes_of(each.src.host), each.src.port, to, each.dst.port), to)
+            to = pack_address(each.dst.host)
+            sender.send(tickle(pack_address(each.src.host), each.src.port, to, each.dst.port), to)
     except OSError as error:
         raise ClientError(f"cannot wake {each.dst.host} port {each.dst.port}: {error.strerror}") from error
     finally:
@@ -74,52 +78,53 @@ def wake(session: Session, ends: tuple[str, ...]) -> None:
 
 @ip.command("kill")
 @click.argument("ends", nargs=-1, metavar=_PAIR)
-@asks
+@yes_option
 @click.pass_obj
 def kill(session: Session, ends: tuple[str, ...]) -> None:
     """Kill clients' connections to addresses of this host. Without arguments, read them from stdin."""
     from ctdbpy.host.ip import connections
-    from ctdbpy.host.ip.announcements import bytes_of
+    from ctdbpy.host.ip.announcements import pack_address
     from ctdbpy.host.ip.netlink import Netlink
 
-    pairs = _pairs(ends)
+    pairs = _read_connections(ends)
     session.confirm(f"{len(pairs)} connections of clients will end")
-    wanted = {
-        (bytes_of(each.dst.host), each.dst.port, bytes_of(each.src.host), each.src.port) for each in pairs
+    requested = {
+        (pack_address(each.dst.host), each.dst.port, pack_address(each.src.host), each.src.port)
+        for each in pairs
     }
     try:
         netlink = Netlink(connections.FAMILY)
         try:
-            chosen = [
+            sockets = [
                 each
-                for each in connections.list_sockets(netlink, {address for address, *_ in wanted})
-                if (each.address, each.port, each.client, each.client_port) in wanted
+                for each in connections.list_sockets(netlink, {address for address, *_ in requested})
+                if (each.address, each.port, each.client, each.client_port) in requested
             ]
-            trouble = connections.destroy(netlink, chosen)
+            failure = connections.destroy(netlink, sockets)
         finally:
             netlink.close()
     except OSError as error:
-        trouble = error
-    if trouble is not None:
-        raise ClientError(f"cannot end connections: {trouble.strerror}; this needs root") from trouble
-    session.done(f"{len(chosen)} of {len(pairs)} connections were there, and have ended", ended=len(chosen))
+        failure = error
+    if failure is not None:
+        raise ClientError(f"cannot end connections: {failure.strerror}; this needs root") from failure
+    session.done(f"{len(sockets)} of {len(pairs)} connections were there, and have ended", ended=len(sockets))
 
 
-def _connections(ends: tuple[str, ...]) -> tuple[commands.ClientConnection, ...]:
+def _client_connections(ends: tuple[str, ...]) -> tuple[commands.ClientConnection, ...]:
     return tuple(
         commands.ClientConnection(each.src.host, each.src.port, each.dst.host, each.dst.port)
-        for each in _pairs(ends)
+        for each in _read_connections(ends)
     )
 
 
-def _pairs(ends: tuple[str, ...]) -> list[Connection]:
+def _read_connections(ends: tuple[str, ...]) -> list[Connection]:
     if ends:
-        return [_pair(list(ends))]
+        return [_parse_connection(list(ends))]
     lines = (line.split("#", 1)[0].split() for line in sys.stdin)
-    return [_pair(words) for words in lines if words]
+    return [_parse_connection(words) for words in lines if words]
 
 
-def _pair(words: list[str]) -> Connection:
+def _parse_connection(words: list[str]) -> Connection:
     if len(words) != 2:
         raise click.UsageError("a connection is two ends, each an address and a port")
     return Connection(parse_endpoint(words[0]), parse_endpoint(words[1]))

@@ -9,12 +9,12 @@ from ctdbpy.admin.commands import addresses as commands
 from ctdbpy.cli.ctdbctl.framework.commands import (
     NODE,
     Answer,
-    about_node,
-    answers,
-    asks,
     group,
-    waits,
-    watches,
+    node_option,
+    prints_result,
+    wait_option,
+    watch_option,
+    yes_option,
 )
 from ctdbpy.cli.ctdbctl.framework.completers import complete_addresses, complete_interfaces
 from ctdbpy.cli.ctdbctl.framework.session import Session
@@ -28,9 +28,9 @@ ip = group(
 
 
 @ip.command("list")
-@about_node
-@watches
-@answers
+@node_option
+@watch_option
+@prints_result
 def list_(session: Session, node: int | None) -> Answer | commands.AddressList:
     """Show all public addresses and their nodes. With --node, show what that node knows about them."""
     if node is None:
@@ -41,16 +41,16 @@ def list_(session: Session, node: int | None) -> Answer | commands.AddressList:
 
 @ip.command("info")
 @click.argument("address", shell_complete=complete_addresses)
-@about_node
-@answers
+@node_option
+@prints_result
 def info(session: Session, address: str, node: int | None) -> commands.AddressInfo:
     """Show what a node knows about an address: its node, and the interfaces it may be on."""
     return session.run(commands.info, address=address, node=node)
 
 
 @ip.command("interfaces")
-@about_node
-@answers
+@node_option
+@prints_result
 def interfaces(session: Session, node: int | None) -> commands.Interfaces:
     """Show the interfaces for public addresses."""
     return session.run(commands.interfaces, node=node)
@@ -59,11 +59,11 @@ def interfaces(session: Session, node: int | None) -> commands.Interfaces:
 @ip.command("link-state")
 @click.argument("interface", shell_complete=complete_interfaces)
 @click.argument("state", type=click.Choice(("up", "down")))
-@about_node
+@node_option
 @click.pass_obj
 def link(session: Session, interface: str, state: str, node: int | None) -> None:
     """Mark an interface as up or down, until an event script reports its state."""
-    session.tell(session.run(commands.link_state, interface=interface, state=state, node=node))
+    session.show_result(session.run(commands.link_state, interface=interface, state=state, node=node))
 
 
 @ip.command("move")
@@ -72,14 +72,14 @@ def link(session: Session, interface: str, state: str, node: int | None) -> None
 @click.pass_obj
 def move(session: Session, address: str, pnn: int) -> None:
     """Move an address to a node; a later takeover run may move it again."""
-    session.tell(session.run(commands.move, address=address, node=pnn))
+    session.show_result(session.run(commands.move, address=address, node=pnn))
 
 
 @ip.command("add")
 @click.argument("network", metavar="ADDRESS/BITS")
 @click.argument("interface", shell_complete=complete_interfaces)
-@about_node
-@waits
+@node_option
+@wait_option
 @click.pass_obj
 def add(session: Session, network: str, interface: str, node: int | None) -> None:
     """Add an address to a node until its daemon exits, and redistribute addresses."""
@@ -88,47 +88,47 @@ def add(session: Session, network: str, interface: str, node: int | None) -> Non
     if device and colon:
         click.echo(f"note: '{interface}' is a label, not an interface; {device} is used", err=True)
         interface = device
-    session.tell(session.run(commands.add, network=network, interface=interface, node=node, wait=wait))
+    session.show_result(session.run(commands.add, network=network, interface=interface, node=node, wait=wait))
 
 
 @ip.command("delete")
 @click.argument("address", shell_complete=complete_addresses)
-@about_node
-@asks
-@waits
+@node_option
+@yes_option
+@wait_option
 @click.pass_obj
 def delete(session: Session, address: str, node: int | None) -> None:
     """Delete an address from a node until its daemon exits, and redistribute addresses."""
-    wanted = addresses.parse_address(address)
-    session.confirm(f"{wanted} can no longer be on {'this node' if node is None else f'node {node}'}")
+    parsed = addresses.parse_address(address)
+    session.confirm(f"{parsed} can no longer be on {'this node' if node is None else f'node {node}'}")
     wait = session.wait is not False
-    session.tell(session.run(commands.delete, address=address, node=node, wait=wait))
+    session.show_result(session.run(commands.delete, address=address, node=node, wait=wait))
 
 
 @ip.command("reload")
 @click.argument("nodes", nargs=-1, type=NODE, metavar="[NODE]...")
-@waits
+@wait_option
 @click.pass_obj
 def reload(session: Session, nodes: tuple[int, ...]) -> None:
     """Have nodes (all by default) read their public addresses again, and distribute the addresses."""
-    session.tell(session.run(commands.reload, nodes=nodes))
+    session.show_result(session.run(commands.reload, nodes=nodes))
 
 
 @ip.command("distribute")
 @click.pass_obj
 def distribute(session: Session) -> None:
     """Redistribute the public addresses (a takeover run), and wait until that is done."""
-    session.tell(session.run(commands.distribute))
+    session.show_result(session.run(commands.distribute))
 
 
 @ip.command("announce")
 @click.argument("address", shell_complete=complete_addresses)
 @click.argument("interface", shell_complete=complete_interfaces)
-@about_node
+@node_option
 @click.pass_obj
 def announce(session: Session, address: str, interface: str, node: int | None) -> None:
     """Tell the network that an address is at this interface (gratuitous ARP)."""
-    session.tell(session.run(commands.announce, address=address, interface=interface, node=node))
+    session.show_result(session.run(commands.announce, address=address, interface=interface, node=node))
 
 
 @ip.command("gateway")

@@ -16,7 +16,7 @@ _VARIABLES: Final = {"ctdb_lvs": "CTDB_LVS_HELPER", "ctdb_natgw": "CTDB_NATGW_HE
 _DIRECTORY: Final = "/usr/libexec/ctdb"
 
 
-def path_of(program: str) -> str:
+def program_path(program: str) -> str:
     """The program's path, from the environment or where packages install it."""
     directory = os.environ.get("CTDB_HELPER_BINDIR", _DIRECTORY)
     return os.environ.get(_VARIABLES[program]) or f"{directory}/{program}"
@@ -24,7 +24,7 @@ def path_of(program: str) -> str:
 
 def run_program(program: str, *arguments: str) -> int:
     """Run the program, and return its exit code. Raises ClientError."""
-    path = path_of(program)
+    path = program_path(program)
     try:
         code = subprocess.run([path, *arguments], check=False).returncode
     except OSError as error:

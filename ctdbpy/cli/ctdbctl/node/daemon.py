@@ -10,9 +10,9 @@ import click
 
 from ctdbpy.admin.commands import daemons
 from ctdbpy.admin.commands import nodes as commands
-from ctdbpy.admin.commands.targets import target
+from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.cli.ctdbctl.framework import tables
-from ctdbpy.cli.ctdbctl.framework.commands import NODE, Answer, a_node, about_node, answers
+from ctdbpy.cli.ctdbctl.framework.commands import NODE, Answer, node_argument, node_option, prints_result
 from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
 from ctdbpy.cli.ctdbctl.node.group import node as nodes
 from ctdbpy.client.connection import TimeUp
@@ -24,37 +24,37 @@ from ctdbpy.wire.structures import SrvidMessage
 
 
 @nodes.command("pnn")
-@answers
+@prints_result
 def pnn(session: Session) -> Answer:
     """Show this node's number."""
     return {"pnn": session.run(daemons.pid).node}
 
 
 @nodes.command("ping")
-@a_node
-@answers
+@node_argument
+@prints_result
 def ping(session: Session, node: int | None) -> commands.Ping:
     """Check whether a node's daemon answers, and how fast."""
     return session.run(commands.ping, node=node)
 
 
 @nodes.command("uptime")
-@a_node
-@answers
+@node_argument
+@prints_result
 def uptime(session: Session, node: int | None) -> Answer:
     """Show when a node's daemon started, and its last recovery."""
-    found = session.run(commands.uptime, node=node)
+    result = session.run(commands.uptime, node=node)
     return {
-        "node": found.node,
-        "now": _moment(found.now_at),
-        "started": _moment(found.started_at),
-        "last_recovery": _moment(found.last_recovery_at),
-        "last_recovery_seconds": found.last_recovery_seconds,
+        "node": result.node,
+        "now": _local_time(result.now_at),
+        "started": _local_time(result.started_at),
+        "last_recovery": _local_time(result.last_recovery_at),
+        "last_recovery_seconds": result.last_recovery_seconds,
     }
 
 
 @nodes.command("runstate")
-@a_node
+@node_argument
 @click.option("--is", "wanted", multiple=True, metavar="STATE", help="Exit with 1 unless it is one of these.")
 @click.pass_obj
 def runstate(session: Session, node: int | None, wanted: tuple[str, ...]) -> int:
@@ -63,14 +63,14 @@ def runstate(session: Session, node: int | None, wanted: tuple[str, ...]) -> int
     for name in wanted:
         if name.lower() not in known:
             raise click.BadParameter(f"{name!r} is none of {', '.join(sorted(known))}")
-    found = session.run(daemons.runstate, node=node)
-    session.show(found)
-    return int(bool(wanted) and found.run_state.lower() not in [name.lower() for name in wanted])
+    result = session.run(daemons.runstate, node=node)
+    session.show(result)
+    return int(bool(wanted) and result.run_state.lower() not in [name.lower() for name in wanted])
 
 
 @nodes.command("pid")
-@a_node
-@answers
+@node_argument
+@prints_result
 def pid(session: Session, node: int | None) -> daemons.DaemonPid:
     """Show the process id of a node's daemon."""
     return session.run(daemons.pid, node=node)
@@ -79,26 +79,26 @@ def pid(session: Session, node: int | None) -> daemons.DaemonPid:
 @nodes.command("process")
 @click.argument("process", type=int)
 @click.option("--srvid", type=str, metavar="NUMBER", help="Also check that it has registered this srvid.")
-@about_node
+@node_option
 @click.pass_obj
 def process(session: Session, process: int, srvid: str | None, node: int | None) -> int:
     """Check whether the process with the id PROCESS is a client of the daemon. The exit code is 1 if not."""
-    number = _integer(srvid) if srvid is not None else 0
-    found = session.run(daemons.process, process=process, srvid=number, node=node)
-    session.show(found)
-    return int(not found.exists)
+    number = _parse_integer(srvid) if srvid is not None else 0
+    result = session.run(daemons.process, process=process, srvid=number, node=node)
+    session.show(result)
+    return int(not result.exists)
 
 
 @nodes.command("role")
 @click.argument("words", nargs=-1, metavar="[NODE | leader on|off | lmaster on|off]")
-@about_node
+@node_option
 @click.pass_context
 def role(context: click.Context, words: tuple[str, ...], node: int | None) -> None:
     """Show whether a node may be leader and lmaster, or change that until its daemon exits."""
     session: Session = context.obj
     match words:
         case ("leader" | "lmaster" as name, "on" | "off" as state):
-            session.tell(session.run(commands.set_role, role=name, allowed=state == "on", node=node))
+            session.show_result(session.run(commands.set_role, role=name, allowed=state == "on", node=node))
             return
         case (word,):
             node = NODE.convert(word, None, context)
@@ -110,14 +110,14 @@ def role(context: click.Context, words: tuple[str, ...], node: int | None) -> No
 
 
 @nodes.command("memory")
-@a_node
+@node_argument
 @click.option("--recovery", is_flag=True, help="In JSON, `report` is that of the recovery component.")
 @click.pass_obj
 def memory(session: Session, node: int | None, recovery: bool) -> None:
     """Show how much memory a node's daemon and its helpers use. Run it on that node."""
     with session.cluster() as cluster:
         connection = cluster.connection
-        number = target(connection, node)
+        number = resolve_node(connection, node)
         answer: Answer = {"node": number}
         if number == connection.pnn:
             answer["processes"] = _processes(connection.control(Control.GET_PID).status)
@@ -127,11 +127,11 @@ def memory(session: Session, node: int | None, recovery: bool) -> None:
             srvid = cluster.next_srvid()
             connection.listen(srvid)
             connection.message(number, SRVID_MEM_DUMP, SrvidMessage(connection.pnn, srvid).pack())
-            said = connection.message_to(srvid, timeout_s=connection.timeout_s)
-            if said is None:
+            reply = connection.message_to(srvid, timeout_s=connection.timeout_s)
+            if reply is None:
                 raise TimeUp(f"cannot get a memory report from node {number}: no answer in time")
-            answer["report"] = said.data.split(b"\0", 1)[0].decode(errors="replace")
-    session.show(answer, _memory_text)
+            answer["report"] = reply.data.split(b"\0", 1)[0].decode(errors="replace")
+    session.show(answer, _format_memory)
 
 
 def _processes(pid: int) -> list[Answer]:
@@ -145,28 +145,28 @@ def _processes(pid: int) -> list[Answer]:
             with suppress(psutil.Error):
                 words = [word for word in each.cmdline() if word.startswith("ctdbpy.")]
                 name = words[0] if words else each.name()
-                taken = each.memory_full_info().pss
-                rows.append({"process": name, "pid": each.pid, "megabytes": round(taken / 1_000_000, 1)})
+                pss = each.memory_full_info().pss
+                rows.append({"process": name, "pid": each.pid, "megabytes": round(pss / 1_000_000, 1)})
     except psutil.Error:
         pass
     return rows
 
 
-def _memory_text(answer: Answer) -> str:
+def _format_memory(answer: Answer) -> str:
     rows = answer.get("processes")
     if not rows:
         return (
             f"the memory of node {answer['node']} can only be seen there: run `ctdbctl node memory` on it\n"
         )
     total = sum(row["megabytes"] for row in rows)
-    return f"{tables.table_text(rows, terminal_width())}{total:.1f} MB in all\n"
+    return f"{tables.format_table(rows, terminal_width())}{total:.1f} MB in all\n"
 
 
-def _moment(at: str | None) -> str | None:
+def _local_time(at: str | None) -> str | None:
     return None if at is None else datetime.fromisoformat(at).astimezone().isoformat(" ", "seconds")
 
 
-def _integer(text: str) -> int:
+def _parse_integer(text: str) -> int:
     try:
         return int(text, 0)
     except ValueError:

@@ -21,27 +21,27 @@ import click
 
 from ctdbpy.admin.commands import daemons
 from ctdbpy.admin.commands.targets import nodes_of
-from ctdbpy.cli.ctdbctl.framework.commands import Answer, answers, asks, waits
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, prints_result, wait_option, yes_option
 from ctdbpy.cli.ctdbctl.framework.completers import complete_nodes
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.node.group import node as nodes
 from ctdbpy.client.connection import NoDaemon
 from ctdbpy.client.names import no_such_node
-from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.nodes import NodeAddress, load_nodes
+from ctdbpy.config.schema.nodes import ConfiguredNode, load_nodes
 from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.structures import NodeEntry
 
 #: ssh exits with this code if it did not reach the host. The command itself has not run then.
-_NOT_REACHED: Final = 255
+_EXIT_UNREACHABLE: Final = 255
 #: The exit code for a command that timed out, as in timeout(1).
-_TOO_LATE: Final = 124
+_EXIT_TIMEOUT: Final = 124
 #: How long to keep reading output after the command exits, if there is a timeout.
-_READ_LIMIT_S: Final = 1.0
+_READ_TIMEOUT_S: Final = 1.0
 #: Options for ssh. It then notices within seconds that a host is off, or fails during the command.
-_ALIVE: Final = ("-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=5")
+_KEEPALIVE_OPTIONS: Final = ("-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=5")
 
 
 @nodes.command("exec", context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
@@ -80,22 +80,22 @@ def exec_(
     line = " ".join(command) if len(command) == 1 else shlex.join(command)
     if here:
         line = f"cd {shlex.quote(os.getcwd())} && {line}"
-    runs = [_Run(pnn, address, line) for pnn, address in hosts_of(session, which, nodes_file)]
-    heads = not quiet and len(runs) > 1
+    runs = [RemoteCommand(pnn, address, line) for pnn, address in select_hosts(session, which, nodes_file)]
+    show_headers = not quiet and len(runs) > 1
     if parallel:
         for run in runs:
             run.start(capture=True)
     code = 0
     for run in runs:
         if not parallel:
-            if heads and not session.as_json:
+            if show_headers and not session.as_json:
                 sys.stderr.write(f"\n>> NODE: {run.address} <<\n")
                 sys.stderr.flush()
             run.start(capture=session.as_json)
         ended = run.wait(limit_s)
         code = ended or code
         if parallel and not session.as_json:
-            run.tell(heads)
+            run.tell(show_headers)
     if session.as_json:
         session.show({"nodes": [run.answer() for run in runs]})
     return code
@@ -107,11 +107,11 @@ def exec_(
 @click.option(
     "-f", "--nodes-file", metavar="FILE", help="Use the nodes of this file, not those of the cluster."
 )
-@asks
+@yes_option
 @click.pass_obj
 def push(session: Session, which: str, files: tuple[str, ...], nodes_file: str | None) -> None:
     """Copy files of this host to the same paths on NODES, each atomically."""
-    hosts = hosts_of(session, which, nodes_file)
+    hosts = select_hosts(session, which, nodes_file)
     paths = [os.path.abspath(each) for each in files]
     session.confirm(f"{', '.join(paths)} are replaced on {len(hosts)} nodes")
     for pnn, address in hosts:
@@ -129,7 +129,7 @@ def _push(pnn: int, address: str, path: str) -> None:
         f" && mv -f {part} {shlex.quote(path)} && sync {directory}"
     )
     with open(path, "rb") as file:
-        done = _carry(_way_to(address, line), stdin=file, pnn=pnn)
+        done = _carry(_shell_argv(address, line), stdin=file, pnn=pnn)
     if done.returncode:
         said = done.stderr.decode(errors="replace").strip()
         raise ClientError(f"cannot copy '{path}' to node {pnn}: {said or f'status {done.returncode}'}")
@@ -142,36 +142,36 @@ def _carry(argv: list[str], *, stdin: IO[bytes], pnn: int) -> subprocess.Complet
         raise ClientError(f"cannot reach node {pnn}: '{argv[0]}': {error.strerror}") from error
 
 
-def _way_to(address: str, line: str, *options: str) -> list[str]:
+def _shell_argv(address: str, line: str, *options: str) -> list[str]:
     """The command that runs a line of shell on the host with this address."""
-    carrier = _carrier()
-    if carrier == ["ssh", *_ALIVE] and host_has(address):
+    carrier = _ssh_program()
+    if carrier == ["ssh", *_KEEPALIVE_OPTIONS] and is_local_address(address):
         # As with ssh, it begins in the home directory.
         return ["sh", "-c", f"cd && {line}"]
     return [*carrier, *options, address, line]
 
 
-def _carrier() -> list[str]:
+def _ssh_program() -> list[str]:
     carrier = shlex.split(os.environ.get("ONNODE_SSH") or "ssh")
-    return [*carrier, *_ALIVE] if carrier == ["ssh"] else carrier
+    return [*carrier, *_KEEPALIVE_OPTIONS] if carrier == ["ssh"] else carrier
 
 
-def login() -> list[str]:
+def ssh_argv() -> list[str]:
     """The command that logs in on another host without asking for a password. Append address and command."""
-    carrier = _carrier()
-    return [*carrier, "-o", "BatchMode=yes"] if carrier == ["ssh", *_ALIVE] else carrier
+    carrier = _ssh_program()
+    return [*carrier, "-o", "BatchMode=yes"] if carrier == ["ssh", *_KEEPALIVE_OPTIONS] else carrier
 
 
-class _Run:
+class RemoteCommand:
     """A command on one node."""
 
     def __init__(self, pnn: int, address: str, line: str) -> None:
         self.pnn = pnn
         self.address = address
-        self._argv = _way_to(address, line, "-n")
+        self._argv = _shell_argv(address, line, "-n")
         self._process: subprocess.Popen[bytes] | None = None
         self._readers: list[threading.Thread] = []
-        self._said: dict[str, bytes] = {"out": b"", "err": b""}
+        self._output: dict[str, bytes] = {"out": b"", "err": b""}
         self._code = 0
         self._started_s = 0.0
 
@@ -193,81 +193,81 @@ class _Run:
 
     def _read(self, name: str, stream: IO[bytes]) -> None:
         with stream:
-            self._said[name] = stream.read()
+            self._output[name] = stream.read()
 
-    def wait(self, limit_s: float | None) -> int:
+    def wait(self, timeout_s: float | None) -> int:
         """Wait for the command to exit, at most `timeout_s` from its start. Returns its exit code."""
         assert self._process is not None
-        is_late = False
+        timed_out = False
         try:
-            rest_s = None if limit_s is None else max(0.0, self._started_s + limit_s - time.monotonic())
+            rest_s = None if timeout_s is None else max(0.0, self._started_s + timeout_s - time.monotonic())
             code = self._process.wait(rest_s)
         except subprocess.TimeoutExpired:
             self._process.kill()
             self._process.wait()
-            is_late, code = True, _TOO_LATE
+            timed_out, code = True, _EXIT_TIMEOUT
         for reader in self._readers:
             # A background child of the command may keep the pipe open.
-            reader.join(None if limit_s is None else _READ_LIMIT_S)
-        if is_late:
-            text = f"the command did not end within {limit_s:g} s\n"
+            reader.join(None if timeout_s is None else _READ_TIMEOUT_S)
+        if timed_out:
+            text = f"the command did not end within {timeout_s:g} s\n"
             if self._readers:
-                self._said["err"] += text.encode()
+                self._output["err"] += text.encode()
             else:
                 sys.stderr.write(text)
-        self._code = code if code >= 0 else _NOT_REACHED
+        self._code = code if code >= 0 else _EXIT_UNREACHABLE
         return self._code
 
-    def tell(self, heads: bool) -> None:
+    def tell(self, show_headers: bool) -> None:
         for name, stream in (("out", sys.stdout), ("err", sys.stderr)):
-            for line in self._said[name].decode(errors="replace").splitlines():
-                stream.write(f"[{self.address}] {line}\n" if heads else f"{line}\n")
+            for line in self._output[name].decode(errors="replace").splitlines():
+                stream.write(f"[{self.address}] {line}\n" if show_headers else f"{line}\n")
 
     def answer(self) -> Answer:
         return {
             "pnn": self.pnn,
             "address": self.address,
             "exit_code": self._code,
-            "output": self._said["out"].decode(errors="replace"),
-            "errors": self._said["err"].decode(errors="replace"),
+            "output": self._output["out"].decode(errors="replace"),
+            "errors": self._output["err"].decode(errors="replace"),
         }
 
 
-def hosts_of(session: Session, which: str, nodes_file: str | None) -> list[tuple[int, str]]:
+def select_hosts(session: Session, which: str, nodes_file: str | None) -> list[tuple[int, str]]:
     """Number and address of each node that NODES names, from the daemon, the configuration or a file."""
     if nodes_file is None and which in ("ok", "healthy", "con", "connected", "any"):
         with session.connect() as connection:
             entries = nodes_of(connection)
-        fit = [each for each in entries if _fits(each, which)]
+        fit = [each for each in entries if _matches(each, which)]
         if not fit:
             raise ClientError(f"cannot run it: no node is {which}")
         return [(each.pnn, each.address.host) for each in (fit[:1] if which == "any" else fit)]
-    listed = _known(session) if nodes_file is None else load_nodes(nodes_file)
+    listed = _cluster_nodes(session) if nodes_file is None else load_nodes(nodes_file)
     known = {each.pnn: each.address for each in listed if not each.deleted}
     if which == "all":
         return list(known.items())
     names = session.names or {each.pnn: each.name for each in listed if each.name}
-    numbers = _numbers(which, names)
+    numbers = _parse_node_list(which, names)
     for pnn in numbers:
         if pnn not in known:
             raise no_such_node(pnn, known, names)
     return [(pnn, known[pnn]) for pnn in numbers]
 
 
-def _fits(node: NodeEntry, which: str) -> bool:
+def _matches(node: NodeEntry, which: str) -> bool:
     return not node.flags & NodeFlag.DISCONNECTED if which in ("con", "connected") else not node.flags
 
 
-def _known(session: Session) -> list[NodeAddress]:
+def _cluster_nodes(session: Session) -> list[ConfiguredNode]:
     """The nodes, from the daemon. If none runs, from this host's configuration."""
     try:
         with session.connect() as connection:
-            return [NodeAddress(each.pnn, each.address.host) for each in nodes_of(connection)]
+            return [ConfiguredNode(each.pnn, each.address.host) for each in nodes_of(connection)]
     except NoDaemon:
-        return list(_nodes_file())
+        return list(_configured_nodes())
 
 
-def _numbers(text: str, names: Mapping[int, str]) -> list[int]:
+def _parse_node_list(text: str, names: Mapping[int, str]) -> list[int]:
     by_name = {name.lower(): pnn for pnn, name in names.items()}
     numbers: list[int] = []
     for part in text.split(","):
@@ -283,7 +283,7 @@ def _numbers(text: str, names: Mapping[int, str]) -> list[int]:
     return numbers
 
 
-def _nodes_file() -> tuple[NodeAddress, ...]:
+def _configured_nodes() -> tuple[ConfiguredNode, ...]:
     from ctdbpy.config.configuration import load
 
     paths = Paths.from_environment(os.environ)
@@ -297,21 +297,21 @@ def _nodes_file() -> tuple[NodeAddress, ...]:
 
 
 @nodes.command("file")
-@answers
+@prints_result
 def file(_session: Session) -> Answer:
     """Show the nodes as this host's configuration has them, without asking the daemon."""
     return {
         "nodes": [
             {"pnn": each.pnn, **({"name": each.name} if each.name else {}), "address": each.address}
-            for each in _nodes_file()
+            for each in _configured_nodes()
             if not each.deleted
         ]
     }
 
 
 @nodes.command("reload")
-@asks
-@waits
+@yes_option
+@wait_option
 @click.pass_obj
 def reload(session: Session) -> None:
     """Have all nodes read the nodes file again, after checking that it is the same everywhere."""
@@ -319,7 +319,7 @@ def reload(session: Session) -> None:
     if found.changes:
         session.confirm("; ".join(found.changes))
         found = session.run(daemons.reload)
-    session.tell(found)
+    session.show_result(found)
 
 
 @nodes.command("port-free")

@@ -18,9 +18,9 @@ from ctdbpy.admin.checks.o2cb import devices, link_note, own_node, panic_notes, 
 from ctdbpy.admin.qualify.actions.multipath import shared_disks
 from ctdbpy.cli.ctdbctl.framework.commands import group
 from ctdbpy.cli.ctdbctl.framework.session import Session
-from ctdbpy.cli.ctdbctl.framework.tables import table_text
+from ctdbpy.cli.ctdbctl.framework.tables import format_table
 from ctdbpy.cli.ctdbctl.o2cb.questions import (
-    Parse,
+    Parser,
     ask_all,
     parse_boot,
     parse_cluster,
@@ -28,7 +28,7 @@ from ctdbpy.cli.ctdbctl.o2cb.questions import (
     parse_stack,
 )
 from ctdbpy.config.configuration import load
-from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.mounts import mounts_of
@@ -37,52 +37,58 @@ from ctdbpy.config.services.o2cb import StackCluster, StackNode
 from ctdbpy.errors import ClientError, ConfigError, HostError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.services.storage.ocfs2 import o2cb as kernel
-from ctdbpy.services.storage.ocfs2.heartbeats import Life, Pulse, active_regions, region_on, watch
+from ctdbpy.services.storage.ocfs2.heartbeats import (
+    HeartbeatStatus,
+    NodeLiveness,
+    active_regions,
+    find_region,
+    watch,
+)
 
 _HOSTS: Final = Path("/etc/hosts")
 _MODE: Final = 0o644
 
 o2cb = group(
     "OCFS2's own cluster stack on this host: its settings, its nodes and their heartbeats.",
-    first={"Commands": ("configure", "status", "online", "offline")},
+    sections={"Commands": ("configure", "status", "online", "offline")},
 )
 
 
-def _checked(parse: Parse) -> Any:
+def _validator(parse: Parser) -> Any:
     """A click callback that validates an option with the parser of its prompt."""
 
     def check(_context: click.Context, _param: click.Parameter, value: str | None) -> str | None:
         try:
             return None if value is None else parse(value)
-        except ConfigError as wrong:
-            raise click.BadParameter(str(wrong)) from None
+        except ConfigError as error:
+            raise click.BadParameter(str(error)) from None
 
     return check
 
 
-_THRESHOLD, _IDLE, _KEEPALIVE, _RECONNECT = files.NUMBERS
+_THRESHOLD, _IDLE, _KEEPALIVE, _RECONNECT = files.NUMERIC_SETTINGS
 
 
 @o2cb.command("configure")
 @click.option(
-    "--boot", callback=_checked(parse_boot), metavar="y|n", help="Bring the cluster online at boot."
+    "--boot", callback=_validator(parse_boot), metavar="y|n", help="Bring the cluster online at boot."
 )
 @click.option(
-    "--stack", callback=_checked(parse_stack), metavar="NAME", help="The cluster stack: o2cb or pcmk."
+    "--stack", callback=_validator(parse_stack), metavar="NAME", help="The cluster stack: o2cb or pcmk."
 )
-@click.option("--cluster", callback=_checked(parse_cluster), metavar="NAME", help="The cluster, or 'none'.")
+@click.option("--cluster", callback=_validator(parse_cluster), metavar="NAME", help="The cluster, or 'none'.")
 @click.option(
     "--threshold",
-    callback=_checked(parse_number(_THRESHOLD)),
+    callback=_validator(parse_number(_THRESHOLD)),
     metavar="NUMBER",
     help="The heartbeat dead threshold: a host resets itself after (NUMBER - 1) * 2 s without its disk.",
 )
-@click.option("--idle-timeout", callback=_checked(parse_number(_IDLE)), metavar="MS", help=_IDLE.meaning)
+@click.option("--idle-timeout", callback=_validator(parse_number(_IDLE)), metavar="MS", help=_IDLE.meaning)
 @click.option(
-    "--keepalive-delay", callback=_checked(parse_number(_KEEPALIVE)), metavar="MS", help=_KEEPALIVE.meaning
+    "--keepalive-delay", callback=_validator(parse_number(_KEEPALIVE)), metavar="MS", help=_KEEPALIVE.meaning
 )
 @click.option(
-    "--reconnect-delay", callback=_checked(parse_number(_RECONNECT)), metavar="MS", help=_RECONNECT.meaning
+    "--reconnect-delay", callback=_validator(parse_number(_RECONNECT)), metavar="MS", help=_RECONNECT.meaning
 )
 @click.option(
     "--node",
@@ -112,10 +118,10 @@ def configure(
     path = files.settings_file()
     settings = files.read_settings(path)
     numbers = (threshold, idle_timeout, keepalive_delay, reconnect_delay)
-    given = {files.ENABLED: boot, files.STACK: stack, files.CLUSTER: cluster}
-    given |= {each.variable: value for each, value in zip(files.NUMBERS, numbers, strict=True)}
+    options = {files.ENABLED: boot, files.STACK: stack, files.CLUSTER: cluster}
+    options |= {each.variable: value for each, value in zip(files.NUMERIC_SETTINGS, numbers, strict=True)}
     disks = shared_disks()
-    chosen = {name: value for name, value in given.items() if value is not None}
+    chosen = {name: value for name, value in options.items() if value is not None}
     if chosen or nodes:
         new = settings | chosen
     else:
@@ -123,20 +129,20 @@ def configure(
             "Settings of OCFS2's cluster stack on this host. An empty answer keeps the value in brackets.\n",
             err=session.as_json,
         )
-        new = ask_all(settings, lambda now: threshold_notes(now, disks), to_stderr=session.as_json)
-    if mistakes := "; ".join(files.number_mistakes(new)):
-        raise ConfigError(f"cannot write '{path}', nothing was changed: {mistakes}")
+        new = ask_all(settings, lambda current: threshold_notes(current, disks), to_stderr=session.as_json)
+    if errors := "; ".join(files.setting_errors(new)):
+        raise ConfigError(f"cannot write '{path}', nothing was changed: {errors}")
     clusters = _with_nodes(
-        files.read_clusters(), new[files.CLUSTER], [_node(*each) for each in enumerate(nodes)]
+        files.read_clusters(), new[files.CLUSTER], [_parse_node(*each) for each in enumerate(nodes)]
     )
-    _write(path, files.settings_text(read_text(path, any_bytes=True) or "", new))
+    _write(path, files.format_settings(read_text(path, any_bytes=True) or "", new))
     notes = []
     if clusters is not None:
-        _write(files.CLUSTERS, files.clusters_text(clusters))
-        notes.append(f"{files.CLUSTERS} is new: it has to be the same on all nodes")
+        _write(files.CLUSTER_CONF, files.format_clusters(clusters))
+        notes.append(f"{files.CLUSTER_CONF} is new: it has to be the same on all nodes")
     known = {each.name: each for each in clusters or files.read_clusters()}
     notes += _advice(new, known.get(new[files.CLUSTER]))
-    notes += threshold_notes(files.number_of(new, _THRESHOLD), disks)
+    notes += threshold_notes(files.effective_value(new, _THRESHOLD), disks)
     for note in () if session.as_json else notes:
         click.echo(f"note: {note}", err=True)
     answer = {"file": str(path), "settings": new, "notes": notes}
@@ -158,7 +164,7 @@ def _advice(settings: files.Settings, cluster: StackCluster | None) -> Iterable[
     if cluster is None:
         if settings[files.CLUSTER]:
             yield (
-                f"{files.CLUSTERS} does not define cluster '{settings[files.CLUSTER]}': give its nodes with "
+                f"{files.CLUSTER_CONF} does not define cluster '{settings[files.CLUSTER]}': give its nodes with "
                 "'ctdbctl o2cb configure --node NAME=ADDRESS', once for each"
             )
         return
@@ -168,16 +174,16 @@ def _advice(settings: files.Settings, cluster: StackCluster | None) -> Iterable[
     yield from panic_notes()
     try:
         yield from port_notes(cluster)
-    except HostError as wrong:
-        yield str(wrong)
+    except HostError as error:
+        yield str(error)
 
 
 # -- the nodes ----------------------------------------------------------------------------------------
 
 
-def _node(number: int, text: str) -> StackNode:
-    name, equals, place = text.partition("=")
-    address, colon, port = place.partition(":") if place.count(":") == 1 else (place, "", "")
+def _parse_node(number: int, text: str) -> StackNode:
+    name, equals, endpoint = text.partition("=")
+    address, colon, port = endpoint.partition(":") if endpoint.count(":") == 1 else (endpoint, "", "")
     if not name or not equals or (colon and not port.isdecimal()):
         raise click.BadParameter(f"'{text}' is not NAME=ADDRESS or NAME=ADDRESS:PORT")
     if problem := files.address_problem(address):
@@ -192,25 +198,27 @@ def _with_nodes(
     known = next((each for each in clusters if each.name == name), None)
     if nodes and not name:
         raise ClientError("cannot write nodes of a cluster without a name: give --cluster NAME, too")
-    nodes = nodes or ([] if known or not name else _own_nodes())
+    nodes = nodes or ([] if known or not name else _ctdb_nodes())
     if not nodes or (known is not None and list(known.nodes) == nodes):
         return None
     new = StackCluster(name, tuple(nodes), *((known.mode, known.regions) if known else ()))
-    if slips := [slip.partition(": ")[2] for slip in files.cluster_slips(new)]:
-        raise ClientError(f"cannot write {files.CLUSTERS}: {slips[0]}")
+    if errors := [error.partition(": ")[2] for error in files.cluster_errors(new)]:
+        raise ClientError(f"cannot write {files.CLUSTER_CONF}: {errors[0]}")
     return (*(each for each in clusters if each.name != name), new)
 
 
-def _own_nodes() -> list[StackNode]:
+def _ctdb_nodes() -> list[StackNode]:
     """The nodes of the daemon's cluster, if all their host names are known."""
     try:
         nodes = load(Paths.from_environment(os.environ)).nodes
     except ConfigError:
         return []
-    names = _names()
+    names = _host_names()
     found = []
     for node in nodes:
-        name = node.name or (os.uname().nodename if host_has(node.address) else names.get(node.address, ""))
+        name = node.name or (
+            os.uname().nodename if is_local_address(node.address) else names.get(node.address, "")
+        )
         if not node.deleted and (not name or files.address_problem(node.address)):
             return []
         if not node.deleted:
@@ -218,7 +226,7 @@ def _own_nodes() -> list[StackNode]:
     return found
 
 
-def _names() -> dict[str, str]:
+def _host_names() -> dict[str, str]:
     """The first name of each address in /etc/hosts."""
     try:
         lines = [line.partition("#")[0].split() for line in _HOSTS.read_text(errors="replace").splitlines()]
@@ -241,7 +249,7 @@ def online(session: Session, cluster: str | None) -> None:
         kernel.load(stack)
         session.done(f"the kernel is ready for the stack '{stack}': its cluster manager does the rest")
         return
-    found = _chosen(cluster or settings[files.CLUSTER])
+    found = _find_cluster(cluster or settings[files.CLUSTER])
     if kernel.is_online(found.name) and found.mode == files.LOCAL:
         session.done(f"cluster '{found.name}' is online already", cluster=found.name)
         return
@@ -249,13 +257,15 @@ def online(session: Session, cluster: str | None) -> None:
         names = ", ".join(node.name for node in found.nodes)
         raise ClientError(
             f"cannot bring cluster '{found.name}' online: its nodes are {names}, and this host is "
-            f"'{os.uname().nodename}'; put its name into {files.CLUSTERS}"
+            f"'{os.uname().nodename}'; put its name into {files.CLUSTER_CONF}"
         )
     kernel.load(stack)
-    wanted = {
-        each.attribute: files.number_of(settings, each) for each in files.NUMBERS if settings[each.variable]
+    attributes = {
+        each.attribute: files.effective_value(settings, each)
+        for each in files.NUMERIC_SETTINGS
+        if settings[each.variable]
     }
-    kernel.start(found.name, wanted, is_global=found.mode == files.GLOBAL)
+    kernel.start(found.name, attributes, is_global=found.mode == files.GLOBAL)
     session.done(f"cluster '{found.name}' is online", cluster=found.name)
 
 
@@ -264,18 +274,18 @@ def online(session: Session, cluster: str | None) -> None:
 @click.pass_obj
 def offline(session: Session, cluster: str | None) -> None:
     """Take the cluster offline. Its file systems must not be mounted on this host."""
-    name = cluster or _present(files.read_settings(files.settings_file()))
+    name = cluster or _default_cluster(files.read_settings(files.settings_file()))
     if not kernel.is_online(name):
         session.done(f"cluster '{name}' is not online", cluster=name)
         return
     if mounted := mounts_of("ocfs2"):
-        raise ClientError(f"cannot take cluster '{name}' offline: unmount {mounted[0].place} first")
+        raise ClientError(f"cannot take cluster '{name}' offline: unmount {mounted[0].mount_point} first")
     is_global = kernel.attributes(name, ["heartbeat/mode"])["heartbeat/mode"] == files.GLOBAL
     kernel.stop(name, is_global=is_global)
     session.done(f"cluster '{name}' is offline", cluster=name)
 
 
-def _present(settings: files.Settings) -> str:
+def _default_cluster(settings: files.Settings) -> str:
     """The cluster that is online, or else the one of the settings. Raises ClientError if there is none."""
     name = next(iter(kernel.online_clusters()), "") or settings[files.CLUSTER]
     if not name:
@@ -283,12 +293,12 @@ def _present(settings: files.Settings) -> str:
     return name
 
 
-def _chosen(name: str) -> StackCluster:
+def _find_cluster(name: str) -> StackCluster:
     known = {each.name: each for each in files.read_clusters()}
     if name not in known:
         what = f"cluster '{name}' online" if name else "a cluster online without its name"
         raise ClientError(
-            f"cannot bring {what}: {files.CLUSTERS} has {', '.join(known) or 'none'}; "
+            f"cannot bring {what}: {files.CLUSTER_CONF} has {', '.join(known) or 'none'}; "
             "'ctdbctl o2cb configure' writes it"
         )
     return known[name]
@@ -308,70 +318,74 @@ def status(session: Session, cluster: str | None, chosen: tuple[str, ...]) -> in
     also while its cluster is offline. That takes up to 5 s. The exit code is 1 if the cluster is offline.
     """
     settings = files.read_settings(files.settings_file())
-    name = cluster or _present(settings)
+    name = cluster or _default_cluster(settings)
     is_online = kernel.is_online(name)
-    now = kernel.attributes(name, ["heartbeat/mode", *(each.attribute for each in files.NUMBERS)])
+    current = kernel.attributes(
+        name, ["heartbeat/mode", *(each.attribute for each in files.NUMERIC_SETTINGS)]
+    )
     nodes = next((each.nodes for each in files.read_clusters() if each.name == name), ())
-    pulses, disks = _pulses(name, chosen)
+    heartbeats, disks = _read_heartbeats(name, chosen)
     answer = {
         "cluster": name,
         "online": is_online,
         "on_boot": settings[files.ENABLED] == "true",
         "stack": settings[files.STACK],
-        "heartbeat_mode": now["heartbeat/mode"] or None,
+        "heartbeat_mode": current["heartbeat/mode"] or None,
         **{
             each.title.removesuffix(" in ms").replace(" ", "_"): int(
-                now[each.attribute] or files.number_of(settings, each)
+                current[each.attribute] or files.effective_value(settings, each)
             )
-            for each in files.NUMBERS
+            for each in files.NUMERIC_SETTINGS
         },
         "disks": disks,
-        "nodes": [_row(node, pulses.get(node.number)) for node in nodes],
+        "nodes": [_row(node, heartbeats.get(node.number)) for node in nodes],
     }
-    session.show(answer, _status_text)
+    session.show(answer, _format_status)
     return 0 if is_online else 1
 
 
-def _pulses(cluster: str, chosen: Iterable[str]) -> tuple[dict[int, Pulse], list[dict[str, Any]]]:
+def _read_heartbeats(
+    cluster: str, chosen: Iterable[str]
+) -> tuple[dict[int, HeartbeatStatus], list[dict[str, Any]]]:
     """The state of each node, by its number, and the disks that were read."""
     active = {} if chosen else {region.device: region for region in active_regions(cluster)}
-    pulses: dict[int, Pulse] = {}
+    heartbeats: dict[int, HeartbeatStatus] = {}
     disks: list[dict[str, Any]] = []
     for device in active or chosen or devices():
         try:
-            found = watch(active[device] if device in active else region_on(device))
-        except HostError as wrong:
-            disks.append({"disk": device, "error": str(wrong)})
+            found = watch(active[device] if device in active else find_region(device))
+        except HostError as error:
+            disks.append({"disk": device, "error": str(error)})
             continue
         disks.append({"disk": device, "error": None})
-        for number, pulse in found.items():
+        for number, heartbeat in found.items():
             # A node need not have mounted all file systems.
-            if number not in pulses or _weight(pulse) > _weight(pulses[number]):
-                pulses[number] = pulse
-    return pulses, disks
+            if number not in heartbeats or _liveness_rank(heartbeat) > _liveness_rank(heartbeats[number]):
+                heartbeats[number] = heartbeat
+    return heartbeats, disks
 
 
-def _weight(pulse: Pulse) -> tuple[bool, int]:
-    return pulse.life is Life.ALIVE, pulse.beat.clock_s
+def _liveness_rank(heartbeat: HeartbeatStatus) -> tuple[bool, int]:
+    return heartbeat.liveness is NodeLiveness.ALIVE, heartbeat.beat.clock_s
 
 
-def _row(node: StackNode, pulse: Pulse | None) -> dict[str, Any]:
+def _row(node: StackNode, heartbeat: HeartbeatStatus | None) -> dict[str, Any]:
     return {
         "number": node.number,
         "name": node.name,
         "address": node.address,
-        "state": pulse.life.value if pulse is not None else None,
-        "last_heartbeat": pulse.beat.clock_s if pulse is not None else None,
-        "dead_after_s": pulse.beat.dead_ms // 1000 if pulse is not None else None,
+        "state": heartbeat.liveness.value if heartbeat is not None else None,
+        "last_heartbeat": heartbeat.beat.clock_s if heartbeat is not None else None,
+        "dead_after_s": heartbeat.beat.dead_ms // 1000 if heartbeat is not None else None,
     }
 
 
-def _status_text(answer: Mapping[str, Any]) -> str:
+def _format_status(answer: Mapping[str, Any]) -> str:
     state = "online" if answer["online"] else "offline"
     boot = "" if answer["on_boot"] else ", and stays so after a restart" * (not answer["online"])
     lines = [f"cluster '{answer['cluster']}' is {state} on this host{boot}"]
     threshold = answer["heartbeat_dead_threshold"]
-    limit_s = files.limit_s(threshold)
+    limit_s = files.timeout_for(threshold)
     lines.append(
         f"it resets itself after {limit_s} s without its disk (heartbeat dead threshold {threshold})"
     )
@@ -385,12 +399,12 @@ def _status_text(answer: Mapping[str, Any]) -> str:
             "node": f"{node['number']} {node['name']}",
             "address": node["address"],
             "state": node["state"] or "never seen",
-            "last heartbeat": _clock(node["last_heartbeat"]),
+            "last heartbeat": _format_time(node["last_heartbeat"]),
         }
         for node in answer["nodes"]
     ]
-    return "\n".join(lines) + "\n" + table_text(rows)
+    return "\n".join(lines) + "\n" + format_table(rows)
 
 
-def _clock(clock_s: int | None) -> str:
+def _format_time(clock_s: int | None) -> str:
     return "" if clock_s is None else time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(clock_s))

@@ -16,14 +16,14 @@ from typing import Final
 import click
 
 from ctdbpy.config.services import o2cb
-from ctdbpy.config.services.o2cb import Number
+from ctdbpy.config.services.o2cb import NumericSetting
 from ctdbpy.errors import ConfigError
 
 NONE: Final = "none"
-_STACK_LETTERS: Final = 4
+_STACK_NAME_LENGTH: Final = 4
 
 #: Turns an answer into a value. Raises ConfigError with the message for the user.
-Parse = Callable[[str], str]
+Parser = Callable[[str], str]
 
 
 def parse_boot(text: str) -> str:
@@ -35,7 +35,7 @@ def parse_boot(text: str) -> str:
 
 def parse_stack(text: str) -> str:
     """The name of a cluster stack."""
-    if len(text) != _STACK_LETTERS or not text.isalnum() or not text.isascii():
+    if len(text) != _STACK_NAME_LENGTH or not text.isalnum() or not text.isascii():
         raise ConfigError(f"Invalid answer: {text}")
     return text
 
@@ -49,14 +49,14 @@ def parse_cluster(text: str) -> str:
     return text
 
 
-def parse_number(number: Number) -> Parse:
+def parse_number(number: NumericSetting) -> Parser:
     """A parser that enforces the setting's minimum."""
 
     def parse(text: str) -> str:
         if not text.isdecimal() or not text.isascii() or len(text) > 9:
             raise ConfigError(f"Invalid {number.title} value: {text}")
-        if int(text) < number.least:
-            raise ConfigError(f"{number.title} cannot be less than {number.least}")
+        if int(text) < number.minimum:
+            raise ConfigError(f"{number.title} cannot be less than {number.minimum}")
         return text
 
     return parse
@@ -71,7 +71,7 @@ def ask_all(
     """
     new = dict(settings)
 
-    def ask(name: str, prompt: str, current: str, parse: Parse) -> None:
+    def ask(name: str, prompt: str, current: str, parse: Parser) -> None:
         while True:
             click.echo(f"{prompt} [{current}]: ", nl=False, err=to_stderr)
             # A closed input answers all questions with the current values, as an empty line does.
@@ -81,8 +81,8 @@ def ask_all(
             try:
                 new[name] = parse(line)
                 return
-            except ConfigError as wrong:
-                click.echo(str(wrong), err=True)
+            except ConfigError as error:
+                click.echo(str(error), err=True)
 
     ask(
         o2cb.ENABLED,
@@ -93,10 +93,10 @@ def ask_all(
     ask(o2cb.STACK, "Cluster stack backing O2CB", new[o2cb.STACK], parse_stack)
     prompt = f'Cluster to start on boot (Enter "{NONE}" to clear)'
     ask(o2cb.CLUSTER, prompt, new[o2cb.CLUSTER], parse_cluster)
-    for number in o2cb.NUMBERS:
+    for number in o2cb.NUMERIC_SETTINGS:
         current = new[number.variable] or str(number.default)
         if number.variable == o2cb.THRESHOLD:
-            for note in advice(o2cb.number_of(new, number)):
+            for note in advice(o2cb.effective_value(new, number)):
                 click.echo(f"note: {note}", err=True)
-        ask(number.variable, f"Specify {number.title} (>={number.least})", current, parse_number(number))
+        ask(number.variable, f"Specify {number.title} (>={number.minimum})", current, parse_number(number))
     return new

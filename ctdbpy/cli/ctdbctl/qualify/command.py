@@ -19,20 +19,20 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from ctdbpy.cli.ctdbctl.framework.commands import NODE, Command, asks
+from ctdbpy.cli.ctdbctl.framework.commands import NODE, CtlCommand, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
-from ctdbpy.config.parsing.addresses import host_has
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.errors import ClientError
 
 if TYPE_CHECKING:
     from ctdbpy.admin.qualify.report import Report
-    from ctdbpy.admin.qualify.run import Options
+    from ctdbpy.admin.qualify.run import QualifyOptions
 
 #: Exit codes by verdict.
-_CODES: Final = {"qualified": 0, "not qualified": 3, "not tested": 4}
+_EXIT_CODES: Final = {"qualified": 0, "not qualified": 3, "not tested": 4}
 
 
-@click.command(cls=Command)
+@click.command(cls=CtlCommand)
 @click.argument("path", required=False)
 @click.option("--full", "pace", flag_value="full", help="Take some minutes: test longer, and with more load.")
 @click.option("--gentle", "pace", flag_value="gentle", help="Keep the load low, for a cluster in use.")
@@ -67,7 +67,7 @@ _CODES: Final = {"qualified": 0, "not qualified": 3, "not tested": 4}
 @click.option("--compare", is_flag=True, help="Show what has changed since the previous report.")
 @click.option("--progress", is_flag=True, help="Print each test as it begins, also without a terminal.")
 @click.option("--worker", is_flag=True, hidden=True)
-@asks
+@yes_option
 @click.pass_obj
 def qualify(
     session: Session,
@@ -98,8 +98,8 @@ def qualify(
 
         return main()
     from ctdbpy.admin.qualify import saved_reports
-    from ctdbpy.admin.qualify.run import PACES, Options
-    from ctdbpy.cli.ctdbctl.qualify.text_report import text_of
+    from ctdbpy.admin.qualify.run import PACES, QualifyOptions
+    from ctdbpy.cli.ctdbctl.qualify.text_report import format_report
 
     session.wait = progress or None
     if last or (compare and path is None):
@@ -110,27 +110,33 @@ def qualify(
         raise click.UsageError("--nfs measures a failover, and needs --cut-off NODE")
     else:
         only = tuple(each.strip() for each in tests.split(",") if each.strip())
-        options = Options(
-            path, PACES[pace or "quick"], only, cut_off, cut_off_time, _spare(spare_address), nfs_export=nfs
+        options = QualifyOptions(
+            path,
+            PACES[pace or "quick"],
+            only,
+            cut_off,
+            cut_off_time,
+            _validate_spare_address(spare_address),
+            nfs_export=nfs,
         )
-        report = _test(session, options, nodes, nodes_file)
+        report = _run_tests(session, options, nodes, nodes_file)
     if html is not None:
-        _write_page(html, report)
+        _write_html(html, report)
     if compare:
         _show_changes(session, report)
     else:
-        session.show(report.as_data(), lambda _answer: text_of(report))
-    return _CODES[report.verdict]
+        session.show(report.as_data(), lambda _answer: format_report(report))
+    return _EXIT_CODES[report.verdict]
 
 
-def _spare(address: str) -> str:
+def _validate_spare_address(address: str) -> str:
     """Check an address with its prefix length. Raises BadParameter."""
     if address:
         try:
-            is_good = "/" in address and ipaddress.ip_interface(address).version == 4
+            is_valid = "/" in address and ipaddress.ip_interface(address).version == 4
         except ValueError:
-            is_good = False
-        if not is_good:
+            is_valid = False
+        if not is_valid:
             raise click.BadParameter(
                 f"{address!r} is not an IPv4 address with its prefix length, such as 192.0.2.9/24",
                 param_hint="--spare-address",
@@ -138,12 +144,12 @@ def _spare(address: str) -> str:
     return address
 
 
-def _test(session: Session, options: Options, which: str, nodes_file: str | None) -> Report:
+def _run_tests(session: Session, options: QualifyOptions, which: str, nodes_file: str | None) -> Report:
     # Imported here because these modules import half of the program.
     from ctdbpy.admin.qualify import run, table
-    from ctdbpy.admin.qualify.pool import Crew
-    from ctdbpy.cli.ctdbctl.framework.other_hosts import error_in
-    from ctdbpy.cli.ctdbctl.node.hosts import hosts_of, login
+    from ctdbpy.admin.qualify.pool import WorkerPool
+    from ctdbpy.cli.ctdbctl.framework.other_hosts import extract_error
+    from ctdbpy.cli.ctdbctl.node.hosts import select_hosts, ssh_argv
 
     if not options.path.startswith("/"):
         raise click.UsageError(
@@ -151,27 +157,27 @@ def _test(session: Session, options: Options, which: str, nodes_file: str | None
         )
     table.select(options.only)
     commands: dict[int, tuple[str, list[str]]] = {}
-    for pnn, address in hosts_of(session, which, nodes_file):
-        if host_has(address):
+    for pnn, address in select_hosts(session, which, nodes_file):
+        if is_local_address(address):
             if options.cut_off == pnn:
                 raise ClientError(
                     f"cannot cut node {pnn} off: this program runs there; run it on another node"
                 )
             commands[pnn] = (address, [sys.executable, "-P", "-m", "ctdbpy.cli", "qualify", "--worker"])
         else:
-            commands[pnn] = (address, [*login(), address, "ctdbctl qualify --worker"])
+            commands[pnn] = (address, [*ssh_argv(), address, "ctdbctl qualify --worker"])
     if options.cut_off is not None:
         session.confirm(
             f"node {options.cut_off} will lose all its network connections for {options.cut_off_s:g} s"
         )
-    with _orderly_end():
-        crew = Crew()
+    with _interrupt_on_signals():
+        pool = WorkerPool()
         session.progress(f"workers run on {len(commands)} nodes")
         try:
-            missing = {pnn: error_in(why, commands[pnn][0]) for pnn, why in crew.start(commands).items()}
-            return run.run(crew, replace(options, names=session.names), missing, _Progress(session))
+            missing = {pnn: extract_error(why, commands[pnn][0]) for pnn, why in pool.start(commands).items()}
+            return run.run(pool, replace(options, names=session.names), missing, _Progress(session))
         finally:
-            crew.close()
+            pool.close()
             session.clear_progress()
 
 
@@ -186,7 +192,7 @@ class _Progress:
 
 
 @contextmanager
-def _orderly_end() -> Iterator[None]:
+def _interrupt_on_signals() -> Iterator[None]:
     """Treat SIGTERM and SIGHUP like Ctrl-C: the tests clean up, and there is a report."""
 
     def interrupt(_number: int, _frame: FrameType | None) -> None:
@@ -200,11 +206,11 @@ def _orderly_end() -> Iterator[None]:
             signal.signal(number, handler)
 
 
-def _write_page(file: Path, report: Report) -> None:
-    from ctdbpy.admin.qualify.html_report import page_of
+def _write_html(file: Path, report: Report) -> None:
+    from ctdbpy.admin.qualify.html_report import render_html
 
     try:
-        file.write_text(page_of(report), encoding="utf-8")
+        file.write_text(render_html(report), encoding="utf-8")
     except OSError as error:
         raise ClientError(f"cannot write '{file}': {error.strerror}") from error
 
@@ -212,9 +218,9 @@ def _write_page(file: Path, report: Report) -> None:
 def _show_changes(session: Session, report: Report) -> None:
     from ctdbpy.admin.qualify import saved_reports
     from ctdbpy.admin.qualify.report import compare
-    from ctdbpy.cli.ctdbctl.qualify.text_report import changes_text
+    from ctdbpy.cli.ctdbctl.qualify.text_report import format_changes
 
-    before = saved_reports.before(report)
+    before = saved_reports.previous(report)
     changes = compare(before, report)
     answer = {
         "verdict": report.verdict.value,
@@ -223,4 +229,4 @@ def _show_changes(session: Session, report: Report) -> None:
             {"subject": each.subject, "before": each.before, "after": each.after} for each in changes
         ],
     }
-    session.show(answer, lambda _answer: changes_text(before, report, changes))
+    session.show(answer, lambda _answer: format_changes(before, report, changes))

@@ -10,8 +10,8 @@ from typing import Final
 
 import click
 
-from ctdbpy.admin.commands.scripts import COMPONENT, event_paths, state_of
-from ctdbpy.cli.ctdbctl.framework.commands import Answer, answers
+from ctdbpy.admin.commands.scripts import COMPONENT, event_paths, format_script_status
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, prints_result
 from ctdbpy.cli.ctdbctl.framework.completers import complete_scripts
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.script.group import event
@@ -23,19 +23,19 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.events import RUN_LATER, RunRequest, StatusRequest
 
 #: Longer than all scripts of an event may take (EventScriptTimeout).
-_START_LIMIT_S: Final = 60.0
+_STARTUP_TIMEOUT_S: Final = 60.0
 #: File names of scripts end with it. Commands accept names with or without it.
 _SUFFIX: Final = ".script"
 
 
 @event.command("list")
-@answers
+@prints_result
 def list_(_session: Session) -> Answer:
     """Show all event scripts, and which of them are enabled."""
     # Imported here because it imports asyncio, which takes a while.
     from ctdbpy.host.scripts import list_scripts
 
-    provided = _provided()
+    provided = _packaged_scripts()
     try:
         found = list_scripts(_directory()) if _directory().is_dir() else ()
         present = {script.name: script for script in found}
@@ -67,7 +67,7 @@ def enable(session: Session, script: str) -> None:
     script = script.removesuffix(_SUFFIX)
     link = _directory() / f"{script}.script"
     if not os.path.lexists(link):
-        provided = _provided().get(script)
+        provided = _packaged_scripts().get(script)
         if provided is None:
             raise ClientError(f"cannot enable '{script}': there is no such script; see `ctdbctl script list`")
         try:
@@ -82,14 +82,14 @@ def enable(session: Session, script: str) -> None:
             raise ClientError(f"cannot enable '{script}': {error.strerror}") from error
     elif not link.exists():
         raise ClientError(f"cannot enable '{script}': '{link}' is a link to a file that does not exist")
-    trouble = _start(session, script)
-    if trouble:
+    failure = _run_startup(session, script)
+    if failure:
         _disable(link, script)
-        raise ClientError(f"cannot enable '{script}': its startup {trouble}; it stays disabled")
+        raise ClientError(f"cannot enable '{script}': its startup {failure}; it stays disabled")
     session.done(f"{script} is enabled")
 
 
-def _start(session: Session, script: str) -> str:
+def _run_startup(session: Session, script: str) -> str:
     """Have the daemon run `startup` of a script that was just enabled. Returns the error, or ""."""
     socket = event_paths().event_socket
     try:
@@ -97,16 +97,16 @@ def _start(session: Session, script: str) -> str:
             if connection.ask(Control.GET_RUNSTATE) != RunState.RUNNING:
                 return ""  # The daemon will start it with the others.
         # The event `monitor` runs `startup` of new scripts first. Its own result says nothing about this one.
-        request = RunRequest(COMPONENT, "monitor", None, int(_START_LIMIT_S), RUN_LATER)
-        event_socket.ask(socket, request, timeout_s=2 * _START_LIMIT_S)
-        started = event_socket.ask(socket, StatusRequest(COMPONENT, "startup"), timeout_s=_START_LIMIT_S)
+        request = RunRequest(COMPONENT, "monitor", None, int(_STARTUP_TIMEOUT_S), RUN_LATER)
+        event_socket.ask(socket, request, timeout_s=2 * _STARTUP_TIMEOUT_S)
+        started = event_socket.ask(socket, StatusRequest(COMPONENT, "startup"), timeout_s=_STARTUP_TIMEOUT_S)
     except NoDaemon:
         return ""
     rows = started.status.scripts if started.status is not None else ()
     for row in rows:
         if row.name == script and row.result not in (0, -errno.ENOEXEC):
-            said = " ".join((row.output or "").split())
-            return f"ended with {state_of(row)}" + (f": '{said}'" if said else "")
+            output = " ".join((row.output or "").split())
+            return f"ended with {format_script_status(row)}" + (f": '{output}'" if output else "")
     return ""
 
 
@@ -117,7 +117,7 @@ def disable(session: Session, script: str) -> None:
     """Disable a script. What it has started keeps running."""
     script = script.removesuffix(_SUFFIX)
     link = _directory() / f"{script}.script"
-    if not os.path.lexists(link) and script not in _provided():
+    if not os.path.lexists(link) and script not in _packaged_scripts():
         raise ClientError(f"cannot disable '{script}': there is no such script; see `ctdbctl script list`")
     _disable(link, script)
     session.done(f"{script} is disabled; what it has started keeps running")
@@ -140,14 +140,14 @@ def known_scripts() -> list[str]:
     from ctdbpy.host.scripts import list_scripts
 
     present = (script.name for script in list_scripts(_directory())) if _directory().is_dir() else ()
-    return sorted({*_provided(), *present})
+    return sorted({*_packaged_scripts(), *present})
 
 
 def _directory() -> Path:
     return event_paths().event_scripts
 
 
-def _provided() -> dict[str, Path]:
+def _packaged_scripts() -> dict[str, Path]:
     """The scripts that packages have installed, by name."""
     from ctdbpy.host.scripts import list_scripts
 

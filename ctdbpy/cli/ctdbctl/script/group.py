@@ -9,43 +9,43 @@ import click
 
 from ctdbpy.admin.commands import scripts
 from ctdbpy.cli.ctdbctl.framework import tables
-from ctdbpy.cli.ctdbctl.framework.commands import Answer, asks, group, watches
-from ctdbpy.cli.ctdbctl.framework.session import Session, paint, terminal_width
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, watch_option, yes_option
+from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, terminal_width
 from ctdbpy.core.events.events import EVENTS
 
 event = group("Event scripts: show their results, run and enable them.", "ctdbpy.cli.ctdbctl.script.enable")
 
 
-def _complete_events(_context: click.Context, _param: click.Parameter, begun: str) -> list[str]:
-    return [each for each in EVENTS if each.startswith(begun)]
+def _complete_events(_context: click.Context, _param: click.Parameter, prefix: str) -> list[str]:
+    return [each for each in EVENTS if each.startswith(prefix)]
 
 
 @event.command("status")
 @click.argument("name", default="monitor", metavar="[EVENT]", shell_complete=_complete_events)
-@watches
+@watch_option
 @click.pass_obj
 def status(session: Session, name: str) -> int:
     """Show the results of an event's scripts when it last ran. The exit code is 1 if one failed."""
-    found = session.run(scripts.status, event=name)
-    session.show(found, _text)
-    return int(any(each.status not in ("OK", "DISABLED") for each in found.scripts))
+    result = session.run(scripts.status, event=name)
+    session.show(result, _format_status)
+    return int(any(each.status not in ("OK", "DISABLED") for each in result.scripts))
 
 
-def _text(answer: Answer) -> str:
+def _format_status(answer: Answer) -> str:
     rows = [
         {**row, "began": datetime.fromisoformat(row["began"]).astimezone().strftime("%Y-%m-%d %H:%M:%S")}
         for row in answer["scripts"]
     ]
     columns = ("script", "status", "seconds", "began")
     shown = [{name: row[name] for name in columns} for row in rows]
-    said = [
+    outputs = [
         f"{row['script']} said:\n" + "".join(f"    {line}\n" for line in row["output"].splitlines())
         for row in rows
         if row["output"] and row["status"] != "DISABLED"
     ]
     if not shown:
         return f"no script has run on {answer['event']}\n"
-    return tables.table_text(shown, terminal_width(), paint) + "".join(said)
+    return tables.format_table(shown, terminal_width(), colourize) + "".join(outputs)
 
 
 @event.command("run")
@@ -54,12 +54,12 @@ def _text(answer: Answer) -> str:
 @click.option(
     "--limit", type=click.IntRange(0), default=60, show_default=True, help="Seconds; 0 is no limit."
 )
-@asks
+@yes_option
 @click.pass_obj
 def run(session: Session, name: str, arguments: tuple[str, ...], limit: int) -> None:
     """Run the scripts of an event now, one after the other, until one fails."""
-    if not session.is_sure:
-        scripts.need_event(name)
+    if not session.assume_yes:
+        scripts.require_event(name)
     if name != "monitor":
         session.confirm(f"the event scripts of this node run as if '{name}' had happened")
-    session.tell(session.run(scripts.run, event=name, arguments=" ".join(arguments), limit_s=limit))
+    session.show_result(session.run(scripts.run, event=name, arguments=" ".join(arguments), limit_s=limit))

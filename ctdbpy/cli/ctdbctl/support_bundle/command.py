@@ -20,7 +20,7 @@ from typing import Any, Final
 import click
 
 import ctdbpy
-from ctdbpy.cli.ctdbctl.framework.commands import Command
+from ctdbpy.cli.ctdbctl.framework.commands import CtlCommand
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.program import ctdbctl, main
 from ctdbpy.cli.ctdbctl.support_bundle.forked import run_forked
@@ -33,16 +33,16 @@ from ctdbpy.errors import ClientError, ConfigError
 TAIL_BYTES: Final = 8 << 20
 LOG_LINES: Final = 40_000
 #: Samba may have a log for each client. Only the tails of this many recent ones are included.
-SAMBA_LOGS: Final = 10
+MAX_SAMBA_LOGS: Final = 10
 _SAMBA_LOG_BYTES: Final = 1 << 20
-_SAMBA_LOGS: Final = Path("/var/log/samba")
+_SAMBA_LOG_DIR: Final = Path("/var/log/samba")
 #: The timeout of each query. The bundle lists the queries that failed.
-_LIMIT_S: Final = 20.0
+_TIMEOUT_S: Final = 20.0
 
 #: Queries about the configuration files. They work without a daemon.
-_OF_FILES: Final = ("node file", "config show", "config check")
+_FILE_QUERIES: Final = ("node file", "config show", "config check")
 #: Queries to this node's daemon. If the first one fails, no daemon runs, and the others are left out.
-_QUESTIONS: Final = (
+_DAEMON_QUERIES: Final = (
     "status",
     "why",
     "events",
@@ -59,7 +59,7 @@ _QUESTIONS: Final = (
     "config show --running",
 )
 #: Queries about every connected node, through this node's daemon.
-_OF_EACH: Final = (
+_NODE_QUERIES: Final = (
     "node uptime NODE",
     "node runstate NODE",
     "node roles NODE",
@@ -69,7 +69,7 @@ _OF_EACH: Final = (
 )
 #: Part of the error text of `event status` for an event that has never run. It counts as an answer.
 _NEVER_RUN: Final = "it has never run"
-_SYSTEM: Final = (
+_SYSTEM_COMMANDS: Final = (
     "uname -a",
     "uptime",
     "free",
@@ -88,7 +88,7 @@ _SYSTEM: Final = (
 )
 
 
-@click.command("support-bundle", cls=Command)
+@click.command("support-bundle", cls=CtlCommand)
 @click.option(
     "-o",
     "--output",
@@ -111,17 +111,17 @@ def support_bundle(session: Session, output: Path | None) -> None:
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         with open(fd, "wb") as stream, tarfile.open(fileobj=stream, mode="w:gz") as archive:
             bundle = _Bundle(archive, name, session.socket)
-            bundle.fill()
+            bundle.collect()
     except FileExistsError:
         raise ClientError(f"cannot write '{path}': it exists already; name another file with -o") from None
     except OSError as error:
         path.unlink(missing_ok=True)
         raise ClientError(f"cannot write '{path}': {error.strerror}") from error
-    missing = f" without {len(bundle.absent)} answers that could not be had" if bundle.absent else ""
+    missing = f" without {len(bundle.missing)} answers that could not be had" if bundle.missing else ""
     session.done(
         f"{path} written{missing}; look through it before you give it away",
         file=str(path),
-        absent=bundle.absent,
+        absent=bundle.missing,
     )
 
 
@@ -130,43 +130,43 @@ class _Bundle:
     archive: tarfile.TarFile
     name: str
     socket: str
-    absent: list[str] = field(default_factory=list)
+    missing: list[str] = field(default_factory=list)
 
-    def fill(self) -> None:
+    def collect(self) -> None:
         """Add everything. `missing` lists what could not be collected."""
-        for question in _OF_FILES:
-            self._answer(f"answers/{question.replace(' ', '-')}.json", question)
-        for question in _QUESTIONS:
-            is_answered = self._answer(f"answers/{question.replace(' ', '-')}.json", question)
-            if question == _QUESTIONS[0] and not is_answered:
+        for query in _FILE_QUERIES:
+            self._add_query(f"answers/{query.replace(' ', '-')}.json", query)
+        for query in _DAEMON_QUERIES:
+            is_answered = self._add_query(f"answers/{query.replace(' ', '-')}.json", query)
+            if query == _DAEMON_QUERIES[0] and not is_answered:
                 break
-        for pnn in self._connected():
-            for question in _OF_EACH:
-                name, asked = (
-                    question.partition(" NODE")[0].replace(" ", "-"),
-                    question.replace("NODE", str(pnn)),
+        for pnn in self._connected_nodes():
+            for query in _NODE_QUERIES:
+                name, node_query = (
+                    query.partition(" NODE")[0].replace(" ", "-"),
+                    query.replace("NODE", str(pnn)),
                 )
                 # Do not wait again for a node that did not answer.
-                if not self._answer(f"nodes/{pnn}/{name}.json", asked):
+                if not self._add_query(f"nodes/{pnn}/{name}.json", node_query):
                     break
         paths = Paths.from_environment(os.environ)
-        for file in sorted({*_configuration(paths), Path("/etc/samba/smb.conf")}):
-            self._file(f"configuration/{str(file).lstrip('/')}", file)
-        self._log(paths)
-        for number, line in enumerate(_SYSTEM):
-            self._output(f"system/{number:02d}-{line.partition(' ')[0]}.txt", shlex.split(line))
+        for file in sorted({*_configuration_files(paths), Path("/etc/samba/smb.conf")}):
+            self._add_file(f"configuration/{str(file).lstrip('/')}", file)
+        self._add_logs(paths)
+        for number, line in enumerate(_SYSTEM_COMMANDS):
+            self._add_output(f"system/{number:02d}-{line.partition(' ')[0]}.txt", shlex.split(line))
         about = {
             "ctdbpy": ctdbpy.__version__,
             "python": sys.version,
             "host": socket.gethostname(),
             "made": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
-            "absent": self.absent,
+            "absent": self.missing,
         }
         self._add("about.json", json.dumps(about, indent=2) + "\n")
 
-    def _connected(self) -> list[int]:
+    def _connected_nodes(self) -> list[int]:
         """Nodes that can be asked, as this one's daemon sees them."""
-        data = self._ask("node list")
+        data = self._query("node list")
         rows = data.get("nodes", []) if isinstance(data, dict) else []
         return [
             row["pnn"]
@@ -174,15 +174,15 @@ class _Bundle:
             if not {"DISCONNECTED", "DELETED"} & set(str(row.get("state")).split("|"))
         ]
 
-    def _ask(self, question: str) -> Any:
+    def _query(self, query: str) -> Any:
         """Run ctdbctl. Returns its JSON answer, or None with an entry in `missing` that says why."""
-        words = question.split()
-        _load_command(words)
+        args = query.split()
+        _load_command(args)
         try:
             # A process for each query: one that hangs or crashes must not abort the whole bundle.
-            out, errors = run_forked(lambda: main(["--socket", self.socket, "--json", *words]), _LIMIT_S)
+            out, errors = run_forked(lambda: main(["--socket", self.socket, "--json", *args]), _TIMEOUT_S)
         except OSError as error:
-            self.absent.append(f"{question}: {error.strerror or f'no answer in {_LIMIT_S:g} s'}")
+            self.missing.append(f"{query}: {error.strerror or f'no answer in {_TIMEOUT_S:g} s'}")
             return None
         try:
             data = json.loads(out)
@@ -192,33 +192,33 @@ class _Bundle:
             return data
         if _NEVER_RUN in data["error"]:
             return {"said": data["error"]}
-        self.absent.append(f"{question}: {mask_text(data['error']).strip()}")
+        self.missing.append(f"{query}: {mask_text(data['error']).strip()}")
         return None
 
-    def _answer(self, file: str, question: str) -> bool:
-        data = self._ask(question)
+    def _add_query(self, file: str, query: str) -> bool:
+        data = self._query(query)
         if data is not None:
             self._add(file, json.dumps(mask_data(data), indent=2, ensure_ascii=False) + "\n")
         return data is not None
 
-    def _output(self, file: str, argv: list[str]) -> None:
-        done = self._run(argv, argv[0])
-        if done is not None:
-            text = (done.stdout + done.stderr)[-TAIL_BYTES:].decode(errors="replace")
+    def _add_output(self, file: str, argv: list[str]) -> None:
+        result = self._run(argv, argv[0])
+        if result is not None:
+            text = (result.stdout + result.stderr)[-TAIL_BYTES:].decode(errors="replace")
             self._add(file, f"# {shlex.join(argv)}\n{mask_text(text)}")
 
     def _run(self, argv: list[str], what: str) -> subprocess.CompletedProcess[bytes] | None:
         try:
             return subprocess.run(
-                argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=_LIMIT_S, check=False
+                argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=_TIMEOUT_S, check=False
             )
         except subprocess.TimeoutExpired:
-            self.absent.append(f"{what}: no answer in {_LIMIT_S:g} s")
+            self.missing.append(f"{what}: no answer in {_TIMEOUT_S:g} s")
         except OSError as error:
-            self.absent.append(f"{what}: {error.strerror}")
+            self.missing.append(f"{what}: {error.strerror}")
         return None
 
-    def _file(self, name: str, file: Path, limit: int = TAIL_BYTES) -> None:
+    def _add_file(self, name: str, file: Path, limit: int = TAIL_BYTES) -> None:
         try:
             with file.open("rb") as stream:
                 size = stream.seek(0, os.SEEK_END)
@@ -227,23 +227,25 @@ class _Bundle:
         except FileNotFoundError:
             return
         except OSError as error:
-            self.absent.append(f"{file}: {error.strerror}")
+            self.missing.append(f"{file}: {error.strerror}")
             return
         self._add(name, mask_text(text))
 
-    def _log(self, paths: Paths) -> None:
+    def _add_logs(self, paths: Paths) -> None:
         try:
             location = load(paths).settings.log_location
         except ConfigError as error:
-            self.absent.append(f"log: {error}")
+            self.missing.append(f"log: {error}")
             location = ""
         kind, _colon, rest = location.partition(":")
         if kind == "file" and rest not in ("", "-"):
-            self._file("log/log.ctdb", Path(rest))
-            self._file("log/log.ctdb.1", Path(f"{rest}.1"))
-        for each in samba_logs(_SAMBA_LOGS):
-            self._file(f"log/samba/{each.name}", each, _SAMBA_LOG_BYTES)
-        self._output("log/journal.txt", ["journalctl", "--no-pager", "-t", "ctdbpyd", "-n", str(LOG_LINES)])
+            self._add_file("log/log.ctdb", Path(rest))
+            self._add_file("log/log.ctdb.1", Path(f"{rest}.1"))
+        for each in samba_logs(_SAMBA_LOG_DIR):
+            self._add_file(f"log/samba/{each.name}", each, _SAMBA_LOG_BYTES)
+        self._add_output(
+            "log/journal.txt", ["journalctl", "--no-pager", "-t", "ctdbpyd", "-n", str(LOG_LINES)]
+        )
 
     def _add(self, name: str, text: str) -> None:
         data = text.encode(errors="replace")
@@ -252,10 +254,10 @@ class _Bundle:
         self.archive.addfile(entry, io.BytesIO(data))
 
 
-def _load_command(words: list[str]) -> None:
+def _load_command(args: list[str]) -> None:
     """Import the modules of a command, so that forked children inherit them."""
     command: click.Command | None = ctdbctl
-    for word in words:
+    for word in args:
         if isinstance(command, click.Group):
             command = command.get_command(click.Context(command), word)
 
@@ -263,10 +265,10 @@ def _load_command(words: list[str]) -> None:
 def samba_logs(directory: Path) -> list[Path]:
     """The most recently modified logs of Samba's daemons."""
     found = [each for each in directory.glob("log.*") if each.is_file() and each.suffix not in (".gz", ".xz")]
-    return sorted(found, key=lambda each: -each.stat().st_mtime)[:SAMBA_LOGS]
+    return sorted(found, key=lambda each: -each.stat().st_mtime)[:MAX_SAMBA_LOGS]
 
 
-def _configuration(paths: Paths) -> Iterator[Path]:
+def _configuration_files(paths: Paths) -> Iterator[Path]:
     """The node's configuration files."""
     yield from (paths.cluster, paths.own_node, paths.conf, paths.tunables, paths.public_addresses)
     yield from (paths.home_nodes, paths.script_options, paths.cluster_options, paths.etc / "nodes")

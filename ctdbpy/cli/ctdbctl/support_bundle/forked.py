@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import NoReturn
 
 
-def run_forked(main: Callable[[], int], limit_s: float) -> tuple[bytes, bytes]:
+def run_forked(main: Callable[[], int], timeout_s: float) -> tuple[bytes, bytes]:
     """Return what `main` writes to standard output and error. This process must have only one thread.
 
     Raises TimeoutError after it has killed a child that ran for `timeout_s`, and OSError.
@@ -23,10 +23,10 @@ def run_forked(main: Callable[[], int], limit_s: float) -> tuple[bytes, bytes]:
     with open(os.memfd_create("out"), "rb") as out, open(os.memfd_create("errors"), "rb") as errors:
         pid = os.fork()
         if pid == 0:
-            _be_the_copy(main, out.fileno(), errors.fileno())
+            _run_child(main, out.fileno(), errors.fileno())
         try:
-            with open(os.pidfd_open(pid), "rb", buffering=0) as ended:
-                if not select.select([ended], [], [], limit_s)[0]:
+            with open(os.pidfd_open(pid), "rb", buffering=0) as pidfd:
+                if not select.select([pidfd], [], [], timeout_s)[0]:
                     raise TimeoutError
         finally:
             os.kill(pid, signal.SIGKILL)
@@ -37,7 +37,7 @@ def run_forked(main: Callable[[], int], limit_s: float) -> tuple[bytes, bytes]:
         return out.read(), errors.read()
 
 
-def _be_the_copy(main: Callable[[], int], out: int, errors: int) -> NoReturn:
+def _run_child(main: Callable[[], int], out: int, errors: int) -> NoReturn:
     code = 1
     try:
         os.dup2(out, 1)

@@ -23,7 +23,7 @@ _SETTING: Final = re.compile(
     r"[ \t]*)(?P<value>\S.*)?$"
 )
 #: A setting among others on a line: `{user: a, password: x}`, `user=a,password=x`, `"password": "x"`.
-_NAMED: Final = re.compile(rf"([\w.-]*{_SECRET}[\w.-]*[\"']?[ \t]*[:=][ \t]*){_VALUE}", re.I)
+_INLINE_SETTING: Final = re.compile(rf"([\w.-]*{_SECRET}[\w.-]*[\"']?[ \t]*[:=][ \t]*){_VALUE}", re.I)
 #: `--password x` of a command line.
 _OPTION: Final = re.compile(rf"(?<!\S)(--?[\w-]*{_SECRET}[\w-]*[ =]){_VALUE}", re.I)
 #: `user%password` as Samba's programs take it, and `//user:password@host`.
@@ -43,38 +43,38 @@ _HARMLESS: Final = re.compile(
     r"-[\w-]*|(?:--(?:ip|ipaddr|ipport|plug|port|action|username|timeout)=\S*)|[\d.:]+|/\S*|on|off|status|reboot"
 )
 #: Options of fence agents whose value is an address, a user, a plug or an action.
-_NAMES_FOLLOW: Final = ("-a", "-l", "-n", "-o")
+_HARMLESS_OPTIONS: Final = ("-a", "-l", "-n", "-o")
 #: A line of a file with cluster keys: the id and the secret.
 _CLUSTER_KEY: Final = re.compile(r"((?<![0-9a-f])[0-9a-f]{8}[ \t]+)[0-9a-f]{64}", re.I)
 _KEY_BEGINS: Final = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----")
 _KEY_ENDS: Final = re.compile(r"-----END [A-Z ]*PRIVATE KEY-----")
-_NAME: Final = re.compile(_SECRET, re.I)
+_SECRET_NAME: Final = re.compile(_SECRET, re.I)
 #: In answers of daemons, `key` is the key of a record and not a secret.
 _RECORD_KEY: Final = "key"
 
 
 def mask_text(text: str) -> str:
     """Mask the secrets in a text. Lines keep their numbers."""
-    return "".join(f"{line}\n" for line in _masked(text.splitlines()))
+    return "".join(f"{line}\n" for line in _mask_lines(text.splitlines()))
 
 
 def mask_data(data: Any) -> Any:
     """Mask the secrets in JSON data: values whose name suggests a secret, and secrets in texts."""
     match data:
         case dict():
-            return {name: _masked_value(str(name), value) for name, value in data.items()}
+            return {name: _mask_value(str(name), value) for name, value in data.items()}
         case list():
             return [mask_data(each) for each in data]
         case str():
-            return "\n".join(_masked(data.split("\n")))
+            return "\n".join(_mask_lines(data.split("\n")))
         case _:
             return data
 
 
-def _masked(lines: list[str]) -> Iterator[str]:
+def _mask_lines(lines: list[str]) -> Iterator[str]:
     quote = ""
     is_key = False
-    deeper_than: int | None = None
+    block_indent: int | None = None
     for line in lines:
         indent = len(line) - len(line.lstrip())
         if quote:
@@ -88,54 +88,54 @@ def _masked(lines: list[str]) -> Iterator[str]:
             is_key = _KEY_ENDS.search(line) is None
             yield MASK
             continue
-        if deeper_than is not None and (indent > deeper_than or not line.strip()):
+        if block_indent is not None and (indent > block_indent or not line.strip()):
             # Inside a YAML block value.
             yield f"{line[:indent]}{MASK}" if line.strip() else line
             continue
-        deeper_than = None
+        block_indent = None
         if _KEY_BEGINS.search(line):
             is_key = _KEY_ENDS.search(line) is None
             yield MASK
             continue
         setting = _SETTING.match(line)
-        if setting is not None and _NAME.search(setting["name"] or setting["names"]):
+        if setting is not None and _SECRET_NAME.search(setting["name"] or setting["names"]):
             value = (setting["value"] or "").strip()
             if value[:1] in ("'", '"') and value.count(value[0]) == 1:
                 quote = value[0]
             elif not value or value[0] in "|>":
-                deeper_than = indent
+                block_indent = indent
             yield line[: setting.end("head")] + (MASK if value else "")
             continue
-        yield _without_secrets(line)
+        yield _mask_line(line)
 
 
-def _masked_value(name: str, value: Any) -> Any:
+def _mask_value(name: str, value: Any) -> Any:
     if isinstance(value, dict | list):
         return mask_data(value)
-    if _NAME.search(name) and name != _RECORD_KEY:
+    if _SECRET_NAME.search(name) and name != _RECORD_KEY:
         return MASK
     is_program = name.endswith("storage driver") and str(value).startswith("/")
     if (is_program or name.endswith("fence command")) and isinstance(value, str):
         program, _blank, arguments = value.partition(" ")
-        return f"{program}{_without_words(' ' + arguments)}" if arguments else value
+        return f"{program}{_mask_arguments(' ' + arguments)}" if arguments else value
     return mask_data(value)
 
 
-def _without_secrets(line: str) -> str:
-    line = _FENCE.sub(lambda found: found["program"] + _without_words(found["arguments"]), line)
-    for pattern in (_OPTION, _NAMED, _USER, _CHAP, _CLUSTER_KEY):
+def _mask_line(line: str) -> str:
+    line = _FENCE.sub(lambda found: found["program"] + _mask_arguments(found["arguments"]), line)
+    for pattern in (_OPTION, _INLINE_SETTING, _USER, _CHAP, _CLUSTER_KEY):
         line = pattern.sub(rf"\1{MASK}", line)
     return _URL.sub(rf"\1{MASK}@", line)
 
 
-def _without_words(arguments: str) -> str:
+def _mask_arguments(arguments: str) -> str:
     """Mask arguments of a fence command that may be a password: `-p x`, `-px`, or a plain word."""
     words = re.split(r"([ \t]+)", arguments)
     shown = []
-    after = ""
+    previous = ""
     for word in words:
-        is_harmless = after in _NAMES_FOLLOW or (_HARMLESS.fullmatch(word) and after != "-p")
+        is_harmless = previous in _HARMLESS_OPTIONS or (_HARMLESS.fullmatch(word) and previous != "-p")
         shown.append(word if not word.strip() or (is_harmless and not re.match("-p.", word)) else MASK)
         if word.strip():
-            after = word
+            previous = word
     return "".join(shown)

@@ -17,19 +17,19 @@ from typing import Any, Final
 import click
 
 from ctdbpy.admin.commands import cluster, counters, reasons, scripts
-from ctdbpy.admin.commands.answers import record_of
+from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.cli.ctdbctl.framework import fields
-from ctdbpy.cli.ctdbctl.framework.commands import Answer, Command
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand
 from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
 from ctdbpy.errors import ClientError
 
 _EVENTS_MAX: Final = 6
 _WIDTH: Final = 100
 #: How many snapshots are kept for the sparklines.
-_LOOKS_MAX: Final = 31
+_SNAPSHOTS_MAX: Final = 31
 
 
-@click.command(cls=Command)
+@click.command(cls=CtlCommand)
 @click.option(
     "--interval",
     type=click.FloatRange(0.2, 3600),
@@ -54,19 +54,19 @@ def top(session: Session, interval: float, count: int | None) -> None:
 
 
 def _print(session: Session, interval: float, count: int) -> None:
-    from ctdbpy.cli.ctdbctl.top.screen import page
+    from ctdbpy.cli.ctdbctl.top.screen import render
 
     # Rates need two snapshots.
-    looks = deque([snapshot(session)], _LOOKS_MAX)
+    snapshots = deque([snapshot(session)], _SNAPSHOTS_MAX)
     width, is_coloured = terminal_width(), terminal_width() is not None and "NO_COLOR" not in os.environ
     session.is_compact = True
     for _ in range(count):
-        _rest(interval)
-        looks.append(snapshot(session))
+        _sleep(interval)
+        snapshots.append(snapshot(session))
         session.show(
-            looks[-1],
-            lambda _answer: page(
-                fields.with_names(list(looks), session.names), width or _WIDTH, colour=is_coloured
+            snapshots[-1],
+            lambda _answer: render(
+                fields.with_names(list(snapshots), session.names), width or _WIDTH, colour=is_coloured
             ),
         )
 
@@ -76,28 +76,28 @@ def _watch(session: Session, interval: float) -> None:
     from rich.live import Live
     from rich.text import Text
 
-    from ctdbpy.cli.ctdbctl.top.screen import KEYS, page
+    from ctdbpy.cli.ctdbctl.top.screen import KEY_HELP, render
 
-    looks: deque[Answer] = deque(maxlen=_LOOKS_MAX)
+    snapshots: deque[Answer] = deque(maxlen=_SNAPSHOTS_MAX)
     only: int | None = None
-    is_stopped = False
-    with _Keys() as keys, Live(console=Console(), screen=True, auto_refresh=False) as live:
+    is_paused = False
+    with _Keyboard() as keys, Live(console=Console(), screen=True, auto_refresh=False) as live:
         due_s = 0.0
         while True:
-            if time.monotonic() >= due_s and not is_stopped:
-                looks.append(snapshot(session))
+            if time.monotonic() >= due_s and not is_paused:
+                snapshots.append(snapshot(session))
                 due_s = time.monotonic() + interval
             width, height = live.console.size
-            text = page(fields.with_names(list(looks), session.names), width, colour=True, only=only)
+            text = render(fields.with_names(list(snapshots), session.names), width, colour=True, only=only)
             lines = text.splitlines()[: max(1, height - 1)]
-            state = "stopped  " if is_stopped else ""
-            lines += [""] * (height - 1 - len(lines)) + [f"{state}{KEYS}"[:width]]
+            state = "stopped  " if is_paused else ""
+            lines += [""] * (height - 1 - len(lines)) + [f"{state}{KEY_HELP}"[:width]]
             live.update(Text.from_ansi("\n".join(lines)), refresh=True)
-            match keys.wait(interval if is_stopped else due_s - time.monotonic()):
+            match keys.wait(interval if is_paused else due_s - time.monotonic()):
                 case "q" | "Q" | "\x03":
                     return
                 case " ":
-                    is_stopped = not is_stopped
+                    is_paused = not is_paused
                 case "a":
                     only = None
                 case key if key.isdecimal():
@@ -106,14 +106,14 @@ def _watch(session: Session, interval: float) -> None:
                     pass
 
 
-def _rest(seconds: float) -> None:
+def _sleep(seconds: float) -> None:
     select.select([], [], [], seconds)
 
 
-class _Keys:
+class _Keyboard:
     """Reads single key presses, with the terminal in cbreak mode."""
 
-    def __enter__(self) -> _Keys:
+    def __enter__(self) -> _Keyboard:
         self._saved: list[Any] | None = None
         if sys.stdin.isatty():
             import termios
@@ -133,7 +133,7 @@ class _Keys:
         """The next key; "" if none is pressed in that time. If the terminal is gone, `q`, to quit."""
         seconds = max(0.0, seconds)
         if self._saved is None:
-            _rest(seconds)
+            _sleep(seconds)
             return ""
         if not select.select([sys.stdin], [], [], seconds)[0]:
             return ""
@@ -145,16 +145,16 @@ class _Keys:
 
 def snapshot(session: Session) -> Answer:
     """Collect the data for one screen. A node that does not answer in time has no counters."""
-    status = record_of(session.run(cluster.status, settle_s=0.0))
-    busy = record_of(session.run(counters.activity))
-    by_node = {row["node"]: row for row in busy["nodes"]}
+    status = to_json_data(session.run(cluster.status, settle_s=0.0))
+    activity = to_json_data(session.run(counters.activity))
+    by_node = {row["node"]: row for row in activity["nodes"]}
     for row in status["nodes"]:
         row["counters"] = by_node.get(row["pnn"])
     return {
         **status,
-        "monotonic_s": busy["monotonic_s"],
+        "monotonic_s": activity["monotonic_s"],
         "wall_s": time.time(),
-        "hot_records": busy["hot_records"],
+        "hot_records": activity["hot_records"],
         "scripts": _scripts(session),
         "events": _events(session),
     }
@@ -165,7 +165,7 @@ def _scripts(session: Session) -> list[Answer]:
         found = session.run(scripts.status).scripts
     except ClientError:
         return []
-    return [record_of(each) for each in found]
+    return [to_json_data(each) for each in found]
 
 
 def _events(session: Session) -> list[Answer]:

@@ -7,7 +7,15 @@ results.
 Source: docs/reference 7.17; docs/allocation.md.
 """
 
-from ctdbpy.core.failover.allocation.plans import Placement, Plan, allocate, allocate_in_slices
-from ctdbpy.core.failover.allocation.tables import Address, Algorithm, Rules
+from ctdbpy.core.failover.allocation.plans import AllocationPlan, PlannedAddress, allocate, allocate_in_slices
+from ctdbpy.core.failover.allocation.tables import AddressState, Algorithm, Rules
 
-__all__ = ["Address", "Algorithm", "Placement", "Plan", "Rules", "allocate", "allocate_in_slices"]
+__all__ = [
+    "AddressState",
+    "Algorithm",
+    "AllocationPlan",
+    "PlannedAddress",
+    "Rules",
+    "allocate",
+    "allocate_in_slices",
+]

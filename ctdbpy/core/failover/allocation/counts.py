@@ -11,13 +11,13 @@ from collections import Counter
 from itertools import repeat
 
 from ctdbpy.core.failover.allocation import owners
-from ctdbpy.core.failover.allocation.tables import NOWHERE, Assignment
+from ctdbpy.core.failover.allocation.tables import UNASSIGNED, Assignment
 
 #: The balancing stops after as many steps as there are addresses, plus this number, as upstream's does.
 _EXTRA_STEPS = 5
 
 
-def allocate_by_turns(table: Assignment) -> None:
+def allocate_deterministic(table: Assignment) -> None:
     """Deterministic: round-robin in address order, regardless of the current placement.
 
     Addresses with a home node go there. The result depends only on the home nodes and on which nodes are
@@ -35,70 +35,70 @@ def allocate_by_turns(table: Assignment) -> None:
     _place_unassigned(table)
 
 
-def allocate_evenly(table: Assignment) -> None:
+def allocate_nondeterministic(table: Assignment) -> None:
     """Nondeterministic: addresses without a node go to nodes with the fewest, then the load is balanced."""
     table.unassign_unsuitable()
     owners.place_on_owners(table)
     _place_unassigned(table)
     if not table.rules.no_failback and not table.rules.no_takeover:
-        owners.give_back(table, range(table.rules.nodes))
-        _even_out(table)
+        owners.fail_back(table, range(table.rules.nodes))
+        _rebalance(table)
 
 
 def _place_unassigned(table: Assignment) -> None:
-    numbers = table.count()
+    counts = table.count()
     for index in table.unassigned():
-        pnn = _emptiest(table, index, numbers)
-        table.place(index, pnn, f"node {pnn} has the fewest addresses ({numbers[pnn]})")
-        numbers[pnn] += 1
+        pnn = _least_loaded(table, index, counts)
+        table.place(index, pnn, f"node {pnn} has the fewest addresses ({counts[pnn]})")
+        counts[pnn] += 1
 
 
-def _emptiest(table: Assignment, index: int, numbers: Counter[int]) -> int:
-    return min(table.addresses[index].available_on, key=lambda pnn: (numbers[pnn], pnn))
+def _least_loaded(table: Assignment, index: int, counts: Counter[int]) -> int:
+    return min(table.addresses[index].available_on, key=lambda pnn: (counts[pnn], pnn))
 
 
-def _even_out(table: Assignment) -> None:
+def _rebalance(table: Assignment) -> None:
     """Balance the numbers of addresses until nodes that can serve the same address differ by at most one.
 
     Each step moves the first address of the most loaded node, as upstream's does. Addresses that are not on
     their owner come before all others.
     """
-    numbers, displaced = table.count(), owners.displaced(table)
+    counts, displaced = table.count(), owners.displaced(table)
 
     def rank(index: int) -> tuple[bool, int]:
         return index not in displaced, index
 
-    holdings: dict[int, list[int]] = {}
+    by_node: dict[int, list[int]] = {}
     # Loads are compared among the nodes that could serve the same address. Many addresses share such a set.
-    sharers: dict[frozenset[int], None] = {}
+    node_sets: dict[frozenset[int], None] = {}
     for index, pnn in enumerate(table.nodes):
-        if pnn != NOWHERE:
-            holdings.setdefault(pnn, []).append(index)
-            sharers.setdefault(table.addresses[index].available_on)
-    for indexes in holdings.values():
+        if pnn != UNASSIGNED:
+            by_node.setdefault(pnn, []).append(index)
+            node_sets.setdefault(table.addresses[index].available_on)
+    for indexes in by_node.values():
         indexes.sort(key=rank)
-    teams = [sorted(team) for team in sharers]
+    groups = [sorted(group) for group in node_sets]
     for _ in repeat(None, len(table.addresses) + _EXTRA_STEPS):
-        fullest = _fullest_of_uneven(teams, numbers)
-        if fullest is None:
+        overloaded = _find_overloaded(groups, counts)
+        if overloaded is None:
             return
-        index = holdings[fullest][0]
-        pnn = _emptiest(table, index, numbers)
-        if pnn == fullest:
+        index = by_node[overloaded][0]
+        pnn = _least_loaded(table, index, counts)
+        if pnn == overloaded:
             # The address would stay on this node in every further step.
             return
-        choice = f"node {fullest} had {numbers[fullest]} addresses, node {pnn} had {numbers[pnn]}"
-        table.place(index, pnn, choice)
-        del holdings[fullest][0]
-        insort(holdings.setdefault(pnn, []), index, key=rank)
-        numbers[fullest] -= 1
-        numbers[pnn] += 1
+        reason = f"node {overloaded} had {counts[overloaded]} addresses, node {pnn} had {counts[pnn]}"
+        table.place(index, pnn, reason)
+        del by_node[overloaded][0]
+        insort(by_node.setdefault(pnn, []), index, key=rank)
+        counts[overloaded] -= 1
+        counts[pnn] += 1
 
 
-def _fullest_of_uneven(teams: list[list[int]], numbers: Counter[int]) -> int | None:
-    for team in teams:
-        amounts = [numbers[pnn] for pnn in team]
-        most = max(amounts)
-        if most > min(amounts) + 1:
-            return team[amounts.index(most)]
+def _find_overloaded(groups: list[list[int]], counts: Counter[int]) -> int | None:
+    for group in groups:
+        loads = [counts[pnn] for pnn in group]
+        most = max(loads)
+        if most > min(loads) + 1:
+            return group[loads.index(most)]
     return None

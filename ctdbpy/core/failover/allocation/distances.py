@@ -18,16 +18,16 @@ _WORD: Final = 0xFFFFFFFF
 _SQUARES: Final = [(128 - bits) ** 2 for bits in range(129)]
 
 
-class Distances:
+class AddressDistances:
     """The squared distances between the addresses with these keys."""
 
     def __init__(self, keys: Sequence[int]) -> None:
         # Most addresses differ only in their last word. So the distance of the first three words is kept for
         # each pair of distinct prefixes, not for each pair of addresses.
         self._lows = [key & _WORD for key in keys]
-        self._highs = list(dict.fromkeys(_words(key >> 32) for key in keys))
-        numbers = {high: number for number, high in enumerate(self._highs)}
-        self._numbers = [numbers[_words(key >> 32)] for key in keys]
+        self._highs = list(dict.fromkeys(_split_words(key >> 32) for key in keys))
+        high_ids = {high: high_id for high_id, high in enumerate(self._highs)}
+        self._high_ids = [high_ids[_split_words(key >> 32)] for key in keys]
         self._bits: dict[int, bytes] = {}
 
     def squares(self, index: int, others: Sequence[int]) -> list[int]:
@@ -35,30 +35,30 @@ class Distances:
         low, lows, squares = self._lows[index], self._lows, _SQUARES
         if len(self._highs) == 1:
             return [squares[(lows[other] ^ low).bit_length()] for other in others]
-        bits, numbers = self._high_bits(self._numbers[index]), self._numbers
-        return [squares[bits[numbers[other]] + (lows[other] ^ low).bit_length()] for other in others]
+        bits, high_ids = self._high_bits(self._high_ids[index]), self._high_ids
+        return [squares[bits[high_ids[other]] + (lows[other] ^ low).bit_length()] for other in others]
 
     def total(self, index: int, others: Sequence[int]) -> int:
         """The sum of the squared distances from an address to others."""
         return sum(self.squares(index, others))
 
-    def floor(self) -> int:
+    def lower_bound(self) -> int:
         """A lower bound for the squared distance of any two of these addresses."""
         columns = (*zip(*self._highs, strict=True), self._lows)
         return _SQUARES[
             sum(reduce(or_, (word ^ words[0] for word in words), 0).bit_length() for words in columns)
         ]
 
-    def _high_bits(self, number: int) -> bytes:
+    def _high_bits(self, high_id: int) -> bytes:
         """Compare one prefix (three words) with every other: the number of bits after the equal ones."""
-        if number not in self._bits:
-            first, second, third = self._highs[number]
-            self._bits[number] = bytes(
+        if high_id not in self._bits:
+            first, second, third = self._highs[high_id]
+            self._bits[high_id] = bytes(
                 (a ^ first).bit_length() + (b ^ second).bit_length() + (c ^ third).bit_length()
                 for a, b, c in self._highs
             )
-        return self._bits[number]
+        return self._bits[high_id]
 
 
-def _words(high: int) -> tuple[int, int, int]:
+def _split_words(high: int) -> tuple[int, int, int]:
     return high >> 64, high >> 32 & _WORD, high & _WORD

@@ -21,34 +21,34 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.core.failover.allocation import owners
-from ctdbpy.core.failover.allocation.distances import Distances
-from ctdbpy.core.failover.allocation.tables import NOWHERE, Assignment
+from ctdbpy.core.failover.allocation.distances import AddressDistances
+from ctdbpy.core.failover.allocation.tables import UNASSIGNED, Assignment
 from ctdbpy.core.failover.slices import Sliced
 
 #: The cost of an address on a node that cannot serve it: more than any sum.
-_NEVER: Final = 1 << 62
+_INFINITE_COST: Final = 1 << 62
 
 #: The squared distance from an address to itself.
-_ITSELF: Final = 128 * 128
+_SELF_DISTANCE: Final = 128 * 128
 
 
-def allocate_apart(table: Assignment) -> Iterator[int]:
+def allocate_lcp2(table: Assignment) -> Iterator[int]:
     """Allocate by LCP2, in slices."""
     table.unassign_unsuitable()
-    distances = Distances(table.keys)
+    distances = AddressDistances(table.keys)
     # A node without addresses has probably just become healthy, so it may get addresses from other nodes.
     empty = set(range(table.rules.nodes)) - set(table.nodes)
     rebalance = {pnn for pnn in table.rules.rebalance if 0 <= pnn < table.rules.nodes}
-    has_history = bool(owners.displaced(table))
+    has_displaced = bool(owners.displaced(table))
     owners.place_on_owners(table)
     yield from _place_unassigned(table, distances)
     if table.rules.no_failback or table.rules.no_takeover:
         return
-    if has_history:
-        owners.give_back(table, empty)
-        if empty := owners.short_of_addresses(table, empty):
+    if has_displaced:
+        owners.fail_back(table, empty)
+        if empty := owners.underloaded(table, empty):
             yield from _Failback(table, distances, sorted(empty), owners.displaced(table)).run()
-            empty = owners.short_of_addresses(table, empty)
+            empty = owners.underloaded(table, empty)
     if targets := empty | rebalance:
         yield from _Failback(table, distances, sorted(targets), range(len(table.nodes))).run()
 
@@ -68,10 +68,10 @@ class _Costs:
         self.lowest: list[int] = []
         self.cheapest: list[int] = []
 
-    def fill(self, table: Assignment, distances: Distances, surcharges: dict[int, int]) -> Iterator[int]:
+    def fill(self, table: Assignment, distances: AddressDistances, offsets: dict[int, int]) -> Iterator[int]:
         """Calculate all costs, in slices. A node's offset is added to each cost in its column."""
         rows, pnns = self.rows, self.pnns
-        by_column = [[surcharges.get(pnn, 0)] * len(rows) for pnn in pnns]
+        by_column = [[offsets.get(pnn, 0)] * len(rows) for pnn in pnns]
         for index, pnn in enumerate(table.nodes):
             if (column := self._columns.get(pnn)) is not None:
                 by_column[column] = [
@@ -81,7 +81,9 @@ class _Costs:
                 yield len(rows)
         for row, index in zip(zip(*by_column, strict=True), rows, strict=True):
             available_on = table.addresses[index].available_on
-            costs = [cost if pnn in available_on else _NEVER for pnn, cost in zip(pnns, row, strict=True)]
+            costs = [
+                cost if pnn in available_on else _INFINITE_COST for pnn, cost in zip(pnns, row, strict=True)
+            ]
             low = min(costs)
             self.costs.append(costs)
             self.lowest.append(low)
@@ -97,14 +99,14 @@ class _Costs:
         for column in (self.rows, self.costs, self.lowest, self.cheapest):
             del column[position]
 
-    def add(self, pnn: int, squares: list[int], surcharge: int = 0) -> None:
+    def add(self, pnn: int, squares: list[int], offset: int = 0) -> None:
         """A node got an address: raise the costs in its column.
 
         `squares` are the squared distances from that address to the rows.
         """
         column, lowest, cheapest = self._columns[pnn], self.lowest, self.cheapest
         for position, (costs, square) in enumerate(zip(self.costs, squares, strict=True)):
-            costs[column] += square + surcharge
+            costs[column] += square + offset
             if cheapest[position] == column:
                 low = lowest[position]
                 try:
@@ -114,16 +116,16 @@ class _Costs:
                     lowest[position] = low = min(costs)
                     cheapest[position] = costs.index(low)
 
-    def subtract(self, pnn: int, squares: list[int], surcharge: int) -> None:
+    def subtract(self, pnn: int, squares: list[int], offset: int) -> None:
         """A node lost an address: lower the costs in its column, as `add` raises them."""
         column, lowest, cheapest = self._columns[pnn], self.lowest, self.cheapest
         for position, (costs, square) in enumerate(zip(self.costs, squares, strict=True)):
-            costs[column] = cost = costs[column] - square - surcharge
+            costs[column] = cost = costs[column] - square - offset
             if (cost, column) < (lowest[position], cheapest[position]):
                 lowest[position], cheapest[position] = cost, column
 
 
-def _place_unassigned(table: Assignment, distances: Distances) -> Iterator[int]:
+def _place_unassigned(table: Assignment, distances: AddressDistances) -> Iterator[int]:
     """Place addresses that have no node, one at a time, each time the one with the lowest cost of all."""
     rows = table.unassigned()
     pnns = sorted({pnn for index in rows for pnn in table.addresses[index].available_on})
@@ -162,20 +164,20 @@ class _Failback:
     """
 
     def __init__(
-        self, table: Assignment, distances: Distances, targets: list[int], movable: Container[int]
+        self, table: Assignment, distances: AddressDistances, targets: list[int], movable: Container[int]
     ) -> None:
         self._table = table
         self._movable = movable
         self._distances = distances
-        able = frozenset[int]().union(*{address.available_on for address in table.addresses})
-        self._targets = [pnn for pnn in targets if pnn in able]
-        self._floor = distances.floor()
-        self._holdings: dict[int, list[int]] = {pnn: [] for pnn in range(table.rules.nodes)}
+        eligible = frozenset[int]().union(*{address.available_on for address in table.addresses})
+        self._targets = [pnn for pnn in targets if pnn in eligible]
+        self._min_distance = distances.lower_bound()
+        self._by_node: dict[int, list[int]] = {pnn: [] for pnn in range(table.rules.nodes)}
         for index, pnn in enumerate(table.nodes):
-            if pnn != NOWHERE:
-                self._holdings[pnn].append(index)
+            if pnn != UNASSIGNED:
+                self._by_node[pnn].append(index)
         # The cost of each address on the node where it is.
-        self._own: list[int] = []
+        self._current_costs: list[int] = []
         self._imbalances: dict[int, int] = {}
         # By source node: the imbalance that each target would have with each of the source's addresses.
         self._costs: dict[int, _Costs] = {}
@@ -184,19 +186,19 @@ class _Failback:
 
     def run(self) -> Iterator[int]:
         """Move addresses until no move improves the balance."""
-        yield from self._add_up()
-        while (move := (yield from self._next())) is not None:
-            yield self._make(move)
+        yield from self._compute_sums()
+        while (move := (yield from self._next_move())) is not None:
+            yield self._apply(move)
 
-    def _add_up(self) -> Iterator[int]:
+    def _compute_sums(self) -> Iterator[int]:
         for index, pnn in enumerate(self._table.nodes):
-            held = [] if pnn == NOWHERE else self._holdings[pnn]
-            self._own.append(self._distances.total(index, held) - _ITSELF if held else 0)
+            held = [] if pnn == UNASSIGNED else self._by_node[pnn]
+            self._current_costs.append(self._distances.total(index, held) - _SELF_DISTANCE if held else 0)
             yield len(held)
-        for pnn, indexes in self._holdings.items():
-            self._imbalances[pnn] = sum(self._own[index] for index in indexes) // 2
+        for pnn, indexes in self._by_node.items():
+            self._imbalances[pnn] = sum(self._current_costs[index] for index in indexes) // 2
 
-    def _next(self) -> Sliced[_Move | None]:
+    def _next_move(self) -> Sliced[_Move | None]:
         imbalances = self._imbalances
         # The sort is stable, so nodes with equal imbalance stay in the order of their numbers.
         for source in sorted(imbalances, key=lambda pnn: -imbalances[pnn]):
@@ -204,72 +206,73 @@ class _Failback:
                 return None
             if source in self._stuck:
                 continue
-            if (move := (yield from self._best(source))) is not None:
+            if (move := (yield from self._best_move(source))) is not None:
                 return move
             self._stuck.add(source)
         return None
 
-    def _best(self, source: int) -> Sliced[_Move | None]:
+    def _best_move(self, source: int) -> Sliced[_Move | None]:
         """The move from this source after which both nodes' imbalances have the smallest sum, or None.
 
         A move is allowed only if the target is then less imbalanced than the source is now, and if the
         address costs less on the target.
         """
-        own, limit = self._own, self._imbalances[source]
+        current, limit = self._current_costs, self._imbalances[source]
         if not any(
-            target != source and self._imbalances[target] + len(self._holdings[target]) * self._floor < limit
+            target != source
+            and self._imbalances[target] + len(self._by_node[target]) * self._min_distance < limit
             for target in self._targets
         ):
             return None
         costs = yield from self._costs_of(source)
         if not costs.rows:
             return None
-        changes = [low - own[index] for low, index in zip(costs.lowest, costs.rows, strict=True)]
+        changes = [low - current[index] for low, index in zip(costs.lowest, costs.rows, strict=True)]
         position = changes.index(min(changes))
-        move = self._move(source, costs, position, costs.cheapest[position])
+        move = self._build_move(source, costs, position, costs.cheapest[position])
         if costs.lowest[position] < limit and move.added < move.saved:
             return move
         return (yield from self._search(source, costs))
 
     def _search(self, source: int, costs: _Costs) -> Sliced[_Move | None]:
         """The best allowed move among all. Needed if the most promising move is not allowed."""
-        own, limit = self._own, self._imbalances[source]
+        current, limit = self._current_costs, self._imbalances[source]
         imbalances = [self._imbalances[target] for target in costs.pnns]
         best: tuple[int, int] | None = None
         least = 0
         for position, (row, index) in enumerate(zip(costs.costs, costs.rows, strict=True)):
-            saved = own[index]
+            saved = current[index]
             for column, (after, before) in enumerate(zip(row, imbalances, strict=True)):
                 if after < limit and after - before < saved and (best is None or after - saved < least):
                     best, least = (position, column), after - saved
             yield len(row)
-        return best and self._move(source, costs, *best)
+        return best and self._build_move(source, costs, *best)
 
-    def _move(self, source: int, costs: _Costs, position: int, column: int) -> _Move:
+    def _build_move(self, source: int, costs: _Costs, position: int, column: int) -> _Move:
         index, target = costs.rows[position], costs.pnns[column]
         added = costs.costs[position][column] - self._imbalances[target]
-        return _Move(index, source, target, self._own[index], added)
+        return _Move(index, source, target, self._current_costs[index], added)
 
     def _costs_of(self, source: int) -> Sliced[_Costs]:
         if source not in self._costs:
             targets = [target for target in self._targets if target != source]
-            costs = _Costs([index for index in self._holdings[source] if index in self._movable], targets)
+            costs = _Costs([index for index in self._by_node[source] if index in self._movable], targets)
             yield from costs.fill(self._table, self._distances, self._imbalances)
             self._costs[source] = costs
         return self._costs[source]
 
-    def _make(self, move: _Move) -> int:
+    def _apply(self, move: _Move) -> int:
         """Make the move and update all sums. Returns the work done, for slices."""
         index, source, target = move.index, move.source, move.target
-        self._holdings[source].remove(index)
-        at_source = self._distances.squares(index, self._holdings[source])
-        at_target = self._distances.squares(index, self._holdings[target])
-        for other, square in zip(self._holdings[source], at_source, strict=True):
-            self._own[other] -= square
-        for other, square in zip(self._holdings[target], at_target, strict=True):
-            self._own[other] += square
-        insort(self._holdings[target], index)
-        self._own[index] = move.added
+        self._by_node[source].remove(index)
+        at_source = self._distances.squares(index, self._by_node[source])
+        at_target = self._distances.squares(index, self._by_node[target])
+        for other, square in zip(self._by_node[source], at_source, strict=True):
+            self._current_costs[other] -= square
+        for other, square in zip(self._by_node[target], at_target, strict=True):
+            self._current_costs[other] += square
+        insort(self._by_node[target], index)
+        self._current_costs[index] = move.added
         self._imbalances[source] -= move.saved
         self._imbalances[target] += move.added
         # The target has one more address, so its own table of costs is outdated. A target is seldom a source.

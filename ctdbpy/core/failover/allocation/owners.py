@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable
 
-from ctdbpy.core.failover.allocation.tables import NOWHERE, Assignment
+from ctdbpy.core.failover.allocation.tables import UNASSIGNED, Assignment
 
 
 def displaced(table: Assignment) -> dict[int, int]:
@@ -22,37 +22,37 @@ def place_on_owners(table: Assignment) -> None:
     """Give each address without a node to its owner, if that can serve it."""
     for index in table.unassigned():
         address = table.addresses[index]
-        owner = table.rules.owners.get(address.ip, NOWHERE)
+        owner = table.rules.owners.get(address.ip, UNASSIGNED)
         if owner in address.available_on:
             table.place(index, owner, f"node {owner} had it before")
 
 
-def give_back(table: Assignment, targets: Container[int]) -> None:
+def fail_back(table: Assignment, targets: Container[int]) -> None:
     """Move addresses back to these owners, from the most loaded nodes first, while the balance improves."""
     claims: dict[int, dict[int, list[int]]] = {}
     for index, owner in displaced(table).items():
         holder = table.nodes[index]
-        if holder != NOWHERE and owner in targets and owner in table.addresses[index].available_on:
+        if holder != UNASSIGNED and owner in targets and owner in table.addresses[index].available_on:
             claims.setdefault(owner, {}).setdefault(holder, []).append(index)
-    numbers = table.count()
+    counts = table.count()
     for owner, by_holder in sorted(claims.items()):
         while by_holder:
-            holder = max(by_holder, key=numbers.__getitem__)
-            if numbers[holder] <= numbers[owner] + 1:
+            holder = max(by_holder, key=counts.__getitem__)
+            if counts[holder] <= counts[owner] + 1:
                 break
             table.place(by_holder[holder].pop(), owner, f"node {owner} is back, and had it before")
-            numbers[holder] -= 1
-            numbers[owner] += 1
+            counts[holder] -= 1
+            counts[owner] += 1
             if not by_holder[holder]:
                 del by_holder[holder]
 
 
-def short_of_addresses(table: Assignment, pnns: Iterable[int]) -> set[int]:
+def underloaded(table: Assignment, pnns: Iterable[int]) -> set[int]:
     """The nodes in `pnns` that could take an address from a node with at least two more addresses."""
-    numbers = table.count()
+    counts = table.count()
     groups = {(pnn, address.available_on) for pnn, address in zip(table.nodes, table.addresses, strict=True)}
     return {
         pnn
         for pnn in pnns
-        if any(pnn in able and numbers[holder] > numbers[pnn] + 1 for holder, able in groups)
+        if any(pnn in eligible and counts[holder] > counts[pnn] + 1 for holder, eligible in groups)
     }

@@ -7,15 +7,15 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from ctdbpy.core.failover.allocation import counts, lcp2
-from ctdbpy.core.failover.allocation.tables import NOWHERE, Address, Algorithm, Assignment, Rules
-from ctdbpy.core.failover.slices import DECODED, Sliced, at_once
+from ctdbpy.core.failover.allocation.tables import UNASSIGNED, AddressState, Algorithm, Assignment, Rules
+from ctdbpy.core.failover.slices import DECODE_COST, Sliced, run_to_end
 
 
 @dataclass(frozen=True, slots=True)
-class Placement:
+class PlannedAddress:
     """The node that is to serve an address, or None, and the reason."""
 
-    address: Address
+    address: AddressState
     pnn: int | None
     reason: str
 
@@ -26,13 +26,13 @@ class Placement:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan(Mapping[str, int | None]):
+class AllocationPlan(Mapping[str, int | None]):
     """Maps each IP address to a pnn, or to None if no node is to serve it.
 
     The highest address comes first.
     """
 
-    placements: Mapping[str, Placement]
+    placements: Mapping[str, PlannedAddress]
 
     def __getitem__(self, ip: str) -> int | None:
         return self.placements[ip].pnn
@@ -47,30 +47,30 @@ class Plan(Mapping[str, int | None]):
         """The reason for an address's place in the plan, in one line."""
         return self.placements[ip].reason
 
-    def moves(self) -> tuple[Placement, ...]:
+    def moves(self) -> tuple[PlannedAddress, ...]:
         """The addresses that change their node."""
         return tuple(each for each in self.placements.values() if each.is_move)
 
 
-def allocate(addresses: Iterable[Address], rules: Rules) -> Plan:
+def allocate(addresses: Iterable[AddressState], rules: Rules) -> AllocationPlan:
     """Plan which node serves which address. No address may be listed twice."""
-    return at_once(allocate_in_slices(addresses, rules))
+    return run_to_end(allocate_in_slices(addresses, rules))
 
 
-def allocate_in_slices(addresses: Iterable[Address], rules: Rules) -> Sliced[Plan]:
+def allocate_in_slices(addresses: Iterable[AddressState], rules: Rules) -> Sliced[AllocationPlan]:
     """`allocate` in slices."""
     table = Assignment(addresses, rules)
     match rules.algorithm:
         case Algorithm.DETERMINISTIC:
-            counts.allocate_by_turns(table)
+            counts.allocate_deterministic(table)
         case Algorithm.NONDETERMINISTIC:
-            counts.allocate_evenly(table)
+            counts.allocate_nondeterministic(table)
         case Algorithm.LCP2:
-            yield from lcp2.allocate_apart(table)
+            yield from lcp2.allocate_lcp2(table)
     table.keep_unplaced()
     placements = {}
     for index, (address, pnn) in enumerate(zip(table.addresses, table.nodes, strict=True)):
-        placements[address.ip] = Placement(address, None if pnn == NOWHERE else pnn, table.why(index))
-        yield DECODED
+        placements[address.ip] = PlannedAddress(address, None if pnn == UNASSIGNED else pnn, table.why(index))
+        yield DECODE_COST
     assert len(placements) == len(table.addresses), "an address is listed twice"
-    return Plan(placements)
+    return AllocationPlan(placements)

@@ -13,7 +13,7 @@ from itertools import groupby
 from typing import Final
 
 #: In `Assignment.nodes`: the address is on no node.
-NOWHERE: Final = -1
+UNASSIGNED: Final = -1
 
 
 class Algorithm(IntEnum):
@@ -30,7 +30,7 @@ class Algorithm(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Address:
+class AddressState:
     """A public address: the node that has it, those configured for it, and those that could serve it now.
 
     may_stay: If no node gets it, it stays where it is, although that node is not in `available_on`.
@@ -63,12 +63,12 @@ class Rules:
     no_failback: bool = False
     rebalance: frozenset[int] = frozenset()
     homes: Mapping[str, int] = field(default_factory=dict)
-    hindrances: Mapping[int, str] = field(default_factory=dict)
+    unavailable_reasons: Mapping[int, str] = field(default_factory=dict)
     owners: Mapping[str, int] = field(default_factory=dict)
 
 
 @lru_cache(maxsize=1 << 14)
-def key_of(ip: str) -> int:
+def ip_to_int(ip: str) -> int:
     """The address as a 128-bit integer, for sorting and distances.
 
     An IPv4 address is in the last 32 bits.
@@ -83,40 +83,40 @@ class Assignment:
     why an address had to leave its node, `place_reasons` why it got the new one.
     """
 
-    def __init__(self, addresses: Iterable[Address], rules: Rules) -> None:
+    def __init__(self, addresses: Iterable[AddressState], rules: Rules) -> None:
         keyed = sorted(
-            ((key_of(address.ip), address) for address in addresses),
+            ((ip_to_int(address.ip), address) for address in addresses),
             key=lambda each: (each[0], each[1].ip),
             reverse=True,
         )
         self.rules = rules
         self.keys = [key for key, _ in keyed]
         self.addresses = [address for _, address in keyed]
-        self.nodes = [NOWHERE if address.pnn is None else address.pnn for address in self.addresses]
-        self.causes = [""] * len(keyed)
-        self.choices = [""] * len(keyed)
+        self.nodes = [UNASSIGNED if address.pnn is None else address.pnn for address in self.addresses]
+        self.leave_reasons = [""] * len(keyed)
+        self.place_reasons = [""] * len(keyed)
 
     def unassign_unsuitable(self) -> None:
         """Take addresses from nodes that cannot serve them."""
         for index, (address, pnn) in enumerate(zip(self.addresses, self.nodes, strict=True)):
-            if pnn != NOWHERE and pnn not in address.available_on:
-                self.nodes[index] = NOWHERE
-                self.causes[index] = f"node {pnn} is {self.hindrance(address, pnn)}"
+            if pnn != UNASSIGNED and pnn not in address.available_on:
+                self.nodes[index] = UNASSIGNED
+                self.leave_reasons[index] = f"node {pnn} is {self.why_unavailable(address, pnn)}"
 
     def keep_unplaced(self) -> None:
         """Leave addresses that no node got where they are, if they may stay."""
         for index, address in enumerate(self.addresses):
-            if self.nodes[index] == NOWHERE and address.may_stay and address.pnn is not None:
+            if self.nodes[index] == UNASSIGNED and address.may_stay and address.pnn is not None:
                 self.place(index, address.pnn, "no node is known to serve it better")
 
     def place(self, index: int, pnn: int, choice: str) -> None:
         """Give an address to a node, with the reason."""
         self.nodes[index] = pnn
-        self.choices[index] = choice
+        self.place_reasons[index] = choice
 
     def count(self) -> Counter[int]:
         """By pnn, the number of addresses."""
-        return Counter(pnn for pnn in self.nodes if pnn != NOWHERE)
+        return Counter(pnn for pnn in self.nodes if pnn != UNASSIGNED)
 
     def unassigned(self) -> list[int]:
         """The addresses that have no node, and that some node may and could take."""
@@ -125,42 +125,44 @@ class Assignment:
         return [
             index
             for index, pnn in enumerate(self.nodes)
-            if pnn == NOWHERE and self.addresses[index].available_on
+            if pnn == UNASSIGNED and self.addresses[index].available_on
         ]
 
-    def hindrance(self, address: Address, pnn: int) -> str:
+    def why_unavailable(self, address: AddressState, pnn: int) -> str:
         """Why a node cannot serve an address, as a phrase that completes "node 2 is ..."."""
-        if pnn in self.rules.hindrances:
-            return self.rules.hindrances[pnn]
+        if pnn in self.rules.unavailable_reasons:
+            return self.rules.unavailable_reasons[pnn]
         return "unable to serve it now" if pnn in address.known_by else "not configured for it"
 
     def why(self, index: int) -> str:
         """Why an address is on its node, or on none, in one line."""
         address, pnn = self.addresses[index], self.nodes[index]
-        cause, choice = self.causes[index], self.choices[index]
-        if pnn == NOWHERE:
-            return self._why_nowhere(address)
+        cause, choice = self.leave_reasons[index], self.place_reasons[index]
+        if pnn == UNASSIGNED:
+            return self._why_unassigned(address)
         if pnn == address.pnn:
             return f"stays on node {pnn}" + (f": {choice}" if choice else "")
         if not cause:
             cause = "no node had it" if address.pnn is None else f"moves from node {address.pnn}"
         return f"{cause}; {choice}"
 
-    def _why_nowhere(self, address: Address) -> str:
+    def _why_unassigned(self, address: AddressState) -> str:
         if address.available_on:
             return "no node may take it: NoIPTakeover is set"
         pnns: dict[str, list[int]] = {}
         for pnn in sorted(address.known_by):
-            pnns.setdefault(self.hindrance(address, pnn), []).append(pnn)
+            pnns.setdefault(self.why_unavailable(address, pnn), []).append(pnn)
         if not pnns:
             return "no node is configured for it"
         return "no node can serve it: " + "; ".join(
-            f"node {numbers[0]} is {word}" if len(numbers) == 1 else f"nodes {ranges(numbers)} are {word}"
-            for word, numbers in pnns.items()
+            f"node {numbers[0]} is {reason}"
+            if len(numbers) == 1
+            else f"nodes {format_ranges(numbers)} are {reason}"
+            for reason, numbers in pnns.items()
         )
 
 
-def ranges(numbers: list[int]) -> str:
+def format_ranges(numbers: list[int]) -> str:
     """Ascending numbers as text, with consecutive ones as a range: `0-3, 5`."""
     runs = [
         [number for _, number in run]

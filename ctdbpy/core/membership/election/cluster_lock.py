@@ -12,7 +12,7 @@ from enum import Enum
 from typing import Final
 
 from ctdbpy.core.deadlines import earliest
-from ctdbpy.core.effects import DropLock, LogLevel, TakeLock, WriteLockValue
+from ctdbpy.core.effects import AcquireLock, LogLevel, ReleaseLock, WriteLockValue
 from ctdbpy.core.inputs import LockAnswered, LockLost, LockOutcome, LockStalled, LockValueWritten
 from ctdbpy.core.model.roles import Role
 from ctdbpy.core.procedures import Promise
@@ -29,14 +29,14 @@ CHECK_TIMEOUT_S: Final = 5.0
 #: The end of a recovery waits no longer than this for that check. A later result still counts.
 CHECK_WAIT_S: Final = 0.1
 #: A problem that repeats is logged again after this time.
-LOG_AGAIN_S: Final = 60.0
+LOG_INTERVAL_S: Final = 60.0
 
 #: Key of the warning that this node reports if the lock fails or hangs.
-_TROUBLE: Final = "taking the cluster lock"
-_HANGS: Final = "its file system or its service is slow or hangs"
+_WARNING_KEY: Final = "taking the cluster lock"
+_HANG_HINT: Final = "its file system or its service is slow or hangs"
 
 
-class Hold(Enum):
+class LockState(Enum):
     """Whether this node holds the lock, or tries to."""
 
     #: It does not want the lock.
@@ -48,11 +48,11 @@ class Hold(Enum):
     HELD = "held"
 
 
-HOLD_TRANSITIONS: Final[Mapping[Hold, tuple[Hold, ...]]] = {
-    Hold.IDLE: (Hold.TRYING,),
-    Hold.TRYING: (Hold.HELD, Hold.WAITING, Hold.IDLE),
-    Hold.WAITING: (Hold.TRYING, Hold.IDLE),
-    Hold.HELD: (Hold.WAITING, Hold.IDLE),
+LOCK_TRANSITIONS: Final[Mapping[LockState, tuple[LockState, ...]]] = {
+    LockState.IDLE: (LockState.TRYING,),
+    LockState.TRYING: (LockState.HELD, LockState.WAITING, LockState.IDLE),
+    LockState.WAITING: (LockState.TRYING, LockState.IDLE),
+    LockState.HELD: (LockState.WAITING, LockState.IDLE),
 }
 
 
@@ -66,14 +66,14 @@ class _Check:
     attempt: int
     leader: int
     #: What the leader had reported about the lock before the check began.
-    hold: str
+    leader_view: str
     began_s: float
-    waited: list[Promise[str]] = field(default_factory=list)
+    waiters: list[Promise[str]] = field(default_factory=list)
     wait_until_s: float | None = None
     #: A recovery has ended without the result. If the lock is free, another recovery is needed.
     is_late: bool = False
     #: A regular check, outside recoveries: no recovery needs the result.
-    is_patrol: bool = False
+    is_periodic: bool = False
 
 
 class ClusterLock:
@@ -96,9 +96,9 @@ class ClusterLock:
         self._on_free = on_free
         self._on_latency = on_latency
         self._on_check_latency = on_check_latency
-        self._hold = Hold.IDLE
+        self._lock_state = LockState.IDLE
         #: Why the lock was last released or lost.
-        self.why_not_held = "this node has not taken it"
+        self.release_reason = "this node has not taken it"
         #: The lock was taken from this node since `acquire`, for example with its file.
         self.is_lost = False
         self._last_attempt = 0
@@ -111,7 +111,7 @@ class ClusterLock:
         #: By kind of problem: the text that was logged last, and when to log it again.
         self._logged: dict[str, tuple[str, float]] = {}
         #: Result of the current recovery's check, if it came before the recovery asked for it.
-        self._found: str | None = None
+        self._check_result: str | None = None
         #: The lock file has been seen on a file system that other hosts can see, too.
         self.was_mounted = False
         #: The generation that the lock file had when this node took it; None if the lock cannot keep one.
@@ -126,17 +126,17 @@ class ClusterLock:
         return f"cluster lock {self._state.cluster_lock!r}"
 
     @property
-    def is_program(self) -> bool:
+    def uses_helper(self) -> bool:
         """Whether a mutex helper takes the lock. It can only check the lock by taking it for a moment."""
         return self._state.cluster_lock.startswith("!")
 
     @property
     def is_wanted(self) -> bool:
-        return self._hold is not Hold.IDLE
+        return self._lock_state is not LockState.IDLE
 
     @property
     def is_held(self) -> bool:
-        return self._hold is Hold.HELD
+        return self._lock_state is LockState.HELD
 
     @property
     def is_refused(self) -> bool:
@@ -147,60 +147,60 @@ class ClusterLock:
 
     def acquire(self) -> None:
         """Take the lock, and retry until it is held or `release` is called."""
-        if self._hold is Hold.IDLE:
+        if self._lock_state is LockState.IDLE:
             # A check could block the attempt, and its result would be of no use now.
-            self._end_check("an election began")
-            self._found = None
+            self._abort_check("an election began")
+            self._check_result = None
             self._failures, self.is_lost = 0, False
-            self._try()
+            self._start_attempt()
 
     def release(self, reason: str) -> None:
         """Release the lock, or stop trying to take it."""
         self._state.lock.is_contended = False
         if self.is_wanted:
-            self._give_back(reason)
-            self._enter(Hold.IDLE)
+            self._unlock(reason)
+            self._enter(LockState.IDLE)
 
-    def retake(self, reason: str) -> None:
+    def reacquire(self, reason: str) -> None:
         """Release and reacquire the lock, because this node cannot be sure that it still holds it.
 
         A leader that needs the lock steps down meanwhile.
         """
-        if self._hold in (Hold.TRYING, Hold.HELD):
-            self._give_back(reason)
-            self._enter(Hold.WAITING, 0.0)
+        if self._lock_state in (LockState.TRYING, LockState.HELD):
+            self._unlock(reason)
+            self._enter(LockState.WAITING, 0.0)
 
-    def answered(self, answer: LockAnswered) -> None:
+    def on_answer(self, answer: LockAnswered) -> None:
         """An attempt or a check has ended."""
         if self._check is not None and answer.attempt == self._check.attempt:
-            self._checked(self._check, answer)
-        elif self._hold is Hold.TRYING and answer.attempt == self._attempt:
-            self._tried(answer)
+            self._finish_check(self._check, answer)
+        elif self._lock_state is LockState.TRYING and answer.attempt == self._attempt:
+            self._finish_attempt(answer)
         elif answer.outcome is LockOutcome.HELD and not (self.is_held and answer.attempt == self._attempt):
             # This attempt was aborted, but has taken the lock after all. No node could ever take it again if
             # it were not released.
-            self._state.emit(DropLock(answer.attempt))
+            self._state.emit(ReleaseLock(answer.attempt))
 
-    def lost(self, loss: LockLost) -> None:
+    def on_lost(self, loss: LockLost) -> None:
         """The lock was held and is lost."""
         if self.is_held and loss.attempt == self._attempt:
             # A stall that has lasted too long is still only a stall.
             self.is_lost = not self._state.lock.is_stalled
             level = LogLevel.ERROR if self.is_lost else self._hang_level
             self._state.log(level, f"{self.name} is lost: {loss.reason}")
-            self.why_not_held = loss.reason
-            self._enter(Hold.WAITING, 0.0)
+            self.release_reason = loss.reason
+            self._enter(LockState.WAITING, 0.0)
 
-    def stalled(self, stall: LockStalled) -> None:
+    def on_stalled(self, stall: LockStalled) -> None:
         """The file system of the held lock has stopped answering, or answers again."""
         if not self.is_held or stall.attempt != self._attempt:
             return
         self._state.lock.is_stalled = stall.is_stalled
         if stall.is_stalled:
-            self._report(LogLevel.WARNING, f"{self.name} does not answer: {_HANGS}")
+            self._report(LogLevel.WARNING, f"{self.name} does not answer: {_HANG_HINT}")
         else:
             self._state.log(LogLevel.NOTICE, f"{self.name} answers again")
-            self._state.trouble(_TROUBLE, "")
+            self._state.set_warning(_WARNING_KEY, "")
 
     def write_value(self, generation: int) -> Promise[None]:
         """Store a generation for later holders. Done when it is on the storage, or the lock is gone."""
@@ -212,140 +212,142 @@ class ClusterLock:
             promise.resolve(None)
         return promise
 
-    def value_written(self, written: LockValueWritten) -> None:
+    def on_value_written(self, written: LockValueWritten) -> None:
         """The oldest write has ended. If it failed, the cluster continues: clients are waiting."""
         if self._writes and written.attempt == self._attempt:
             if written.error:
                 self._log(LogLevel.WARNING, f"{self.name} has an old generation: {written.error}")
             self._writes.pop(0).resolve(None)
 
-    def paused(self, seconds: float) -> None:
+    def on_paused(self, seconds: float) -> None:
         """This host was paused.
 
         If the others have declared it dead, the file system may have done so, too.
         """
-        if self._state.policy.lock_decides and seconds >= self._state.silence_s:
-            self.retake(f"this host was paused for {seconds:.2f} s")
-        if self._state.policy.lock_decides and LOCK_KEPT_S <= seconds < self._state.silence_s:
+        if self._state.policy.lock_is_quorum and seconds >= self._state.heartbeat_timeout_s:
+            self.reacquire(f"this host was paused for {seconds:.2f} s")
+        if self._state.policy.lock_is_quorum and LOCK_KEPT_S <= seconds < self._state.heartbeat_timeout_s:
             # The others have waited, but the file system may not have. Only a node without a link to this one
             # would have taken the lock.
-            self._unsure_until_s = self._state.now_s + self._state.silence_s
+            self._unsure_until_s = self._state.now_s + self._state.heartbeat_timeout_s
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """A stalled lock counts only while all nodes of the main site are linked to this one."""
         state = self._state
         if state.now_s < self._unsure_until_s and not all(node.is_connected for node in state.main_others()):
             self._unsure_until_s = 0.0
-            self.retake("this host was paused, and a node that cannot be reached may have it")
-        if self.is_program and state.leadership.role is Role.FOLLOWER:
+            self.reacquire("this host was paused, and a node that cannot be reached may have it")
+        if self.uses_helper and state.leadership.role is Role.FOLLOWER:
             # A mutex helper is not checked regularly, so its warning would outlast the cause. Until a node
             # leads, the failure has to count: otherwise failing nodes would pass the lead around without end.
-            self._succeed()
-        if not state.lock.is_stalled or not state.policy.lock_decides:
+            self._clear_failure()
+        if not state.lock.is_stalled or not state.policy.lock_is_quorum:
             return
         # A stall may last for minutes, so even a node that has shut down may be back by now.
         if absent := [node.pnn for node in state.main_others() if not node.is_connected]:
-            self.retake(f"it does not answer, and node {absent[0]}, which cannot be reached, may have it")
+            self.reacquire(f"it does not answer, and node {absent[0]}, which cannot be reached, may have it")
 
-    def _try(self) -> None:
+    def _start_attempt(self) -> None:
         state = self._state
         self._attempt, self._began_s = self._new_attempt(), state.now_s
-        self._enter(Hold.TRYING, min(SLOW_S, state.config.lock_timeout_s))
-        state.emit(TakeLock(self._attempt))
+        self._enter(LockState.TRYING, min(SLOW_S, state.config.lock_timeout_s))
+        state.emit(AcquireLock(self._attempt))
 
-    def _tried(self, answer: LockAnswered) -> None:
+    def _finish_attempt(self, answer: LockAnswered) -> None:
         state = self._state
-        self._note(answer)
+        self._record_file_system(answer)
         state.lock.is_contended = answer.outcome is LockOutcome.CONTENDED
         if answer.outcome is LockOutcome.HELD and answer.disk and self.was_mounted:
-            state.emit(DropLock(answer.attempt))
+            state.emit(ReleaseLock(answer.attempt))
             self._fail(f"it lies on a disk of this host now ({answer.disk}): mount the cluster file system")
         elif answer.outcome is LockOutcome.HELD:
             took_s = state.now_s - self._began_s
-            self._enter(Hold.HELD)
+            self._enter(LockState.HELD)
             self.value = answer.value
             self._failures = 0
             self._logged.clear()
-            self._succeed()
+            self._clear_failure()
             self._on_latency(took_s)
             state.log(LogLevel.NOTICE, f"{self.name} is held, taken in {took_s:.3f} s")
             if took_s * 1000 > state.tunables.reclock_latency_ms:
                 state.log(LogLevel.WARNING, f"{self.name} is slow: taking it took {took_s:.3f} s")
         elif answer.outcome is LockOutcome.CONTENDED:
-            self._succeed()
+            self._clear_failure()
             self._log(LogLevel.NOTICE, f"{self.name} is held elsewhere; this node keeps trying to take it")
             self._retry()
         elif answer.outcome is LockOutcome.TIMEOUT:
-            self._time_out(answer.text or _HANGS)
+            self._time_out(answer.text or _HANG_HINT)
         else:
             self._fail(answer.text or "no reason was given")
 
     def _fail(self, why: str) -> None:
-        self._state.lock.fails = True
+        self._state.lock.is_failing = True
         self._report(LogLevel.ERROR, f"cannot take {self.name}: {why}")
         self._retry()
 
     def _time_out(self, why: str) -> None:
-        self._state.lock.fails = False
+        self._state.lock.is_failing = False
         self._report(self._hang_level, f"cannot take {self.name}: {why}")
         self._retry()
 
-    def _succeed(self) -> None:
-        self._state.lock.fails = False
-        self._state.trouble(_TROUBLE, "")
+    def _clear_failure(self) -> None:
+        self._state.lock.is_failing = False
+        self._state.set_warning(_WARNING_KEY, "")
 
     def _retry(self) -> None:
-        self._enter(Hold.WAITING, RETRY_WAITS_S[min(self._failures, len(RETRY_WAITS_S) - 1)])
+        self._enter(LockState.WAITING, RETRY_WAITS_S[min(self._failures, len(RETRY_WAITS_S) - 1)])
         self._failures += 1
 
-    def _give_back(self, reason: str) -> None:
+    def _unlock(self, reason: str) -> None:
         if self.is_held:
             self._state.log(LogLevel.NOTICE, f"{self.name} is released: {reason}")
-            self.why_not_held = reason
-        if self._hold is not Hold.WAITING:
-            self._state.emit(DropLock(self._attempt))
+            self.release_reason = reason
+        if self._lock_state is not LockState.WAITING:
+            self._state.emit(ReleaseLock(self._attempt))
 
-    def _enter(self, hold: Hold, timeout_s: float | None = None) -> None:
+    def _enter(self, lock_state: LockState, timeout_s: float | None = None) -> None:
         state = self._state
-        assert hold in HOLD_TRANSITIONS[self._hold], f"{self._hold} cannot become {hold}"
-        self._hold = hold
+        assert lock_state in LOCK_TRANSITIONS[self._lock_state], (
+            f"{self._lock_state} cannot become {lock_state}"
+        )
+        self._lock_state = lock_state
         self._due_s = None if timeout_s is None else state.now_s + timeout_s
-        state.lock.view = holds(self._attempt) if hold is Hold.HELD else ""
+        state.lock.view = holds(self._attempt) if lock_state is LockState.HELD else ""
         state.lock.is_stalled = False
         while self._writes:
             self._writes.pop().resolve(None)
 
     # -- checking that the leader holds the lock --------------------------------------------------
 
-    def begin_check(self, *, is_patrol: bool = False) -> None:
+    def begin_check(self, *, is_periodic: bool = False) -> None:
         """Begin to check the lock. A recovery does so at its start, so that its end need not wait long.
 
         Does nothing if this node wants the lock itself.
         is_periodic: a periodic check, outside recoveries. Only `on_free` gets the result.
         """
-        if not is_patrol:
-            self._found = None
+        if not is_periodic:
+            self._check_result = None
         if self._check is not None:
-            self._check.is_patrol &= is_patrol
+            self._check.is_periodic &= is_periodic
         elif self._may_check:
             attempt, leader = self._new_attempt(), self._state.leader
             profile = self._state.profiles.get(leader)
-            hold = profile.lock if profile else ""
-            self._check = _Check(attempt, leader, hold, self._state.now_s, is_patrol=is_patrol)
-            self._state.emit(TakeLock(attempt, only_look=True))
+            leader_view = profile.lock if profile else ""
+            self._check = _Check(attempt, leader, leader_view, self._state.now_s, is_periodic=is_periodic)
+            self._state.emit(AcquireLock(attempt, probe_only=True))
 
     def check(self) -> Promise[str]:
         """Why the recovery must not end. "" if another node has the lock, or if no answer came in time."""
         promise: Promise[str] = Promise()
         if not self._may_check:
             promise.resolve("")
-        elif self._found is not None:
-            promise.resolve(self._found)
-            self._found = None
+        elif self._check_result is not None:
+            promise.resolve(self._check_result)
+            self._check_result = None
         else:
             self.begin_check()
             assert self._check is not None
-            self._check.waited.append(promise)
+            self._check.waiters.append(promise)
             self._check.wait_until_s = self._state.now_s + CHECK_WAIT_S
         return promise
 
@@ -353,48 +355,48 @@ class ClusterLock:
     def _may_check(self) -> bool:
         return bool(self._state.cluster_lock) and not self.is_wanted
 
-    def _checked(self, check: _Check, answer: LockAnswered) -> None:
+    def _finish_check(self, check: _Check, answer: LockAnswered) -> None:
         state = self._state
         self._check = None
-        if not check.is_patrol:
+        if not check.is_periodic:
             self._on_check_latency(state.now_s - check.began_s)
-        self._note(answer)
-        is_led = check.leader == state.leader != NOBODY
+        self._record_file_system(answer)
+        is_same_leader = check.leader == state.leader != NOBODY
         reason = ""
         if answer.outcome is LockOutcome.HELD:
-            self._succeed()
-            state.emit(DropLock(check.attempt))
-            reason = self._on_free(state.leader, check.hold) if is_led else ""
+            self._clear_failure()
+            state.emit(ReleaseLock(check.attempt))
+            reason = self._on_free(state.leader, check.leader_view) if is_same_leader else ""
         elif answer.outcome is LockOutcome.CONTENDED:
-            self._succeed()
-            state.lock.view = seen(state.leader) if is_led else ""
-            if is_led:
+            self._clear_failure()
+            state.lock.view = seen(state.leader) if is_same_leader else ""
+            if is_same_leader:
                 state.lock.shared_disk = answer.disk
         else:
             why = answer.text or "no reason was given"
             self._log(LogLevel.WARNING, f"checking {self.name} failed: {why}")
-            if not self.is_program:
-                state.lock.fails = answer.outcome is LockOutcome.ERROR
-                self._set_trouble(f"cannot take {self.name}: {why}")
-        if check.waited:
+            if not self.uses_helper:
+                state.lock.is_failing = answer.outcome is LockOutcome.ERROR
+                self._set_warning(f"cannot take {self.name}: {why}")
+        if check.waiters:
             self._resolve(check, reason)
-        elif check.is_patrol:
+        elif check.is_periodic:
             return
         elif state.is_recovering and not check.is_late:
-            self._found = reason
+            self._check_result = reason
         elif reason:
-            state.want_recovery(reason)
+            state.request_recovery(reason)
 
-    def _end_check(self, reason: str) -> None:
+    def _abort_check(self, reason: str) -> None:
         check, self._check = self._check, None
         if check is not None:
-            self._state.emit(DropLock(check.attempt))
+            self._state.emit(ReleaseLock(check.attempt))
             self._resolve(check, reason)
 
     def _resolve(self, check: _Check, reason: str) -> None:
         check.wait_until_s = None
-        waited, check.waited = check.waited, []
-        for promise in waited:
+        waiters, check.waiters = check.waiters, []
+        for promise in waiters:
             promise.resolve(reason)
 
     # -- time -------------------------------------------------------------------------------------
@@ -410,23 +412,25 @@ class ClusterLock:
         state, check, timeout_s = self._state, self._check, self._state.config.lock_timeout_s
         if check is not None and now_s >= check.began_s + CHECK_TIMEOUT_S:
             self._log(LogLevel.WARNING, f"no answer within {CHECK_TIMEOUT_S:g} s whether {self.name} is held")
-            self._end_check("")
+            self._abort_check("")
         elif check is not None:
             check.is_late = True
             self._resolve(check, "")
-        elif self._hold is Hold.WAITING:
-            self._try()
+        elif self._lock_state is LockState.WAITING:
+            self._start_attempt()
         elif now_s < self._began_s + timeout_s:
             self._due_s = self._began_s + timeout_s
-            state.lock.fails = False
-            self._report(LogLevel.WARNING, f"{self.name} does not answer: {_HANGS}")
+            state.lock.is_failing = False
+            self._report(LogLevel.WARNING, f"{self.name} does not answer: {_HANG_HINT}")
         else:
-            state.emit(DropLock(self._attempt))
-            self._time_out(f"no answer within {timeout_s:g} s ('cluster lock timeout'); {_HANGS}")
+            state.emit(ReleaseLock(self._attempt))
+            self._time_out(f"no answer within {timeout_s:g} s ('cluster lock timeout'); {_HANG_HINT}")
 
     def validate(self) -> None:
         """Assert the relations between the attributes."""
-        assert (self._due_s is not None) is (self._hold in (Hold.TRYING, Hold.WAITING)), self._hold
+        assert (self._due_s is not None) is (self._lock_state in (LockState.TRYING, LockState.WAITING)), (
+            self._lock_state
+        )
         assert self._check is None or not self.is_wanted
         assert self._state.cluster_lock or not self.is_wanted
         assert (self._state.lock.view == holds(self._attempt)) is self.is_held, self._state.lock
@@ -442,21 +446,23 @@ class ClusterLock:
         self._last_attempt += 1
         return self._last_attempt
 
-    def _note(self, answer: LockAnswered) -> None:
+    def _record_file_system(self, answer: LockAnswered) -> None:
         """Note on which file system the lock is."""
         if answer.outcome in (LockOutcome.HELD, LockOutcome.CONTENDED):
             self._state.lock.disk = answer.disk
             self.was_mounted |= not answer.disk
 
     def _report(self, level: LogLevel, text: str) -> None:
-        self._set_trouble(text)
+        self._set_warning(text)
         self._log(level, text)
 
-    def _set_trouble(self, text: str) -> None:
+    def _set_warning(self, text: str) -> None:
         # `admin.health.verdict` knows by these words that the lock does not explain an outage.
-        is_needed = self._state.policy.needs_lock or (self._state.lock.fails and self._state.leader == NOBODY)
+        is_needed = self._state.policy.needs_lock or (
+            self._state.lock.is_failing and self._state.leader == NOBODY
+        )
         remark = "" if is_needed else " (not needed to serve: a majority decides)"
-        self._state.trouble(_TROUBLE, text + remark)
+        self._state.set_warning(_WARNING_KEY, text + remark)
 
     def _log(self, level: LogLevel, text: str) -> None:
         """Log a problem that may repeat with every attempt.
@@ -464,7 +470,7 @@ class ClusterLock:
         The same text is logged once per LOG_INTERVAL_S.
         """
         kind = text.partition(" ")[0]
-        logged, again_s = self._logged.get(kind, ("", 0.0))
-        if text != logged or self._state.now_s >= again_s:
-            self._logged[kind] = (text, self._state.now_s + LOG_AGAIN_S)
+        logged, next_log_s = self._logged.get(kind, ("", 0.0))
+        if text != logged or self._state.now_s >= next_log_s:
+            self._logged[kind] = (text, self._state.now_s + LOG_INTERVAL_S)
             self._state.log(level, text)

@@ -32,21 +32,21 @@ from ctdbpy.wire.profiles import NO_LOCK, Profile, free, is_free, seen
 #: If the lock is in doubt, it is checked again after this time: its holder may just have lost it.
 CONFIRM_S: Final = 0.5
 #: How often a node with a leader checks the lock, and how often a node that is excluded does.
-PATROL_S: Final = 10.0
-RETURN_S: Final = 5.0
+CHECK_INTERVAL_S: Final = 10.0
+EXCLUDED_CHECK_INTERVAL_S: Final = 5.0
 #: A node is excluded when its lock has been in doubt for this long.
-LEAVE_S: Final = 2.0
+EXCLUDE_AFTER_S: Final = 2.0
 #: If no node has led for this long, a node with a wrong lock may lead again. Not if the lock is the quorum.
 RETRY_S: Final = 30.0
 #: The same with any quorum, for a lock that is only suspect.
 RETRY_SUSPECT_S: Final = 3.0
 #: A lock that is not verified to be shared is reported after this time. Other nodes may still start.
-UNSHOWN_S: Final = 3.0
+UNVERIFIED_WARNING_S: Final = 3.0
 
-_TROUBLE: Final = "cluster lock"
+_WARNING_KEY: Final = "cluster lock"
 
 
-class Verdict(Enum):
+class LockVerdict(Enum):
     """Whether a node trusts its own lock. With any verdict but TRUSTED it does not lead."""
 
     TRUSTED = "trusted"
@@ -54,14 +54,14 @@ class Verdict(Enum):
     SUSPECT = "suspect"
     WRONG = "wrong"
     #: The node has banned itself.
-    LEFT_OUT = "left out"
+    EXCLUDED = "left out"
 
 
-VERDICT_TRANSITIONS: Final[Mapping[Verdict, tuple[Verdict, ...]]] = {
-    Verdict.TRUSTED: (Verdict.SUSPECT, Verdict.WRONG),
-    Verdict.SUSPECT: (Verdict.TRUSTED, Verdict.WRONG, Verdict.LEFT_OUT),
-    Verdict.WRONG: (Verdict.TRUSTED, Verdict.LEFT_OUT),
-    Verdict.LEFT_OUT: (Verdict.TRUSTED,),
+VERDICT_TRANSITIONS: Final[Mapping[LockVerdict, tuple[LockVerdict, ...]]] = {
+    LockVerdict.TRUSTED: (LockVerdict.SUSPECT, LockVerdict.WRONG),
+    LockVerdict.SUSPECT: (LockVerdict.TRUSTED, LockVerdict.WRONG, LockVerdict.EXCLUDED),
+    LockVerdict.WRONG: (LockVerdict.TRUSTED, LockVerdict.EXCLUDED),
+    LockVerdict.EXCLUDED: (LockVerdict.TRUSTED,),
 }
 
 
@@ -72,52 +72,54 @@ class LockConsistency:
         self._state = state
         self._lock = lock
         self._flags = flags
-        self._verdict = Verdict.TRUSTED
+        self._verdict = LockVerdict.TRUSTED
         if not state.cluster_lock:
             state.lock.view = NO_LOCK
         #: When to check the lock next. The first check is at once, to see on which file system it is.
         self._check_s: float | None = 0.0 if state.cluster_lock else None
         #: As leader: nodes that found the lock free, and for which this node has taken it again since.
-        self._answered: set[int] = set()
+        self._reacquired_for: set[int] = set()
         #: When the doubt began, which node led then, and on which local disk the lock file was.
         self._since_s = 0.0
-        self._doubted_under = NOBODY
+        self._leader_at_doubt = NOBODY
         self._disk = ""
         #: The leader, as `reconcile` saw it last, and since when it has been that node.
         self._leader = NOBODY
         self._leader_since_s = 0.0
         #: Since when this node has had no leader but itself, and a lock that is not verified to be shared.
-        self._unshown_since_s: float | None = None
+        self._unverified_since_s: float | None = None
         self._reported = ""
         #: This node has held its lock, or has seen a leader hold it.
         self._is_proven = False
         #: How many packets had come from the leader when its lock was first found free.
         self._packets_when_free: int | None = None
 
-    def found_free(self, leader: int, hold: str) -> str:
+    def on_found_free(self, leader: int, leader_view: str) -> str:
         """This node could take the lock although `leader` leads.
 
         Returns why a recovery must not end now, "" if it may.
         """
         state = self._state
         self._check_s = state.now_s + CONFIRM_S
-        theirs = state.profiles.get(leader)
-        if theirs is not None and not theirs.holds_lock and theirs.lock != NO_LOCK:
+        leader_profile = state.profiles.get(leader)
+        if leader_profile is not None and not leader_profile.holds_lock and leader_profile.lock != NO_LOCK:
             state.lock.view = ""
             text = f"no node holds {self._lock.name}; leader {leader} has to take it first"
             return text if state.policy.needs_lock else ""
         if self._may_be_dead(leader):
             state.lock.view = ""
             return ""
-        if self._verdict is Verdict.SUSPECT:
-            self._enter(Verdict.WRONG)
-        state.lock.view = free(leader, hold, again=bool(state.lock.doubt) and leader != self._doubted_under)
-        self._judge_as_follower()
+        if self._verdict is LockVerdict.SUSPECT:
+            self._enter(LockVerdict.WRONG)
+        state.lock.view = free(
+            leader, leader_view, again=bool(state.lock.doubt) and leader != self._leader_at_doubt
+        )
+        self._evaluate_as_follower()
         if state.lock.doubt:
             return ""
         return f"this node and others could take {self._lock.name} although leader {leader} holds it"
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Reevaluate the lock. Leave the cluster if it is wrong, return if it is right."""
         state = self._state
         is_held = self._lock.is_held or state.lock.view == seen(state.leader)
@@ -127,27 +129,27 @@ class LockConsistency:
         if self._leader != state.leader:
             self._leader, self._leader_since_s = state.leader, state.now_s
             if (
-                state.is_led
+                state.is_following
                 and state.cluster_lock
                 and (state.lock.disk or self._profile(state.leader).lock_disk)
             ):
                 # Only a check can show that a lock on a local disk is shared.
                 self._check_s = state.now_s
-        if self._verdict is Verdict.LEFT_OUT and not state.own.flags & NodeFlag.BANNED:
+        if self._verdict is LockVerdict.EXCLUDED and not state.own.flags & NodeFlag.BANNED:
             # An administrator has ended this node's ban.
             state.lock.view = ""
             self._trust()
         if state.is_leader:
-            self._judge_as_leader()
-        elif state.is_led:
-            self._judge_as_follower()
+            self._evaluate_as_leader()
+        elif state.is_following:
+            self._evaluate_as_follower()
         elif state.lock.disk != self._disk or (
             (retry_s := self._retry_s) is not None and state.now_s >= retry_s
         ):
             # Another file system is mounted there now, or no other node is able to lead.
             self._trust()
-        if self._verdict in (Verdict.SUSPECT, Verdict.WRONG) and self._may_leave:
-            self._enter(Verdict.LEFT_OUT)
+        if self._verdict in (LockVerdict.SUSPECT, LockVerdict.WRONG) and self._may_leave:
+            self._enter(LockVerdict.EXCLUDED)
             state.lock.shared_disk = ""
             state.log(LogLevel.ERROR, f"this node is left out: {state.lock.doubt}")
             self._flags.change_own(NodeFlag.BANNED, NodeFlag(0), f"left out: {state.lock.doubt}")
@@ -156,7 +158,7 @@ class LockConsistency:
         if self._check_s is not None and is_free(state.lock.view) and not self._sees_free:
             # The leader has taken the lock again since this node found it free, so that proves nothing now.
             self._check_s = min(self._check_s, state.now_s + CONFIRM_S)
-        self._report_unshown()
+        self._report_unverified()
 
     # -- verdict ----------------------------------------------------------------------------------
 
@@ -167,65 +169,67 @@ class LockConsistency:
         node then has the right lock, and must be able to lead. A remote node never leads.
         """
         state = self._state
-        if state.own.is_remote or not (self._is_proven and self._verdict is Verdict.TRUSTED):
+        if state.own.is_remote or not (self._is_proven and self._verdict is LockVerdict.TRUSTED):
             return False
         packets = state.records.packets_from(leader)
         if self._packets_when_free is None:
             self._packets_when_free = packets
         return packets == self._packets_when_free
 
-    def _judge_as_leader(self) -> None:
+    def _evaluate_as_leader(self) -> None:
         state = self._state
         others = [self._profile(pnn) for pnn in state.main_active() if pnn != state.pnn]
-        if not state.lock.is_shown_shared and self._lock.is_held and any(map(self._confirms, others)):
+        if not state.lock.is_verified_shared and self._lock.is_held and any(map(self._confirms, others)):
             state.lock.shared_disk = state.lock.disk
         if any(is_free(each.lock) for each in state.profiles.values()) and self._is_outvoted():
-            self._doubt(Verdict.WRONG, "most other nodes could take it as well while this node led")
-        elif not state.lock.is_shown_shared and any(map(self._has_it_mounted, others)):
-            self._doubt(Verdict.WRONG, "other nodes have it on a shared file system")
+            self._distrust(LockVerdict.WRONG, "most other nodes could take it as well while this node led")
+        elif not state.lock.is_verified_shared and any(map(self._has_shared_mount, others)):
+            self._distrust(LockVerdict.WRONG, "other nodes have it on a shared file system")
         elif self._lock.is_held:
-            self._retake_if_found_free()
+            self._reacquire_if_found_free()
 
     def _confirms(self, other: Profile) -> bool:
         """Whether this member has seen that the lock on this leader's disk is held."""
         state = self._state
         if not other.fields:
             # ctdbd does not report on the lock. It ends a recovery only if it cannot take it.
-            return not state.is_recovering and other.pnn in state.membership.taken_in
+            return not state.is_recovering and other.pnn in state.membership.admitted
         return other.lock == seen(state.pnn) and bool(other.lock_disk)
 
-    def _has_it_mounted(self, other: Profile) -> bool:
+    def _has_shared_mount(self, other: Profile) -> bool:
         """Whether this member has the lock file on a shared file system."""
         # A node names no disk before its first check has ended, either.
         is_known = bool(other.lock) or (self._lock.was_mounted and bool(other.fields))
         return is_known and other.lock != NO_LOCK and not other.lock_disk
 
-    def _retake_if_found_free(self) -> None:
+    def _reacquire_if_found_free(self) -> None:
         """Take the lock again, once for each node that finds it free: the file system may have dropped it."""
         state = self._state
         views = self._free_views()
-        finders = {pnn for pnn, each in state.profiles.items() if each.lock in views and not each.lock_disk}
-        finders -= state.sites.remote
-        if not finders <= self._answered:
-            self._lock.retake(f"{', '.join(f'node {pnn}' for pnn in sorted(finders))} could take it as well")
+        reporters = {pnn for pnn, each in state.profiles.items() if each.lock in views and not each.lock_disk}
+        reporters -= state.sites.remote
+        if not reporters <= self._reacquired_for:
+            self._lock.reacquire(
+                f"{', '.join(f'node {pnn}' for pnn in sorted(reporters))} could take it as well"
+            )
         # A node that has seen the lock held gives a new reason if it finds the lock free again later.
-        self._answered = {
-            pnn for pnn in self._answered | finders if self._profile(pnn).lock != seen(state.pnn)
+        self._reacquired_for = {
+            pnn for pnn in self._reacquired_for | reporters if self._profile(pnn).lock != seen(state.pnn)
         }
 
-    def _judge_as_follower(self) -> None:
+    def _evaluate_as_follower(self) -> None:
         state, leader = self._state, self._state.leader
         if state.lock.view == seen(leader):
             self._trust()
         elif self._sees_free:
             if not self._is_outvoted():
-                verdict = Verdict.WRONG if state.lock.disk else Verdict.SUSPECT
-                self._doubt(verdict, f"this node could take it as well while leader {leader} held it")
-            elif leader == self._doubted_under:
+                verdict = LockVerdict.WRONG if state.lock.disk else LockVerdict.SUSPECT
+                self._distrust(verdict, f"this node could take it as well while leader {leader} held it")
+            elif leader == self._leader_at_doubt:
                 self._trust()
         elif state.lock.view == NO_LOCK:
             if self._profile(leader).holds_lock:
-                self._doubt(Verdict.WRONG, f"leader {leader} has one")
+                self._distrust(LockVerdict.WRONG, f"leader {leader} has one")
             elif self._profile(leader).lock == NO_LOCK:
                 self._trust()
 
@@ -233,21 +237,21 @@ class LockConsistency:
         """Whether the leader's lock is the wrong one: more nodes find it free than find it held."""
         state, leader = self._state, self._state.leader
         # A remote node's view of the lock must not stop the main site.
-        found = {pnn: (each.lock, each.lock_disk) for pnn, each in state.profiles.items()}
-        found[state.pnn] = (state.lock.view, state.lock.disk)
-        votes = [vote for pnn, vote in found.items() if pnn not in state.sites.remote]
+        reports = {pnn: (each.lock, each.lock_disk) for pnn, each in state.profiles.items()}
+        reports[state.pnn] = (state.lock.view, state.lock.disk)
+        votes = [vote for pnn, vote in reports.items() if pnn not in state.sites.remote]
         # A node that has found the lock free under another leader, too, does not count: its own lock is
         # probably the wrong one. Nor does a node that has its lock file on a local disk.
         against = votes.count((self._free_views()[0], ""))
         in_favour = sum(view == seen(leader) for view, _disk in votes)
         # No other host sees a lock file on the leader's local disk. So one node that finds it free is enough.
-        return against > (0 if found.get(leader, ("", ""))[1] else in_favour + 1)
+        return against > (0 if reports.get(leader, ("", ""))[1] else in_favour + 1)
 
     def _free_views(self) -> tuple[str, str]:
         """What a node reports if it finds the leader's lock free: under one leader, and under a second."""
         state = self._state
-        hold = state.lock.view if state.is_leader else self._profile(state.leader).lock
-        return free(state.leader, hold), free(state.leader, hold, again=True)
+        leader_view = state.lock.view if state.is_leader else self._profile(state.leader).lock
+        return free(state.leader, leader_view), free(state.leader, leader_view, again=True)
 
     @property
     def _sees_free(self) -> bool:
@@ -257,10 +261,12 @@ class LockConsistency:
     def _may_leave(self) -> bool:
         """Whether this node may leave: its lock is wrong, and the others have its records from a recovery."""
         state = self._state
-        is_sure = self._sees_free and (state.now_s >= self._since_s + LEAVE_S or state.lock_is_unshown)
+        is_sure = self._sees_free and (
+            state.now_s >= self._since_s + EXCLUDE_AFTER_S or state.lock_is_unverified
+        )
         # The leader fetches the records of a remote node before each recovery.
         has_handed_over = not state.is_recovering or state.own.is_remote
-        return is_sure and state.is_led and has_handed_over and not state.is_inactive
+        return is_sure and state.is_following and has_handed_over and not state.is_inactive
 
     def _profile(self, pnn: int) -> Profile:
         """What a node reports; without fields if it runs ctdbd or the first release."""
@@ -268,16 +274,16 @@ class LockConsistency:
 
     # -- transitions ------------------------------------------------------------------------------
 
-    def _doubt(self, verdict: Verdict, evidence: str) -> None:
+    def _distrust(self, verdict: LockVerdict, evidence: str) -> None:
         state = self._state
-        if self._verdict is not Verdict.TRUSTED:
+        if self._verdict is not LockVerdict.TRUSTED:
             return
         if state.lock.view == NO_LOCK:
             text = f"it has no cluster lock, and {evidence}: make 'cluster lock' the same on all nodes"
             # A node without a lock is not left out, so its status has to show the problem.
-            state.trouble(_TROUBLE, f"it may not lead: {text}")
+            state.set_warning(_WARNING_KEY, f"it may not lead: {text}")
         elif state.lock.disk:
-            text = self._on_local_disk(evidence)
+            text = self._local_disk_message(evidence)
         else:
             text = (
                 f"{self._lock.name} is not that of the other nodes: {evidence}; make 'cluster lock' the same "
@@ -285,50 +291,50 @@ class LockConsistency:
             )
         self._enter(verdict)
         state.lock.doubt = text
-        self._since_s, self._doubted_under, self._disk = state.now_s, state.leader, state.lock.disk
-        level = LogLevel.ERROR if verdict is Verdict.WRONG else LogLevel.INFO
+        self._since_s, self._leader_at_doubt, self._disk = state.now_s, state.leader, state.lock.disk
+        level = LogLevel.ERROR if verdict is LockVerdict.WRONG else LogLevel.INFO
         state.log(level, f"this node may not lead: {text}")
 
     def _trust(self) -> None:
         state = self._state
-        if self._verdict is Verdict.TRUSTED:
+        if self._verdict is LockVerdict.TRUSTED:
             return
-        if self._verdict is Verdict.LEFT_OUT:
+        if self._verdict is LockVerdict.EXCLUDED:
             reason = "its cluster lock is the same as that of the other nodes"
             self._flags.change_own(NodeFlag(0), NodeFlag.BANNED, reason)
-        self._enter(Verdict.TRUSTED)
+        self._enter(LockVerdict.TRUSTED)
         state.lock.doubt = ""
-        state.trouble(_TROUBLE, "")
+        state.set_warning(_WARNING_KEY, "")
         state.log(LogLevel.INFO, "this node may lead again: its cluster lock is no longer in doubt")
 
-    def _enter(self, verdict: Verdict) -> None:
+    def _enter(self, verdict: LockVerdict) -> None:
         assert verdict in VERDICT_TRANSITIONS[self._verdict], f"{self._verdict} cannot become {verdict}"
         self._verdict = verdict
 
     def validate(self) -> None:
         """Assert that no node leads with a lock in doubt."""
         state = self._state
-        assert bool(state.lock.doubt) is (self._verdict is not Verdict.TRUSTED), self._verdict
+        assert bool(state.lock.doubt) is (self._verdict is not LockVerdict.TRUSTED), self._verdict
         assert not (state.lock.doubt and self._lock.is_wanted), self._verdict
-        assert self._verdict is not Verdict.LEFT_OUT or state.is_inactive
+        assert self._verdict is not LockVerdict.EXCLUDED or state.is_inactive
 
     # -- a lock on a local disk -------------------------------------------------------------------
 
-    def _report_unshown(self) -> None:
+    def _report_unverified(self) -> None:
         state, text = self._state, ""
-        if not state.lock_is_unshown or state.is_led:
-            self._unshown_since_s = None
-        elif self._unshown_since_s is None:
-            self._unshown_since_s = state.now_s
-        elif state.now_s >= self._unshown_since_s + UNSHOWN_S:
-            text = f"this node does not serve: {self._on_local_disk('no other node is known to use it')}"
+        if not state.lock_is_unverified or state.is_following:
+            self._unverified_since_s = None
+        elif self._unverified_since_s is None:
+            self._unverified_since_s = state.now_s
+        elif state.now_s >= self._unverified_since_s + UNVERIFIED_WARNING_S:
+            text = f"this node does not serve: {self._local_disk_message('no other node is known to use it')}"
         if text != self._reported:
             self._reported = text
-            state.trouble("disk of the cluster lock", text)
+            state.set_warning("disk of the cluster lock", text)
             if text:
                 state.log(LogLevel.ERROR, text)
 
-    def _on_local_disk(self, evidence: str) -> str:
+    def _local_disk_message(self, evidence: str) -> str:
         where = f"{self._lock.name} lies on a disk of this host ({self._state.lock.disk})"
         return f"{where}, and {evidence}: mount the cluster file system"
 
@@ -336,28 +342,28 @@ class LockConsistency:
 
     @property
     def _interval_s(self) -> float:
-        if self._verdict is Verdict.LEFT_OUT:
-            return RETURN_S
-        return CONFIRM_S if self._state.lock.doubt or self._state.lock_is_unshown else PATROL_S
+        if self._verdict is LockVerdict.EXCLUDED:
+            return EXCLUDED_CHECK_INTERVAL_S
+        return CONFIRM_S if self._state.lock.doubt or self._state.lock_is_unverified else CHECK_INTERVAL_S
 
     @property
     def _retry_s(self) -> float | None:
         """When this node may lead in spite of its doubt, because no node leads. None if it may not."""
         state = self._state
-        if self._verdict is Verdict.TRUSTED or self._leader != NOBODY:
+        if self._verdict is LockVerdict.TRUSTED or self._leader != NOBODY:
             return None
         # A node that is out of reach may serve with the right lock.
-        if self._verdict is Verdict.SUSPECT and all(
-            node.is_connected or state.hearing.peers.get(node.pnn) is PeerState.GONE
+        if self._verdict is LockVerdict.SUSPECT and all(
+            node.is_connected or state.liveness.peers.get(node.pnn) is PeerState.GONE
             for node in state.main_others()
         ):
             return self._leader_since_s + RETRY_SUSPECT_S
-        return None if state.policy.lock_decides else self._leader_since_s + RETRY_S
+        return None if state.policy.lock_is_quorum else self._leader_since_s + RETRY_S
 
     @property
     def deadline_s(self) -> float | None:
         """When to check the lock, to leave the cluster, or to let this node lead again."""
-        leave_s = self._since_s + LEAVE_S if self._state.lock.doubt else 0.0
+        leave_s = self._since_s + EXCLUDE_AFTER_S if self._state.lock.doubt else 0.0
         return earliest(self._check_s, self._retry_s, leave_s if leave_s > self._state.now_s else None)
 
     def wake(self, now_s: float) -> None:
@@ -366,5 +372,5 @@ class LockConsistency:
             self._check_s = None
             # A mutex helper can only check the lock by taking it for a moment. So it is run only if there is
             # a doubt.
-            if not self._lock.is_program or self._state.lock.doubt:
-                self._lock.begin_check(is_patrol=True)
+            if not self._lock.uses_helper or self._state.lock.doubt:
+                self._lock.begin_check(is_periodic=True)

@@ -36,7 +36,7 @@ FIRST_WAIT_S: Final = 1.5
 #: at once.
 SHORT_WAIT_S: Final = 0.2
 #: How long a node accepts a leader without an announcement from that leader.
-UNHEARD_S: Final = 1.0
+UNCONFIRMED_LEADER_S: Final = 1.0
 #: How long a winner waits for an answer of a cluster lock that it can do without. An error should come first.
 OPTIONAL_LOCK_S: Final = 0.75
 BLOCKED_LOCK_S: Final = 0.05
@@ -46,8 +46,8 @@ NEVER: Final = Timeval(0x7FFFFFFF, 0)
 #: The same for a node that only lacks its leases. The election waits for its next claim.
 NOT_NOW: Final = Timeval(0x7FFFFFFE, 0)
 
-_TAKES_LOCK: Final = (Role.ACQUIRING_LOCK, Role.LEADER)
-_KNOWS_NO_LEADER: Final = (Role.LEADERLESS, Role.ELECTING, Role.ACQUIRING_LOCK)
+_LOCKING_ROLES: Final = (Role.ACQUIRING_LOCK, Role.LEADER)
+_LEADERLESS_ROLES: Final = (Role.LEADERLESS, Role.ELECTING, Role.ACQUIRING_LOCK)
 
 
 class Election:
@@ -64,7 +64,7 @@ class Election:
         #: When the current role's timer expires.
         self.deadline_s: float | None = None
         #: The priority time: the node that has been eligible to lead for longest wins.
-        self._since = Timeval(0, 0)
+        self._eligible_since = Timeval(0, 0)
         #: By pnn, this node included: the claims of the election in progress.
         self._claims: dict[int, ElectionMessage] = {}
         self._highest_term_number = 0
@@ -77,15 +77,15 @@ class Election:
     def begin(self) -> None:
         """Listen for a leader."""
         state = self._state
-        self._since = state.timeval(state.now_s)
-        state.listen(SRVID_LEADER, self._announcement_arrived)
-        state.listen(SRVID_ELECTION, self._claim_arrived)
+        self._eligible_since = state.timeval(state.now_s)
+        state.listen(SRVID_LEADER, self._on_announcement)
+        state.listen(SRVID_ELECTION, self._on_claim)
         self._could_lead = state.can_lead()
         self._enter(Role.LEADERLESS, FIRST_WAIT_S)
 
     # -- inputs ---------------------------------------------------------------------------------
 
-    def _announcement_arrived(self, source: int, data: bytes) -> None:
+    def _on_announcement(self, source: int, data: bytes) -> None:
         state = self._state
         try:
             leader = U32.unpack(data)
@@ -94,7 +94,7 @@ class Election:
             return
         if not self._is_voter(source):
             return
-        if not state.policy.votes:
+        if not state.policy.is_voter:
             if source == leader:
                 self.follow(source)
             elif source == state.leader:
@@ -106,11 +106,11 @@ class Election:
             else:
                 self._join_election(source)
         elif leader == source:
-            self._leader_heard(leader)
+            self._on_direct_announcement(leader)
         elif self._is_voter(leader):
-            self._leader_named(source, leader)
+            self._on_indirect_announcement(source, leader)
 
-    def _leader_heard(self, leader: int) -> None:
+    def _on_direct_announcement(self, leader: int) -> None:
         """A node says that it leads. It replaces a live leader only if its term is later."""
         state, former = self._state, self._state.leader
         if leader == former or not self._has_live_leader or self._role is Role.AWAITING_WINNER:
@@ -119,25 +119,25 @@ class Election:
         ours, theirs = state.leadership.term, self._term_of(leader)
         if ours is not None and theirs is not None:
             if not theirs.is_later_than(ours):
-                self._name_leader(leader)
+                self._send_leader(leader)
                 return
             state.set_recmode(RecoveryMode.ACTIVE, f"node {leader} leads in a later term than node {former}")
             self.follow(leader)
-            self._name_leader(BROADCAST_CONNECTED if former == state.pnn else former)
+            self._send_leader(BROADCAST_CONNECTED if former == state.pnn else former)
         elif self._role is Role.LEADER:
             # One of the two has no term, so only an election can decide.
             self._call_election(f"node {leader} says that it leads, too")
         else:
             # Ask our leader whether it still leads: it may follow the other one by now.
-            self._name_leader(leader)
+            self._send_leader(leader)
             state.send_message(former, SRVID_LEADER, U32.pack(NOBODY))
 
-    def _leader_named(self, source: int, leader: int) -> None:
+    def _on_indirect_announcement(self, source: int, leader: int) -> None:
         """Node `source` names its leader. If that leader is linked to this node, it announces itself."""
         state = self._state
         if leader in state.linked:
             if source == state.leader:
-                self._enter(Role.AWAITING_WINNER, UNHEARD_S, leader)
+                self._enter(Role.AWAITING_WINNER, UNCONFIRMED_LEADER_S, leader)
             return
         ours, theirs = state.leadership.term, self._term_of(source)
         is_outdated = ours is not None and theirs is not None and ours.is_later_than(theirs)
@@ -146,16 +146,16 @@ class Election:
         text = f"cannot reach leader {leader}, which node {source} follows"
         self._log_once(f"this node {text}")
         if self._role is Role.LEADER:
-            self._announce_end(f"it {text}")
-        self._enter(Role.CUT_OFF, UNHEARD_S, leader, informant=source)
+            self._announce_no_leader(f"it {text}")
+        self._enter(Role.CUT_OFF, UNCONFIRMED_LEADER_S, leader, informant=source)
 
-    def _claim_arrived(self, source: int, data: bytes) -> None:
+    def _on_claim(self, source: int, data: bytes) -> None:
         try:
             claim = ElectionMessage.unpack(data)
         except ProtocolError as reason:
             self._state.log(LogLevel.WARNING, f"ignored an invalid election message: {reason}")
             return
-        if not self._state.policy.votes or not self._is_voter(claim.pnn):
+        if not self._state.policy.is_voter or not self._is_voter(claim.pnn):
             return
         if self._role not in (Role.ELECTING, Role.ACQUIRING_LOCK):
             self._join_election(claim.pnn)
@@ -165,11 +165,11 @@ class Election:
     def link_up(self, pnn: int) -> None:
         """Tell a newly linked node at once that this node leads, or send it the claim."""
         if self._role is Role.LEADER:
-            self._name_leader(pnn)
+            self._send_leader(pnn)
         elif self._role in (Role.ELECTING, Role.ACQUIRING_LOCK):
             self._send_claim([pnn])
         elif all(node.is_connected for node in self._state.main_others()):
-            self._listen_briefly()
+            self._shorten_timeout()
 
     def link_down(self, pnn: int) -> None:
         """If the leader's link broke, call an election at once, not only after `leader timeout`."""
@@ -195,22 +195,25 @@ class Election:
                 if state.can_lead():
                     self._call_election("no leader has announced itself")
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Make the transitions that follow from changed facts."""
         state = self._state
         obstacle = state.obstacle_to_leading()
-        lock_fails_now, self._lock_failed = state.lock.fails and not self._lock_failed, state.lock.fails
+        lock_fails_now, self._lock_failed = (
+            state.lock.is_failing and not self._lock_failed,
+            state.lock.is_failing,
+        )
         if state.is_inactive or lock_fails_now:
             # Any node that has been eligible for longer wins the next election.
-            self._since = state.timeval(state.now_s)
+            self._eligible_since = state.timeval(state.now_s)
         if not obstacle and not self._could_lead:
-            self._listen_briefly()
+            self._shorten_timeout()
         self._could_lead = not obstacle
 
         lacks_lock = self._lock.is_lost or (state.policy.needs_lock and not self._lock.is_held)
         if self._role is Role.LEADER and lacks_lock:
-            self.step_down(obstacle or f"the cluster lock is lost: {self._lock.why_not_held}")
-        elif self._role in _TAKES_LOCK and obstacle:
+            self.step_down(obstacle or f"the cluster lock is lost: {self._lock.release_reason}")
+        elif self._role in _LOCKING_ROLES and obstacle:
             self.step_down(obstacle)
         elif self._role is Role.ACQUIRING_LOCK and lock_fails_now and state.linked:
             self.step_down("it cannot take the cluster lock")
@@ -224,7 +227,7 @@ class Election:
             if self._winner() == state.pnn and answered.issuperset(self._linked_voters()):
                 self._end_election()
         if self._role is Role.ACQUIRING_LOCK and (self._lock.is_held or self._may_lead_without_lock):
-            self._lead()
+            self._become_leader()
 
     # -- transitions ----------------------------------------------------------------------------
 
@@ -232,26 +235,26 @@ class Election:
         """Follow a node that has shown that it leads."""
         state = self._state
         if self._role is Role.LEADER:
-            self._log_end(f"node {leader} leads")
+            self._log_step_down(f"node {leader} leads")
         if (self._role, state.leader) != (Role.FOLLOWER, leader):
             state.log(LogLevel.NOTICE, f"leader is node {leader}")
         state.membership.note_leader(leader)
         term = self._term_of(leader)
         timeout_s = state.config.leader_timeout_s + state.link_allowance_s
-        self._enter(Role.FOLLOWER, timeout_s, leader, term if _is_of(term, leader) else None)
+        self._enter(Role.FOLLOWER, timeout_s, leader, term if _is_term_of(term, leader) else None)
 
     def step_down(self, reason: str) -> None:
         """Stop leading, or trying to, and call an election. Does nothing in other roles."""
-        if self._role in _TAKES_LOCK:
-            self._announce_end(reason)
+        if self._role in _LOCKING_ROLES:
+            self._announce_no_leader(reason)
             self._begin_election()
 
     def _call_election(self, reason: str) -> None:
         state = self._state
-        if state.policy.votes:
+        if state.policy.is_voter:
             self._log_once(f"election: {reason}")
             state.set_recmode(RecoveryMode.ACTIVE, "an election begins")
-            self._announce_end(reason)
+            self._announce_no_leader(reason)
         self._begin_election()
 
     def _join_election(self, caller: int) -> None:
@@ -261,7 +264,7 @@ class Election:
         if caller == state.leader:
             state.log(LogLevel.NOTICE, f"leader {caller} leads no more")
         elif self._has_live_leader:
-            self._name_leader(caller)
+            self._send_leader(caller)
             return
         elif informant != caller and informant in state.linked:
             # As far as this node knows, its informant still has a live leader.
@@ -269,7 +272,7 @@ class Election:
         self._begin_election()
 
     def _begin_election(self) -> None:
-        if not self._state.policy.votes:
+        if not self._state.policy.is_voter:
             self._enter(Role.LEADERLESS, self._state.config.leader_timeout_s)
             return
         self._enter(Role.ELECTING, ELECTION_S)
@@ -281,19 +284,19 @@ class Election:
         # Nodes without a profile may run ctdbd, which keeps a losing claim to itself.
         voters = self._claims.keys() | (state.linked - state.profiles.keys())
         if winner not in (NOBODY, state.pnn):
-            self._enter(Role.AWAITING_WINNER, UNHEARD_S, winner)
+            self._enter(Role.AWAITING_WINNER, UNCONFIRMED_LEADER_S, winner)
         elif winner == state.pnn and state.can_lead() and state.policy.is_elected_by(voters):
             # The file system answers only after a leader has had the lost node released.
-            is_blocked = state.config.has_storage_driver and state.absent_rival() is not None
+            is_blocked = state.config.has_storage_driver and state.unreachable_contender() is not None
             self._enter(Role.ACQUIRING_LOCK, BLOCKED_LOCK_S if is_blocked else OPTIONAL_LOCK_S)
         else:
             self._enter(Role.LEADERLESS, SHORT_WAIT_S if state.can_lead() else state.config.leader_timeout_s)
 
-    def _lead(self) -> None:
+    def _become_leader(self) -> None:
         state = self._state
         known = filter(None, map(self._term_of, state.linked))
         number = 1 + max(self._highest_term_number, *(term.number for term in known), 0)
-        term = Term(number, self._since.sec * 1_000_000 + self._since.usec, state.pnn)
+        term = Term(number, self._eligible_since.sec * 1_000_000 + self._eligible_since.usec, state.pnn)
         self._enter(Role.LEADER, None, state.pnn, term)
         self._announce()
         state.log(LogLevel.NOTICE, f"this node leads, in term {number}")
@@ -302,8 +305,8 @@ class Election:
                 "leads without the cluster lock, because a majority decides; it keeps trying to take the lock"
             )
             state.log(LogLevel.NOTICE, f"this node {text}")
-        state.note("leader", state.pnn, "leads")
-        state.want_recovery(f"node {state.pnn} has become the leader")
+        state.record_event("leader", state.pnn, "leads")
+        state.request_recovery(f"node {state.pnn} has become the leader")
 
     def _enter(
         self,
@@ -327,7 +330,7 @@ class Election:
         state.set_leadership(Leadership(role, leader, term, informant))
         self.deadline_s = None if timeout_s is None else state.now_s + timeout_s
         self._claims.clear()
-        if role not in _TAKES_LOCK:
+        if role not in _LOCKING_ROLES:
             self._lock.release("this node does not lead")
         elif state.cluster_lock:
             self._lock.acquire()
@@ -336,30 +339,30 @@ class Election:
         """Assert the relations between the role and all other facts."""
         state, leadership = self._state, self._state.leadership
         role = leadership.role
-        assert (state.leader == NOBODY) is (role in _KNOWS_NO_LEADER), leadership
+        assert (state.leader == NOBODY) is (role in _LEADERLESS_ROLES), leadership
         assert state.is_leader is (role is Role.LEADER), leadership
         assert (leadership.informant is not None) is (role is Role.CUT_OFF), leadership
         assert (state.pnn in self._claims) is (role is Role.ELECTING), leadership
         assert self.deadline_s is not None or role is Role.ACQUIRING_LOCK, leadership
-        assert self._lock.is_wanted is (role in _TAKES_LOCK and bool(state.cluster_lock)), leadership
-        assert role not in _TAKES_LOCK or state.can_lead(), state.obstacle_to_leading()
+        assert self._lock.is_wanted is (role in _LOCKING_ROLES and bool(state.cluster_lock)), leadership
+        assert role not in _LOCKING_ROLES or state.can_lead(), state.obstacle_to_leading()
         if role is Role.LEADER:
             assert self._lock.is_held or not state.policy.needs_lock
-            assert _is_of(leadership.term, state.pnn), leadership
+            assert _is_term_of(leadership.term, state.pnn), leadership
 
     # -- messages -------------------------------------------------------------------------------
 
     def _announce(self) -> None:
-        self._name_leader(BROADCAST_CONNECTED)
+        self._send_leader(BROADCAST_CONNECTED)
         self.deadline_s = self._state.now_s + ANNOUNCE_INTERVAL_S
 
-    def _announce_end(self, reason: str) -> None:
+    def _announce_no_leader(self, reason: str) -> None:
         """Tell all nodes that this one knows no leader. That calls an election."""
         if self._role is Role.LEADER:
-            self._log_end(reason)
+            self._log_step_down(reason)
         self._state.send_message(BROADCAST_CONNECTED, SRVID_LEADER, U32.pack(NOBODY))
 
-    def _name_leader(self, destination: int) -> None:
+    def _send_leader(self, destination: int) -> None:
         state = self._state
         # A suspended node names no leader: it may be the only one that still follows that leader.
         if state.is_leader or not state.lease.suspended:
@@ -397,9 +400,11 @@ class Election:
         """
         state = self._state
         has_waited = self.deadline_s is None or self._lock.is_refused
-        return not state.cluster_lock or (has_waited and not state.policy.needs_lock and not state.lock.fails)
+        return not state.cluster_lock or (
+            has_waited and not state.policy.needs_lock and not state.lock.is_failing
+        )
 
-    def _listen_briefly(self) -> None:
+    def _shorten_timeout(self) -> None:
         """If no leader is known, call an election soon."""
         if self._role is Role.LEADERLESS:
             self.deadline_s = earliest(self.deadline_s, self._state.now_s + SHORT_WAIT_S)
@@ -418,16 +423,16 @@ class Election:
 
     def _priority_time(self) -> Timeval:
         obstacle = self._state.obstacle_to_leading()
-        return self._since if not obstacle else NOT_NOW if obstacle == NO_MAJORITY else NEVER
+        return self._eligible_since if not obstacle else NOT_NOW if obstacle == NO_MAJORITY else NEVER
 
     def _winner(self) -> int:
         """The node with the best claim so far, NOBODY if no node may lead."""
         claims = [claim for claim in self._claims.values() if is_eligible(claim)]
-        return best(claims).pnn if claims else NOBODY
+        return best_claim(claims).pnn if claims else NOBODY
 
-    def _log_end(self, reason: str) -> None:
+    def _log_step_down(self, reason: str) -> None:
         self._state.log(LogLevel.NOTICE, f"this node leads no more: {reason}")
-        self._state.note("leader", self._state.pnn, f"leads no more: {reason}")
+        self._state.record_event("leader", self._state.pnn, f"leads no more: {reason}")
 
     def _log_once(self, text: str) -> None:
         if text not in self._logged:
@@ -440,10 +445,10 @@ def is_eligible(claim: ElectionMessage) -> bool:
     return not claim.node_flags & NodeFlag.INACTIVE and claim.priority_time not in (NEVER, NOT_NOW)
 
 
-def best(claims: list[ElectionMessage]) -> ElectionMessage:
+def best_claim(claims: list[ElectionMessage]) -> ElectionMessage:
     """The winner among eligible claims: the earliest priority time, and among equal ones the highest pnn."""
     return min(claims, key=lambda claim: (claim.priority_time, -claim.pnn))
 
 
-def _is_of(term: Term | None, leader: int) -> bool:
+def _is_term_of(term: Term | None, leader: int) -> bool:
     return term is not None and term.leader == leader

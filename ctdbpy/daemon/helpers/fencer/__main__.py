@@ -19,12 +19,12 @@ from collections.abc import Callable
 from ctdbpy.daemon.helpers.fencer.ciphers import BLOCK_BYTES, AesCbc
 from ctdbpy.daemon.helpers.fencer.devices import NetworkDevice
 from ctdbpy.daemon.helpers.fencer.handshake import receive
-from ctdbpy.daemon.helpers.fencer.ipc import TO_DAEMON, TO_FENCER, Hello, Note, pack
-from ctdbpy.daemon.helpers.fencer.loop import Loop
+from ctdbpy.daemon.helpers.fencer.ipc import TO_DAEMON, TO_FENCER, FencerHello, LogLine, pack
+from ctdbpy.daemon.helpers.fencer.loop import FencerLoop
 from ctdbpy.daemon.helpers.fencer.memory import reserve
 from ctdbpy.daemon.helpers.fencer.shared_memory import MEMORY_BYTES, Mailbox
 from ctdbpy.errors import HostError
-from ctdbpy.host.process.realtime import URGENT, lock_memory, raise_priority, write_back_free
+from ctdbpy.host.process.realtime import URGENT, lock_memory, raise_priority, set_io_flusher
 
 
 def main(descriptor: int) -> int:
@@ -36,19 +36,19 @@ def main(descriptor: int) -> int:
     if received is None:
         return 0
     hello, descriptors = received
-    assert isinstance(hello, Hello)
+    assert isinstance(hello, FencerHello)
     memory = mmap.mmap(descriptors[0], MEMORY_BYTES)
-    orders = Mailbox(memory, TO_FENCER, descriptors[1])
-    answers = Mailbox(memory, TO_DAEMON, descriptors[2])
+    requests = Mailbox(memory, TO_FENCER, descriptors[1])
+    replies = Mailbox(memory, TO_DAEMON, descriptors[2])
     cipher: Callable[[], AesCbc] = functools.cache(AesCbc)
     devices = [NetworkDevice(device, cipher) for device in hello.devices]
     if any(device.kind == "ipmi" for device in hello.devices):
         _warm_up(cipher)
-    loop = Loop(daemon, orders, answers, devices)
+    loop = FencerLoop(daemon, requests, replies, devices)
     reserve()
     if hello.realtime:
-        for outcome in (lock_memory(), raise_priority(URGENT), write_back_free()):
-            answers.write(pack(Note(outcome.done, outcome.text)))
+        for outcome in (lock_memory(), raise_priority(URGENT), set_io_flusher()):
+            replies.write(pack(LogLine(outcome.succeeded, outcome.text)))
     loop.run()
     return 0
 

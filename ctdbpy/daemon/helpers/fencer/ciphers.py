@@ -35,23 +35,23 @@ class AesCbc:
         self._cipher = library.EVP_aes_128_cbc()
         self._context = library.EVP_CIPHER_CTX_new()
 
-    def encrypt(self, key: bytes, start: bytes, text: bytes) -> bytes:
+    def encrypt(self, key: bytes, iv: bytes, text: bytes) -> bytes:
         """Encrypt whole blocks."""
-        return self._run(key, start, text, 1)
+        return self._run(key, iv, text, 1)
 
-    def decrypt(self, key: bytes, start: bytes, text: bytes) -> bytes:
+    def decrypt(self, key: bytes, iv: bytes, text: bytes) -> bytes:
         """Decrypt whole blocks."""
-        return self._run(key, start, text, 0)
+        return self._run(key, iv, text, 0)
 
-    def _run(self, key: bytes, start: bytes, text: bytes, encrypts: int) -> bytes:
-        assert len(key) == len(start) == BLOCK_BYTES and len(text) % BLOCK_BYTES == 0
+    def _run(self, key: bytes, iv: bytes, text: bytes, encrypts: int) -> bytes:
+        assert len(key) == len(iv) == BLOCK_BYTES and len(text) % BLOCK_BYTES == 0
         result = ctypes.create_string_buffer(len(text) + BLOCK_BYTES)
         size = ctypes.c_int()
-        done = (
-            self._library.EVP_CipherInit_ex(self._context, self._cipher, None, key, start, encrypts)
+        succeeded = (
+            self._library.EVP_CipherInit_ex(self._context, self._cipher, None, key, iv, encrypts)
             and self._library.EVP_CIPHER_CTX_set_padding(self._context, 0)
             and self._library.EVP_CipherUpdate(self._context, result, ctypes.byref(size), text, len(text))
         )
-        if not done:
+        if not succeeded:
             raise HostError("cannot encrypt for IPMI: OpenSSL refuses AES-128-CBC")
         return result.raw[: size.value]

@@ -13,7 +13,7 @@ from typing import Final
 from ctdbpy.config.parsing.files import read_secret
 from ctdbpy.daemon.helpers.fencer import ipmi, snmp
 from ctdbpy.daemon.helpers.fencer.ciphers import AesCbc
-from ctdbpy.daemon.helpers.fencer.device_protocol import DeviceError, Power
+from ctdbpy.daemon.helpers.fencer.device_protocol import DeviceError, PowerDevice
 from ctdbpy.daemon.helpers.fencer.ipc import Device
 from ctdbpy.errors import ConfigError, HostError
 
@@ -30,33 +30,35 @@ class NetworkDevice:
     def __init__(self, device: Device, cipher: Callable[[], AesCbc]) -> None:
         self._device = device
         self._cipher = cipher
-        self._numbers = count(1)
+        self._request_ids = count(1)
         self._secrets: dict[str, bytes] = {}
-        self._trouble = self.read_secrets()
+        self._secret_error = self.read_secrets()
         self._options = dict(device.options)
         port = int(self._options.get("port") or (ipmi.PORT if device.kind == "ipmi" else snmp.PORT))
-        self._place = (device.target, port)
+        self._address = (device.target, port)
         self.socket = self._new_socket()
 
     def read_secrets(self) -> str:
         """Read the secrets again. Returns why that is not possible, "" if it is."""
-        self._trouble = ""
+        self._secret_error = ""
         for name, path in self._device.secrets:
             try:
                 line = read_secret(Path(path), f"its {name}")
             except ConfigError as error:
-                self._trouble = str(error)
+                self._secret_error = str(error)
                 continue
             if len(line) > _SECRET_BYTES_MAX:
-                self._trouble = f"cannot use its {name}: '{path}' has more than {_SECRET_BYTES_MAX} bytes"
+                self._secret_error = (
+                    f"cannot use its {name}: '{path}' has more than {_SECRET_BYTES_MAX} bytes"
+                )
                 continue
             self._secrets[name] = line
-        return self._trouble
+        return self._secret_error
 
     def connect(self) -> None:
         """Receive from this device only, and drop what it has sent before. Raises DeviceError."""
         try:
-            self.socket.connect(self._place)
+            self.socket.connect(self._address)
             while True:
                 self.socket.recv(1)
         except BlockingIOError:
@@ -73,11 +75,11 @@ class NetworkDevice:
             old, self.socket = self.socket, self._new_socket()
             old.close()
 
-    def power(self) -> Power:
+    def new_session(self) -> PowerDevice:
         """Create the protocol object for one exchange. Raises DeviceError if secrets are missing."""
         options = self._options
         if len(self._secrets) < len(self._device.secrets):
-            raise DeviceError(self._trouble)
+            raise DeviceError(self._secret_error)
         if self._device.kind == "ipmi":
             try:
                 cipher = self._cipher()
@@ -85,7 +87,7 @@ class NetworkDevice:
                 raise DeviceError(str(error)) from None
             privilege = ipmi.PRIVILEGES[options.get("privilege", "administrator")]
             key = ipmi.read_key(self._secrets.get("key", b""))
-            return ipmi.Controller(options["username"], self._secrets["password"], privilege, cipher, key)
+            return ipmi.Bmc(options["username"], self._secrets["password"], privilege, cipher, key)
         return snmp.Outlet(
             self._secrets["community"],
             status=options["status"],
@@ -93,7 +95,7 @@ class NetworkDevice:
             is_off=int(options["is_off"]),
             turn_off=int(options["turn_off"]),
             turn_on=int(options["turn_on"]),
-            _numbers=self._numbers,
+            _request_ids=self._request_ids,
         )
 
     def _new_socket(self) -> socket.socket:

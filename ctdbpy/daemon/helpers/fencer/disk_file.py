@@ -11,7 +11,9 @@ from collections.abc import Sequence
 from ctdbpy.errors import HostError, ProtocolError
 from ctdbpy.wire.disk_slots import AREA_BYTES, BLOCK_BYTES, Slot, is_ours
 
-_MAKE = "make room for it: truncate -s 1M FILE, or for a device dd if=/dev/zero of=DEVICE bs=1M count=1"
+_CREATE_HINT = (
+    "make room for it: truncate -s 1M FILE, or for a device dd if=/dev/zero of=DEVICE bs=1M count=1"
+)
 
 
 class DiskFile:
@@ -38,21 +40,21 @@ class DiskFile:
             size = os.preadv(self._fd, [self._view], 0)
         except OSError as error:
             self.close()
-            hint = f"; {_MAKE}" if error.errno == errno.ENOENT else ""
+            hint = f"; {_CREATE_HINT}" if error.errno == errno.ENOENT else ""
             raise HostError(
                 f"cannot use '{self._path}' for the disk heartbeat: {error.strerror}{hint}"
             ) from None
         if size < AREA_BYTES:
             self.close()
             raise HostError(
-                f"cannot use '{self._path}' for the disk heartbeat: it has less than 1 MiB; {_MAKE}"
+                f"cannot use '{self._path}' for the disk heartbeat: it has less than 1 MiB; {_CREATE_HINT}"
             )
         for start in range(0, AREA_BYTES, BLOCK_BYTES):
             if not is_ours(bytes(self._view[start : start + BLOCK_BYTES])):
                 self.close()
                 raise HostError(
                     f"cannot use '{self._path}' for the disk heartbeat: it has other data at byte {start}. "
-                    f"Name another device, or {_MAKE}"
+                    f"Name another device, or {_CREATE_HINT}"
                 )
 
     @property
@@ -71,7 +73,7 @@ class DiskFile:
         size = count * BLOCK_BYTES
         if os.preadv(self._fd, [self._view[:size]], 0) < size:
             raise OSError(errno.EIO, "it has become shorter")
-        return [_slot(bytes(self._view[at : at + BLOCK_BYTES])) for at in range(0, size, BLOCK_BYTES)]
+        return [_parse_slot(bytes(self._view[at : at + BLOCK_BYTES])) for at in range(0, size, BLOCK_BYTES)]
 
     def write(self, slot: Slot) -> None:
         """Write a node's block, and wait until it is on the disk. Raises OSError."""
@@ -80,7 +82,7 @@ class DiskFile:
             raise OSError(errno.EIO, "only a part was written")
 
 
-def _slot(block: bytes) -> Slot | None:
+def _parse_slot(block: bytes) -> Slot | None:
     try:
         return Slot.unpack(block)
     except ProtocolError:

@@ -7,7 +7,7 @@ import socket
 from collections.abc import Sequence
 from typing import Final
 
-from ctdbpy.daemon.helpers.fencer.ipc import Message, take
+from ctdbpy.daemon.helpers.fencer.ipc import Message, pop_messages
 
 HELLO_BYTES_MAX: Final = 1 << 16
 
@@ -21,5 +21,5 @@ def receive(daemon: socket.socket, count: int) -> tuple[Message, Sequence[int]] 
         received += data
     if not data or len(descriptors) != count:
         return None
-    (hello,) = take(received)
+    (hello,) = pop_messages(received)
     return hello, descriptors

@@ -20,7 +20,7 @@ TO_FENCER: Final = 0
 TO_DAEMON: Final = 1
 
 
-class Deed(Enum):
+class FenceAction(Enum):
     """What a device is asked to do."""
 
     OFF = "off"
@@ -42,7 +42,7 @@ class Device:
 
 
 @dataclass(frozen=True, slots=True)
-class Hello:
+class FencerHello:
     """The list of devices. Requests refer to them by index."""
 
     devices: tuple[Device, ...]
@@ -50,36 +50,36 @@ class Hello:
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
+class FenceRequest:
     """Execute an action on a device."""
 
-    number: int
+    request_id: int
     device: int
-    deed: Deed
-    limit_s: float
+    action: FenceAction
+    timeout_s: float
 
 
 @dataclass(frozen=True, slots=True)
-class Stop:
+class CancelRequest:
     """Cancel a request. It still gets a reply."""
 
-    number: int
+    request_id: int
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class FenceReply:
     """The result of a request: `state` is "on" or "off", or `error` says why that is not known."""
 
-    number: int
+    request_id: int
     state: str = ""
     error: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Note:
+class LogLine:
     """A line for the daemon's log. succeeded: False makes it a warning."""
 
-    done: bool
+    succeeded: bool
     text: str
 
 
@@ -96,60 +96,82 @@ class DiskHello:
 
 
 @dataclass(frozen=True, slots=True)
-class DiskTell:
+class DiskNodeState:
     """The node's state. nodes: how many blocks to read. quiesced: it holds no records and addresses."""
 
     nodes: int
-    still: bool
+    quiesced: bool
 
 
 @dataclass(frozen=True, slots=True)
-class DiskEnd:
+class DiskShutdown:
     """The daemon shuts down gracefully."""
 
 
 @dataclass(frozen=True, slots=True)
-class DiskWorked:
+class DiskIoResult:
     """All blocks were read and this node's block is written; or `error` says why not."""
 
     error: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class DiskSaw:
+class DiskPeerChanged:
     """Another node's state, as read from the disk, has changed."""
 
     pnn: int
-    sight: str
+    state: str
 
 
-Message = Hello | Order | Stop | Answer | Note | DiskHello | DiskTell | DiskEnd | DiskWorked | DiskSaw
+Message = (
+    FencerHello
+    | FenceRequest
+    | CancelRequest
+    | FenceReply
+    | LogLine
+    | DiskHello
+    | DiskNodeState
+    | DiskShutdown
+    | DiskIoResult
+    | DiskPeerChanged
+)
 _KINDS: Final = {
     kind.__name__: kind
-    for kind in (Hello, Order, Stop, Answer, Note, DiskHello, DiskTell, DiskEnd, DiskWorked, DiskSaw)
+    for kind in (
+        FencerHello,
+        FenceRequest,
+        CancelRequest,
+        FenceReply,
+        LogLine,
+        DiskHello,
+        DiskNodeState,
+        DiskShutdown,
+        DiskIoResult,
+        DiskPeerChanged,
+    )
 }
 
 
 def pack(message: Message) -> bytes:
     """A message as a line."""
     data = asdict(message)
-    if isinstance(message, Order):
-        data["action"] = message.deed.value
+    if isinstance(message, FenceRequest):
+        data["action"] = message.action.value
     return json.dumps([type(message).__name__, data]).encode() + b"\n"
 
 
-def take(received: bytearray) -> Iterator[Message]:
+def pop_messages(received: bytearray) -> Iterator[Message]:
     """Remove and return all complete messages."""
     while (end := received.find(b"\n")) >= 0:
         kind, data = json.loads(received[:end])
         del received[: end + 1]
-        yield _message(kind, data)
+        yield _decode(kind, data)
 
 
-def _message(kind: str, data: dict[str, Any]) -> Message:
-    if kind == Order.__name__:
-        data["action"] = Deed(data["action"])
-    elif kind == Hello.__name__:
+def _decode(kind: str, data: dict[str, Any]) -> Message:
+    if kind == FenceRequest.__name__:
+        data["action"] = FenceAction(data["action"])
+    elif kind == FencerHello.__name__:
         data["devices"] = tuple(
             Device(kind, target, tuple(map(tuple, options)), tuple(map(tuple, secrets)))
             for kind, target, options, secrets in (each.values() for each in data["devices"])

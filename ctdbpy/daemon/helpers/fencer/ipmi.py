@@ -16,20 +16,26 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.daemon.helpers.fencer.ciphers import BLOCK_BYTES, AesCbc
-from ctdbpy.daemon.helpers.fencer.device_protocol import Ask, DeviceError, NoAnswer, Talk, exchange
+from ctdbpy.daemon.helpers.fencer.device_protocol import (
+    DeviceError,
+    Exchange,
+    NoResponse,
+    SendAndWait,
+    exchange,
+)
 
 PORT: Final = 623
 PRIVILEGES: Final = {"operator": 3, "administrator": 4}
 #: Response timeouts for the first and second login attempt. No step is retransmitted: the BMC would pick new
 #: random numbers, which would invalidate its first response.
-LOG_IN_WAITS_S: Final = (1.0, 3.0)
+LOGIN_TIMEOUTS_S: Final = (1.0, 3.0)
 #: How often a command is sent. It uses the login's timeout, so that retries do not swamp a slow BMC.
-_COPIES: Final = 3
+_ATTEMPTS: Final = 3
 _KEY_BYTES: Final = 20
 
 _RMCP: Final = bytes((6, 0, 0xFF, 7))
 _FORMAT: Final = 6
-_HEAD: Final = struct.Struct("<BBIIH")
+_HEADER: Final = struct.Struct("<BBIIH")
 _ENCRYPTED_AND_SIGNED: Final = 0xC0
 _MESSAGE, _OPEN, _OPENED, _RAKP_1, _RAKP_2, _RAKP_3, _RAKP_4 = 0x00, 0x10, 0x11, 0x12, 0x13, 0x14, 0x15
 #: In RAKP 1: look the user up by name alone.
@@ -41,17 +47,17 @@ _SET_PRIVILEGE, _CLOSE_SESSION = 0x3B, 0x3C
 _POWER_DOWN, _POWER_UP = 0, 1
 _HAS_POWER: Final = 1
 
-_WRONG_PROOF: Final = 0x0F
+_INVALID_AUTH_CODE: Final = 0x0F
 _WRONG_SUITE: Final = (0x04, 0x05, 0x06, 0x07, 0x10, 0x11)
-_REFUSALS: Final = {
+_LOGIN_ERRORS: Final = {
     0x01: "it has no free session",
     0x09: "its user may not have this privilege",
     0x0A: "its user may not have this privilege",
     0x0B: "it has no free session",
     0x0D: "it does not know this user",
-    _WRONG_PROOF: "the password is wrong",
+    _INVALID_AUTH_CODE: "the password is wrong",
 }
-_COMPLETIONS: Final = {
+_COMPLETION_CODES: Final = {
     0xC0: "it is busy",
     0xC1: "it does not know this command",
     0xD4: "its user may not do that",
@@ -79,15 +85,15 @@ _SUITES: Final = (_Suite(1, 1, "sha1", 12), _Suite(3, 4, "sha256", 16))
 @dataclass(slots=True)
 class _Session:
     suite: _Suite
-    own_id: int
-    its_id: int
-    sign_key: bytes
+    console_id: int
+    bmc_id: int
+    integrity_key: bytes
     cipher_key: bytes
     sequence: int = 0
     request: int = 0
 
 
-class Controller:
+class Bmc:
     """A baseboard management controller, as a `PowerDevice`. key: its IPMI key (Kg), if it has one."""
 
     def __init__(
@@ -106,32 +112,32 @@ class Controller:
         self._role = _BY_NAME | privilege
         self._cipher = cipher
         self._random = random
-        self._wait_s = LOG_IN_WAITS_S[0]
+        self._timeout_s = LOGIN_TIMEOUTS_S[0]
         self._session: _Session | None = None
         #: The datagram that aborts a half-finished login.
         self._abort: bytes | None = None
 
-    def open(self) -> Talk[None]:
+    def open(self) -> Exchange[None]:
         """Log in. If an answer is missing, start again with a new session, from a new port."""
-        for wait_s in LOG_IN_WAITS_S:
-            self._wait_s = wait_s
+        for wait_s in LOGIN_TIMEOUTS_S:
+            self._timeout_s = wait_s
             try:
                 yield from self._log_in_by_any_suite()
-            except NoAnswer:
-                yield Ask(self.close(), None, new_port=True)
+            except NoResponse:
+                yield SendAndWait(self.close(), None, new_port=True)
             else:
                 yield from self._command(_APPLICATION, _SET_PRIVILEGE, bytes((self._role & 0xF,)))
                 return
-        raise NoAnswer(sum(LOG_IN_WAITS_S))
+        raise NoResponse(sum(LOGIN_TIMEOUTS_S))
 
-    def is_on(self) -> Talk[bool]:
+    def is_on(self) -> Exchange[bool]:
         """Whether the host has power."""
         answer = yield from self._command(_CHASSIS, _GET_STATUS, b"")
         if not answer:
             raise DeviceError("it does not say whether the host has power")
         return bool(answer[0] & _HAS_POWER)
 
-    def turn(self, *, on: bool) -> Talk[None]:
+    def set_power(self, *, on: bool) -> Exchange[None]:
         """Power the host on or off immediately, without a shutdown of its operating system."""
         yield from self._command(_CHASSIS, _CONTROL, bytes((_POWER_UP if on else _POWER_DOWN,)))
 
@@ -141,76 +147,76 @@ class Controller:
         self._session = self._abort = None
         if session is None:
             return abort
-        its_id = session.its_id.to_bytes(4, "little")
-        return self._sealed(session, _message(session, _APPLICATION, _CLOSE_SESSION, its_id))
+        bmc_id = session.bmc_id.to_bytes(4, "little")
+        return self._encrypt_and_sign(session, _message(session, _APPLICATION, _CLOSE_SESSION, bmc_id))
 
     # -- the session ----------------------------------------------------------------------------------
 
-    def _log_in_by_any_suite(self) -> Talk[None]:
+    def _log_in_by_any_suite(self) -> Exchange[None]:
         for suite in _SUITES:
             if (yield from self._log_in(suite)):
                 return
         raise DeviceError("it accepts neither cipher suite 3 nor 17")
 
-    def _log_in(self, suite: _Suite) -> Talk[bool]:
+    def _log_in(self, suite: _Suite) -> Exchange[bool]:
         """Returns False if the controller does not support the cipher suite."""
-        own_id = int.from_bytes(self._random(4), "little") | 1
+        console_id = int.from_bytes(self._random(4), "little") | 1
         algorithms = b"".join(
             struct.pack("<BHBB3x", kind, 0, 8, number)
             for kind, number in enumerate((suite.authentication, suite.integrity, 1))
         )
-        opened = yield from self._greet(_OPEN, _OPENED, struct.pack("<BxxI", 0, own_id) + algorithms)
+        opened = yield from self._handshake(_OPEN, _OPENED, struct.pack("<BxxI", 0, console_id) + algorithms)
         if opened[1] in _WRONG_SUITE:
             return False
         _check(opened, 12)
-        (its_id,) = struct.unpack_from("<I", opened, 8)
+        (bmc_id,) = struct.unpack_from("<I", opened, 8)
 
-        own_random = self._random(16)
+        console_random = self._random(16)
         user = bytes((self._role, len(self._username))) + self._username
-        asked = struct.pack("<3xI16sB2x", its_id, own_random, self._role)
-        answer = yield from self._greet(_RAKP_1, _RAKP_2, asked + user[1:])
+        rakp_1 = struct.pack("<3xI16sB2x", bmc_id, console_random, self._role)
+        answer = yield from self._handshake(_RAKP_1, _RAKP_2, rakp_1 + user[1:])
         _check(answer, 40)
-        its_random, its_name = answer[8:24], answer[24:40]
-        ids = struct.pack("<II", own_id, its_id)
-        proof = self._sign(suite, self._password, ids + own_random + its_random + its_name + user)
-        if not hmac.compare_digest(proof, answer[40 : 40 + len(proof)]):
-            self._abort = _greeting(_RAKP_3, struct.pack("<xB2xI", _WRONG_PROOF, its_id))
+        bmc_random, bmc_guid = answer[8:24], answer[24:40]
+        ids = struct.pack("<II", console_id, bmc_id)
+        auth_code = self._sign(suite, self._password, ids + console_random + bmc_random + bmc_guid + user)
+        if not hmac.compare_digest(auth_code, answer[40 : 40 + len(auth_code)]):
+            self._abort = _handshake_packet(_RAKP_3, struct.pack("<xB2xI", _INVALID_AUTH_CODE, bmc_id))
             raise DeviceError("the password is wrong, or another device answers")
 
-        proof = self._sign(suite, self._password, its_random + struct.pack("<I", own_id) + user)
-        secret = self._sign(suite, self._key, own_random + its_random + user)
+        auth_code = self._sign(suite, self._password, bmc_random + struct.pack("<I", console_id) + user)
+        secret = self._sign(suite, self._key, console_random + bmc_random + user)
         # The controller has a session from the next message on, even if its answer is lost.
         self._session = _Session(
             suite,
-            own_id,
-            its_id,
-            sign_key=self._sign(suite, secret, bytes((1,)) * 20),
+            console_id,
+            bmc_id,
+            integrity_key=self._sign(suite, secret, bytes((1,)) * 20),
             cipher_key=self._sign(suite, secret, bytes((2,)) * 20)[:BLOCK_BYTES],
         )
-        answer = yield from self._greet(_RAKP_3, _RAKP_4, struct.pack("<3xI", its_id) + proof)
+        answer = yield from self._handshake(_RAKP_3, _RAKP_4, struct.pack("<3xI", bmc_id) + auth_code)
         _check(answer, 8)
-        proof = self._sign(suite, secret, own_random + struct.pack("<I", its_id) + its_name)
-        if not hmac.compare_digest(proof[: suite.signature_bytes], answer[8 : 8 + suite.signature_bytes]):
+        auth_code = self._sign(suite, secret, console_random + struct.pack("<I", bmc_id) + bmc_guid)
+        if not hmac.compare_digest(auth_code[: suite.signature_bytes], answer[8 : 8 + suite.signature_bytes]):
             raise DeviceError("the password is right, but it has another IPMI key (Kg); see 'key file'")
         return True
 
-    def _greet(self, kind: int, reply: int, payload: bytes) -> Talk[bytes]:
+    def _handshake(self, kind: int, reply: int, payload: bytes) -> Exchange[bytes]:
         """Exchange one pair of login messages. The message tag is prepended to `payload`."""
         tag = self._random(1)
-        request = _greeting(kind, tag + payload)
+        request = _handshake_packet(kind, tag + payload)
 
         def read(data: bytes) -> bytes | None:
             body = _body(data, reply)
             return body if body is not None and len(body) >= 2 and body[:1] == tag else None
 
-        return (yield from exchange(lambda: request, read, (self._wait_s,)))
+        return (yield from exchange(lambda: request, read, (self._timeout_s,)))
 
     def _sign(self, suite: _Suite, key: bytes, data: bytes) -> bytes:
         return hmac.digest(key, data, suite.digest)
 
     # -- commands ---------------------------------------------------------------------------------------
 
-    def _command(self, function: int, command: int, data: bytes) -> Talk[bytes]:
+    def _command(self, function: int, command: int, data: bytes) -> Exchange[bytes]:
         """Send a command and return the data of its response."""
         session = self._session
         assert session is not None, "log in first"
@@ -218,47 +224,51 @@ class Controller:
         number = session.request << 2
 
         def read(answer: bytes) -> bytes | None:
-            found = self._opened(session, answer)
+            found = self._verify_and_decrypt(session, answer)
             # Requester, function, checksum, responder, number, command, completion code, data, checksum.
             if found is None or len(found) < 8 or found[4] != number or found[5] != command:
                 return None
             return found[6:-1]
 
         # Each retransmission needs a new sequence number, or the BMC drops it as a replay.
-        answer = yield from exchange(lambda: self._sealed(session, message), read, (self._wait_s,) * _COPIES)
+        answer = yield from exchange(
+            lambda: self._encrypt_and_sign(session, message), read, (self._timeout_s,) * _ATTEMPTS
+        )
         if answer[0]:
             raise DeviceError(
-                _COMPLETIONS.get(answer[0], f"it refuses command {command:#04x}: {answer[0]:#04x}")
+                _COMPLETION_CODES.get(answer[0], f"it refuses command {command:#04x}: {answer[0]:#04x}")
             )
         return answer[1:]
 
-    def _sealed(self, session: _Session, message: bytes) -> bytes:
+    def _encrypt_and_sign(self, session: _Session, message: bytes) -> bytes:
         session.sequence += 1
         padding = -(len(message) + 1) % BLOCK_BYTES
         text = message + bytes(range(1, padding + 1)) + bytes((padding,))
-        start = self._random(BLOCK_BYTES)
-        payload = start + self._cipher.encrypt(session.cipher_key, start, text)
-        head = _HEAD.pack(
-            _FORMAT, _MESSAGE | _ENCRYPTED_AND_SIGNED, session.its_id, session.sequence, len(payload)
+        iv = self._random(BLOCK_BYTES)
+        payload = iv + self._cipher.encrypt(session.cipher_key, iv, text)
+        head = _HEADER.pack(
+            _FORMAT, _MESSAGE | _ENCRYPTED_AND_SIGNED, session.bmc_id, session.sequence, len(payload)
         )
         padding = -(len(head) + len(payload) + 2) % 4
         signed = head + payload + b"\xff" * padding + bytes((padding, 7))
         return (
             _RMCP
             + signed
-            + self._sign(session.suite, session.sign_key, signed)[: session.suite.signature_bytes]
+            + self._sign(session.suite, session.integrity_key, signed)[: session.suite.signature_bytes]
         )
 
-    def _opened(self, session: _Session, data: bytes) -> bytes | None:
+    def _verify_and_decrypt(self, session: _Session, data: bytes) -> bytes | None:
         """The message in a datagram of this session. None if it is not one, or if its signature is wrong."""
         payload = _body(data, _MESSAGE | _ENCRYPTED_AND_SIGNED)
         size = session.suite.signature_bytes
         if payload is None or len(payload) < 2 * BLOCK_BYTES or len(payload) % BLOCK_BYTES:
             return None
-        if _HEAD.unpack_from(data, len(_RMCP))[2] != session.own_id:
+        if _HEADER.unpack_from(data, len(_RMCP))[2] != session.console_id:
             return None
         signed, signature = data[len(_RMCP) : -size], data[-size:]
-        if not hmac.compare_digest(self._sign(session.suite, session.sign_key, signed)[:size], signature):
+        if not hmac.compare_digest(
+            self._sign(session.suite, session.integrity_key, signed)[:size], signature
+        ):
             return None
         text = self._cipher.decrypt(session.cipher_key, payload[:BLOCK_BYTES], payload[BLOCK_BYTES:])
         return text[: len(text) - 1 - text[-1]]
@@ -275,9 +285,9 @@ def read_key(line: bytes) -> bytes:
     return key
 
 
-def _greeting(kind: int, payload: bytes) -> bytes:
+def _handshake_packet(kind: int, payload: bytes) -> bytes:
     """A datagram outside of a session."""
-    return _RMCP + _HEAD.pack(_FORMAT, kind, 0, 0, len(payload)) + payload
+    return _RMCP + _HEADER.pack(_FORMAT, kind, 0, 0, len(payload)) + payload
 
 
 def _message(session: _Session, function: int, command: int, data: bytes) -> bytes:
@@ -290,10 +300,10 @@ def _message(session: _Session, function: int, command: int, data: bytes) -> byt
 
 def _body(data: bytes, kind: int) -> bytes | None:
     """The payload of a datagram of this kind, None if it is another one."""
-    start = len(_RMCP) + _HEAD.size
+    start = len(_RMCP) + _HEADER.size
     if len(data) < start or data[:1] != _RMCP[:1] or data[3:4] != _RMCP[3:]:
         return None
-    form, found, _session, _sequence, length = _HEAD.unpack_from(data, len(_RMCP))
+    form, found, _session, _sequence, length = _HEADER.unpack_from(data, len(_RMCP))
     if form != _FORMAT or found != kind or start + length > len(data):
         return None
     return data[start : start + length]
@@ -302,7 +312,7 @@ def _body(data: bytes, kind: int) -> bytes | None:
 def _check(answer: bytes, size: int) -> None:
     """Raise DeviceError if the controller refuses a step of the login."""
     if answer[1]:
-        raise DeviceError(_REFUSALS.get(answer[1], f"it refuses the log-in: {answer[1]:#04x}"))
+        raise DeviceError(_LOGIN_ERRORS.get(answer[1], f"it refuses the log-in: {answer[1]:#04x}"))
     if len(answer) < size:
         raise DeviceError("its answer is too short")
 

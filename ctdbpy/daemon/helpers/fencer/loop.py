@@ -13,113 +13,132 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from ctdbpy.daemon.helpers.fencer.device_protocol import Ask, DeviceError, Power, Talk, TimeUp, status, switch
+from ctdbpy.daemon.helpers.fencer.device_protocol import (
+    DeviceError,
+    DeviceTimeout,
+    Exchange,
+    PowerDevice,
+    SendAndWait,
+    status,
+    switch,
+)
 from ctdbpy.daemon.helpers.fencer.devices import NetworkDevice
-from ctdbpy.daemon.helpers.fencer.ipc import Answer, Deed, Order, Stop, pack, take
+from ctdbpy.daemon.helpers.fencer.ipc import (
+    CancelRequest,
+    FenceAction,
+    FenceReply,
+    FenceRequest,
+    pack,
+    pop_messages,
+)
 from ctdbpy.daemon.helpers.fencer.shared_memory import Mailbox
 
 DATAGRAM_BYTES: Final = 2048
 #: The kernel had no memory for a datagram. It is sent again after SEND_RETRY_S.
 _NO_MEMORY: Final = (errno.ENOBUFS, errno.ENOMEM)
-SOON_S: Final = 0.01
+SEND_RETRY_S: Final = 0.01
 
 
 @dataclass(slots=True, eq=False)
 class _Job:
-    order: Order
+    request: FenceRequest
     device: NetworkDevice
-    power: Power
-    talk: Talk[str]
-    ends_s: float
+    power: PowerDevice
+    exchange: Exchange[str]
+    deadline_s: float
     #: When the current wait is over.
     due_s: float = 0.0
     #: A request for which the kernel had no memory.
-    unsent: Ask | None = None
+    unsent: SendAndWait | None = None
 
 
-class Loop:
+class FencerLoop:
     """Call `run`; it returns when the daemon's end of the socket is closed."""
 
     def __init__(
         self,
         daemon: socket.socket,
-        orders: Mailbox,
-        answers: Mailbox,
+        requests: Mailbox,
+        replies: Mailbox,
         devices: Sequence[NetworkDevice],
     ) -> None:
         self._daemon = daemon
-        self._orders = orders
-        self._answers = answers
+        self._requests = requests
+        self._replies = replies
         self._devices = devices
         self._jobs: dict[int, _Job] = {}
         self._received = bytearray()
         self._poll = select.poll()
         self._poll.register(daemon, select.POLLIN)
-        self._poll.register(orders.wake_fd, select.POLLIN)
+        self._poll.register(requests.wake_fd, select.POLLIN)
 
     def run(self) -> None:
         """Serve the daemon until it ends."""
         while True:
             now_s = time.monotonic()
-            waits = [min(job.due_s, job.ends_s) - now_s for job in self._jobs.values()]
+            waits = [min(job.due_s, job.deadline_s) - now_s for job in self._jobs.values()]
             if not waits:
                 gc.collect()
             timeout_ms = max(0.0, min(waits)) * 1000 if waits else None
             for fd, _events in self._poll.poll(timeout_ms):
                 if fd == self._daemon.fileno():
                     return
-                if fd == self._orders.wake_fd:
-                    self._take_orders()
-                elif (job := self._job_at(fd)) is not None:
-                    self._hear(job)
+                if fd == self._requests.wake_fd:
+                    self._handle_requests()
+                elif (job := self._job_for_fd(fd)) is not None:
+                    self._receive(job)
             now_s = time.monotonic()
             for job in tuple(self._jobs.values()):
-                if now_s >= job.ends_s:
-                    self._advance(job, None, is_over=True)
+                if now_s >= job.deadline_s:
+                    self._advance(job, None, timed_out=True)
                 elif now_s >= job.due_s and job.unsent is not None:
                     self._send(job, job.unsent)
                 elif now_s >= job.due_s:
                     self._advance(job, None)
 
-    def _take_orders(self) -> None:
-        self._received += self._orders.read()
-        for message in take(self._received):
+    def _handle_requests(self) -> None:
+        self._received += self._requests.read()
+        for message in pop_messages(self._received):
             match message:
-                case Order():
+                case FenceRequest():
                     self._begin(message)
-                case Stop(number) if number in self._jobs:
-                    self._end(self._jobs[number], Answer(number, error="it was cancelled"))
+                case CancelRequest(request_id) if request_id in self._jobs:
+                    self._finish(self._jobs[request_id], FenceReply(request_id, error="it was cancelled"))
                 case _:
                     pass
 
-    def _job_of(self, device: NetworkDevice) -> _Job | None:
+    def _job_for_device(self, device: NetworkDevice) -> _Job | None:
         return next((job for job in self._jobs.values() if job.device is device), None)
 
-    def _job_at(self, fd: int) -> _Job | None:
+    def _job_for_fd(self, fd: int) -> _Job | None:
         return next((job for job in self._jobs.values() if job.device.socket.fileno() == fd), None)
 
-    def _begin(self, order: Order) -> None:
-        device = self._devices[order.device]
-        if (other := self._job_of(device)) is not None:
+    def _begin(self, request: FenceRequest) -> None:
+        device = self._devices[request.device]
+        if (other := self._job_for_device(device)) is not None:
             # A fence must not wait for a status query.
-            text = f"the device was needed to switch the node {order.deed.value}"
-            self._end(other, Answer(other.order.number, error=text))
-        if order.deed is Deed.STATUS:
+            text = f"the device was needed to switch the node {request.action.value}"
+            self._finish(other, FenceReply(other.request.request_id, error=text))
+        if request.action is FenceAction.STATUS:
             # A status query is not urgent, so reread the secrets: the administrator may have fixed a file.
             device.read_secrets()
         try:
-            power = device.power()
+            power = device.new_session()
             device.connect()
         except DeviceError as error:
-            self._tell(Answer(order.number, error=str(error)))
+            self._reply(FenceReply(request.request_id, error=str(error)))
             return
-        talk = status(power) if order.deed is Deed.STATUS else switch(power, on=order.deed is Deed.ON)
-        job = _Job(order, device, power, talk, time.monotonic() + order.limit_s)
-        self._jobs[order.number] = job
+        exchange = (
+            status(power)
+            if request.action is FenceAction.STATUS
+            else switch(power, on=request.action is FenceAction.ON)
+        )
+        job = _Job(request, device, power, exchange, time.monotonic() + request.timeout_s)
+        self._jobs[request.request_id] = job
         self._poll.register(device.socket, select.POLLIN)
         self._advance(job, None)
 
-    def _hear(self, job: _Job) -> None:
+    def _receive(self, job: _Job) -> None:
         try:
             data = job.device.socket.recv(DATAGRAM_BYTES)
         except BlockingIOError:
@@ -129,55 +148,59 @@ class Loop:
             return
         self._advance(job, data)
 
-    def _advance(self, job: _Job, data: bytes | None, *, is_over: bool = False) -> None:
+    def _advance(self, job: _Job, data: bytes | None, *, timed_out: bool = False) -> None:
         """Resume the exchange with a datagram, with None after a wait, or with `DeviceTimeout`."""
-        number = job.order.number
+        request_id = job.request.request_id
         try:
-            ask: Ask = job.talk.throw(TimeUp()) if is_over else job.talk.send(data)
-            while ask.new_port:
-                self._leave_port(job, ask.data)
+            step: SendAndWait = job.exchange.throw(DeviceTimeout()) if timed_out else job.exchange.send(data)
+            while step.new_port:
+                self._log_out(job, step.data)
                 self._poll.register(job.device.socket, select.POLLIN)
                 job.device.connect()
-                ask = job.talk.send(None)
+                step = job.exchange.send(None)
         except StopIteration as end:
-            self._end(job, Answer(number, state=end.value))
-        except TimeUp:
-            self._end(job, Answer(number, error=f"it has not finished in {job.order.limit_s:g} s"))
+            self._finish(job, FenceReply(request_id, state=end.value))
+        except DeviceTimeout:
+            self._finish(
+                job, FenceReply(request_id, error=f"it has not finished in {job.request.timeout_s:g} s")
+            )
         except DeviceError as error:
-            self._end(job, Answer(number, error=str(error)))
+            self._finish(job, FenceReply(request_id, error=str(error)))
         else:
-            self._send(job, ask)
+            self._send(job, step)
 
-    def _send(self, job: _Job, ask: Ask) -> None:
-        if ask.data is not None:
+    def _send(self, job: _Job, step: SendAndWait) -> None:
+        if step.data is not None:
             try:
-                job.device.socket.send(ask.data)
+                job.device.socket.send(step.data)
             except OSError as error:
                 if error.errno in _NO_MEMORY:
-                    job.unsent, job.due_s = ask, time.monotonic() + SOON_S
+                    job.unsent, job.due_s = step, time.monotonic() + SEND_RETRY_S
                 else:
                     self._fail(job, error)
                 return
-        if ask.wait_s is not None:
-            job.unsent, job.due_s = None, time.monotonic() + ask.wait_s
+        if step.wait_s is not None:
+            job.unsent, job.due_s = None, time.monotonic() + step.wait_s
 
     def _fail(self, job: _Job, error: OSError) -> None:
-        why = "nothing answers at its port" if isinstance(error, ConnectionRefusedError) else error.strerror
-        self._end(job, Answer(job.order.number, error=f"it cannot be reached: {why}"))
+        reason = (
+            "nothing answers at its port" if isinstance(error, ConnectionRefusedError) else error.strerror
+        )
+        self._finish(job, FenceReply(job.request.request_id, error=f"it cannot be reached: {reason}"))
 
-    def _end(self, job: _Job, answer: Answer) -> None:
-        job.talk.close()
-        del self._jobs[job.order.number]
-        self._tell(answer)
-        self._leave_port(job, job.power.close())
+    def _finish(self, job: _Job, answer: FenceReply) -> None:
+        job.exchange.close()
+        del self._jobs[job.request.request_id]
+        self._reply(answer)
+        self._log_out(job, job.power.close())
 
-    def _leave_port(self, job: _Job, last: bytes | None) -> None:
+    def _log_out(self, job: _Job, logout: bytes | None) -> None:
         """Log out without waiting for an answer. If the datagram is lost, the session expires by itself."""
-        if last is not None:
+        if logout is not None:
             with suppress(OSError):
-                job.device.socket.send(last)
+                job.device.socket.send(logout)
         self._poll.unregister(job.device.socket)
         job.device.change_port()
 
-    def _tell(self, answer: Answer) -> None:
-        self._answers.write(pack(answer))
+    def _reply(self, answer: FenceReply) -> None:
+        self._replies.write(pack(answer))

@@ -13,13 +13,13 @@ import struct
 from typing import Final
 
 #: The buffer size for each direction. A request has about 100 bytes.
-ROOM: Final = 1 << 15
-MEMORY_BYTES: Final = 2 * ROOM
+RING_BYTES: Final = 1 << 15
+MEMORY_BYTES: Final = 2 * RING_BYTES
 #: Counters of all bytes written and read so far. Only the writer changes the first, only the reader the
 #: second.
 _COUNTERS: Final = struct.Struct("=QQ")
 _COUNTER: Final = struct.Struct("=Q")
-_SIZE: Final = ROOM - _COUNTERS.size
+_CAPACITY: Final = RING_BYTES - _COUNTERS.size
 
 
 class Mailbox:
@@ -27,18 +27,18 @@ class Mailbox:
 
     def __init__(self, memory: mmap.mmap, direction: int, wake_fd: int) -> None:
         self._memory = memory
-        self._start = direction * ROOM
+        self._start = direction * RING_BYTES
         self._data = self._start + _COUNTERS.size
         self.wake_fd = wake_fd
 
     def write(self, data: bytes) -> bool:
         """Append bytes, and wake the reader. Returns False if the buffer is full."""
         written, read = _COUNTERS.unpack_from(self._memory, self._start)
-        if written - read + len(data) > _SIZE:
+        if written - read + len(data) > _CAPACITY:
             return False
-        at = written % _SIZE
-        first = data[: _SIZE - at]
-        self._memory[self._data + at : self._data + at + len(first)] = first
+        offset = written % _CAPACITY
+        first = data[: _CAPACITY - offset]
+        self._memory[self._data + offset : self._data + offset + len(first)] = first
         rest = data[len(first) :]
         self._memory[self._data : self._data + len(rest)] = rest
         _COUNTER.pack_into(self._memory, self._start, written + len(data))
@@ -52,8 +52,8 @@ class Mailbox:
         except BlockingIOError:
             pass
         written, read = _COUNTERS.unpack_from(self._memory, self._start)
-        at, length = read % _SIZE, written - read
-        first = self._memory[self._data + at : self._data + min(at + length, _SIZE)]
+        offset, length = read % _CAPACITY, written - read
+        first = self._memory[self._data + offset : self._data + min(offset + length, _CAPACITY)]
         rest = self._memory[self._data : self._data + length - len(first)]
         _COUNTER.pack_into(self._memory, self._start + _COUNTER.size, written)
         return first + rest

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from itertools import count
 from typing import Final
 
-from ctdbpy.daemon.helpers.fencer.device_protocol import DeviceError, Talk, exchange
+from ctdbpy.daemon.helpers.fencer.device_protocol import DeviceError, Exchange, exchange
 
 PORT: Final = 161
 
@@ -26,7 +26,7 @@ _ERRORS: Final = {
 }
 
 
-class Malformed(Exception):
+class MalformedSnmp(Exception):
     """A datagram is not an SNMP message."""
 
 
@@ -40,34 +40,34 @@ class Outlet:
     is_off: int
     turn_off: int
     turn_on: int
-    _numbers: count[int]
+    _request_ids: count[int]
 
-    def open(self) -> Talk[None]:
+    def open(self) -> Exchange[None]:
         """SNMP has no sessions."""
         yield from ()
 
     def close(self) -> None:
         """SNMP has no sessions."""
 
-    def is_on(self) -> Talk[bool]:
+    def is_on(self) -> Exchange[bool]:
         """Whether the outlet has power."""
-        value = yield from self._ask(_GET, self.status, None)
+        value = yield from self._request(_GET, self.status, None)
         return value != self.is_off
 
-    def turn(self, *, on: bool) -> Talk[None]:
+    def set_power(self, *, on: bool) -> Exchange[None]:
         """Switch the outlet."""
-        yield from self._ask(_SET, self.control, self.turn_on if on else self.turn_off)
+        yield from self._request(_SET, self.control, self.turn_on if on else self.turn_off)
 
-    def _ask(self, kind: int, name: str, value: int | None) -> Talk[int]:
-        number = next(self._numbers)
-        request = message(self.community, kind, number, name, value)
+    def _request(self, kind: int, oid: str, value: int | None) -> Exchange[int]:
+        request_id = next(self._request_ids)
+        request = pack_request(self.community, kind, request_id, oid, value)
 
         def read(data: bytes) -> tuple[int, int | None] | None:
             try:
-                found, error, answer = parse(data)
-            except Malformed:
+                response_id, error, answer = parse_response(data)
+            except MalformedSnmp:
                 return None
-            return (error, answer) if found == number else None
+            return (error, answer) if response_id == request_id else None
 
         error, answer = yield from exchange(lambda: request, read)
         if error:
@@ -77,32 +77,32 @@ class Outlet:
         return answer
 
 
-def message(community: bytes, kind: int, number: int, name: str, value: int | None) -> bytes:
+def pack_request(community: bytes, kind: int, request_id: int, oid: str, value: int | None) -> bytes:
     """Pack a request about one object. A GET has no value."""
-    bound = _pack(_SEQUENCE, _name(name) + (_pack(_NULL, b"") if value is None else _integer(value)))
-    request = _integer(number) + _integer(0) + _integer(0) + _pack(_SEQUENCE, bound)
+    varbind = _pack(_SEQUENCE, _name(oid) + (_pack(_NULL, b"") if value is None else _integer(value)))
+    request = _integer(request_id) + _integer(0) + _integer(0) + _pack(_SEQUENCE, varbind)
     return _pack(_SEQUENCE, _integer(_VERSION_1) + _pack(_OCTETS, community) + _pack(kind, request))
 
 
-def parse(data: bytes) -> tuple[int, int, int | None]:
+def parse_response(data: bytes) -> tuple[int, int, int | None]:
     """Return request id, error status, and the value if it is an integer. Raises MalformedSnmp."""
-    body, rest = _take(data, _SEQUENCE)
+    body, rest = _split_element(data, _SEQUENCE)
     if rest:
-        raise Malformed
-    _version, body = _take(body, _INTEGER)
-    _community, body = _take(body, _OCTETS)
-    response, _ = _take(body, _RESPONSE)
-    number, response = _take(response, _INTEGER)
-    error, response = _take(response, _INTEGER)
-    _index, response = _take(response, _INTEGER)
-    bounds, _ = _take(response, _SEQUENCE)
-    bound, _ = _take(bounds, _SEQUENCE)
-    _name, value = _take(bound, _OID)
+        raise MalformedSnmp
+    _version, body = _split_element(body, _INTEGER)
+    _community, body = _split_element(body, _OCTETS)
+    response, _ = _split_element(body, _RESPONSE)
+    request_id, response = _split_element(response, _INTEGER)
+    error, response = _split_element(response, _INTEGER)
+    _index, response = _split_element(response, _INTEGER)
+    varbinds, _ = _split_element(response, _SEQUENCE)
+    varbind, _ = _split_element(varbinds, _SEQUENCE)
+    _name, value = _split_element(varbind, _OID)
     is_number = value[:1] == bytes((_INTEGER,))
     return (
-        _signed(number),
+        _signed(request_id),
         _signed(error),
-        _signed(_take(value, _INTEGER)[0]) if is_number else None,
+        _signed(_split_element(value, _INTEGER)[0]) if is_number else None,
     )
 
 
@@ -129,16 +129,16 @@ def _name(text: str) -> bytes:
     return _pack(_OID, bytes(packed))
 
 
-def _take(data: bytes, tag: int) -> tuple[bytes, bytes]:
+def _split_element(data: bytes, tag: int) -> tuple[bytes, bytes]:
     """The content of the first element, which has to have this tag, and the bytes after it."""
     if len(data) < 2 or data[0] != tag:
-        raise Malformed
+        raise MalformedSnmp
     length, start = data[1], 2
     if length & 0x80:
         start += length & 0x7F
         length = int.from_bytes(data[2:start], "big")
     if start + length > len(data):
-        raise Malformed
+        raise MalformedSnmp
     return data[start : start + length], data[start + length :]
 
 

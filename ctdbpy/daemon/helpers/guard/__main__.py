@@ -16,8 +16,8 @@ import signal
 import socket
 import sys
 
-from ctdbpy.daemon.helpers.guard.loop import Loop, survive_parent
-from ctdbpy.host.process.realtime import URGENT, lock_memory, raise_priority, write_back_free
+from ctdbpy.daemon.helpers.guard.loop import GuardLoop, survive_parent
+from ctdbpy.host.process.realtime import URGENT, lock_memory, raise_priority, set_io_flusher
 from ctdbpy.host.watchdog import disarm
 from ctdbpy.net.heartbeats import guard_ipc
 from ctdbpy.net.heartbeats.protocol import Heartbeats
@@ -37,28 +37,30 @@ def main(descriptor: int) -> int:
     hello = guard_ipc.unpack_hello(data)
     page = mmap.mmap(descriptors[0], mmap.PAGESIZE)
     os.close(descriptors[0])
-    datagrams = socket.socket(fileno=descriptors[1])
+    udp_socket = socket.socket(fileno=descriptors[1])
     heartbeats = Heartbeats(hello.pnn, int.from_bytes(os.urandom(8), "little") | 1)
     watchdog_fd = descriptors[3] if len(descriptors) == 4 else -1
-    loop = Loop(
+    loop = GuardLoop(
         heartbeats,
         control.fileno(),
-        datagrams.fileno(),
+        udp_socket.fileno(),
         page,
         hello.port,
         descriptors[2],
-        hello.carries,
+        hello.can_tunnel,
         watchdog_fd,
     )
     if not heartbeats.can_sign:
-        guard_ipc.send_words(control, False, "heartbeats are not signed: OpenSSL on this host has no BLAKE2s")
+        guard_ipc.send_log_line(
+            control, False, "heartbeats are not signed: OpenSSL on this host has no BLAKE2s"
+        )
     gc.collect()
     gc.freeze()
     gc.disable()
     if hello.realtime:
-        for outcome in (lock_memory(), raise_priority(URGENT), write_back_free()):
-            guard_ipc.send_words(control, outcome.done, outcome.text)
-    guard_ipc.send_words(control, True, "running")
+        for outcome in (lock_memory(), raise_priority(URGENT), set_io_flusher()):
+            guard_ipc.send_log_line(control, outcome.succeeded, outcome.text)
+    guard_ipc.send_log_line(control, True, "running")
     loop.run()
     if watchdog_fd >= 0:
         # The daemon has exited, so this host is no danger to the other nodes and needs no reset.

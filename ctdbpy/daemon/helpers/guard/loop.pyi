@@ -9,7 +9,7 @@ from typing import final
 from ctdbpy.net.heartbeats.protocol import Heartbeats
 
 @final
-class Loop:
+class GuardLoop:
     def __init__(
         self,
         heartbeats: Heartbeats,
@@ -18,7 +18,7 @@ class Loop:
         page: mmap,
         port: int,
         wake_fd: int = -1,
-        carries: bool = True,
+        can_tunnel: bool = True,
         watchdog_fd: int = -1,
     ) -> None: ...
     def run(self) -> None: ...

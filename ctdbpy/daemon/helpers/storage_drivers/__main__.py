@@ -15,10 +15,10 @@ import threading
 from collections.abc import Sequence
 
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS, driver_of, options_of
-from ctdbpy.daemon.helpers.storage_drivers.cephfs import CephFs
+from ctdbpy.daemon.helpers.storage_drivers.cephfs import CephFsDriver
 from ctdbpy.daemon.helpers.storage_drivers.driver import Driver
-from ctdbpy.daemon.helpers.storage_drivers.glusterfs import GlusterFs
-from ctdbpy.daemon.helpers.storage_drivers.program import Program
+from ctdbpy.daemon.helpers.storage_drivers.glusterfs import GlusterFsDriver
+from ctdbpy.daemon.helpers.storage_drivers.program import ExternalDriver
 from ctdbpy.errors import HostError
 
 
@@ -27,9 +27,9 @@ def main() -> None:
     daemon = socket.socket(fileno=int(sys.argv[1]))
     requests = map(json.loads, daemon.makefile("rb"))
     driver = _driver(next(requests))
-    sending = threading.Lock()
+    send_lock = threading.Lock()
 
-    def answer(number: int, method: str, arguments: Sequence[object]) -> None:
+    def answer(request_id: int, method: str, arguments: Sequence[object]) -> None:
         error, result = "", None
         try:
             result = getattr(driver, method)(*arguments)
@@ -38,8 +38,8 @@ def main() -> None:
         except Exception as failure:
             # For example, the file system replied in a new format. The daemon still needs a reply.
             error = f"{type(failure).__name__}: {failure}"
-        with sending:
-            daemon.sendall(json.dumps([number, error, result]).encode() + b"\n")
+        with send_lock:
+            daemon.sendall(json.dumps([request_id, error, result]).encode() + b"\n")
 
     for request in requests:
         threading.Thread(target=answer, args=request, daemon=True).start()
@@ -49,8 +49,8 @@ def main() -> None:
 
 def _driver(setting: str) -> Driver:
     if driver_of(setting) == CEPHFS:
-        return CephFs(**options_of(setting))
-    return GlusterFs() if setting == GLUSTERFS else Program(setting.split())
+        return CephFsDriver(**options_of(setting))
+    return GlusterFsDriver() if setting == GLUSTERFS else ExternalDriver(setting.split())
 
 
 if __name__ == "__main__":

@@ -30,9 +30,9 @@ _PARALLEL_MAX: Final = 256
 #: In these states an MDS has loaded its sessions.
 _HAS_SESSIONS: Final = ("up:reconnect", "up:rejoin", "up:clientreplay", "up:active", "up:stopping")
 #: An MDS closes blocklisted sessions by itself. An explicit eviction costs another round, so wait first.
-_NOTICE_S: Final = 0.3
+_BLOCKLIST_WAIT_S: Final = 0.3
 #: A session keeps its locks until the MDS has journalled its end, which may wait for a lost OSD.
-_JOURNAL_S: Final = 5.0
+_JOURNAL_WAIT_S: Final = 5.0
 _POLL_S: Final = 0.05
 #: Finds the host in "v1:10.0.0.1:0/123" and in "[fd00::1]:0/123".
 _HOST: Final = re.compile(r"(?:(\d+(?:\.\d+){3})|\[([0-9a-f:.]+)\]):\d+/")
@@ -48,14 +48,14 @@ class _Session(NamedTuple):
     address: str
 
 
-class CephFs:
+class CephFsDriver:
     """Keeps connections to the monitors and to each active MDS. It has no session of its own."""
 
     def __init__(self, user: str = "admin", conf: str = "", fs: str = "") -> None:
         self._user = user.removeprefix("client.")
         self._conf = conf
         self._fs = fs
-        self._connecting = threading.Lock()
+        self._connect_lock = threading.Lock()
         self._rados: Any = None
         self._cephfs: Any = None
         self._probes = MountProbes(CEPHFS, _probe)
@@ -82,19 +82,19 @@ class CephFs:
             raise HostError(f"node {pnn} has not told its address for Ceph, and {private} has no session")
         with ThreadPoolExecutor(_PARALLEL_MAX) as pool:
             list(pool.map(self._blocklist, {each.address for each in sessions}))
-            left = self._wait_for_end(sessions, hosts, _NOTICE_S)
-            list(pool.map(self._evict, left))
-        done = f"sessions from {', '.join(hosts)} evicted: {len({each.client_id for each in sessions})}"
-        if self._wait_for_end(left, hosts, _JOURNAL_S):
-            return f"{done}; the MDS has not freed their locks yet, so NFSv4 clients may lose theirs"
-        return done
+            remaining = self._wait_until_closed(sessions, hosts, _BLOCKLIST_WAIT_S)
+            list(pool.map(self._evict, remaining))
+        summary = f"sessions from {', '.join(hosts)} evicted: {len({each.client_id for each in sessions})}"
+        if self._wait_until_closed(remaining, hosts, _JOURNAL_WAIT_S):
+            return f"{summary}; the MDS has not freed their locks yet, so NFSv4 clients may lose theirs"
+        return summary
 
     def probe(self) -> dict[str, str | None]:
         return self._probes.run()
 
     def _connect(self) -> list[str]:
         """Returns this host's addresses, as the monitors see them."""
-        with self._connecting:
+        with self._connect_lock:
             if self._rados is None:
                 rados, cephfs = _import("rados"), _import("cephfs")
                 try:
@@ -111,27 +111,31 @@ class CephFs:
         """The sessions from these hosts. Raises HostError unless all can be found."""
         return [
             _Session(fs, mds, session["id"], session["inst"].split()[-1])
-            for fs, mds in serving_mds(self._ask("", "fs dump"), self._fs, self._used)
-            for session in self._ask(mds, "session ls")
+            for fs, mds in serving_mds(self._command("", "fs dump"), self._fs, self._used)
+            for session in self._command(mds, "session ls")
             if session["state"] != "closed" and any(host in hosts for host in hosts_in(session["inst"]))
         ]
 
-    def _wait_for_end(
+    def _wait_until_closed(
         self, sessions: Collection[_Session], hosts: Collection[str], timeout_s: float
     ) -> set[_Session]:
         """Returns the sessions that are left."""
-        left, until_s = set(sessions), time.monotonic() + timeout_s
-        while left and (left := left.intersection(self._sessions(hosts))) and time.monotonic() < until_s:
+        remaining, until_s = set(sessions), time.monotonic() + timeout_s
+        while (
+            remaining
+            and (remaining := remaining.intersection(self._sessions(hosts)))
+            and time.monotonic() < until_s
+        ):
             select.select([], [], [], _POLL_S)
-        return left
+        return remaining
 
     def _blocklist(self, address: str) -> None:
-        self._ask("", "osd blocklist", blocklistop="add", addr=address)
+        self._command("", "osd blocklist", blocklistop="add", addr=address)
 
     def _evict(self, session: _Session) -> None:
-        self._ask(session.mds, "session evict", filters=[f"id={session.client_id}"])
+        self._command(session.mds, "session evict", filters=[f"id={session.client_id}"])
 
-    def _ask(self, mds: str, prefix: str, **arguments: object) -> Any:
+    def _command(self, mds: str, prefix: str, **arguments: object) -> Any:
         """Send a command to the MDS with this gid, or with "" to the monitors."""
         command = json.dumps({"prefix": prefix, "format": "json", **arguments})
         status, answer, text = (
@@ -165,14 +169,14 @@ def serving_mds(dump: Any, name: str, used: Collection[str] = ()) -> list[tuple[
     return gids
 
 
-def _probe(place: str) -> str:
+def _probe(mount_point: str) -> str:
     try:
         # The client asks the MDS for this attribute, whatever it has cached.
-        os.getxattr(place, "ceph.dir.rbytes")
+        os.getxattr(mount_point, "ceph.dir.rbytes")
     except OSError as error:
         if error.errno in _EVICTED:
             return (
-                f"cannot use CephFS at '{place}': {error.strerror}; it has probably evicted this node: "
+                f"cannot use CephFS at '{mount_point}': {error.strerror}; it has probably evicted this node: "
                 "unmount it with 'umount -l' and mount it again, or reboot"
             )
     return ""

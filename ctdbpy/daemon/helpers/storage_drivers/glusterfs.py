@@ -31,11 +31,11 @@ _GLUSTERD_PORT: Final = 24007
 _STARTED: Final = "1"
 
 
-class GlusterFs:
+class GlusterFsDriver:
     """Kills connections only if each volume has a quorum that survives the loss of a brick."""
 
     def __init__(self) -> None:
-        self._danger = "the volumes are not known yet"
+        self._risk = "the volumes are not known yet"
         self._probes = MountProbes(GLUSTERFS, _probe)
 
     def prepare(self) -> list[str]:
@@ -43,24 +43,24 @@ class GlusterFs:
             if not connections.can_destroy(netlink):
                 raise HostError("the kernel cannot end connections (CONFIG_INET_DIAG_DESTROY, CAP_NET_ADMIN)")
             sockets = _gluster_sockets(netlink)
-        self._danger = danger_in(_volume_info(sockets))
-        if self._danger:
-            raise HostError(self._danger)
+        self._risk = quorum_risk(_volume_info(sockets))
+        if self._risk:
+            raise HostError(self._risk)
         own = {ip_address(each.address) for each in sockets}
         return sorted(str(each) for each in own if not each.is_loopback)
 
     def disconnect(self, private: str, addresses: Sequence[str]) -> None:
-        self._end([private, *addresses], also_incoming=False)
+        self._kill_connections([private, *addresses], also_incoming=False)
 
     def release(self, pnn: int, private: str, addresses: Sequence[str]) -> str:
-        return f"connections of GlusterFS ended: {self._end([private, *addresses], also_incoming=True)}"
+        return f"connections of GlusterFS ended: {self._kill_connections([private, *addresses], also_incoming=True)}"
 
     def probe(self) -> dict[str, str | None]:
         return self._probes.run()
 
-    def _end(self, addresses: Sequence[str], *, also_incoming: bool) -> int:
-        if self._danger:
-            raise HostError(self._danger)
+    def _kill_connections(self, addresses: Sequence[str], *, also_incoming: bool) -> int:
+        if self._risk:
+            raise HostError(self._risk)
         hosts = {ip_address(each).packed for each in addresses}
         with closing(Netlink(connections.FAMILY)) as netlink:
             sockets = _gluster_sockets(netlink)
@@ -73,7 +73,7 @@ class GlusterFs:
         return len(lost)
 
 
-def danger_in(volume_info: str) -> str:
+def quorum_risk(volume_info: str) -> str:
     """Why killing connections could harm a volume in this output of `gluster --xml volume info`, or ""."""
     root = ElementTree.fromstring(volume_info)
     if root.findtext("opRet") != "0":
@@ -93,13 +93,13 @@ def danger_in(volume_info: str) -> str:
     return ""
 
 
-def _probe(place: str) -> str:
+def _probe(mount_point: str) -> str:
     try:
         # No cache knows this name, so the client has to ask a quorum of bricks.
-        os.stat(f"{place}/.ctdbpy-{os.urandom(8).hex()}")
+        os.stat(f"{mount_point}/.ctdbpy-{os.urandom(8).hex()}")
     except OSError as error:
         if error.errno == errno.ENOTCONN:
-            return f"cannot use GlusterFS at '{place}': it is not connected to enough bricks"
+            return f"cannot use GlusterFS at '{mount_point}': it is not connected to enough bricks"
     return ""
 
 

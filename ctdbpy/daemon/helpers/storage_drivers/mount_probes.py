@@ -27,17 +27,17 @@ class MountProbes:
         """As `Driver.probe`."""
         if (table := MOUNTS.read_bytes()) != self._table:
             self._table, self._probes = table, {}
-        places = mount_points(self._driver)
+        mounts = mount_points(self._driver)
         # The answer to an earlier probe may be from before an eviction, so it does not count.
-        new = {each: self._start(each) for each in places if not self._hangs(each)}
+        new = {each: self._start(each) for each in mounts if not self._is_hung(each)}
         self._probes |= new
         done = wait(new.values(), TIMEOUT_S).done
-        return {each: new[each].result() if new.get(each) in done else None for each in places}
+        return {each: new[each].result() if new.get(each) in done else None for each in mounts}
 
-    def _hangs(self, place: str) -> bool:
-        return place in self._probes and not self._probes[place].done()
+    def _is_hung(self, mount_point: str) -> bool:
+        return mount_point in self._probes and not self._probes[mount_point].done()
 
-    def _start(self, place: str) -> Future[str]:
+    def _start(self, mount_point: str) -> Future[str]:
         answer: Future[str] = Future()
-        threading.Thread(target=lambda: answer.set_result(self._probe(place)), daemon=True).start()
+        threading.Thread(target=lambda: answer.set_result(self._probe(mount_point)), daemon=True).start()
         return answer

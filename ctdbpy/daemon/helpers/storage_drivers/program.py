@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from ctdbpy.errors import HostError
 
 
-class Program:
+class ExternalDriver:
     """Runs `PROGRAM ARGUMENTS release PNN ADDRESS`."""
 
     def __init__(self, argv: Sequence[str]) -> None:
@@ -36,12 +36,12 @@ class Program:
 def output_of(argv: Sequence[str]) -> str:
     """Run a program. Raises HostError with its last line if it fails."""
     try:
-        ended = subprocess.run(
+        result = subprocess.run(
             argv, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False
         )
     except OSError as error:
         raise HostError(f"cannot start '{argv[0]}': {error.strerror}") from None
-    if ended.returncode:
-        last = (ended.stderr.strip() or ended.stdout.strip()).splitlines()[-1:]
-        raise HostError(": ".join([f"'{argv[0]}' ended with status {ended.returncode}", *last]))
-    return ended.stdout
+    if result.returncode:
+        last = (result.stderr.strip() or result.stdout.strip()).splitlines()[-1:]
+        raise HostError(": ".join([f"'{argv[0]}' ended with status {result.returncode}", *last]))
+    return result.stdout

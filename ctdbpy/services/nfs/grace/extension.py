@@ -27,10 +27,10 @@ from ctdbpy.services.nfs.grace import requests
 from ctdbpy.services.nfs.grace.requests import LOCK_NODE
 from ctdbpy.services.nfs.locking import nlm
 from ctdbpy.services.nfs.sentinel_locks import NAME, Sentinel
-from ctdbpy.services.nfs.servers import Server, server_of
-from ctdbpy.services.nfs.shared_state import Records
+from ctdbpy.services.nfs.servers import NfsServer, configured_server
+from ctdbpy.services.nfs.shared_state import SharedState
 from ctdbpy.services.runtime import checks, configured, state
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag
 from ctdbpy.wire.srvids import SRVID_NFSD_RANGE
 
@@ -41,7 +41,7 @@ _RENEW_S: Final = 2.0
 #: Sentinels are acquired again this often: exports change, and users can delete the file.
 _REFRESH_S: Final = 30.0
 #: How long to wait if no sentinel can be locked. GlusterFS releases locks after 42 s.
-_BLIND_S: Final = 60.0
+_NO_SENTINEL_WAIT_S: Final = 60.0
 #: CephFS keeps the session of NFS-Ganesha for 300 s. The maximum leaves time for a grace period before
 #: RECORD_EXPIRY_S.
 _TIMEOUT_S, _TIMEOUT_MAX_S = 360, 480
@@ -50,34 +50,36 @@ _TIMEOUT_S, _TIMEOUT_MAX_S = 360, 480
 Status = Literal["waiting", "settling", "held", "failed"]
 
 
-def run(event: Event) -> None:
+def run(event: ScriptEvent) -> None:
     """Run until the daemon exits, which raises ClientError."""
     with (
         suppress(BlockingIOError),
-        checks.locked(requests.path(event, "process"), waits=False),
+        checks.locked(requests.path(event, "process"), blocking=False),
         Connection(configured.paths(event).socket) as daemon,
     ):
-        server, timeout_s = server_of(event), _TIMEOUT_S
+        server, timeout_s = configured_server(event), _TIMEOUT_S
         try:
-            timeout_s = event.number("CTDB_NFS_RELEASE_TIMEOUT", _TIMEOUT_S, most=_TIMEOUT_MAX_S)
+            timeout_s = event.option_int("CTDB_NFS_RELEASE_TIMEOUT", _TIMEOUT_S, maximum=_TIMEOUT_MAX_S)
         except CheckError as error:
             event.warnings.append(str(error))
         sentinels = Sentinels(event, server.sentinels if timeout_s else lambda _role: [])
-        steps = (sentinels.step, Reclaims(event, server, sentinels, timeout_s).step)
-        ended = threading.Event()
-        threads = [threading.Thread(target=_repeat, args=(event, step, ended), daemon=True) for step in steps]
+        steps = (sentinels.step, ReclaimCoordinator(event, server, sentinels, timeout_s).step)
+        stopping = threading.Event()
+        threads = [
+            threading.Thread(target=_repeat, args=(event, step, stopping), daemon=True) for step in steps
+        ]
         for thread in threads:
             thread.start()
         try:
             _extend_grace(event, server, daemon, threads)
         finally:
-            ended.set()
+            stopping.set()
 
 
 class Sentinels:
     """Holds the sentinel locks of this node's roles. status: by role and number, once tried."""
 
-    def __init__(self, event: Event, sentinels_of: Callable[[str], list[Sentinel]]) -> None:
+    def __init__(self, event: ScriptEvent, sentinels_of: Callable[[str], list[Sentinel]]) -> None:
         self._event = event
         self._sentinels_of = sentinels_of
         self._known: dict[Sentinel, Sentinel] = {}
@@ -88,18 +90,18 @@ class Sentinels:
 
     def step(self, now_s: float) -> None:
         """Acquire and release locks, if the roles have changed or it is time to retry."""
-        wanted = requests.roles(self._event, "wanted")
+        wanted = requests.read_roles(self._event, "wanted")
         if wanted.items() == self.status.keys() and now_s < self._next_s:
             return
         self._next_s = now_s + _RETRY_S
-        troubles: list[str] = []
+        warnings: list[str] = []
         used: set[Sentinel] = set()
-        self.status = {key: self._acquire(key, used, troubles) for key in wanted.items()}
+        self.status = {key: self._acquire(key, used, warnings) for key in wanted.items()}
         failed = {role for (role, _), status in self.status.items() if status == "failed"}
         for sentinel in [each for each in self._known if each not in used and each.role not in failed]:
             try:
                 sentinel.release()
-            except oncrpc.SilenceError:
+            except oncrpc.RpcTimeoutError:
                 continue
             except (CtdbpyError, OSError):
                 pass  # The lock is gone with its server or export.
@@ -108,9 +110,9 @@ class Sentinels:
         if set(self.status.values()) <= {"held", "failed"} and used == self._known.keys():
             self._next_s = now_s + (self._backoff_s if failed else _REFRESH_S)
         self._backoff_s = min(2 * self._backoff_s, _REFRESH_S) if failed else _RETRY_S
-        state.write(requests.path(self._event, "trouble"), next(iter(troubles), ""))
+        state.write(requests.path(self._event, "trouble"), next(iter(warnings), ""))
 
-    def _acquire(self, key: tuple[str, int], used: set[Sentinel], troubles: list[str]) -> Status:
+    def _acquire(self, key: tuple[str, int], used: set[Sentinel], warnings: list[str]) -> Status:
         errors: dict[str, Exception] = {}
         is_waiting, sentinels = False, []
         try:
@@ -124,11 +126,11 @@ class Sentinels:
                     self._denied.discard(sentinel)
                 else:
                     self._denied.add(sentinel)
-            except oncrpc.SilenceError:
+            except oncrpc.RpcTimeoutError:
                 is_waiting = True
             except (CtdbpyError, OSError) as error:
                 errors[f"the export '{sentinel.path}'"] = error
-        troubles += (
+        warnings += (
             f"cannot lock '{NAME}' in {place}: {getattr(reason, 'strerror', reason)}; "
             "NFSv3 clients may lose their locks in a failover"
             for place, reason in errors.items()
@@ -149,53 +151,53 @@ class _Wait:
     renewed_s: float
 
 
-class Reclaims:
+class ReclaimCoordinator:
     """Ends holds, and sends the notifications that events have deferred."""
 
-    def __init__(self, event: Event, server: Server, sentinels: Sentinels, timeout_s: float) -> None:
+    def __init__(self, event: ScriptEvent, server: NfsServer, sentinels: Sentinels, timeout_s: float) -> None:
         self._event = event
         self._server = server
         self._sentinels = sentinels
         self._timeout_s = timeout_s
         self._waits: dict[tuple[str, int], _Wait] = {}
-        self._check_s = 0.0
+        self._next_check_s = 0.0
 
     def step(self, now_s: float) -> None:
         """Finish the waits that are over, and notify their clients. Raises CtdbpyError and OSError."""
         event = self._event
-        if now_s >= self._check_s:
-            self._check_s = now_s + _RENEW_S
+        if now_s >= self._next_check_s:
+            self._next_check_s = now_s + _RENEW_S
             self._resign_if_inactive()
-            self._see_restart()
-        wanted, ready = requests.roles(event, "wanted"), requests.roles(event, "ready")
+            self._check_server_restart()
+        wanted, ready = requests.read_roles(event, "wanted"), requests.read_roles(event, "ready")
         self._waits = {
             key: self._waits.get(key, _Wait(now_s, now_s)) for key in wanted.items() - ready.items()
         }
         for (role, number), wait in self._waits.items():
-            if self._finish(role, number, wait, now_s):
+            if self._try_finish_wait(role, number, wait, now_s):
                 ready[role] = number
                 state.write(requests.path(event, "ready"), ready)
         if not self._waits:
             requests.end_hold(event, "storage")
         if requests.path(event, "due").exists():
             if events.is_forwarding(event):
-                nlm.tell_clients(event)
+                nlm.notify_clients(event)
             else:
-                events.tell_clients(event, self._server)
-        self._see_arrivals()
+                events.notify_clients(event, self._server)
+        self._check_v4_arrivals()
 
-    def _finish(self, role: str, number: int, wait: _Wait, now_s: float) -> bool:
+    def _try_finish_wait(self, role: str, number: int, wait: _Wait, now_s: float) -> bool:
         """Return whether a role's wait is over. If so, allow its clients to be notified."""
         event, status = self._event, self._sentinels.status.get((role, number))
         waited_s = now_s - wait.since_s
-        timeout_s = min(self._timeout_s, _BLIND_S) if status == "failed" else self._timeout_s
+        timeout_s = min(self._timeout_s, _NO_SENTINEL_WAIT_S) if status == "failed" else self._timeout_s
         is_over = status == "held" or waited_s >= timeout_s
         if not is_over and waited_s and now_s < wait.renewed_s + _RENEW_S:
             return False
-        with Records(event) as records:
-            if any(holder.server == ("" if role == LOCK_NODE else role) for holder in records.holders()):
-                requests.hold(event, "storage", requests.PATIENCE_S)
-                if role == LOCK_NODE or self._server.begins_grace_at_once:
+        with SharedState(event) as shared:
+            if any(holder.server == ("" if role == LOCK_NODE else role) for holder in shared.holders()):
+                requests.hold(event, "storage", requests.HOLD_TIMEOUT_S)
+                if role == LOCK_NODE or self._server.has_online_grace:
                     self._server.renew_grace()
                 if not is_over:
                     if waited_s and wait.renewed_s == wait.since_s:
@@ -211,12 +213,12 @@ class Reclaims:
                         else f"no sentinel lock after {waited_s:.0f} s ({role}): clients may lose their locks"
                     )
             if role == LOCK_NODE:
-                records.end_waiting(number)
+                shared.end_waiting(number)
         return True
 
     def _resign_if_inactive(self) -> None:
         """Release all locks of a banned or stopped node. Its events cannot, as they need the database."""
-        wanted = requests.roles(self._event, "wanted")
+        wanted = requests.read_roles(self._event, "wanted")
         if not wanted:
             return
         with Connection(configured.paths(self._event).socket) as daemon:
@@ -225,15 +227,15 @@ class Reclaims:
         if LOCK_NODE in wanted:
             nlm.resign(self._event)
         else:
-            self._server.drop_locks(list(self._server.watched()))
-            requests.want(self._event, {})
-            state.forget(events.state_of(self._event) / "hosted")
+            self._server.drop_locks(list(self._server.monitored_clients()))
+            requests.set_wanted_roles(self._event, {})
+            state.delete(events.state_dir(self._event) / "hosted")
 
-    def _see_arrivals(self) -> None:
-        for name, clients in requests.holds(self._event).items():
+    def _check_v4_arrivals(self) -> None:
+        for name, clients in requests.active_holds(self._event).items():
             if clients:
-                with Records(self._event) as records:
-                    listed = records.version_4()
+                with SharedState(self._event) as shared:
+                    listed = shared.v4_clients()
                 if all(
                     any(client in listed[pnn] for pnn in listed.keys() - before)
                     for client, before in clients.items()
@@ -241,30 +243,32 @@ class Reclaims:
                     requests.end_hold(self._event, name)
                     self._event.warnings.append(f"all NFSv4 clients have reached their new nodes ({name})")
 
-    def _see_restart(self) -> None:
+    def _check_server_restart(self) -> None:
         """Give the NFSv4 clients of a restarted server a whole lease to notice that."""
-        note = requests.path(self._event, "life")
-        life, before = self._server.life(), state.read(note)
-        if not life or life == before:
+        state_file = requests.path(self._event, "life")
+        incarnation, before = self._server.incarnation(), state.read(state_file)
+        if not incarnation or incarnation == before:
             return
-        clients = self._server.remembered_4()
+        clients = self._server.reclaimable_v4_clients()
         if clients and before is None:
             # A node that returns still remembers the clients that other nodes have taken over.
-            with Records(self._event) as records:
+            with SharedState(self._event) as shared:
                 clients = clients.difference(
-                    *(v for pnn, v in records.version_4().items() if pnn != records.pnn)
+                    *(v for pnn, v in shared.v4_clients().items() if pnn != shared.pnn)
                 )
         if clients:
             requests.hold(self._event, "restart", self._server.lease_s - self._server.grace_s)
-        state.write(note, life)
+        state.write(state_file, incarnation)
 
 
-def _extend_grace(event: Event, server: Server, daemon: Connection, threads: list[threading.Thread]) -> None:
+def _extend_grace(
+    event: ScriptEvent, server: NfsServer, daemon: Connection, threads: list[threading.Thread]
+) -> None:
     """Announce this node's holds, and extend grace for any node's. Returns if a thread has crashed."""
     daemon.listen(_SRVID_HOLD)
     sent_s = renewed_s = 0.0
     while all(thread.is_alive() for thread in threads):
-        if time.monotonic() >= sent_s + _RETRY_S and requests.holds(event):
+        if time.monotonic() >= sent_s + _RETRY_S and requests.active_holds(event):
             daemon.message(BROADCAST_CONNECTED, _SRVID_HOLD, b"hold")
             sent_s = time.monotonic()
         if daemon.message_to(_SRVID_HOLD, timeout_s=_RETRY_S) and time.monotonic() >= renewed_s + _RENEW_S:
@@ -277,15 +281,15 @@ def _extend_grace(event: Event, server: Server, daemon: Connection, threads: lis
                 log.write(f"at {time.strftime('%T')}: {line}\n")
 
 
-def _repeat(event: Event, step: Callable[[float], None], ended: threading.Event) -> None:
+def _repeat(event: ScriptEvent, step: Callable[[float], None], stopping: threading.Event) -> None:
     """Poll: neither the lock manager nor the database reports changes."""
     last_error = ""
-    while not ended.is_set():
+    while not stopping.is_set():
         try:
             step(time.monotonic())
-            ended.wait(_STEP_S)
+            stopping.wait(_STEP_S)
         except (CtdbpyError, OSError) as error:
             if str(error) != last_error:
                 event.warnings.append(f"{error}; will retry")
             last_error = str(error)
-            ended.wait(_RETRY_S)
+            stopping.wait(_RETRY_S)

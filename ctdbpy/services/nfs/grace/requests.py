@@ -20,55 +20,57 @@ from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.services.runtime import checks, commands, configured, state
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 
 LOCK_NODE: Final = "lock-node"
 #: The hold from the start of a grace period to the end of its takeover run.
 TAKEOVER: Final = "takeover"
 #: How long a grace period waits for a takeover run, and for clients that do not answer their notifications.
-PATIENCE_S: Final = 60.0
+HOLD_TIMEOUT_S: Final = 60.0
 
 
-def path(event: Event, name: str) -> Path:
+def path(event: ScriptEvent, name: str) -> Path:
     """The path of one of the state files."""
-    return event.keep("nfs-reclaim") / name
+    return event.state_dir("nfs-reclaim") / name
 
 
-def start(event: Event) -> None:
+def start(event: ScriptEvent) -> None:
     """Start the process, unless it runs already or the daemon does not. Raises ServiceError."""
     if configured.paths(event).socket.exists():
         try:
-            with checks.locked(path(event, "process"), waits=False):
+            with checks.locked(path(event, "process"), blocking=False):
                 pass
         except BlockingIOError:
             return
-        commands.leave_running([sys.executable, "-P", "-m", "ctdbpy.services", "statd", "reclaim"])
+        commands.spawn_detached([sys.executable, "-P", "-m", "ctdbpy.services", "statd", "reclaim"])
 
 
-def monitor(event: Event) -> None:
+def monitor(event: ScriptEvent) -> None:
     """Restart the process if it has exited, and forward its log and warnings. Raises ServiceError."""
     start(event)
     with suppress(FileNotFoundError):
         log = path(event, "log").rename(path(event, "log.old"))
         event.warnings.extend(log.read_text(encoding="utf-8").splitlines())
-    if trouble := state.read(path(event, "trouble")):
-        event.troubles.append(trouble)
+    if warning := state.read(path(event, "trouble")):
+        event.status_warnings.append(warning)
 
 
-def roles(event: Event, name: str) -> dict[str, int]:
+def read_roles(event: ScriptEvent, name: str) -> dict[str, int]:
     """The roles that are "wanted" or "ready"."""
     return state.read(path(event, name)) or {}
 
 
-def want(event: Event, wanted: dict[str, int]) -> None:
+def set_wanted_roles(event: ScriptEvent, wanted: dict[str, int]) -> None:
     """Have the sentinel locks of these roles acquired, and all others released. Raises ServiceError."""
-    if wanted != roles(event, "wanted"):
+    if wanted != read_roles(event, "wanted"):
         state.write(path(event, "wanted"), wanted)
         if wanted:
             start(event)
 
 
-def hold(event: Event, name: str, duration_s: float, clients: dict[str, list[int]] | None = None) -> None:
+def hold(
+    event: ScriptEvent, name: str, duration_s: float, clients: dict[str, list[int]] | None = None
+) -> None:
     """Extend the grace period of all nodes for this long, or until `end_hold`. Raises ServiceError.
 
     clients: NFSv4 clients, each with the nodes that list it now. The hold ends when each is at another node.
@@ -79,12 +81,12 @@ def hold(event: Event, name: str, duration_s: float, clients: dict[str, list[int
         )
 
 
-def end_hold(event: Event, name: str) -> None:
+def end_hold(event: ScriptEvent, name: str) -> None:
     """End a hold, if it exists."""
-    state.forget(path(event, "holds") / name)
+    state.delete(path(event, "holds") / name)
 
 
-def holds(event: Event) -> dict[str, Any]:
+def active_holds(event: ScriptEvent) -> dict[str, Any]:
     """The holds that have not expired, each with its clients."""
     found = {file.name: state.read(file) for file in path(event, "holds").glob("*")}
     return {

@@ -32,7 +32,7 @@ MARK_BASE: Final = 0x4E4C_4D00
 TABLE_BASE: Final = 45990000
 RULE_PREFERENCE: Final = 9000
 
-_LIMIT_S: Final = 5.0
+_TIMEOUT_S: Final = 5.0
 _SYSCTL: Final = Path("/proc/sys/net/ipv4")
 _PROTOCOLS: Final = ("tcp", "udp")
 
@@ -47,7 +47,7 @@ _CONNECTION_STATUS: Final[Command] = {"ct": {"key": "status"}}
 
 
 @dataclass(frozen=True, slots=True)
-class Forwarding:
+class LockRouting:
     """What this node should do with lock traffic.
 
     nodes: each node's own address by pnn; empty while they are unknown.
@@ -70,35 +70,37 @@ class Forwarding:
         return f"lock traffic is forwarded to node {self.lock_node} at '{self.nodes[self.lock_node]}'"
 
 
-def apply(wanted: Forwarding) -> None:
+def apply(routing: LockRouting) -> None:
     """Load the rules and routes, then flush the old conntrack entries. Raises ServiceError."""
-    _check(wanted)
-    route(wanted)
-    replace_rules(wanted)
-    forget_connections(wanted.ports)
+    _check(routing)
+    ensure_routes(routing)
+    replace_rules(routing)
+    flush_conntrack(routing.ports)
 
 
-def route(wanted: Forwarding) -> bool:
+def ensure_routes(routing: LockRouting) -> bool:
     """Set up the kernel's routing, and leave connections alone. Raises ServiceError.
 
     Returns True if a routing rule or a route was missing. Network managers remove those of other programs.
     """
-    if wanted.lock_node is not None:
+    if routing.lock_node is not None:
         _prepare_kernel()
-    return wanted.lock_node == wanted.pnn and _route_answers(wanted)
+    return routing.lock_node == routing.pnn and _route_replies(routing)
 
 
-def replace_rules(wanted: Forwarding) -> None:
+def replace_rules(routing: LockRouting) -> None:
     """Replace the nftables table. Tracked connections are not affected. Raises ServiceError."""
-    _nft(rules(wanted))
+    _nft(rules(routing))
 
 
 def is_applied() -> bool:
     """Whether the nftables table exists. A firewall that reloads its own rules may have deleted it."""
-    return commands.run(["nft", "list", "table", FAMILY, TABLE], timeout_s=_LIMIT_S, check=False).status == 0
+    return (
+        commands.run(["nft", "list", "table", FAMILY, TABLE], timeout_s=_TIMEOUT_S, check=False).status == 0
+    )
 
 
-def forget_connections(ports: Sequence[int]) -> None:
+def flush_conntrack(ports: Sequence[int]) -> None:
     """Delete the conntrack entries for these ports. Raises ServiceError.
 
     Otherwise the kernel would keep sending their packets where the old rules sent them. A client that repeats
@@ -109,15 +111,15 @@ def forget_connections(ports: Sequence[int]) -> None:
     """
     for protocol, port, end in product(_PROTOCOLS, ports, ("dst", "src")):
         argv = ["conntrack", "-D", "-p", protocol, f"--orig-port-{end}", str(port)]
-        ended = commands.run(argv, timeout_s=_LIMIT_S, check=False)
+        result = commands.run(argv, timeout_s=_TIMEOUT_S, check=False)
         # conntrack also fails if there was nothing to delete.
-        if ended.status != 0 and "0 flow entries" not in ended.complaints:
-            raise ServiceError(f"cannot delete connections with '{' '.join(argv)}': {ended.last_words}")
+        if result.status != 0 and "0 flow entries" not in result.stderr:
+            raise ServiceError(f"cannot delete connections with '{' '.join(argv)}': {result.last_line}")
 
 
-def rules(wanted: Forwarding) -> list[Command]:
+def rules(routing: LockRouting) -> list[Command]:
     """The whole table as nftables commands in JSON."""
-    own = wanted.nodes.get(wanted.pnn)
+    own = routing.nodes.get(routing.pnn)
     table: list[Command] = [
         {"add": {"table": _table()}},
         {"delete": {"table": _table()}},
@@ -127,58 +129,58 @@ def rules(wanted: Forwarding) -> list[Command]:
     if own is None:
         # If this node was the lock node before it lost power, other nodes may still forward to it.
         from_outside = _match({"meta": {"key": "iifname"}}, "lo", op="!=")
-        return [*table, _rule("early", from_outside, *_at(wanted.ports), {"drop": None})]
-    table += _protection(wanted)
-    if wanted.lock_node == wanted.pnn:
-        return table + _serving(wanted, own)
+        return [*table, _rule("early", from_outside, *_match_ports(routing.ports), {"drop": None})]
+    table += _forward_filter_rules(routing)
+    if routing.lock_node == routing.pnn:
+        return table + _lock_node_rules(routing, own)
     # A node that forwards to this one does not know yet that another node is the lock node.
-    table.append(_drop("early", own, wanted.ports))
-    for address in wanted.public:
+    table.append(_drop("early", own, routing.ports))
+    for address in routing.public:
         # Only IPv4 can be forwarded, because the nodes' own addresses are IPv4. Other lock traffic is
         # dropped: if each node served it, two clients could get the same lock.
-        if wanted.lock_node is None or not _is_ipv4(address):
-            table.append(_drop("early", address, wanted.ports))
-    if wanted.lock_node is not None:
-        table += _forwarding(wanted, wanted.nodes[wanted.lock_node])
+        if routing.lock_node is None or not _is_ipv4(address):
+            table.append(_drop("early", address, routing.ports))
+    if routing.lock_node is not None:
+        table += _forwarder_rules(routing, routing.nodes[routing.lock_node])
     return table
 
 
 # -- private -----------------------------------------------------------------------------------
 
 
-def _protection(wanted: Forwarding) -> list[Command]:
+def _forward_filter_rules(routing: LockRouting) -> list[Command]:
     """Forward lock traffic to the nodes, and no other new connections: `ip_forward` would let them pass."""
     return [
         _chain("forward", type="filter", hook="forward", prio=0),
         _rule("forward", _match(_CONNECTION_STATUS, "dnat", op="in"), {"accept": None}),
-        _rule("forward", _match(_CONNECTION_STATE, "new", op="in"), *_to_nodes(wanted), {"drop": None}),
+        _rule("forward", _match(_CONNECTION_STATE, "new", op="in"), *_match_nodes(routing), {"drop": None}),
     ]
 
 
-def _serving(wanted: Forwarding, own: str) -> list[Command]:
+def _lock_node_rules(routing: LockRouting, own: str) -> list[Command]:
     """Rules of the lock node: it remembers the forwarder of each connection and of each client.
 
     So its own calls to a client (GRANTED: a lock that the client waited for is free) take the same route.
     """
     table = [_chain("answers", type="route", hook="output", prio=-150)]
-    forwarders = [pnn for pnn in wanted.nodes if pnn != wanted.pnn]
+    forwarders = [pnn for pnn in routing.nodes if pnn != routing.pnn]
     for pnn in forwarders:
         clients = f"clients_{pnn}"
         table += [
-            _set_of_clients(clients),
+            _client_set(clients),
             _rule(
                 "early",
-                *_to(own, wanted.ports),
-                _match(_field("ip", "dscp"), _number(pnn)),
-                _put(_CONNECTION_MARK, _mark(pnn)),
-                _remember(clients),
+                *_match_destination(own, routing.ports),
+                _match(_field("ip", "dscp"), _dscp(pnn)),
+                _mangle(_CONNECTION_MARK, _mark(pnn)),
+                _add_source_to_set(clients),
             ),
             _rule(
                 "answers",
                 _match(_field("ip", "saddr"), own),
                 _match(_field("ip", "daddr"), f"@{clients}"),
                 _match(_CONNECTION_STATE, "new", op="in"),
-                _put(_CONNECTION_MARK, _mark(pnn)),
+                _mangle(_CONNECTION_MARK, _mark(pnn)),
             ),
         ]
     for pnn in forwarders:
@@ -186,13 +188,13 @@ def _serving(wanted: Forwarding, own: str) -> list[Command]:
             _rule(
                 "answers",
                 _match(_CONNECTION_MARK, _mark(pnn)),
-                _put({"meta": {"key": "mark"}}, _mark(pnn)),
+                _mangle({"meta": {"key": "mark"}}, _mark(pnn)),
             )
         )
     return table
 
 
-def _forwarding(wanted: Forwarding, lock_address: str) -> list[Command]:
+def _forwarder_rules(routing: LockRouting, lock_address: str) -> list[Command]:
     """Rules of a forwarder.
 
     Calls from the lock node to a client leave from the address that the client contacted.
@@ -201,15 +203,20 @@ def _forwarding(wanted: Forwarding, lock_address: str) -> list[Command]:
         _chain("send_on", type="nat", hook="prerouting", prio=-100),
         _chain("send_back", type="nat", hook="postrouting", prio=100),
     ]
-    for number, address in enumerate(wanted.public):
+    for number, address in enumerate(routing.public):
         if not _is_ipv4(address):
             continue
         clients = f"clients_{number}"
-        to_it = _to(address, wanted.ports)
+        matches = _match_destination(address, routing.ports)
         table += [
-            _set_of_clients(clients),
-            _rule("early", *to_it, _put(_field("ip", "dscp"), _number(wanted.pnn)), _remember(clients)),
-            _rule("send_on", *to_it, {"dnat": {"family": "ip", "addr": lock_address}}),
+            _client_set(clients),
+            _rule(
+                "early",
+                *matches,
+                _mangle(_field("ip", "dscp"), _dscp(routing.pnn)),
+                _add_source_to_set(clients),
+            ),
+            _rule("send_on", *matches, {"dnat": {"family": "ip", "addr": lock_address}}),
             _rule(
                 "send_back",
                 _match(_field("ip", "saddr"), lock_address),
@@ -220,31 +227,33 @@ def _forwarding(wanted: Forwarding, lock_address: str) -> list[Command]:
     return table
 
 
-def _check(wanted: Forwarding) -> None:
-    if max(wanted.nodes, default=0) >= NODES_MAX:
+def _check(routing: LockRouting) -> None:
+    if max(routing.nodes, default=0) >= NODES_MAX:
         raise ServiceError(f"cannot forward lock traffic: there are more than {NODES_MAX} nodes")
-    strange = [address for address in wanted.nodes.values() if not _is_ipv4(address)]
-    if strange:
-        raise ServiceError(f"cannot forward lock traffic: node address '{strange[0]}' is not an IPv4 address")
+    not_ipv4 = [address for address in routing.nodes.values() if not _is_ipv4(address)]
+    if not_ipv4:
+        raise ServiceError(
+            f"cannot forward lock traffic: node address '{not_ipv4[0]}' is not an IPv4 address"
+        )
 
 
 def _nft(commands_: list[Command]) -> None:
     text = json.dumps({"nftables": commands_})
-    commands.run(["nft", "-j", "-f", "-"], timeout_s=_LIMIT_S, input=text)
+    commands.run(["nft", "-j", "-f", "-"], timeout_s=_TIMEOUT_S, input=text)
 
 
 def _prepare_kernel() -> None:
     """Have the kernel forward packets, send no redirects, and accept what other nodes forward."""
-    _write(_SYSCTL / "ip_forward", "1")
+    _write_sysctl(_SYSCTL / "ip_forward", "1")
     for interface in (_SYSCTL / "conf").iterdir():
-        _write(interface / "send_redirects", "0")
+        _write_sysctl(interface / "send_redirects", "0")
         # 1 accepts a packet only on the interface through which an answer would leave, 2 on any interface.
         filter_ = interface / "rp_filter"
         if filter_.read_text(encoding="ascii").strip() == "1":
-            _write(filter_, "2")
+            _write_sysctl(filter_, "2")
 
 
-def _write(path: Path, value: str) -> None:
+def _write_sysctl(path: Path, value: str) -> None:
     try:
         if path.read_text(encoding="ascii").strip() != value:
             path.write_text(value, encoding="ascii")
@@ -254,17 +263,17 @@ def _write(path: Path, value: str) -> None:
         raise ServiceError(f"cannot set '{path}' to {value}: {error.strerror}") from None
 
 
-def _route_answers(wanted: Forwarding) -> bool:
+def _route_replies(routing: LockRouting) -> bool:
     """Route packets with a forwarder's mark through that forwarder: they answer what it has forwarded.
 
     Returns True if something had to be added.
     """
-    marks = {(rule.get("fwmark"), rule.get("table")) for rule in _show("rule", "show")}
-    defaults = _show("route", "show", "default", "table", "all")
+    marks = {(rule.get("fwmark"), rule.get("table")) for rule in _query_ip("rule", "show")}
+    defaults = _query_ip("route", "show", "default", "table", "all")
     gateways = {(each.get("gateway"), each.get("table")) for each in defaults}
     lines = []
-    for pnn, address in wanted.nodes.items():
-        if pnn == wanted.pnn:
+    for pnn, address in routing.nodes.items():
+        if pnn == routing.pnn:
             continue
         mark, table = hex(_mark(pnn)), str(TABLE_BASE + pnn)
         if (mark, table) not in marks:
@@ -272,21 +281,21 @@ def _route_answers(wanted: Forwarding) -> bool:
         if (address, table) not in gateways:
             lines.append(f"route replace default via {address} table {table}")
     if lines:
-        commands.run(["ip", "-batch", "-"], timeout_s=_LIMIT_S, input="\n".join(lines) + "\n")
+        commands.run(["ip", "-batch", "-"], timeout_s=_TIMEOUT_S, input="\n".join(lines) + "\n")
     return bool(lines)
 
 
-def _show(*words: str) -> list[dict[str, Any]]:
-    said = commands.run(["ip", "-4", "-json", "-Numeric", *words], timeout_s=_LIMIT_S).output
-    return list(json.loads(said or "[]"))
+def _query_ip(*args: str) -> list[dict[str, Any]]:
+    output = commands.run(["ip", "-4", "-json", "-Numeric", *args], timeout_s=_TIMEOUT_S).output
+    return list(json.loads(output or "[]"))
 
 
-def _number(pnn: int) -> int:
+def _dscp(pnn: int) -> int:
     return pnn + 1
 
 
 def _mark(pnn: int) -> int:
-    return MARK_BASE | _number(pnn)
+    return MARK_BASE | _dscp(pnn)
 
 
 def _is_ipv4(address: str) -> bool:
@@ -313,34 +322,34 @@ def _field(protocol: str, name: str) -> Command:
     return {"payload": {"protocol": protocol, "field": name}}
 
 
-def _put(key: Command, value: Any) -> Command:
+def _mangle(key: Command, value: Any) -> Command:
     return {"mangle": {"key": key, "value": value}}
 
 
 def _drop(chain: str, address: str, ports: Sequence[int]) -> Command:
-    return _rule(chain, *_to(address, ports), {"drop": None})
+    return _rule(chain, *_match_destination(address, ports), {"drop": None})
 
 
-def _set_of_clients(name: str) -> Command:
+def _client_set(name: str) -> Command:
     """A set of client addresses that rules fill. An address stays for a day after its last packet."""
     kind = {"type": "ipv4_addr", "flags": ["timeout"], "timeout": _DAY_S, "size": _CLIENTS_MAX}
     return {"add": {"set": {"family": FAMILY, "table": TABLE, "name": name, **kind}}}
 
 
-def _remember(clients: str) -> Command:
+def _add_source_to_set(clients: str) -> Command:
     return {"set": {"op": "update", "elem": _field("ip", "saddr"), "set": f"@{clients}"}}
 
 
-def _to_nodes(wanted: Forwarding) -> tuple[Command]:
-    return (_match(_field("ip", "daddr"), {"set": sorted(wanted.nodes.values())}),)
+def _match_nodes(routing: LockRouting) -> tuple[Command]:
+    return (_match(_field("ip", "daddr"), {"set": sorted(routing.nodes.values())}),)
 
 
-def _to(address: str, ports: Sequence[int]) -> tuple[Command, Command, Command]:
+def _match_destination(address: str, ports: Sequence[int]) -> tuple[Command, Command, Command]:
     """Matches packets to an address at one of the ports."""
-    return (_match(_field("ip" if _is_ipv4(address) else "ip6", "daddr"), address), *_at(ports))
+    return (_match(_field("ip" if _is_ipv4(address) else "ip6", "daddr"), address), *_match_ports(ports))
 
 
-def _at(ports: Sequence[int]) -> tuple[Command, Command]:
+def _match_ports(ports: Sequence[int]) -> tuple[Command, Command]:
     return (
         _match({"meta": {"key": "l4proto"}}, {"set": list(_PROTOCOLS)}),
         _match(_field("th", "dport"), {"set": list(ports)}),

@@ -16,16 +16,16 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.net.rpc.oncrpc import Service, opaque, uint
+from ctdbpy.net.rpc.oncrpc import RpcService, opaque, uint
 
-_STATUS: Final = Service("the status monitor", oncrpc.STATUS, 1)
+_STATUS: Final = RpcService("the status monitor", oncrpc.STATUS, 1)
 _SM_NOTIFY: Final = 6
-_AT_ONCE: Final = 64
-_TRY_S: Final = 1.0
+_CONCURRENCY: Final = 64
+_ATTEMPT_TIMEOUT_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
-class Notice:
+class SmNotify:
     """Notifies a client that the server `name` has restarted. source: the address to send it from."""
 
     client: str
@@ -33,11 +33,13 @@ class Notice:
     name: str
 
 
-def notices(clients: Iterable[str], sources: Iterable[str], names: Iterable[str]) -> list[Notice]:
+def build_notifications(
+    clients: Iterable[str], sources: Iterable[str], names: Iterable[str]
+) -> list[SmNotify]:
     """All notifications: to each client, from each address of its family, with the address and each name."""
     others = tuple(names)
     return [
-        Notice(client, source, name)
+        SmNotify(client, source, name)
         for client in clients
         for source in sources
         if (":" in client) == (":" in source)
@@ -45,46 +47,48 @@ def notices(clients: Iterable[str], sources: Iterable[str], names: Iterable[str]
     ]
 
 
-def state_of(epoch: int) -> int:
+def state_number(epoch: int) -> int:
     """NSM's state number for an epoch: odd while the server is up, and different after each restart."""
     return (epoch * 2 + 1) & 0x7FFFFFFF
 
 
-def send(wanted: list[Notice], epoch: int, *, limit_s: float) -> list[Notice]:
+def send(notifications: list[SmNotify], epoch: int, *, timeout_s: float) -> list[SmNotify]:
     """Send all notifications and retry until they are answered. Returns those that time out.
 
     Many are sent at a time, each with a short timeout, so that clients that are gone do not delay the others.
     """
-    deadline_s = time.monotonic() + limit_s
-    silent = wanted
-    with ThreadPoolExecutor(_AT_ONCE) as pool:
-        while silent and time.monotonic() < deadline_s:
-            answered = list(pool.map(lambda notice: _send(notice, epoch, deadline_s), silent))
-            silent = [
-                notice for notice, has_answered in zip(silent, answered, strict=True) if not has_answered
+    deadline_s = time.monotonic() + timeout_s
+    unanswered = notifications
+    with ThreadPoolExecutor(_CONCURRENCY) as pool:
+        while unanswered and time.monotonic() < deadline_s:
+            answered = list(pool.map(lambda notification: _send(notification, epoch, deadline_s), unanswered))
+            unanswered = [
+                notification
+                for notification, has_answered in zip(unanswered, answered, strict=True)
+                if not has_answered
             ]
-    return silent
+    return unanswered
 
 
-def _send(notice: Notice, epoch: int, deadline_s: float) -> bool:
+def _send(notification: SmNotify, epoch: int, deadline_s: float) -> bool:
     """Send a notification. Returns whether the client has answered.
 
     An error answer counts, too: the client has no status monitor, and cannot be notified.
     """
     now_s = time.monotonic()
-    until_s = min(deadline_s, now_s + _TRY_S)
+    until_s = min(deadline_s, now_s + _ATTEMPT_TIMEOUT_S)
     if until_s <= now_s:
         return False
-    told = opaque(notice.name.encode()) + uint(state_of(epoch))
+    arguments = opaque(notification.name.encode()) + uint(state_number(epoch))
     try:
         oncrpc.call(
-            notice.client,
+            notification.client,
             _STATUS,
             _SM_NOTIFY,
-            told,
+            arguments,
             transport="udp",
             timeout_s=until_s - now_s,
-            source=notice.source,
+            source=notification.source,
         )
     except ServiceError:
         return time.monotonic() < until_s

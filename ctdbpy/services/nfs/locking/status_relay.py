@@ -16,64 +16,66 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.net.rpc.oncrpc import Service, Xdr
-from ctdbpy.services.nfs.servers import LOCALHOST, NLM_SM_NOTIFY, server_of
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.net.rpc.oncrpc import RpcService, XdrReader
+from ctdbpy.services.nfs.servers import LOCALHOST, NLM_SM_NOTIFY, configured_server
+from ctdbpy.services.runtime.event import ScriptEvent
 
 #: Interval of checks that the port is registered: an NFS server that starts makes the port mapper forget it.
-_LOOK_S: Final = 5.0
-_LIMIT_S: Final = 2.0
+_REGISTER_INTERVAL_S: Final = 5.0
+_TIMEOUT_S: Final = 2.0
 _CALL_BYTES_MAX: Final = 4096
 #: Message type, RPC version, program, version and procedure of the only call that is passed on.
-_WANTED: Final = (0, 2, oncrpc.LOCK_MANAGER, 4, NLM_SM_NOTIFY)
+_RELAYED_CALL: Final = (0, 2, oncrpc.LOCK_MANAGER, 4, NLM_SM_NOTIFY)
 
 
 class StatusRelay:
     """Listens on one UDP port of the loopback interface, which no other host can reach."""
 
-    def __init__(self, event: Event) -> None:
+    def __init__(self, event: ScriptEvent) -> None:
         self._event = event
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._socket.bind((LOCALHOST, 0))
-        self._socket.settimeout(_LOOK_S)
+        self._socket.settimeout(_REGISTER_INTERVAL_S)
         self.port: int = self._socket.getsockname()[1]
 
     def close(self) -> None:
         """Close the port."""
         self._socket.close()
 
-    def work(self) -> None:
+    def serve_forever(self) -> None:
         """Relay calls forever."""
         while True:
             with suppress(ServiceError, OSError):
                 self.register()
             with suppress(ServiceError, OSError):
-                self.pass_on()
+                self.relay_call()
 
     def register(self) -> None:
         """Register this port at the port mapper, if the lock manager runs and has no UDP port itself."""
-        server = server_of(self._event)
-        if server.hears_udp:
+        server = configured_server(self._event)
+        if server.serves_udp:
             return
-        service = Service("the lock manager", oncrpc.LOCK_MANAGER, 4)
-        if oncrpc.port_of(LOCALHOST, service, "tcp", timeout_s=_LIMIT_S) == 0:
+        service = RpcService("the lock manager", oncrpc.LOCK_MANAGER, 4)
+        if oncrpc.port_of(LOCALHOST, service, "tcp", timeout_s=_TIMEOUT_S) == 0:
             return
-        if oncrpc.port_of(LOCALHOST, service, "udp", timeout_s=_LIMIT_S) != self.port:
-            oncrpc.register(service, "udp", LOCALHOST, self.port, timeout_s=_LIMIT_S)
+        if oncrpc.port_of(LOCALHOST, service, "udp", timeout_s=_TIMEOUT_S) != self.port:
+            oncrpc.register(service, "udp", LOCALHOST, self.port, timeout_s=_TIMEOUT_S)
 
-    def pass_on(self) -> None:
+    def relay_call(self) -> None:
         """Wait for a call, pass it on, and answer when the lock manager has answered.
 
         Raises OSError (also if no call comes in time) and ServiceError.
         """
         data, sender = self._socket.recvfrom(_CALL_BYTES_MAX)
-        call = Xdr(data)
+        call = XdrReader(data)
         xid, *head = (call.uint() for _ in range(6))
-        if tuple(head) != _WANTED:
+        if tuple(head) != _RELAYED_CALL:
             return
         for _ in ("credential", "verifier"):
             call.uint()
             call.opaque()
-        lock_manager = Service("the lock manager", oncrpc.LOCK_MANAGER, 4, server_of(self._event).lock_port)
-        oncrpc.call(LOCALHOST, lock_manager, NLM_SM_NOTIFY, call.rest(), timeout_s=_LIMIT_S)
+        lock_manager = RpcService(
+            "the lock manager", oncrpc.LOCK_MANAGER, 4, configured_server(self._event).lock_port
+        )
+        oncrpc.call(LOCALHOST, lock_manager, NLM_SM_NOTIFY, call.rest(), timeout_s=_TIMEOUT_S)
         self._socket.sendto(oncrpc.encode_empty_reply(xid), sender)

@@ -26,12 +26,12 @@ from ctdbpy.errors import HostError
 
 CONFIGFS: Final = Path("/sys/kernel/config")
 #: Each node writes its heartbeat at this interval.
-LOOP_S: Final = 2.0
+HEARTBEAT_INTERVAL_S: Final = 2.0
 #: A node that writes nothing for this long counts as silent, even if its disk is busy.
-PATIENCE_S: Final = 2.5 * LOOP_S
-_LOOK_S: Final = 0.3
+SILENCE_TIMEOUT_S: Final = 2.5 * HEARTBEAT_INTERVAL_S
+_POLL_INTERVAL_S: Final = 0.3
 #: Ample for one read; a disk without a path may never answer.
-_READ_LIMIT_S: Final = 8.0
+_READ_TIMEOUT_S: Final = 8.0
 _NODES_MAX: Final = 255
 _SECTOR_BYTES: Final = 512
 _BLOCK_BITS: Final = (9, 10, 11, 12)
@@ -59,7 +59,7 @@ class Region:
 
 
 @dataclass(frozen=True, slots=True)
-class Beat:
+class HeartbeatBlock:
     """A node's block. clock_s: the node's time when it wrote. generation: 0 after the node has left."""
 
     node: int
@@ -68,7 +68,7 @@ class Beat:
     dead_ms: int
 
 
-class Life(Enum):
+class NodeLiveness(Enum):
     """What the heartbeats say about a node."""
 
     ALIVE = "alive"
@@ -77,43 +77,48 @@ class Life(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Pulse:
+class HeartbeatStatus:
     """A node's state, and its last heartbeat."""
 
-    life: Life
-    beat: Beat
+    liveness: NodeLiveness
+    beat: HeartbeatBlock
 
 
-def watch(region: Region, *, clock: Callable[[], float] = time.monotonic) -> dict[int, Pulse]:
+def watch(region: Region, *, clock: Callable[[], float] = time.monotonic) -> dict[int, HeartbeatStatus]:
     """Watch the heartbeats until all nodes have written, or for SILENCE_TIMEOUT_S. Raises HostError."""
-    first = read_beats(region)
-    until_s = clock() + PATIENCE_S
-    found = {node: Pulse(Life.SILENT if beat.generation else Life.LEFT, beat) for node, beat in first.items()}
-    while any(each.life is Life.SILENT for each in found.values()) and clock() < until_s:
-        select.select([], [], [], _LOOK_S)
-        for node, beat in read_beats(region).items():
+    first = read_heartbeats(region)
+    until_s = clock() + SILENCE_TIMEOUT_S
+    found = {
+        node: HeartbeatStatus(NodeLiveness.SILENT if beat.generation else NodeLiveness.LEFT, beat)
+        for node, beat in first.items()
+    }
+    while any(each.liveness is NodeLiveness.SILENT for each in found.values()) and clock() < until_s:
+        select.select([], [], [], _POLL_INTERVAL_S)
+        for node, beat in read_heartbeats(region).items():
             if beat != first.get(node):
-                found[node] = Pulse(Life.ALIVE if beat.generation else Life.LEFT, beat)
+                found[node] = HeartbeatStatus(
+                    NodeLiveness.ALIVE if beat.generation else NodeLiveness.LEFT, beat
+                )
     return found
 
 
-def read_beats(region: Region) -> dict[int, Beat]:
+def read_heartbeats(region: Region) -> dict[int, HeartbeatBlock]:
     """The heartbeat of each node that has ever written one. Raises HostError."""
     data = _read(region.device, region.block_bytes, region.start, region.blocks)
     blocks = (data[begin : begin + region.block_bytes] for begin in range(0, len(data), region.block_bytes))
-    beats = (parse_beat(node, block) for node, block in enumerate(blocks))
+    beats = (parse_heartbeat(node, block) for node, block in enumerate(blocks))
     return {beat.node: beat for beat in beats if beat is not None}
 
 
-def parse_beat(node: int, block: bytes) -> Beat | None:
+def parse_heartbeat(node: int, block: bytes) -> HeartbeatBlock | None:
     """The heartbeat in the block of this node. None if the node has never written, or is just writing."""
     clock_s, number, checksum, generation, dead_ms = _BEAT.unpack_from(block)
-    plain = bytearray(block)
-    plain[_CHECKSUM] = bytes(4)
+    zeroed = bytearray(block)
+    zeroed[_CHECKSUM] = bytes(4)
     # The kernel's checksum begins with 0 and ends without an inversion, zlib's does neither.
-    if not clock_s or number != node or zlib.crc32(plain, 0xFFFFFFFF) ^ 0xFFFFFFFF != checksum:
+    if not clock_s or number != node or zlib.crc32(zeroed, 0xFFFFFFFF) ^ 0xFFFFFFFF != checksum:
         return None
-    return Beat(number, clock_s, generation, dead_ms)
+    return HeartbeatBlock(number, clock_s, generation, dead_ms)
 
 
 # -- where the heartbeats are -------------------------------------------------------------------------
@@ -121,17 +126,19 @@ def parse_beat(node: int, block: bytes) -> Beat | None:
 
 def active_regions(cluster: str, config: Path = CONFIGFS) -> Iterator[Region]:
     """The regions in which this host writes heartbeats."""
-    for place in sorted((config / "cluster" / cluster / "heartbeat").glob("*/")):
+    for directory in sorted((config / "cluster" / cluster / "heartbeat").glob("*/")):
         try:
-            device = (place / "dev").read_text().strip()
-            numbers = [int((place / name).read_text()) for name in ("start_block", "block_bytes", "blocks")]
+            device = (directory / "dev").read_text().strip()
+            numbers = [
+                int((directory / name).read_text()) for name in ("start_block", "block_bytes", "blocks")
+            ]
         except (OSError, ValueError):
             continue  # The file system is just being mounted or unmounted.
         if device and all(numbers) and numbers[1] * numbers[2] <= _BYTES_MAX:
-            yield Region(f"/dev/{device}", place.name, *numbers)
+            yield Region(f"/dev/{device}", directory.name, *numbers)
 
 
-def region_on(device: str) -> Region:
+def find_region(device: str) -> Region:
     """Find the heartbeats of the file system on a device. It need not be mounted. Raises HostError."""
     sector = _sector_bytes(device)
     head = _read(device, 4096, 0, 4)
@@ -141,17 +148,17 @@ def region_on(device: str) -> Region:
             break
     else:
         raise HostError(f"cannot find heartbeats on '{device}': there is no OCFS2 file system")
-    files = _Files(device, bits, _u32(superblock, 0xFC))
+    files = _FileSystemReader(device, bits, _u32(superblock, 0xFC))
     inode = files.find(_u64(superblock, 0xF0), _HEARTBEAT_FILE)
     extents = files.extents(inode)
     if len(extents) != 1 or extents[0][1] < _NODES_MAX:
-        raise files.damaged("its heartbeat file is not contiguous")
+        raise files.corruption_error("its heartbeat file is not contiguous")
     start = (extents[0][0] << bits) // sector
     return Region(device, superblock[0x150:0x160].hex().upper(), start, sector, _NODES_MAX)
 
 
 @dataclass(frozen=True, slots=True)
-class _Files:
+class _FileSystemReader:
     """Reads just enough of the on-disk format to find the heartbeat file."""
 
     device: str
@@ -163,50 +170,50 @@ class _Files:
         inode = self._inode(directory)
         if _u16(inode, 0x76) & _INLINE:
             contents = inode[0xC8 : 0xC8 + _u16(inode, 0xC0)]
-            found = _entry(contents, name)
+            found = _find_entry(contents, name)
         else:
             found = 0
             for start, blocks in self.extents(inode):
                 for number in range(start, start + blocks):
-                    found = found or _entry(self._block(number), name)
+                    found = found or _find_entry(self._block(number), name)
         if not found:
-            raise self.damaged(f"its system directory has no '{name.decode()}'")
+            raise self.corruption_error(f"its system directory has no '{name.decode()}'")
         return self._inode(found)
 
     def extents(self, inode: bytes) -> list[tuple[int, int]]:
         """First block and number of blocks of each extent of a file."""
         depth, count, used = struct.unpack_from("<HHH", inode, 0xC0)
         if depth or used > count or 0xD0 + 16 * used > len(inode):
-            raise self.damaged("a system file has too many extents")
+            raise self.corruption_error("a system file has too many extents")
         found = []
         for record in range(0xD0, 0xD0 + 16 * used, 16):
             clusters = _u16(inode, record + 4)
             found.append((_u64(inode, record + 8), clusters << self.cluster_bits >> self.block_bits))
         return found
 
-    def damaged(self, why: str) -> HostError:
-        return HostError(f"cannot find heartbeats on '{self.device}': {why}; does fsck.ocfs2 find errors?")
+    def corruption_error(self, reason: str) -> HostError:
+        return HostError(f"cannot find heartbeats on '{self.device}': {reason}; does fsck.ocfs2 find errors?")
 
     def _inode(self, number: int) -> bytes:
         block = self._block(number)
         if not block.startswith(_INODE):
-            raise self.damaged(f"block {number} is not an inode")
+            raise self.corruption_error(f"block {number} is not an inode")
         return block
 
     def _block(self, number: int) -> bytes:
         return _read(self.device, 1 << self.block_bits, number, 1)
 
 
-def _entry(directory: bytes, name: bytes) -> int:
+def _find_entry(directory: bytes, name: bytes) -> int:
     """The inode's number of a name in a part of a directory, 0 if it is not there."""
-    place = 0
-    while place + 12 <= len(directory):
-        inode, size, length = struct.unpack_from("<QHB", directory, place)
-        if inode and directory[place + 12 : place + 12 + length] == name:
+    offset = 0
+    while offset + 12 <= len(directory):
+        inode, size, length = struct.unpack_from("<QHB", directory, offset)
+        if inode and directory[offset + 12 : offset + 12 + length] == name:
             return int(inode)
         if size < 12:
             break
-        place += size
+        offset += size
     return 0
 
 
@@ -220,15 +227,15 @@ def _read(device: str, block_bytes: int, first: int, count: int) -> bytes:
         argv.append("iflag=direct,fullblock")
     reader = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
     try:
-        data, said = reader.communicate(timeout=_READ_LIMIT_S)
+        data, stderr = reader.communicate(timeout=_READ_TIMEOUT_S)
     except subprocess.TimeoutExpired:
         reader.kill()
         raise HostError(
-            f"cannot read '{device}': it does not answer within {_READ_LIMIT_S:g} s; look at the paths to "
+            f"cannot read '{device}': it does not answer within {_READ_TIMEOUT_S:g} s; look at the paths to "
             "this disk"
         ) from None
     if reader.returncode != 0 or len(data) != block_bytes * count:
-        reason = said.decode(errors="replace").strip().rpartition(": ")[2] or "it ends too early"
+        reason = stderr.decode(errors="replace").strip().rpartition(": ")[2] or "it ends too early"
         raise HostError(f"cannot read '{device}': {reason}")
     return data
 
@@ -246,9 +253,9 @@ def _sector_bytes(device: str) -> int:
     assert status is not None
     if not stat.S_ISBLK(status.st_mode):
         return _SECTOR_BYTES
-    place = Path(f"/sys/dev/block/{os.major(status.st_rdev)}:{os.minor(status.st_rdev)}").resolve()
+    directory = Path(f"/sys/dev/block/{os.major(status.st_rdev)}:{os.minor(status.st_rdev)}").resolve()
     # A partition has the queue of its disk.
-    for each in (place, place.parent):
+    for each in (directory, directory.parent):
         try:
             return int((each / "queue" / "logical_block_size").read_text())
         except (OSError, ValueError):
@@ -256,13 +263,13 @@ def _sector_bytes(device: str) -> int:
     return _SECTOR_BYTES
 
 
-def _u16(data: bytes, place: int) -> int:
-    return int.from_bytes(data[place : place + 2], "little")
+def _u16(data: bytes, offset: int) -> int:
+    return int.from_bytes(data[offset : offset + 2], "little")
 
 
-def _u32(data: bytes, place: int) -> int:
-    return int.from_bytes(data[place : place + 4], "little")
+def _u32(data: bytes, offset: int) -> int:
+    return int.from_bytes(data[offset : offset + 4], "little")
 
 
-def _u64(data: bytes, place: int) -> int:
-    return int.from_bytes(data[place : place + 8], "little")
+def _u64(data: bytes, offset: int) -> int:
+    return int.from_bytes(data[offset : offset + 8], "little")

@@ -23,8 +23,8 @@ _STACK: Final = Path("/sys/fs/ocfs2/cluster_stack")
 _PLUGINS: Final = Path("/sys/fs/ocfs2/loaded_cluster_plugins")
 #: mkfs, fsck and tunefs take their locks here.
 _DLMFS: Final = Path("/dlm")
-_LIMIT_S: Final = 60.0
-_OWN: Final = "o2cb"
+_TIMEOUT_S: Final = 60.0
+_O2CB: Final = "o2cb"
 
 
 def load(stack: str) -> None:
@@ -33,7 +33,7 @@ def load(stack: str) -> None:
     if not _STACK.exists():
         _run("load the cluster stack", ["modprobe", "ocfs2_stackglue"])
     # All stacks but OCFS2's own one are driven from user space.
-    plugin = _OWN if stack == _OWN else "user"
+    plugin = _O2CB if stack == _O2CB else "user"
     if plugin not in _read(_PLUGINS).split():
         _run("load the cluster stack", ["modprobe", f"ocfs2_stack_{plugin}"])
     _mount("ocfs2_dlmfs", _DLMFS)
@@ -47,19 +47,19 @@ def start(cluster: str, attributes: Mapping[str, int], *, is_global: bool) -> No
     attributes: names below the cluster in configfs, and their values. Raises HostError.
     """
     _run(f"bring cluster '{cluster}' online", ["o2cb", "register-cluster", cluster])
-    place = CONFIGFS / "cluster" / cluster
+    directory = CONFIGFS / "cluster" / cluster
     try:
-        for name, value in _in_order(place, attributes):
-            _write(place / name, str(value), f"set '{name}' of cluster '{cluster}' to {value}")
+        for name, value in _ordered_changes(directory, attributes):
+            _write(directory / name, str(value), f"set '{name}' of cluster '{cluster}' to {value}")
         if is_global:
             _run("begin the heartbeats", ["o2cb", "start-heartbeat", cluster])
     except HostError:
         if not heartbeats(cluster):
-            subprocess.run(["o2cb", "unregister-cluster", cluster], capture_output=True, timeout=_LIMIT_S)
+            subprocess.run(["o2cb", "unregister-cluster", cluster], capture_output=True, timeout=_TIMEOUT_S)
         raise
     if (monitor := shutil.which("o2hbmonitor")) is not None:
         # It writes a line to the system's log when heartbeats become slow. A second instance exits by itself.
-        subprocess.run([monitor], capture_output=True, timeout=_LIMIT_S)
+        subprocess.run([monitor], capture_output=True, timeout=_TIMEOUT_S)
 
 
 def stop(cluster: str, *, is_global: bool) -> None:
@@ -98,24 +98,24 @@ def attributes(cluster: str, names: Iterable[str]) -> dict[str, str]:
     return {name: _read(CONFIGFS / "cluster" / cluster / name) for name in names}
 
 
-def _in_order(place: Path, wanted: Mapping[str, int]) -> list[tuple[str, int]]:
+def _ordered_changes(directory: Path, desired: Mapping[str, int]) -> list[tuple[str, int]]:
     """The changed values, ordered so that the idle timeout always stays above the keepalive delay."""
-    changed = [(name, value) for name, value in wanted.items() if _read(place / name) != str(value)]
-    idle = _read(place / "idle_timeout_ms")
-    keepalive = wanted.get("keepalive_delay_ms", 0)
+    changed = [(name, value) for name, value in desired.items() if _read(directory / name) != str(value)]
+    idle = _read(directory / "idle_timeout_ms")
+    keepalive = desired.get("keepalive_delay_ms", 0)
     return changed if idle.isdecimal() and keepalive >= int(idle) else changed[::-1]
 
 
-def _mount(kind: str, place: Path) -> None:
-    if any(line.split()[1:3] == [str(place), kind] for line in _read(Path("/proc/mounts")).splitlines()):
+def _mount(kind: str, directory: Path) -> None:
+    if any(line.split()[1:3] == [str(directory), kind] for line in _read(Path("/proc/mounts")).splitlines()):
         return
     if kind not in _read(Path("/proc/filesystems")).split():
         _run(f"load '{kind}'", ["modprobe", kind])
     try:
-        place.mkdir(exist_ok=True)
+        directory.mkdir(exist_ok=True)
     except OSError as error:
-        raise HostError(f"cannot mount '{place}': {error.strerror}") from None
-    _run(f"mount '{place}'", ["mount", "-t", kind, kind, str(place)])
+        raise HostError(f"cannot mount '{directory}': {error.strerror}") from None
+    _run(f"mount '{directory}'", ["mount", "-t", kind, kind, str(directory)])
 
 
 def _read(path: Path) -> str:
@@ -125,27 +125,32 @@ def _read(path: Path) -> str:
         return ""
 
 
-def _write(path: Path, text: str, what: str) -> None:
+def _write(path: Path, text: str, action: str) -> None:
     try:
         path.write_text(f"{text}\n", encoding="ascii")
     except OSError as error:
-        why = error.strerror
+        reason = error.strerror
         if heartbeats(path.parent.name) or heartbeats(path.parent.parent.name):
-            why = "a file system of this cluster is mounted; unmount it first"
-        raise HostError(f"cannot {what}: {why}") from None
+            reason = "a file system of this cluster is mounted; unmount it first"
+        raise HostError(f"cannot {action}: {reason}") from None
 
 
-def _run(what: str, argv: Sequence[str]) -> None:
+def _run(action: str, argv: Sequence[str]) -> None:
     if os.geteuid() != 0:
-        raise HostError(f"cannot {what}: only root may do that")
+        raise HostError(f"cannot {action}: only root may do that")
     try:
-        done = subprocess.run(
-            argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", timeout=_LIMIT_S
+        result = subprocess.run(
+            argv,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            timeout=_TIMEOUT_S,
         )
     except FileNotFoundError:
-        raise HostError(f"cannot {what}: there is no program '{argv[0]}'; install ocfs2-tools") from None
+        raise HostError(f"cannot {action}: there is no program '{argv[0]}'; install ocfs2-tools") from None
     except subprocess.TimeoutExpired:
-        raise HostError(f"cannot {what}: '{argv[0]}' has not ended after {_LIMIT_S:g} s") from None
-    if done.returncode != 0:
-        said = (done.stderr.strip() or done.stdout.strip()).splitlines() or ["it gives no reason"]
-        raise HostError(f"cannot {what}: '{' '.join(argv)}' says: {said[-1]}")
+        raise HostError(f"cannot {action}: '{argv[0]}' has not ended after {_TIMEOUT_S:g} s") from None
+    if result.returncode != 0:
+        output = (result.stderr.strip() or result.stdout.strip()).splitlines() or ["it gives no reason"]
+        raise HostError(f"cannot {action}: '{' '.join(argv)}' says: {output[-1]}")

@@ -16,9 +16,9 @@ import aiohttp
 import pytest
 
 from ctdbpy.admin.access.login_links import PAGE_SOCKET, make_link
-from ctdbpy.api.operations import Operations
+from ctdbpy.api.operations import CommandRunner
 from ctdbpy.api.web import live
-from ctdbpy.api.web.server import KEY_HEADER, PageServer, link_check
+from ctdbpy.api.web.server import KEY_HEADER, WebServer, link_validator
 from ctdbpy.host.unix_socket import ListeningSocket
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
 
@@ -66,8 +66,8 @@ async def served(daemon: Daemon) -> AsyncIterator[Page]:
     try:
         async with (
             asyncio.timeout(LIMIT_S),
-            Operations(daemon.socket) as operations,
-            PageServer(operations, link_check(run)) as server,
+            CommandRunner(daemon.socket) as operations,
+            WebServer(operations, link_validator(run)) as server,
         ):
             await server.listen(listener.socket)
             async with aiohttp.ClientSession(connector=connector, cookie_jar=jar) as http:
@@ -177,14 +177,14 @@ def test_a_page_that_does_not_read_loses_its_connection(monkeypatch: pytest.Monk
     monkeypatch.setattr(live, "UNREAD_MAX", 10)
 
     async def main() -> None:
-        told = live.Live(Operations("no daemon"))
-        slow, quick = told.follow(), told.follow()
+        told = live.LiveFeed(CommandRunner("no daemon"))
+        slow, quick = told.subscribe(), told.subscribe()
         for stream in (slow, quick):
             assert (await anext(stream)).startswith(b"event: events")
             assert (await anext(stream)).startswith(b"event: figures")
         for number in range(20):
-            told.tell("tasks", number)
-            assert await anext(quick) == live.message("tasks", number)
+            told.publish("tasks", number)
+            assert await anext(quick) == live.encode_event("tasks", number)
         assert [each async for each in slow] == []
 
     asyncio.run(main())

@@ -17,25 +17,25 @@ from typing import Any
 import pytest
 
 from ctdbpy.admin.backup import extraction
-from ctdbpy.admin.backup.archive import Archive, Draft, unpack
+from ctdbpy.admin.backup.archive import ArchiveReader, ArchiveWriter, unpack
 from ctdbpy.admin.backup.manifest import (
-    BackedDatabase,
-    BackedFile,
-    BackedNode,
-    Damaged,
+    ArchiveMember,
+    DamagedBackup,
+    DatabaseEntry,
+    FileEntry,
     Manifest,
-    Member,
+    NodeEntry,
 )
 from ctdbpy.errors import ClientError
 
-NODE = BackedNode(0, "10.0.0.1", "alpha", "/var/lib/ctdb/persistent", "/etc/ctdb/nodes")
+NODE = NodeEntry(0, "10.0.0.1", "alpha", "/var/lib/ctdb/persistent", "/etc/ctdb/nodes")
 LONG = "/etc/ctdb/" + "long" * 60
 
 
-def draft(contents: dict[str, bytes], **facts: Any) -> tuple[Draft, Manifest]:
-    made = Draft()
+def draft(contents: dict[str, bytes], **facts: Any) -> tuple[ArchiveWriter, Manifest]:
+    made = ArchiveWriter()
     files = tuple(
-        BackedFile(path, (0,), 0o640, "root", "root", made.add(f"files{path}", content))
+        FileEntry(path, (0,), 0o640, "root", "root", made.add(f"files{path}", content))
         for path, content in contents.items()
     )
     return made, Manifest("2026-01-01T00:00:00Z", "ctdbpy 1", (NODE,), files=files, **facts)
@@ -73,7 +73,7 @@ def refused(data: bytes, tmp_path: Path) -> str:
     with pytest.raises(ClientError) as caught:
         extraction.verify(file, b"")
     with pytest.raises(ClientError), file.open("rb") as stream:
-        unpack(Archive(stream), inside)
+        unpack(ArchiveReader(stream), inside)
     assert {path.name for path in tmp_path.iterdir()} == {"backup", "inside"}
     shutil.rmtree(inside)
     text = str(caught.value)
@@ -87,7 +87,7 @@ def test_a_backup_is_read_back_and_ordinary_tools_open_it(tmp_path: Path) -> Non
     with tarfile.open(fileobj=io.BytesIO(data)) as tar:
         names = tar.getnames()
     assert names[:3] == ["manifest.json", "files/etc/ctdb/nodes", "files/etc/ctdb/empty"]
-    archive = Archive(io.BytesIO(data))
+    archive = ArchiveReader(io.BytesIO(data))
     assert archive.manifest.missing == ("files of node 1: no answer",)
     places = unpack(archive, tmp_path)
     read = {
@@ -165,8 +165,8 @@ def test_a_path_outside_of_the_directory_is_refused(path: str, tmp_path: Path) -
 @pytest.mark.parametrize("name", ["../up.tdb", "/etc/cron.d/x.tdb", "a/b.tdb", "x", "..", ".tdb/"])
 def test_a_database_with_a_path_as_its_name_is_refused(name: str) -> None:
     _made, manifest = draft({})
-    database = BackedDatabase(name, 1, 0, Member("databases/x", 0, "0" * 64))
-    with pytest.raises(Damaged, match="cannot be a database"):
+    database = DatabaseEntry(name, 1, 0, ArchiveMember("databases/x", 0, "0" * 64))
+    with pytest.raises(DamagedBackup, match="cannot be a database"):
         Manifest.decode(replace(manifest, databases=(database,)).encode())
 
 
@@ -203,11 +203,11 @@ def test_sizes_are_checked_before_anything_is_written(tmp_path: Path) -> None:
 
     data = packed([(tarfile.TarInfo("manifest.json"), manifest_text(grow))])
     with pytest.raises(ClientError, match="has no room"):
-        unpack(Archive(io.BytesIO(data)), tmp_path)
+        unpack(ArchiveReader(io.BytesIO(data)), tmp_path)
     assert not list(tmp_path.iterdir())
     large = manifest_text(lambda facts: facts["files"][0]["member"].update(size=1 << 40))
-    with pytest.raises(Damaged, match=f"has {1 << 40} bytes"):
-        Archive(io.BytesIO(packed([(tarfile.TarInfo("manifest.json"), large)])))
+    with pytest.raises(DamagedBackup, match=f"has {1 << 40} bytes"):
+        ArchiveReader(io.BytesIO(packed([(tarfile.TarInfo("manifest.json"), large)])))
 
 
 def test_setuid_bits_are_not_restored() -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.admin.backup.collection import Belonging, belongings
+from ctdbpy.admin.backup.collection import HostFile, collect_files
 from ctdbpy.config.paths import Paths
 from ctdbpy.store.tdb import Tdb
 
@@ -24,8 +24,8 @@ def host(root: Path, files: Mapping[str, str]) -> Path:
     return root
 
 
-def found(root: Path, *, secrets: bool = False) -> dict[str, Belonging]:
-    files, missing = belongings(PATHS, secrets=secrets, root=root)
+def found(root: Path, *, secrets: bool = False) -> dict[str, HostFile]:
+    files, missing = collect_files(PATHS, secrets=secrets, root=root)
     assert missing == ()
     return {each.path: each for each in files}
 
@@ -155,7 +155,7 @@ def test_a_file_that_changes_while_it_is_read_is_read_again(
     monkeypatch.setattr(os, "fstat", looked_at)
     assert found(tmp_path)["/etc/ctdb/nodes"].content == b"10.0.0.1\n10.0.0.2\n10.0.0.3\n"
     lines += ["more\n"] * 100
-    files, missing = belongings(PATHS, secrets=False, root=tmp_path)
+    files, missing = collect_files(PATHS, secrets=False, root=tmp_path)
     assert (files, missing) == ((), ("'/etc/ctdb/nodes': it changes while it is read",))
 
 
@@ -164,6 +164,6 @@ def test_pipes_and_large_files_do_not_delay_a_backup(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "etc/ctdb/pipe")
     with (tmp_path / "etc/ctdb/image").open("wb") as file:
         file.truncate(1 << 40)
-    files, missing = belongings(PATHS, secrets=False, root=tmp_path)
+    files, missing = collect_files(PATHS, secrets=False, root=tmp_path)
     assert [each.path for each in files] == ["/etc/ctdb/nodes"]
     assert missing == ("'/etc/ctdb/image': it is larger than 64 MiB",)

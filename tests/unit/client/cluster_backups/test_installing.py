@@ -12,10 +12,10 @@ from threading import Thread
 
 import pytest
 
-from ctdbpy.admin.backup.collection import Belonging
+from ctdbpy.admin.backup.collection import HostFile
 from ctdbpy.admin.backup.creation import DatabasePart, NodePart, write_part
-from ctdbpy.admin.backup.installation import install, scratch_in
-from ctdbpy.admin.backup.manifest import BackedNode
+from ctdbpy.admin.backup.installation import install, scratch_directory
+from ctdbpy.admin.backup.manifest import NodeEntry
 from ctdbpy.client.backups import write_backup_to
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
@@ -24,7 +24,7 @@ from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.records import SEQNUM_KEY, RecordHeader
 
-NODE = BackedNode(2, "10.0.0.3", "", "/var/lib/ctdb/persistent", "/etc/ctdb/nodes")
+NODE = NodeEntry(2, "10.0.0.3", "", "/var/lib/ctdb/persistent", "/etc/ctdb/nodes")
 RECORDS = {b"share": b"docs", SEQNUM_KEY: (7).to_bytes(8, "little")}
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
@@ -45,7 +45,7 @@ def database(name: str, flags: DbFlag = DbFlag.PERSISTENT) -> DatabasePart:
     return DatabasePart(name, flags, written.records, file)
 
 
-def archive(*belongings: Belonging, stored: tuple[DatabasePart, ...] = ()) -> io.BytesIO:
+def archive(*belongings: HostFile, stored: tuple[DatabasePart, ...] = ()) -> io.BytesIO:
     file = io.BytesIO()
     write_part(file, NodePart(NODE, belongings), stored)
     file.seek(0)
@@ -55,10 +55,10 @@ def archive(*belongings: Belonging, stored: tuple[DatabasePart, ...] = ()) -> io
 def test_owners_modes_links_and_databases_are_restored(tmp_path: Path, paths: Paths) -> None:
     stored = (database("registry.tdb"), database("shared.tdb", DbFlag.REPLICATED))
     files = (
-        Belonging("/etc/ctdb/nodes", b"10.0.0.3\n", mode=0o640, owner="nobody", group="daemon"),
-        Belonging("/etc/ctdb/events/legacy/50.samba.script", target="/usr/share/ctdb/50.samba.script"),
-        Belonging("/var/lib/samba/private/key", b"k", mode=0o600, is_secret=True),
-        Belonging("/etc/ctdb/strange", b"", owner="nobody-here", mode=0o604),
+        HostFile("/etc/ctdb/nodes", b"10.0.0.3\n", mode=0o640, owner="nobody", group="daemon"),
+        HostFile("/etc/ctdb/events/legacy/50.samba.script", target="/usr/share/ctdb/50.samba.script"),
+        HostFile("/var/lib/samba/private/key", b"k", mode=0o600, is_secret=True),
+        HostFile("/etc/ctdb/strange", b"", owner="nobody-here", mode=0o604),
     )
     done = install(archive(*files, stored=stored), paths, overwrite=False, root=tmp_path)
     assert done.to_do == ("'/etc/ctdb/strange' belongs to root: there is no 'nobody-here:root' on this host",)
@@ -84,7 +84,7 @@ def test_owners_modes_links_and_databases_are_restored(tmp_path: Path, paths: Pa
 
 def test_existing_databases_are_moved_away_only_on_request(tmp_path: Path, paths: Paths) -> None:
     install(archive(stored=(database("registry.tdb"),)), paths, overwrite=False, root=tmp_path)
-    again = archive(Belonging("/etc/ctdb/nodes", b"new\n"), stored=(database("other.tdb"),))
+    again = archive(HostFile("/etc/ctdb/nodes", b"new\n"), stored=(database("other.tdb"),))
     with pytest.raises(ClientError, match=r"it has databases already, such as '.*registry\.tdb\.2'"):
         install(again, paths, overwrite=False, root=tmp_path)
     assert not (tmp_path / "etc").exists()
@@ -105,7 +105,7 @@ def test_replaced_files_are_kept_under_names_that_are_not_read(tmp_path: Path, p
     (tmp_path / "etc/ctdb/same").write_text("same\n")
     (tmp_path / "etc/ctdbpy").mkdir()
     (tmp_path / "etc/ctdbpy/cluster.yaml").write_text("nodes: []\n")
-    files = (Belonging("/etc/ctdb/nodes", b"new\n"), Belonging("/etc/ctdb/same", b"same\n"))
+    files = (HostFile("/etc/ctdb/nodes", b"new\n"), HostFile("/etc/ctdb/same", b"same\n"))
     done = install(archive(*files), paths, overwrite=False, root=tmp_path)
     left = {
         str(path.relative_to(tmp_path / "etc")) for path in (tmp_path / "etc").rglob("*") if not path.is_dir()
@@ -124,7 +124,7 @@ def test_replaced_files_are_kept_under_names_that_are_not_read(tmp_path: Path, p
 def test_nothing_is_written_through_a_link_of_the_backup(tmp_path: Path, paths: Paths) -> None:
     outside = tmp_path / "outside"
     outside.mkdir()
-    files = (Belonging("/etc/ctdb/way", target=str(outside)), Belonging("/etc/ctdb/way/file", b"x"))
+    files = (HostFile("/etc/ctdb/way", target=str(outside)), HostFile("/etc/ctdb/way/file", b"x"))
     install(archive(*files), paths, overwrite=False, root=tmp_path)
     assert not list(outside.iterdir())
 
@@ -133,20 +133,20 @@ def test_a_file_replaces_a_link_and_not_its_target(tmp_path: Path, paths: Paths)
     (tmp_path / "etc/ctdb").mkdir(parents=True)
     (tmp_path / "target").write_text("kept")
     (tmp_path / "etc/ctdb/nodes").symlink_to(tmp_path / "target")
-    install(archive(Belonging("/etc/ctdb/nodes", b"new\n")), paths, overwrite=False, root=tmp_path)
+    install(archive(HostFile("/etc/ctdb/nodes", b"new\n")), paths, overwrite=False, root=tmp_path)
     assert (tmp_path / "target").read_text() == "kept"
     assert (tmp_path / "etc/ctdb/nodes").read_text() == "new\n"
 
 
 def test_files_for_an_unmounted_file_system_are_not_restored_yet(tmp_path: Path, paths: Paths) -> None:
-    files = (Belonging("/clusterfs/natgw", b"x", mount="/clusterfs"), Belonging("/etc/ctdb/nodes", b"x"))
+    files = (HostFile("/clusterfs/natgw", b"x", mount="/clusterfs"), HostFile("/etc/ctdb/nodes", b"x"))
     [note] = install(archive(*files), paths, overwrite=False, root=tmp_path).to_do
     assert note.startswith("'/clusterfs' is not mounted, so /clusterfs/natgw")
     assert not (tmp_path / "clusterfs").exists()
 
 
 def test_a_broken_stream_changes_nothing(tmp_path: Path, paths: Paths) -> None:
-    whole = archive(Belonging("/etc/ctdb/nodes", b"x"), stored=(database("registry.tdb"),)).getvalue()
+    whole = archive(HostFile("/etc/ctdb/nodes", b"x"), stored=(database("registry.tdb"),)).getvalue()
     for length in range(0, len(whole), 50):
         with pytest.raises(ClientError):
             install(io.BytesIO(whole[:length]), paths, overwrite=False, root=tmp_path)
@@ -172,7 +172,7 @@ def test_leftovers_of_a_killed_process_are_removed_a_day_later(tmp_path: Path) -
         (tmp_path / name / "secrets").write_text("x")
         now = (tmp_path / name).stat().st_mtime
         os.utime(tmp_path / name, (now - age_s, now - age_s))
-    with scratch_in(tmp_path) as scratch:
+    with scratch_directory(tmp_path) as scratch:
         assert scratch.stat().st_mode & 0o777 == 0o700
     assert [path.name for path in tmp_path.iterdir()] == [".restore-new"]
 
@@ -180,7 +180,7 @@ def test_leftovers_of_a_killed_process_are_removed_a_day_later(tmp_path: Path) -
 def test_a_file_never_replaces_a_directory(tmp_path: Path, paths: Paths) -> None:
     (tmp_path / "etc/ctdb").mkdir(parents=True)
     (tmp_path / "etc/ctdb/nodes").write_text("old\n")
-    files = (Belonging("/etc", b"x"), Belonging("/etc/ctdb", target="/elsewhere"))
+    files = (HostFile("/etc", b"x"), HostFile("/etc/ctdb", target="/elsewhere"))
     done = install(archive(*files), paths, overwrite=True, root=tmp_path)
     assert [note.partition(":")[0] for note in done.to_do] == [
         "'/etc' is not restored",

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.admin.backup.collection import Belonging
-from ctdbpy.admin.backup.creation import DatabasePart, NodePart, forget_old, new_path, write_cluster
+from ctdbpy.admin.backup.collection import HostFile
+from ctdbpy.admin.backup.creation import DatabasePart, NodePart, new_path, prune_backups, write_cluster
 from ctdbpy.admin.backup.extraction import read_manifest, unpack_cluster, verify
-from ctdbpy.admin.backup.manifest import BackedNode
+from ctdbpy.admin.backup.manifest import NodeEntry
 from ctdbpy.client.backups import write_backup
 from ctdbpy.errors import ClientError
 from ctdbpy.store.tdb import Tdb
@@ -23,9 +23,9 @@ from ctdbpy.wire.constants import DbFlag
 PASSWORD = b"correct horse"
 
 
-def node(number: int, *belongings: Belonging, missing: tuple[str, ...] = ()) -> NodePart:
+def node(number: int, *belongings: HostFile, missing: tuple[str, ...] = ()) -> NodePart:
     return NodePart(
-        BackedNode(number, f"10.0.0.{number}", "", "/var/lib/ctdb/persistent", "/etc/ctdb/nodes"),
+        NodeEntry(number, f"10.0.0.{number}", "", "/var/lib/ctdb/persistent", "/etc/ctdb/nodes"),
         belongings,
         missing,
     )
@@ -38,9 +38,9 @@ def stored(name: str, content: bytes) -> DatabasePart:
 PARTS = [
     node(
         number,
-        Belonging("/etc/ctdb/nodes", b"all\n"),
-        Belonging("/etc/ctdb/public_addresses", b"1\n" if number else b"0\n"),
-        Belonging("/etc/krb5.keytab", PASSWORD, mode=0o600, is_secret=True),
+        HostFile("/etc/ctdb/nodes", b"all\n"),
+        HostFile("/etc/ctdb/public_addresses", b"1\n" if number else b"0\n"),
+        HostFile("/etc/krb5.keytab", PASSWORD, mode=0o600, is_secret=True),
     )
     for number in range(3)
 ]
@@ -82,7 +82,7 @@ def test_secrets_cannot_be_read_without_their_passphrase(tmp_path: Path) -> None
 def test_a_full_disk_does_not_damage_the_previous_backup(tmp_path: Path) -> None:
     path = tmp_path / "backup"
     path.write_bytes(b"the one before")
-    large = [node(0, Belonging("/etc/ctdb/large", os.urandom(1 << 20)))]
+    large = [node(0, HostFile("/etc/ctdb/large", os.urandom(1 << 20)))]
     before = signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (100_000, limits[1]))
@@ -118,7 +118,7 @@ def test_old_backups_are_deleted_but_incomplete_ones_replace_no_complete_one(tmp
     for name in names:
         (tmp_path / name).touch()
     os.utime(tmp_path / names[-1], (0, 0))
-    forget_old(tmp_path, 2)
+    prune_backups(tmp_path, 2)
     assert sorted(path.name for path in tmp_path.iterdir()) == [
         "cluster-20260101T000000Z.tar.gz",
         "cluster-20260102T000000Z.tar.gz",

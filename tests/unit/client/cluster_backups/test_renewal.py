@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.admin.backup.collection import Belonging
+from ctdbpy.admin.backup.collection import HostFile
 from ctdbpy.admin.backup.creation import NodePart
-from ctdbpy.admin.backup.manifest import BackedNode
-from ctdbpy.admin.backup.remapping import Words, read_words, renewal, renewed_part
+from ctdbpy.admin.backup.manifest import NodeEntry
+from ctdbpy.admin.backup.remapping import Replacements, parse_replacements, plan_remapping, remap_part
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.nodes import parse_nodes
 from ctdbpy.config.yaml.reader import read_cluster
@@ -34,19 +34,17 @@ addresses:
 def parts(path: str, text: str) -> list[NodePart]:
     return [
         NodePart(
-            BackedNode(number, f"10.0.0.{host}", "", "/var/lib/ctdb/persistent", path),
-            (Belonging(path, text.encode()), Belonging("/etc/ctdb/own", f"node {number}\n".encode())),
+            NodeEntry(number, f"10.0.0.{host}", "", "/var/lib/ctdb/persistent", path),
+            (HostFile(path, text.encode()), HostFile("/etc/ctdb/own", f"node {number}\n".encode())),
         )
         for number, host in ((0, 1), (2, 2), (3, 3))
     ]
 
 
 def texts(old: list[NodePart], addresses: str, *words: str) -> dict[int, dict[str, str]]:
-    how = renewal(old, addresses.split(), read_words(words))
+    how = plan_remapping(old, addresses.split(), parse_replacements(words))
     return {
-        number: {
-            each.path: each.content.decode() for each in renewed_part(old, number, how, PATHS).belongings
-        }
+        number: {each.path: each.content.decode() for each in remap_part(old, number, how, PATHS).belongings}
         for number in how.nodes
     }
 
@@ -103,7 +101,7 @@ def test_a_node_without_files_gets_those_of_another() -> None:
 
 def test_the_file_that_names_this_node_is_corrected() -> None:
     old = [
-        replace(part, belongings=(*part.belongings, Belonging(str(PATHS.own_node), b"alpha\n")))
+        replace(part, belongings=(*part.belongings, HostFile(str(PATHS.own_node), b"alpha\n")))
         for part in parts("/etc/ctdbpy/cluster.yaml", CLUSTER)
     ]
     assert texts(old, "")[3][str(PATHS.own_node)] == "3\n"
@@ -120,12 +118,12 @@ def test_the_file_that_names_this_node_is_corrected() -> None:
     ],
 )
 def test_only_whole_words_are_replaced(text: str, new: str) -> None:
-    words = Words(read_words(["10.0.0.1=10.9.0.1", "eth0=ens3", "fd00::1=fd00::9"]))
+    words = Replacements(parse_replacements(["10.0.0.1=10.9.0.1", "eth0=ens3", "fd00::1=fd00::9"]))
     assert words.change(text.encode()).decode() == new
 
 
 def test_binary_files_stay_unchanged() -> None:
-    words = Words({"eth0": "ens3"})
+    words = Replacements({"eth0": "ens3"})
     assert words.change(b"eth0\0") == b"eth0\0"
     assert words.change(b"\xff eth0") == b"\xff eth0"
 
@@ -133,7 +131,7 @@ def test_binary_files_stay_unchanged() -> None:
 @pytest.mark.parametrize("word", ["eth0", "eth0=", "=eth0", "10.0.0.1=eth0", "eth0=10.0.0.1", "a b=c", "1=2"])
 def test_words_are_addresses_or_interfaces(word: str) -> None:
     with pytest.raises(ClientError, match="write OLD=NEW"):
-        read_words([word])
+        parse_replacements([word])
 
 
 @pytest.mark.parametrize("addresses", ["10.1.0.1 10.1.0.1", "alpha", "10.1.0.1 ''"])

@@ -10,7 +10,7 @@ from typing import IO
 
 import pytest
 
-from ctdbpy.admin.backup.encryption import opened, read_key, seal
+from ctdbpy.admin.backup.encryption import decrypt, encrypt, read_key
 from ctdbpy.errors import ClientError
 
 TEXT = b"the machine's password" * 10_000
@@ -18,12 +18,12 @@ TEXT = b"the machine's password" * 10_000
 
 def sealed_file(path: Path) -> Path:
     with path.open("wb") as file:
-        seal(b"hush hush", lambda target: target.write(TEXT), file)
+        encrypt(b"hush hush", lambda target: target.write(TEXT), file)
     return path
 
 
 def read_with(key: bytes, path: Path) -> bytes:
-    with path.open("rb") as file, opened(key, file) as plain:
+    with path.open("rb") as file, decrypt(key, file) as plain:
         return plain.read()
 
 
@@ -47,7 +47,7 @@ def test_the_passphrase_is_in_no_process_list(tmp_path: Path) -> None:
         seen.extend(Path("/proc", pid, name).read_bytes() for pid in new for name in ("cmdline", "environ"))
 
     with (tmp_path / "sealed").open("wb") as file:
-        seal(b"hush hush", write, file)
+        encrypt(b"hush hush", write, file)
     assert any(text.startswith(b"gpg\0") for text in seen)
     assert not any(b"hush" in text for text in seen)
 
@@ -85,6 +85,6 @@ def test_a_passphrase_is_the_first_line_of_its_file(tmp_path: Path) -> None:
 
 def test_a_passphrase_that_windows_has_saved_is_refused_with_the_cause(tmp_path: Path) -> None:
     with (tmp_path / "weak").open("wb") as file, pytest.raises(ClientError, match="UTF-16"):
-        seal("hush hush".encode("utf-16"), lambda target: target.write(TEXT), file)
+        encrypt("hush hush".encode("utf-16"), lambda target: target.write(TEXT), file)
     with pytest.raises(ClientError, match="byte-order mark"):
         read_with("hush hush".encode("utf-8-sig"), sealed_file(tmp_path / "sealed"))
