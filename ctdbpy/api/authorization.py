@@ -17,7 +17,7 @@ from typing import Final
 from ctdbpy.admin.access.grants import Grant, find_grants, hash_token
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.table import Role
-from ctdbpy.api.operations import CommandRunner
+from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.client.connection import NoDaemon
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.tasks import spawn

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from ctdbpy.admin.remote.aio import AsyncClient
 from ctdbpy.admin.remote.blocking import Client
+from ctdbpy.admin.remote.channels import ApiError
 from ctdbpy.admin.remote.credentials import Credentials
-from ctdbpy.admin.remote.targets import ApiError
 from ctdbpy.admin.remote.watch import Follower, Notice
 
 __all__ = ["ApiError", "AsyncClient", "Client", "Credentials", "Follower", "Notice"]

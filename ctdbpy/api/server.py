@@ -26,11 +26,11 @@ from ctdbpy.admin.access.grants import CertificateAuthority, get_or_create_ca, h
 from ctdbpy.admin.access.login_links import PAGE_SOCKET
 from ctdbpy.admin.commands import daemons
 from ctdbpy.admin.commands.answers import Answer
-from ctdbpy.admin.remote.targets import PORT
+from ctdbpy.admin.remote.channels import PORT
 from ctdbpy.api.authorization import Authenticator
+from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.api.grpc.methods import Methods
 from ctdbpy.api.grpc.standard_services import standard_handlers
-from ctdbpy.api.operations import CommandRunner
 from ctdbpy.api.tls_proxy import TlsProxy, host_names
 from ctdbpy.api.web.server import TokenValidator, WebServer, link_validator
 from ctdbpy.api.web.sessions import WebUser

@@ -51,7 +51,7 @@ MOVED_MODULES: Final = {
     "remote.messages": "ctdbpy.admin.remote.messages",
     "remote.schema": "ctdbpy.admin.remote.schema",
     "remote.services": "ctdbpy.admin.remote.services",
-    "remote.targets": "ctdbpy.admin.remote.targets",
+    "remote.targets": "ctdbpy.admin.remote.channels",
     "remote.waiting": "ctdbpy.admin.remote.aio",
     "rollback": "ctdbpy.admin.configuration.rollback",
     "sight": "ctdbpy.admin.health.snapshot",

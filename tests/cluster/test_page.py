@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.admin.remote.channels import PORT
 from ctdbpy.admin.remote.credentials import Credentials
-from ctdbpy.admin.remote.targets import PORT
 from ctdbpy.client.connection import DEFAULT_SOCKET
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import PATIENT, Cluster

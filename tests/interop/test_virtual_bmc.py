@@ -13,9 +13,9 @@ import pytest
 
 from ctdbpy.daemon.helpers.fencer.ipc import CancelRequest, FenceAction
 from tests.unit.daemon.conftest import wait_until
-from tests.unit.fencer import conftest
-from tests.unit.fencer.conftest import EXPIRING_S, SECRET, Box, free_port, ipmi, run_box
-from tests.unit.fencer.test_devices import Start
+from tests.unit.daemon.helpers.fencer import conftest
+from tests.unit.daemon.helpers.fencer.conftest import EXPIRING_S, SECRET, Box, free_port, ipmi, run_box
+from tests.unit.daemon.helpers.fencer.test_devices import Start
 
 start = conftest.start
 

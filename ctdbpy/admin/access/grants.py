@@ -22,8 +22,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from ctdbpy.admin.commands.table import Role
+from ctdbpy.admin.remote.channels import SERVER_NAME
 from ctdbpy.admin.remote.credentials import Credentials
-from ctdbpy.admin.remote.targets import SERVER_NAME
 from ctdbpy.client.databases import attach, open_file, read_all
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.transactions import Transaction

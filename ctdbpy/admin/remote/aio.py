@@ -18,17 +18,7 @@ from ctdbpy.admin.commands.reasons import Event
 from ctdbpy.admin.commands.table import is_change
 from ctdbpy.admin.remote import services
 from ctdbpy.admin.remote.blocking import credentials_for
-from ctdbpy.admin.remote.credentials import Credentials
-from ctdbpy.admin.remote.messages import (
-    PACKAGE,
-    PATHS,
-    answer_type,
-    decode_answer,
-    encode_request,
-    message_class,
-    new_message,
-)
-from ctdbpy.admin.remote.targets import (
+from ctdbpy.admin.remote.channels import (
     CHANGE_ATTEMPTS,
     CHANNEL_OPTIONS,
     READY_TIMEOUT_S,
@@ -38,6 +28,16 @@ from ctdbpy.admin.remote.targets import (
     tls_settings,
     to_api_error,
     unreachable_error,
+)
+from ctdbpy.admin.remote.credentials import Credentials
+from ctdbpy.admin.remote.messages import (
+    PACKAGE,
+    PATHS,
+    answer_type,
+    decode_answer,
+    encode_request,
+    message_class,
+    new_message,
 )
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.wire.records import RecordHeader

@@ -18,10 +18,7 @@ from typing import Any, Final
 import grpc
 
 from ctdbpy.admin.remote.blocking import credentials_for
-from ctdbpy.admin.remote.clocks import RemoteClock
-from ctdbpy.admin.remote.credentials import Credentials
-from ctdbpy.admin.remote.messages import PACKAGE, message_class, new_message
-from ctdbpy.admin.remote.targets import (
+from ctdbpy.admin.remote.channels import (
     CHANNEL_OPTIONS,
     auth_metadata,
     grpc_target,
@@ -29,6 +26,9 @@ from ctdbpy.admin.remote.targets import (
     to_api_error,
     unreachable_error,
 )
+from ctdbpy.admin.remote.clocks import RemoteClock
+from ctdbpy.admin.remote.credentials import Credentials
+from ctdbpy.admin.remote.messages import PACKAGE, message_class, new_message
 from ctdbpy.errors import ClientError
 
 _RETRY_S: Final = 0.5

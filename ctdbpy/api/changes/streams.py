@@ -14,7 +14,7 @@ from typing import Final
 from ctdbpy.admin.health.verdict import SUSPENDED
 from ctdbpy.admin.remote.messages import new_message
 from ctdbpy.api.changes.ledger import Ledger, Members, Subscriber
-from ctdbpy.api.operations import Overloaded, exit_on_failure
+from ctdbpy.api.command_runner import Overloaded, exit_on_failure
 from ctdbpy.client.aio import Connection
 from ctdbpy.client.nodes import active
 from ctdbpy.client.tasks import spawn, until_one_ends

@@ -8,12 +8,12 @@ from typing import Any, Final
 import grpc
 
 from ctdbpy.admin.commands.databases import Conflict
+from ctdbpy.admin.remote.channels import PROBLEM_KEY
 from ctdbpy.admin.remote.messages import new_message
-from ctdbpy.admin.remote.targets import PROBLEM_KEY
 from ctdbpy.api.authorization import PermissionDenied, Unauthenticated
+from ctdbpy.api.command_runner import Overloaded
 from ctdbpy.api.event_stream import EventsLost
 from ctdbpy.api.idempotency import OutcomeUnknown, RequestIdReused
-from ctdbpy.api.operations import Overloaded
 from ctdbpy.client.connection import NoDaemon, Refused, TimeUp
 from ctdbpy.client.databases import Unknown
 from ctdbpy.errors import ClientError, CtdbpyError

@@ -16,6 +16,7 @@ from google.protobuf.message import DecodeError, Message
 from ctdbpy.admin.access.grants import DATABASE
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.table import COMMANDS, Command, Role, is_change, method_name
+from ctdbpy.admin.remote.channels import POSITION_KEY
 from ctdbpy.admin.remote.messages import (
     PACKAGE,
     REQUEST_ID,
@@ -24,13 +25,12 @@ from ctdbpy.admin.remote.messages import (
     message_class,
     request_class,
 )
-from ctdbpy.admin.remote.targets import POSITION_KEY
 from ctdbpy.api.authorization import Authenticator, Caller, require_role
 from ctdbpy.api.changes.streams import ChangeStreams
+from ctdbpy.api.command_runner import CommandRunner, cache_key
 from ctdbpy.api.grpc.errors import abort_call
 from ctdbpy.api.grpc.traverse import traverse
 from ctdbpy.api.idempotency import Deduplicator
-from ctdbpy.api.operations import CommandRunner, cache_key
 from ctdbpy.errors import ClientError, CtdbpyError
 from ctdbpy.wire.records import db_id_of
 

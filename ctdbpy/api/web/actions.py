@@ -19,7 +19,7 @@ from ctdbpy.admin.commands import addresses, cluster, nodes
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
 from ctdbpy.admin.commands.confirmations import QUESTIONS
 from ctdbpy.admin.commands.table import ROLES, Command, Role
-from ctdbpy.api.operations import CommandRunner
+from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.client.tasks import spawn
 from ctdbpy.errors import CtdbpyError
 

@@ -27,8 +27,8 @@ from typing import Any, Final
 from ctdbpy.admin.commands import cluster, databases, fences
 from ctdbpy.admin.commands.answers import format_timestamp, to_json_data
 from ctdbpy.admin.commands.reasons import Event
+from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.api.event_stream import EventsLost
-from ctdbpy.api.operations import CommandRunner
 from ctdbpy.api.web import graphs, scripts
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import CtdbpyError

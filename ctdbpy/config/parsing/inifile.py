@@ -3,7 +3,7 @@
 
 Lines are `[section]` or `name = value`. Comments begin with `#` or `;` and take a whole line; a `#` in a
 value belongs to the value. A backslash at the end continues a line. Several spaces count as one.
-Source: observed from ctdb-config 4.17 with the inputs of tests/unit/config/test_inifile.py.
+Source: observed from ctdb-config 4.17 with the inputs of tests/unit/config/parsing/test_inifile.py.
 """
 
 from __future__ import annotations

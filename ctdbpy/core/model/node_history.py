@@ -10,7 +10,7 @@ from collections import deque
 from dataclasses import replace
 from typing import Final
 
-from ctdbpy.core.model.own_events import NodeEventLog
+from ctdbpy.core.model.event_log import NodeEventLog
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.structures import Reason, reason_text
 

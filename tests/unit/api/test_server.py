@@ -25,6 +25,7 @@ from ctdbpy.admin.access import grants
 from ctdbpy.admin.commands import cluster, nodes
 from ctdbpy.admin.commands.databases import Record
 from ctdbpy.admin.commands.table import ROLES, Role
+from ctdbpy.admin.remote.channels import start_position
 from ctdbpy.admin.remote.messages import (
     PATHS,
     REQUEST_ID,
@@ -33,7 +34,6 @@ from ctdbpy.admin.remote.messages import (
     new_message,
     request_class,
 )
-from ctdbpy.admin.remote.targets import start_position
 from ctdbpy.api.changes.streams import STREAMS_MAX
 from ctdbpy.api.client import ApiError, AsyncClient, Client, Credentials, Follower
 from ctdbpy.cli.ctdbctl.program import main

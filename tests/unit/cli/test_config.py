@@ -29,7 +29,7 @@ from ctdbpy.wire.structures import (
 )
 from tests.unit.cli.conftest import Run
 from tests.unit.daemon.conftest import LIMIT_S, PATIENT_NODE, Cluster, Daemon, wait_until
-from tests.unit.daemon.test_configuring import addresses_of, give_cluster_file
+from tests.unit.daemon.files.test_configuration import addresses_of, give_cluster_file
 
 Config = Callable[..., subprocess.CompletedProcess[str]]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.unit.cli.conftest import Run
 from tests.unit.daemon.conftest import Cluster
-from tests.unit.daemon.test_configuring import addresses_of, give_cluster_file
+from tests.unit.daemon.files.test_configuration import addresses_of, give_cluster_file
 
 
 def test_programs_get_the_configuration_as_a_tree(run: Run, make: Cluster) -> None:

@@ -13,8 +13,8 @@ from ctdbpy.cli.ctdbctl.cluster import questions
 from ctdbpy.cli.ctdbctl.cluster.questions import InitOptions, Questions
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.errors import ClientError
+from tests.unit.admin.bootstrap.test_plan import TWO, host
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.test_new_cluster import TWO, host
 
 NODES = """\
 quorum: majority

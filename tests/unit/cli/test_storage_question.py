@@ -13,7 +13,7 @@ from ctdbpy.cli.ctdbctl.cluster import questions
 from ctdbpy.cli.ctdbctl.cluster.questions import InitOptions, Questions
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.config.yaml.writer import format_cluster
-from tests.unit.cli.test_new_cluster import TWO, host
+from tests.unit.admin.bootstrap.test_plan import TWO, host
 
 
 @pytest.mark.parametrize(

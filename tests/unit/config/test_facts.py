@@ -6,7 +6,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from ctdbpy.config.facts import changes, facts_of, format_facts, is_shared, parse_facts
-from tests.unit.config.test_cluster_file import WHOLE, configure
+from tests.unit.config.schema.test_cluster_file import WHOLE, configure
 
 
 def test_facts_are_sent_as_text(tmp_path: Path) -> None:

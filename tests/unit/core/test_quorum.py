@@ -24,8 +24,8 @@ from ctdbpy.wire.records import RecordHeader
 from ctdbpy.wire.srvids import SRVID_LEADER
 from tests.unit.core.clusters import Cluster
 from tests.unit.core.fakes import Harness, of_kind, several_nodes
+from tests.unit.core.membership.election.test_locked_clusters import LockedCluster
 from tests.unit.core.test_clusters import VOLATILE, agree, attach, stored
-from tests.unit.core.test_locked_clusters import LockedCluster
 
 
 def running(count: int = 3, quorum: Quorum = Quorum.MAJORITY) -> Cluster:

@@ -18,8 +18,8 @@ from ctdbpy.wire.packets import ReqControl
 from ctdbpy.wire.structures import VnnMap
 from tests.unit.core.delays import DelayingCluster
 from tests.unit.core.fakes import FIRST_GENERATION, Harness, of_kind, several_nodes
-from tests.unit.core.test_election import in_term, leads
-from tests.unit.core.test_fencing import lose, orders
+from tests.unit.core.fencing.test_fencing import lose, orders
+from tests.unit.core.membership.election.test_election import in_term, leads
 from tests.unit.core.test_quorum import logged, running
 
 

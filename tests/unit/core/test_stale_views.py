@@ -10,8 +10,8 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReqControl
 from ctdbpy.wire.structures import NodeFlagChange, VnnMap
 from tests.unit.core.fakes import of_kind
+from tests.unit.core.records.test_commits import buffer
 from tests.unit.core.test_clusters import PERSISTENT, agree, attach, stored
-from tests.unit.core.test_commits import buffer
 from tests.unit.core.three_nodes import LEADER, ThreeNodes
 
 

@@ -26,7 +26,7 @@ from ctdbpy.daemon.loop.tasks import Tasks
 from ctdbpy.errors import ConfigError
 from ctdbpy.host.process.children import Children
 from tests.unit.daemon.conftest import wait_until
-from tests.unit.fencer.conftest import SECRET, free_port, run_controller
+from tests.unit.daemon.helpers.fencer.conftest import SECRET, free_port, run_controller
 
 ROOT = Path(__file__).resolve().parents[3]
 AGENTS = ROOT / ".dev" / "agents"

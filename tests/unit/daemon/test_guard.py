@@ -20,7 +20,7 @@ from ctdbpy.engine import engine as upcalls
 from ctdbpy.engine.engine import Engine
 from tests.unit.daemon.conftest import Cluster, Daemon, cpu_wait_s, is_alive, wait_until
 from tests.unit.daemon.test_nodes import sees
-from tests.unit.store.network import DB, call, decoded, single
+from tests.unit.engine.network import DB, call, decoded, single
 
 S = 1_000_000
 

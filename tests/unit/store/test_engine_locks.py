@@ -14,8 +14,8 @@ from ctdbpy.store.tdb import Tdb
 from ctdbpy.store.workers.waiter_ipc import Op
 from ctdbpy.wire.constants import CallId
 from ctdbpy.wire.packets import ReplyCall, ReplyDmaster, ReqCall
+from tests.unit.engine.network import DB, GENERATION, call, decoded, record, single
 from tests.unit.store.conftest import WaiterProcess
-from tests.unit.store.network import DB, GENERATION, call, decoded, record, single
 
 Start = Callable[[Tdb], WaiterProcess]
 

@@ -12,7 +12,7 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReplyControl, ReqControl
 from ctdbpy.wire.records import RecordHeader
 from ctdbpy.wire.structures import KeyData, PushRecord, VnnMap
-from tests.unit.store.network import DB, GENERATION, Network, call, decoded, record, single
+from tests.unit.engine.network import DB, GENERATION, Network, call, decoded, record, single
 
 KEY = b"key"
 COPIED = RecordFlag.MIGRATED_WITH_DATA

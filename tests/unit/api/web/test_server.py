@@ -16,7 +16,7 @@ import aiohttp
 import pytest
 
 from ctdbpy.admin.access.login_links import PAGE_SOCKET, make_link
-from ctdbpy.api.operations import CommandRunner
+from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.api.web import live
 from ctdbpy.api.web.server import KEY_HEADER, WebServer, link_validator
 from ctdbpy.host.unix_socket import ListeningSocket

@@ -1,0 +1,149 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The file system releases only lost nodes, only with a quorum; and they serve only with mounts that work."""
+
+from __future__ import annotations
+
+import pytest
+
+from ctdbpy.core.effects import DisconnectStorage, Fence, ReleaseNode
+from ctdbpy.core.inputs import (
+    EventEnded,
+    Fenced,
+    Paused,
+    PeerState,
+    StorageDisconnected,
+    StoragePrepared,
+    StorageProbed,
+)
+from ctdbpy.core.state import Quorum
+from ctdbpy.wire.constants import NodeFlag
+from tests.unit.core.clusters import Cluster
+from tests.unit.core.fakes import of_kind
+from tests.unit.core.fencing.test_fencing import lose
+from tests.unit.core.test_clusters import agree
+
+
+def running(**changes):
+    """Node 2 leads. Each node's first probe has not answered yet."""
+    cluster = Cluster(3, quorum=Quorum.MAJORITY, has_storage_driver=True, **changes)
+    for pnn in range(3):
+        cluster.give(pnn, StoragePrepared((f"10.9.0.{pnn}",)))
+    cluster.advance(10)
+    agree(cluster, 0, 1, 2)
+    return cluster
+
+
+def releases(cluster):
+    return [each for node in cluster.nodes for each in of_kind(node.effects, ReleaseNode)]
+
+
+def is_healthy(cluster, pnn):
+    return not cluster.nodes[2].node.state.nodes[pnn].flags & NodeFlag.UNHEALTHY
+
+
+@pytest.mark.parametrize("lost", [0, 2], ids=["member", "leader"])
+def test_each_member_releases_a_lost_node_once_by_the_addresses_that_it_has_told(lost):
+    cluster = running()
+    lose(cluster, lost)
+    cluster.advance(10)
+    next(node for node in cluster.nodes if node.node.state.pnn != lost).node.state.request_recovery("a test")
+    cluster.advance(10)
+    found = sorted((each.is_leader, each.pnn, each.storage_addresses) for each in releases(cluster))
+    assert found == [(is_leader, lost, (f"10.9.0.{lost}",)) for is_leader in (False, True)]
+
+
+@pytest.mark.parametrize("sight", [PeerState.GONE, PeerState.QUIESCED])
+def test_a_node_that_has_said_that_it_stopped_is_not_released(sight):
+    cluster = running()
+    lose(cluster, 0, sight)
+    cluster.advance(10)
+    agree(cluster, 1, 2)
+    assert not releases(cluster)
+
+
+def test_a_node_that_a_third_one_hears_is_not_released():
+    cluster = running()
+    cluster.cut(0, 2)
+    cluster.advance(10)
+    assert cluster.nodes[2].node.state.lmasters == (1, 2)
+    assert not releases(cluster)
+
+
+def test_a_minority_releases_no_node():
+    cluster = running()
+    lose(cluster, 0)
+    lose(cluster, 1)
+    cluster.advance(10)
+    assert 1 not in [each.pnn for each in releases(cluster)]
+
+
+def test_an_eviction_counts_as_fencing_although_heartbeats_arrive():
+    cluster = running(fences=True)
+    lose(cluster, 0, PeerState.STALLED)
+    cluster.advance(5)
+    (fence,) = of_kind(cluster.nodes[2].effects, Fence)
+    assert fence.storage_addresses == ("10.9.0.0",)
+    cluster.give(2, Fenced(0, device="CephFS", keeps_running=True))
+    cluster.advance(1)
+    agree(cluster, 1, 2)
+
+
+def probed(cluster, **mounts):
+    """Node 0's probe answers, and the next one begins. The mount /backup never works."""
+    found = {"/backup": "it is stopped"} | {f"/{name}": error for name, error in mounts.items()}
+    cluster.give(0, StorageProbed(tuple(found.items())))
+    cluster.advance(5)
+
+
+def test_a_node_that_was_left_out_is_unhealthy_until_its_mounts_work_again():
+    cluster = running()
+    probed(cluster, nas="")
+    for change in (cluster.cut, cluster.link):
+        change(0, 1)
+        change(0, 2)
+        cluster.advance(20)
+    assert cluster.nodes[0].node.state.lmasters == (0, 1, 2)
+    # The first answer is that of the probe from before the loss.
+    for mounts in ({"nas": ""}, {"nas": None}, {"nas": "it was evicted"}, {}, {"nas": ""}):
+        assert not is_healthy(cluster, 0)
+        probed(cluster, **mounts)
+    assert is_healthy(cluster, 0)
+
+
+@pytest.mark.parametrize(
+    ("was_suspended", "error", "stays_healthy"),
+    [(True, "it was evicted", False), (True, None, True), (False, "the volume is stopped", True)],
+)
+def test_without_being_left_out_only_an_error_after_a_suspension_counts(was_suspended, error, stays_healthy):
+    cluster = running()
+    probed(cluster, nas="")
+    if was_suspended:
+        cluster.give(0, Paused(1.0))
+        cluster.advance(2)
+    probed(cluster, nas=error)
+    assert is_healthy(cluster, 0) is stays_healthy
+
+
+def disconnect(cluster, pnn):
+    (wanted,) = of_kind(cluster.nodes[pnn].effects, DisconnectStorage)
+    assert "startrelease" not in [each.name for each in cluster.nodes[pnn].events]
+    cluster.give(pnn, StorageDisconnected(wanted.request_id))
+
+
+@pytest.mark.parametrize("release", [ReleaseNode, Fence])
+@pytest.mark.parametrize("hangs", [False, True])
+def test_a_release_waits_for_the_grace_period_of_each_member_but_not_for_ever(release, hangs):
+    cluster = running(scripts_first=True, fences=release is Fence)
+    cluster.nodes[1].hold_events = True
+    lose(cluster, 0)
+    cluster.advance(3)
+    disconnect(cluster, 1)
+    disconnect(cluster, 2)
+    cluster.advance(1)
+    (event,) = (each for each in cluster.nodes[1].events if each.name == "startrelease")
+    assert not of_kind(cluster.nodes[2].effects, release)
+    if hangs:
+        cluster.advance(9)
+    else:
+        cluster.give(1, EventEnded(event.event_id, 0, ""))
+    assert of_kind(cluster.nodes[2].effects, release)
