@@ -170,7 +170,7 @@ class JobKind(Enum):
                                               or that buffer, to a new TDB file on disk
     CHECK       -                             -      tdb_check of the file
     VACUUM_SCAN -                             parts: rec_data (key, header) of empty records owned here
-    FREE_AREAS  -                             last: u32 free areas in the file, adjacent ones merged
+    FREELIST_SIZE  -                             last: u32 free areas in the file, adjacent ones merged
     REPACK      -                             -      rewrite the file without them, if that is quick
     """
 
@@ -193,7 +193,7 @@ class JobKind(Enum):
     KEEP = "keep"
     CHECK = "check"
     VACUUM_SCAN = "vacuum_scan"
-    FREE_AREAS = "free_areas"
+    FREELIST_SIZE = "free_areas"
     REPACK = "repack"
 
 

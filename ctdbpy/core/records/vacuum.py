@@ -200,7 +200,7 @@ class Vacuum:
         if db_id not in self._fragmented:
             return
         self._fragmented.discard(db_id)
-        free_areas = await self._run_job(JobKind.FREE_AREAS, database)
+        free_areas = await self._run_job(JobKind.FREELIST_SIZE, database)
         if free_areas is not None and U32.unpack(free_areas) > self._state.tunables.repack_limit:
             await self._run_job(JobKind.REPACK, database)
 

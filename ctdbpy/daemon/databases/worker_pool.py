@@ -75,7 +75,7 @@ _KINDS_WITHOUT_ARGS: Final = {
     JobKind.CANCEL: TaskKind.CANCEL,
     JobKind.WIPE: TaskKind.WIPE,
     JobKind.CHECK: TaskKind.CHECK,
-    JobKind.FREE_AREAS: TaskKind.FREELIST_SIZE,
+    JobKind.FREELIST_SIZE: TaskKind.FREELIST_SIZE,
     JobKind.REPACK: TaskKind.REPACK,
 }
 

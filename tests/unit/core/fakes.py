@@ -182,7 +182,7 @@ class Workers:
                     and RecordHeader.unpack(data).dmaster == self.records.pnn
                 ]
                 return [b"".join(empty)] if empty else [], b"", ""
-            case JobKind.FREE_AREAS:
+            case JobKind.FREELIST_SIZE:
                 return [], struct.pack("=I", self.free_areas), ""
             case JobKind.FREEZE | JobKind.THAW | JobKind.CHECK | JobKind.REPACK:
                 pass

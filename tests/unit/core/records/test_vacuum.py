@@ -315,11 +315,11 @@ def test_a_fragmented_file_is_repacked_after_records_were_deleted() -> None:
     assert not harness.workers.seen
     empty(harness, db_id, b"gone")
     harness.advance(10)
-    assert [job.kind for job in harness.workers.seen] == [JobKind.FREE_AREAS, JobKind.REPACK]
+    assert [job.kind for job in harness.workers.seen] == [JobKind.FREELIST_SIZE, JobKind.REPACK]
     harness.workers.free_areas = 10_000
     empty(harness, db_id, b"gone, too")
     harness.advance(10)
-    assert [job.kind for job in harness.workers.seen][2:] == [JobKind.FREE_AREAS]
+    assert [job.kind for job in harness.workers.seen][2:] == [JobKind.FREELIST_SIZE]
 
 
 def test_room_of_records_deleted_for_another_node_is_used_again() -> None:
@@ -330,7 +330,7 @@ def test_room_of_records_deleted_for_another_node_is_used_again() -> None:
     assert harness.ask(Control.TRY_DELETE_RECORDS, doomed).status == 0
     assert not harness.records.databases[db_id].records
     harness.advance(11)
-    assert [job.kind for job in harness.workers.seen] == [JobKind.FREE_AREAS]
+    assert [job.kind for job in harness.workers.seen] == [JobKind.FREELIST_SIZE]
 
 
 def test_a_record_that_a_client_writes_while_other_nodes_are_asked_is_kept():
