@@ -10,8 +10,8 @@ from typing import Final
 import click
 
 from ctdbpy.admin.commands.scripts import event_paths
+from ctdbpy.admin.ssh import LOCAL, query_ctdbctl
 from ctdbpy.cli.ctdbctl.framework.commands import Group, yes_option
-from ctdbpy.cli.ctdbctl.framework.other_hosts import LOCAL, query_ctdbctl
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import NodeFlag

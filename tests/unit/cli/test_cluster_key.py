@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from ctdbpy.admin.backup.collection import collect_files
-from ctdbpy.cli.ctdbctl.support_bundle.masking import MASK, mask_text
+from ctdbpy.admin.support_bundle.masking import MASK, mask_text
 from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.paths import Paths
 from tests.unit.cli.conftest import Run

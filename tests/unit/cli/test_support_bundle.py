@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.admin.support_bundle.masking import MASK, mask_data, mask_text
 from ctdbpy.cli.ctdbctl.support_bundle.command import MAX_SAMBA_LOGS, samba_logs
-from ctdbpy.cli.ctdbctl.support_bundle.masking import MASK, mask_data, mask_text
 from tests.unit.cli.conftest import Run
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
 

@@ -19,8 +19,8 @@ from ctdbpy.admin.backup.collection import collect_files
 from ctdbpy.admin.backup.creation import NodePart, read_part, write_part
 from ctdbpy.admin.backup.installation import find_restore_obstacle, install
 from ctdbpy.admin.backup.manifest import DamagedBackup, NodeEntry
+from ctdbpy.admin.ssh import QUERY_TIMEOUT_S, memory_file, run_ctdbctl
 from ctdbpy.cli.ctdbctl.backup.group import backup
-from ctdbpy.cli.ctdbctl.framework.other_hosts import QUERY_TIMEOUT_S, memory_file, run_ctdbctl
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths

@@ -28,9 +28,9 @@ from ctdbpy.admin.backup.remapping import (
     plan_remapping,
     remap_part,
 )
+from ctdbpy.admin.ssh import CHANGE_TIMEOUT_S, LOCAL, query_ctdbctl
 from ctdbpy.cli.ctdbctl.backup.group import backup, creation_time, secrets_option
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, wait_option, yes_option
-from ctdbpy.cli.ctdbctl.framework.other_hosts import CHANGE_TIMEOUT_S, LOCAL, query_ctdbctl
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.client import backups, databases
 from ctdbpy.config.parsing.addresses import is_local_address

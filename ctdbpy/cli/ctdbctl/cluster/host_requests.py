@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from ctdbpy.admin.bootstrap.plan import HostReport, NewNode
 from ctdbpy.admin.configuration.comparison import CLOCK_SKEW_MAX_S, clock_ahead_s
-from ctdbpy.cli.ctdbctl.framework.other_hosts import memory_file, query_ctdbctl
+from ctdbpy.admin.ssh import memory_file, query_ctdbctl
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode

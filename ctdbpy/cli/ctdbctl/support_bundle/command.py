@@ -20,11 +20,11 @@ from typing import Any, Final
 import click
 
 import ctdbpy
+from ctdbpy.admin.support_bundle.forked import run_forked
+from ctdbpy.admin.support_bundle.masking import mask_data, mask_text
 from ctdbpy.cli.ctdbctl.framework.commands import CtlCommand
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.program import ctdbctl, main
-from ctdbpy.cli.ctdbctl.support_bundle.forked import run_forked
-from ctdbpy.cli.ctdbctl.support_bundle.masking import mask_data, mask_text
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, ConfigError

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.cli.ctdbctl.framework.other_hosts import extract_error
+from ctdbpy.admin.ssh import extract_error
 
 
 @pytest.mark.parametrize(
