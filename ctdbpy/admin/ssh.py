@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Runs `ctdbctl` on the hosts of a cluster, also on those where no daemon runs.
+"""Runs commands and writes files on the hosts of a cluster, also on those where no daemon runs.
 
-On this host it runs in a process of its own, because it may hang. On other hosts it runs through ssh, or
-through the program that ONNODE_SSH names. Standard input and output may carry secrets: they stay in memory.
+Other hosts are reached by ssh, or by the program that ONNODE_SSH names, as with upstream's onnode. On this
+host `ctdbctl` runs in a child process, because it may hang. Its input and output may carry secrets, so they
+stay in memory.
 """
 
 from __future__ import annotations
@@ -12,6 +13,9 @@ import os
 import shlex
 import subprocess
 import sys
+import threading
+import time
+from pathlib import Path
 from typing import IO, Final
 
 from ctdbpy.config.parsing.addresses import is_local_address
@@ -23,6 +27,15 @@ LOCAL: Final = ""
 QUERY_TIMEOUT_S: Final = 60.0
 #: For changes: databases are sent, written and synced.
 CHANGE_TIMEOUT_S: Final = 3600.0
+
+#: ssh exits with this code if it did not reach the host. The command itself has not run then.
+_EXIT_UNREACHABLE: Final = 255
+#: The exit code for a command that timed out, as in timeout(1).
+_EXIT_TIMEOUT: Final = 124
+#: How long to keep reading output after the command exits, if there is a timeout.
+_READ_TIMEOUT_S: Final = 1.0
+#: Options for ssh. It then notices within seconds that a host is off, or fails during the command.
+_KEEPALIVE_OPTIONS: Final = ("-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=5")
 
 _ADD_KEY: Final = (
     "root must be able to log in there without a password: add a public key of this host's root "
@@ -62,9 +75,6 @@ def run_ctdbctl(
     if address == LOCAL or is_local_address(address):
         argv = [sys.executable, "-P", "-m", "ctdbpy.cli", *args]
     else:
-        # Imported here because that module imports half of the program.
-        from ctdbpy.cli.ctdbctl.node.hosts import ssh_argv
-
         argv = [*ssh_argv(), address, shlex.join(["ctdbctl", *args])]
     with memory_file() as stderr:
         try:
@@ -99,3 +109,129 @@ def extract_error(stderr: str, address: str) -> str:
 def memory_file() -> IO[bytes]:
     """A file in memory only, because it may hold secrets."""
     return open(os.memfd_create("ctdbpy"), "w+b")
+
+
+# -- files ----------------------------------------------------------------------------------------
+
+
+def push_file(address: str, path: Path) -> str:
+    """Copy a local file to the same path on a host, atomically. Returns the error, or ""."""
+    script = write_file_script(path, path.stat().st_mode & 0o7777)
+    with path.open("rb") as file:
+        return _run(_shell_argv(address, script), file, None)
+
+
+def write_file_script(path: Path, mode: int, *, make_directory: bool = False) -> str:
+    """A shell command that atomically replaces a file with its standard input."""
+    part, name, directory = map(shlex.quote, (f"{path}.{os.getpid()}.part", str(path), str(path.parent)))
+    mkdir = f"umask 022 && mkdir -p {directory} && " if make_directory else ""
+    # Sync the file before the rename, and the directory afterwards: the power may fail at any moment.
+    return (
+        f"{mkdir}umask 077 && cat >{part} && chmod {mode:o} {part} && sync {part}"
+        f" && mv -f {part} {name} && sync {directory}"
+    )
+
+
+def run_script(address: str, script: str, stdin: bytes, *, via: str | None, name: str | int) -> str:
+    """Run a shell command on another host. Returns the error, or "".
+
+    Pass secrets as `stdin`, because `ps` shows the command to all users of both hosts.
+    via: A command to use instead of ssh. It may contain {address} and {name}.
+    """
+    try:
+        login = shlex.split(via.format(address=address, name=name)) if via else [*ssh_argv(), address]
+    except (ValueError, LookupError) as error:
+        return f"cannot use '{via}': {error}"
+    with memory_file() as file:
+        file.write(stdin)
+        file.seek(0)
+        return _run([*login, script], file, QUERY_TIMEOUT_S)
+
+
+def _run(argv: list[str], stdin: IO[bytes], timeout_s: float | None) -> str:
+    try:
+        result = subprocess.run(argv, stdin=stdin, capture_output=True, timeout=timeout_s, check=False)
+    except (OSError, subprocess.TimeoutExpired) as error:
+        return str(error)
+    stderr = result.stderr.decode(errors="replace").strip() or f"status {result.returncode}"
+    return f"'{argv[0]}' says: {stderr}" if result.returncode else ""
+
+
+# -- shell commands -------------------------------------------------------------------------------
+
+
+def _shell_argv(address: str, line: str, *options: str) -> list[str]:
+    """The command that runs a line of shell on the host with this address."""
+    program = _ssh_program()
+    if program == ["ssh", *_KEEPALIVE_OPTIONS] and is_local_address(address):
+        # As with ssh, it begins in the home directory.
+        return ["sh", "-c", f"cd && {line}"]
+    return [*program, *options, address, line]
+
+
+def _ssh_program() -> list[str]:
+    program = shlex.split(os.environ.get("ONNODE_SSH") or "ssh")
+    return [*program, *_KEEPALIVE_OPTIONS] if program == ["ssh"] else program
+
+
+def ssh_argv() -> list[str]:
+    """The command that logs in on another host without asking for a password. Append address and command."""
+    program = _ssh_program()
+    return [*program, "-o", "BatchMode=yes"] if program == ["ssh", *_KEEPALIVE_OPTIONS] else program
+
+
+class RemoteCommand:
+    """A command on one node."""
+
+    def __init__(self, pnn: int, address: str, line: str) -> None:
+        self.pnn = pnn
+        self.address = address
+        self._argv = _shell_argv(address, line, "-n")
+        self._process: subprocess.Popen[bytes] | None = None
+        self._readers: list[threading.Thread] = []
+        self.output: dict[str, bytes] = {"out": b"", "err": b""}
+        self.exit_code = 0
+        self._started_s = 0.0
+
+    def start(self, *, capture: bool) -> None:
+        pipe = subprocess.PIPE if capture else None
+        self._started_s = time.monotonic()
+        try:
+            self._process = subprocess.Popen(self._argv, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe)
+        except OSError as error:
+            raise ClientError(
+                f"cannot run a command on node {self.pnn}: '{self._argv[0]}': {error.strerror}"
+            ) from error
+        for name, stream in (("out", self._process.stdout), ("err", self._process.stderr)):
+            if stream is not None:
+                # Each pipe has a thread that reads it, so that no node waits because its pipe is full.
+                reader = threading.Thread(target=self._read, args=(name, stream), daemon=True)
+                reader.start()
+                self._readers.append(reader)
+
+    def _read(self, name: str, stream: IO[bytes]) -> None:
+        with stream:
+            self.output[name] = stream.read()
+
+    def wait(self, timeout_s: float | None) -> int:
+        """Wait for the command to exit, at most `timeout_s` from its start. Returns its exit code."""
+        assert self._process is not None
+        timed_out = False
+        try:
+            rest_s = None if timeout_s is None else max(0.0, self._started_s + timeout_s - time.monotonic())
+            code = self._process.wait(rest_s)
+        except subprocess.TimeoutExpired:
+            self._process.kill()
+            self._process.wait()
+            timed_out, code = True, _EXIT_TIMEOUT
+        for reader in self._readers:
+            # A background child of the command may keep the pipe open.
+            reader.join(None if timeout_s is None else _READ_TIMEOUT_S)
+        if timed_out:
+            text = f"the command did not end within {timeout_s:g} s\n"
+            if self._readers:
+                self.output["err"] += text.encode()
+            else:
+                sys.stderr.write(text)
+        self.exit_code = code if code >= 0 else _EXIT_UNREACHABLE
+        return self.exit_code

@@ -18,11 +18,11 @@ from typing import Final
 
 import click
 
+from ctdbpy.admin.ssh import ssh_argv
 from ctdbpy.cli.ctdbctl.cluster.group import cluster
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, watch_option, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
-from ctdbpy.cli.ctdbctl.node.hosts import ssh_argv
 from ctdbpy.client.cluster_keys import NodeKeys, keys_of, newer_than, unsigned_at
 from ctdbpy.client.connection import NoDaemon
 from ctdbpy.client.nodes import Cluster

@@ -27,8 +27,8 @@ from ctdbpy.admin.configuration.rollout import (
     apply_plan,
     make_plan,
 )
+from ctdbpy.admin.ssh import ssh_argv
 from ctdbpy.cli.ctdbctl.framework.session import Session
-from ctdbpy.cli.ctdbctl.node.hosts import ssh_argv
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.config.paths import Paths

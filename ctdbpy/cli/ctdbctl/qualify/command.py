@@ -148,8 +148,8 @@ def _run_tests(session: Session, options: QualifyOptions, which: str, nodes_file
     # Imported here because these modules import half of the program.
     from ctdbpy.admin.qualify import run, table
     from ctdbpy.admin.qualify.pool import WorkerPool
-    from ctdbpy.admin.ssh import extract_error
-    from ctdbpy.cli.ctdbctl.node.hosts import select_hosts, ssh_argv
+    from ctdbpy.admin.ssh import extract_error, ssh_argv
+    from ctdbpy.cli.ctdbctl.node.hosts import select_hosts
 
     if not options.path.startswith("/"):
         raise click.UsageError(
