@@ -131,8 +131,8 @@ class HealthComparison:
 
     async def _compare(self, current: _Round) -> None:
         state = self._state
-        text = f"checking nodes {format_ranges(sorted(current.targets))} before they take addresses of unhealthy nodes"
-        state.log(LogLevel.INFO, text)
+        targets = format_ranges(sorted(current.targets))
+        state.log(LogLevel.INFO, f"checking nodes {targets} before they take addresses of unhealthy nodes")
         just_failed = {pnn for pnn, at_s in self._failed_s.items() if current.began_s - at_s <= JUST_FAILED_S}
         # Restarted checks, as after a recovery, would not show for how long they have hung already.
         self._failed_s = {}

@@ -32,7 +32,7 @@ from ctdbpy.wire.fences import WAITS_FOR_FENCING, LeftOut
 RETRY_S: Final = 2.0
 #: The heartbeats of a powered-off node must stop within this long after `State.heartbeat_timeout_s`.
 VERIFY_TIMEOUT_S: Final = 0.2
-#: A node that other nodes still reach has this long after `State.heartbeat_timeout_s` to self-fence. Then it is fenced.
+#: A node that others still reach is fenced unless it self-fences this soon after the heartbeat timeout.
 SELF_FENCE_TIMEOUT_S: Final = 2.0
 _POLL_S: Final = 0.05
 #: In these states a lost node can no longer write: its databases are frozen, or its daemon has exited.

@@ -55,8 +55,8 @@ class IndirectIsolation:
         peer_state = state.liveness.peers.get(pnn)
         if peer_state not in (PeerState.LIVE, PeerState.QUIESCED):
             return LeftOut.UNHEARD
-        # The last heartbeat may be from before the node's last recovery. After `heartbeat_timeout_s` a newer one has
-        # arrived, or the node would count as silent.
+        # The last heartbeat may be from before the node's last recovery. After `heartbeat_timeout_s` a newer
+        # one has arrived, or the node would count as silent.
         since_s = max(membership.excluded_since_s[pnn], state.lease.last_pause_s)
         is_recent = state.now_s - since_s > state.heartbeat_timeout_s + state.sites.extra_timeout_s.get(
             pnn, 0.0

@@ -162,7 +162,8 @@ class Traverses:
             self.timeouts += 1
             self._state.log(
                 LogLevel.ERROR,
-                f"traverse of {traverse.database.name!r} timed out waiting for nodes {sorted(traverse.remaining)}",
+                f"traverse of {traverse.database.name!r} timed out "
+                f"waiting for nodes {sorted(traverse.remaining)}",
             )
             self._abort(traverse, finish=True)
 

@@ -162,8 +162,8 @@ class JointQuorum:
         absent = [pnn for pnn in current.rule.members if pnn in staying and pnn not in connected]
         if absent:
             return (
-                f"node {_format_pnns(absent)} has to agree and cannot be reached; start it, or delete it if it is "
-                "gone for good"
+                f"node {_format_pnns(absent)} has to agree and cannot be reached; "
+                "start it, or delete it if it is gone for good"
             )
         if not incoming.is_met_by(connected):
             return f"{incoming} has to be connected; start more of them"
@@ -181,8 +181,8 @@ class JointQuorum:
         if not others:
             return ""
         return (
-            f"node {_format_pnns(others)} has another nodes file or quorum setting; make both the same on all "
-            "nodes, then run 'ctdbctl node reload'"
+            f"node {_format_pnns(others)} has another nodes file or quorum setting; "
+            "make both the same on all nodes, then run 'ctdbctl node reload'"
         )
 
 
