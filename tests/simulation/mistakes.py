@@ -226,7 +226,7 @@ def recovery_ignores_copies(patch: pytest.MonkeyPatch) -> None:
 
 
 def ban_never_ends(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Flags, "wake", lambda self, _now_s: setattr(self, "_ban_expires_s", None))
+    patch.setattr(Flags, "wake", lambda self, _now_s: patch.setattr(self, "_ban_expires_s", None))
 
 
 def failed_commit_is_acknowledged(patch: pytest.MonkeyPatch) -> None:

@@ -38,11 +38,11 @@ def a_remote_client_is_answered_early(patch: pytest.MonkeyPatch) -> None:
 
 
 def lost_calls_are_not_repeated(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(MemoryRecords, "repeat_calls", _nothing, raising=False)
+    patch.setattr(MemoryRecords, "repeat_calls", _nothing)
 
 
 def a_returning_node_keeps_its_packets(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(MemoryRecords, "reset_peer_state", _nothing, raising=False)
+    patch.setattr(MemoryRecords, "reset_peer_state", _nothing)
 
 
 def a_returning_node_keeps_its_records(patch: pytest.MonkeyPatch) -> None:
