@@ -212,7 +212,8 @@ class Drain:
         unserved = sorted(moved - self._served_addresses()) if not force else []
         if unserved:
             raise ClientError(
-                f"cannot drain node {self._pnn}: no node serves {_format_list(unserved)} now; the node stays disabled"
+                f"cannot drain node {self._pnn}: no node serves {_format_list(unserved)} now; "
+                "the node stays disabled"
             )
         self._report(Step.ADDRESSES, f"node {self._pnn} serves no addresses any more")
 

@@ -16,7 +16,7 @@ from typing import Final
 
 from ctdbpy.admin.access.grants import Grant, find_grants, hash_token
 from ctdbpy.admin.commands.answers import Answer
-from ctdbpy.admin.commands.table import Role
+from ctdbpy.admin.commands.definition import Role
 from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.client.connection import NoDaemon
 from ctdbpy.client.nodes import Cluster

@@ -24,7 +24,8 @@ from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar, cast
 
 from ctdbpy.admin.commands.answers import Answer, with_names
 from ctdbpy.admin.commands.cluster import ClusterStatus
-from ctdbpy.admin.commands.table import ROLES, Role
+from ctdbpy.admin.commands.definition import Role
+from ctdbpy.admin.commands.table import ROLES
 from ctdbpy.api.event_stream import EventLog
 from ctdbpy.api.idempotency import NotStarted
 from ctdbpy.api.qualification import QualificationCache

@@ -63,8 +63,8 @@ def why_not_reload(connection: Connection, nodes: Collection[NodeEntry], members
     found = quorum_of(profiles, connection.pnn)
     if found is not None and not found.agreement.is_met_by(connected):
         return (
-            f"nodes need {found.agreement} in order to serve, and only node {_format_pnns(connected)} can be "
-            "reached: start more of them first"
+            f"nodes need {found.agreement} in order to serve, and only node {_format_pnns(connected)} "
+            "can be reached: start more of them first"
         )
     old = [pnn for pnn in connected if pnn not in profiles or QUORUM_CONFIGS not in profiles[pnn].features]
     if len(old) < len(connected) and old and (len(before) > 2) != (len(members) > 2):

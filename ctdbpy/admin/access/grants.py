@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from ctdbpy.admin.commands.table import Role
+from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.remote.channels import SERVER_NAME
 from ctdbpy.admin.remote.credentials import Credentials
 from ctdbpy.client.databases import attach, open_file, read_all

@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
+from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, resolve_node
 from ctdbpy.client import addresses
 from ctdbpy.client.connection import Refused
@@ -109,6 +110,7 @@ class Connections(Answer):
     connections: tuple[ClientConnection, ...]
 
 
+@command("Addresses", Role.VIEW)
 def list_(cluster: Cluster, *, node: int | None = None) -> AddressList:
     """Show all public addresses and their nodes.
 
@@ -134,6 +136,7 @@ def list_(cluster: Cluster, *, node: int | None = None) -> AddressList:
     return AddressList(tuple(answers))
 
 
+@command("Addresses", Role.VIEW)
 def info(cluster: Cluster, *, address: str, node: int | None = None) -> AddressInfo:
     """Show which node serves an address, and which interfaces may host it."""
     pnn = resolve_node(cluster.connection, node)
@@ -151,6 +154,7 @@ def info(cluster: Cluster, *, address: str, node: int | None = None) -> AddressI
     return AddressInfo(pnn, reply.ip.address.host, pnn_or_none(reply.ip.pnn), tuple(interfaces))
 
 
+@command("Addresses", Role.VIEW)
 def interfaces(cluster: Cluster, *, node: int | None = None) -> Interfaces:
     """Show the interfaces for public addresses."""
     pnn = resolve_node(cluster.connection, node)
@@ -161,6 +165,7 @@ def interfaces(cluster: Cluster, *, node: int | None = None) -> Interfaces:
     return Interfaces(pnn, tuple(answers))
 
 
+@command("Addresses", Role.VIEW)
 def connections(cluster: Cluster, *, address: str, port: int = 0, node: int | None = None) -> Connections:
     """Show the client connections to an address. They are tickled after a takeover.
 
@@ -180,6 +185,7 @@ def connections(cluster: Cluster, *, address: str, port: int = 0, node: int | No
 # -- changes ------------------------------------------------------------------------------------------
 
 
+@command("Addresses", Role.OPERATE)
 def move(cluster: Cluster, *, address: str, node: int) -> Done:
     """Move an address to a node. A later takeover run may move it again."""
     pnn = resolve_node(cluster.connection, node)
@@ -202,6 +208,7 @@ def move(cluster: Cluster, *, address: str, node: int) -> Done:
     return Done(f"{ip} is on node {pnn}", pnn, address=ip.host)
 
 
+@command("Addresses", Role.ADMINISTER)
 def add(
     cluster: Cluster, *, network: str, interface: str, node: int | None = None, wait: bool = True
 ) -> Done:
@@ -219,6 +226,7 @@ def add(
     return Done(f"{address} is added to node {pnn}", pnn)
 
 
+@command("Addresses", Role.ADMINISTER, confirm="{address} can no longer be on {node}")
 def delete(cluster: Cluster, *, address: str, node: int | None = None, wait: bool = True) -> Done:
     """Delete an address from a node until its daemon restarts, and redistribute the addresses."""
     ip = addresses.parse_address(address)
@@ -230,6 +238,7 @@ def delete(cluster: Cluster, *, address: str, node: int | None = None, wait: boo
     return Done(f"{ip} is deleted from node {pnn}", pnn)
 
 
+@command("Addresses", Role.ADMINISTER)
 def reload(cluster: Cluster, *, nodes: tuple[int, ...] = ()) -> Done:
     """Reload the public addresses of nodes (all by default), and redistribute the addresses."""
     active_pnns = active(cluster.nodes())
@@ -240,12 +249,14 @@ def reload(cluster: Cluster, *, nodes: tuple[int, ...] = ()) -> Done:
     return Done("the public addresses are loaded again and distributed")
 
 
+@command("Addresses", Role.OPERATE)
 def distribute(cluster: Cluster) -> Done:
     """Redistribute the public addresses, and wait for the takeover run to finish."""
     cluster.take_over()
     return Done("the public addresses are distributed")
 
 
+@command("Addresses", Role.ADMINISTER)
 def link_state(cluster: Cluster, *, interface: str, state: str, node: int | None = None) -> Done:
     """Mark an interface as `up` or `down`, until an event script reports its state."""
     if state not in ("up", "down"):
@@ -261,6 +272,7 @@ def link_state(cluster: Cluster, *, interface: str, state: str, node: int | None
     raise ClientError(f"cannot find interface '{interface}' on node {pnn}: there are {known}")
 
 
+@command("Addresses", Role.ADMINISTER)
 def announce(cluster: Cluster, *, address: str, interface: str, node: int | None = None) -> Done:
     """Send a gratuitous ARP for an address on an interface."""
     pnn = resolve_node(cluster.connection, node)
@@ -269,6 +281,7 @@ def announce(cluster: Cluster, *, address: str, interface: str, node: int | None
     return Done(f"node {pnn} announces {request.address} on {interface}", pnn)
 
 
+@command("Addresses", Role.ADMINISTER)
 def connection_add(
     cluster: Cluster, *, connections: tuple[ClientConnection, ...], node: int | None = None
 ) -> Done:
@@ -276,6 +289,7 @@ def connection_add(
     return _update_tickle_list(cluster, connections, node, Control.TCP_ADD_DELAYED_UPDATE, "added to")
 
 
+@command("Addresses", Role.ADMINISTER)
 def connection_delete(
     cluster: Cluster, *, connections: tuple[ClientConnection, ...], node: int | None = None
 ) -> Done:

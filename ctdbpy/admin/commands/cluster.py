@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import ClassVar, Final
 
 from ctdbpy.admin.commands.answers import Answer, pnn_or_none
+from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.states import NodeState, node_states
 from ctdbpy.admin.commands.targets import require_active, resolve_node
 from ctdbpy.admin.health import snapshot, verdict
@@ -147,6 +148,7 @@ class ClusterStatus(Answer):
     schema_version: int = 1
 
 
+@command("Cluster", Role.VIEW)
 def judge(cluster: Cluster, *, settle_s: float = snapshot.SETTLE_S) -> Verdict:
     """Show whether the cluster serves its clients, and what has to be fixed.
 
@@ -172,6 +174,7 @@ def verdict_of(found: verdict.HealthVerdict) -> Verdict:
     return Verdict(found.level.name, found.text, tuple(findings))
 
 
+@command("Cluster", Role.VIEW)
 def status(cluster: Cluster, *, settle_s: float = snapshot.SETTLE_S) -> ClusterStatus:
     """Show the verdict, the nodes with their addresses, the leader, and the quorum."""
     connection = cluster.connection
@@ -299,11 +302,13 @@ class LockStatus(Answer):
     held_by_name: str | None = None
 
 
+@command("Cluster", Role.VIEW)
 def leader(cluster: Cluster) -> Leader:
     """Show which node is the leader."""
     return Leader(leader_of(cluster.connection))
 
 
+@command("Cluster", Role.VIEW)
 def lmasters(cluster: Cluster, *, node: int | None = None) -> Lmasters:
     """Show the current generation and its lmasters."""
     vnnmap: VnnMap = cluster.connection.ask(
@@ -316,6 +321,7 @@ def _generation(vnnmap: VnnMap) -> int | None:
     return None if vnnmap.generation == INVALID_GENERATION else vnnmap.generation
 
 
+@command("Cluster", Role.VIEW)
 def mode(cluster: Cluster, *, node: int | None = None) -> Mode:
     """Show whether a recovery is in progress."""
     return Mode(_recovery_mode(cluster.connection, resolve_node(cluster.connection, node)))
@@ -326,6 +332,7 @@ def _recovery_mode(connection: Connection, pnn: int) -> str:
     return "NORMAL" if found == RecoveryMode.NORMAL else "RECOVERY"
 
 
+@command("Cluster", Role.VIEW)
 def lock_status(cluster: Cluster, *, node: int | None = None) -> LockStatus:
     """Show the cluster lock that a leader has to hold, and the node that holds it."""
     connection = cluster.connection
@@ -344,6 +351,7 @@ class Recovered(Answer):
     generation: int | None = None
 
 
+@command("Cluster", Role.OPERATE)
 def recover(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Recovered:
     """Run a recovery of the databases. Clients wait for a moment, and no data is lost."""
     connection = cluster.connection

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer, Done
+from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.admin.configuration.comparison import (
     compare,
@@ -95,6 +96,8 @@ class LogLevel(Answer):
     name: str | None = None
 
 
+# Not VIEW, because the fence command may contain a password.
+@command("Configuration", Role.ADMINISTER, read_only=True)
 def show(cluster: Cluster, *, node: int | None = None) -> Settings:
     """Show the running configuration of a node's daemon."""
     pnn = resolve_node(cluster.connection, node)
@@ -156,6 +159,7 @@ class Applied(Answer):
     warnings: tuple[str, ...] = ()
 
 
+@command("Configuration", Role.ADMINISTER, read_only=True)
 def check(cluster: Cluster, *, text: str = "") -> Checked:
     """Validate a cluster file on all nodes.
 
@@ -176,6 +180,7 @@ def check(cluster: Cluster, *, text: str = "") -> Checked:
     return Checked(tuple(ConfigurationFinding(each.level, each.text) for each in found))
 
 
+@command("Configuration", Role.ADMINISTER, secrets=("text",))
 def apply(
     cluster: Cluster,
     *,
@@ -219,6 +224,7 @@ def apply(
 # -- tunables -----------------------------------------------------------------------------------------
 
 
+@command("Configuration", Role.VIEW)
 def tunables(cluster: Cluster, *, node: int | None = None) -> TunableList:
     """Show all tunables of a node, and what they mean."""
     connection = cluster.connection
@@ -232,6 +238,7 @@ def tunables(cluster: Cluster, *, node: int | None = None) -> TunableList:
     return TunableList(tuple(found))
 
 
+@command("Configuration", Role.VIEW)
 def get_tunable(cluster: Cluster, *, tunable: str, node: int | None = None) -> Tunable:
     """Show one tunable of a node."""
     pnn = resolve_node(cluster.connection, node)
@@ -246,6 +253,7 @@ def _describe_tunable(name: str, value: int) -> Tunable:
     return Tunable(name, value, spec.default, spec.unit, spec.meaning)
 
 
+@command("Configuration", Role.ADMINISTER)
 def set_tunable(cluster: Cluster, *, tunable: str, value: str, node: int | None = None) -> TunableSet:
     """Set a tunable on a node until its daemon restarts.
 
@@ -307,6 +315,7 @@ def resolve_tunable(connection: Connection, name: str, node: int) -> str:
 # -- the log ------------------------------------------------------------------------------------------
 
 
+@command("Configuration", Role.VIEW)
 def log_level(cluster: Cluster, *, node: int | None = None) -> LogLevel:
     """Show the log level of a node's daemon."""
     pnn = resolve_node(cluster.connection, node)
@@ -315,6 +324,7 @@ def log_level(cluster: Cluster, *, node: int | None = None) -> LogLevel:
     return LogLevel(pnn, name)
 
 
+@command("Configuration", Role.ADMINISTER)
 def set_log_level(cluster: Cluster, *, level: str, node: int | None = None) -> Done:
     """Set the log level of a node's daemon until it restarts."""
     pnn = resolve_node(cluster.connection, node)

@@ -9,6 +9,7 @@ from dataclasses import dataclass, fields, is_dataclass
 from typing import Any, Final
 
 from ctdbpy.admin.commands.answers import Answer, Done, format_timestamp
+from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, resolve_node
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
@@ -128,12 +129,14 @@ class Counted(Answer):
     name: str | None = None
 
 
+@command("Nodes", Role.VIEW)
 def statistics(cluster: Cluster, *, node: int | None = None) -> Counted:
     """Show all counters of a node's daemon."""
     pnn = resolve_node(cluster.connection, node)
     return Counted(pnn, tuple(flatten_counters(cluster.connection.ask(Control.STATISTICS, destnode=pnn))))
 
 
+@command("Nodes", Role.OPERATE, confirm="the counts so far are lost")
 def statistics_reset(cluster: Cluster, *, node: int | None = None) -> Done:
     """Reset a node's counters, including hot keys."""
     pnn = resolve_node(cluster.connection, node)
@@ -160,6 +163,7 @@ def flatten_counters(structure: Any, prefix: str = "") -> Iterator[Counter]:
                 yield Counter(name, each)
 
 
+@command("Cluster", Role.VIEW)
 def activity(cluster: Cluster) -> Activity:
     """Show the load of the nodes, and the records that migrate most often."""
     connection = cluster.connection
@@ -214,6 +218,7 @@ def to_hot_records(database: str, keys: tuple[HotKey, ...]) -> list[HotRecord]:
     return [HotRecord(database, each.key.hex(), each.count) for each in ranked]
 
 
+@command("Nodes", Role.VIEW)
 def history(cluster: Cluster, *, node: int | None = None, count: int = 10) -> CountersHistory:
     """Show the counters of a node's daemon for each interval, the newest first.
 

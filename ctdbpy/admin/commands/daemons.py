@@ -6,6 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from ctdbpy.admin.commands.answers import Answer
+from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import why_not_reload
@@ -52,18 +53,21 @@ class Reloaded(Answer):
     changes: tuple[str, ...] = ()
 
 
+@command("Nodes", Role.VIEW)
 def runstate(cluster: Cluster, *, node: int | None = None) -> DaemonState:
     """Show the run state of a node's daemon."""
     pnn = resolve_node(cluster.connection, node)
     return DaemonState(pnn, RunState(cluster.connection.ask(Control.GET_RUNSTATE, destnode=pnn)).name)
 
 
+@command("Nodes", Role.VIEW)
 def pid(cluster: Cluster, *, node: int | None = None) -> DaemonPid:
     """Show the process id of a node's daemon."""
     pnn = resolve_node(cluster.connection, node)
     return DaemonPid(pnn, cluster.connection.control(Control.GET_PID, destnode=pnn).status)
 
 
+@command("Nodes", Role.VIEW)
 def process(cluster: Cluster, *, process: int, srvid: int = 0, node: int | None = None) -> ClientProcess:
     """Check whether a process is a client of a node's daemon.
 
@@ -78,6 +82,7 @@ def process(cluster: Cluster, *, process: int, srvid: int = 0, node: int | None 
     return ClientProcess(pnn, process, reply.status == 0)
 
 
+@command("Nodes", Role.ADMINISTER)
 def reload(cluster: Cluster, *, dry_run: bool = False) -> Reloaded:
     """Reload the nodes file on all nodes, after checking that it is the same everywhere.
 

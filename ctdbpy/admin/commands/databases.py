@@ -14,6 +14,7 @@ from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.counters import Counted, HotRecord, flatten_counters, to_hot_records
+from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.client import databases
 from ctdbpy.client.connection import Connection, TimeUp
@@ -105,6 +106,7 @@ class Conflict(ClientError):
     """A record does not have the value that a transaction expects."""
 
 
+@command("Databases", Role.VIEW)
 def list_(cluster: Cluster, *, node: int | None = None) -> DatabaseList:
     """Show the databases that a node has attached."""
     pnn = resolve_node(cluster.connection, node)
@@ -112,6 +114,7 @@ def list_(cluster: Cluster, *, node: int | None = None) -> DatabaseList:
     return DatabaseList(tuple(_state(cluster.connection, each, pnn) for each in attached))
 
 
+@command("Databases", Role.VIEW)
 def status(cluster: Cluster, *, database: str, node: int | None = None) -> DatabaseState:
     """Show the kind, modes, health and file of a database."""
     pnn = resolve_node(cluster.connection, node)
@@ -130,11 +133,13 @@ def _state(connection: Connection, database: Database, node: int) -> DatabaseSta
     )
 
 
+@command("Databases", Role.VIEW)
 def hot(cluster: Cluster, *, database: str, node: int | None = None) -> HotRecords:
     """Show the records of a database that migrate most often."""
     return HotRecords(statistics(cluster, database=database, node=node).hot_records)
 
 
+@command("Databases", Role.VIEW)
 def seqnum(cluster: Cluster, *, database: str, node: int | None = None) -> SequenceNumber:
     """Show how often a persistent or replicated database has been changed."""
     db = databases.find_database(cluster.connection, database)
@@ -142,6 +147,7 @@ def seqnum(cluster: Cluster, *, database: str, node: int | None = None) -> Seque
     return SequenceNumber(cluster.connection.ask(Control.GET_DB_SEQNUM, db.db_id, destnode=pnn))
 
 
+@command("Databases", Role.VIEW)
 def statistics(cluster: Cluster, *, database: str, node: int | None = None) -> Counted:
     """Show a node's counters for a database, and its hot records."""
     db = databases.find_database(cluster.connection, database)
@@ -153,6 +159,7 @@ def statistics(cluster: Cluster, *, database: str, node: int | None = None) -> C
 # -- records ------------------------------------------------------------------------------------------
 
 
+@command("Databases", Role.ADMINISTER, read_only=True)
 def get(cluster: Cluster, *, database: str, key: bytes, copy: bool = False) -> Record:
     """Read a record. A volatile record migrates to this node.
 
@@ -201,6 +208,7 @@ class RecordReason(Answer):
     lmaster_name: str | None = None
 
 
+@command("Databases", Role.VIEW)
 def why(cluster: Cluster, *, database: str, key: bytes) -> RecordReason:
     """Explain where a record is and why it may be slow, without migrating it."""
     connection = cluster.connection
@@ -259,6 +267,7 @@ def _explain_delays(record: RecordReason, is_volatile: bool, is_recovering: bool
     return tuple(reasons) or ("this node knows no reason why it should be slow",)
 
 
+@command("Databases", Role.ADMINISTER, secrets=("records",))
 def put(cluster: Cluster, *, database: str, records: tuple[Record, ...]) -> Stored:
     """Store records. An empty value deletes the record.
 
@@ -281,6 +290,7 @@ def put(cluster: Cluster, *, database: str, records: tuple[Record, ...]) -> Stor
     return Stored(f"{what} stored in {db.name}", len(records))
 
 
+@command("Databases", Role.ADMINISTER, secrets=("records", "expected"))
 def load(
     cluster: Cluster, *, database: str, records: tuple[Record, ...], expected: tuple[Record, ...] = ()
 ) -> Stored:
@@ -299,6 +309,7 @@ def load(
     return Stored(f"{len(records)} records are stored in {db.name}", len(records))
 
 
+@command("Databases", Role.ADMINISTER)
 def push(cluster: Cluster, *, database: str, key: bytes, value: bytes) -> Stored:
     """Store a record of a volatile database on this node, and copies of it on all active nodes."""
     db = databases.find_database(cluster.connection, database)
@@ -328,6 +339,7 @@ def _exclusive_tdb_access() -> Iterator[None]:
 # -- whole databases ----------------------------------------------------------------------------------
 
 
+@command("Databases", Role.ADMINISTER)
 def attach(cluster: Cluster, *, database: str, kind: str = "volatile") -> Stored:
     """Attach a database on every node, creating it if it does not exist."""
     if kind not in KINDS:
@@ -336,6 +348,7 @@ def attach(cluster: Cluster, *, database: str, kind: str = "volatile") -> Stored
     return Stored(f"{database} is attached")
 
 
+@command("Databases", Role.ADMINISTER)
 def detach(cluster: Cluster, *, database: str) -> Stored:
     """Detach a volatile database on every node; its records are lost.
 
@@ -346,6 +359,7 @@ def detach(cluster: Cluster, *, database: str) -> Stored:
     return Stored(f"{database} detached")
 
 
+@command("Databases", Role.ADMINISTER)
 def mode(cluster: Cluster, *, database: str, mode: str, node: int | None = None) -> Stored:
     """Allow read-only copies of the records of a volatile database, or have nodes keep hot records longer.
 
@@ -364,6 +378,7 @@ def mode(cluster: Cluster, *, database: str, mode: str, node: int | None = None)
     return Stored(f"{db.name}: {text}, until it is detached")
 
 
+@command("Databases", Role.ADMINISTER, confirm="all records of '{database}' are lost on every node")
 def wipe(cluster: Cluster, *, database: str) -> Stored:
     """Remove all records of a database, on every node."""
     db = databases.find_database(cluster.connection, database)
@@ -371,6 +386,7 @@ def wipe(cluster: Cluster, *, database: str) -> Stored:
     return Stored(f"{db.name} has no records any more")
 
 
+@command("Databases", Role.ADMINISTER)
 def vacuum(cluster: Cluster, *, database: str, full: bool = False, node: int | None = None) -> Stored:
     """Remove the deleted records of a volatile database now, without waiting for the next regular run.
 
@@ -385,6 +401,7 @@ def vacuum(cluster: Cluster, *, database: str, full: bool = False, node: int | N
     return Stored(f"{db.name} is vacuumed on node {pnn}")
 
 
+@command("Databases", Role.ADMINISTER, confirm="clients that use '{database}' wait until it is thawed")
 def freeze(cluster: Cluster, *, database: str, node: int | None = None) -> Stored:
     """Freeze a node's copy of a database: clients wait until `thaw` or a recovery."""
     db = databases.find_database(cluster.connection, database)
@@ -393,6 +410,7 @@ def freeze(cluster: Cluster, *, database: str, node: int | None = None) -> Store
     return Stored(f"{db.name} is frozen on node {pnn}")
 
 
+@command("Databases", Role.ADMINISTER)
 def thaw(cluster: Cluster, *, database: str, node: int | None = None) -> Stored:
     """Let clients use a node's copy of a database again."""
     db = databases.find_database(cluster.connection, database)

@@ -11,6 +11,7 @@ from time import monotonic
 from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
+from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.reasons import FenceEvent
 from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.client.connection import Connection
@@ -83,6 +84,7 @@ class FenceHistory(Answer):
     fences: tuple[FenceEvent, ...]
 
 
+@command("Fences", Role.VIEW)
 def status(cluster: Cluster) -> FenceReport:
     """Show the state of all fence devices. Nodes check them at startup, and then once an hour."""
     connection = cluster.connection
@@ -90,6 +92,7 @@ def status(cluster: Cluster) -> FenceReport:
     return FenceReport(_group_by_device(Control.GET_FENCES, replies), tuple(_watchdogs(connection)))
 
 
+@command("Fences", Role.OPERATE, read_only=True)
 def test(cluster: Cluster, *, node: int) -> FenceReport:
     """Query the fence devices of a node now, from every other node. No node is fenced."""
     connection = cluster.connection
@@ -105,6 +108,7 @@ def test(cluster: Cluster, *, node: int) -> FenceReport:
     return FenceReport(_group_by_device(Control.CHECK_FENCE, replies), watchdogs)
 
 
+@command("Fences", Role.VIEW)
 def history(cluster: Cluster) -> FenceHistory:
     """Show which nodes were fenced and how, and which devices failed."""
     replies = cluster.connection.controls(Control.GET_REASONS, UNKNOWN_PNN, nodes=connected(cluster.nodes()))
@@ -177,9 +181,10 @@ def _merge_probes(probes: Sequence[_Probe]) -> FenceDevice:
 
 
 def _slowness_warning(time: FenceTime) -> str | None:
-    if _REQUESTS_PER_FENCE * time.took_ms <= time.timeout_ms:
+    needed_ms = _REQUESTS_PER_FENCE * time.took_ms
+    if needed_ms <= time.timeout_ms:
         return None
     return (
         f"fencing takes about {_REQUESTS_PER_FENCE} times as long as this answer, but the timeout is "
-        f"{time.timeout_ms / 1000:g} s; raise it to more than {ceil(_REQUESTS_PER_FENCE * time.took_ms / 1000)} s"
+        f"{time.timeout_ms / 1000:g} s; raise it to more than {ceil(needed_ms / 1000)} s"
     )

@@ -11,6 +11,7 @@ from typing import Final
 
 from ctdbpy.admin import drain as draining
 from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
+from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.states import NodeState, node_states
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, nodes_of, reasons_of, resolve_node
 from ctdbpy.client.addresses import all_addresses
@@ -38,6 +39,7 @@ class NodeList(Answer):
     nodes: tuple[NodeState, ...]
 
 
+@command("Nodes", Role.VIEW)
 def list_(cluster: Cluster) -> NodeList:
     """Show all nodes with their state, its age and reason, and their public addresses."""
     connection = cluster.connection
@@ -89,6 +91,7 @@ class Roles(Answer):
     name: str | None = None
 
 
+@command("Nodes", Role.VIEW)
 def ping(cluster: Cluster, *, node: int | None = None) -> Ping:
     """Check whether a node's daemon answers, and how fast."""
     target_pnn = resolve_node(cluster.connection, node)
@@ -97,6 +100,7 @@ def ping(cluster: Cluster, *, node: int | None = None) -> Ping:
     return Ping(target_pnn, round(time.monotonic() - begin_s, 6), clients)
 
 
+@command("Nodes", Role.VIEW)
 def uptime(cluster: Cluster, *, node: int | None = None) -> Running:
     """Show when a node's daemon started, and its last recovery."""
     target_pnn = resolve_node(cluster.connection, node)
@@ -116,6 +120,7 @@ def _format_time(time_s: float) -> str | None:
     return datetime.fromtimestamp(time_s, UTC).isoformat(timespec="milliseconds") if time_s else None
 
 
+@command("Nodes", Role.VIEW)
 def roles(cluster: Cluster, *, node: int | None = None) -> Roles:
     """Show whether a node may be leader and lmaster."""
     target_pnn = resolve_node(cluster.connection, node)
@@ -123,6 +128,7 @@ def roles(cluster: Cluster, *, node: int | None = None) -> Roles:
     return Roles(target_pnn, bool(reply & Capability.RECMASTER), bool(reply & Capability.LMASTER))
 
 
+@command("Nodes", Role.ADMINISTER)
 def set_role(cluster: Cluster, *, role: str, allowed: bool, node: int | None = None) -> Done:
     """Allow a node to be `leader` or `lmaster`, or forbid it, until its daemon restarts."""
     if role not in _ROLES:
@@ -169,6 +175,7 @@ def _ban_sender(seconds: int) -> Callable[[Connection, int], object]:
     return lambda connection, pnn: connection.ask(Control.SET_BAN_STATE, BanState(pnn, seconds), destnode=pnn)
 
 
+@command("Nodes", Role.OPERATE, confirm="{node} will serve no public addresses; they move to other nodes")
 def disable(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
     """Move all public addresses away from a node. It stays in the cluster."""
     send = _control_sender(Control.DISABLE_NODE)
@@ -176,6 +183,7 @@ def disable(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> 
     return _change_flag(cluster, node, NodeFlag.PERMANENTLY_DISABLED, send, to=True, wait=wait, **texts)
 
 
+@command("Nodes", Role.OPERATE)
 def enable(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
     """Let a node serve public addresses again."""
     send = _control_sender(Control.ENABLE_NODE)
@@ -183,6 +191,7 @@ def enable(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> D
     return _change_flag(cluster, node, NodeFlag.PERMANENTLY_DISABLED, send, to=False, wait=wait, **texts)
 
 
+@command("Nodes", Role.OPERATE, confirm="{node} will leave the cluster: its clients lose their connections")
 def stop(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
     """Take a node out of the cluster at once. `drain` lets its clients leave first."""
     texts = {"text": "is stopped", "already": "is stopped already"}
@@ -191,6 +200,7 @@ def stop(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Don
     )
 
 
+@command("Nodes", Role.OPERATE)
 def continue_(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
     """Take a stopped node back into the cluster."""
     send = _control_sender(Control.CONTINUE_NODE)
@@ -198,6 +208,7 @@ def continue_(cluster: Cluster, *, node: int | None = None, wait: bool = True) -
     return _change_flag(cluster, node, NodeFlag.STOPPED, send, to=False, wait=wait, **texts)
 
 
+@command("Nodes", Role.OPERATE, confirm="{node} will be kept out of the cluster for {seconds} s")
 def ban(cluster: Cluster, *, seconds: int, node: int | None = None, wait: bool = True) -> Done:
     """Keep a node out of the cluster for some time."""
     if seconds < 1:
@@ -206,12 +217,18 @@ def ban(cluster: Cluster, *, seconds: int, node: int | None = None, wait: bool =
     return _change_flag(cluster, node, NodeFlag.BANNED, _ban_sender(seconds), to=True, wait=wait, **texts)
 
 
+@command("Nodes", Role.OPERATE)
 def unban(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
     """Lift a ban."""
     texts = {"text": "is no longer banned", "already": "was not banned"}
     return _change_flag(cluster, node, NodeFlag.BANNED, _ban_sender(0), to=False, wait=wait, **texts)
 
 
+@command(
+    "Nodes",
+    Role.OPERATE,
+    confirm="{node} will be taken out of service: its addresses and clients go elsewhere",
+)
 def drain(
     cluster: Cluster,
     *,
@@ -236,6 +253,7 @@ def drain(
     return Done(f"node {target_pnn} is out of service", target_pnn)
 
 
+@command("Nodes", Role.OPERATE)
 def resume(cluster: Cluster, *, node: int | None = None) -> Done:
     """Take a node back into service, if it was drained, stopped, disabled or banned."""
     target_pnn = resolve_node(cluster.connection, node)
@@ -247,6 +265,7 @@ def resume(cluster: Cluster, *, node: int | None = None) -> Done:
     return Done(f"node {target_pnn} is in service", target_pnn)
 
 
+@command("Nodes", Role.ADMINISTER, confirm="the daemon of {node} will end")
 def shutdown(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
     """Shut down a node's daemon. Its public addresses and records go to the other nodes.
 
@@ -273,6 +292,7 @@ def _wait_for_exit(connection: Connection) -> None:
     raise TimeUp("cannot wait longer for the daemon to end: its scripts may still run; see its log")
 
 
+@command("Nodes", Role.ADMINISTER, confirm="the other nodes will go on as if {node} were off")
 def confirm_off(cluster: Cluster, *, node: int) -> Done:
     """Confirm that a lost node is off, if the fence command fails. The other nodes then continue without it.
 

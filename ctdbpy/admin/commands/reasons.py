@@ -9,6 +9,7 @@ from typing import ClassVar, Final
 
 from ctdbpy.admin.commands.answers import Answer, format_timestamp, pnn_or_none
 from ctdbpy.admin.commands.cluster import Verdict, verdict_of
+from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.states import ban_seconds_left, link_to
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, nodes_of, unknown_node_error
 from ctdbpy.admin.health import verdict
@@ -114,6 +115,7 @@ class Explanation(Answer):
     events: tuple[Event, ...] = ()
 
 
+@command("Cluster", Role.VIEW)
 def why(cluster: Cluster, *, node: int | None = None) -> Explanation:
     """Explain why a node, or every node, is in its current state."""
     connection = cluster.connection
@@ -145,6 +147,7 @@ def why(cluster: Cluster, *, node: int | None = None) -> Explanation:
     )
 
 
+@command("Events", Role.VIEW, method="List")
 def events(cluster: Cluster, *, node: int | None = None, last: int | None = None) -> EventList:
     """Show the events of a node, or of all nodes, that this node's daemon knows.
 
@@ -224,6 +227,7 @@ class Recoveries(Answer):
     fences: tuple[FenceEvent, ...]
 
 
+@command("Cluster", Role.VIEW)
 def why_recovery(cluster: Cluster) -> Recoveries:
     """Explain why recoveries ran, as reported by their leaders."""
     connection = cluster.connection
@@ -310,6 +314,7 @@ class AddressReason(Answer):
     name: str | None = None
 
 
+@command("Cluster", Role.VIEW)
 def why_address(cluster: Cluster, *, address: str) -> AddressReason:
     """Explain where a public address is, which node decided that, and why.
 

@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from typing import ClassVar, Final
 
 from ctdbpy.admin.commands.answers import Answer
+from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.client import event_socket
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.paths import Paths
@@ -53,6 +54,7 @@ class EventRun(Answer):
     scripts: tuple[ScriptRun, ...]
 
 
+@command("Scripts", Role.VIEW)
 def status(cluster: Cluster, *, event: str = "monitor") -> EventRun:
     """Show the results of the last run of an event's scripts on this node."""
     request = StatusRequest(COMPONENT, event)
@@ -96,6 +98,7 @@ class ScriptsDone(Answer):
     scripts: tuple[str, ...]
 
 
+@command("Scripts", Role.ADMINISTER)
 def run(
     _cluster: Cluster, *, event: str, arguments: str = "", limit_s: int = DEFAULT_TIMEOUT_S
 ) -> ScriptsDone:

@@ -14,7 +14,8 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from google.protobuf.message import Message
 
 from ctdbpy.admin.commands.answers import Answer
-from ctdbpy.admin.commands.table import COMMANDS, Command, method_name
+from ctdbpy.admin.commands.definition import Command
+from ctdbpy.admin.commands.table import COMMANDS, method_name
 from ctdbpy.admin.remote.schema import SCHEMA
 from ctdbpy.errors import ClientError
 

@@ -15,7 +15,8 @@ from google.protobuf.message import DecodeError, Message
 
 from ctdbpy.admin.access.grants import DATABASE
 from ctdbpy.admin.commands.answers import Answer
-from ctdbpy.admin.commands.table import COMMANDS, Command, Role, is_change, method_name
+from ctdbpy.admin.commands.definition import DEFINITIONS, Command, Role
+from ctdbpy.admin.commands.table import COMMANDS, is_change, method_name
 from ctdbpy.admin.remote.channels import POSITION_KEY
 from ctdbpy.admin.remote.messages import (
     PACKAGE,
@@ -133,7 +134,8 @@ class Methods:
     async def _run_change(
         self, caller: Caller, rpc_name: str, command: Command, arguments: Mapping[str, Any], request: Message
     ) -> bytes:
-        audit_prefix = f"{caller.name} ({caller.role.name.lower()}) at {caller.address}: {rpc_name} {_format_arguments(arguments)}"
+        who = f"{caller.name} ({caller.role.name.lower()}) at {caller.address}"
+        audit_prefix = f"{who}: {rpc_name} {_format_arguments(command, arguments)}"
 
         async def act() -> bytes:
             audit.info("%s: begins", audit_prefix)
@@ -221,13 +223,12 @@ def _reject_api_database(arguments: Mapping[str, Any]) -> None:
         raise ClientError(f"cannot use '{DATABASE}' over the API: use 'ctdbctl api' on a node")
 
 
-def _format_arguments(arguments: Mapping[str, Any]) -> str:
-    """The arguments for the log, without records and cluster files: both may hold passwords."""
-    hidden = ("records", "expected", "text")
+def _format_arguments(command: Command, arguments: Mapping[str, Any]) -> str:
+    """Format arguments for the audit log, without secrets and record data."""
     words = (
         f"{name}={value!r}"
         for name, value in arguments.items()
-        if name not in hidden and not isinstance(value, bytes)
+        if name not in DEFINITIONS[command].secrets and not isinstance(value, bytes)
     )
     return " ".join(words)[:_LOGGED_ARGUMENTS_MAX]
 

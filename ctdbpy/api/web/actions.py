@@ -17,8 +17,8 @@ from typing import Any, Final
 
 from ctdbpy.admin.commands import addresses, cluster, nodes
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
-from ctdbpy.admin.commands.confirmations import QUESTIONS
-from ctdbpy.admin.commands.table import ROLES, Command, Role
+from ctdbpy.admin.commands.definition import Command, Role
+from ctdbpy.admin.commands.table import CONFIRMATIONS, ROLES
 from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.client.tasks import spawn
 from ctdbpy.errors import CtdbpyError
@@ -84,7 +84,7 @@ def describe_actions(role: Role) -> list[dict[str, Any]]:
             "name": name,
             "title": action.title,
             "about": (inspect.getdoc(action.command) or "").partition("\n")[0].replace("`", "'"),
-            "question": QUESTIONS.get(action.command),
+            "question": CONFIRMATIONS.get(action.command),
             "is_for_nodes": action.is_for_node,
         }
         for name, action in ACTIONS.items()

@@ -29,7 +29,7 @@ from aiohttp import web
 
 from ctdbpy.admin.access.login_links import redeem_link
 from ctdbpy.admin.commands.answers import Answer, to_json_data
-from ctdbpy.admin.commands.table import Role
+from ctdbpy.admin.commands.definition import Role
 from ctdbpy.api.command_runner import CommandRunner, exit_on_failure
 from ctdbpy.api.web.actions import ActionRunner, InvalidAction, NotAllowed, describe_actions
 from ctdbpy.api.web.details import address_details, node_details

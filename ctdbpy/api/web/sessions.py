@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from ctdbpy.admin.commands.table import Role
+from ctdbpy.admin.commands.definition import Role
 
 #: A session ends after this time, however much it is used.
 SESSION_LIFETIME_S: Final = 12 * 3600.0

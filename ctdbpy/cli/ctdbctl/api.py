@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from ctdbpy.admin.commands.table import Role
+from ctdbpy.admin.commands.definition import Role
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, prints_result, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.errors import ClientError

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from ctdbpy.admin.commands import cluster, daemons, nodes
+from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.commands.reasons import Event
-from ctdbpy.admin.commands.table import Role
 from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.api.event_positions import parse_position
 from ctdbpy.api.event_stream import EventLog

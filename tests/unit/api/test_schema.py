@@ -17,8 +17,9 @@ from google.protobuf import descriptor_pb2
 from ctdbpy.admin.commands import cluster, nodes
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.databases import Record, put
+from ctdbpy.admin.commands.definition import Command, Role
 from ctdbpy.admin.commands.states import NodeState
-from ctdbpy.admin.commands.table import COMMANDS, Command, Role, is_change, method_name
+from ctdbpy.admin.commands.table import COMMANDS, is_change, method_name
 from ctdbpy.admin.remote.messages import (
     PACKAGE,
     POOL,

@@ -24,7 +24,8 @@ from google.protobuf.descriptor import FieldDescriptor
 from ctdbpy.admin.access import grants
 from ctdbpy.admin.commands import cluster, nodes
 from ctdbpy.admin.commands.databases import Record
-from ctdbpy.admin.commands.table import ROLES, Role
+from ctdbpy.admin.commands.definition import Role
+from ctdbpy.admin.commands.table import ROLES
 from ctdbpy.admin.remote.channels import start_position
 from ctdbpy.admin.remote.messages import (
     PATHS,

@@ -7,8 +7,8 @@ the administrator's own computer, so they are refused before they begin.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Callable, Mapping
+from typing import Final, TypeVar
 
 import click
 
@@ -27,6 +27,16 @@ _SUPPORTED: Final[Mapping[str, tuple[str, ...]]] = {
 }
 
 
+_F = TypeVar("_F", bound=Callable[..., object])
+_api_callbacks: set[object] = set()
+
+
+def supports_api(callback: _F) -> _F:
+    """Mark a command that reaches the cluster only by `Session.run`. Put it directly below `@x.command`."""
+    _api_callbacks.add(callback)
+    return callback
+
+
 def local_only_error() -> ClientError:
     """The error for a command or an option that does not work with `--api`."""
     return ClientError(
@@ -36,6 +46,8 @@ def local_only_error() -> ClientError:
 
 def require_api_support(context: click.Context) -> None:
     """Raise ClientError unless the command of this context works with `--api`."""
+    if context.command.callback in _api_callbacks:
+        return
     words: list[str] = []
     while context.parent is not None:
         words.insert(0, context.info_name or "")
