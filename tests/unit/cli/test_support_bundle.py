@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.admin.support_bundle.archive import MAX_SAMBA_LOGS, samba_logs
 from ctdbpy.admin.support_bundle.masking import MASK, mask_data, mask_text
-from ctdbpy.cli.ctdbctl.support_bundle.command import MAX_SAMBA_LOGS, samba_logs
 from tests.unit.cli.conftest import Run
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
 
@@ -187,8 +187,9 @@ def test_log_show_names_the_journal_if_the_daemon_writes_to_standard_error(run: 
 def test_a_question_that_hangs_or_crashes_does_not_cost_the_bundle(tmp_path: Path) -> None:
     code = (
         "import signal, sys\nfrom ctdbpy.cli import ctdbctl\n"
-        "from ctdbpy.cli.ctdbctl.support_bundle import command as bundle\n"
-        "bundle._TIMEOUT_S, bundle._SYSTEM_COMMANDS = 0.5, ()\n"
+        "from ctdbpy.cli.ctdbctl import support_bundle as bundle\n"
+        "from ctdbpy.admin.support_bundle import archive\n"
+        "archive._TIMEOUT_S, archive._SYSTEM_COMMANDS = 0.5, ()\n"
         "bundle.main = lambda words: signal.pause() if 'status' in words else 1 / 0\n"
         "sys.exit(ctdbctl.main())"
     )

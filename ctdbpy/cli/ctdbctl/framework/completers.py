@@ -72,15 +72,6 @@ complete_interfaces: Final = _completer(_find_interfaces)
 complete_databases: Final = _completer(_find_databases)
 
 
-def complete_scripts(_context: click.Context, _param: click.Parameter, prefix: str) -> list[str]:
-    """The event scripts of this host, enabled or not."""
-    from ctdbpy.cli.ctdbctl.script.enable import known_scripts
-
-    with suppress(CtdbpyError, OSError):
-        return [name for name in known_scripts() if name.startswith(prefix)]
-    return []
-
-
 def complete_why(context: click.Context, param: click.Parameter, prefix: str) -> list[str]:
     """Arguments of `why`: nodes, addresses, `recovery`, and `record` with a database."""
     words = context.params.get(param.name or "") or ()

@@ -3,17 +3,20 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from datetime import datetime
 
 import click
 
+from ctdbpy.admin import event_scripts
 from ctdbpy.admin.commands import scripts
 from ctdbpy.cli.ctdbctl.framework import tables
-from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, watch_option, yes_option
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, prints_result, watch_option, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, terminal_width
 from ctdbpy.core.events.events import EVENTS
+from ctdbpy.errors import CtdbpyError
 
-event = group("Event scripts: show their results, run and enable them.", "ctdbpy.cli.ctdbctl.script.enable")
+event = group("Event scripts: show their results, run and enable them.")
 
 
 def _complete_events(_context: click.Context, _param: click.Parameter, prefix: str) -> list[str]:
@@ -63,3 +66,40 @@ def run(session: Session, name: str, arguments: tuple[str, ...], limit: int) -> 
     if name != "monitor":
         session.confirm(f"the event scripts of this node run as if '{name}' had happened")
     session.show_result(session.run(scripts.run, event=name, arguments=" ".join(arguments), limit_s=limit))
+
+
+def _complete_scripts(_context: click.Context, _param: click.Parameter, prefix: str) -> list[str]:
+    with suppress(CtdbpyError):
+        return [name for name, *_ in event_scripts.list_all() if name.startswith(prefix)]
+    return []
+
+
+@event.command("list")
+@prints_result
+def list_(_session: Session) -> Answer:
+    """Show all event scripts, and which of them are enabled."""
+    columns = ("script", "enabled", "provided")
+    return {"scripts": [dict(zip(columns, row, strict=True)) for row in event_scripts.list_all()]}
+
+
+@event.command("enable")
+@click.argument("script", shell_complete=_complete_scripts)
+@click.pass_obj
+def enable(session: Session, script: str) -> None:
+    """Enable a script. It runs from the next event on.
+
+    If the daemon runs, the script's `startup` runs first. If that fails, the script stays disabled.
+    """
+    script = script.removesuffix(".script")
+    event_scripts.enable(session.connect, script)
+    session.done(f"{script} is enabled")
+
+
+@event.command("disable")
+@click.argument("script", shell_complete=_complete_scripts)
+@click.pass_obj
+def disable(session: Session, script: str) -> None:
+    """Disable a script. What it has started keeps running."""
+    script = script.removesuffix(".script")
+    event_scripts.disable(script)
+    session.done(f"{script} is disabled; what it has started keeps running")

@@ -3,89 +3,18 @@
 
 from __future__ import annotations
 
-import io
-import json
-import os
-import shlex
 import socket
-import subprocess
-import sys
-import tarfile
 import time
-from collections.abc import Iterator
-from dataclasses import dataclass, field
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Any, Final
 
 import click
 
-import ctdbpy
-from ctdbpy.admin.support_bundle.forked import run_forked
-from ctdbpy.admin.support_bundle.masking import mask_data, mask_text
+from ctdbpy.admin.support_bundle.archive import write_bundle
 from ctdbpy.cli.ctdbctl.framework.commands import CtlCommand
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.program import ctdbctl, main
-from ctdbpy.config.configuration import load
-from ctdbpy.config.paths import Paths
-from ctdbpy.errors import ClientError, ConfigError
-
-#: Longer logs and files are truncated to their tail.
-TAIL_BYTES: Final = 8 << 20
-LOG_LINES: Final = 40_000
-#: Samba may have a log for each client. Only the tails of this many recent ones are included.
-MAX_SAMBA_LOGS: Final = 10
-_SAMBA_LOG_BYTES: Final = 1 << 20
-_SAMBA_LOG_DIR: Final = Path("/var/log/samba")
-#: The timeout of each query. The bundle lists the queries that failed.
-_TIMEOUT_S: Final = 20.0
-
-#: Queries about the configuration files. They work without a daemon.
-_FILE_QUERIES: Final = ("node file", "config show", "config check")
-#: Queries to this node's daemon. If the first one fails, no daemon runs, and the others are left out.
-_DAEMON_QUERIES: Final = (
-    "status",
-    "why",
-    "events",
-    "node list",
-    "cluster leader",
-    "cluster lmasters",
-    "cluster lock",
-    "cluster mode",
-    "ip list",
-    "ip interfaces",
-    "db list",
-    "event list",
-    *(f"event status {event}" for event in ("startup", "monitor", "takeip", "releaseip", "ipreallocated")),
-    "config show --running",
-)
-#: Queries about every connected node, through this node's daemon.
-_NODE_QUERIES: Final = (
-    "node uptime NODE",
-    "node runstate NODE",
-    "node roles NODE",
-    "node statistics NODE",
-    "tunable list -n NODE",
-    "why NODE",
-)
-#: Part of the error text of `event status` for an event that has never run. It counts as an answer.
-_NEVER_RUN: Final = "it has never run"
-_SYSTEM_COMMANDS: Final = (
-    "uname -a",
-    "uptime",
-    "free",
-    "df -h",
-    "mount",
-    "ip -details address",
-    "ip route show table all",
-    "ip rule",
-    "ss -tanp",
-    "nft list ruleset",
-    "ps -eo pid,ppid,stat,cls,rtprio,rss,etime,wchan:32,args",
-    "systemctl --no-pager status ctdbpyd smbd winbind nmbd",
-    "journalctl --no-pager -k -n 2000",
-    "dpkg-query -l ctdb* samba* libtdb* nfs-ganesha* tgt",
-    "testparm -s",
-)
 
 
 @click.command("support-bundle", cls=CtlCommand)
@@ -106,171 +35,19 @@ def support_bundle(session: Session, output: Path | None) -> None:
     name = f"ctdbpy-{socket.gethostname().partition('.')[0]}-{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}"
     path = output or Path(f"{name}.tar.gz")
     session.progress("everything is collected")
-    try:
-        # Other users cannot read the file, and an existing file is not overwritten.
-        fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-        with open(fd, "wb") as stream, tarfile.open(fileobj=stream, mode="w:gz") as archive:
-            bundle = _Bundle(archive, name, session.socket)
-            bundle.collect()
-    except FileExistsError:
-        raise ClientError(f"cannot write '{path}': it exists already; name another file with -o") from None
-    except OSError as error:
-        path.unlink(missing_ok=True)
-        raise ClientError(f"cannot write '{path}': {error.strerror}") from error
-    missing = f" without {len(bundle.missing)} answers that could not be had" if bundle.missing else ""
+    absent = write_bundle(path, name, partial(_prepare_query, session))
+    missing = f" without {len(absent)} answers that could not be had" if absent else ""
     session.done(
         f"{path} written{missing}; look through it before you give it away",
         file=str(path),
-        absent=bundle.missing,
+        absent=absent,
     )
 
 
-@dataclass(slots=True)
-class _Bundle:
-    archive: tarfile.TarFile
-    name: str
-    socket: str
-    missing: list[str] = field(default_factory=list)
-
-    def collect(self) -> None:
-        """Add everything. `missing` lists what could not be collected."""
-        for query in _FILE_QUERIES:
-            self._add_query(f"answers/{query.replace(' ', '-')}.json", query)
-        for query in _DAEMON_QUERIES:
-            is_answered = self._add_query(f"answers/{query.replace(' ', '-')}.json", query)
-            if query == _DAEMON_QUERIES[0] and not is_answered:
-                break
-        for pnn in self._connected_nodes():
-            for query in _NODE_QUERIES:
-                name, node_query = (
-                    query.partition(" NODE")[0].replace(" ", "-"),
-                    query.replace("NODE", str(pnn)),
-                )
-                # Do not wait again for a node that did not answer.
-                if not self._add_query(f"nodes/{pnn}/{name}.json", node_query):
-                    break
-        paths = Paths.from_environment(os.environ)
-        for file in sorted({*_configuration_files(paths), Path("/etc/samba/smb.conf")}):
-            self._add_file(f"configuration/{str(file).lstrip('/')}", file)
-        self._add_logs(paths)
-        for number, line in enumerate(_SYSTEM_COMMANDS):
-            self._add_output(f"system/{number:02d}-{line.partition(' ')[0]}.txt", shlex.split(line))
-        about = {
-            "ctdbpy": ctdbpy.__version__,
-            "python": sys.version,
-            "host": socket.gethostname(),
-            "made": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
-            "absent": self.missing,
-        }
-        self._add("about.json", json.dumps(about, indent=2) + "\n")
-
-    def _connected_nodes(self) -> list[int]:
-        """Nodes that can be asked, as this one's daemon sees them."""
-        data = self._query("node list")
-        rows = data.get("nodes", []) if isinstance(data, dict) else []
-        return [
-            row["pnn"]
-            for row in rows
-            if not {"DISCONNECTED", "DELETED"} & set(str(row.get("state")).split("|"))
-        ]
-
-    def _query(self, query: str) -> Any:
-        """Run ctdbctl. Returns its JSON answer, or None with an entry in `missing` that says why."""
-        args = query.split()
-        _load_command(args)
-        try:
-            # A process for each query: one that hangs or crashes must not abort the whole bundle.
-            out, errors = run_forked(lambda: main(["--socket", self.socket, "--json", *args]), _TIMEOUT_S)
-        except OSError as error:
-            self.missing.append(f"{query}: {error.strerror or f'no answer in {_TIMEOUT_S:g} s'}")
-            return None
-        try:
-            data = json.loads(out)
-        except ValueError:
-            data = {"error": errors.decode(errors="replace")}
-        if "error" not in data:
-            return data
-        if _NEVER_RUN in data["error"]:
-            return {"said": data["error"]}
-        self.missing.append(f"{query}: {mask_text(data['error']).strip()}")
-        return None
-
-    def _add_query(self, file: str, query: str) -> bool:
-        data = self._query(query)
-        if data is not None:
-            self._add(file, json.dumps(mask_data(data), indent=2, ensure_ascii=False) + "\n")
-        return data is not None
-
-    def _add_output(self, file: str, argv: list[str]) -> None:
-        result = self._run(argv, argv[0])
-        if result is not None:
-            text = (result.stdout + result.stderr)[-TAIL_BYTES:].decode(errors="replace")
-            self._add(file, f"# {shlex.join(argv)}\n{mask_text(text)}")
-
-    def _run(self, argv: list[str], what: str) -> subprocess.CompletedProcess[bytes] | None:
-        try:
-            return subprocess.run(
-                argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=_TIMEOUT_S, check=False
-            )
-        except subprocess.TimeoutExpired:
-            self.missing.append(f"{what}: no answer in {_TIMEOUT_S:g} s")
-        except OSError as error:
-            self.missing.append(f"{what}: {error.strerror}")
-        return None
-
-    def _add_file(self, name: str, file: Path, limit: int = TAIL_BYTES) -> None:
-        try:
-            with file.open("rb") as stream:
-                size = stream.seek(0, os.SEEK_END)
-                stream.seek(max(0, size - limit))
-                text = stream.read(limit).decode(errors="replace")
-        except FileNotFoundError:
-            return
-        except OSError as error:
-            self.missing.append(f"{file}: {error.strerror}")
-            return
-        self._add(name, mask_text(text))
-
-    def _add_logs(self, paths: Paths) -> None:
-        try:
-            location = load(paths).settings.log_location
-        except ConfigError as error:
-            self.missing.append(f"log: {error}")
-            location = ""
-        kind, _colon, rest = location.partition(":")
-        if kind == "file" and rest not in ("", "-"):
-            self._add_file("log/log.ctdb", Path(rest))
-            self._add_file("log/log.ctdb.1", Path(f"{rest}.1"))
-        for each in samba_logs(_SAMBA_LOG_DIR):
-            self._add_file(f"log/samba/{each.name}", each, _SAMBA_LOG_BYTES)
-        self._add_output(
-            "log/journal.txt", ["journalctl", "--no-pager", "-t", "ctdbpyd", "-n", str(LOG_LINES)]
-        )
-
-    def _add(self, name: str, text: str) -> None:
-        data = text.encode(errors="replace")
-        entry = tarfile.TarInfo(f"{self.name}/{name}")
-        entry.size, entry.mode, entry.mtime = len(data), 0o600, int(time.time())
-        self.archive.addfile(entry, io.BytesIO(data))
-
-
-def _load_command(args: list[str]) -> None:
+def _prepare_query(session: Session, args: list[str]) -> Callable[[], int]:
     """Import the modules of a command, so that forked children inherit them."""
     command: click.Command | None = ctdbctl
     for word in args:
         if isinstance(command, click.Group):
             command = command.get_command(click.Context(command), word)
-
-
-def samba_logs(directory: Path) -> list[Path]:
-    """The most recently modified logs of Samba's daemons."""
-    found = [each for each in directory.glob("log.*") if each.is_file() and each.suffix not in (".gz", ".xz")]
-    return sorted(found, key=lambda each: -each.stat().st_mtime)[:MAX_SAMBA_LOGS]
-
-
-def _configuration_files(paths: Paths) -> Iterator[Path]:
-    """The node's configuration files."""
-    yield from (paths.cluster, paths.own_node, paths.conf, paths.tunables, paths.public_addresses)
-    yield from (paths.home_nodes, paths.script_options, paths.cluster_options, paths.etc / "nodes")
-    for pattern in ("tunables.d/*.tunables", "events/legacy/*.options", "nfs-checks.d/*.check"):
-        yield from sorted(paths.etc.glob(pattern))
+    return partial(main, ["--socket", session.socket, "--json", *args])
