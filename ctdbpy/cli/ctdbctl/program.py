@@ -42,7 +42,7 @@ _COMMANDS: Final = {
     "share": ("ctdbpy.cli.ctdbctl.share", "share", "SMB shares."),
     "db": ("ctdbpy.cli.ctdbctl.db.group", "db", "Databases, their records, backups and modes."),
     "script": (
-        "ctdbpy.cli.ctdbctl.script.group",
+        "ctdbpy.cli.ctdbctl.script",
         "event",
         "Event scripts: show their results, run and enable them.",
     ),
@@ -80,7 +80,7 @@ _COMMANDS: Final = {
     "api": ("ctdbpy.cli.ctdbctl.api", "api", "Who may use the cluster's API over the network."),
     "log": ("ctdbpy.cli.ctdbctl.log", "log", "The daemon's log."),
     "support-bundle": (
-        "ctdbpy.cli.ctdbctl.support_bundle.command",
+        "ctdbpy.cli.ctdbctl.support_bundle",
         "support_bundle",
         "Collect diagnostic data in one file.",
     ),
