@@ -71,8 +71,8 @@ def public_addresses_for(file: ClusterFile, number: int) -> tuple[ConfiguredAddr
 def own_node(file: ClusterFile, node_file: Path, is_ours: Callable[[str], bool] | None = None) -> ClusterNode:
     """Find out which node this host is.
 
-    It is the node that the file `node_file` names. Without that file, it is the first node with an address of this
-    host. Raises ConfigError if `node_file` names no node of the file, or if this host has none of the addresses.
+    It is the node that `node_file` names. Without that file, it is the first node with an address of this
+    host. Raises ConfigError if `node_file` names an unknown node, or if this host has none of the addresses.
     """
     nodes = [node for node in file.nodes if not node.deleted]
     named = read_text(node_file)
@@ -82,7 +82,8 @@ def own_node(file: ClusterFile, node_file: Path, is_ours: Callable[[str], bool] 
                 return node
         known = ", ".join(node.name or str(node.number) for node in nodes)
         raise ConfigError(
-            f"cannot use '{node_file}:1': '{named.strip()}' is not a node of '{file.source}'; write one of {known}"
+            f"cannot use '{node_file}:1': '{named.strip()}' is not a node of '{file.source}'; write one of "
+            f"{known}"
         )
     for node in nodes:
         if (is_ours or is_local_address)(node.address):

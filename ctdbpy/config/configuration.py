@@ -279,8 +279,8 @@ def _site_warnings(file: ClusterFile, quorum: QuorumSetting) -> Iterator[str]:
             )
     if quorum is QuorumSetting.MAJORITY and len(main) == 2:
         yield (
-            f"{file.source}: the main site '{file.effective_main_site}' stops if one of its two nodes fails, because "
-            "remote nodes count for no majority; give it a third node, or let a 'cluster lock' decide"
+            f"{file.source}: the main site '{file.effective_main_site}' stops if one of its two nodes fails, "
+            "because remote nodes count for no majority; give it a third node, or let a 'cluster lock' decide"
         )
     for address in file.addresses:
         sites = {node.site for node in nodes if address.is_for(node.number)}

@@ -192,8 +192,8 @@ def _check_damaged_copies(directory: Path) -> Iterator[str]:
     if copies:
         size = sum(each.stat().st_size for each in copies) / 1e6
         yield (
-            f"{len(copies)} damaged copies of databases take {size:.1f} MB, for example '{copies[0]}'; remove "
-            "them when 'ctdbctl db status' shows that these databases are healthy"
+            f"{len(copies)} damaged copies of databases take {size:.1f} MB, for example '{copies[0]}'; "
+            "remove them when 'ctdbctl db status' shows that these databases are healthy"
         )
 
 

@@ -39,8 +39,8 @@ def diagnose_port(own_address: str, address: str, port: int) -> str:
             )
     except TimeoutError:
         return (
-            f"TCP port {port} of {address} does not answer within {CONNECT_TIMEOUT_S:g} s: the host is down, or a "
-            "firewall there or on the way drops it; run 'ctdbctl config check' there, it names the rule"
+            f"TCP port {port} of {address} does not answer within {CONNECT_TIMEOUT_S:g} s: the host is down, "
+            "or a firewall there or on the way drops it; run 'ctdbctl config check' there, it names the rule"
         )
     except ConnectionRefusedError:
         return (

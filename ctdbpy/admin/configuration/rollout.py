@@ -191,8 +191,8 @@ def apply_plan(
         raise ClientError(f"{error}; the change is not confirmed, so the nodes roll it back") from error
     if store_failures and not outcome.rolled_back:
         raise ClientError(
-            f"cannot store '{plan.source}' on every node: {'; '.join(store_failures)}; the other nodes have stored "
-            "it, but use only its script options yet: correct that, and apply the file again"
+            f"cannot store '{plan.source}' on every node: {'; '.join(store_failures)}; the other nodes have "
+            "stored it, but use only its script options yet: correct that, and apply the file again"
         )
     return replace(outcome, failures=[*store_failures, *outcome.failures])
 
@@ -256,8 +256,8 @@ def _quorum_warnings(
     voters, missing = rule.voters.intersection(running), rule.voters.intersection(new_nodes)
     if missing and len(voters) == rule.votes_needed:
         yield (
-            f"from now on nodes need {rule}: until node {_format_pnns(missing)} runs, the cluster stops if any "
-            f"of node {_format_pnns(voters)} fails; start the new node right after this"
+            f"from now on nodes need {rule}: until node {_format_pnns(missing)} runs, the cluster stops if "
+            f"any of node {_format_pnns(voters)} fails; start the new node right after this"
         )
 
 
@@ -326,9 +326,9 @@ def _stored_file_ids(cluster: Cluster, nodes: Collection[int], expected: str) ->
     stored_ids = {pnn: parse_facts(report.found).get(FILES, "") for pnn, report in reports.items()}
     if expected and (others := [pnn for pnn in nodes if stored_ids.get(pnn) != expected]):
         raise ClientError(
-            f"cannot apply it, nothing was changed: the configuration on node {_format_pnns(others)} is another "
-            "one, or has an error; see 'ctdbctl config check', and run 'ctdbctl config apply' with the "
-            "right file"
+            f"cannot apply it, nothing was changed: the configuration on node {_format_pnns(others)} is "
+            "another one, or has an error; see 'ctdbctl config check', and run 'ctdbctl config apply' with "
+            "the right file"
         )
     return stored_ids
 

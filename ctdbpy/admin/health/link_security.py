@@ -46,8 +46,8 @@ def security_notes(profiles: Mapping[int, Profile], own: int, connected: Collect
         return
     if plain := [pnn for pnn in connected if link_of(profiles, own, pnn) == PLAIN]:
         yield (
-            f"the link with node {_format_pnns(plain)} is plain, because that node has no cluster key, or runs a "
-            f"release without secure links: {DANGER}"
+            f"the link with node {_format_pnns(plain)} is plain, because that node has no cluster key, or "
+            f"runs a release without secure links: {DANGER}"
         )
         return
     accepting_plain = [
@@ -57,8 +57,8 @@ def security_notes(profiles: Mapping[int, Profile], own: int, connected: Collect
     ]
     if accepting_plain:
         yield (
-            f"all links are secure, but node {_format_pnns(accepting_plain)} still accepts plain ones: set 'link security' to "
-            "'require' under 'settings: cluster:'"
+            f"all links are secure, but node {_format_pnns(accepting_plain)} still accepts plain ones: set "
+            "'link security' to 'require' under 'settings: cluster:'"
         )
 
 

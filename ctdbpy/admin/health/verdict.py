@@ -308,7 +308,8 @@ def _check_links(snapshot: Snapshot) -> Iterator[Finding]:
         if common_peers := [
             pnn for pnn, links in snapshot.links.items() if links.get(one) and links.get(other)
         ]:
-            text = f"the link between node {one} and node {other} is down, but node {min(common_peers)} reaches both"
+            third = min(common_peers)
+            text = f"the link between node {one} and node {other} is down, but node {third} reaches both"
             between = f"{addresses[one]} and {addresses[other]}"
             repair = f"look for a firewall rule, a route or a switch that drops packets between {between}"
             repair = _hint(_wrong_mtu(snapshot, one) or _wrong_mtu(snapshot, other)) or repair

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The definition of a test, the context in which it runs, and its results.
 
-A test is a function that uses a `RunContext`. It returns `Measurement` if all is well, and raises `CheckFailed` or
+A test is a function of a `RunContext`. It returns a `Measurement`, or raises `CheckFailed` or
 `NotTested`. Other errors of agents count as failures: the file system hangs, or refuses what Samba needs.
 """
 

@@ -52,7 +52,7 @@ def read_text(path: Path, *, any_bytes: bool = False) -> str | None:
     any_bytes: Accept bytes that are not UTF-8 and return them as surrogates. For files that other programs
         read, too, with comments in any encoding.
 
-    Raises ConfigError if the file cannot be read or is too large, and as `decode_text` and `check_symlink` do.
+    Raises ConfigError if the file is unreadable or too large, and as `decode_text` and `check_symlink` do.
     """
     try:
         with path.open("rb") as file:

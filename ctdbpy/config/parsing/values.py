@@ -112,7 +112,8 @@ def octal_warning(digits: str) -> str:
     digits = digits.lstrip("+-")
     if not digits.isdecimal() or parse_c_integer(digits) == int(digits):
         return ""
-    return f"reads {parse_c_integer(digits)}, as ctdbd does: a leading 0 means octal; write the number without it"
+    number = parse_c_integer(digits)
+    return f"reads {number}, as ctdbd does: a leading 0 means octal; write the number without it"
 
 
 def read_port(text: str, context: ParseContext) -> int:

@@ -60,8 +60,8 @@ def nodes_file_warnings(nodes: Sequence[ConfiguredNode], source: str) -> Iterato
                 "cluster is down on all nodes"
             )
             yield (
-                f"{source}:{each.line}: '{each.comment}' counts as deleted node {each.pnn}, because this file "
-                f"has no comments. {advice}"
+                f"{source}:{each.line}: '{each.comment}' counts as deleted node {each.pnn}, because this "
+                f"file has no comments. {advice}"
             )
 
 

@@ -151,7 +151,8 @@ def _known_options(
                 section = name.lower() if name.lower() in _SECTIONS else None
                 if section is None:
                     warnings.append(
-                        f"{path}:{line}: unknown section '[{name}]' is ignored{_did_you_mean(name, _SECTIONS)}"
+                        f"{path}:{line}: unknown section '[{name}]' is "
+                        f"ignored{_did_you_mean(name, _SECTIONS)}"
                     )
             case Option(line, name, None):
                 warnings.append(f"{path}:{line}: '{name}' is ignored: it has no '='")

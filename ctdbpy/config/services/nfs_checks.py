@@ -73,7 +73,8 @@ def read_check(file: Path) -> NfsCheck:
     check = replace(check, commands=tuple(commands))
     if not problems and check.program not in BUILT_IN_SERVICES and not check.command("check"):
         problems.append(
-            f"{file}:1: '{service}' needs a service_check_cmd, for only these are known: {', '.join(BUILT_IN_SERVICES)}"
+            f"{file}:1: '{service}' needs a service_check_cmd, for only these are known: "
+            f"{', '.join(BUILT_IN_SERVICES)}"
         )
     if problems:
         raise ConfigError("cannot load the NFS checks: " + "\n".join(problems))

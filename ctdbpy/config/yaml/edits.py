@@ -57,7 +57,8 @@ def _resolve_name(requested: str) -> str:
     if requested.isupper():
         hint = f"give --script if a script of your own reads it; else, {hint}"
     raise ConfigError(
-        f"cannot set '{requested}': {MISPLACED_SETTINGS.get(_normalize(requested)) or f'it is not known; {hint}'}"
+        f"cannot set '{requested}': "
+        f"{MISPLACED_SETTINGS.get(_normalize(requested)) or f'it is not known; {hint}'}"
     )
 
 

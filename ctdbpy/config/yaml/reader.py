@@ -178,7 +178,8 @@ class _Reader(TreeReader):
             return text or ""
         self._add_error(
             tree.line,
-            f"no node is at site '{text}'{did_you_mean(text, known) or '; each node names its own with site: NAME'}",
+            "no node is at site "
+            f"'{text}'{did_you_mean(text, known) or '; each node names its own with site: NAME'}",
         )
         return ""
 
@@ -327,7 +328,8 @@ class _Reader(TreeReader):
             else:
                 self._add_error(
                     tree.line,
-                    f"there is no node '{text}'{did_you_mean(text, known) or '; it needs an entry under nodes'}",
+                    "there is no node "
+                    f"'{text}'{did_you_mean(text, known) or '; it needs an entry under nodes'}",
                 )
         return frozenset(selected)
 

@@ -114,7 +114,8 @@ def _evaluate(
     parts = []
     if still_blocked := " and ".join(name for name in waits if name not in released):
         parts.append(
-            f"node {context.cut_off} was cut off for {context.cut_off_s:g} s, and {still_blocked} stayed blocked"
+            f"node {context.cut_off} was cut off for {context.cut_off_s:g} s, and {still_blocked} stayed "
+            "blocked"
         )
     if released:
         times = ", ".join(f"{name} for {wait_s:.1f} s" for name, wait_s in released.items())

@@ -53,8 +53,8 @@ def check_exclusive(context: RunContext) -> Measurement:
     if overlap := find_overlap(turns, [clocks[agent.node.pnn] for agent in agents]):
         one, two = (agents[number].node for number in overlap.agents)
         raise CheckFailed(
-            f"a lock had two holders at once, {overlap.count} times in {overlap.turns} turns, for example {one} "
-            f"and {two}: it breaks when nodes compete for it"
+            f"a lock had two holders at once, {overlap.count} times in {overlap.turns} turns, for example "
+            f"{one} and {two}: it breaks when nodes compete for it"
         )
     waits = [wait_s * 1000 for each in turns for wait_s in each["waits"]]
     return Measurement(

@@ -152,7 +152,8 @@ def check_sysctls(context: RunContext) -> Measurement:
         maximum = facts["settings"].get("net.netfilter.nf_conntrack_max", 0)
         if maximum and count > _CONNTRACK_USAGE_MAX * maximum:
             problems.append(
-                f"node {pnn} tracks {count} connections of {maximum} (nf_conntrack_max): it will refuse new ones"
+                f"node {pnn} tracks {count} connections of {maximum} (nf_conntrack_max): it will refuse new "
+                "ones"
             )
     settings = {
         pnn: {name: value for name, value in facts["settings"].items() if "conntrack" not in name}
