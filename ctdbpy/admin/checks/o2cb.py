@@ -9,9 +9,9 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.admin.checks.multipath import DiskStall, disk_stalls, shared_disks
 from ctdbpy.admin.checks.network import firewall_problems, interface_of
 from ctdbpy.admin.configuration.comparison import Finding, error, warning
-from ctdbpy.admin.qualify.actions.multipath import DiskStall, disk_stalls, shared_disks
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.schema.mounts import mounts_of
 from ctdbpy.config.schema.nodes import ConfiguredNode

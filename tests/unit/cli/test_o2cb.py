@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.admin.checks import o2cb as o2cb_advice
-from ctdbpy.admin.qualify.actions.multipath import DiskStall, parse_queues, shared_disks
+from ctdbpy.admin.checks.multipath import DiskStall, parse_queues, shared_disks
 from ctdbpy.cli.ctdbctl.o2cb import group
 from ctdbpy.cli.ctdbctl.program import main
 from ctdbpy.config.schema.nodes import ConfiguredNode

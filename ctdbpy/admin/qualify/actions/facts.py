@@ -12,8 +12,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from ctdbpy.admin.qualify.actions.disks import o2cb_timeout_s
-from ctdbpy.admin.qualify.actions.multipath import paths_of
+from ctdbpy.admin.checks.disks import o2cb_timeout_s
+from ctdbpy.admin.checks.multipath import paths_of
 from ctdbpy.admin.qualify.actions.state import AgentState, wait_until
 from ctdbpy.admin.qualify.saved_reports import save
 from ctdbpy.admin.qualify.versions import mount_facts, versions

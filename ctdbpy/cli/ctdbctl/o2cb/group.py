@@ -14,8 +14,8 @@ from typing import Any, Final
 
 import click
 
+from ctdbpy.admin.checks.multipath import shared_disks
 from ctdbpy.admin.checks.o2cb import devices, link_note, own_node, panic_notes, port_notes, threshold_notes
-from ctdbpy.admin.qualify.actions.multipath import shared_disks
 from ctdbpy.cli.ctdbctl.framework.commands import group
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.framework.tables import format_table

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
+from ctdbpy.admin.checks.disks import disks_of, o2cb_timeout_s
+from ctdbpy.admin.checks.multipath import paths_of
 from ctdbpy.admin.qualify import table
-from ctdbpy.admin.qualify.actions.disks import disks_of, o2cb_timeout_s
-from ctdbpy.admin.qualify.actions.multipath import paths_of
 from ctdbpy.admin.qualify.checks import attributes, network, nodes
 from ctdbpy.admin.qualify.context import QUICK, CheckFailed, NotTested, RunContext
 from ctdbpy.admin.qualify.pool import WorkerPool

@@ -5,7 +5,7 @@ A host on OCFS2 resets itself if it cannot write its heartbeat for longer than i
 threshold has to be longer than this.
 
 Source: `multipathd show maps format` of multipath-tools, libmultipath/print.c; sysfs, as in
-`ctdbpy.admin.qualify.actions.disks`.
+`ctdbpy.admin.checks.disks`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.qualify.actions.disks import disks_of
+from ctdbpy.admin.checks.disks import disks_of
 
 _SYS: Final = Path("/sys")
 _COMMAND_TIMEOUT_S: Final = 5.0
