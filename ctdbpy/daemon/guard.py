@@ -64,7 +64,7 @@ class Guard:
     ) -> None:
         """Prepare a guard, which `start` then starts.
 
-        `udp_socket`: the bound UDP socket; the caller closes it. `send`: sends a heartbeat over a node's link.
+        `udp_socket`: already bound; the caller closes it. `send`: sends a heartbeat over a node's link.
         `watchdog_fd`: an armed watchdog, which each guard feeds; -1 if there is none.
         """
         self._port = port

@@ -366,9 +366,8 @@ class AddressServer:
         self._stop_drain(address)
         remaining_s = self._lease.remaining_s
         if remaining_s is not None and remaining_s <= 0:
-            self._send(
-                f"done {request_id} cannot put '{format_address(address)}' on '{interface}': the lease is over"
-            )
+            name = format_address(address)
+            self._send(f"done {request_id} cannot put '{name}' on '{interface}': the lease is over")
             return
         try:
             self._host.add(address, prefix, interface, self._held)

@@ -119,7 +119,7 @@ class DeadManSwitch:
         self._watched, self.deadline_s = frozenset(), None
 
     def update(self, held: Collection[bytes], remaining_s: float | None) -> None:
-        """Let the kernel use these addresses for `remaining_s` more seconds, which may be 0. None: no limit."""
+        """Let the kernel use these addresses for `remaining_s`, which may be 0. None: no limit."""
         if held and remaining_s is None and not self._is_clear:
             self._clear()
         now_s = time.monotonic()

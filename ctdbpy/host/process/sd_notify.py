@@ -19,7 +19,7 @@ class Notifier:
 
     def __init__(self, address: str | None, watchdog_s: float | None = None) -> None:
         self.watchdog_s = watchdog_s
-        """If `ping_watchdog()` is not called for this long, the daemon counts as hung. None: there is no watchdog."""
+        """Without a ping for this long, the daemon counts as hung. None: there is no watchdog."""
         self._address = _kernel_address(address)
         self._extension_s = 0.0
 

@@ -174,7 +174,8 @@ class RetryingShare:
             self.reconnects += 1
             if time.monotonic() > until_s:
                 raise LabError(
-                    f"cannot reach '{self.address}' for {_RETRY_TIMEOUT_S:g} s: {type(last_error).__name__}: {last_error}"
+                    f"cannot reach '{self.address}' for {_RETRY_TIMEOUT_S:g} s: "
+                    f"{type(last_error).__name__}: {last_error}"
                 )
             time.sleep(_RETRY_S)
 

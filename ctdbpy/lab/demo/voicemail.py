@@ -93,7 +93,8 @@ def check_tree(root: Path, number: int) -> list[str]:
                 continue
             if found != content:
                 errors.append(
-                    f"{path}: {len(found)} bytes with checksum {_short_checksum(found)}, not {_short_checksum(content)}"
+                    f"{path}: {len(found)} bytes with checksum {_short_checksum(found)}, "
+                    f"not {_short_checksum(content)}"
                 )
     return errors
 

@@ -53,7 +53,8 @@ class GlusterFsDriver:
         self._kill_connections([private, *addresses], also_incoming=False)
 
     def release(self, pnn: int, private: str, addresses: Sequence[str]) -> str:
-        return f"connections of GlusterFS ended: {self._kill_connections([private, *addresses], also_incoming=True)}"
+        count = self._kill_connections([private, *addresses], also_incoming=True)
+        return f"connections of GlusterFS ended: {count}"
 
     def probe(self) -> dict[str, str | None]:
         return self._probes.run()
