@@ -4,20 +4,17 @@
 from __future__ import annotations
 
 import errno
-import json
-import shutil
 import socket
-import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Any, Final
 
 from ctdbpy.errors import HostError
+from ctdbpy.host.ip import nftables
 
 #: Ample: a node in the same rack answers a thousand times faster.
 CONNECT_TIMEOUT_S: Final = 2.0
-_NFT_TIMEOUT_S: Final = 10.0
 #: The daemon's own table. It blocks the traffic of addresses that this host must not use any more.
 OWN_TABLE: Final = "ctdbpy"
 #: Firewall managers, and the command of each that opens a port. Rules that a manager has made must be changed
@@ -80,19 +77,8 @@ def firewall_problems(port: int, interface: str = "", protocols: Sequence[str] =
     nft lists the rules, including those of iptables. Without nft nothing is found. Raises HostError if nft
     fails, or if its output is not understood.
     """
-    program = shutil.which("nft")
-    if program is None:
-        return []
     try:
-        # Ask for each table alone: nft 1.0.6 (Debian 12) corrupts its heap if it lists some tables with
-        # others.
-        tables = [each["table"] for each in _nft(program, "tables") if "table" in each]
-        ruleset = [
-            each
-            for table in tables
-            if table["name"] != OWN_TABLE and table["family"] in _FAMILIES
-            for each in _nft(program, "table", table["family"], table["name"])
-        ]
+        ruleset = nftables.list_ruleset(_FAMILIES, skip_table=OWN_TABLE)
         return [
             f"the firewall of this host blocks {protocol.upper()} port {port}: {blocked}"
             for protocol in protocols
@@ -102,22 +88,6 @@ def firewall_problems(port: int, interface: str = "", protocols: Sequence[str] =
         raise HostError(
             f"cannot inspect the firewall: the output of 'nft' has an unknown format: {error}"
         ) from error
-
-
-def _nft(program: str, *args: str) -> list[Mapping[str, Any]]:
-    try:
-        result = subprocess.run(
-            [program, "-j", "list", *args], capture_output=True, timeout=_NFT_TIMEOUT_S, check=False
-        )
-    except (OSError, subprocess.TimeoutExpired) as error:
-        raise HostError(f"cannot inspect the firewall: {error}") from error
-    if result.returncode != 0:
-        stderr = result.stderr.decode(errors="replace").strip()
-        raise HostError(
-            f"cannot inspect the firewall: 'nft' exited with status {result.returncode}: {stderr}"
-        )
-    listed: list[Mapping[str, Any]] = json.loads(result.stdout)["nftables"]
-    return listed
 
 
 # -- the packet filter ----------------------------------------------------------------------------

@@ -30,7 +30,7 @@ from ctdbpy.errors import HostError
 from ctdbpy.host.ip.announcements import format_address
 from ctdbpy.host.ip.connections import FAMILY
 from ctdbpy.host.ip.netlink import Netlink
-from ctdbpy.host.ip.nftables import Nftables
+from ctdbpy.host.ip.nftables import Nftables, delete_elements, delete_table, renew_elements
 
 #: Timeouts for servers to reply, for servers to close, and for replies to arrive. The kernel retransmits lost
 #: packets after 0.2 to 0.5 s.
@@ -51,7 +51,7 @@ _HOLD_EXPIRY_S: Final = 10
 _SYN_BLOCK_EXPIRY_S: Final = 20
 
 _TABLE: Final = "inet ctdbpy_parting"
-_CLEAR: Final = f"table {_TABLE}\ndelete table {_TABLE}\n"
+_CLEAR: Final = delete_table(_TABLE)
 _RULES: Final = f"""
 table {_TABLE} {{
     set held4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_HOLD_EXPIRY_S}s; }}
@@ -251,10 +251,5 @@ def _elements(verb: str, sets: tuple[str, ...], address: bytes, ports: Collectio
     """Return commands that add or delete an address and its ports. Missing elements may be deleted."""
     family = 4 if len(address) == 4 else 6
     names = ", ".join(f"{format_address(address)} . {port}" for port in sorted(ports))
-    lines = []
-    for each in sets:
-        element = f"element {_TABLE} {each}{family} {{ {names} }}"
-        lines += [f"add {element}", f"delete {element}"]
-        if verb == "add":
-            lines.append(f"add {element}")
-    return "\n".join(lines) + "\n"
+    change = renew_elements if verb == "add" else delete_elements
+    return "".join(change(_TABLE, f"{each}{family}", names) for each in sets)

@@ -21,7 +21,7 @@ from typing import Final
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip.announcements import format_address
-from ctdbpy.host.ip.nftables import Nftables, TimedSet
+from ctdbpy.host.ip.nftables import Nftables, TimedSet, delete_table
 
 #: Renew the element after this fraction of its timeout, so that some renewals may come late.
 _RENEW_FRACTION: Final = 1 / 3
@@ -33,15 +33,8 @@ _CHECK_S: Final = 0.1
 #: silence the addresses of a healthy host.
 _RETRY_S: Final = 60.0
 _CLEANUP_RETRY_S: Final = 0.1
-_WITHOUT: Final = "if this host hangs, it may go on answering for addresses that another node has"
 
-#: Removes the tables whether they exist or not: `table` makes a missing one.
-_CLEAR: Final = """
-table arp ctdbpy
-delete table arp ctdbpy
-table inet ctdbpy
-delete table inet ctdbpy
-"""
+_CLEAR: Final = delete_table("arp ctdbpy") + delete_table("inet ctdbpy")
 _TABLES: Final = """
 table arp ctdbpy {
     set held4 { type ipv4_addr; }

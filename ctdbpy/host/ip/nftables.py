@@ -1,18 +1,29 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Changes the kernel's packet filter with the commands of nft(8), but without a process for each change.
+"""The package's only interface to nftables, the kernel's packet filter.
+
+- `Nftables` uses libnftables, for processes that change rules often and cannot wait for a fork.
+- `load` and `has_table` run nft(8), for event scripts: unlike a library call, a child process can time out.
+- `list_ruleset` runs nft(8) too, because listing the rules of other programs can crash it.
 
 Source: libnftables(3); Linux' uapi headers netfilter/nfnetlink.h and netfilter/nf_tables.h.
 """
 
 from __future__ import annotations
 
+import ctypes
+import json
+import shutil
 import struct
+import subprocess
+from collections.abc import Collection, Mapping, Sequence
 from functools import cache
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip.netlink import ACK, CREATE, Netlink, attribute
 
+_COMMAND_TIMEOUT_S: Final = 5.0
+_LIST_TIMEOUT_S: Final = 10.0
 _LIBRARY: Final = "libnftables.so.1"
 _NETLINK_NETFILTER: Final = 12
 
@@ -32,6 +43,66 @@ _TIMEOUT: Final = 4
 _TIMEOUT_PLACEHOLDER: Final = b"\xff" * 8
 
 
+class _Completed(Protocol):
+    @property
+    def status(self) -> int: ...
+
+
+class CommandRunner(Protocol):
+    """Runs a program, like `services.runtime.commands.run`. Its exceptions pass through to the caller."""
+
+    def __call__(
+        self, argv: Sequence[str], *, timeout_s: float, check: bool = ..., input: str = ...
+    ) -> _Completed: ...
+
+
+def delete_table(table: str) -> str:
+    """Return commands that delete a table ("FAMILY NAME"), whether it exists or not."""
+    return f"add table {table}\ndelete table {table}\n"
+
+
+def delete_elements(table: str, name: str, elements: str) -> str:
+    """Return commands that delete elements from a set, whether they exist or not."""
+    return "".join(f"{verb} element {table} {name} {{ {elements} }}\n" for verb in ("add", "delete"))
+
+
+def renew_elements(table: str, name: str, elements: str) -> str:
+    """Return commands that add elements with a fresh timeout. A plain `add` would keep a running one."""
+    return delete_elements(table, name, elements) + f"add element {table} {name} {{ {elements} }}\n"
+
+
+def load(run: CommandRunner, commands: str | Sequence[Mapping[str, Any]]) -> None:
+    """Execute commands in one transaction. They are text, or objects of libnftables-json(5)."""
+    if isinstance(commands, str):
+        run(["nft", "-f", "-"], timeout_s=_COMMAND_TIMEOUT_S, input=commands)
+    else:
+        run(["nft", "-j", "-f", "-"], timeout_s=_COMMAND_TIMEOUT_S, input=json.dumps({"nftables": commands}))
+
+
+def has_table(run: CommandRunner, table: str) -> bool:
+    """Return whether a table ("FAMILY NAME") exists."""
+    return (
+        run(["nft", "list", "table", *table.split()], timeout_s=_COMMAND_TIMEOUT_S, check=False).status == 0
+    )
+
+
+def list_ruleset(families: Collection[str], *, skip_table: str) -> list[Mapping[str, Any]]:
+    """Return the JSON objects of all tables in these families; none if nft is not installed.
+
+    Raises HostError if nft fails, and KeyError, TypeError or ValueError if its output is malformed.
+    """
+    if shutil.which("nft") is None:
+        return []
+    # One table at a time: nft 1.0.6 (Debian 12) corrupts its heap if it lists some tables together.
+    tables = [each["table"] for each in _list("tables") if "table" in each]
+    return [
+        each
+        for table in tables
+        if table["name"] != skip_table and table["family"] in families
+        for each in _list("table", table["family"], table["name"])
+    ]
+
+
 class TimedSet(NamedTuple):
     """A set with the flag `timeout`, and the elements that it is to have."""
 
@@ -45,9 +116,6 @@ class Nftables:
     """The library libnftables, with a socket of its own. Raises HostError if it is missing."""
 
     def __init__(self) -> None:
-        # Imported here because that takes a while, and it is needed only where rules are set.
-        import ctypes
-
         try:
             library = ctypes.CDLL(_LIBRARY)
         except OSError as error:
@@ -115,3 +183,19 @@ def _refill_requests(sets: tuple[TimedSet, ...]) -> tuple[tuple[int, int, bytes]
     # The kernel reports errors in order, so the last change is confirmed only if none has failed.
     kind, flags, body = requests.pop()
     return (*requests, (kind, flags | ACK, body), (_BATCH_END, 0, _NFGENMSG.pack(0, _NFTABLES)))
+
+
+def _list(*args: str) -> list[Mapping[str, Any]]:
+    try:
+        result = subprocess.run(
+            ["nft", "-j", "list", *args], capture_output=True, timeout=_LIST_TIMEOUT_S, check=False
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise HostError(f"cannot inspect the firewall: {error}") from error
+    if result.returncode != 0:
+        stderr = result.stderr.decode(errors="replace").strip()
+        raise HostError(
+            f"cannot inspect the firewall: 'nft' exited with status {result.returncode}: {stderr}"
+        )
+    listed: list[Mapping[str, Any]] = json.loads(result.stdout)["nftables"]
+    return listed

@@ -18,6 +18,7 @@ from typing import Final
 
 from ctdbpy.config.services.lists import GroupMember, read_members
 from ctdbpy.errors import ServiceError
+from ctdbpy.host.ip import nftables
 from ctdbpy.services.network import groups, iproute
 from ctdbpy.services.network.iproute import ip, try_ip
 from ctdbpy.services.runtime import commands, configured, ctdb_tool, state
@@ -27,7 +28,6 @@ from ctdbpy.services.runtime.event import ScriptEvent
 METRIC: Final = "10"
 TABLE: Final = "ctdbpy_natgw"
 
-_TIMEOUT_S: Final = 5.0
 _EXIT_NO_LEADER: Final = 2
 _RULES: Final = """
 table ip {table} {{
@@ -184,13 +184,12 @@ def _apply(event: ScriptEvent, new: HostSetup, lifetime: Sequence[str] = ()) -> 
 
 
 def _replace_rules(new: HostSetup) -> None:
-    # One transaction, so that there is no moment without rules. `add` before `delete` avoids an error if the
-    # table does not exist.
-    rules = f"add table ip {TABLE}\ndelete table ip {TABLE}\n"
+    # One transaction, so that there is no moment without rules.
+    rules = nftables.delete_table(f"ip {TABLE}")
     if new.address:
         host = new.address.partition("/")[0]
         rules += _RULES.format(table=TABLE, network=new.network, interface=new.interface, address=host)
-    commands.run(["nft", "-f", "-"], timeout_s=_TIMEOUT_S, input=rules)
+    nftables.load(commands.run, rules)
 
 
 def _announce(event: ScriptEvent, new: HostSetup) -> None:

@@ -11,10 +11,10 @@ from __future__ import annotations
 from typing import Final
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.host.ip import nftables
 from ctdbpy.services.runtime import commands
 
 _TABLE: Final = "inet ctdb_leaving"
-_TIMEOUT_S: Final = 5.0
 #: How long packets are dropped: longer than a move takes.
 _BLOCK_S: Final = 20
 
@@ -28,7 +28,7 @@ def block(address: str, port: int) -> None:
             f"add set {_TABLE} {name} {{ type {kind} . inet_service; flags timeout; timeout {_BLOCK_S}s; }}"
         )
         rules.append(f"add rule {_TABLE} early {family} daddr . tcp dport @{name} drop")
-    _nft([*rules, *_renew_commands(address, port)])
+    _load("\n".join([*rules, nftables.renew_elements(_TABLE, *_set_and_element(address, port))]))
 
 
 def unblock(address: str, port: int) -> None:
@@ -36,22 +36,16 @@ def unblock(address: str, port: int) -> None:
 
     Does nothing if there is no rule. Raises ServiceError.
     """
-    if commands.run(["nft", "list", "table", *_TABLE.split()], timeout_s=_TIMEOUT_S, check=False).status == 0:
-        _nft(_renew_commands(address, port)[:-1])
+    if nftables.has_table(commands.run, _TABLE):
+        _load(nftables.delete_elements(_TABLE, *_set_and_element(address, port)))
 
 
-def _renew_commands(address: str, port: int) -> list[str]:
-    """Commands that put an element into the set with a fresh timeout.
-
-    Adding an element that exists does not renew its timeout, and deleting a missing one fails. So it is
-    added, deleted and added again.
-    """
-    element = f"element {_TABLE} {'shut6' if ':' in address else 'shut'} {{ {address} . {port} }}"
-    return [f"add {element}", f"delete {element}", f"add {element}"]
+def _set_and_element(address: str, port: int) -> tuple[str, str]:
+    return "shut6" if ":" in address else "shut", f"{address} . {port}"
 
 
-def _nft(lines: list[str]) -> None:
+def _load(rules: str) -> None:
     try:
-        commands.run(["nft", "-f", "-"], timeout_s=_TIMEOUT_S, input="\n".join(lines) + "\n")
+        nftables.load(commands.run, rules)
     except ServiceError as error:
         raise ServiceError(f"cannot block the port of an address that is moving: {error}") from None

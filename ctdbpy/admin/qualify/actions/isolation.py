@@ -11,7 +11,7 @@ from typing import Final
 from ctdbpy.admin.qualify.actions.nfs import nfs_unlock
 from ctdbpy.admin.qualify.actions.state import AgentState, wait_until
 from ctdbpy.errors import HostError
-from ctdbpy.host.ip.nftables import Nftables
+from ctdbpy.host.ip.nftables import Nftables, delete_table
 
 TABLE: Final = "inet ctdbpy_qualify"
 _DROP_RULES: Final = f"""
@@ -37,7 +37,7 @@ def cut_off(state: AgentState, *, seconds: float) -> None:
     """
     try:
         # Find out now whether that is allowed. A later error could not be reported.
-        Nftables().run(f"add table {TABLE}\ndelete table {TABLE}")
+        Nftables().run(delete_table(TABLE))
     except HostError as error:
         raise OSError(0, str(error)) from error
     if os.fork() == 0:

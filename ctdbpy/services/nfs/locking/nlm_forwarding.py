@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.host.ip import nftables
 from ctdbpy.services.runtime import commands
 
 FAMILY: Final = "inet"
@@ -90,14 +91,12 @@ def ensure_routes(routing: LockRouting) -> bool:
 
 def replace_rules(routing: LockRouting) -> None:
     """Replace the nftables table. Tracked connections are not affected. Raises ServiceError."""
-    _nft(rules(routing))
+    nftables.load(commands.run, rules(routing))
 
 
 def is_applied() -> bool:
     """Whether the nftables table exists. A firewall that reloads its own rules may have deleted it."""
-    return (
-        commands.run(["nft", "list", "table", FAMILY, TABLE], timeout_s=_TIMEOUT_S, check=False).status == 0
-    )
+    return nftables.has_table(commands.run, f"{FAMILY} {TABLE}")
 
 
 def flush_conntrack(ports: Sequence[int]) -> None:
@@ -235,11 +234,6 @@ def _check(routing: LockRouting) -> None:
         raise ServiceError(
             f"cannot forward lock traffic: node address '{not_ipv4[0]}' is not an IPv4 address"
         )
-
-
-def _nft(commands_: list[Command]) -> None:
-    text = json.dumps({"nftables": commands_})
-    commands.run(["nft", "-j", "-f", "-"], timeout_s=_TIMEOUT_S, input=text)
 
 
 def _prepare_kernel() -> None:
