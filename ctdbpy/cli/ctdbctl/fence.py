@@ -5,44 +5,16 @@ from __future__ import annotations
 
 from typing import Any
 
-import click
-
 from ctdbpy.admin.commands import fences
-from ctdbpy.cli.ctdbctl.framework.commands import NODE, group
+from ctdbpy.cli.ctdbctl.framework.commands import group
+from ctdbpy.cli.ctdbctl.framework.derived import derive
 from ctdbpy.cli.ctdbctl.framework.session import Session
-from ctdbpy.cli.ctdbctl.why import format_local_time
+from ctdbpy.cli.ctdbctl.framework.tables import format_local_time
 
 _Answer = dict[str, Any]
+_EXIT_CODE_HELP = "Exits with 1 if a device does not work."
 
 fence = group("Fence devices, which power off lost nodes.")
-
-
-@fence.command("status")
-@click.pass_obj
-def status(session: Session) -> int:
-    """Show the fence devices of all nodes, as each node last saw them. Exits with 1 if one does not work.
-
-    Nodes probe the devices when they start, and then once an hour.
-    """
-    return _show(session, session.run(fences.status))
-
-
-@fence.command("test")
-@click.argument("pnn", type=NODE, metavar="NODE")
-@click.pass_obj
-def test(session: Session, pnn: int) -> int:
-    """Probe the fence devices of NODE now, from every other node. Nothing is powered off.
-
-    Warns if a device is too slow for its timeout. Exits with 1 if a device does not work.
-    """
-    return _show(session, session.run(fences.test, node=pnn))
-
-
-@fence.command("history")
-@click.pass_obj
-def history(session: Session) -> None:
-    """Show which nodes were fenced, since the daemons started."""
-    session.show(session.run(fences.history), _format_history)
 
 
 def _show(session: Session, report: fences.FenceReport) -> int:
@@ -77,3 +49,10 @@ def _format_history(answer: _Answer) -> str:
         for each in answer["fences"]
     ]
     return "".join(f"{line}\n" for line in lines or ["no node was fenced"])
+
+
+derive(fence, fences.status, show=_show, epilog=_EXIT_CODE_HELP)
+derive(
+    fence, fences.test, show=_show, epilog=f"Warns if a device is too slow for its timeout. {_EXIT_CODE_HELP}"
+)
+derive(fence, fences.history, show=lambda session, result: session.show(result, _format_history))

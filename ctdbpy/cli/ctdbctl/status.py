@@ -17,7 +17,7 @@ from ctdbpy.admin.qualify.drift import with_qualification
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand, watch_option
 from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, terminal_width
-from ctdbpy.cli.ctdbctl.framework.verdicts import format_findings
+from ctdbpy.cli.ctdbctl.framework.tables import format_findings
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.link_security import PLAIN

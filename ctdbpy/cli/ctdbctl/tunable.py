@@ -7,6 +7,7 @@ import click
 
 from ctdbpy.admin.commands import configuration
 from ctdbpy.cli.ctdbctl.framework.commands import group, node_option, prints_result
+from ctdbpy.cli.ctdbctl.framework.derived import derive
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.config.parsing.quantities import format_quantity
 from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
@@ -43,14 +44,10 @@ def get(session: Session, name: str, node: int | None) -> None:
     session.show(answer, lambda _answer: f"{canonical}: {format_quantity(value, unit)}\n")
 
 
-@tunable.command("set")
-@click.argument("name", shell_complete=_complete)
-@click.argument("value")
-@node_option
-@click.pass_obj
-def set_(session: Session, name: str, value: str, node: int | None) -> None:
-    """Set a tunable on a node until its daemon exits. To keep it, use `config set` or ctdb.tunables.
-
-    VALUE is a number in the tunable's unit, or a number with a unit (15s, 5min, 10MB), or yes or no.
-    """
-    session.show_result(session.run(configuration.set_tunable, tunable=name, value=value, node=node))
+derive(
+    tunable,
+    configuration.set_tunable,
+    "set",
+    overrides={"tunable": {"metavar": "NAME", "shell_complete": _complete}},
+    epilog="To keep the value, use `config set` or ctdb.tunables.",
+)

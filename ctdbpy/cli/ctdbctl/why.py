@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import datetime
 from ipaddress import ip_address
 from typing import Any, Final
 
@@ -17,7 +16,7 @@ from ctdbpy.cli.ctdbctl.db.records import escape_bytes, parse_bytes
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, CtlCommand
 from ctdbpy.cli.ctdbctl.framework.completers import complete_why
 from ctdbpy.cli.ctdbctl.framework.session import Session
-from ctdbpy.cli.ctdbctl.framework.verdicts import format_findings
+from ctdbpy.cli.ctdbctl.framework.tables import format_findings, format_local_time
 from ctdbpy.cli.ctdbctl.log import tail_log
 from ctdbpy.errors import ClientError
 
@@ -114,9 +113,6 @@ def events(session: Session, node: int | None, last: int | None, number: int | N
     follow(session, poll, show_new, result)
 
 
-COMMANDS: Final[tuple[click.Command, ...]] = (why, events)
-
-
 # -- as text --------------------------------------------------------------------------------------
 
 
@@ -177,7 +173,8 @@ def _format_recoveries(answer: _Answer) -> str:
     ]
     lines = lines or ["no recovery is known to the nodes that answer"]
     lines += [
-        f"{format_local_time(each['time'])} fencing of node {each['node']}: {each['text']} [node {each['told_by']} says]"
+        f"{format_local_time(each['time'])} fencing of node {each['node']}: {each['text']} "
+        f"[node {each['told_by']} says]"
         for each in answer["fences"]
     ]
     if answer["recovering"]:
@@ -207,10 +204,3 @@ def _event_lines(result: Iterable[_Answer], *, with_node: bool) -> Iterable[str]
         reporter = "" if event["told_by"] == event["pnn"] else f" [node {event['told_by']} says]"
         state = f"{event['state']}: " if event["kind"] == "flags" else ""
         yield f"{format_local_time(event['time'])} {node}{event['kind']}: {state}{event['text']}{reporter}"
-
-
-def format_local_time(timestamp: str) -> str:
-    """A time in this host's time zone."""
-    if timestamp.startswith("@"):
-        return timestamp
-    return datetime.fromisoformat(timestamp).astimezone().strftime("%Y-%m-%d %H:%M:%S.%f")[:-3]

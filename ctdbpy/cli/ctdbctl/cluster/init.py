@@ -37,7 +37,7 @@ from ctdbpy.cli.ctdbctl.cluster.host_requests import (
 from ctdbpy.cli.ctdbctl.cluster.questions import InitOptions, Questions
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, LegacyNOption, wait_option, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
-from ctdbpy.cli.ctdbctl.framework.verdicts import format_findings
+from ctdbpy.cli.ctdbctl.framework.tables import format_findings
 from ctdbpy.client.connection import Connection, TimeUp
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import profiles_of

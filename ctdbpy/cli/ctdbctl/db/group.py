@@ -14,6 +14,7 @@ from ctdbpy.cli.ctdbctl.framework.commands import (
     prints_result,
     yes_option,
 )
+from ctdbpy.cli.ctdbctl.framework.derived import derive
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.wire.records import db_id_of
 
@@ -23,32 +24,6 @@ db = group(
     "ctdbpy.cli.ctdbctl.db.files",
     "ctdbpy.cli.ctdbctl.db.copies",
 )
-
-
-@db.command("list")
-@node_option
-@prints_result
-def list_(session: Session, node: int | None) -> commands.DatabaseList:
-    """Show the databases a node has attached."""
-    return session.run(commands.list_, node=node)
-
-
-@db.command("status")
-@database_argument
-@node_option
-@prints_result
-def status(session: Session, database: str, node: int | None) -> commands.DatabaseState:
-    """Show kind, modes, health and file of a database."""
-    return session.run(commands.status, database=database, node=node)
-
-
-@db.command("seqnum")
-@database_argument
-@node_option
-@prints_result
-def seqnum(session: Session, database: str, node: int | None) -> commands.SequenceNumber:
-    """Show how often a persistent or replicated database has been changed."""
-    return session.run(commands.seqnum, database=database, node=node)
 
 
 @db.command("statistics")
@@ -76,9 +51,6 @@ def hot(session: Session, database: str, node: int | None) -> Answer:
     return {"hot_records": [{"hops": each.hops, "key": each.key} for each in found]}
 
 
-# -- changes ----------------------------------------------------------------------------------------
-
-
 @db.command("attach")
 @click.argument("name")
 @click.argument("kind", type=click.Choice(tuple(commands.KINDS)), default="volatile")
@@ -101,54 +73,15 @@ def detach(session: Session, names: tuple[str, ...]) -> None:
     session.done(f"{', '.join(names)} detached")
 
 
-@db.command("mode")
-@database_argument
-@click.argument("mode", type=click.Choice(commands.MODES))
-@node_option
-@click.pass_obj
-def mode(session: Session, database: str, mode: str, node: int | None) -> None:
-    """Allow read-only copies of the records of a volatile database, or have nodes keep hot records longer.
-
-    A mode stays until the database is detached, or the cluster is shut down.
-    """
-    session.done(session.run(commands.mode, database=database, mode=mode, node=node).done)
+def _show_done(session: Session, result: commands.Stored) -> None:
+    session.done(result.done)
 
 
-@db.command("wipe")
-@database_argument
-@yes_option
-@click.pass_obj
-def wipe(session: Session, database: str) -> None:
-    """Remove all records of a database, on every node."""
-    session.confirm(f"all records of '{database}' are lost on every node")
-    session.done(session.run(commands.wipe, database=database).done)
-
-
-@db.command("freeze")
-@database_argument
-@node_option
-@yes_option
-@click.pass_obj
-def freeze(session: Session, database: str, node: int | None) -> None:
-    """Freeze a node's copy of a database: clients wait until `thaw` or a recovery."""
-    session.confirm(f"clients that use '{database}' wait until it is thawed")
-    session.done(session.run(commands.freeze, database=database, node=node).done)
-
-
-@db.command("thaw")
-@database_argument
-@node_option
-@click.pass_obj
-def thaw(session: Session, database: str, node: int | None) -> None:
-    """Let clients use a node's copy of a database again."""
-    session.done(session.run(commands.thaw, database=database, node=node).done)
-
-
-@db.command("vacuum")
-@database_argument
-@click.option("--full", is_flag=True, help="Scan all records, not only those queued for deletion.")
-@node_option
-@click.pass_obj
-def vacuum(session: Session, database: str, full: bool, node: int | None) -> None:
-    """Remove the deleted records of a volatile database now, without waiting for the next regular run."""
-    session.done(session.run(commands.vacuum, database=database, full=full, node=node).done)
+derive(db, commands.list_)
+derive(db, commands.status)
+derive(db, commands.seqnum)
+derive(db, commands.mode, show=_show_done, overrides={"mode": {"type": click.Choice(commands.MODES)}})
+derive(db, commands.wipe, show=_show_done)
+derive(db, commands.freeze, show=_show_done)
+derive(db, commands.thaw, show=_show_done)
+derive(db, commands.vacuum, show=_show_done)

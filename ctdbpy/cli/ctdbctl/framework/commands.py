@@ -249,7 +249,7 @@ def _set_wait(context: click.Context, _param: click.Parameter, value: bool | Non
 def node_option(function: _F) -> _F:
     """Add the option --node, for a command about this node or another one."""
     option = click.option(
-        "-n", "--node", type=NODE, metavar="NODE", help="The node (number or name), if it is not this one."
+        "-n", "--node", type=NODE, metavar="NODE", help="The node (number or name). Default: this node."
     )
     return option(function)
 

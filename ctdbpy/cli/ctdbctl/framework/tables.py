@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
 from typing import Any, Final
 
 from ctdbpy.wire.names import printable
@@ -102,6 +103,21 @@ def format_duration(seconds: float) -> str:
             smaller, size = units[number + 1]
             return f"{count} {unit} {rest // size} {smaller}"
     return f"{max(0.0, seconds):.1f} s"
+
+
+def format_findings(findings: Sequence[Mapping[str, Any]]) -> str:
+    """Each finding (a problem of the cluster) with its repair below it."""
+    return "".join(
+        f"{each['level']}: {each['text']}\n" + (f"    repair: {each['repair']}\n" if each["repair"] else "")
+        for each in findings
+    )
+
+
+def format_local_time(timestamp: str) -> str:
+    """A time in this host's time zone."""
+    if timestamp.startswith("@"):
+        return timestamp
+    return datetime.fromisoformat(timestamp).astimezone().strftime("%Y-%m-%d %H:%M:%S.%f")[:-3]
 
 
 def _is_number(value: object) -> bool:

@@ -3,11 +3,12 @@
 
 from __future__ import annotations
 
+import sys
+
 import click
 
 from ctdbpy.admin.commands import addresses as commands
 from ctdbpy.cli.ctdbctl.framework.commands import (
-    NODE,
     Answer,
     group,
     node_option,
@@ -17,12 +18,15 @@ from ctdbpy.cli.ctdbctl.framework.commands import (
     yes_option,
 )
 from ctdbpy.cli.ctdbctl.framework.completers import complete_addresses, complete_interfaces
+from ctdbpy.cli.ctdbctl.framework.derived import confirm, derive
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.client import addresses
+from ctdbpy.client.addresses import parse_endpoint
+from ctdbpy.errors import ClientError, HostError
+from ctdbpy.wire.structures import Connection
 
 ip = group(
     "Public addresses, their interfaces and connections.",
-    "ctdbpy.cli.ctdbctl.ip.connections",
     aliases={"link": "link-state"},
 )
 
@@ -37,42 +41,6 @@ def list_(session: Session, node: int | None) -> Answer | commands.AddressList:
         return session.run(commands.list_)
     found = session.run(commands.list_, node=node).addresses
     return {"addresses": [{"address": each.address, "node": each.node} for each in found]}
-
-
-@ip.command("info")
-@click.argument("address", shell_complete=complete_addresses)
-@node_option
-@prints_result
-def info(session: Session, address: str, node: int | None) -> commands.AddressInfo:
-    """Show what a node knows about an address: its node, and the interfaces it may be on."""
-    return session.run(commands.info, address=address, node=node)
-
-
-@ip.command("interfaces")
-@node_option
-@prints_result
-def interfaces(session: Session, node: int | None) -> commands.Interfaces:
-    """Show the interfaces for public addresses."""
-    return session.run(commands.interfaces, node=node)
-
-
-@ip.command("link-state")
-@click.argument("interface", shell_complete=complete_interfaces)
-@click.argument("state", type=click.Choice(("up", "down")))
-@node_option
-@click.pass_obj
-def link(session: Session, interface: str, state: str, node: int | None) -> None:
-    """Mark an interface as up or down, until an event script reports its state."""
-    session.show_result(session.run(commands.link_state, interface=interface, state=state, node=node))
-
-
-@ip.command("move")
-@click.argument("address", shell_complete=complete_addresses)
-@click.argument("pnn", type=NODE, metavar="NODE")
-@click.pass_obj
-def move(session: Session, address: str, pnn: int) -> None:
-    """Move an address to a node; a later takeover run may move it again."""
-    session.show_result(session.run(commands.move, address=address, node=pnn))
 
 
 @ip.command("add")
@@ -99,36 +67,9 @@ def add(session: Session, network: str, interface: str, node: int | None) -> Non
 @click.pass_obj
 def delete(session: Session, address: str, node: int | None) -> None:
     """Delete an address from a node until its daemon exits, and redistribute addresses."""
-    parsed = addresses.parse_address(address)
-    session.confirm(f"{parsed} can no longer be on {'this node' if node is None else f'node {node}'}")
+    confirm(session, commands.delete, address=addresses.parse_address(address), node=node)
     wait = session.wait is not False
     session.show_result(session.run(commands.delete, address=address, node=node, wait=wait))
-
-
-@ip.command("reload")
-@click.argument("nodes", nargs=-1, type=NODE, metavar="[NODE]...")
-@wait_option
-@click.pass_obj
-def reload(session: Session, nodes: tuple[int, ...]) -> None:
-    """Have nodes (all by default) read their public addresses again, and distribute the addresses."""
-    session.show_result(session.run(commands.reload, nodes=nodes))
-
-
-@ip.command("distribute")
-@click.pass_obj
-def distribute(session: Session) -> None:
-    """Redistribute the public addresses (a takeover run), and wait until that is done."""
-    session.show_result(session.run(commands.distribute))
-
-
-@ip.command("announce")
-@click.argument("address", shell_complete=complete_addresses)
-@click.argument("interface", shell_complete=complete_interfaces)
-@node_option
-@click.pass_obj
-def announce(session: Session, address: str, interface: str, node: int | None) -> None:
-    """Tell the network that an address is at this interface (gratuitous ARP)."""
-    session.show_result(session.run(commands.announce, address=address, interface=interface, node=node))
 
 
 @ip.command("gateway")
@@ -139,3 +80,117 @@ def gateway(what: str, lvs: bool) -> int:
     from ctdbpy.cli.ctdbctl.ip.service_programs import run_program
 
     return run_program("ctdb_lvs" if lvs else "ctdb_natgw", what)
+
+
+_PAIR = "[CLIENT:PORT ADDRESS:PORT]"
+
+
+@ip.command("connection-add")
+@click.argument("ends", nargs=-1, metavar=_PAIR)
+@node_option
+@click.pass_obj
+def connection_add(session: Session, ends: tuple[str, ...], node: int | None) -> None:
+    """Add a connection to the tickle list. Without arguments, read them from stdin."""
+    session.show_result(
+        session.run(commands.connection_add, connections=_client_connections(ends), node=node)
+    )
+
+
+@ip.command("connection-delete")
+@click.argument("ends", nargs=-1, metavar=_PAIR)
+@node_option
+@click.pass_obj
+def connection_delete(session: Session, ends: tuple[str, ...], node: int | None) -> None:
+    """Delete a connection from the tickle list. Without arguments, read them from stdin."""
+    session.show_result(
+        session.run(commands.connection_delete, connections=_client_connections(ends), node=node)
+    )
+
+
+@ip.command("wake")
+@click.argument("ends", nargs=-1, metavar="[FROM:PORT TO:PORT]")
+@click.pass_obj
+def wake(session: Session, ends: tuple[str, ...]) -> None:
+    """Send a tickle ACK for a connection. Without arguments, read them from stdin."""
+    from ctdbpy.host.ip.announcements import pack_address
+    from ctdbpy.host.ip.connections import RawSender
+    from ctdbpy.host.ip.raw_packets import tickle
+
+    pairs = _read_connections(ends)
+    try:
+        sender = RawSender()
+    except (OSError, HostError) as error:
+        raise ClientError(f"cannot send raw packets: {error}; this needs root") from error
+    try:
+        for each in pairs:
+            to = pack_address(each.dst.host)
+            sender.send(tickle(pack_address(each.src.host), each.src.port, to, each.dst.port), to)
+    except OSError as error:
+        raise ClientError(f"cannot wake {each.dst.host} port {each.dst.port}: {error.strerror}") from error
+    finally:
+        sender.close()
+    session.done(f"{len(pairs)} connections are woken")
+
+
+@ip.command("kill")
+@click.argument("ends", nargs=-1, metavar=_PAIR)
+@yes_option
+@click.pass_obj
+def kill(session: Session, ends: tuple[str, ...]) -> None:
+    """Kill clients' connections to addresses of this host. Without arguments, read them from stdin."""
+    from ctdbpy.host.ip import connections
+    from ctdbpy.host.ip.announcements import pack_address
+    from ctdbpy.host.ip.netlink import Netlink
+
+    pairs = _read_connections(ends)
+    session.confirm(f"{len(pairs)} connections of clients will end")
+    requested = {
+        (pack_address(each.dst.host), each.dst.port, pack_address(each.src.host), each.src.port)
+        for each in pairs
+    }
+    try:
+        netlink = Netlink(connections.FAMILY)
+        try:
+            sockets = [
+                each
+                for each in connections.list_sockets(netlink, {address for address, *_ in requested})
+                if (each.address, each.port, each.client, each.client_port) in requested
+            ]
+            failure = connections.destroy(netlink, sockets)
+        finally:
+            netlink.close()
+    except OSError as error:
+        failure = error
+    if failure is not None:
+        raise ClientError(f"cannot end connections: {failure.strerror}; this needs root") from failure
+    session.done(f"{len(sockets)} of {len(pairs)} connections were there, and have ended", ended=len(sockets))
+
+
+def _client_connections(ends: tuple[str, ...]) -> tuple[commands.ClientConnection, ...]:
+    return tuple(
+        commands.ClientConnection(each.src.host, each.src.port, each.dst.host, each.dst.port)
+        for each in _read_connections(ends)
+    )
+
+
+def _read_connections(ends: tuple[str, ...]) -> list[Connection]:
+    if ends:
+        return [_parse_connection(list(ends))]
+    lines = (line.split("#", 1)[0].split() for line in sys.stdin)
+    return [_parse_connection(words) for words in lines if words]
+
+
+def _parse_connection(words: list[str]) -> Connection:
+    if len(words) != 2:
+        raise click.UsageError("a connection is two ends, each an address and a port")
+    return Connection(parse_endpoint(words[0]), parse_endpoint(words[1]))
+
+
+derive(ip, commands.info)
+derive(ip, commands.interfaces)
+derive(ip, commands.link_state, overrides={"state": {"type": click.Choice(("up", "down"))}})
+derive(ip, commands.move)
+derive(ip, commands.reload, positional=["nodes"], wait=True)
+derive(ip, commands.distribute)
+derive(ip, commands.announce)
+derive(ip, commands.connections, overrides={"port": {"type": click.IntRange(0, 65535)}})

@@ -13,6 +13,7 @@ from ctdbpy.admin.commands import nodes as commands
 from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, Answer, node_argument, node_option, prints_result
+from ctdbpy.cli.ctdbctl.framework.derived import derive
 from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
 from ctdbpy.cli.ctdbctl.node.group import node as nodes
 from ctdbpy.client.connection import TimeUp
@@ -28,14 +29,6 @@ from ctdbpy.wire.structures import SrvidMessage
 def pnn(session: Session) -> Answer:
     """Show this node's number."""
     return {"pnn": session.run(daemons.pid).node}
-
-
-@nodes.command("ping")
-@node_argument
-@prints_result
-def ping(session: Session, node: int | None) -> commands.Ping:
-    """Check whether a node's daemon answers, and how fast."""
-    return session.run(commands.ping, node=node)
 
 
 @nodes.command("uptime")
@@ -66,14 +59,6 @@ def runstate(session: Session, node: int | None, wanted: tuple[str, ...]) -> int
     result = session.run(daemons.runstate, node=node)
     session.show(result)
     return int(bool(wanted) and result.run_state.lower() not in [name.lower() for name in wanted])
-
-
-@nodes.command("pid")
-@node_argument
-@prints_result
-def pid(session: Session, node: int | None) -> daemons.DaemonPid:
-    """Show the process id of a node's daemon."""
-    return session.run(daemons.pid, node=node)
 
 
 @nodes.command("process")
@@ -171,3 +156,7 @@ def _parse_integer(text: str) -> int:
         return int(text, 0)
     except ValueError:
         raise ClientError(f"cannot use '{text}': it is not a number") from None
+
+
+derive(nodes, commands.ping, positional=["node"])
+derive(nodes, daemons.pid, positional=["node"])
