@@ -9,7 +9,7 @@ of `effects`. The caller has to execute them:
   link that breaks while it is written to, that input has to wait.
 - Without blocking. Effects with a result are answered by an input, which their docstrings name. This input
   has to come, if only with an error, because a procedure in the core waits for it.
-- Disk before network. When the input says that data is stored (`StoreQuorumConfig`, `StartJob`), the node tells
+- Disk before network. When an input says data is stored (`StoreQuorumConfig`, `StartJob`), the node tells
   other nodes so. Deliver that input only when the data is safely on disk.
 
 `now_s` is in seconds, from a clock that never goes back. If nothing else happens, call `step` with

@@ -235,7 +235,7 @@ class SetHealth:
 
 @dataclass(frozen=True, slots=True)
 class StoreHistory:
-    """Replace the history file by this text. `inputs.HistoryStored` with this id answers when it is on disk."""
+    """Replace the history file by this text. `inputs.HistoryStored` answers when it is on disk."""
 
     request_id: int
     text: str
@@ -318,7 +318,7 @@ class ReadHomeNodes:
 
 @dataclass(frozen=True, slots=True)
 class InspectConfiguration:
-    """Compare how the node runs with its files, or with a cluster file. `inputs.ConfigurationInspected` answers.
+    """Compare the running node with its files or a cluster file. `inputs.ConfigurationInspected` answers.
 
     action, text, replaces: as in the request (`wire.extensions.ConfigurationRequest`).
     is_trusted: a client on this host asks, or a node over a secure link. Others may not change which

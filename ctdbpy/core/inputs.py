@@ -621,7 +621,7 @@ class EventEnded:
 
 @dataclass(frozen=True, slots=True)
 class AddressDone:
-    """An operation on an address (the effect with this `operation_id`) is done. If it failed, `error` says why."""
+    """The address operation with this id is done. If it failed, `error` says why."""
 
     operation_id: int
     error: str = ""

@@ -262,8 +262,7 @@ class State:
         self._previous_timeout = (0.0, 0.0)
         self.log_level = config.log_level
         self.cluster_lock = config.cluster_lock
-        #: `recovery_failure`: how this leader's recoveries fail, while they do. `step_down_reason`: why it then stopped leading
-        #: for a while.
+        #: Why this leader's recoveries keep failing, and why it has then stepped down for a while.
         self.recovery_failure = ""
         self.step_down_reason = ""
         self._set_nodes([self._new_peer(node) for node in config.nodes])

@@ -120,8 +120,7 @@ class SimCluster:
             addresses: Number of public addresses. Every node can serve all of them.
             fencing: Lost nodes are fenced.
             watchdogs: Each node has a watchdog.
-            disks: Nodes have a disk heartbeat. With `fencing`, lost nodes are first asked there to
-            self-fence.
+            disks: Nodes have a disk heartbeat. With `fencing`, lost nodes are first asked to self-fence.
             resizing: Nodes are added and removed, and the quorum follows from their number.
             odd_locks: All nodes have a cluster lock, and at times some have a wrong one.
             remote: So many nodes, the last ones, are at another site.
@@ -129,7 +128,7 @@ class SimCluster:
                 Between faults, clients work more slowly.
             nesting: Some clients hold a record of one database while they use another.
             pushes: Some clients push records, as smbd does for persistent handles.
-            long_timeouts: Bans and steps of recoveries may last as long as in production, see `LONG_TIMEOUTS`.
+            long_timeouts: Bans and steps of recoveries may last as long as in production.
             pause_tolerance_s: The tunable PauseTolerance.
         """
         self.world = World(seed, slow_when_idle=everyday)
@@ -468,7 +467,7 @@ class SimCluster:
 
     def _on_new_map(self, node: SimNode, generation: int, lmasters: tuple[int, ...]) -> None:
         if generation != INVALID_GENERATION and self._db_id not in node.node.state.databases:
-            # It has booted just before it was shut out, and has no copy that `_record_replaced_copy` could see replaced.
+            # It has booted just before it was shut out, and has no copy that a recovery could replace.
             self.history.shut_out.discard(node.pnn)
         if generation == INVALID_GENERATION or generation in self.history.generations:
             return
@@ -513,7 +512,7 @@ class SimCluster:
             return
         newest = self.history.newest
         if db_id != self._db_id or (newest is not None and newest.number == node.node.state.generation):
-            # This generation is in use already, and `_on_new_generation` has noted what all members had before.
+            # This generation is in use, and `_on_new_generation` has noted what all members had before.
             return
         database = node.node.state.databases[db_id]
         counters = {} if database.is_invalid else counters_in(before)

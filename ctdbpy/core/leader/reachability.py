@@ -123,7 +123,8 @@ class Reachability:
         grace_s = min(self._grace_s(pair) for pair in broken if victim in pair)
         text = f"it and {_format_nodes(unreachable)} have not reached each other for {grace_s:g} s"
         if losses >= FLAP_THRESHOLD:
-            text = f"it and {_format_nodes(unreachable)} have lost each other {losses + 1} times in the last minute"
+            peers = _format_nodes(unreachable)
+            text = f"it and {peers} have lost each other {losses + 1} times in the last minute"
         self._ban_counts[victim] = self._ban_counts.get(victim, 0) + 1 if losses else 1
         self._stable_since_s.pop(victim, None)
         # Restart the grace period, so that the node is not banned again at the next poll.

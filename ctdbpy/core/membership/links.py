@@ -89,7 +89,7 @@ class PeerLinks:
         self._flap_damping.link_down(pnn)
         flags = node.flags | NodeFlag.DISCONNECTED | NodeFlag.UNHEALTHY
         if pnn in self._state.leaving:
-            # It was stopped only for the end of its shutdown (`GracefulLeave`), and will not be after a restart.
+            # It was stopped only for its shutdown (`GracefulLeave`), and will not be after a restart.
             flags &= ~NodeFlag.STOPPED
         self._state.set_flags(pnn, flags, reason)
         self._locate_mtu_fault()

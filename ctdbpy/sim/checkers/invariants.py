@@ -404,7 +404,7 @@ class MinorityStops(Checker):
         left = self._excluded.get(node.pnn)
         if left is not None and left[0] == node.incarnation and runtime_s > left[1] + FREEZE_GRACE_S:
             raise self.fail(
-                f"n{node.pnn} still changes records {runtime_s - left[1]:.3f} s of its own time after the others "
+                f"n{node.pnn} still changes records {runtime_s - left[1]:.3f} s of run time after the others "
                 f"went on without it"
             )
 

@@ -27,7 +27,7 @@ POLL_S: Final = 0.1
 
 
 class ServiceFaults:
-    """The services of all nodes of a cluster. `FaultInjector` calls `service_fails` and `shared_fault` by name."""
+    """The services of all nodes. `FaultInjector` calls `service_fails` and `shared_fault` by name."""
 
     def __init__(self, cluster: SimCluster) -> None:
         self._cluster = cluster

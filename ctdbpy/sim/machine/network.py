@@ -23,7 +23,7 @@ from ctdbpy.sim.world import World
 RETRY_S: Final = 0.1
 #: How long bytes and datagrams travel.
 DELAY_S: Final = (0.00005, 0.002)
-#: A connection breaks if its bytes are not acknowledged for this time (`net.links.node_links.USER_TIMEOUT_MS`).
+#: A connection breaks if its bytes are not acknowledged for this time (`node_links.USER_TIMEOUT_MS`).
 TCP_TIMEOUT_S: Final = 10.0
 #: After this time without packets, a TCP keepalive finds a connection whose other end is closed.
 KEEPALIVE_S: Final = 3.0
@@ -69,7 +69,7 @@ class Network:
     def __init__(self, world: World) -> None:
         self._world = world
         self.nodes: dict[int, SimNode] = {}
-        #: By (node, peer), if the node wants a link to the peer: the node's `incarnation` when it asked for it.
+        #: By (node, peer), if the node wants a link to the peer: the node's `incarnation` when it asked.
         self._requested: dict[tuple[int, int], int] = {}
         #: By source, then by target: the last connection, while at least one of its ends may still be open.
         self._connections: dict[int, dict[int, _Connection]] = {}

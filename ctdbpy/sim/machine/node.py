@@ -353,7 +353,7 @@ class SimNode:
     # -- time -----------------------------------------------------------------------------
 
     def _after(self, seconds: float, callback: Callable[[], None]) -> None:
-        """Call `callback` after this virtual time, even if the machine is paused. Not if the daemon has exited."""
+        """Call `callback` after this time, even if the machine is paused. Not if the daemon has exited."""
         incarnation = self.incarnation
 
         def fire() -> None:
@@ -363,7 +363,7 @@ class SimNode:
         self.world.later(seconds, fire)
 
     def host_later(self, seconds: float, callback: Callable[[], None]) -> None:
-        """Call `callback` on this machine after this time. If it is paused then, call it when the pause is over.
+        """Call `callback` on this machine after this time. A pause defers the call.
 
         If the daemon has exited since, the call is dropped.
         """

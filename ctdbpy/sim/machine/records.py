@@ -39,7 +39,7 @@ class MemoryRecords(Engine):
         self._flags: dict[int, DbFlag] = {}
         self._names: dict[int, str] = {}
         self.lmasters: tuple[int, ...] = ()
-        # `_expired`: the lease had expired at the last check. `_is_suspended`: no record is served since it ended.
+        # `_expired`: the lease had expired at the last check. `_is_suspended`: no record is served since.
         self._expired = False
         self._is_suspended = False
         #: Called with each new map that this node takes: its generation and its lmasters.

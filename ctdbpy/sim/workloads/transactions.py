@@ -161,8 +161,8 @@ class Transactor(SimClient):
 class LockingTransactor(Transactor):
     """Takes a lock in a record before each transaction, as Samba does (g_lock). For clusters over two sites.
 
-    There it matters that the record cannot arrive before the transactions of its last holder. `TransactionLock` only
-    tells whether the client in the record still holds the lock.
+    There it matters that the record cannot arrive before the transactions of its last holder.
+    `TransactionLock` only tells whether the client in the record still holds the lock.
     """
 
     #: So long that a distant client gets its turn, too.
