@@ -151,6 +151,13 @@ RENAMED: Final[dict[str, dict[str, str]]] = {
         "judge": "evaluate",
         "why_nowhere": "why_unserved",
     },
+    "remote.blocking": {"credentials_for": "ctdbpy.admin.remote.credentials:credentials_for"},
+    "remote.services": {
+        "Blocking": "ctdbpy.admin.remote.stubs:BlockingCaller",
+        "Waiting": "ctdbpy.admin.remote.stubs:AsyncCaller",
+        "P": "ctdbpy.admin.remote.stubs:P",
+        "R": "ctdbpy.admin.remote.stubs:R",
+    },
     "remote.clocks": {"DRIFT": "MAX_DRIFT", "OtherClock": "RemoteClock"},
     "remote.credentials": {"VARIABLE": "PATH_VARIABLE"},
     "remote.messages": {

@@ -3,241 +3,83 @@
 
 from __future__ import annotations
 
-import os
-import uuid
-from collections.abc import Callable, Iterator, Sequence
-from types import TracebackType
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from typing import Any, Concatenate, Self, TypeVar, cast
 
 import grpc
 
-from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.databases import Record
 from ctdbpy.admin.commands.reasons import Event
-from ctdbpy.admin.commands.table import is_change
-from ctdbpy.admin.remote import services
-from ctdbpy.admin.remote.channels import (
-    CHANGE_ATTEMPTS,
-    CHANNEL_OPTIONS,
-    READY_TIMEOUT_S,
-    auth_metadata,
-    grpc_target,
-    start_position,
-    tls_settings,
-    to_api_error,
-    unreachable_error,
-)
-from ctdbpy.admin.remote.credentials import Credentials
-from ctdbpy.admin.remote.messages import (
-    PACKAGE,
-    PATHS,
-    answer_type,
-    decode_answer,
-    encode_request,
-    message_class,
-    new_message,
-)
+from ctdbpy.admin.remote.base_client import BaseClient
+from ctdbpy.admin.remote.stubs import BlockingCaller, P, R
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.wire.records import RecordHeader
 
-P = ParamSpec("P")
-R = TypeVar("R", bound=Answer)
+_T = TypeVar("_T")
 
 
-class Client(services.Blocking):
+class Client(BaseClient[BlockingCaller], BlockingCaller):
     """The API of one cluster.
 
         with Client("nas1", "nas2") as client:
             print(client.cluster.status().verdict.text)
 
-    hosts: One or more nodes, as `HOST`, `HOST:PORT` or `unix:PATH`. If one cannot be reached, the next is
-    asked. credentials: The file that `ctdbctl api grant` has made; see `Credentials.read` for where it is
-    by default. timeout_s: The longest time for a question, and `limit_s` for a change.
+    All calls raise ApiError if they fail.
     """
 
-    def __init__(
-        self,
-        *hosts: str,
-        credentials: str | os.PathLike[str] | Credentials | None = None,
-        timeout_s: float = 30.0,
-        limit_s: float = 300.0,
-    ) -> None:
-        assert hosts, "give at least one host"
-        self.timeout_s = timeout_s
-        self.limit_s = limit_s
-        self._hosts = hosts
-        self._credentials = credentials_for(hosts, credentials)
-        self._metadata = auth_metadata(self._credentials)
-        #: By host. They stay open, because other calls may still use them.
-        self._channels: dict[int, grpc.Channel] = {}
-        self._at = 0
-        self.cluster = services.ClusterService[services.Blocking](self)
-        self.nodes = services.NodesService[services.Blocking](self)
-        self.addresses = services.AddressesService[services.Blocking](self)
-        self.databases = services.DatabasesService[services.Blocking](self)
-        self.fences = services.FencesService[services.Blocking](self)
-        self.scripts = services.ScriptsService[services.Blocking](self)
-        self.configuration = services.ConfigurationService[services.Blocking](self)
-
-    def close(self) -> None:
-        """Close the connection."""
-        while self._channels:
-            self._channels.popitem()[1].close()
+    _grpc = grpc
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_error: object) -> None:
         self.close()
 
-    def call(self, command: Callable[Concatenate[Cluster, P], R], *args: P.args, **kwargs: P.kwargs) -> R:
-        """Send a command and return its answer. Raises ApiError.
+    def close(self) -> None:
+        """Close all connections."""
+        _run(self._close())
 
-        A question goes to the next host if one cannot be reached. An order goes to the first host that
-        answers. If the connection is lost then, only that host is asked again: it acts once for each request.
-        """
-        assert not args, "arguments have names"
-        request = encode_request(command, kwargs, str(uuid.uuid4()) if is_change(command) else "")
-        is_order = is_change(command)
-        at = self._find_server()
-        tries = CHANGE_ATTEMPTS if is_order else len(self._hosts)
-        limit_s = self.limit_s if is_order else self.timeout_s
-        while True:
-            method = self._connected(at).unary_unary(
-                PATHS[command],
-                request_serializer=type(request).SerializeToString,
-                response_deserializer=message_class(answer_type(command).__name__).FromString,
-            )
-            try:
-                message = method(request, timeout=limit_s, metadata=self._metadata)
-            except grpc.RpcError as error:
-                tries -= 1
-                if error.code() is not grpc.StatusCode.UNAVAILABLE or not tries:
-                    raise to_api_error(error, self._hosts[at]) from None
-                if not is_order:
-                    self._leave(at)
-                    at = self._find_server()
-                elif not self._is_there(at):
-                    raise to_api_error(error, self._hosts[at]) from None
-            else:
-                return decode_answer(answer_type(command), message)  # type: ignore[return-value]
+    def call(self, command: Callable[Concatenate[Cluster, P], R], *args: P.args, **kwargs: P.kwargs) -> R:
+        """Run a command. If its host is lost, a query fails over to the next one; a change does not."""
+        return cast(R, _run(self._call(command, args, kwargs)))
 
     def events(self, after: str | None = None, *, only_new: bool = False) -> Iterator[Event]:
-        """All events that are kept, then new ones as they happen, without end.
+        """Yield all retained events, then new ones as they happen.
 
-        after: The `position` of the last event that the caller has got. If a node is lost, the stream goes
-        on at the next host; no event is missing or comes twice. Raises ApiError.
+        `after` is the `position` of the last event that the caller has received. If a node is lost, the
+        stream resumes on the next host without gaps or duplicates.
         """
-        position, misses = after or "", 0
-        while True:
-            at = self._at
-            facts = {"after": position, "only_new": only_new and not position}
-            try:
-                self._await_server(at)
-                stream = self._stream(at, "Events/Watch", "EventsWatchRequest", facts, "Event")
-                position = start_position(next(stream)) or position
-                for message in stream:
-                    event = decode_answer(Event, message)
-                    position, misses = event.position or "", 0
-                    yield event
-            except grpc.RpcError as error:
-                if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-                    misses += 1
-                    if misses >= len(self._hosts) and not position:
-                        raise unreachable_error(self._hosts) from None
-                elif error.code() is not grpc.StatusCode.UNAVAILABLE:
-                    raise to_api_error(error, self._hosts[at]) from None
-                self._leave(at)
+        return _iterate(self._events(after, only_new))
 
     def traverse(self, database: str) -> Iterator[Record]:
-        """All records of a database in the whole cluster. Raises ApiError."""
-        for message in self._traverse(database, with_headers=False):
-            for record in message.records:
-                yield Record(record.key, record.value)
+        """Yield all records of a database in the whole cluster."""
+        return _iterate(self._traverse(database, with_headers=False))
 
     def traverse_with_headers(self, database: str) -> Iterator[tuple[Record, RecordHeader]]:
-        """As `traverse`, with the owner and the sequence number of each record."""
-        for message in self._traverse(database, with_headers=True):
-            for record, header in zip(message.records, message.headers, strict=True):
-                yield (
-                    Record(record.key, record.value),
-                    RecordHeader(header.rsn, header.dmaster, 0, header.flags),
-                )
+        """Like `traverse`, with the dmaster and rsn of each record."""
+        return _iterate(self._traverse(database, with_headers=True))
 
-    def _traverse(self, database: str, *, with_headers: bool) -> Iterator[Any]:
-        facts = {"database": database, "with_headers": with_headers}
-        at = self._find_server()
-        try:
-            stream = self._stream(at, "Databases/Traverse", "DatabasesTraverseRequest", facts, "Records")
-            next(stream)
-            yield from stream
-        except grpc.RpcError as error:
-            raise to_api_error(error, self._hosts[at]) from None
+    async def _wait(self, result: Any) -> Any:
+        return result
 
-    def _await_server(self, at: int) -> None:
-        """Wait until the host answers. Raises DEADLINE_EXCEEDED if it does not in time."""
-        message = new_message("grpc.health.v1.HealthCheckRequest")
-        check: Any = self._connected(at).unary_unary(
-            "/grpc.health.v1.Health/Check", type(message).SerializeToString
-        )
-        check(message, timeout=READY_TIMEOUT_S, wait_for_ready=True)
-
-    def _is_there(self, at: int) -> bool:
-        """Whether the host answers again."""
-        try:
-            self._await_server(at)
-        except grpc.RpcError:
-            return False
-        return True
-
-    def _find_server(self) -> int:
-        """The next host that answers. A host without power would use up a call's time. Raises ApiError."""
-        first, count = self._at, len(self._hosts)
-        for step in range(count):
-            at = (first + step) % count
-            if count == 1 or self._is_there(at):
-                self._at = at
-                return at
-        raise unreachable_error(self._hosts)
-
-    def _stream(
-        self, at: int, method: str, request: str, facts: dict[str, Any], answer: str
-    ) -> Iterator[Any]:
-        message = new_message(request, **facts)
-        stream = self._connected(at).unary_stream(
-            f"/{PACKAGE}.{method}",
-            request_serializer=type(message).SerializeToString,
-            response_deserializer=message_class(answer).FromString,
-        )(message, metadata=self._metadata)
-        try:
-            # First the metadata, then the messages.
-            yield stream.initial_metadata()
-            yield from stream
-        finally:
-            stream.cancel()
-
-    def _connected(self, at: int) -> grpc.Channel:
-        if at not in self._channels:
-            address = grpc_target(self._hosts[at])
-            if self._credentials is None:
-                self._channels[at] = grpc.insecure_channel(address, CHANNEL_OPTIONS)
-            else:
-                encrypted, options = tls_settings(self._credentials)
-                self._channels[at] = grpc.secure_channel(address, encrypted, options)
-        return self._channels[at]
-
-    def _leave(self, at: int) -> None:
-        """The next call goes to the next host, unless another call has moved on already."""
-        if self._at == at:
-            self._at = (self._at + 1) % len(self._hosts)
+    async def _read(self, stream: Any) -> Any:
+        return next(stream, None)
 
 
-def credentials_for(
-    hosts: Sequence[str], given: str | os.PathLike[str] | Credentials | None
-) -> Credentials | None:
-    """The credentials to use; None for Unix sockets, which need none."""
-    if all(host.startswith("unix:") for host in hosts):
-        return None
-    return given if isinstance(given, Credentials) else Credentials.read(given)
+def _run(awaitable: Awaitable[_T]) -> _T:
+    """Run a coroutine that never suspends."""
+    try:
+        next(awaitable.__await__())
+    except StopIteration as finished:
+        return cast(_T, finished.value)
+    raise AssertionError("the blocking client must not wait for an event loop")
+
+
+def _iterate(items: AsyncGenerator[_T, None]) -> Iterator[_T]:
+    try:
+        while True:
+            yield _run(anext(items))
+    except StopAsyncIteration:
+        return
+    finally:
+        _run(items.aclose())

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -70,3 +71,12 @@ class Credentials:
                 f"'ctdbctl api grant NAME', and copy them there, or name the file in {PATH_VARIABLE}"
             ) from None
         return cls.parse(text, str(file))
+
+
+def credentials_for(
+    hosts: Sequence[str], given: str | os.PathLike[str] | Credentials | None
+) -> Credentials | None:
+    """The credentials to use; None for Unix sockets, which need none."""
+    if all(host.startswith("unix:") for host in hosts):
+        return None
+    return given if isinstance(given, Credentials) else Credentials.read(given)

@@ -4,17 +4,16 @@
 from __future__ import annotations
 
 import gzip
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import fields
 from functools import cache
-from types import UnionType
-from typing import Any, Final, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Any, Final, TypeVar, get_args, get_origin, get_type_hints
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from google.protobuf.message import Message
 
 from ctdbpy.admin.commands.answers import Answer
-from ctdbpy.admin.commands.definition import Command
+from ctdbpy.admin.commands.definition import Command, parameters_of
 from ctdbpy.admin.commands.table import COMMANDS, method_name
 from ctdbpy.admin.remote.schema import SCHEMA
 from ctdbpy.errors import ClientError
@@ -126,7 +125,7 @@ def decode_arguments(command: Command, request: Message) -> dict[str, Any]:
     """Extract the arguments that are set in a request. The others keep their defaults."""
     return {
         name: _decode_value(kind, getattr(request, name))
-        for name, kind in _argument_types(command).items()
+        for name, kind in _field_types(command).items()
         if _is_set(request, name)
     }
 
@@ -142,22 +141,8 @@ def decode_answer(kind: type[A], message: Message) -> A:
 
 
 @cache
-def _argument_types(command: Callable[..., Any]) -> dict[str, Any]:
-    hints = get_type_hints(command)
-    return {name: _strip_optional(hint) for name, hint in list(hints.items())[1:] if name != "return"}
-
-
-@cache
-def _field_types(kind: Callable[..., Answer]) -> dict[str, Any]:
-    hints = get_type_hints(kind)
-    return {field.name: _strip_optional(hints[field.name]) for field in fields(kind)}  # type: ignore[arg-type]
-
-
-def _strip_optional(hint: Any) -> Any:
-    """The type without `| None`."""
-    if get_origin(hint) in (Union, UnionType):
-        return next(each for each in get_args(hint) if each is not type(None))
-    return hint
+def _field_types(source: Command) -> dict[str, Any]:
+    return {each.name: each.type for each in parameters_of(source)}
 
 
 def _is_set(message: Message, name: str) -> bool:

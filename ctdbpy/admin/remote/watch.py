@@ -17,7 +17,6 @@ from typing import Any, Final
 
 import grpc
 
-from ctdbpy.admin.remote.blocking import credentials_for
 from ctdbpy.admin.remote.channels import (
     CHANNEL_OPTIONS,
     auth_metadata,
@@ -27,7 +26,7 @@ from ctdbpy.admin.remote.channels import (
     unreachable_error,
 )
 from ctdbpy.admin.remote.clocks import RemoteClock
-from ctdbpy.admin.remote.credentials import Credentials
+from ctdbpy.admin.remote.credentials import Credentials, credentials_for
 from ctdbpy.admin.remote.messages import PACKAGE, message_class, new_message
 from ctdbpy.errors import ClientError
 

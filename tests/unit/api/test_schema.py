@@ -3,12 +3,14 @@
 
 from __future__ import annotations
 
+import gzip
 import inspect
 import re
+import runpy
 import shutil
-import subprocess
 from dataclasses import fields
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,7 +19,7 @@ from google.protobuf import descriptor_pb2
 from ctdbpy.admin.commands import cluster, nodes
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.databases import Record, put
-from ctdbpy.admin.commands.definition import Command, Role
+from ctdbpy.admin.commands.definition import DEFINITIONS, Command, Role
 from ctdbpy.admin.commands.states import NodeState
 from ctdbpy.admin.commands.table import COMMANDS, is_change, method_name
 from ctdbpy.admin.remote.messages import (
@@ -86,13 +88,58 @@ def test_arguments_that_are_not_given_keep_their_defaults() -> None:
 
 
 @pytest.mark.skipif(shutil.which("protoc") is None, reason="protoc is not installed")
-def test_the_schema_in_the_package_is_that_of_the_proto_files(tmp_path: Path) -> None:
-    """If this fails, run packaging/schema."""
-    target = tmp_path / "set"
-    files = [*sorted(V1.glob("*.proto")), *sorted((V1.parent / "standard").glob("*.proto"))]
-    subprocess.run(
-        ["protoc", f"-I{tree.ROOT}", f"--descriptor_set_out={target}", *files], check=True, timeout=60
-    )
-    for file in descriptor_pb2.FileDescriptorSet.FromString(target.read_bytes()).file:
-        known = descriptor_pb2.FileDescriptorProto.FromString(POOL.FindFileByName(file.name).serialized_pb)
-        assert known == file, file.name
+def test_the_generated_files_are_up_to_date(generator):
+    stale = [name for name, text in generator.generate().items() if (tree.ROOT / name).read_text() != text]
+    assert not stale, "run packaging/schema"
+
+
+def test_the_released_api_is_a_subset_of_this_one():
+    def wire_form(field):
+        return field.name, field.number, field.type, field.type_name, field.label, field.proto3_optional
+
+    def contents(file):
+        for message in file.message_type:
+            yield message.name
+            for each in (message, *message.nested_type):
+                yield from ((message.name, each.name, wire_form(field)) for field in each.field)
+        for service in file.service:
+            yield from ((service.name, str(method)) for method in service.method)
+
+    digits = Path(__file__).with_name("released_schema.txt").read_text().partition("\n")[2]
+    released = descriptor_pb2.FileDescriptorSet.FromString(gzip.decompress(bytes.fromhex(digits))).file
+    assert len(released) == 13
+    for old in released:
+        new = descriptor_pb2.FileDescriptorProto.FromString(POOL.FindFileByName(old.name).serialized_pb)
+        assert new.package == old.package
+        assert not set(contents(old)) - set(contents(new)), old.name
+
+
+@pytest.fixture(scope="module")
+def generator():
+    return SimpleNamespace(**runpy.run_path(str(tree.ROOT / "packaging/schema")))
+
+
+def proto_of_ban(generator, locked_fields):
+    protos = generator.Protos(generator.FieldLock(f"NodesBanRequest in nodes: {locked_fields}"))
+    protos.add_command(nodes.ban, DEFINITIONS[nodes.ban])
+    protos.check_complete()
+    return protos.format("nodes", "Nodes")
+
+
+def test_a_new_parameter_before_an_old_one_gets_a_new_number(generator):
+    text = proto_of_ban(generator, "optional uint32 node = 1;")
+    assert "int64 seconds = 2;\n  optional uint32 node = 1;\n  optional bool wait = 3;" in text
+
+
+@pytest.mark.parametrize(
+    ("locked_fields", "error"),
+    [
+        ("string seconds = 1;", "cannot change NodesBanRequest.seconds"),
+        ("bool wait = 1;", "cannot change NodesBanRequest.wait"),
+        ("string reason = 1;", "cannot remove NodesBanRequest.reason"),
+        ("\nNodesEvictRequest in nodes:", "cannot remove NodesEvictRequest"),
+    ],
+)
+def test_an_incompatible_change_is_refused(generator, locked_fields, error):
+    with pytest.raises(SystemExit, match=error):
+        proto_of_ban(generator, locked_fields)

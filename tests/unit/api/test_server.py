@@ -462,3 +462,19 @@ def test_streams_of_changes_need_credentials_and_are_forgotten_when_they_end(api
             notice: Any = message_class("Notice").FromString(next(stream))
             assert notice.has_gap
             stream.cancel()
+
+
+def test_both_clients_read_the_same_streams_even_inside_an_event_loop(api: Api) -> None:
+    async def compare(blocking: Client) -> None:
+        async with AsyncClient(api.unix) as client:
+            await client.databases.attach(database="both.tdb", kind="persistent")
+            await client.databases.put(database="both.tdb", records=(Record(b"key", b"password"),))
+            pairs = [each async for each in client.traverse_with_headers("both.tdb")]
+            assert pairs and pairs == list(blocking.traverse_with_headers("both.tdb"))
+            assert await anext(client.events()) == next(blocking.events())
+            with pytest.raises(ApiError, match="cannot find database"):
+                await anext(client.traverse("missing.tdb"))
+
+    with Client(api.unix) as blocking:
+        asyncio.run(compare(blocking))
+    assert "password" not in api.audit_log.read_text()
