@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """`ctdbpy-exporter`: this node's metrics and probes over HTTP, on the loopback by default.
 
-    /           a page for people, like `ctdbctl status` and `events`; only while it listens on the loopback
+    /           a list of the endpoints; on the loopback also the health verdict
     /metrics    for Prometheus
     /live       200 if the daemon answers, else 503: it may be restarted
     /ready      200 if the node is a healthy member and no recovery runs, else 503: it gets no new clients
@@ -17,7 +17,6 @@ import os
 import socket
 import sys
 import threading
-import time
 from collections.abc import Sequence
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -26,16 +25,17 @@ from typing import Final
 from prometheus_client import CollectorRegistry
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
-from ctdbpy.admin.health.snapshot import collect
-from ctdbpy.admin.qualify.drift import last_qualification
+from ctdbpy.admin.commands.cluster import judge
 from ctdbpy.api.metrics import DaemonCollector, is_alive, is_ready
-from ctdbpy.api.page import status_page
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_names
+from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CtdbpyError, HostError
+from ctdbpy.wire.names import with_node_names
 
 PORT: Final = 9385
+_INDEX: Final = "Endpoints: /metrics, /live, /ready\nWeb UI: run 'ctdbctl page' on this node\n"
 _TIMEOUT_S: Final = 5.0
 #: A connection that sends nothing for this long is closed.
 _REQUEST_TIMEOUT_S: Final = 10.0
@@ -57,8 +57,8 @@ class ExporterServer(ThreadingHTTPServer):
         self._lock = threading.Lock()
         #: Connections that have not sent a request yet, the oldest first.
         self._idle: dict[object, None] = {}
-        # The page quotes the output of event scripts, which is only for users of this host.
-        self.has_page = ipaddress.ip_address(address).is_loopback
+        # The verdict may quote the output of event scripts, which is only for users of this host.
+        self.is_loopback = ipaddress.ip_address(address).is_loopback
         if ipaddress.ip_address(address).version == 6:
             self.address_family = socket.AF_INET6
         try:
@@ -101,8 +101,8 @@ class _Handler(BaseHTTPRequestHandler):
         """Answer one request."""
         self.server.clear_idle(self.connection)
         path = self.path.partition("?")[0]
-        if path == "/" and self.server.has_page:
-            self._show()
+        if path == "/" and self.server.is_loopback:
+            self._respond_with_verdict()
         elif path == "/metrics":
             self._respond(200, generate_latest(self.server.registry), CONTENT_TYPE_LATEST)
         elif path == "/live":
@@ -110,18 +110,17 @@ class _Handler(BaseHTTPRequestHandler):
         elif path == "/ready":
             self._respond_to_probe(is_ready(self.server.daemon_socket, _TIMEOUT_S))
         else:
-            self._respond(404, b"there are /metrics, /live and /ready\n")
+            self._respond(200 if path == "/" else 404, _INDEX.encode())
 
-    def _show(self) -> None:
+    def _respond_with_verdict(self) -> None:
         try:
             with Connection(self.server.daemon_socket, timeout_s=_TIMEOUT_S) as connection:
-                sight, names = collect(connection), node_names(connection)
+                verdict = judge(Cluster(connection))
+                text = with_node_names(verdict.text, node_names(connection))
         except CtdbpyError as error:
-            self._respond(503, f"{error}\n".encode())
-            return
-        passed = last_qualification(sight.pnn, {node.pnn: {} for node in sight.nodes})
-        page = status_page(sight, names, time.time(), "" if passed is None else passed.text)
-        self._respond(200, page.encode(), "text/html; charset=utf-8")
+            self._respond(503, f"{error}\n\n{_INDEX}".encode())
+        else:
+            self._respond(200, f"{text}\n\n{_INDEX}".encode())
 
     def _respond_to_probe(self, is_ok: bool) -> None:
         self._respond(200 if is_ok else 503, b"yes\n" if is_ok else b"no\n")

@@ -16,14 +16,11 @@ import pytest
 from prometheus_client import Metric
 from prometheus_client.parser import text_string_to_metric_families
 
-from ctdbpy.admin.health.verdict import Cause, Snapshot
+from ctdbpy.admin.health.verdict import Cause
 from ctdbpy.api.exporter import IDLE_MAX, ExporterServer, main
 from ctdbpy.api.metrics import FLAG_NAMES
-from ctdbpy.api.page import status_page
 from ctdbpy.client import databases
 from ctdbpy.client.connection import VOLATILE
-from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.structures import NodeEntry, Reason, SockAddr
 from tests.unit.daemon.conftest import LIMIT_S, Cluster, Daemon, wait_until
 
 Serve = Callable[[Path], str]
@@ -142,20 +139,11 @@ def test_probes_of_a_healthy_node(daemon: Daemon, serve: Serve) -> None:
     assert fetch(f"{url}/elsewhere")[0] == 404
 
 
-def test_there_is_a_page_for_people(daemon: Daemon, serve: Serve) -> None:
+def test_the_root_has_the_verdict_and_points_to_the_web_ui(daemon: Daemon, serve: Serve) -> None:
     url = serve(daemon.socket)
     wait_until(lambda: "OK: 1 node serves" in fetch(f"{url}/")[1], "the node is healthy")
     status, text = fetch(f"{url}/")
-    assert status == 200 and "<td>leader</td>" in text and "<h2>Last events</h2>" in text
-
-
-def test_the_page_escapes_the_output_of_scripts() -> None:
-    reason = Reason(1, 0, 0, int(NodeFlag.UNHEALTHY), "flags", "<script>alert(1)</script>")
-    nodes = (NodeEntry(0, int(NodeFlag.UNHEALTHY), SockAddr("192.0.2.1")),)
-    sight = Snapshot(0, nodes, (reason,), (reason,), addresses={"192.0.2.9": None})
-    text = status_page(sight, {0: "alpha"}, 0.0)
-    assert "<script>" not in text and "&lt;script&gt;" in text
-    assert "0 alpha" in text and "Served by no node: 192.0.2.9" in text
+    assert status == 200 and "/metrics" in text and "ctdbctl page" in text
 
 
 def test_without_a_daemon_only_that_is_reported(tmp_path: Path, serve: Serve) -> None:
