@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""All records of a database as messages of the API. While the node has work, its own clients go first."""
+"""Streams all records of a database. The daemons throttle a traverse while their own clients are busy."""
 
 from __future__ import annotations
 
 import asyncio
 import secrets
-import time
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, closing
 from typing import Final
@@ -26,12 +25,6 @@ from ctdbpy.wire.srvids import SRVID_CLIENT_RANGE
 
 #: A message has the records of one read from the daemon.
 _READ_BYTES: Final = 1 << 18
-#: A node has work if it gets so many calls for records in a second.
-BUSY_CALLS: Final = 100
-#: A traverse then reads so many bytes a second. It must not be much slower: the buffers of the daemons hold
-#: tens of megabytes, and a daemon ends a traverse if its backlog lasts for TraverseTimeout.
-BUSY_BYTES: Final = 6_000_000
-_LOOK_S: Final = 0.2
 
 
 async def traverse(socket: str, database: str, *, with_headers: bool) -> AsyncGenerator[bytes, None]:
@@ -43,11 +36,9 @@ async def traverse(socket: str, database: str, *, with_headers: bool) -> AsyncGe
             raise ClientError(
                 f"cannot traverse '{database}': this node is stopped or banned; ask another one"
             )
-        pace = _Pace(daemon)
         async with aclosing(_read_batches(socket, db_id, with_headers, daemon.timeout_s)) as parts:
-            async for part, size in parts:
+            async for part in parts:
                 yield part
-                await pace.rest(size)
         # The daemon ends a traverse in the same way if a node with records is lost, or on a timeout.
         if (after := await _cluster_state(daemon)) != before:
             why = (
@@ -61,8 +52,8 @@ async def traverse(socket: str, database: str, *, with_headers: bool) -> AsyncGe
 
 async def _read_batches(
     socket: str, db_id: int, with_headers: bool, timeout_s: float
-) -> AsyncGenerator[tuple[bytes, int], None]:
-    """Each message, and how many bytes were read for it. The records have a connection of their own."""
+) -> AsyncGenerator[bytes, None]:
+    """Yield one message for each read. A separate connection lets the records be parsed in bulk."""
     protocol, srvid = Protocol(), SRVID_CLIENT_RANGE | secrets.randbits(56)
     start = TraverseStartExt(db_id, protocol.new_id(), srvid, False)
     try:
@@ -82,7 +73,7 @@ async def _read_batches(
                         answer_of(Control.TRAVERSE_START_EXT, packet)
                     records += protocol.next_records(srvid)
                 if part := _serialize(records, with_headers):
-                    yield part, len(data)
+                    yield part
                 if records and records[-1] == (b"", b""):
                     return
     except TimeoutError:
@@ -102,29 +93,6 @@ def _serialize(records: list[tuple[bytes, bytes]], with_headers: bool) -> bytes:
                 message.headers.add(dmaster=header.dmaster, rsn=header.rsn, flags=header.flags)
     packed: bytes = message.SerializeToString()
     return packed
-
-
-class _Pace:
-    """Slows a traverse down while the node has work."""
-
-    def __init__(self, daemon: Connection) -> None:
-        self._daemon = daemon
-        self._calls: int | None = None
-        self._looked_s = 0.0
-        self._is_busy = True
-        self._due_s = 0.0
-
-    async def rest(self, size: int) -> None:
-        """Pause after reading this many bytes."""
-        now_s = time.monotonic()
-        if now_s - self._looked_s >= _LOOK_S:
-            calls = (await self._daemon.ask(Control.STATISTICS)).total_calls
-            if self._calls is not None:
-                self._is_busy = abs(calls - self._calls) >= BUSY_CALLS * (now_s - self._looked_s)
-            self._calls, self._looked_s = calls, now_s
-        if self._is_busy:
-            self._due_s = max(self._due_s + size / BUSY_BYTES, now_s)
-            await asyncio.sleep(self._due_s - now_s)
 
 
 async def _database_id(daemon: Connection, name: str) -> int:
