@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from typing import Any, Concatenate, Self, cast
+from typing import Any, ClassVar, Concatenate, Self, cast
 
 import grpc
 
@@ -25,7 +25,7 @@ class AsyncClient(BaseClient[AsyncCaller], AsyncCaller):
     `blocking.Client` documents the methods.
     """
 
-    _grpc = grpc.aio
+    _grpc: ClassVar[Any] = grpc.aio
 
     async def __aenter__(self) -> Self:
         return self

@@ -12,7 +12,6 @@ import uuid
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from types import ModuleType
 from typing import Any, ClassVar, cast
 
 import grpc
@@ -32,7 +31,7 @@ class BaseClient(Services[C], ABC):
     """Subclasses supply the flavour of gRPC, and the way to wait for it."""
 
     #: `grpc` or `grpc.aio`.
-    _grpc: ClassVar[ModuleType]
+    _grpc: ClassVar[Any]
 
     def __init__(
         self,

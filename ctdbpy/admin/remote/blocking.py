@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
-from typing import Any, Concatenate, Self, TypeVar, cast
+from typing import Any, ClassVar, Concatenate, Self, TypeVar, cast
 
 import grpc
 
@@ -27,7 +27,7 @@ class Client(BaseClient[BlockingCaller], BlockingCaller):
     All calls raise ApiError if they fail.
     """
 
-    _grpc = grpc
+    _grpc: ClassVar[Any] = grpc
 
     def __enter__(self) -> Self:
         return self
