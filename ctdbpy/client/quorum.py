@@ -69,8 +69,8 @@ def why_not_reload(connection: Connection, nodes: Collection[NodeEntry], members
     old = [pnn for pnn in connected if pnn not in profiles or QUORUM_CONFIGS not in profiles[pnn].features]
     if len(old) < len(connected) and old and (len(before) > 2) != (len(members) > 2):
         return (
-            f"the quorum may change with the number of nodes, and node {_format_pnns(old)} runs a release that "
-            "cannot change it together with the others: upgrade it first"
+            f"the quorum may change with the number of nodes, and node {_format_pnns(old)} runs a release "
+            "that cannot change it together with the others: upgrade it first"
         )
     return ""
 

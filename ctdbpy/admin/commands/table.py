@@ -15,7 +15,8 @@ def _collect() -> dict[str, dict[Command, Role]]:
     for module in pkgutil.iter_modules(commands.__path__):
         importlib.import_module(f"{commands.__name__}.{module.name}")
     services: dict[str, dict[Command, Role]] = {}
-    for function, each in sorted(DEFINITIONS.items(), key=lambda item: (item[1].service, item[1].method)):
+    # Sorted, so that generated files do not depend on the order of imports.
+    for function, each in sorted(DEFINITIONS.items(), key=lambda item: item[0].__module__):
         services.setdefault(each.service, {})[function] = each.role
     return services
 

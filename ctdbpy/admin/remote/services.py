@@ -21,112 +21,112 @@ from ctdbpy.admin.remote.stubs import C, Method, Service
 class AddressesService(Service[C]):
     """Public addresses: their nodes, interfaces and client connections."""
 
+    list = Method(_addresses.list_)
+    info = Method(_addresses.info)
+    interfaces = Method(_addresses.interfaces)
+    connections = Method(_addresses.connections)
+    move = Method(_addresses.move)
     add = Method(_addresses.add)
+    delete = Method(_addresses.delete)
+    reload = Method(_addresses.reload)
+    distribute = Method(_addresses.distribute)
+    link_state = Method(_addresses.link_state)
     announce = Method(_addresses.announce)
     connection_add = Method(_addresses.connection_add)
     connection_delete = Method(_addresses.connection_delete)
-    connections = Method(_addresses.connections)
-    delete = Method(_addresses.delete)
-    distribute = Method(_addresses.distribute)
-    info = Method(_addresses.info)
-    interfaces = Method(_addresses.interfaces)
-    link_state = Method(_addresses.link_state)
-    list = Method(_addresses.list_)
-    move = Method(_addresses.move)
-    reload = Method(_addresses.reload)
 
 
 class ClusterService(Service[C]):
     """The whole cluster: its health verdict, leader, quorum, cluster lock and recoveries."""
 
-    activity = Method(_counters.activity)
     judge = Method(_cluster.judge)
+    status = Method(_cluster.status)
     leader = Method(_cluster.leader)
     lmasters = Method(_cluster.lmasters)
-    lock_status = Method(_cluster.lock_status)
     mode = Method(_cluster.mode)
+    lock_status = Method(_cluster.lock_status)
     recover = Method(_cluster.recover)
-    status = Method(_cluster.status)
+    activity = Method(_counters.activity)
     why = Method(_reasons.why)
-    why_address = Method(_reasons.why_address)
     why_recovery = Method(_reasons.why_recovery)
+    why_address = Method(_reasons.why_address)
 
 
 class ConfigurationService(Service[C]):
     """The running configuration, the cluster file, tunables, and the log level."""
 
-    apply = Method(_configuration.apply)
+    show = Method(_configuration.show)
     check = Method(_configuration.check)
+    apply = Method(_configuration.apply)
+    tunables = Method(_configuration.tunables)
     get_tunable = Method(_configuration.get_tunable)
+    set_tunable = Method(_configuration.set_tunable)
     log_level = Method(_configuration.log_level)
     set_log_level = Method(_configuration.set_log_level)
-    set_tunable = Method(_configuration.set_tunable)
-    show = Method(_configuration.show)
-    tunables = Method(_configuration.tunables)
-
-
-class DatabasesService(Service[C]):
-    """Databases and their records. `database` is a name, or an id that begins with 0x."""
-
-    attach = Method(_databases.attach)
-    detach = Method(_databases.detach)
-    freeze = Method(_databases.freeze)
-    get = Method(_databases.get)
-    hot = Method(_databases.hot)
-    list = Method(_databases.list_)
-    load = Method(_databases.load)
-    mode = Method(_databases.mode)
-    push = Method(_databases.push)
-    put = Method(_databases.put)
-    seqnum = Method(_databases.seqnum)
-    statistics = Method(_databases.statistics)
-    status = Method(_databases.status)
-    thaw = Method(_databases.thaw)
-    vacuum = Method(_databases.vacuum)
-    why = Method(_databases.why)
-    wipe = Method(_databases.wipe)
-
-
-class FencesService(Service[C]):
-    """Fence devices: whether they work, and which nodes were fenced."""
-
-    history = Method(_fences.history)
-    status = Method(_fences.status)
-    test = Method(_fences.test)
 
 
 class NodesService(Service[C]):
     """Nodes: show their states, take them out of service, and bring them back."""
 
-    ban = Method(_nodes.ban)
-    confirm_off = Method(_nodes.confirm_off)
-    continue_ = Method(_nodes.continue_)
-    disable = Method(_nodes.disable)
-    drain = Method(_nodes.drain)
-    enable = Method(_nodes.enable)
-    history = Method(_counters.history)
-    list = Method(_nodes.list_)
-    pid = Method(_daemons.pid)
-    ping = Method(_nodes.ping)
-    process = Method(_daemons.process)
-    reload = Method(_daemons.reload)
-    resume = Method(_nodes.resume)
-    roles = Method(_nodes.roles)
-    runstate = Method(_daemons.runstate)
-    set_role = Method(_nodes.set_role)
-    shutdown = Method(_nodes.shutdown)
     statistics = Method(_counters.statistics)
     statistics_reset = Method(_counters.statistics_reset)
-    stop = Method(_nodes.stop)
-    unban = Method(_nodes.unban)
+    history = Method(_counters.history)
+    runstate = Method(_daemons.runstate)
+    pid = Method(_daemons.pid)
+    process = Method(_daemons.process)
+    reload = Method(_daemons.reload)
+    list = Method(_nodes.list_)
+    ping = Method(_nodes.ping)
     uptime = Method(_nodes.uptime)
+    roles = Method(_nodes.roles)
+    set_role = Method(_nodes.set_role)
+    disable = Method(_nodes.disable)
+    enable = Method(_nodes.enable)
+    stop = Method(_nodes.stop)
+    continue_ = Method(_nodes.continue_)
+    ban = Method(_nodes.ban)
+    unban = Method(_nodes.unban)
+    drain = Method(_nodes.drain)
+    resume = Method(_nodes.resume)
+    shutdown = Method(_nodes.shutdown)
+    confirm_off = Method(_nodes.confirm_off)
+
+
+class DatabasesService(Service[C]):
+    """Databases and their records. `database` is a name, or an id that begins with 0x."""
+
+    list = Method(_databases.list_)
+    status = Method(_databases.status)
+    hot = Method(_databases.hot)
+    seqnum = Method(_databases.seqnum)
+    statistics = Method(_databases.statistics)
+    get = Method(_databases.get)
+    why = Method(_databases.why)
+    put = Method(_databases.put)
+    load = Method(_databases.load)
+    push = Method(_databases.push)
+    attach = Method(_databases.attach)
+    detach = Method(_databases.detach)
+    mode = Method(_databases.mode)
+    wipe = Method(_databases.wipe)
+    vacuum = Method(_databases.vacuum)
+    freeze = Method(_databases.freeze)
+    thaw = Method(_databases.thaw)
+
+
+class FencesService(Service[C]):
+    """Fence devices: whether they work, and which nodes were fenced."""
+
+    status = Method(_fences.status)
+    test = Method(_fences.test)
+    history = Method(_fences.history)
 
 
 class ScriptsService(Service[C]):
     """The event scripts of this node: run them, and show their results and output."""
 
-    run = Method(_scripts.run)
     status = Method(_scripts.status)
+    run = Method(_scripts.run)
 
 
 class Services(Generic[C]):
@@ -136,7 +136,7 @@ class Services(Generic[C]):
         self.addresses: AddressesService[C] = AddressesService(client)
         self.cluster: ClusterService[C] = ClusterService(client)
         self.configuration: ConfigurationService[C] = ConfigurationService(client)
+        self.nodes: NodesService[C] = NodesService(client)
         self.databases: DatabasesService[C] = DatabasesService(client)
         self.fences: FencesService[C] = FencesService(client)
-        self.nodes: NodesService[C] = NodesService(client)
         self.scripts: ScriptsService[C] = ScriptsService(client)
