@@ -32,7 +32,7 @@ MOVED_MODULES: Final = {
     "commands.databases": "ctdbpy.admin.commands.databases",
     "commands.fences": "ctdbpy.admin.commands.fences",
     "commands.nodes": "ctdbpy.admin.commands.nodes",
-    "commands.questions": "ctdbpy.admin.commands.confirmations",
+    "commands.questions": "ctdbpy.admin.commands.table",
     "commands.reasons": "ctdbpy.admin.commands.reasons",
     "commands.scripts": "ctdbpy.admin.commands.scripts",
     "commands.states": "ctdbpy.admin.commands.states",
@@ -113,6 +113,7 @@ RENAMED: Final[dict[str, dict[str, str]]] = {
     "commands.configuration": {"known_tunable": "resolve_tunable"},
     "commands.counters": {"counters_of": "flatten_counters", "hot_of": "to_hot_records"},
     "commands.fences": {"TEST_LIMIT_S": "TEST_TIMEOUT_S"},
+    "commands.questions": {"QUESTIONS": "CONFIRMATIONS"},
     "commands.scripts": {
         "LIMIT_S": "DEFAULT_TIMEOUT_S",
         "need_event": "require_event",

@@ -265,7 +265,7 @@ def resume(cluster: Cluster, *, node: int | None = None) -> Done:
     return Done(f"node {target_pnn} is in service", target_pnn)
 
 
-@command("Nodes", Role.ADMINISTER, confirm="the daemon of {node} will end")
+@command("Nodes", Role.ADMINISTER, confirm="the daemon of {node} will shut down")
 def shutdown(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
     """Shut down a node's daemon. Its public addresses and records go to the other nodes.
 

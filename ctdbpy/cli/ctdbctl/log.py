@@ -12,6 +12,7 @@ import click
 
 from ctdbpy.admin.commands import configuration
 from ctdbpy.cli.ctdbctl.framework.commands import LegacyNOption, group, node_option, prints_result
+from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, ConfigError
@@ -78,6 +79,7 @@ def _reader_argv(location: str, lines: int, follow: bool) -> list[str]:
 
 
 @log.command("level")
+@supports_api
 @click.argument("level", required=False)
 @node_option
 @prints_result

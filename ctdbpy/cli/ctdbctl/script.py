@@ -12,6 +12,7 @@ from ctdbpy.admin import event_scripts
 from ctdbpy.admin.commands import scripts
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, prints_result, watch_option, yes_option
+from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, terminal_width
 from ctdbpy.core.events.events import EVENTS
 from ctdbpy.errors import CtdbpyError
@@ -24,6 +25,7 @@ def _complete_events(_context: click.Context, _param: click.Parameter, prefix: s
 
 
 @event.command("status")
+@supports_api
 @click.argument("name", default="monitor", metavar="[EVENT]", shell_complete=_complete_events)
 @watch_option
 @click.pass_obj
@@ -52,6 +54,7 @@ def _format_status(answer: Answer) -> str:
 
 
 @event.command("run")
+@supports_api
 @click.argument("name", metavar="EVENT", shell_complete=_complete_events)
 @click.argument("arguments", nargs=-1)
 @click.option(

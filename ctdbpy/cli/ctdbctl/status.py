@@ -16,6 +16,7 @@ from ctdbpy.admin.health.verdict import Cause, Level
 from ctdbpy.admin.qualify.drift import with_qualification
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand, watch_option
+from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, terminal_width
 from ctdbpy.cli.ctdbctl.framework.tables import format_findings
 from ctdbpy.errors import ClientError
@@ -24,6 +25,7 @@ from ctdbpy.wire.link_security import PLAIN
 
 
 @click.command(cls=CtlCommand)
+@supports_api
 @click.option(
     "--check",
     is_flag=True,

@@ -8,6 +8,7 @@ import click
 from ctdbpy.admin.commands import configuration
 from ctdbpy.cli.ctdbctl.framework.commands import group, node_option, prints_result
 from ctdbpy.cli.ctdbctl.framework.derived import derive
+from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.config.parsing.quantities import format_quantity
 from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
@@ -21,6 +22,7 @@ def _complete(_context: click.Context, _param: click.Parameter, prefix: str) -> 
 
 
 @tunable.command("list")
+@supports_api
 @click.option("--changed", is_flag=True, help="Show only tunables that do not have their default value.")
 @node_option
 @prints_result
@@ -33,6 +35,7 @@ def list_(session: Session, changed: bool, node: int | None) -> configuration.Tu
 
 
 @tunable.command("get")
+@supports_api
 @click.argument("name", shell_complete=_complete)
 @node_option
 @click.pass_obj

@@ -15,6 +15,7 @@ from ctdbpy.admin.commands.reasons import Event
 from ctdbpy.cli.ctdbctl.db.records import escape_bytes, parse_bytes
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, CtlCommand
 from ctdbpy.cli.ctdbctl.framework.completers import complete_why
+from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.framework.tables import format_findings, format_local_time
 from ctdbpy.cli.ctdbctl.log import tail_log
@@ -46,6 +47,7 @@ def _parse_subject(
 
 
 @click.command(cls=CtlCommand)
+@supports_api
 @click.argument(
     "about",
     nargs=-1,
@@ -90,6 +92,7 @@ def _explain_nodes(session: Session, node: int | None) -> None:
 
 
 @click.command(cls=CtlCommand)
+@supports_api
 @click.argument("node", type=NODE, required=False)
 @click.option("--last", type=click.IntRange(1), metavar="NUMBER", help="Show only the newest NUMBER events.")
 @click.option("-n", "--number", type=click.IntRange(1), hidden=True)

@@ -7,6 +7,7 @@ from ctdbpy.admin.commands import cluster as commands
 from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, node_option, prints_result
 from ctdbpy.cli.ctdbctl.framework.derived import derive
+from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 
 cluster = group(
@@ -20,6 +21,7 @@ cluster = group(
 
 
 @cluster.command("lock-status")
+@supports_api
 @node_option
 @prints_result
 def lock(session: Session, node: int | None) -> Answer:

@@ -16,7 +16,7 @@ from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S, ROLLBACK_AFTER
 from ctdbpy.cli.ctdbctl.config.apply import ApplyOptions, apply_file, apply_text
 from ctdbpy.cli.ctdbctl.config.check import check_cluster, link_notes, running_settings
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, LegacyNOption, group, yes_option
-from ctdbpy.cli.ctdbctl.framework.remote import local_only_error
+from ctdbpy.cli.ctdbctl.framework.remote import local_only_error, supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.config.configuration import load
 from ctdbpy.config.facts import facts_of, format_facts
@@ -44,6 +44,7 @@ config = group(
 
 
 @config.command("show")
+@supports_api
 @click.option(
     "--running", is_flag=True, help="Show the settings that this node's daemon runs with, one per line."
 )
@@ -66,6 +67,7 @@ def show(session: Session, running: bool) -> None:
 
 
 @config.command("check")
+@supports_api
 @click.argument("file", required=False, type=_FILE)
 @click.option("--local", is_flag=True, help="Check this host only, and ask no daemon.")
 @click.pass_obj
@@ -152,6 +154,7 @@ def import_(session: Session, directory: Path | None, nodes: tuple[str, ...], ou
 
 
 @config.command("apply")
+@supports_api
 @click.argument("file", required=False, type=_FILE)
 @yes_option
 @click.option("-n", "--dry-run", cls=LegacyNOption, is_flag=True, help="Only show what would be changed.")

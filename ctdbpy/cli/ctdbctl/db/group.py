@@ -15,6 +15,7 @@ from ctdbpy.cli.ctdbctl.framework.commands import (
     yes_option,
 )
 from ctdbpy.cli.ctdbctl.framework.derived import derive
+from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.wire.records import db_id_of
 
@@ -27,6 +28,7 @@ db = group(
 
 
 @db.command("statistics")
+@supports_api
 @database_argument
 @node_option
 @prints_result
@@ -42,6 +44,7 @@ def statistics(session: Session, database: str, node: int | None) -> Answer:
 
 
 @db.command("hot")
+@supports_api
 @database_argument
 @node_option
 @prints_result
@@ -52,6 +55,7 @@ def hot(session: Session, database: str, node: int | None) -> Answer:
 
 
 @db.command("attach")
+@supports_api
 @click.argument("name")
 @click.argument("kind", type=click.Choice(tuple(commands.KINDS)), default="volatile")
 @click.pass_obj
@@ -62,6 +66,7 @@ def attach(session: Session, name: str, kind: str) -> None:
 
 
 @db.command("detach")
+@supports_api
 @click.argument("names", nargs=-1, required=True, metavar="DB...")
 @yes_option
 @click.pass_obj

@@ -17,6 +17,7 @@ from ctdbpy.admin.commands import databases as commands
 from ctdbpy.admin.commands.targets import require_active
 from ctdbpy.cli.ctdbctl.db.group import db
 from ctdbpy.cli.ctdbctl.framework.commands import database_argument, yes_option
+from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.client import databases
 from ctdbpy.config.parsing.files import decode_text
@@ -33,6 +34,7 @@ def _nul_option(function: _F) -> _F:
 
 
 @db.command("cat")
+@supports_api
 @database_argument
 @click.option(
     "--local", is_flag=True, help="Show the records in this node's file only, including deleted ones."
@@ -70,6 +72,7 @@ def _traverse_local(session: Session, database: str) -> Iterator[tuple[bytes, Re
 
 
 @db.command("keys")
+@supports_api
 @database_argument
 @click.pass_obj
 def keys(session: Session, database: str) -> None:
@@ -79,6 +82,7 @@ def keys(session: Session, database: str) -> None:
 
 
 @db.command("get")
+@supports_api
 @database_argument
 @click.argument("key")
 @click.option("--copy", is_flag=True, help="Read a read-only copy. The record stays on its node.")
@@ -93,6 +97,7 @@ def get(session: Session, database: str, key: str, copy: bool, nul: bool) -> Non
 
 
 @db.command("put")
+@supports_api
 @database_argument
 @click.argument("key")
 @click.argument("value")
@@ -108,6 +113,7 @@ def put(session: Session, database: str, key: str, value: str, nul: bool) -> Non
 
 
 @db.command("delete")
+@supports_api
 @database_argument
 @click.argument("key")
 @_nul_option
@@ -122,6 +128,7 @@ def delete(session: Session, database: str, key: str, nul: bool) -> None:
 
 
 @db.command("load")
+@supports_api
 @database_argument
 @click.argument("file", type=click.File("rb"), default="-")
 @click.pass_obj
@@ -163,6 +170,7 @@ def _syntax_hint(parts: list[str]) -> str:
 
 
 @db.command("push")
+@supports_api
 @database_argument
 @click.argument("key")
 @click.argument("value")

@@ -19,6 +19,7 @@ from ctdbpy.cli.ctdbctl.framework.commands import (
 )
 from ctdbpy.cli.ctdbctl.framework.completers import complete_addresses, complete_interfaces
 from ctdbpy.cli.ctdbctl.framework.derived import confirm, derive
+from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.client import addresses
 from ctdbpy.client.addresses import parse_endpoint
@@ -32,6 +33,7 @@ ip = group(
 
 
 @ip.command("list")
+@supports_api
 @node_option
 @watch_option
 @prints_result
@@ -44,6 +46,7 @@ def list_(session: Session, node: int | None) -> Answer | commands.AddressList:
 
 
 @ip.command("add")
+@supports_api
 @click.argument("network", metavar="ADDRESS/BITS")
 @click.argument("interface", shell_complete=complete_interfaces)
 @node_option
@@ -60,6 +63,7 @@ def add(session: Session, network: str, interface: str, node: int | None) -> Non
 
 
 @ip.command("delete")
+@supports_api
 @click.argument("address", shell_complete=complete_addresses)
 @node_option
 @yes_option
@@ -86,6 +90,7 @@ _PAIR = "[CLIENT:PORT ADDRESS:PORT]"
 
 
 @ip.command("connection-add")
+@supports_api
 @click.argument("ends", nargs=-1, metavar=_PAIR)
 @node_option
 @click.pass_obj
@@ -97,6 +102,7 @@ def connection_add(session: Session, ends: tuple[str, ...], node: int | None) ->
 
 
 @ip.command("connection-delete")
+@supports_api
 @click.argument("ends", nargs=-1, metavar=_PAIR)
 @node_option
 @click.pass_obj

@@ -9,11 +9,13 @@ from ctdbpy.admin.commands import counters
 from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, node_argument, prints_result
 from ctdbpy.cli.ctdbctl.framework.derived import derive
+from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.node.group import node as nodes
 
 
 @nodes.command("statistics")
+@supports_api
 @node_argument
 @prints_result
 def statistics(session: Session, node: int | None) -> Answer:

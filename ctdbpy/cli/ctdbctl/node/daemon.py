@@ -14,6 +14,7 @@ from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, Answer, node_argument, node_option, prints_result
 from ctdbpy.cli.ctdbctl.framework.derived import derive
+from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
 from ctdbpy.cli.ctdbctl.node.group import node as nodes
 from ctdbpy.client.connection import TimeUp
@@ -25,6 +26,7 @@ from ctdbpy.wire.structures import SrvidMessage
 
 
 @nodes.command("pnn")
+@supports_api
 @prints_result
 def pnn(session: Session) -> Answer:
     """Show this node's number."""
@@ -32,6 +34,7 @@ def pnn(session: Session) -> Answer:
 
 
 @nodes.command("uptime")
+@supports_api
 @node_argument
 @prints_result
 def uptime(session: Session, node: int | None) -> Answer:
@@ -47,6 +50,7 @@ def uptime(session: Session, node: int | None) -> Answer:
 
 
 @nodes.command("runstate")
+@supports_api
 @node_argument
 @click.option("--is", "wanted", multiple=True, metavar="STATE", help="Exit with 1 unless it is one of these.")
 @click.pass_obj
@@ -62,6 +66,7 @@ def runstate(session: Session, node: int | None, wanted: tuple[str, ...]) -> int
 
 
 @nodes.command("process")
+@supports_api
 @click.argument("process", type=int)
 @click.option("--srvid", type=str, metavar="NUMBER", help="Also check that it has registered this srvid.")
 @node_option
@@ -75,6 +80,7 @@ def process(session: Session, process: int, srvid: str | None, node: int | None)
 
 
 @nodes.command("role")
+@supports_api
 @click.argument("words", nargs=-1, metavar="[NODE | leader on|off | lmaster on|off]")
 @node_option
 @click.pass_context

@@ -16,6 +16,7 @@ from ctdbpy.cli.ctdbctl.framework.commands import (
 )
 from ctdbpy.cli.ctdbctl.framework.derived import confirm, derive
 from ctdbpy.cli.ctdbctl.framework.quantities import SECONDS
+from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.status import format_nodes
 from ctdbpy.client.names import no_such_node
@@ -38,6 +39,7 @@ node = group(
 
 
 @node.command("status")
+@supports_api
 @click.argument("chosen", type=NODE, nargs=-1, metavar="[NODE]...")
 @watch_option
 @click.pass_obj
@@ -61,6 +63,7 @@ def status(session: Session, chosen: tuple[int, ...]) -> int:
 
 
 @node.command("ban")
+@supports_api
 @node_argument
 @click.option(
     "--seconds",

@@ -17,6 +17,7 @@ from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.admin.ssh import RemoteCommand, push_file
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, prints_result, wait_option, yes_option
 from ctdbpy.cli.ctdbctl.framework.completers import complete_nodes
+from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.node.group import node as nodes
 from ctdbpy.client.connection import NoDaemon
@@ -197,6 +198,7 @@ def file(_session: Session) -> Answer:
 
 
 @nodes.command("reload")
+@supports_api
 @yes_option
 @wait_option
 @click.pass_obj

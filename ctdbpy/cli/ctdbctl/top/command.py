@@ -20,6 +20,7 @@ from ctdbpy.admin.commands import cluster, counters, reasons, scripts
 from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.cli.ctdbctl.framework import fields
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand
+from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
 from ctdbpy.errors import ClientError
 
@@ -30,6 +31,7 @@ _SNAPSHOTS_MAX: Final = 31
 
 
 @click.command(cls=CtlCommand)
+@supports_api
 @click.option(
     "--interval",
     type=click.FloatRange(0.2, 3600),
