@@ -30,13 +30,13 @@ from ctdbpy.sim.checkers.sites import FreshTransactions, LostChangesStayLost, Mo
 from ctdbpy.sim.faults.bad_nodes import BadNode
 from ctdbpy.sim.faults.injector import FaultInjector
 from ctdbpy.sim.faults.resizing import Administrator
-from ctdbpy.sim.faults.services import ServiceFaults
 from ctdbpy.sim.machine.addresses import INTERFACE
 from ctdbpy.sim.machine.disks import SimSharedDisk
 from ctdbpy.sim.machine.locks import SimClusterLock
 from ctdbpy.sim.machine.network import Network
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.machine.power import PowerSwitch
+from ctdbpy.sim.machine.services import ServiceFaults
 from ctdbpy.sim.workloads.clients import OWN_THINK_S, CounterClient, SimClient, own_key
 from ctdbpy.sim.workloads.nesting import NestingClient, NestingTransactor, NoDeadlock
 from ctdbpy.sim.workloads.pushes import NoLostPushes, Pusher

@@ -11,8 +11,8 @@ from ctdbpy.core.failover.allocation import Algorithm
 from ctdbpy.core.state import NOBODY
 from ctdbpy.sim.checkers.history import RunHistory
 from ctdbpy.sim.checkers.invariants import Checker
-from ctdbpy.sim.faults.services import ServiceFaults
 from ctdbpy.sim.machine.node import SimNode
+from ctdbpy.sim.machine.services import ServiceFaults
 from ctdbpy.wire.constants import NodeFlag
 
 #: A reason counts for this long after it has ended: a node may be paused between a decision and its effect.
