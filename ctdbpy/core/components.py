@@ -210,6 +210,7 @@ class Components:
             self.runner,
             self.routing,
             self.recovery,
+            self.remote_nodes,
             self.flap_damping,
             self.reachability,
             self.fencing,

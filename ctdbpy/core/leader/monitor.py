@@ -35,6 +35,7 @@ from ctdbpy.core.recovery.control_round import RecoveryError
 from ctdbpy.core.recovery.generations import latest
 from ctdbpy.core.recovery.joint_quorum import JointQuorum
 from ctdbpy.core.recovery.run import Recovery
+from ctdbpy.core.sites.remote_nodes import RemoteNodes
 from ctdbpy.core.state import NOBODY, Peer, State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import U32
@@ -63,6 +64,7 @@ class ClusterMonitor:
         runner: Runner,
         routing: ControlRouter,
         recovery: Recovery,
+        remote: RemoteNodes,
         flap_damping: FlapDamping,
         reachability: Reachability,
         fencing: Fencing,
@@ -72,7 +74,7 @@ class ClusterMonitor:
         self._runner = runner
         self._routing = routing
         self._recovery = recovery
-        self._remote = recovery.remote
+        self._remote = remote
         self._flap_damping = flap_damping
         self._poll_procedure: Procedure[None] | None = None
         self._term: Term | None = None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.fencing.fencing import Fencing
@@ -28,9 +28,9 @@ from ctdbpy.core.recovery.generations import latest, next_generation
 from ctdbpy.core.recovery.inactive_copies import INACTIVE_STEP_TIMEOUT_S, copies_to_merge
 from ctdbpy.core.recovery.joint_quorum import JointQuorum
 from ctdbpy.core.recovery.rebuild import KIND_FLAGS, DatabaseToRebuild, Rebuild
+from ctdbpy.core.recovery.remote_copies import RemoteSnapshot
 from ctdbpy.core.recovery.stale_copies import StaleCopies
 from ctdbpy.core.recovery.step_down import StepDown
-from ctdbpy.core.sites.remote_nodes import RemoteNodes
 from ctdbpy.core.state import FreezeState, State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import U32
@@ -41,6 +41,16 @@ from ctdbpy.wire.structures import DbGenerations, DbIdMap, VnnMap
 
 #: While databases are rebuilt, the leader checks this often whether the recovery can still succeed.
 CHECK_INTERVAL_S: Final = 0.1
+
+
+class RemoteCopies(Protocol):
+    """The databases that were fetched from remote nodes before a recovery (`sites.remote_nodes`)."""
+
+    def fetched_copies(self) -> dict[int, RemoteSnapshot]: ...
+
+    def discard(self, pnn: int) -> None: ...
+
+    def on_recovered(self, current: Mapping[int, Mapping[int, int]]) -> None: ...
 
 
 class Recovery:
@@ -57,7 +67,7 @@ class Recovery:
         fencing: Fencing,
         joint_quorum: JointQuorum,
         step_down: StepDown,
-        remote: RemoteNodes,
+        remote: RemoteCopies,
         histories: Histories,
         stale: StaleCopies,
         continuity: Continuity,
@@ -72,7 +82,7 @@ class Recovery:
         self._fencing = fencing
         self._joint_quorum = joint_quorum
         self.step_down = step_down
-        self.remote = remote
+        self._remote = remote
         self._histories = histories
         self.stale = stale
         self._continuity = continuity
@@ -108,7 +118,7 @@ class Recovery:
             # It is still needed, whichever node leads next.
             state.request_recovery(reason)
             return False
-        remote = self.remote.fetched_copies()
+        remote = self._remote.fetched_copies()
         for pnn, fetched in remote.items():
             copies[pnn] = {db_id: each.generation for db_id, each in fetched.copies.items() if each.number}
         generation = self._next_generation(tuple(map_generations.values()), copies)
@@ -155,14 +165,14 @@ class Recovery:
         except RecoveryError as failure:
             state.log(LogLevel.ERROR, f"recovery failed: {failure}")
             if failure.pnn is not None and failure.pnn in state.sites.remote:
-                self.remote.discard(failure.pnn)
+                self._remote.discard(failure.pnn)
                 return False
             self.step_down.on_failure(failure)
             is_refusal = isinstance(failure, RecoverySuperseded) or (is_resuming and not failure.timed_out)
             if failure.pnn is not None and not is_refusal:
                 self._blame(failure.pnn, failure)
             return False
-        self.remote.on_recovered(rebuild.current_remote_copies)
+        self._remote.on_recovered(rebuild.current_remote_copies)
         self._bans.clear_credits()
         self.step_down.on_success()
         state.send_message(BROADCAST_CONNECTED, SRVID_RECONFIGURE, b"")
