@@ -11,11 +11,12 @@ import os
 import pytest
 
 from ctdbpy.sim import runs
-from ctdbpy.sim.cluster import LOSSLESS_FAULTS, SimCluster
+from ctdbpy.sim.cluster import SimCluster
 from ctdbpy.sim.faults.bad_nodes import KINDS
 from ctdbpy.sim.faults.injector import FAULTS, FENCING_FAULTS, RARE_FAULTS
 from ctdbpy.sim.runs import run
 from ctdbpy.sim.scenarios import play
+from ctdbpy.sim.testbed import LOSSLESS_FAULTS
 
 #: The faults in each run of a long campaign.
 CAMPAIGN_FAULTS = 8

@@ -12,9 +12,10 @@ from ctdbpy.core.messaging.requests import refuse
 from ctdbpy.core.records.remote_commits import RemoteCommits
 from ctdbpy.core.sites.reclaims import RecordReclaimer
 from ctdbpy.sim.checkers.invariants import persistent_value
-from ctdbpy.sim.cluster import DATABASE, LOSSLESS_FAULTS, SimCluster
+from ctdbpy.sim.cluster import SimCluster
 from ctdbpy.sim.machine import network
 from ctdbpy.sim.runs import run
+from ctdbpy.sim.testbed import DATABASE, LOSSLESS_FAULTS
 from ctdbpy.sim.workloads.clients import CounterClient, SimClient
 from ctdbpy.wire import packets
 from ctdbpy.wire.codecs import U32

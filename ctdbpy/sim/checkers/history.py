@@ -61,7 +61,7 @@ class ReplacedCopy:
 
 @dataclass(slots=True)
 class RunHistory:
-    """The facts, kept up to date by `Cluster`."""
+    """The facts, kept up to date by `Testbed`."""
 
     nodes: list[SimNode]
     #: All faults are harmless: every acknowledged change must survive, also if only a stopped node has it.

@@ -641,7 +641,7 @@ def persistent_value(node: SimNode) -> int:
 
 
 def default_checkers(history: RunHistory, lock: SimClusterLock, network: Network) -> tuple[Checker, ...]:
-    """Most checkers for one run. `Cluster` adds those for fencing, and those that it calls itself."""
+    """Most checkers for one run. `Testbed` adds those for fencing, and those that it calls itself."""
     plain = (
         OneDmaster,
         NoLostWrites,

@@ -4,16 +4,14 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ctdbpy.core.inputs import PublicAddressEntry
 from ctdbpy.sim.machine.addresses import INTERFACE
 from ctdbpy.sim.machine.node import SimNode
+from ctdbpy.sim.testbed import Testbed
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import TunableValue
-
-if TYPE_CHECKING:
-    from ctdbpy.sim.cluster import SimCluster
 
 #: What `retune` chooses from. Leases only get shorter: checkers and watchdogs count on their default length.
 TUNABLES: Final = (
@@ -35,7 +33,7 @@ UP_S: Final = (0.05, 1.0)
 class BackgroundFaults:
     """The background faults of one cluster. `FaultInjector` calls the methods by their names."""
 
-    def __init__(self, cluster: SimCluster) -> None:
+    def __init__(self, cluster: Testbed) -> None:
         self._cluster = cluster
         self._world = cluster.world
         self._flapping: set[int] = set()
@@ -58,7 +56,7 @@ class BackgroundFaults:
 
     def join_broken(self, node: SimNode) -> None:
         """Restart a node with a disk that is full or hangs."""
-        self._cluster.faults.kill(node)
+        self._cluster.kill(node)
         if not node.is_up:
             node.boot()
             self._world.random.choice((node.workers.fill_disk, node.workers.hang))()

@@ -8,12 +8,10 @@ its name to `KINDS`.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ctdbpy.sim.machine.node import SimNode
-
-if TYPE_CHECKING:
-    from ctdbpy.sim.cluster import SimCluster
+from ctdbpy.sim.testbed import Testbed
 
 #: The ways in which a node can be bad, each with a method below.
 KINDS: Final = (
@@ -36,7 +34,7 @@ FOREVER_S: Final = 1e6
 class BadNode:
     """Makes one node of a cluster bad until `stop`."""
 
-    def __init__(self, cluster: SimCluster, kind: str) -> None:
+    def __init__(self, cluster: Testbed, kind: str) -> None:
         self._cluster = cluster
         self._random = cluster.world.random
         self.node: SimNode = self._random.choice(cluster.nodes)

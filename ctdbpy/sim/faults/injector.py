@@ -6,24 +6,23 @@ To add one, write a method and give it a weight in `FAULTS`. `FaultInjector.heal
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from itertools import permutations
 from random import Random
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ctdbpy.core.state import NOBODY, Quorum
 from ctdbpy.net.heartbeats.protocol import Heartbeats
 from ctdbpy.sim.faults import intruders
 from ctdbpy.sim.faults.background import BackgroundFaults
 from ctdbpy.sim.faults.lost_disks import HISTORY_FAULTS, LostDisks
+from ctdbpy.sim.faults.resizing import Administrator
 from ctdbpy.sim.machine.node import NEWER_VERSION, VERSION, SimNode
+from ctdbpy.sim.testbed import Testbed
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader
-
-if TYPE_CHECKING:
-    from ctdbpy.sim.cluster import SimCluster
 
 #: Names and weights. `revive` repairs everything, so that later faults happen to a working cluster, too.
 FAULTS: Final = (
@@ -107,7 +106,9 @@ STOPS_WITHIN_S: Final = 0.005
 class FaultInjector:
     """Breaks and repairs one cluster."""
 
-    def __init__(self, cluster: SimCluster, only: Collection[str] = (), *, everyday: bool = False) -> None:
+    def __init__(self, cluster: Testbed) -> None:
+        only, everyday = cluster.only_faults, cluster.has_background_faults
+        self.administrator = Administrator(cluster) if cluster.is_resizing else None
         self._cluster = cluster
         self._background = BackgroundFaults(cluster)
         self.lost_disks = LostDisks(cluster)
@@ -116,7 +117,7 @@ class FaultInjector:
             known += FENCING_FAULTS
         if cluster.disk is not None:
             known += DISK_FAULTS
-        if cluster.administrator is not None:
+        if self.administrator is not None:
             known += RESIZING_FAULTS
         if cluster.has_odd_locks:
             known += ODD_LOCK_FAULTS
@@ -126,7 +127,7 @@ class FaultInjector:
             known += SERVICE_FAULTS
         if everyday:
             known += BACKGROUND_FAULTS
-        if only or (everyday and cluster.administrator is None and not cluster.network.remote):
+        if only or (everyday and self.administrator is None and not cluster.network.remote):
             known += HISTORY_FAULTS
         chosen = [(name, weight) for name, weight in known if not only or name in only]
         chosen += [(name, weight) for name, weight in RARE_FAULTS if name in only]
@@ -143,7 +144,7 @@ class FaultInjector:
             self.heal()
             return
         if name.startswith("resize"):
-            getattr(self._cluster.administrator, name)()
+            getattr(self.administrator, name)()
             return
         self._world.log(f"fault: {name}")
         if name.startswith("lock_"):
@@ -174,7 +175,7 @@ class FaultInjector:
         for node in self._cluster.history.present:
             if node.version != VERSION:
                 # The upgrade is undone: this node gets the version of the others again.
-                self.kill(node)
+                self._cluster.kill(node)
             if not node.is_up:
                 node.version = VERSION
                 node.boot()
@@ -196,18 +197,6 @@ class FaultInjector:
     def _others_run(self) -> bool:
         return sum(each.is_up for each in self._cluster.history.present) > 1
 
-    def kill(self, node: SimNode, *, silently: bool = False) -> None:
-        """Kill a node's daemon, or with `silently` cut its power.
-
-        The last running node is spared: it has the only copies.
-        """
-        if not node.is_up or sum(each.is_up for each in self._cluster.history.present) == 1:
-            return
-        if silently:
-            node.power_off()
-        else:
-            node.crash()
-
     def set_stopped(self, node: SimNode, stopped: bool) -> None:
         """Run `ctdb stop` or `ctdb continue` for a node."""
         self._world.log(f"n{node.pnn} is {'stopped' if stopped else 'continued'}")
@@ -216,13 +205,13 @@ class FaultInjector:
     # -- nodes ----------------------------------------------------------------------------------
 
     def _crash(self, node: SimNode) -> None:
-        self.kill(node)
+        self._cluster.kill(node)
 
     def _power(self, node: SimNode) -> None:
-        self.kill(node, silently=True)
+        self._cluster.kill(node, silently=True)
 
     def _restart(self, node: SimNode) -> None:
-        self.kill(node)
+        self._cluster.kill(node)
         if not node.is_up:
             incarnation = node.incarnation
             delay_s = self._world.random.uniform(0.005, 0.3)
@@ -233,7 +222,7 @@ class FaultInjector:
     def _upgrade(self, node: SimNode) -> None:
         """Restart one node with another version. The others have to continue without it."""
         if all(each.version == VERSION for each in self._cluster.nodes):
-            self.kill(node)
+            self._cluster.kill(node)
             if not node.is_up:
                 node.version = NEWER_VERSION
                 node.boot()
@@ -376,7 +365,7 @@ class FaultInjector:
     def _promote(self, node: SimNode) -> None:
         """Move the main site while all is well. No other fault happens until all nodes know of it."""
         cluster = self._cluster
-        if not node.is_remote or cluster.administrator is not None:
+        if not node.is_remote or self.administrator is not None:
             return
         self.heal()
         self._world.run(1.0)
@@ -488,7 +477,7 @@ class FaultInjector:
         random = self._world.random
         delay_s, silently = random.uniform(0.0, WITHIN_RECOVERY_S), random.random() < 0.5
         self._cluster.when_recovering(
-            lambda: self._world.later(delay_s, lambda: self.kill(victim(), silently=silently))
+            lambda: self._world.later(delay_s, lambda: self._cluster.kill(victim(), silently=silently))
         )
         self._recover(node)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ctdbpy.core.records.ancestry import with_new_epoch
 from ctdbpy.core.records.histories import format_history_file
@@ -13,6 +13,7 @@ from ctdbpy.core.records.rosters import Roster
 from ctdbpy.core.state import Quorum
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.machine.records import LocalDisk
+from ctdbpy.sim.testbed import Testbed
 from ctdbpy.sim.workloads.clients import COUNTER
 from ctdbpy.sim.workloads.lineage import LAST_KEY
 from ctdbpy.sim.workloads.transactions import PERSISTENT, Restorer
@@ -20,9 +21,6 @@ from ctdbpy.store.digests import add_records
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.histories import Content, Copy
 from ctdbpy.wire.records import SEQNUM_KEY, RecBuffer, RecData, RecordHeader
-
-if TYPE_CHECKING:
-    from ctdbpy.sim.cluster import SimCluster
 
 #: Names and weights. `FaultInjector` calls the methods of `LostDisks` by these names.
 HISTORY_FAULTS: Final = (
@@ -45,7 +43,7 @@ FOREIGN_COMMITS: Final = 100_000
 class LostDisks:
     """These faults for one cluster."""
 
-    def __init__(self, cluster: SimCluster) -> None:
+    def __init__(self, cluster: Testbed) -> None:
         self._cluster = cluster
         self._world = cluster.world
         #: By pnn: its disk at earlier times.
@@ -125,7 +123,7 @@ class LostDisks:
             checker.on_disk_lost(node)
 
     def _restart(self, node: SimNode, what: str, disk: Callable[[], LocalDisk], *, misleads: bool) -> None:
-        self._cluster.faults.kill(node, silently=True)
+        self._cluster.kill(node, silently=True)
         if not node.is_up:
             self._world.log(f"n{node.pnn} gets {what}")
             self.replace_disk(node, disk(), misleads=misleads)

@@ -8,13 +8,11 @@ removed one may start again with its old files.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ctdbpy.sim.machine.node import SimNode
+from ctdbpy.sim.testbed import Testbed
 from ctdbpy.wire.controls import Control
-
-if TYPE_CHECKING:
-    from ctdbpy.sim.cluster import SimCluster
 
 NODES_MAX: Final = 6
 NODES_MIN: Final = 2
@@ -36,9 +34,10 @@ STRAY_UPTIME_S: Final = (0.5, 4.0)
 class Administrator:
     """Adds nodes to one cluster and removes them."""
 
-    def __init__(self, cluster: SimCluster) -> None:
+    def __init__(self, cluster: Testbed) -> None:
         self._cluster = cluster
         self._world = cluster.world
+        cluster.on_quorum_config = self.on_quorum_config
         self._file = list(cluster.nodes[0].addresses)
         #: True if the next change of the quorum config is to be interrupted.
         self._interrupts_next_change = False
@@ -72,7 +71,7 @@ class Administrator:
         if not self._interrupts_next_change:
             return
         self._interrupts_next_change = False
-        random, faults = self._world.random, self._cluster.faults
+        random = self._world.random
         present = [each.pnn for each in self._cluster.history.present]
         side = random.sample(present, random.randrange(1, len(present)))
 
@@ -82,7 +81,7 @@ class Administrator:
             if random.random() < PARTITION_PROBABILITY:
                 self._cluster.network.split(side)
             else:
-                faults.kill(node, silently=random.random() < 0.5)
+                self._cluster.kill(node, silently=random.random() < 0.5)
 
         if random.random() < IMMEDIATE_PROBABILITY:
             # What this node is about to send is lost: the nodes on the other side do not learn of the change.
@@ -160,7 +159,7 @@ class Administrator:
     def _install_file(self, node: SimNode, file: list[str], restarts: bool) -> None:
         node.addresses = list(self._file if self._is_over else file)
         if restarts:
-            self._cluster.faults.kill(node)
+            self._cluster.kill(node)
             if not node.is_up:
                 self._world.later(
                     self._world.random.uniform(*DOWN_S), lambda: None if node.is_up else node.boot()

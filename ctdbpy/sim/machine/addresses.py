@@ -8,15 +8,14 @@ while the daemon stalls. It never learns that another host has taken an address 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ctdbpy.core import effects, inputs
+from ctdbpy.sim.machine.base import Machine
 from ctdbpy.sim.world import World
-
-if TYPE_CHECKING:
-    from ctdbpy.sim.machine.node import SimNode
 
 INTERFACE: Final = "pub0"
 #: How long a change of an address takes.
@@ -39,7 +38,8 @@ _Operation = (
 class SimAddresses:
     """One machine's addresses. This object stays when the daemon or the machine is restarted."""
 
-    def __init__(self, world: World, node: SimNode) -> None:
+    def __init__(self, world: World, node: Machine, lease_end_s: Callable[[], float | None]) -> None:
+        self._lease_end_s = lease_end_s
         self._world = world
         self._node = node
         # It has its own random numbers, so that runs without public addresses do not change.
@@ -85,7 +85,7 @@ class SimAddresses:
             if self._node.has_power:
                 for address in sorted(held):
                     self.assigned.pop(address, None)
-                self._node.on_addresses(self._node)
+                self._node.on_addresses()
 
         self._world.later(self._random.uniform(*DROP_S), drop)
 
@@ -135,7 +135,7 @@ class SimAddresses:
         return self._node.pnn == 1 and address == first
 
     def _changed(self) -> None:
-        self._node.on_addresses(self._node)
+        self._node.on_addresses()
         if not self._is_notify_scheduled:
             self._is_notify_scheduled = True
             self._node.host_later(NOTIFY_DELAY_S, self._notify_daemon)
@@ -156,7 +156,7 @@ class SimAddresses:
             self._grace_until_s = self._world.now_s + grace_s
 
     def _lease_left_s(self) -> float | None:
-        until_s: float | None = self._node.guard.hold_until_s
+        until_s = self._lease_end_s()
         if until_s is None:
             until_s = self._grace_until_s
         return None if until_s is None else until_s - self._world.now_s
@@ -170,7 +170,7 @@ class SimAddresses:
             self._silent = set(self._held)
             self._world.log(f"n{self._node.pnn} silences its addresses: its lease on them is over")
             self._node.later(0.0, lambda: self._node.step(inputs.AddressesSilenced()))
-            self._node.on_addresses(self._node)
+            self._node.on_addresses()
             return
         wake_s = self._world.now_s + left_s
         if self._wake_s is None or not self._world.now_s < self._wake_s <= wake_s:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ctdbpy.core import inputs
 from ctdbpy.core.fencing.disk_heartbeat import (
@@ -22,11 +22,10 @@ from ctdbpy.core.fencing.disk_heartbeat import (
     SelfFenceConfirmed,
     path_state,
 )
+from ctdbpy.sim.machine.base import Machine
+from ctdbpy.sim.machine.guards import SimGuard
 from ctdbpy.sim.world import World
 from ctdbpy.wire.disk_slots import Slot
-
-if TYPE_CHECKING:
-    from ctdbpy.sim.machine.node import SimNode
 
 #: How long a read or write takes, normally and with a slow disk.
 IO_S: Final = (0.0005, 0.02)
@@ -87,9 +86,10 @@ class SimSharedDisk:
 class SimDiskHeartbeat:
     """The process of one daemon."""
 
-    def __init__(self, world: World, node: SimNode, disk: SimSharedDisk) -> None:
+    def __init__(self, world: World, node: Machine, guard: SimGuard, disk: SimSharedDisk) -> None:
         self._world = world
         self._node = node
+        self._guard = guard
         self._disk = disk
         self._incarnation = node.incarnation
         self._protocol = DiskHeartbeatProtocol(node.pnn, disk.random.randrange(1 << 64))
@@ -161,7 +161,7 @@ class SimDiskHeartbeat:
 
     def _on_read(self, began_s: float, blocks: list[Slot | None]) -> None:
         node = self._node
-        has_lease = node.is_up and not node.guard.lease_expired()
+        has_lease = node.is_up and not self._guard.lease_expired()
         for event in self._protocol.read(began_s, blocks, has_lease=has_lease):
             self._handle_event(event)
         slot = self._protocol.to_write(self._world.now_s)
@@ -207,5 +207,5 @@ class SimDiskHeartbeat:
             self._state = state
             text = "" if state is inputs.DiskState.WORKS else "the shared disk does not answer"
             node.step(inputs.DiskChanged(state, text))
-        node.on_disk(node)
+        node.on_disk()
         node.later(POLL_S, self._check_timeout)

@@ -9,18 +9,18 @@ shared memory. The guard's notices take a moment and arrive in order.
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.membership.lease_watch import LeaseWatch
 from ctdbpy.core.state import NOBODY
 from ctdbpy.net.heartbeats.notices import Event
 from ctdbpy.net.heartbeats.protocol import Heartbeats
-from ctdbpy.sim.world import World
+from ctdbpy.sim.machine.addresses import SimAddresses
+from ctdbpy.sim.machine.base import Machine
+from ctdbpy.sim.machine.network import Network
+from ctdbpy.sim.machine.watchdogs import SimWatchdog
 from ctdbpy.wire.srvids import SRVID_HEARTBEAT
-
-if TYPE_CHECKING:
-    from ctdbpy.sim.machine.node import SimNode
 
 EVENT_DELAY_S: Final = (0.00002, 0.0003)
 #: How long a new guard process takes to start.
@@ -35,8 +35,13 @@ KEY: Final = (1, bytes(range(32)))
 class SimGuard:
     """The guard process of one daemon. If it dies, this object continues as the next one."""
 
-    def __init__(self, world: World, node: SimNode) -> None:
-        self._world = world
+    def __init__(
+        self, node: Machine, network: Network, addresses: SimAddresses, watchdog: SimWatchdog | None
+    ) -> None:
+        self._world = node.world
+        self._network = network
+        self._addresses = addresses
+        self._watchdog = watchdog
         self._node = node
         self._turns = 0
         self._tick_s = 0.0
@@ -84,7 +89,7 @@ class SimGuard:
         self._last_update = update
         needs_lease = update.needed or update.leader != NOBODY
         interval_us, limit, _, _ = self._node.heartbeat_limits
-        self._node.host.require_lease(interval_us * limit / 1_000_000 if needs_lease else None)
+        self._addresses.require_lease(interval_us * limit / 1_000_000 if needs_lease else None)
         if not needs_lease:
             self._lease.not_needed()
         if not self._is_dead:
@@ -114,7 +119,7 @@ class SimGuard:
                 state = inputs.PeerState(state_name)
                 if state is inputs.PeerState.GONE:
                     self._guarded_peers.discard(pnn)
-                    self._node.on_exit_report(self._node, pnn)
+                    self._node.on_exit_report(pnn)
                 elif state is not inputs.PeerState.UNKNOWN:
                     self._guarded_peers.add(pnn)
                 self._node.step(inputs.PeerStateChanged(pnn, state, text))
@@ -171,7 +176,7 @@ class SimGuard:
         if not self._is_dead:
             self.last_received_s[pnn] = self._world.now_s
             self._protocol.receive(self._now_us, pnn, data, by_link)
-            self._node.host.check_lease()
+            self._addresses.check_lease()
             self._forward_events()
             self._arm()
 
@@ -185,15 +190,15 @@ class SimGuard:
         if self._is_dead:
             return
         protocol, node = self._protocol, self._node
-        if node.watchdog is not None:
-            node.watchdog.disarm()
+        if self._watchdog is not None:
+            self._watchdog.disarm()
         protocol.daemon_gone()
         protocol.tick(self._now_us)
         self._send()
 
         def repeat() -> None:
             protocol.tick(self._now_us)
-            node.network.send_datagrams(node.pnn, protocol.pop_datagrams())
+            self._network.send_datagrams(node.pnn, protocol.pop_datagrams())
 
         self._world.later(EXIT_REPEAT_S, repeat)
 
@@ -202,9 +207,9 @@ class SimGuard:
             self._turns += 1
             self._protocol.progress(self._now_us, self._turns)
         self._protocol.tick(self._now_us)
-        self._node.host.check_lease()
-        if self._node.watchdog is not None and self.may_feed():
-            self._node.watchdog.feed()
+        self._addresses.check_lease()
+        if self._watchdog is not None and self.may_feed():
+            self._watchdog.feed()
         self._send()
         self._forward_events()
         self._arm()
@@ -227,7 +232,7 @@ class SimGuard:
     def _send(self) -> None:
         datagrams = self._protocol.pop_datagrams()
         if datagrams:
-            self._node.network.send_datagrams(self._node.pnn, datagrams)
+            self._network.send_datagrams(self._node.pnn, datagrams)
         for pnn, data in self._protocol.pop_tunneled():
             self._node.later(
                 self._world.random.uniform(*EVENT_DELAY_S), partial(self._send_over_link, pnn, data)

@@ -6,11 +6,12 @@ from __future__ import annotations
 import errno
 import struct
 from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ctdbpy.core import inputs
 from ctdbpy.core.effects import JobKind, StartJob
 from ctdbpy.errors import StoreError
+from ctdbpy.sim.machine.base import Machine
 from ctdbpy.store.workers import jobs
 from ctdbpy.store.workers.job_runner import JobRunner
 from ctdbpy.store.workers.jobs import (
@@ -34,9 +35,6 @@ from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S, LockHolder, LockHolders
 from ctdbpy.wire.records import RecBuffer
 
-if TYPE_CHECKING:
-    from ctdbpy.sim.machine.node import SimNode
-
 JOB_S: Final = (0.0001, 0.003)
 SLOW_JOB_S: Final = (0.01, 0.05)
 _WRITES: Final = (
@@ -57,7 +55,7 @@ _U32: Final = struct.Struct("=I")
 class MemoryWorkers:
     """Runs jobs on one node. They continue while the daemon stalls, and it gets their answers afterwards."""
 
-    def __init__(self, node: SimNode) -> None:
+    def __init__(self, node: Machine) -> None:
         self._node = node
         self._records = node.records
         self._sessions: dict[int, JobRunner] = {}

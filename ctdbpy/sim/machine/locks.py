@@ -16,7 +16,7 @@ from typing import Final
 from ctdbpy.core import inputs
 from ctdbpy.core.inputs import LockOutcome
 from ctdbpy.core.state import Quorum
-from ctdbpy.sim.machine.node import SimNode
+from ctdbpy.sim.machine.base import Machine
 from ctdbpy.sim.world import World
 from ctdbpy.wire.constants import INVALID_GENERATION
 
@@ -38,7 +38,7 @@ REPLACED_S: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class _Attempt:
-    node: SimNode
+    node: Machine
     incarnation: int
     attempt: int
     probe_only: bool = False
@@ -82,13 +82,13 @@ class SimClusterLock:
             hold.node.pnn == pnn for hold in self._wrong_lock_holders.values()
         )
 
-    def acquire(self, node: SimNode, attempt: int, *, probe_only: bool) -> None:
+    def acquire(self, node: Machine, attempt: int, *, probe_only: bool) -> None:
         """A node's helper tries to take the lock, or only checks whether it could."""
         hold = _Attempt(node, node.incarnation, attempt, probe_only)
         seconds = self._world.random.uniform(*(SLOW_S if self._is_slow else HELPER_S))
         node.host_later(seconds, lambda: self._decide(hold))
 
-    def write(self, node: SimNode, attempt: int, generation: int) -> None:
+    def write(self, node: Machine, attempt: int, generation: int) -> None:
         """The holder's helper stores a generation for later holders."""
         hold = _Attempt(node, node.incarnation, attempt)
 
@@ -102,7 +102,7 @@ class SimClusterLock:
 
         node.host_later(WRITE_S, store)
 
-    def release(self, node: SimNode, attempt: int) -> None:
+    def release(self, node: Machine, attempt: int) -> None:
         """A node releases the lock, or gives up an attempt to take it."""
         self._dropped.add((node.pnn, node.incarnation, attempt))
         hold = _Attempt(node, node.incarnation, attempt)
@@ -112,7 +112,7 @@ class SimClusterLock:
         if self._holder == _Attempt(node, node.incarnation, attempt):
             self._holder = None
 
-    def node_gone(self, node: SimNode, *, silently: bool) -> None:
+    def node_gone(self, node: Machine, *, silently: bool) -> None:
         """A node's daemon has exited, and its helper with it.
 
         This frees the lock, after a while if `silently`.
@@ -179,7 +179,7 @@ class SimClusterLock:
         self._world.log("the cluster lock fails")
         self._refuses = True
 
-    def unmount(self, node: SimNode) -> None:
+    def unmount(self, node: Machine) -> None:
         """From now on the node locks a file on its own disk.
 
         If it held the cluster lock, it notices the loss.
@@ -189,7 +189,7 @@ class SimClusterLock:
         if self._holder is not None and self._holder.node is node:
             self.lose()
 
-    def rename(self, node: SimNode) -> None:
+    def rename(self, node: Machine) -> None:
         """From now on the node has another name for the lock file."""
         self._world.log(f"n{node.pnn} has another name for the lock")
         self._wrong_locks[node.pnn] = OTHER_NAME

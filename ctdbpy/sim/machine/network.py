@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ctdbpy.core import inputs
-from ctdbpy.sim.machine.node import SimNode
+from ctdbpy.sim.machine.base import Machine
 from ctdbpy.sim.machine.path_mtu import PathMtus
 from ctdbpy.sim.world import World
 
@@ -68,7 +68,7 @@ class Network:
 
     def __init__(self, world: World) -> None:
         self._world = world
-        self.nodes: dict[int, SimNode] = {}
+        self.nodes: dict[int, Machine] = {}
         #: By (node, peer), if the node wants a link to the peer: the node's `incarnation` when it asked.
         self._requested: dict[tuple[int, int], int] = {}
         #: By source, then by target: the last connection, while at least one of its ends may still be open.
@@ -251,7 +251,7 @@ class Network:
         else:
             node.later(RETRY_S, lambda: self._try_connect(source, target))
 
-    def _connect(self, node: SimNode, peer: SimNode, *, is_answer: bool) -> None:
+    def _connect(self, node: Machine, peer: Machine, *, is_answer: bool) -> None:
         old = self._connection(node.pnn, peer.pnn)
         if old is not None and old.in_open and old.target_incarnation == peer.incarnation:
             # The peer has not noticed yet that the old connection is gone.

@@ -2,42 +2,36 @@
 """One simulated node: the real core, the real record engine, and a pump that connects them to the simulation.
 
 A node can crash (the others notice at once), lose power (they notice that it is silent), be slow, and boot
-again with what its disk holds. If it is *paused*, its whole machine does nothing. If it is *stalled*, only
-its daemon does nothing.
+again with what its disk holds.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
 from math import inf
 from random import Random
-from typing import TYPE_CHECKING
 
 from ctdbpy.core import inputs
-from ctdbpy.core.dispatch import execute_effect
+from ctdbpy.core.dispatch import HostPort, execute_effect
 from ctdbpy.core.effects import SendMessage
 from ctdbpy.core.node import Node
 from ctdbpy.core.quorum import parse_quorum_config
 from ctdbpy.core.state import FoundDatabase, NodeConfig, Quorum
 from ctdbpy.engine import engine as upcalls
 from ctdbpy.sim.machine.addresses import SimAddresses
+from ctdbpy.sim.machine.base import Machine
 from ctdbpy.sim.machine.disks import SimDiskHeartbeat, SimSharedDisk
 from ctdbpy.sim.machine.guards import EVENT_DELAY_S, SimGuard
 from ctdbpy.sim.machine.jobs import MemoryWorkers
-from ctdbpy.sim.machine.node_host import SimNodeHost
-from ctdbpy.sim.machine.records import LocalDisk, MemoryRecords
+from ctdbpy.sim.machine.locks import SimClusterLock
+from ctdbpy.sim.machine.network import Network
+from ctdbpy.sim.machine.records import MemoryRecords
 from ctdbpy.sim.machine.watchdogs import SimWatchdog
 from ctdbpy.sim.world import World
 from ctdbpy.wire import packets
 from ctdbpy.wire.constants import BROADCAST_CONNECTED
 from ctdbpy.wire.srvids import SRVID_HEARTBEAT, SRVID_RECONFIGURE
 from ctdbpy.wire.tunables import Tunables
-
-if TYPE_CHECKING:
-    from ctdbpy.sim.machine.locks import SimClusterLock
-    from ctdbpy.sim.machine.network import Network
-    from ctdbpy.sim.machine.power import PowerSwitch
 
 #: The version that nodes report, and that of a node that is upgraded before the others.
 VERSION = (4, 17)
@@ -47,11 +41,9 @@ NEWER_VERSION = (4, 22)
 BOOT_S = 60.0
 #: How wrong a node's wall clock can be.
 CLOCK_ERROR_S = (-2.0, 2.0)
-#: How long one turn of a slow daemon takes.
-SLOW_TURN_S = (0.01, 0.05)
 
 
-class SimNode:
+class SimNode(Machine):
     """A node of a simulated cluster."""
 
     def __init__(
@@ -59,30 +51,22 @@ class SimNode:
         world: World,
         network: Network,
         lock: SimClusterLock,
+        make_host: Callable[[SimNode], HostPort],
         pnn: int,
         addresses: list[str],
         tunables: Tunables,
         quorum: Quorum | None,
         public_addresses: tuple[inputs.PublicAddressEntry, ...] = (),
-        switch: PowerSwitch | None = None,
+        has_fence_devices: bool = False,
         watchdog_s: float = 0.0,
         shared_disk: SimSharedDisk | None = None,
     ) -> None:
-        """With a `switch` or a watchdog lost nodes are fenced.
+        """`make_host` creates the object that executes the core's effects.
 
         If `quorum` is None, it follows from the number of nodes.
         """
-        self.world = world
+        super().__init__(world, pnn, addresses, public_addresses)
         self.network = network
-        self.pnn = pnn
-        self.is_up = False
-        self.is_paused = False
-        self.has_power = False
-        #: The daemon does nothing. Its machine, its child processes and its clients continue.
-        self.is_stalled = False
-        self.incarnation = 0
-        self.records: MemoryRecords
-        self.node: Node
         self.workers: MemoryWorkers
         self.guard: SimGuard
         self._quorum = quorum
@@ -95,44 +79,27 @@ class SimNode:
         self.on_recovered: Callable[[SimNode], None] = lambda _node: None
         #: Called when this node has been told a new quorum config and is about to write it to its disk.
         self.on_quorum_config: Callable[[SimNode], None] = lambda _node: None
-        #: Called when this node's guard reports that the daemon of another node has ended.
-        self.on_exit_report: Callable[[SimNode, int], None] = lambda _node, _pnn: None
-        #: Called when the public addresses that this machine answers for have changed.
-        self.on_addresses: Callable[[SimNode], None] = lambda _node: None
         #: Called when the daemon has a public address removed.
         self.on_removal: Callable[[SimNode, str], None] = lambda _node, _address: None
         #: Runs the event `monitor` with this id. None: it succeeds at once.
         self.check_service: Callable[[SimNode, int], None] | None = None
         #: When the daemon last took a step while it was suspended, banned or stopped.
         self.out_of_service_s = -inf
-        #: Called when this node has checked the latency of the shared disk.
-        self.on_disk: Callable[[SimNode], None] = lambda _node: None
         self.version = VERSION
-        self.public_addresses = public_addresses
-        self.host = SimAddresses(world, self)
-        #: The nodes file: by pnn, "" for a deleted node.
-        self.addresses = addresses
-        self.switch = switch
+        self.host = SimAddresses(world, self, lambda: self.guard.hold_until_s)
+        self._has_fence_devices = has_fence_devices
         self.watchdog = SimWatchdog(world, self, watchdog_s) if watchdog_s else None
         self._shared_disk = shared_disk
         self.disk: SimDiskHeartbeat | None = None
         self._lock = lock
-        self._node_host = SimNodeHost(self, lock)
+        self._node_host = make_host(self)
         # It has its own random numbers, so that runs without new quorum configs do not change.
         self.disk_random = Random(f"disk {pnn} of {world.seed}")
         self._tunables = tunables
-        self.local_disk = LocalDisk()
         #: The quorum configuration on this node's disk.
         self.quorum_config = ""
         self._wake_s: float | None = None
         self._core_due_s: float | None = None
-        # Calls that wait until the machine, or its daemon, continues.
-        self._machine_backlog: list[Callable[[], None]] = []
-        self._daemon_backlog: list[Callable[[], None]] = []
-        self._slow_until_s = 0.0
-        self._clock_error_s = 0.0
-        self._blocked_s = 0.0
-        self._blocked_since_s = 0.0
         self._pending: list[inputs.Input] = []
         self._is_busy = False
         #: By client id: delivers bytes to the local client.
@@ -165,7 +132,7 @@ class SimNode:
             quorum=self.configured_quorum,
             quorum_config=parse_quorum_config(self.quorum_config),
             cluster_lock="simulated" if self._has_lock or self._lock.is_used_with_majority else "",
-            has_fence_devices=self.switch is not None,
+            has_fence_devices=self._has_fence_devices,
             watchdog_ms=round(self.watchdog.timeout_s * 1000) if self.watchdog is not None else 0,
             version=self.version,
         )
@@ -178,13 +145,13 @@ class SimNode:
                 each.add_boot_time(self.world.boots * BOOT_S)
         self.workers = MemoryWorkers(self)
         self.records.listen_for_core(SRVID_HEARTBEAT)
-        self.guard = SimGuard(self.world, self)
+        self.guard = SimGuard(self, self.network, self.host, self.watchdog)
         self.on_boot(self)
         self.world.log(f"n{self.pnn} boots")
         if self.public_addresses:
             self.host.begin()
         if self._shared_disk is not None:
-            self.disk = SimDiskHeartbeat(self.world, self, self._shared_disk)
+            self.disk = SimDiskHeartbeat(self.world, self, self.guard, self._shared_disk)
         self.step(inputs.Started())
         self.records.on_tunables = self.guard.set_limits
         if self.disk is not None:
@@ -205,7 +172,7 @@ class SimNode:
     @property
     def has_fencing(self) -> bool:
         """True if the others continue without this node only when it is off."""
-        return self.switch is not None or self.watchdog is not None
+        return self._has_fence_devices or self.watchdog is not None
 
     @property
     def is_remote(self) -> bool:
@@ -229,20 +196,6 @@ class SimNode:
         """The quorum that this node has agreed to, now or when it last ran."""
         return self.node.state.quorum if self.incarnation else self.configured_quorum
 
-    def jump_clock(self, seconds: float) -> None:
-        """Set the wall clock ahead or back, as ntpd or an administrator does."""
-        self.world.log(f"the clock of n{self.pnn} jumps by {seconds:.0f} s")
-        # The kernel's clock does not go back further than to 1970.
-        offset_s = max(self.node.state.wall_offset_s + seconds, 1.0 - self.world.now_s)
-        self.later(0.0, lambda: self.step(inputs.ClockSet(offset_s)))
-
-    def add_boot_time(self, offset_s: float) -> None:
-        """Let the time of all boots have passed for this node (`BOOT_S`). This is no jump of its clock."""
-        state = self.node.state
-        jumped_s = state.wall_offset_s - state.config.wall_offset_s
-        state.config = replace(state.config, wall_offset_s=offset_s + self._clock_error_s)
-        state.wall_offset_s = state.config.wall_offset_s + jumped_s
-
     def crash(self, what: str = "crashes") -> None:
         """Kill the daemon. The kernel closes its connections."""
         self.world.log(f"n{self.pnn} {what}")
@@ -259,7 +212,7 @@ class SimNode:
         self.network.node_lost_power(self.pnn)
         self.has_power = False
         self.host.power_lost()
-        self.on_addresses(self)
+        self.on_addresses()
         self._end(silently=True)
 
     def cut_power(self) -> None:
@@ -269,7 +222,7 @@ class SimNode:
         else:
             self.has_power = False
             self.host.power_lost()
-            self.on_addresses(self)
+            self.on_addresses()
 
     def _end(self, *, silently: bool) -> None:
         self.is_up = False
@@ -277,142 +230,8 @@ class SimNode:
         self._lock.node_gone(self, silently=silently)
         self.on_end(self)
 
-    # -- paused, stalled and slow ---------------------------------------------------------
-
-    @property
-    def is_blocked(self) -> bool:
-        """True while the daemon does nothing, because it is stalled or its machine is paused."""
-        return self.is_paused or self.is_stalled
-
-    @property
-    def runtime_s(self) -> float:
-        """The virtual time without the time in which this node was paused or stalled."""
-        now_s = self.world.now_s
-        return now_s - self._blocked_s - (now_s - self._blocked_since_s if self.is_blocked else 0.0)
-
-    def pause(self, seconds: float) -> None:
-        """Pause the whole machine. Everything that would happen on it happens afterwards."""
-        if self.is_paused:
-            return
-        self.world.log(f"n{self.pnn} pauses for {seconds:.3f} s")
-        self._begin_block()
-        self.is_paused = True
-        self.on_addresses(self)
-        self._after(seconds, self._resume)
-
-    def stall(self, seconds: float) -> None:
-        """Stall the daemon. Its guard, its child processes and its clients continue."""
-        if self.is_stalled:
-            return
-        self.world.log(f"n{self.pnn} stalls for {seconds:.3f} s")
-        self._begin_block()
-        self.is_stalled = True
-        self._after(seconds, self._end_stall)
-
-    def slow_down(self, seconds: float) -> None:
-        """For a while, the daemon's turns and its workers' jobs take long."""
-        self.world.log(f"n{self.pnn} is slow for {seconds:.3f} s")
-        self._slow_until_s = self.world.now_s + seconds
-
-    @property
-    def is_slow(self) -> bool:
-        return self.world.now_s < self._slow_until_s
-
-    def _begin_block(self) -> None:
-        if not self.is_blocked:
-            self._blocked_since_s = self.world.now_s
-
-    def _end_block(self) -> None:
-        if not self.is_blocked:
-            self._blocked_s += self.world.now_s - self._blocked_since_s
-
-    def _resume(self) -> None:
-        self.world.log(f"n{self.pnn} goes on")
-        self.is_paused = False
-        self._end_block()
-        self.on_addresses(self)
+    def _on_resume(self) -> None:
         self.guard.resume()
-        deferred, self._machine_backlog = self._machine_backlog, []
-        for callback in deferred:
-            callback()
-
-    def _end_stall(self) -> None:
-        if self.is_paused:
-            self._machine_backlog.append(self._end_stall)
-            return
-        self.world.log(f"n{self.pnn} stalls no more")
-        self.is_stalled = False
-        self._end_block()
-        self._run_backlog()
-
-    def _run_backlog(self) -> None:
-        deferred, self._daemon_backlog = self._daemon_backlog, []
-        for callback in deferred:
-            callback()
-
-    # -- time -----------------------------------------------------------------------------
-
-    def _after(self, seconds: float, callback: Callable[[], None]) -> None:
-        """Call `callback` after this time, even if the machine is paused. Not if the daemon has exited."""
-        incarnation = self.incarnation
-
-        def fire() -> None:
-            if self.incarnation == incarnation and self.is_up:
-                callback()
-
-        self.world.later(seconds, fire)
-
-    def host_later(self, seconds: float, callback: Callable[[], None]) -> None:
-        """Call `callback` on this machine after this time. A pause defers the call.
-
-        If the daemon has exited since, the call is dropped.
-        """
-        incarnation = self.incarnation
-
-        def fire() -> None:
-            if self.incarnation != incarnation or not self.is_up:
-                return
-            if self.is_paused:
-                self._machine_backlog.append(callback)
-            else:
-                callback()
-
-        self.world.later(seconds, fire)
-
-    def later(self, seconds: float, callback: Callable[[], None]) -> None:
-        """Call `callback` in this node's daemon, as `host_later`.
-
-        If the daemon is stalled then, call it afterwards.
-        """
-        incarnation = self.incarnation
-
-        def fire() -> None:
-            if self.incarnation != incarnation or not self.is_up:
-                return
-            if self.is_paused:
-                self._machine_backlog.append(fire)
-            elif self.is_stalled:
-                self._daemon_backlog.append(callback)
-            elif self.world.now_s < self._slow_until_s:
-                if not self._daemon_backlog:
-                    turn_s = self.world.random.uniform(*SLOW_TURN_S)
-                    self.world.later(turn_s, self._slow_turn(incarnation))
-                self._daemon_backlog.append(callback)
-            else:
-                callback()
-
-        self.world.later(seconds, fire)
-
-    def _slow_turn(self, incarnation: int) -> Callable[[], None]:
-        def turn() -> None:
-            if self.incarnation != incarnation or not self.is_up or self.is_stalled:
-                return
-            if self.is_paused:
-                self._machine_backlog.append(self._run_backlog)
-            else:
-                self._run_backlog()
-
-        return turn
 
     def receive_datagram(self, source: int, data: bytes) -> None:
         """A datagram has arrived at this machine."""
@@ -421,19 +240,6 @@ class SimNode:
             self._machine_backlog.append(lambda: guard.receive(source, data))
         else:
             self.guard.receive(source, data)
-
-    @property
-    def peers(self) -> tuple[int, ...]:
-        """The other nodes of the nodes file."""
-        return tuple(node.pnn for node in self.node.state.others())
-
-    @property
-    def heartbeat_limits(self) -> tuple[int, int, int, int]:
-        """For `Heartbeats.set_limits`: interval, limit, stall limit, limit without a guard; times in us."""
-        values = self.node.state.tunables
-        unguarded_s = 2 * values.keepalive_interval * (values.keepalive_limit + 1)
-        interval_us, stall_us = values.heartbeat_interval * 1000, values.stall_limit * 1000
-        return interval_us, values.heartbeat_limit, stall_us, unguarded_s * 1_000_000
 
     # -- the pump --------------------------------------------------------------------------
 

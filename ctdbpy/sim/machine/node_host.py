@@ -3,14 +3,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ctdbpy.core import effects, inputs
+from ctdbpy.sim.machine.locks import SimClusterLock
+from ctdbpy.sim.machine.node import SimNode
+from ctdbpy.sim.machine.power import PowerSwitch
 from ctdbpy.wire.structures import ConfigurationReport
-
-if TYPE_CHECKING:
-    from ctdbpy.sim.machine.locks import SimClusterLock
-    from ctdbpy.sim.machine.node import SimNode
 
 #: How long a small file takes until it is on the disk.
 WRITE_S: Final = (0.0005, 0.01)
@@ -19,9 +18,10 @@ WRITE_S: Final = (0.0005, 0.01)
 class SimNodeHost:
     """The simulator's `core.dispatch.HostPort`."""
 
-    def __init__(self, node: SimNode, lock: SimClusterLock) -> None:
+    def __init__(self, node: SimNode, lock: SimClusterLock, switch: PowerSwitch | None) -> None:
         self._node = node
         self._lock = lock
+        self._switch = switch
 
     @property
     def version(self) -> int:
@@ -81,18 +81,18 @@ class SimNodeHost:
 
     def fence(self, effect: effects.Fence) -> None:
         """Have the power switch turn a node off."""
-        assert self._node.switch is not None
-        self._node.switch.fence(self._node, effect)
+        assert self._switch is not None
+        self._switch.fence(self._node, effect)
 
     def stop_fence(self, pnn: int) -> None:
         """Cancel the fencing of a node."""
-        assert self._node.switch is not None
-        self._node.switch.stop(self._node, pnn)
+        assert self._switch is not None
+        self._switch.stop(self._node, pnn)
 
     def check_fence(self, effect: effects.CheckFence) -> None:
         """Ask the power switch whether a node is on."""
-        assert self._node.switch is not None
-        self._node.switch.check(self._node, effect)
+        assert self._switch is not None
+        self._switch.check(self._node, effect)
 
     def disconnect_storage(self, effect: effects.DisconnectStorage) -> None:
         raise AssertionError("simulated nodes have no storage driver")

@@ -5,20 +5,28 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 from ctdbpy.core import inputs
 from ctdbpy.net.links.path_mtu import ACK_TIMEOUT_S, FAILURES, REPORT_TTL_S
+from ctdbpy.sim.machine.base import Machine
 from ctdbpy.sim.world import World
 from ctdbpy.wire.mtu import MtuFault, loss_text
-
-if TYPE_CHECKING:
-    from ctdbpy.sim.machine.network import Network
 
 #: The size of the packets that nodes report as lost.
 FULL_BYTES: Final = 1500
 #: How long after a lost packet a node sees that TCP retransmits without progress.
 STALL_DETECTION_S: Final = (0.2, 0.35)
+
+
+class _Network(Protocol):
+    nodes: dict[int, Machine]
+
+    def reaches(self, source: int, target: int) -> bool: ...
+
+    def linked(self, local: int) -> list[int]: ...
+
+    def drop(self, source: int, target: int, reason: str, *, forget: bool) -> None: ...
 
 
 @dataclass(slots=True)
@@ -35,7 +43,7 @@ class _PathState:
 class PathMtus:
     """The paths of a network that lose large packets."""
 
-    def __init__(self, world: World, network: Network) -> None:
+    def __init__(self, world: World, network: _Network) -> None:
         self._world = world
         self._network = network
         #: By (source, target): the most bytes that arrive in one piece. Other paths have no limit.

@@ -13,13 +13,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from random import Random
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ctdbpy.core import effects, inputs
+from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.world import World
-
-if TYPE_CHECKING:
-    from ctdbpy.sim.machine.node import SimNode
 
 #: How long a command works before it asks the switch, normally and if it is slow.
 WORK_S: Final = (0.001, 0.01)

@@ -8,15 +8,14 @@ others keep their intervals, so the nodes' results are not in step.
 from __future__ import annotations
 
 import errno
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ctdbpy.core import inputs
+from ctdbpy.sim.machine.node import SimNode
+from ctdbpy.sim.world import World
 from ctdbpy.wire.controls import Control
-
-if TYPE_CHECKING:
-    from ctdbpy.sim.cluster import SimCluster
-    from ctdbpy.sim.machine.node import SimNode
 
 #: How long a shared fault lasts, unless all is repaired earlier.
 SHARED_S: Final = (0.5, 8.0)
@@ -29,9 +28,12 @@ POLL_S: Final = 0.1
 class ServiceFaults:
     """The services of all nodes. `FaultInjector` calls `service_fails` and `shared_fault` by name."""
 
-    def __init__(self, cluster: SimCluster) -> None:
-        self._cluster = cluster
-        self._world = cluster.world
+    def __init__(
+        self, world: World, nodes: list[SimNode], send_control: Callable[[SimNode, Control], None]
+    ) -> None:
+        self._world = world
+        self._nodes = nodes
+        self._send_control = send_control
         #: Nodes with a fault of their own.
         self._broken: set[int] = set()
         #: While all nodes share a fault: the nodes whose checks wait for its end. The others' checks fail.
@@ -49,7 +51,7 @@ class ServiceFaults:
         """The service of one node fails."""
         self._record_degraded()
         self._broken.add(node.pnn)
-        self._cluster.send_control(node, Control.CHECK_HEALTH)
+        self._send_control(node, Control.CHECK_HEALTH)
 
     def shared_fault(self, node: SimNode) -> None:
         """The service fails on all nodes for a while. This node is the first to notice each change."""
@@ -57,7 +59,7 @@ class ServiceFaults:
             return
         random = self._world.random
         self._record_degraded()
-        self._waiting = {each.pnn for each in self._cluster.nodes if random.random() < 0.3} - {node.pnn}
+        self._waiting = {each.pnn for each in self._nodes if random.random() < 0.3} - {node.pnn}
         self._number += 1
         number = self._number
 
@@ -65,10 +67,10 @@ class ServiceFaults:
             if self._number == number and self._waiting is not None:
                 self._end_shared_fault()
                 if node.is_up:
-                    self._cluster.send_control(node, Control.CHECK_HEALTH)
+                    self._send_control(node, Control.CHECK_HEALTH)
 
         self._world.later(random.uniform(*SHARED_S), end)
-        self._cluster.send_control(node, Control.CHECK_HEALTH)
+        self._send_control(node, Control.CHECK_HEALTH)
 
     def heal(self) -> None:
         """Repair all services. The nodes notice it soon, one after the other."""
@@ -76,9 +78,9 @@ class ServiceFaults:
         self._broken.clear()
         if self._waiting is not None:
             self._end_shared_fault()
-        for node in self._cluster.nodes:
+        for node in self._nodes:
             if node.pnn in self._failing and node.is_up:
-                check = partial(self._cluster.send_control, node, Control.CHECK_HEALTH)
+                check = partial(self._send_control, node, Control.CHECK_HEALTH)
                 node.host_later(self._world.random.uniform(*NOTICE_S), check)
 
     def last_degraded_s(self, pnn: int) -> float | None:
@@ -110,5 +112,5 @@ class ServiceFaults:
         self.ends_s.append(self._world.now_s)
 
     def _record_degraded(self) -> None:
-        if self._waiting is None and len(self._broken) < len(self._cluster.nodes):
+        if self._waiting is None and len(self._broken) < len(self._nodes):
             self._degraded_s |= dict.fromkeys(self._broken, self._world.now_s)

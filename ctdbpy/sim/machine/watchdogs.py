@@ -4,12 +4,10 @@
 from __future__ import annotations
 
 from random import Random
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from ctdbpy.sim.machine.base import Machine
 from ctdbpy.sim.world import World
-
-if TYPE_CHECKING:
-    from ctdbpy.sim.machine.node import SimNode
 
 #: A machine that was reset boots within this time.
 BOOT_S: Final = (2.0, 8.0)
@@ -18,7 +16,7 @@ BOOT_S: Final = (2.0, 8.0)
 class SimWatchdog:
     """Resets its node's machine if it is not fed for `timeout_s`."""
 
-    def __init__(self, world: World, node: SimNode, timeout_s: float) -> None:
+    def __init__(self, world: World, node: Machine, timeout_s: float) -> None:
         self._world = world
         self._node = node
         self.timeout_s = timeout_s

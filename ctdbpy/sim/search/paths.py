@@ -9,12 +9,13 @@ from typing import Final
 
 from ctdbpy.core.model.roles import Leadership
 from ctdbpy.core.state import Quorum
-from ctdbpy.sim.cluster import CONVERGE_TIMEOUT_S, DATABASE, LOSSLESS_FAULTS, PERSISTENT, SimCluster
+from ctdbpy.sim.cluster import CONVERGE_TIMEOUT_S, SimCluster
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.search.faults import FAULTS
 from ctdbpy.sim.search.timing import Timing
+from ctdbpy.sim.testbed import DATABASE, LOSSLESS_FAULTS
 from ctdbpy.sim.workloads.clients import CounterClient, own_key
-from ctdbpy.sim.workloads.transactions import Transactor
+from ctdbpy.sim.workloads.transactions import PERSISTENT, Transactor
 from ctdbpy.wire.constants import RunState
 
 #: A path continues for this time after its last move. Then everything is repaired.

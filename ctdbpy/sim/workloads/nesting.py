@@ -10,8 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from ctdbpy.sim.checkers.history import RunHistory
-from ctdbpy.sim.checkers.invariants import Checker
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.workloads.clients import FROZEN_RETRY_S, CounterClient, OnChange, SimClient
 from ctdbpy.sim.workloads.transactions import TransactionLock, Transactor
@@ -28,8 +26,6 @@ TRANSACTOR_PID: Final = 102
 WORK_S: Final = (0.001, 0.03)
 #: How long Samba waits before it repeats a commit.
 COMMIT_RETRY_S: Final = 0.02
-#: How long a recovery without any fault may take. RecoverTimeout is longer.
-RECOVERY_S: Final = 2.0
 
 
 class ChainLock(SimClient):
@@ -139,23 +135,3 @@ class NestingTransactor(Transactor):
             super()._attempt()
         elif self.is_alive:
             self.lock.acquire(self._attempt)
-
-
-class NoDeadlock(Checker):
-    """Without faults, a recovery ends quickly although clients hold records and need others."""
-
-    def __init__(self, history: RunHistory, world: World) -> None:
-        super().__init__(history)
-        self._world = world
-
-    def await_recovery(self) -> None:
-        """Run until the recovery that has just been requested has ended on the main site."""
-        nodes = self.history.main
-        before = [node.node.state.generation for node in nodes]
-
-        def is_over() -> bool:
-            states = [node.node.state for node in nodes]
-            return not any(each.is_recovering or each.generation in before for each in states)
-
-        if not self._world.run_until(is_over, RECOVERY_S):
-            raise self.fail(f"a recovery without any fault has not ended after {RECOVERY_S:g} s")

@@ -1,0 +1,530 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The nodes, clients and checkers of a simulated cluster. Faults act on this object."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from functools import partial
+from typing import Final
+
+from ctdbpy.core import inputs
+from ctdbpy.core.state import Quorum
+from ctdbpy.sim.checkers.connections import NoHealthyClientCutOff
+from ctdbpy.sim.checkers.database_histories import history_checkers
+from ctdbpy.sim.checkers.fencing import fencing_checkers
+from ctdbpy.sim.checkers.history import Generation, RecordChange, ReplacedCopy, RunHistory, counters_in
+from ctdbpy.sim.checkers.invariants import (
+    Checker,
+    ClientsAnswered,
+    Converges,
+    DurableTransactions,
+    NoLostWrites,
+    OthersKeepServing,
+    default_checkers,
+)
+from ctdbpy.sim.checkers.sites import FreshTransactions, LostChangesStayLost, MonotonicReads
+from ctdbpy.sim.checkers.workloads import NoDeadlock, NoLostPushes
+from ctdbpy.sim.machine.addresses import INTERFACE
+from ctdbpy.sim.machine.disks import SimSharedDisk
+from ctdbpy.sim.machine.locks import SimClusterLock
+from ctdbpy.sim.machine.network import Network
+from ctdbpy.sim.machine.node import SimNode
+from ctdbpy.sim.machine.node_host import SimNodeHost
+from ctdbpy.sim.machine.power import PowerSwitch
+from ctdbpy.sim.machine.services import ServiceFaults
+from ctdbpy.sim.workloads.clients import OWN_THINK_S, CounterClient, SimClient, own_key
+from ctdbpy.sim.workloads.nesting import NestingClient, NestingTransactor
+from ctdbpy.sim.workloads.pushes import Pusher
+from ctdbpy.sim.workloads.transactions import PERSISTENT, LockingTransactor, TransactionLock, Transactor
+from ctdbpy.sim.world import World
+from ctdbpy.wire import packets
+from ctdbpy.wire.codecs import U32
+from ctdbpy.wire.constants import INVALID_GENERATION, ControlFlag, RunState
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import RecordHeader, db_id_of
+from ctdbpy.wire.timeouts import watchdog_timeout_s
+from ctdbpy.wire.tunables import Tunables
+
+DATABASE: Final = "simulated.tdb"
+#: Shorter times than the defaults, so that a run has less virtual time to simulate. They keep their order.
+TUNABLES: Final = (
+    ("KeepaliveInterval", 1),
+    ("KeepaliveLimit", 2),
+    ("RerecoveryTimeout", 1),
+    ("ElectionTimeout", 1),
+    ("VacuumInterval", 2),
+    ("RecoverTimeout", 3),
+    ("ControlTimeout", 5),
+    ("RecoveryBanPeriod", 3),
+    ("RecoveryGracePeriod", 5),
+)
+#: For runs with one bad node. The others wait longer each time before they readmit it, up to these times.
+LONG_TIMEOUTS: Final = (("RecoveryBanPeriod", 60), ("RecoverTimeout", 30))
+#: The watchdog timeout. It is short, because runs are.
+WATCHDOG_S: Final = 2
+#: (largest number of nodes, clients on each node): with more nodes each change takes longer to simulate.
+CLIENTS: Final = ((4, 3), (10_000, 2))
+#: Faults that lose no change. If a run has no others, every acknowledged change must survive.
+LOSSLESS_FAULTS: Final = frozenset({"stop", "recover", "slow", "leave", "revive", "promote"})
+#: Maximum number of nodes on which clients commit transactions.
+TRANSACTORS_MAX: Final = 3
+#: Maximum number of nodes on which clients work at all.
+BUSY_NODES_MAX: Final = 4
+
+
+class Testbed:
+    """A cluster and everything around it. One seed decides all that happens."""
+
+    def __init__(
+        self,
+        seed: int,
+        *,
+        nodes: int = 3,
+        clients: int | None = None,
+        keys: int = 5,
+        quorum: Quorum | None = None,
+        only: Collection[str] = (),
+        addresses: int = 0,
+        fencing: bool = False,
+        watchdogs: bool = False,
+        disks: bool = False,
+        resizing: bool = False,
+        odd_locks: bool = False,
+        long_timeouts: bool = False,
+        remote: int = 0,
+        everyday: bool = False,
+        nesting: bool = False,
+        pushes: bool = False,
+        pause_tolerance_s: int = 0,
+    ) -> None:
+        """Create the machines, without starting them.
+
+        Args:
+            clients: Clients on each node; None: by the number of nodes.
+            quorum: None: the cluster lock for one or two nodes, else a majority.
+            only: Names of the only faults that may happen; empty: all.
+            addresses: Number of public addresses. Every node can serve all of them.
+            fencing: Lost nodes are fenced.
+            watchdogs: Each node has a watchdog.
+            disks: Nodes have a disk heartbeat. With `fencing`, lost nodes are first asked to self-fence.
+            resizing: Nodes are added and removed, and the quorum follows from their number.
+            odd_locks: All nodes have a cluster lock, and at times some have a wrong one.
+            remote: So many nodes, the last ones, are at another site.
+            everyday: Settings and versions change, clocks jump, cables flap, and nodes join broken.
+                Between faults, clients work more slowly.
+            nesting: Some clients hold a record of one database while they use another.
+            pushes: Some clients push records, as smbd does for persistent handles.
+            long_timeouts: Bans and steps of recoveries may last as long as in production.
+            pause_tolerance_s: The tunable PauseTolerance.
+        """
+        self.world = World(seed, slow_when_idle=everyday)
+        self.network = Network(self.world)
+        self.network.remote = frozenset(range(nodes - remote, nodes))
+        self.lock = SimClusterLock(self.world)
+        self.lock.is_used_with_majority = self.has_odd_locks = odd_locks
+        self.quorum = quorum or (Quorum.LOCK if nodes - remote < 3 else Quorum.MAJORITY)
+        self.keys = [f"key-{number}".encode() for number in range(keys)]
+        if clients is None:
+            clients = next(number for limit, number in CLIENTS if nodes <= limit)
+        self._clients_per_node = clients
+        self.only_faults = only
+        self.has_background_faults = everyday
+        self.is_resizing = resizing
+        self._is_nesting = nesting
+        self._is_pushing = pushes
+        self._clients: list[SimClient] = []
+        self._db_id = db_id_of(DATABASE)
+        self._tunables = Tunables(pause_tolerance=pause_tolerance_s)
+        for name, value in (*TUNABLES, *(LONG_TIMEOUTS if long_timeouts else ())):
+            self._tunables = self._tunables.replaced(name, value)
+        self._quorum = None if resizing else self.quorum
+        self._addresses = [f"10.0.0.{pnn + 1}" for pnn in range(nodes)]
+        self._public = tuple(
+            inputs.PublicAddressEntry(f"192.0.2.{number + 1}", 24, (INTERFACE,))
+            for number in range(addresses)
+        )
+        self._watchdog_s = float(watchdog_timeout_s(WATCHDOG_S, pause_tolerance_s)) if watchdogs else 0.0
+        self.nodes: list[SimNode] = []
+        self.services = ServiceFaults(self.world, self.nodes, self.send_control)
+        self.disk = SimSharedDisk(self.world) if disks else None
+        self.switch = PowerSwitch(self.world, self.nodes, disks=disks) if fencing else None
+        for pnn in range(nodes):
+            self.nodes.append(self._new_node(pnn, list(self._addresses) if resizing else self._addresses))
+        self.history = RunHistory(self.nodes, is_lossless=bool(only) and LOSSLESS_FAULTS.issuperset(only))
+        self._transaction_lock = TransactionLock(self.history.is_excluded)
+        self.lineage = self._transaction_lock.lineage
+        self._convergence = Converges(self.history)
+        self._availability = OthersKeepServing(self.history)
+        self.no_lost_pushes = NoLostPushes(self.history)
+        self._no_deadlock = NoDeadlock(self.history, self.world)
+        self.checkers: tuple[Checker, ...] = (
+            *default_checkers(self.history, self.lock, self.network),
+            *fencing_checkers(self.history, self.lock, self.disk),
+            *history_checkers(self.history, self.lineage),
+            self._convergence,
+            self._availability,
+            self._no_deadlock,
+            self.no_lost_pushes,
+            ClientsAnswered(self.history, self._clients),
+            NoHealthyClientCutOff(self.history, self.services, {each.address for each in self._public}),
+        )
+        if remote:
+            durable = next(each for each in self.checkers if isinstance(each, DurableTransactions))
+            self.checkers += (
+                MonotonicReads(self.history, durable),
+                FreshTransactions(self.history, durable),
+                LostChangesStayLost(self.history),
+            )
+        # There are many changes, so only the checkers that use them are called.
+        self._change_listeners = [each.on_change for each in self.checkers if _overrides(each, "on_change")]
+        if self.switch is not None:
+            self.switch.on_begin = self._on_fence_start
+            self.switch.on_switch = self._on_power_off
+            self.switch.on_confirm = self.confirm_off
+        #: Called when a node is about to store a new quorum config.
+        self.on_quorum_config: Callable[[SimNode], None] = lambda _node: None
+        self._recovery_callbacks: list[Callable[[], None]] = []
+
+    @property
+    def changes(self) -> int:
+        """Number of changes that clients have made."""
+        return next(each.changes for each in self.checkers if isinstance(each, NoLostWrites))
+
+    def convergence_blockers(self) -> list[str]:
+        """What keeps the cluster from converging, as texts."""
+        return self._convergence.convergence_blockers()
+
+    # -- commands of administrators ---------------------------------------------------------------
+
+    def add_node(self) -> SimNode:
+        """Add a last line to every nodes file, run `ctdb reloadnodes`, and start the new node."""
+        pnn = len(self.nodes)
+        self.world.log(f"node {pnn} is added")
+        self._addresses.append(f"10.0.0.{pnn + 1}")
+        node = self.new_node(self._addresses)
+        for each in self.nodes[:-1]:
+            if each.is_up:
+                self.send_control(each, Control.RELOAD_NODES_FILE)
+        node.boot()
+        return node
+
+    def send_control(self, node: SimNode, opcode: Control, data: bytes = b"") -> None:
+        """Send a node a control that needs no reply."""
+        control = packets.ReqControl(0, node.pnn, node.pnn, 0, opcode, 0, 0, ControlFlag.NOREPLY, data)
+        node.later(0.0, lambda: node.step(inputs.NodeControlArrived(node.pnn, control)))
+
+    def kill(self, node: SimNode, *, silently: bool = False) -> None:
+        """Kill a node's daemon, or with `silently` cut its power.
+
+        The last running node is spared: it has the only copies.
+        """
+        if not node.is_up or sum(each.is_up for each in self.history.present) == 1:
+            return
+        if silently:
+            node.power_off()
+        else:
+            node.crash()
+
+    def shut_down(self, node: SimNode) -> None:
+        """Shut a node down gracefully, as the service manager does."""
+        self.world.log(f"n{node.pnn} is shut down")
+        node.later(0.0, lambda: node.step(inputs.ShutdownRequested("told to")))
+
+    def request_recovery(self, node: SimNode) -> None:
+        """`ctdb recover`."""
+        self.world.log(f"n{node.pnn} is told to recover")
+        node.node.state.request_recovery("told to")
+        node.later(0.0, node.pump)
+
+    def confirm_off(self, node: SimNode, target: SimNode) -> None:
+        """Run `ctdbctl node confirm-off` on `node`, for the machine `target`."""
+        self.send_control(node, Control.CONFIRM_FENCED, U32.pack(target.pnn))
+
+    def new_node(self, addresses: list[str]) -> SimNode:
+        """Make the machine for the last line of this nodes file. It is not started."""
+        node = self._new_node(len(self.nodes), addresses)
+        self.nodes.append(node)
+        return node
+
+    def _new_node(self, pnn: int, addresses: list[str]) -> SimNode:
+        node = SimNode(
+            self.world,
+            self.network,
+            self.lock,
+            partial(SimNodeHost, lock=self.lock, switch=self.switch),
+            pnn,
+            addresses,
+            self._tunables,
+            self._quorum,
+            self._public,
+            self.switch is not None,
+            self._watchdog_s,
+            self.disk,
+        )
+        node.on_disk = partial(self._on_disk_check, node)
+        node.on_addresses = partial(self._on_addresses_changed, node)
+        node.on_removal = self._on_address_removal
+        node.check_service = self.services.check
+        node.on_exit_report = partial(self._on_exit_report, node)
+        node.on_boot = self._on_boot
+        node.on_end = self.node_gone
+        node.on_recovered = self._on_recovered
+        node.on_quorum_config = lambda node: self.on_quorum_config(node)
+        self.network.nodes[pnn] = node
+        return node
+
+    # -- clients ---------------------------------------------------------------------------
+
+    def start_clients(self) -> None:
+        """Start clients on every node that serves and has none."""
+        for node in self.nodes:
+            if node.pnn >= BUSY_NODES_MAX and node.pnn not in self.network.remote:
+                continue
+            if not node.is_up or node.is_blocked:
+                continue
+            state = node.node.state
+            if state.runstate is not RunState.RUNNING or not state.own.is_active or state.lease.suspended:
+                continue
+            running = [client for client in self._clients if client.node is node and client.is_alive]
+            if self._is_nesting and not any(isinstance(client, NestingClient) for client in running):
+                self._clients.append(
+                    NestingClient(self.world, node, DATABASE, self.keys, self._on_record_change)
+                )
+            if self._is_pushing and not any(isinstance(client, Pusher) for client in running):
+                self._clients.append(Pusher(self.world, node, self.nodes, self.no_lost_pushes))
+            if running:
+                continue
+            # One client has its own record, as smbd has for each session. It never waits for another node.
+            own = [own_key(node)]
+            self._clients.append(
+                CounterClient(self.world, node, DATABASE, own, self._on_record_change, OWN_THINK_S)
+            )
+            for _ in range(self._clients_per_node - 1):
+                self._clients.append(
+                    CounterClient(self.world, node, DATABASE, self.keys, self._on_record_change)
+                )
+            common = (self.world, node, PERSISTENT, self._transaction_lock, self._on_commit)
+            if self.network.remote:
+                self._clients.append(LockingTransactor(*common, self._on_transaction_start))
+            elif node.pnn < TRANSACTORS_MAX:
+                self._clients.append(NestingTransactor(*common) if self._is_nesting else Transactor(*common))
+        self._clients[:] = [client for client in self._clients if client.is_alive]
+
+    def start_restorer(self, kind: Callable[..., SimClient], node: SimNode) -> None:
+        """Start a `Restorer` on a node, if that serves."""
+
+        def on_wipe() -> None:
+            for checker in self.checkers:
+                checker.on_wipe()
+
+        if node.node.state.runstate is RunState.RUNNING and not node.node.state.is_recovering:
+            self._clients.append(kind(self.world, node, self._transaction_lock, self._on_commit, on_wipe))
+
+    def kill_clients(self, node: SimNode) -> None:
+        """Kill the clients of a node."""
+        for client in self._clients:
+            if client.node is node:
+                client.terminate()
+
+    # -- calls to checkers ------------------------------------------------------------------
+
+    def when_recovering(self, callback: Callable[[], None]) -> None:
+        """Call `callback` once, as soon as the next recovery has begun."""
+        self._recovery_callbacks.append(callback)
+
+    def node_gone(self, node: SimNode) -> None:
+        """A node has died or was stopped, so its copies of databases do not count any more."""
+        for pnn, db_id in list(self.history.copies):
+            if pnn == node.pnn:
+                del self.history.copies[pnn, db_id]
+        if self._db_id in node.node.state.databases:
+            # A recovery that is in progress may have fetched its records already.
+            self.history.departed.append(counters_in(node.workers.content(self._db_id)))
+        if self.history.is_lossless:
+            return
+        for checker in self.checkers:
+            checker.on_node_gone(node)
+
+    def _on_fence_start(self, node: SimNode, target: SimNode) -> None:
+        for checker in self.checkers:
+            checker.on_fence_start(node, target)
+
+    def _on_power_off(self, node: SimNode, target: SimNode) -> None:
+        for checker in self.checkers:
+            checker.on_power_off(node, target)
+
+    def _on_disk_check(self, node: SimNode) -> None:
+        for checker in self.checkers:
+            checker.on_disk_check(node)
+
+    def _on_exit_report(self, node: SimNode, pnn: int) -> None:
+        for checker in self.checkers:
+            checker.on_exit_report(node, self.nodes[pnn])
+
+    def _on_addresses_changed(self, node: SimNode) -> None:
+        for checker in self.checkers:
+            checker.on_addresses_changed(node)
+
+    def _on_address_removal(self, node: SimNode, address: str) -> None:
+        for checker in self.checkers:
+            checker.on_address_removal(node, address)
+
+    def _on_boot(self, node: SimNode) -> None:
+        """A node boots: have it report its generations, and the contents that recoveries replace."""
+        node.records.on_generation = partial(self._on_new_map, node)
+        node.records.on_db_generation = partial(self._record_empty_copy, node)
+        node.records.on_shut_out = self._on_shut_out
+        self.history.shut_out.discard(node.pnn)
+        node.workers.on_commit = partial(self._record_replaced_copy, node)
+
+    def _on_new_map(self, node: SimNode, generation: int, lmasters: tuple[int, ...]) -> None:
+        if generation != INVALID_GENERATION and self._db_id not in node.node.state.databases:
+            # It has booted just before it was shut out, and has no copy that a recovery could replace.
+            self.history.shut_out.discard(node.pnn)
+        if generation == INVALID_GENERATION or generation in self.history.generations:
+            return
+        began = self.history.add_generation(generation, lmasters)
+        began.began_by_lock = node.quorum is Quorum.LOCK
+        if node.node.state.sites.remote and node.node.state.leader < len(self.nodes):
+            self._record_remote_copies(began, self.nodes[node.node.state.leader])
+        callbacks, self._recovery_callbacks = self._recovery_callbacks, []
+        for callback in callbacks:
+            callback()
+
+    def _record_remote_copies(self, generation: Generation, leader: SimNode) -> None:
+        """The records of remote nodes that have answered the leader count. With harmless faults, all do."""
+        fetched = leader.node.components.remote_nodes.fetched_copies()
+        generation.fetched = frozenset(fetched)
+        for node in self.nodes:
+            database = node.node.state.databases.get(self._db_id) if node.is_up and node.is_remote else None
+            if database is None:
+                continue
+            counters = counters_in(node.workers.content(self._db_id))
+            counts = node.pnn in fetched and self._db_id in fetched[node.pnn].copies
+            if counts and database.generation != INVALID_GENERATION:
+                copies = ReplacedCopy(self.history.order(database.generation), generation.order, counters)
+                self.history.copies.setdefault((node.pnn, self._db_id), []).append(copies)
+            if self.history.is_lossless:
+                self.history.departed.append(counters)
+
+    def _on_shut_out(self, pnns: set[int]) -> None:
+        new = pnns - self.history.shut_out
+        self.history.shut_out |= new
+        for pnn in sorted(new):
+            if self.history.newest is not None:
+                self.history.newest.joined.discard(pnn)
+                self.history.newest.fetched -= {pnn}
+            for checker in self.checkers:
+                checker.on_shut_out(self.nodes[pnn])
+
+    def _record_replaced_copy(self, node: SimNode, db_id: int, before: Mapping[bytes, bytes]) -> None:
+        if db_id == self._db_id:
+            self.history.shut_out.discard(node.pnn)
+        if node.is_remote:
+            return
+        newest = self.history.newest
+        if db_id != self._db_id or (newest is not None and newest.number == node.node.state.generation):
+            # This generation is in use, and `_on_new_generation` has noted what all members had before.
+            return
+        database = node.node.state.databases[db_id]
+        counters = {} if database.is_invalid else counters_in(before)
+        if database.inactive_generation != INVALID_GENERATION:
+            # The node was banned or stopped, and is back. Its copy may count anyway.
+            self.history.departed.append(counters_in(before))
+        history = self.history
+        copies = ReplacedCopy(
+            history.order(database.generation), history.order(node.node.state.generation), counters
+        )
+        self.history.copies.setdefault((node.pnn, db_id), []).append(copies)
+
+    def _record_empty_copy(self, node: SimNode, db_id: int, number: int) -> None:
+        """A recovery gives a database that is empty on all members its generation without a commit."""
+        database = node.node.state.databases.get(db_id)
+        if db_id == self._db_id and database and node.node.components.freezes.is_empty(database):
+            copies = ReplacedCopy(-1, self.history.order(number), {})
+            if copies.recovery >= 0 and not node.is_remote:
+                self.history.copies.setdefault((node.pnn, db_id), []).append(copies)
+
+    def _on_recovered(self, leader: SimNode) -> None:
+        number = leader.node.state.generation
+        generation = self.history.add_generation(number)
+        if self.history.is_newer(number):
+            self._on_new_generation(number)
+        elif generation.leader == leader.pnn and self.network.remote:
+            # It has only taken back the records of remote nodes.
+            return
+        generation.leader = leader.pnn
+        for checker in self.checkers:
+            checker.on_recovered(generation)
+
+    def _on_new_generation(self, number: int) -> None:
+        """A new generation is in use: from now on only its members count."""
+        generation = self.history.add_generation(number)
+        members = [node for node in self.nodes if node.is_up and self._is_member(node, number)]
+        for node in members:
+            database = node.node.state.databases.get(self._db_id)
+            if database is not None and database.generation != number:
+                # This member has not got the new content yet. Note what it has now.
+                self._record_replaced_copy(node, self._db_id, node.workers.content(self._db_id))
+        generation.members = frozenset(node.pnn for node in members)
+        for node in (self.nodes[pnn] for pnn in sorted(generation.mapped - generation.members)):
+            database = node.node.state.databases.get(self._db_id) if node.is_up else None
+            last = self.history.newest
+            if database and last and database.generation == last.number:
+                # Its copy was pulled, but its commit has failed, and it has the next map already.
+                self.history.departed.append(counters_in(node.workers.content(self._db_id)))
+        self._record_inactive_copies(generation)
+        self.history.newest = generation
+        for checker in self.checkers:
+            checker.on_new_generation(generation)
+        self.history.copies.clear()
+        self.history.departed.clear()
+
+    def _record_inactive_copies(self, generation: Generation) -> None:
+        """The recovery may have fetched the copies of banned and stopped nodes."""
+        for node in self.nodes:
+            database = node.node.state.databases.get(self._db_id) if node.is_up else None
+            if database is None or node.pnn in generation.members:
+                continue
+            if database.inactive_generation != INVALID_GENERATION:
+                self.history.departed.append(counters_in(node.workers.content(self._db_id)))
+
+    def _is_member(self, node: SimNode, number: int) -> bool:
+        """True if the node has taken this generation's map, or if its database still belongs to it.
+
+        The latter happens when the next recovery has begun, but has not frozen the database yet.
+        """
+        if node.is_remote:
+            return False
+        database = node.node.state.databases.get(self._db_id)
+        return number in (node.node.state.generation, database.generation if database else None)
+
+    def _on_record_change(
+        self, node: SimNode, db_id: int, key: bytes, header: RecordHeader, counter: int
+    ) -> None:
+        number = node.node.state.databases[db_id].generation
+        if self.history.newest is None or (
+            number != self.history.newest.number and self.history.is_newer(number)
+        ):
+            self._on_new_generation(number)
+        newest = self.history.newest
+        is_in = node.is_remote and node.pnn not in self.history.shut_out
+        if is_in and newest and newest.number == number and node.pnn not in newest.joined:
+            newest.joined.add(node.pnn)
+            for checker in self.checkers:
+                checker.on_joined(node)
+        change = RecordChange(node, db_id, key, header, counter)
+        for listener in self._change_listeners:
+            listener(change)
+
+    def _on_transaction_start(self, node: SimNode, value: int) -> None:
+        for checker in self.checkers:
+            checker.on_transaction_start(node, value)
+
+    def _on_commit(self, node: SimNode, value: int) -> None:
+        for checker in self.checkers:
+            checker.on_commit(node, value)
+
+
+def _overrides(checker: Checker, method: str) -> bool:
+    return getattr(type(checker), method) is not getattr(Checker, method)
