@@ -12,12 +12,12 @@ from dataclasses import dataclass
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.databases import Database, open_file
+from ctdbpy.client.protocol import Refused
 from ctdbpy.errors import ClientError
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import CallFlag, CallId, RecordFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.databases import KeyData, PushRecord
-from ctdbpy.wire.nodes import VnnMap
 from ctdbpy.wire.records import RecordHeader
 
 _READONLY_FLAGS = RecordFlag.RO_HAVE_READONLY | RecordFlag.RO_HAVE_DELEGATIONS
@@ -98,11 +98,27 @@ def push_record(connection: Connection, database: Database, key: bytes, value: b
 
 def store_and_push(connection: Connection, tdb: Tdb, database: Database, key: bytes, value: bytes) -> None:
     """As `push_record`, with the database's file open already."""
+    generation = connection.ask(Control.GETVNNMAP).generation
+    while True:
+        header = _store_for_push(connection, tdb, database, key, value)
+        try:
+            connection.ask(Control.PUSH_RECORD, PushRecord(generation, database.db_id, header, key, value))
+            return
+        except Refused:
+            # As smbd does: retry if a recovery came in between.
+            refused_generation, generation = generation, connection.ask(Control.GETVNNMAP).generation
+            if generation == refused_generation:
+                raise
+
+
+def _store_for_push(
+    connection: Connection, tdb: Tdb, database: Database, key: bytes, value: bytes
+) -> RecordHeader:
+    """Store the record on this node. Returns the header for its copies."""
     with locked(connection, tdb, database, key) as record:
         # The copies keep the old rsn, because the dmaster has to have the highest.
         header = record.header
         flags = header.flags | RecordFlag.MIGRATED_WITH_DATA
         record.header = RecordHeader(header.rsn + 1, header.dmaster, 0, flags)
         record.store(value)
-    vnnmap: VnnMap = connection.ask(Control.GETVNNMAP)
-    connection.ask(Control.PUSH_RECORD, PushRecord(vnnmap.generation, database.db_id, header, key, value))
+    return header
