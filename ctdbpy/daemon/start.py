@@ -220,7 +220,6 @@ def _run(
         volatile=paths.volatile,
         persistent=paths.persistent,
         hash_size=configuration.tunables.get("DatabaseHashSize"),
-        max_dead=configuration.tunables.get("DatabaseMaxDead"),
         mutexes=configuration.settings.tdb_mutexes,
     )
     records = LocalRecords(pnn, layout)

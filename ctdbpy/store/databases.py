@@ -33,8 +33,6 @@ from ctdbpy.store.tdb import (
 #: Hash chains of a new file: upstream's tunable DatabaseHashSize.
 HASH_SIZE: Final = 100001
 
-#: Deleted records kept for reuse in each chain: upstream's tunable DatabaseMaxDead.
-MAX_DEAD: Final = 5
 
 # errno of an OpenError if the file is not a TDB, or has another version or hash function.
 _BAD_CONTENT: Final = (0, errno.EIO, errno.EINVAL)
@@ -100,7 +98,6 @@ def open_database(
     kind: DatabaseKind,
     *,
     hash_size: int = HASH_SIZE,
-    max_dead: int = MAX_DEAD,
     mutexes: bool = True,
     now: datetime | None = None,
 ) -> Tdb:
@@ -116,9 +113,9 @@ def open_database(
     path = Path(directory) / file_name(name, pnn)
     flags = open_flags(kind, mutexes=mutexes)
     if kind is DatabaseKind.PERSISTENT:
-        return _open_persistent(path, name, flags, hash_size, max_dead, now or datetime.now(UTC))
+        return _open_persistent(path, name, flags, hash_size, now or datetime.now(UTC))
     require_space(os.fspath(path), hash_size * _CHAIN_SIZE)
-    tdb = Tdb.open(path, hash_size=hash_size, flags=flags, max_dead=max_dead)
+    tdb = Tdb.open(path, hash_size=hash_size, flags=flags)
     if not _is_empty(tdb):
         tdb.close()
         raise StoreError(
@@ -145,7 +142,7 @@ def _is_empty(tdb: Tdb) -> bool:
         tdb.unlockall()
 
 
-def _open_persistent(path: Path, name: str, flags: int, hash_size: int, max_dead: int, now: datetime) -> Tdb:
+def _open_persistent(path: Path, name: str, flags: int, hash_size: int, now: datetime) -> Tdb:
     try:
         journal.replay(os.fspath(path))
     except journal.DamagedJournal as error:
@@ -153,7 +150,7 @@ def _open_persistent(path: Path, name: str, flags: int, hash_size: int, max_dead
     if path.exists():
         # No O_CREAT: with it, libtdb overwrites a file that it does not recognise.
         try:
-            tdb = Tdb.open(path, flags=flags, open_flags=os.O_RDWR, max_dead=max_dead)
+            tdb = Tdb.open(path, flags=flags, open_flags=os.O_RDWR)
         except OpenError as error:
             # After any other error (permission, memory, already open) the file stays where it is.
             if error.errno not in _BAD_CONTENT:
@@ -165,7 +162,7 @@ def _open_persistent(path: Path, name: str, flags: int, hash_size: int, max_dead
             tdb.close()
             raise _rename_corrupt(path, name, str(error), now) from error
         return tdb
-    return Tdb.open(path, hash_size=hash_size, flags=flags, max_dead=max_dead)
+    return Tdb.open(path, hash_size=hash_size, flags=flags)
 
 
 def _rename_corrupt(path: Path, name: str, reason: str, now: datetime) -> CorruptDatabase:

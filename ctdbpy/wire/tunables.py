@@ -291,7 +291,10 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
         "a node stays banned, or waits at most",
     ),
     _live("DatabaseHashSize", "database_hash_size", "chains", "hash chains of a new TDB file"),
-    _live("DatabaseMaxDead", "database_max_dead", "records", "dead records kept in a hash chain for reuse"),
+    # Dead records are reused only in their own hash chain, so with random keys they make a file grow.
+    _no_effect(
+        "DatabaseMaxDead", "database_max_dead", "records", "a deleted record goes to the freelist at once"
+    ),
     _no_effect("RerecoveryTimeout", "rerecovery_timeout", "s", "a recovery that is needed begins at once"),
     _live("EnableBans", "enable_bans", "flag", "0: nodes are never banned"),
     _obsolete("DeterministicIPs", "deterministic_public_ips"),

@@ -31,7 +31,9 @@ def test_a_drain_moves_a_client_first_and_a_power_loss_is_announced():
     with nas() as stack, ThreadPoolExecutor(1) as pool:
         with client_of(stack, "n0") as holder, registered(stack, holder.address) as client:
             handles = open_locked(holder, 1)
-            drained = pool.submit(stack.lab.shell, "n0", "ctdbctl node drain --yes")
+            # Without capabilities, as the API's systemd unit runs a drain.
+            drain = "setpriv --bounding-set=-all --no-new-privs ctdbctl node drain --yes"
+            drained = pool.submit(stack.lab.shell, "n0", drain)
             notice = client.wait()
             assert notice.kind == "move" and notice.address in set(stack.addresses) - {holder.address}
             holder.write(handles[0], b"the old connection still works")

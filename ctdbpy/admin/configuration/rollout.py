@@ -53,7 +53,7 @@ from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 _LOG_LEVEL: Final = "[logging] log level"
 _LINK_SECURITY: Final = "[cluster] link security"
 #: Tunables that are only read when a database is opened.
-_READ_AT_OPEN: Final = frozenset({f"{TUNABLE}DatabaseHashSize", f"{TUNABLE}DatabaseMaxDead"})
+_READ_AT_OPEN: Final = frozenset({f"{TUNABLE}DatabaseHashSize"})
 #: Nodes with different values of these cannot form one cluster, or form two.
 NEED_FULL_RESTART: Final = frozenset({"[cluster] cluster lock", "[cluster] port", "[cluster] transport"})
 _UNITS: Final = {

@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TypeVar
 
 from ctdbpy.core.ports import RecordLocked
 from ctdbpy.engine.engine import Engine
@@ -17,8 +16,6 @@ from ctdbpy.store.databases import DatabaseKind, file_name, open_database
 from ctdbpy.store.tdb import CLEAR_IF_FIRST, NOLOCK, NOSYNC, Tdb
 from ctdbpy.wire.constants import BROADCASTS, DbFlag
 
-_T = TypeVar("_T")
-
 
 @dataclass(frozen=True, slots=True)
 class FileLayout:
@@ -27,7 +24,6 @@ class FileLayout:
     volatile: Path
     persistent: Path
     hash_size: int
-    max_dead: int
     mutexes: bool
 
 
@@ -72,12 +68,10 @@ class LocalRecords(Engine):
         super().set_map(generation, lmasters)
 
     def set_tunables(self, values: tuple[tuple[str, int], ...]) -> None:
-        """Use these tunables. DatabaseHashSize and DatabaseMaxDead apply from the next attach on."""
+        """Use these tunables. DatabaseHashSize applies from the next attach on."""
         super().set_tunables(values)
         tunables = dict(values)
-        self._layout = replace(
-            self._layout, hash_size=tunables["DatabaseHashSize"], max_dead=tunables["DatabaseMaxDead"]
-        )
+        self._layout = replace(self._layout, hash_size=tunables["DatabaseHashSize"])
         self.traverse_timeout_s = tunables["TraverseTimeout"]
         self.set_spin(tunables["SpinUs"])
         for callback in self.on_tunables:
@@ -98,7 +92,6 @@ class LocalRecords(Engine):
             self._pnn,
             kind,
             hash_size=layout.hash_size,
-            max_dead=layout.max_dead,
             mutexes=layout.mutexes,
         )
         self.attach_tdb(db_id, flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED), tdb)
@@ -160,29 +153,6 @@ class LocalRecords(Engine):
             return tdb.fetch(key)
         finally:
             tdb.lockall_unmark()
-
-    def delete_if_unchanged(self, db_id: int, key: bytes, header: bytes) -> bool:
-        """For vacuuming: delete an empty record that still has this header."""
-        return self._delete_and_free(super().delete_if_unchanged, db_id, key, header)
-
-    def try_delete(self, db_id: int, key: bytes, rsn: int) -> bool:
-        """For vacuuming: delete this node's old copy."""
-        return self._delete_and_free(super().try_delete, db_id, key, rsn)
-
-    def _delete_and_free(
-        self, delete: Callable[[int, bytes, _T], bool], db_id: int, key: bytes, expected: _T
-    ) -> bool:
-        """Delete a record and return its space to the freelist.
-
-        Otherwise deleted records stay in their chains, and keep the free areas between them from being
-        merged. The file then grows, and each store searches thousands of small areas.
-        """
-        tdb = self.tdb(db_id)
-        tdb.set_max_dead(0)
-        try:
-            return delete(db_id, key, expected)
-        finally:
-            tdb.set_max_dead(self._layout.max_dead)
 
     def counters(self) -> dict[str, int]:
         """Return the counters under their names in upstream's statistics."""
