@@ -89,7 +89,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "a node serves, and has something that an administrator must mend (node {{ $labels.node }}; empty: several)"
+          summary: "a node serves, and has something that an administrator must fix (node {{ $labels.node }}; empty: several)"
           what_to_do: "ctdbctl status names it and its repair"
       - alert: CtdbpyExporterGone
         expr: up{job=~".*ctdbpy.*"} == 0

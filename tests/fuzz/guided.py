@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Fuzzing guided by coverage, for longer runs: `python -m tests.fuzz.guided engine|codec [SECONDS]`.
 
-engine: builds the compiled rooms once more in a temporary folder, with address and undefined-behaviour
+engine: builds the compiled packages once more in a temporary folder, with address and undefined-behaviour
 sanitizers and a counter for each branch. It keeps the packet sequences that reach new branches.
 codec: the same for the Python codec, with atheris.
 A finding ends the run. It prints the sanitizer's report, or the exception with the seed that leads to it.

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Every room has a layer, imports follow the layers, and some calls are allowed in one place only."""
+"""Every package has a layer, imports follow the layers, and some calls are allowed in one place only."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 
 from tests.tidy import tree
 
-# A pure room gets only bytes and `now_s`. Only the simulator may use `random` (one seeded Random).
+# A pure package gets only bytes and `now_s`. Only the simulator may use `random` (one seeded Random).
 IMPURE = {
     "asyncio",
     "socket",
@@ -33,9 +33,9 @@ IMPURE = {
     "fcntl",
     "tempfile",
 }
-PURE_ROOMS = {"wire": IMPURE, "core": IMPURE, "sim": IMPURE - {"random"}}
+PURE_PACKAGES = {"wire": IMPURE, "core": IMPURE, "sim": IMPURE - {"random"}}
 
-# Rooms of the core that only `core.node` may connect.
+# Packages of the core that only `core.node` may connect.
 CORE_SIBLINGS = {"records", "membership", "failover", "events", "configuration", "fencing"}
 
 THIRD_PARTIES = {
@@ -49,13 +49,13 @@ _MODULE = re.compile(r"^\s*(?:from\s+([\w.]+)\s+c?import\s+\(?([\w, ]+)|c?import
 
 
 def _layers() -> list[list[str]]:
-    """The rooms from the top down, as pyproject.toml tells import-linter."""
+    """The packages from the top down, as pyproject.toml tells import-linter."""
     settings = tomllib.loads(tree.text(Path("pyproject.toml")))
-    contract = next(one for one in settings["tool"]["importlinter"]["contracts"] if one["id"] == "rooms")
+    contract = next(one for one in settings["tool"]["importlinter"]["contracts"] if one["id"] == "packages")
     return [re.findall(r"\w+", layer) for layer in contract["layers"]]
 
 
-LEVEL = {room: level for level, layer in enumerate(reversed(_layers())) for room in layer}
+LEVEL = {package: level for level, layer in enumerate(reversed(_layers())) for package in layer}
 
 
 def _code() -> list[Path]:
@@ -63,7 +63,7 @@ def _code() -> list[Path]:
     return [path for path in tree.files() if path.parts[0] == "ctdbpy" and path.suffix in suffixes]
 
 
-def _room(path: Path) -> str:
+def _package(path: Path) -> str:
     return path.with_suffix("").parts[1]
 
 
@@ -103,10 +103,10 @@ def _calls(path: Path) -> Iterator[tuple[str, ast.Call, str]]:
         yield names.get(name, name), call, around
 
 
-def test_every_room_is_placed_in_the_layers() -> None:
-    rooms = {_room(path) for path in _code()} - {"__init__"}
-    assert rooms <= set(LEVEL), (
-        f"unplaced: {sorted(rooms - set(LEVEL))}; see tool.importlinter in pyproject.toml"
+def test_every_package_is_placed_in_the_layers() -> None:
+    packages = {_package(path) for path in _code()} - {"__init__"}
+    assert packages <= set(LEVEL), (
+        f"unplaced: {sorted(packages - set(LEVEL))}; see tool.importlinter in pyproject.toml"
     )
 
 
@@ -118,9 +118,9 @@ def test_every_folder_of_modules_is_a_package() -> None:
 
 
 @pytest.mark.parametrize("path", _code(), ids=str)
-def test_walls_between_rooms_hold(path: Path) -> None:
+def test_imports_follow_the_layers(path: Path) -> None:
     """The same rules as import-linter's, but also for compiled modules and for imports inside functions."""
-    own = _room(path)
+    own = _package(path)
     for imported in _imports(path):
         top, _, rest = imported.partition(".")
         other = rest.split(".")[0]
@@ -132,17 +132,17 @@ def test_walls_between_rooms_hold(path: Path) -> None:
 
 
 def _is_pure(path: Path) -> bool:
-    # A room's entry is a program of its own, so it may import more.
-    return _room(path) in PURE_ROOMS and path.name != "__main__.py"
+    # A package's entry is a program of its own, so it may import more.
+    return _package(path) in PURE_PACKAGES and path.name != "__main__.py"
 
 
 @pytest.mark.parametrize("path", [path for path in _code() if _is_pure(path)], ids=str)
-def test_pure_rooms_do_no_input_or_output(path: Path) -> None:
-    impure = {name for name in _imports(path) if name.split(".")[0] in PURE_ROOMS[_room(path)]}
-    assert not impure, f"{_room(path)} is pure and must not import {sorted(impure)}"
+def test_pure_packages_do_no_input_or_output(path: Path) -> None:
+    impure = {name for name in _imports(path) if name.split(".")[0] in PURE_PACKAGES[_package(path)]}
+    assert not impure, f"{_package(path)} is pure and must not import {sorted(impure)}"
 
 
-def test_core_rooms_do_not_import_each_other() -> None:
+def test_core_packages_do_not_import_each_other() -> None:
     found = [
         f"{path}: {imported}"
         for path in _code()
