@@ -222,7 +222,7 @@ def yes_option(function: _F) -> _F:
         "--yes",
         is_flag=True,
         expose_value=False,
-        callback=_session_setter("is_sure"),
+        callback=_session_setter("assume_yes"),
         help="Do not ask for confirmation.",
     )
     return option(function)
