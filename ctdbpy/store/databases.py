@@ -204,7 +204,7 @@ class HealthDatabase:
         """Open or create the file. A damaged one is replaced by an empty one. Raises StoreError."""
         path = Path(directory) / file_name(_HEALTH_NAME, pnn)
         try:
-            self._tdb = _open_persistent(path, _HEALTH_NAME, DISALLOW_NESTING, 0, 0, datetime.now(UTC))
+            self._tdb = _open_persistent(path, _HEALTH_NAME, DISALLOW_NESTING, 0, datetime.now(UTC))
         except CorruptDatabase:
             self._tdb = Tdb.open(path, flags=DISALLOW_NESTING)
 

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from ctdbpy.client.databases import attach, open_file
 from ctdbpy.client.records import locked, push_record
+from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import DbVacuum
 
@@ -18,7 +19,7 @@ def test_records_that_vacuuming_sends_to_their_lmaster_leave_no_dead_records(mak
     for node in nodes:
         node.start()
     with nodes[0].connect() as connection:
-        database = attach(connection, "leases.tdb")
+        database = attach(connection, "leases.tdb", DbFlag(0))
         with open_file(connection, database) as tdb:
             for number in range(50):
                 with locked(connection, tdb, database, b"%d" % number) as record:
@@ -33,7 +34,7 @@ def test_records_that_vacuuming_sends_to_their_lmaster_leave_no_dead_records(mak
 
 def test_a_push_is_retried_if_the_generation_has_changed_since_the_client_read_it(daemon, monkeypatch):
     with daemon.connect() as connection:
-        database = attach(connection, "handles.tdb")
+        database = attach(connection, "handles.tdb", DbFlag(0))
         ask, opcodes = connection.ask, []
 
         def ask_with_one_stale_generation(opcode, *args, **kwargs):
