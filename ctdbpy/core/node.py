@@ -86,7 +86,6 @@ from ctdbpy.core.messaging import notify
 from ctdbpy.core.messaging.requests import ControlReply, ControlRequest, refuse
 from ctdbpy.core.ports import RecordEngine
 from ctdbpy.core.records.revokes import revoke
-from ctdbpy.core.routine import SETTLE_WITHIN_S, is_routine
 from ctdbpy.core.state import Client, FreezeState, NodeConfig, State
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.wire.buffers import Buffer
@@ -121,8 +120,6 @@ class Node:
         self._has_joined = False
         #: A bug may have left a change half done, so the facts are checked at the end of the step.
         self._needs_validation = False
-        #: Components have not yet seen what the last routine steps have changed.
-        self._is_unsettled = False
         #: When the first timer is due, as of the last step.
         self._deadline_s: float | None = None
 
@@ -138,10 +135,6 @@ class Node:
         """
         state = self.state
         state.now_s = now_s
-        if self._is_unsettled and (self._is_due(now_s) or not is_routine(state, event)):
-            self.components.runner.now_s = now_s
-            self._reconcile()
-            self._deadline_s = self.components.deadline_s
         if self._is_due(now_s):
             if self._has_started and self.components.wake(now_s):
                 self._reconcile()
@@ -157,9 +150,6 @@ class Node:
         has_run = (is_quiet or self._has_started) and self._serve_all()
         if is_quiet and not has_run:
             self._deadline_s = earliest(self._deadline_s, self.components.routing.deadline_s)
-        elif is_routine(state, event):
-            self._is_unsettled = True
-            self._deadline_s = earliest(self._deadline_s, now_s + SETTLE_WITHIN_S)
         else:
             self._reconcile()
             self._deadline_s = self.components.deadline_s
@@ -432,7 +422,6 @@ class Node:
         """Serve controls, run procedures and reconcile all components, until nothing is left to do."""
         if not self._has_started:
             return
-        self._is_unsettled = False
         inbox, runner = self.components.routing.inbox, self.components.runner
         for _ in range(_ROUNDS_MAX):
             if inbox or runner.has_ready:
@@ -524,7 +513,7 @@ class Node:
             assert not (database.unhealthy and database.is_volatile), database
             assert not serves or database.generation == state.generation, database
         assert max(state.lmasters, default=0) < len(state.nodes), state.lmasters
-        if self._has_joined and not self._is_unsettled:
+        if self._has_joined:
             self.components.validate_membership()
         self.components.addresses.validate()
         assert not self.components.routing.inbox

@@ -249,8 +249,6 @@ class State:
         self.started_s = 0.0
         self.runstate = RunState.INIT
         self.recmode = RecoveryMode.ACTIVE
-        #: When this node last began to store a change of a persistent handle.
-        self.handles_changed_s = float("-inf")
         self.generation = INVALID_GENERATION
         self.lmasters = tuple(node.pnn for node in config.nodes if not node.deleted)
         self.set_leadership(Leadership())

@@ -253,9 +253,7 @@ class Commits:
     async def _write(self, database: Database, buffer: bytes) -> ControlReply:
         state = self._state
         thaws = database.thaws
-        kind = JobKind.UPDATE
-        if self._pushes.may_prune(database):
-            kind, state.handles_changed_s = JobKind.HANDLES_UPDATE, state.now_s
+        kind = JobKind.HANDLES_UPDATE if self._pushes.may_prune(database) else JobKind.UPDATE
         job = self._jobs.start(kind, database.db_id, buffer)
         outcome = await self._runner.with_timeout(job.ended, state.tunables.control_timeout, _TIMED_OUT)
         if outcome is _TIMED_OUT:
