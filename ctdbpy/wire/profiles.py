@@ -94,7 +94,7 @@ class Profile(Structure):
         """The release of its daemon."""
         return self.get("version")
 
-    @property
+    @cached_property
     def features(self) -> frozenset[str]:
         """Names of features that its daemon has and older ones have not."""
         return frozenset(self.get("features").split())
@@ -104,7 +104,7 @@ class Profile(Structure):
         """The quorum that it needs in order to serve."""
         return self.get("quorum")
 
-    @property
+    @cached_property
     def lock(self) -> str:
         """What it knows about the cluster lock: see `NO_LOCK`."""
         return self.get("lock")

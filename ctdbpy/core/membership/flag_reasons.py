@@ -101,7 +101,7 @@ class FlagReasons:
     def reconcile(self) -> None:
         """Send the status to connected nodes that do not have it yet."""
         state = self._state
-        suspended = reason_text(_suspension_reason(state))
+        suspended = reason_text(_suspension_reason(state)) if state.lease.suspended else ""
         if suspended != (self._suspended.text if self._suspended else ""):
             self._suspended = self._reason(SUSPENDED, state.pnn, suspended) if suspended else None
             state.record_event(SUSPENDED, state.pnn, suspended or "serves again")
@@ -253,18 +253,18 @@ class FlagReasons:
 
 
 def _suspension_reason(state: State) -> str:
-    """Why this node is suspended, "" if it is not. The cause of a missing quorum comes first."""
-    if state.lease.suspended and state.own.is_remote:
+    """Why this node is suspended. The cause of a missing quorum comes first."""
+    if state.own.is_remote:
         if any(node.is_connected for node in state.main_others()):
             return state.lease.suspended
         return f"site '{state.own.site}' is cut off from the main site '{state.sites.main}'"
-    needs_leader = state.lease.suspended and state.leader == UNKNOWN_PNN and not state.is_inactive
+    needs_leader = state.leader == UNKNOWN_PNN and not state.is_inactive
     if needs_leader and state.policy.lock_is_quorum and (obstacle := state.obstacle_to_leading()):
         return f"this node may not lead: {obstacle} ({state.lease.suspended})"
     is_partitioned = not all(node.is_connected for node in state.main_others())
     if needs_leader and state.policy.lock_is_quorum and state.lock.is_contended and is_partitioned:
         return f"a node that cannot be reached holds the cluster lock ({state.lease.suspended})"
-    if not state.lease.suspended or not state.policy.leases_from_majority:
+    if not state.policy.leases_from_majority:
         return state.lease.suspended
     total, up = len(state.main_others()) + 1, sum(node.is_connected for node in state.main_others()) + 1
     needed = total // 2 + 1

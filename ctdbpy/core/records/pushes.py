@@ -21,13 +21,19 @@ class PushPolicy:
     def __init__(self, state: State) -> None:
         self._state = state
         self._targets: tuple[tuple[int, ...], tuple[int, ...]] = ((), ())
+        self._last_inputs: object = None
 
     def reconcile(self) -> None:
         """Tell the engine which nodes a push waits for. Remote nodes are never among them."""
         state = self._state
+        nodes = state.storing_nodes()
+        inputs = (nodes, state.lmasters, state.profile_changes, *state.membership.members)
+        if inputs == self._last_inputs:
+            return
+        self._last_inputs = inputs
         # A node that has connected too late for the map would refuse each copy.
         mapped = state.membership.members.union(state.lmasters)
-        pnns = tuple(pnn for pnn in state.storing_nodes() if pnn in mapped and pnn != state.pnn)
+        pnns = tuple(pnn for pnn in nodes if pnn in mapped and pnn != state.pnn)
         legacy = tuple(pnn for pnn in pnns if not self._has_feature(pnn))
         if self._targets != (pnns, legacy):
             self._targets = (pnns, legacy)

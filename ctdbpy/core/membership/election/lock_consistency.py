@@ -178,15 +178,21 @@ class LockConsistency:
 
     def _evaluate_as_leader(self) -> None:
         state = self._state
+        if state.lock.is_verified_shared and not self._reacquired_for and not self._is_reported_free:
+            return
         others = [self._profile(pnn) for pnn in state.main_active() if pnn != state.pnn]
         if not state.lock.is_verified_shared and self._lock.is_held and any(map(self._confirms, others)):
             state.lock.shared_disk = state.lock.disk
-        if any(is_free(each.lock) for each in state.profiles.values()) and self._is_outvoted():
+        if self._is_reported_free and self._is_outvoted():
             self._distrust(LockVerdict.WRONG, "most other nodes could take it as well while this node led")
         elif not state.lock.is_verified_shared and any(map(self._has_shared_mount, others)):
             self._distrust(LockVerdict.WRONG, "other nodes have it on a shared file system")
         elif self._lock.is_held:
             self._reacquire_if_found_free()
+
+    @property
+    def _is_reported_free(self) -> bool:
+        return any(is_free(each.lock) for each in self._state.profiles.values())
 
     def _confirms(self, other: Profile) -> bool:
         """Whether this member has seen that the lock on this leader's disk is held."""
