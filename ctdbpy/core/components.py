@@ -3,13 +3,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sized
 from typing import Protocol
 
 from ctdbpy.core.configuration.cluster_keys import ClusterKeys
 from ctdbpy.core.configuration.drift import ConfigurationDrift
 from ctdbpy.core.configuration.rollback import CommitConfirm
-from ctdbpy.core.diagnostics.memory import MemoryReport, report
+from ctdbpy.core.diagnostics.memory import shallow_size, talloc_report
 from ctdbpy.core.diagnostics.statistics import StatisticsCollector
 from ctdbpy.core.effects import Exit, LogLevel, NotifyServiceManager
 from ctdbpy.core.events.events import Events
@@ -332,16 +331,14 @@ class Components:
         self.cluster_lock.validate()
         self.lock_consistency.validate()
 
-    def memory(self) -> MemoryReport:
-        """An estimate of the memory that this node's tables use."""
-        tables: dict[str, Sized | int] = {
-            "controls waiting for other nodes": self.routing.outstanding,
-            "jobs of workers": self.jobs.running,
-            "clients waiting to attach": self.attaches.waiting,
-            "events that run or wait": self.events.running,
-            "public addresses": self.addresses.table.entries,
-        }
-        return report(self.state, tables)
+    def memory_used(self) -> int:
+        """Bytes in tables of nodes, databases and clients. Monitoring polls this, so it omits the rest."""
+        return shallow_size(self.state.nodes, self.state.databases.values(), self.state.clients.values())
+
+    def memory_report(self) -> str:
+        """The memory of these tables, and of each component."""
+        tables = {"nodes": self.state.nodes, "databases": self.state.databases, "clients": self.state.clients}
+        return talloc_report(tables | {name: each for name, each in vars(self).items() if name[0] != "_"})
 
     def shut_down(self, reason: str) -> None:
         """Hand over the addresses, run the event `shutdown`, then exit. A second call does nothing."""

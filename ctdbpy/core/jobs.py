@@ -83,8 +83,3 @@ class Jobs:
         if answer.last:
             del self._running[answer.job_id]
             ended.resolve(JobResult(answer.status, answer.data, answer.error))
-
-    @property
-    def running(self) -> int:
-        """The number of jobs that have not ended yet."""
-        return len(self._running)

@@ -23,7 +23,7 @@ def _set_log_level(components: Components, _request: ControlRequest, level: int)
 
 
 def _get_statistics(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
-    return ControlReply(data=components.statistics_collector.current(components.memory().total).pack())
+    return ControlReply(data=components.statistics_collector.current(components.memory_used()).pack())
 
 
 def _reset_statistics(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
@@ -40,7 +40,7 @@ def _get_stat_history(components: Components, _request: ControlRequest, _value: 
 
 
 def _dump_memory(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
-    return ControlReply(data=components.memory().text.encode())
+    return ControlReply(data=components.memory_report().encode())
 
 
 HANDLERS: dict[Control, Handler] = {

@@ -90,7 +90,7 @@ def _disable_ip_check(components: Components, seconds: int) -> None:
 
 
 def _memory_dump(components: Components, message: SrvidMessage) -> None:
-    components.state.send_message(message.pnn, message.srvid, components.memory().text.encode() + b"\0")
+    components.state.send_message(message.pnn, message.srvid, components.memory_report().encode() + b"\0")
 
 
 def _push_flags(components: Components, change: NodeFlagChange) -> None:

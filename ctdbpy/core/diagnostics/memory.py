@@ -1,76 +1,64 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A report of the memory that a node uses, as text in the format of upstream's reports.
+"""Measures the core's Python objects, and reports them in the format of talloc, upstream's allocator.
 
-It lists this program's own tables, with their number of entries and an estimate of their size. The format is
-that of talloc, upstream's memory allocator, because tools and tests read such reports.
+A block is one object, with the size that `sys.getsizeof` gives. The interpreter, suspended procedures and the
+record engine are not counted. No decision may depend on these figures: they vary from run to run.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sized
+import gc
+import sys
+from collections import OrderedDict, defaultdict, deque
+from collections.abc import Iterable, Mapping
+from enum import Enum
+from functools import cache
 from typing import Final
 
-from ctdbpy.core.state import Client, Database, State
-
-#: Estimated size of a Python object with a few attributes, and its entry in a dictionary.
-_OBJECT: Final = 200
-_NUMBER: Final = 32
-
-
-class MemoryReport:
-    """A list of tables with the size of each entry. `text` is the finished report."""
-
-    def __init__(self, title: str) -> None:
-        self._title = title
-        self._rows: list[tuple[int, str, int, int]] = []
-        self._address = 0x1000
-
-    def table(self, name: str, entries: Iterable[tuple[str, int]]) -> None:
-        """Add a table with its entries, each as (name, bytes)."""
-        listed = list(entries)
-        self._rows.append((1, name, _OBJECT + sum(size for _, size in listed), 1 + len(listed)))
-        self._rows.extend((2, entry, size, 1) for entry, size in listed)
-
-    @property
-    def total(self) -> int:
-        """Bytes of all tables together."""
-        return _OBJECT + sum(size for level, _, size, _ in self._rows if level == 1)
-
-    @property
-    def text(self) -> str:
-        """The report, one line for each entry, as talloc writes it."""
-        blocks = 1 + sum(blocks for level, _, _, blocks in self._rows if level == 1)
-        lines = [f"full talloc report on '{self._title}' (total {self.total} bytes in {blocks} blocks)"]
-        for number, (level, name, size, count) in enumerate(self._rows):
-            lines.append(
-                f"{'    ' * level}{_plain(name):<30} contains {size:6d} bytes in {count:3d} blocks (ref 0) "
-                f"{self._address + number * 16:#x}"
-            )
-        return "\n".join(lines) + "\n"
+_BUILTIN_DATA: Final = (
+    str,
+    bytes,
+    bytearray,
+    tuple,
+    list,
+    set,
+    frozenset,
+    dict,
+    deque,
+    defaultdict,
+    OrderedDict,
+)
 
 
-def report(state: State, tables: Mapping[str, Sized | int]) -> MemoryReport:
-    """Make the report of a node. `tables` are those of its components, or just their number of entries."""
-    result = MemoryReport("ctdbpy")
-    result.table("nodes", ((f"node {node.pnn} {node.address}", _OBJECT) for node in state.nodes))
-    result.table("databases", ((database.name, _database(database)) for database in state.databases.values()))
-    result.table("clients", ((f"client {each.pid}", _client(each)) for each in state.clients.values()))
-    for name, size in tables.items():
-        number = size if isinstance(size, int) else len(size)
-        result.table(name, [(f"{number} entries", number * _OBJECT)])
-    counters = state.records.counters()
-    result.table("record engine counters", ((name, _NUMBER) for name in sorted(counters)))
-    return result
+def shallow_size(*tables: Iterable[object]) -> int:
+    """The bytes of the entries of these tables, without the objects that they refer to."""
+    return sum(sum(map(sys.getsizeof, table)) for table in tables)
 
 
-def _database(database: Database) -> int:
-    return _OBJECT + len(database.name) + len(database.unhealthy)
+def talloc_report(roots: Mapping[str, object]) -> str:
+    """One line for each root. An object that several roots share counts for the first."""
+    seen = set(map(id, roots.values()))
+    sizes = {name: _measure(root, seen) for name, root in roots.items()}
+    total_bytes, total_blocks = map(sum, zip(*sizes.values(), strict=True))
+    return f"full talloc report on 'ctdbpy' (total {total_bytes} bytes in {total_blocks} blocks)\n" + "".join(
+        f"    {name:<30} contains {size:6d} bytes in {blocks:3d} blocks (ref 0) {id(roots[name]):#x}\n"
+        for name, (size, blocks) in sizes.items()
+    )
 
 
-def _client(client: Client) -> int:
-    kept = sum(len(data) + _NUMBER for data in client.notifications.values())
-    return _OBJECT + kept + len(client.connections) * _OBJECT
+def _measure(root: object, seen: set[int]) -> tuple[int, int]:
+    """The bytes and the number of objects that `root` holds. Skips the ids in `seen`, and adds to them."""
+    objects = [root]
+    seen.add(id(root))
+    for parent in objects:
+        for child in gc.get_referents(parent):
+            if id(child) not in seen and _is_data(child.__class__):
+                seen.add(id(child))
+                objects.append(child)
+    return sum(map(sys.getsizeof, objects)), len(objects)
 
 
-def _plain(name: str) -> str:
-    return name if name.isprintable() else ascii(name)
+@cache
+def _is_data(kind: type) -> bool:
+    is_ours = kind.__module__.startswith(("ctdbpy.core.", "ctdbpy.wire."))
+    return kind in _BUILTIN_DATA or (is_ours and not issubclass(kind, Enum))

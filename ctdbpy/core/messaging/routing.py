@@ -186,11 +186,6 @@ class ControlRouter:
                 )
                 pending.on_reply(refuse(TIMED_OUT))
 
-    @property
-    def outstanding(self) -> int:
-        """The number of controls that other nodes have not answered yet."""
-        return len(self._pending)
-
     # -- internals ------------------------------------------------------------------------------
 
     def _forward(self, pnn: int, control: ReqControl, client: Client, requester: Requester) -> None:

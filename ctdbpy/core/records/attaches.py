@@ -20,8 +20,6 @@ class Attaches:
     def __init__(self, state: State, serving: EarlyServing) -> None:
         self._state = state
         self._serving = serving
-        #: The number of clients that wait to attach.
-        self.waiting = 0
 
     async def admit(self, name: str, flags: DbFlag) -> bool:
         """Wait until a local client may attach this database. Returns False after DeferredAttachTO.
@@ -35,18 +33,14 @@ class Attaches:
         """
         state, db_id = self._state, db_id_of(name)
         deadline_s = state.now_s + state.tunables.deferred_attach_timeout
-        self.waiting += 1
-        try:
-            while await self._serving.wait_until(
-                lambda: self._may_attach(db_id) or self._is_urgent(db_id), deadline_s - state.now_s
-            ):
-                if self._may_attach(db_id):
-                    return True
-                if self._is_urgent(db_id):
-                    self.attach(name, flags)
-                    state.request_recovery(f"a client needs the new database {name!r} while a freeze waits")
-        finally:
-            self.waiting -= 1
+        while await self._serving.wait_until(
+            lambda: self._may_attach(db_id) or self._is_urgent(db_id), deadline_s - state.now_s
+        ):
+            if self._may_attach(db_id):
+                return True
+            if self._is_urgent(db_id):
+                self.attach(name, flags)
+                state.request_recovery(f"a client needs the new database {name!r} while a freeze waits")
         return False
 
     def _may_attach(self, db_id: int) -> bool:

@@ -428,6 +428,20 @@ def test_database_statistics_have_hot_keys_ascending() -> None:
     assert statistics.hop_count_bucket == (4,) * 16
 
 
+def test_the_memory_report_shows_where_memory_grows() -> None:
+    harness = Harness()
+
+    def sizes() -> dict[str, int]:
+        lines = harness.ask(Control.DUMP_MEMORY).data.decode().splitlines()[1:]
+        return {words[0]: int(words[2]) for words in map(str.split, lines)}
+
+    before = sizes()
+    harness.node.components.bans.leak = [bytes(100_000)]
+    growth = {name: size - before[name] for name, size in sizes().items()}
+    assert 100_000 < growth.pop("bans") < 101_000
+    assert max(growth.values()) < 1000
+
+
 def test_the_memory_report_looks_like_one_of_talloc() -> None:
     harness = Harness()
     harness.attach("a b.tdb")
