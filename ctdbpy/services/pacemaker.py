@@ -105,8 +105,8 @@ def find_node_name(cluster: PacemakerStatus, pnn: int, names: Iterable[str]) -> 
         if (found := known.get(name.lower()) or known.get(name.lower().partition(".")[0])) is not None:
             return found
     raise ServiceError(
-        f"cannot find node {pnn} in Pacemaker, which has {', '.join(cluster.nodes) or 'no nodes'}: give it the "
-        "same name in cluster.yaml"
+        f"cannot find node {pnn} in Pacemaker, which has {', '.join(cluster.nodes) or 'no nodes'}: "
+        "give it the same name in cluster.yaml"
     )
 
 

@@ -129,7 +129,7 @@ def _anonymous_file(scratch: Path, *, in_memory: bool) -> IO[bytes]:
     return tempfile.TemporaryFile(dir=scratch, prefix=".cluster-")
 
 
-# -- the whole cluster-----------------------------------------------------------------------------
+# -- the whole cluster ----------------------------------------------------------------------------
 
 
 def write_cluster(
@@ -242,7 +242,7 @@ def _filter_files(part: NodePart, *, is_secret: bool) -> NodePart:
     )
 
 
-# -- retention -- -----------------------------------------------------------------------------------
+# -- retention ----------------------------------------------------------------------------------
 
 
 def new_path(directory: Path, *, is_whole: bool) -> Path:

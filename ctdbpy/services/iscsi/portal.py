@@ -181,7 +181,8 @@ class Portal:
                     await self._wait_for_change()
             self._failures = self.failures
             raise ServiceError(
-                f"cannot serve '{self.address}' without interruption: its tgtd exited{_quote_last_line(child)}"
+                f"cannot serve '{self.address}' without interruption: "
+                f"its tgtd exited{_quote_last_line(child)}"
             )
         finally:
             child.kill()

@@ -115,7 +115,7 @@ class NfsServer(ABC):
         self._restarted: set[str] = set()
         self._statd = Daemon(("rpc-statd", "nfs-statd"), tuple(command), "rpc.statd")
 
-    # -- lifecycle---------------------------------------------------------------------------
+    # -- lifecycle --------------------------------------------------------------------------
 
     def start(self) -> None:
         """Start the server and its helpers. Raises ServiceError."""
@@ -593,8 +593,8 @@ class KernelServer(NfsServer):
     def configuration_warnings(self) -> list[str]:
         # lockd opens its ports and begins a grace period only for its first user (fs/lockd/svc.c).
         return [
-            f"the NFSv3 mount '{mount.mount_point}' keeps lockd running, which then begins no grace period and "
-            "ignores CTDB_NFS_LOCK_PORT: mount it with 'nolock' or by NFSv4"
+            f"the NFSv3 mount '{mount.mount_point}' keeps lockd running, which then begins no grace period "
+            "and ignores CTDB_NFS_LOCK_PORT: mount it with 'nolock' or by NFSv4"
             for mount in mounts.mounts_of("nfs")
             if "nolock" not in mount.options.split(",")
         ]

@@ -224,7 +224,7 @@ class SharedState:
             value = json.dumps(sorted(clients)).encode()
             transaction.store(_VERSION_4 + b"%d" % pnn, value)
 
-    # -- lifecycle---------------------------------------------------------------------------
+    # -- lifecycle --------------------------------------------------------------------------
 
     def fileno(self) -> int:
         """A descriptor that becomes readable when the daemon exits. Nothing else arrives unasked."""

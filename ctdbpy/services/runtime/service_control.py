@@ -237,7 +237,8 @@ def _stop(daemon: Daemon) -> None:
     survivors = _signal_and_wait(processes(daemon), signal.SIGKILL, _KILL_TIMEOUT_S)
     if survivors:
         raise ServiceError(
-            f"cannot stop '{daemon.process}': process {survivors[0]} survived SIGKILL for {_KILL_TIMEOUT_S:g} s"
+            f"cannot stop '{daemon.process}': "
+            f"process {survivors[0]} survived SIGKILL for {_KILL_TIMEOUT_S:g} s"
         )
 
 

@@ -264,7 +264,10 @@ def _find_unmounted(event: ScriptEvent, file_server: FileServer) -> tuple[str, b
         path = os.path.realpath(share.directory) if mount.is_local else os.path.normpath(share.directory)
         for mount_point, source in lost.items():
             if _is_within(path, mount_point) and _is_within(mount_point, mount.mount_point):
-                reason = f"'{mount_point}' is not mounted, which {file_server.directory_label} '{path}' needs (see '{source}')"
+                reason = (
+                    f"'{mount_point}' is not mounted, "
+                    f"which {file_server.directory_label} '{path}' needs (see '{source}')"
+                )
                 is_refused = file_server.refuses_missing and mount.is_local and not share.is_parent
                 if not is_refused or os.path.isdir(path):
                     return reason, True

@@ -67,7 +67,8 @@ def run(event: ScriptEvent) -> None:
         elif _is_over(usage.percent, usage.limits.warn):
             if usage.resource not in before:
                 event.warnings.append(
-                    f"WARNING: {usage.resource} is at {usage.percent} % (warning from {usage.limits.warn} % on)"
+                    f"WARNING: {usage.resource} is at {usage.percent} % "
+                    f"(warning from {usage.limits.warn} % on)"
                 )
         else:
             if usage.resource in before:

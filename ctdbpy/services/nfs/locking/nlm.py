@@ -255,7 +255,7 @@ class _LocalNode:
         serving = self._read("serving")
         return serving.get("epoch") == lock_node.epoch and serving.get("life") == self._server.incarnation()
 
-    # -- actions-----------------------------------------------------------------------------
+    # -- actions ----------------------------------------------------------------------------
 
     def _notify(self, shared: SharedState, epoch: int, *, was_deferred: bool) -> None:
         from ctdbpy.services.nfs.locking import statd_callout
