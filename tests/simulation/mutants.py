@@ -16,7 +16,7 @@ import pytest
 from ctdbpy.sim.checkers.invariants import Violation
 from ctdbpy.sim.runs import run
 from tests.simulation import history_mistakes, mistakes, site_mistakes
-from tests.simulation.reverted_fixes import FIXES
+from tests.simulation.reverted_fixes import FIXES, STALE_NAME
 
 SEEDS = 30
 _NETWORK = ("partition", "isolate", "cut", "revive")
@@ -65,7 +65,7 @@ class Verdict:
 
     @property
     def is_killed(self) -> bool:
-        return self.checker in self.mutant.checkers
+        return self.checker in self.mutant.checkers and not STALE_NAME.search(self.text)
 
 
 def hunt(mutant: Mutant) -> Verdict:
@@ -73,8 +73,8 @@ def hunt(mutant: Mutant) -> Verdict:
     noticed = Verdict(mutant, "", 0, "nobody noticed")
     for seed in range(mutant.first, mutant.first + SEEDS):
         with pytest.MonkeyPatch.context() as patch:
-            mutant.patch(patch)
             try:
+                mutant.patch(patch)
                 run(
                     seed,
                     nodes=mutant.nodes,
@@ -94,6 +94,8 @@ def hunt(mutant: Mutant) -> Verdict:
                 noticed = Verdict(mutant, violation.checker, seed, str(violation))
                 if noticed.is_killed:
                     return noticed
+            except (NameError, AttributeError, ImportError) as error:
+                return Verdict(mutant, "", seed, f"the mutant is outdated: {error!r}")
     return noticed
 
 

@@ -8,6 +8,7 @@ A seed means something else after each change of the core, so it guards nothing 
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -22,6 +23,8 @@ from tests.leftovers import MARK_VARIABLE
 ROOT = Path(__file__).resolve().parents[2]
 _COMPILED = (".pyx", ".pxd", ".h", ".hpp")
 _TIMEOUT_S = 1200
+#: In the output of a failure: the mutant uses a name that no longer exists, so the failure proves nothing.
+STALE_NAME = re.compile(r"\b(Name|UnboundLocal|Attribute|Import|ModuleNotFound)Error(: \S|\().*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,9 +47,13 @@ class RevertedFix:
         return _run([*command, "--input", str(self.path)], tree)
 
     def survives(self) -> str:
-        """Run the test in a patched copy of the tree. Returns why it did not fail, or "" if it did."""
+        """Run the test in a patched copy of the tree. Returns "" if it has caught the fault, or why not."""
         ran = self.run("pytest", "-q", "--exitfirst", "--long", self.test)
-        return "" if ran.returncode == pytest.ExitCode.TESTS_FAILED else ran.stdout
+        if stale := STALE_NAME.search(ran.stdout):
+            return f"the patch or its test is outdated: {stale[0]}\n{ran.stdout}"
+        return (
+            "" if ran.returncode == pytest.ExitCode.TESTS_FAILED else f"status {ran.returncode}\n{ran.stdout}"
+        )
 
     def run(self, module: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run a module in a patched copy of the tree. The status is 2 if there can be no such copy."""

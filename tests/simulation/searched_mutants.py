@@ -16,7 +16,7 @@ import pytest
 
 from ctdbpy.sim.search.__main__ import main as search
 from tests.simulation.mutants import TABLE
-from tests.simulation.reverted_fixes import FIXES
+from tests.simulation.reverted_fixes import FIXES, STALE_NAME
 
 #: By the name of a mistake or a reverted fix: a part of a full bound that finds it. A small part is quick.
 FINDS = {
@@ -67,7 +67,7 @@ def main(words: list[str]) -> int:
     missed = 0
     for name in names:
         printed = searched(name, FINDS[name])
-        if found := _FOUND.search(printed):
+        if (found := _FOUND.search(printed)) and not STALE_NAME.search(printed):
             print(f"found     {name}: by {found[1]}, on the path {found[2]}", flush=True)
         else:
             missed += 1
