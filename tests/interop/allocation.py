@@ -21,6 +21,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address
 from random import Random
 
 from ctdbpy.core.failover.allocation import AddressState, Algorithm, Rules, allocate
+from ctdbpy.core.failover.slices import run_to_end
 
 PROGRAM = "CTDBPY_TAKEOVER_TESTS"
 
@@ -99,7 +100,7 @@ def of_upstream(program: str, case: Case, more: Mapping[str, str] | None = None)
 
 def of_ours(case: Case) -> Result:
     """The answer of our allocation."""
-    return list(allocate(case.addresses(), case.rules()).items())
+    return list(run_to_end(allocate(case.addresses(), case.rules())).items())
 
 
 # -- tables -------------------------------------------------------------------------------------------

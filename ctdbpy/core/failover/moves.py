@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The calculations of a takeover run: from the answers of the nodes to the requests that they are sent.
 
-    survey = survey_of(answers, flags)      which addresses nodes know, have and could serve
-    plan = allocate(survey.addresses, rules)
-    transfers = transfers_of(survey, plan)  the requests for each address, the urgent ones first
+    survey_of       which addresses the nodes know, have and could serve
+    allocate        which node is to serve each address
+    transfers_of    the requests for each address, the urgent ones first
 
 Release before takeover: a node takes an address only after every node that said it had the address has
 released it. If a release fails, no node takes that address in this run. Other addresses do not wait for it.
@@ -18,7 +18,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from ctdbpy.core.failover.allocation import AddressState, AllocationPlan
-from ctdbpy.core.failover.slices import DECODE_COST, Sliced, run_to_end
+from ctdbpy.core.failover.slices import DECODE_COST, Sliced
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.structures import PublicIp, SockAddr
 
@@ -110,7 +110,7 @@ class Transfer:
         return None if self.request.pnn == UNKNOWN_PNN else self.request.pnn
 
 
-def survey_of(answers: Iterable[NodeAddresses], flags: Mapping[int, NodeFlag]) -> Survey:
+def survey_of(answers: Iterable[NodeAddresses], flags: Mapping[int, NodeFlag]) -> Sliced[Survey]:
     """Combine the answers of all nodes. `flags` are those of all nodes, also of those that did not answer.
 
     Only a node's statements about itself count. If two nodes say that they have an address, both are holders,
@@ -119,11 +119,6 @@ def survey_of(answers: Iterable[NodeAddresses], flags: Mapping[int, NodeFlag]) -
     An address that can neither stay nor go to a healthy node is available on the nodes that offer it as a
     fallback.
     """
-    return run_to_end(survey_in_slices(answers, flags))
-
-
-def survey_in_slices(answers: Iterable[NodeAddresses], flags: Mapping[int, NodeFlag]) -> Sliced[Survey]:
-    """`survey_of` in slices."""
     known: dict[str, set[int]] = {}
     eligible: dict[str, set[int]] = {}
     fallback: dict[str, set[int]] = {}
@@ -163,16 +158,11 @@ def unavailable_reasons(flags: Mapping[int, NodeFlag]) -> dict[int, str]:
     return reasons
 
 
-def transfers_of(survey: Survey, plan: AllocationPlan) -> tuple[Transfer, ...]:
+def transfers_of(survey: Survey, plan: AllocationPlan) -> Sliced[tuple[Transfer, ...]]:
     """The requests for every address: first the urgent ones, then the others, both in the plan's order.
 
     Addresses that stay get requests, too, as upstream's do. They correct nodes with a stale view.
     """
-    return run_to_end(transfers_in_slices(survey, plan))
-
-
-def transfers_in_slices(survey: Survey, plan: AllocationPlan) -> Sliced[tuple[Transfer, ...]]:
-    """`transfers_of` in slices."""
     addresses = {address.ip: address for address in survey.addresses}
     transfers = []
     for ip, placement in plan.placements.items():

@@ -15,15 +15,15 @@ from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.addresses import ADDRESS_REFUSED, IN_RECOVERY
-from ctdbpy.core.failover.allocation import Algorithm, AllocationPlan, Rules, allocate_in_slices
+from ctdbpy.core.failover.allocation import Algorithm, AllocationPlan, Rules, allocate
 from ctdbpy.core.failover.health_comparison import HealthComparison
 from ctdbpy.core.failover.moves import (
     NodeAddresses,
     Survey,
     Transfer,
     may_take,
-    survey_in_slices,
-    transfers_in_slices,
+    survey_of,
+    transfers_of,
     unavailable_reasons,
 )
 from ctdbpy.core.failover.placements import PlacementReasons
@@ -122,7 +122,7 @@ class TakeoverRun:
         self._reasons.record_plan(decision.plan)
         if decision.survey.is_idle:
             return
-        transfers = await self._slicer.run(transfers_in_slices(decision.survey, decision.plan))
+        transfers = await self._slicer.run(transfers_of(decision.survey, decision.plan))
         urgent = [each for each in transfers if each.is_urgent]
         if urgent:
             self.has_moves = True
@@ -163,14 +163,12 @@ class TakeoverRun:
             flags = {node.pnn: node.flags for node in state.nodes}
             # A node that has recovered only after its answer has offered no address.
             flags |= {pnn: flags[pnn] | NodeFlag.UNHEALTHY for pnn in unhealthy & flags.keys()}
-            survey = await self._slicer.run(survey_in_slices(answers, flags))
+            survey = await self._slicer.run(survey_of(answers, flags))
             if self._verify_only and not survey.needs_repair:
                 self.was_unnecessary = True
                 return None
             survey = self._restrict_to_healthier(survey, flags)
-            plan = await self._slicer.run(
-                allocate_in_slices(survey.addresses, self._rules(rebalance, homes, flags))
-            )
+            plan = await self._slicer.run(allocate(survey.addresses, self._rules(rebalance, homes, flags)))
             if not self._check_continue():
                 return None
             if is_last or not self._has_new_requests():

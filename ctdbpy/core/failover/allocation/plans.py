@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from ctdbpy.core.failover.allocation import counts, lcp2
 from ctdbpy.core.failover.allocation.tables import UNASSIGNED, AddressState, Algorithm, Assignment, Rules
-from ctdbpy.core.failover.slices import DECODE_COST, Sliced, run_to_end
+from ctdbpy.core.failover.slices import DECODE_COST, Sliced
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,13 +52,8 @@ class AllocationPlan(Mapping[str, int | None]):
         return tuple(each for each in self.placements.values() if each.is_move)
 
 
-def allocate(addresses: Iterable[AddressState], rules: Rules) -> AllocationPlan:
+def allocate(addresses: Iterable[AddressState], rules: Rules) -> Sliced[AllocationPlan]:
     """Plan which node serves which address. No address may be listed twice."""
-    return run_to_end(allocate_in_slices(addresses, rules))
-
-
-def allocate_in_slices(addresses: Iterable[AddressState], rules: Rules) -> Sliced[AllocationPlan]:
-    """`allocate` in slices."""
     table = Assignment(addresses, rules)
     match rules.algorithm:
         case Algorithm.DETERMINISTIC:

@@ -15,6 +15,7 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
 from ctdbpy.core.failover.allocation import AddressState, Algorithm, AllocationPlan, Rules, allocate
+from ctdbpy.core.failover.slices import run_to_end
 
 NODES = 5
 Start = tuple[list[AddressState], Rules]
@@ -124,7 +125,7 @@ def _plain_move(
 @settings(max_examples=300)
 def test_the_fast_lcp2_equals_the_plain_one(start: Start) -> None:
     addresses, rules = start
-    assert dict(allocate(addresses, rules)) == _plain_lcp2(addresses, rules)
+    assert dict(run_to_end(allocate(addresses, rules))) == _plain_lcp2(addresses, rules)
 
 
 @pytest.mark.parametrize("seed", range(200))
@@ -147,7 +148,7 @@ def test_both_stay_equal_while_nodes_come_and_go(seed: int) -> None:
         rebalance = frozenset(random.sample(range(NODES), random.choice((0, 0, 1, NODES))))
         addresses = [replace(address, available_on=address.known_by & up) for address in addresses]
         rules = Rules(NODES, rebalance=rebalance)
-        plan = allocate(addresses, rules)
+        plan = run_to_end(allocate(addresses, rules))
         assert dict(plan) == _plain_lcp2(addresses, rules)
         # Some addresses are moved by hand meanwhile.
         target = random.randrange(NODES)
@@ -163,7 +164,7 @@ def test_addresses_with_nothing_in_common_cost_each_other_nothing() -> None:
     everyone = frozenset({0, 1})
     ips = ["8000:0:8000:0:8000:0:8000:0", "10.0.0.1", "10.0.0.2"]
     addresses = [AddressState(ip, None, everyone, everyone) for ip in ips]
-    plan = allocate(addresses, Rules(2))
+    plan = run_to_end(allocate(addresses, Rules(2)))
     assert dict(plan) == {ips[0]: 0, ips[2]: 0, ips[1]: 1} == _plain_lcp2(addresses, Rules(2))
 
 
@@ -173,7 +174,7 @@ def test_addresses_with_nothing_in_common_cost_each_other_nothing() -> None:
 @given(starts())
 def test_every_address_that_can_be_hosted_is_hosted_once_and_on_a_node_that_can(start: Start) -> None:
     addresses, rules = start
-    plan = allocate(addresses, rules)
+    plan = run_to_end(allocate(addresses, rules))
     assert sorted(plan) == sorted(address.ip for address in addresses)
     for address in addresses:
         pnn = plan[address.ip]
@@ -185,7 +186,9 @@ def test_every_address_that_can_be_hosted_is_hosted_once_and_on_a_node_that_can(
 @given(starts())
 def test_the_order_of_the_input_does_not_matter(start: Start) -> None:
     addresses, rules = start
-    assert list(allocate(addresses, rules).items()) == list(allocate(addresses[::-1], rules).items())
+    assert list(run_to_end(allocate(addresses, rules)).items()) == list(
+        run_to_end(allocate(addresses[::-1], rules)).items()
+    )
 
 
 @given(starts())
@@ -193,7 +196,7 @@ def test_without_takeover_no_node_gets_an_address(start: Start) -> None:
     addresses, rules = start
     rules = replace(rules, no_takeover=True)
     assume(rules.algorithm != Algorithm.DETERMINISTIC)
-    for placement in allocate(addresses, rules).placements.values():
+    for placement in run_to_end(allocate(addresses, rules)).placements.values():
         assert placement.pnn is None or not placement.is_move
 
 
@@ -202,7 +205,7 @@ def test_without_failback_only_addresses_that_have_to_move_do(start: Start) -> N
     addresses, rules = start
     rules = replace(rules, no_failback=True)
     assume(rules.algorithm != Algorithm.DETERMINISTIC)
-    for placement in allocate(addresses, rules).moves():
+    for placement in run_to_end(allocate(addresses, rules)).moves():
         assert placement.address.pnn not in placement.address.available_on
 
 
@@ -210,7 +213,7 @@ def test_without_failback_only_addresses_that_have_to_move_do(start: Start) -> N
 def test_lcp2_moves_an_address_only_if_it_must_or_if_a_target_gains(start: Start) -> None:
     addresses, rules = start
     targets = _targets(addresses, rules)
-    for placement in allocate(addresses, rules).moves():
+    for placement in run_to_end(allocate(addresses, rules)).moves():
         if placement.address.pnn in placement.address.available_on:
             assert placement.pnn in targets
 
@@ -219,7 +222,7 @@ def test_lcp2_moves_an_address_only_if_it_must_or_if_a_target_gains(start: Start
 def test_lcp2_leaves_no_move_to_a_target_that_would_improve_the_balance(start: Start) -> None:
     addresses, rules = start
     assume(not rules.no_failback and not rules.no_takeover)
-    places = dict(allocate(addresses, rules))
+    places = dict(run_to_end(allocate(addresses, rules)))
     able = {address.ip: sorted(address.available_on) for address in addresses}
     assert _plain_move(places, able, _targets(addresses, rules)) is None
 
@@ -229,7 +232,7 @@ def test_nodes_that_can_serve_all_addresses_differ_by_one_at_most(start: Start) 
     addresses, rules = start
     able = addresses[0].available_on
     assume(able)
-    numbers = Counter(allocate(addresses, rules).values())
+    numbers = Counter(run_to_end(allocate(addresses, rules)).values())
     amounts = [numbers[pnn] for pnn in able]
     assert max(amounts) - min(amounts) <= 1
 
@@ -239,7 +242,7 @@ def test_lcp2_spreads_consecutive_addresses_evenly(count: int, nodes: int) -> No
     """Similar addresses cost much: a node with two more than another would not have got the last one."""
     everyone = frozenset(range(nodes))
     addresses = [AddressState(f"10.0.0.{number}", None, everyone, everyone) for number in range(count)]
-    numbers = Counter(allocate(addresses, Rules(nodes)).values())
+    numbers = Counter(run_to_end(allocate(addresses, Rules(nodes))).values())
     amounts = [numbers[pnn] for pnn in everyone]
     assert max(amounts) - min(amounts) <= 1
 
@@ -249,7 +252,7 @@ def test_deterministic_places_depend_only_on_the_available_nodes(start: Start) -
     addresses, rules = start
     nowhere = [replace(address, pnn=None) for address in addresses]
     other = replace(rules, no_failback=not rules.no_failback, rebalance=frozenset())
-    assert dict(allocate(addresses, rules)) == dict(allocate(nowhere, other))
+    assert dict(run_to_end(allocate(addresses, rules))) == dict(run_to_end(allocate(nowhere, other)))
 
 
 @given(starts())
@@ -258,21 +261,21 @@ def test_a_second_run_moves_nothing(start: Start) -> None:
     # Rebalancing ends after a number of steps. If nodes know different addresses, two states may alternate
     # for ever.
     assume(rules.algorithm != Algorithm.NONDETERMINISTIC)
-    first = allocate(addresses, rules)
-    assert not allocate(_again(addresses, first), rules).moves()
+    first = run_to_end(allocate(addresses, rules))
+    assert not run_to_end(allocate(_again(addresses, first), rules)).moves()
 
 
 @given(starts(Algorithm.NONDETERMINISTIC, alike=True))
 def test_a_second_rebalancing_moves_nothing(start: Start) -> None:
     addresses, rules = start
-    first = allocate(addresses, rules)
-    assert not allocate(_again(addresses, first), rules).moves()
+    first = run_to_end(allocate(addresses, rules))
+    assert not run_to_end(allocate(_again(addresses, first), rules)).moves()
 
 
 @given(starts())
 def test_the_reason_matches_the_addresss_move(start: Start) -> None:
     addresses, rules = start
-    for placement in allocate(addresses, rules).placements.values():
+    for placement in run_to_end(allocate(addresses, rules)).placements.values():
         reason = placement.reason
         if placement.pnn is None:
             assert reason.startswith("no node ")

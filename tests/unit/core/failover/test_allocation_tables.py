@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.core.failover.allocation import AddressState, Algorithm, Rules, allocate
+from ctdbpy.core.failover.slices import run_to_end
 
 _ALGORITHMS = {
     "lcp2": Algorithm.LCP2,
@@ -41,7 +42,7 @@ def test_a_recorded_table_has_upstreams_answer(table: str) -> None:
         # A node that is not configured for an address cannot claim it.
         addresses.append(AddressState(ip, owner if owner in known_by else None, known_by, known_by & able))
         answers.append((ip, _pnn(answer)))
-    assert list(allocate(addresses, rules).items()) == answers
+    assert list(run_to_end(allocate(addresses, rules)).items()) == answers
 
 
 def test_there_are_220_recorded_tables() -> None:
@@ -66,7 +67,7 @@ def _table(
 
 
 def _places(plan_of: tuple[list[AddressState], Rules]) -> str:
-    plan = allocate(*plan_of)
+    plan = run_to_end(allocate(*plan_of))
     return " ".join(
         f"{ip.rpartition('.')[2]}:{'-' if pnn is None else pnn}" for ip, pnn in reversed(list(plan.items()))
     )
@@ -127,7 +128,7 @@ def test_a_table_made_by_hand(start: tuple[list[AddressState], Rules], places: s
 def test_ipv6_addresses_stand_before_ipv4_and_are_spread_like_them() -> None:
     everyone = frozenset({0, 1})
     ips = ["10.0.0.1", "fd00::1", "10.0.0.2", "fd00::2"]
-    plan = allocate([AddressState(ip, None, everyone, everyone) for ip in ips], Rules(2))
+    plan = run_to_end(allocate([AddressState(ip, None, everyone, everyone) for ip in ips], Rules(2)))
     assert list(plan) == ["fd00::2", "fd00::1", "10.0.0.2", "10.0.0.1"]
     assert {plan["fd00::1"], plan["fd00::2"]} == {plan["10.0.0.1"], plan["10.0.0.2"]} == {0, 1}
 
@@ -138,7 +139,7 @@ def test_a_thousand_addresses_leave_the_one_node_that_had_them() -> None:
     addresses = [
         AddressState(f"10.0.{number // 256}.{number % 256}", 0, everyone, everyone) for number in range(1000)
     ]
-    plan = allocate(addresses, Rules(4))
+    plan = run_to_end(allocate(addresses, Rules(4)))
     assert [list(plan.values()).count(pnn) for pnn in range(4)] == [250] * 4
 
 
@@ -200,19 +201,19 @@ def test_an_algorithm_number_that_upstream_does_not_know_means_lcp2(value: int, 
     ],
 )
 def test_a_plan_says_why_in_plain_words(start: tuple[list[AddressState], Rules], reason: str) -> None:
-    assert allocate(*start).why("10.0.0.1") == reason
+    assert run_to_end(allocate(*start)).why("10.0.0.1") == reason
 
 
 def test_the_reason_for_rebalancing_names_the_imbalance() -> None:
-    plan = allocate(*_table("1:0 2:0 3:0", 2, algorithm=EVENLY))
+    plan = run_to_end(allocate(*_table("1:0 2:0 3:0", 2, algorithm=EVENLY)))
     assert plan.why("10.0.0.3") == "moves from node 0; node 0 had 3 addresses, node 1 had 0"
     assert [move.address.ip for move in plan.moves()] == ["10.0.0.3"]
 
 
 def test_without_a_reason_a_node_that_is_down_is_called_unable() -> None:
     address = AddressState("10.0.0.1", 0, frozenset({0}), frozenset())
-    assert allocate([address], Rules(1)).why("10.0.0.1") == (
+    assert run_to_end(allocate([address], Rules(1))).why("10.0.0.1") == (
         "no node can serve it: node 0 is unable to serve it now"
     )
     address = AddressState("10.0.0.1", None, frozenset(), frozenset())
-    assert allocate([address], Rules(1)).why("10.0.0.1") == "no node is configured for it"
+    assert run_to_end(allocate([address], Rules(1))).why("10.0.0.1") == "no node is configured for it"

@@ -19,6 +19,7 @@ from ctdbpy.core.failover.moves import (
     transfers_of,
     unavailable_reasons,
 )
+from ctdbpy.core.failover.slices import run_to_end
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.structures import PublicIp, PublicIpList, SockAddr
 
@@ -43,9 +44,11 @@ def _all_up(nodes: int) -> dict[int, NodeFlag]:
 
 
 def _run(answers: list[NodeAddresses], flags: dict[int, NodeFlag]) -> tuple[Survey, tuple[Transfer, ...]]:
-    survey = survey_of(answers, flags)
-    plan = allocate(survey.addresses, Rules(len(flags), unavailable_reasons=unavailable_reasons(flags)))
-    return survey, transfers_of(survey, plan)
+    survey = run_to_end(survey_of(answers, flags))
+    plan = run_to_end(
+        allocate(survey.addresses, Rules(len(flags), unavailable_reasons=unavailable_reasons(flags)))
+    )
+    return survey, run_to_end(transfers_of(survey, plan))
 
 
 def _by_ip(survey: Survey) -> dict[str, tuple[int | None, set[int], set[int]]]:
@@ -78,15 +81,15 @@ def takes_by_node(transfers: Iterable[Transfer]) -> dict[int, tuple[PublicIp, ..
 
 
 def test_a_node_is_believed_only_about_itself() -> None:
-    survey = survey_of(
-        [_answer(0, {ONE: 1, TWO: 0}, ONE, TWO), _answer(1, {ONE: None, TWO: 0}, ONE)], _all_up(2)
+    survey = run_to_end(
+        survey_of([_answer(0, {ONE: 1, TWO: 0}, ONE, TWO), _answer(1, {ONE: None, TWO: 0}, ONE)], _all_up(2))
     )
     assert _by_ip(survey) == {ONE: (None, {0, 1}, {0, 1}), TWO: (0, {0, 1}, {0})}
     assert survey.holders == {ONE: frozenset(), TWO: {0}}
 
 
 def test_if_two_nodes_have_an_address_the_higher_pnn_counts_and_both_are_holders() -> None:
-    survey = survey_of([_answer(1, {ONE: 1}, ONE), _answer(0, {ONE: 0}, ONE)], _all_up(2))
+    survey = run_to_end(survey_of([_answer(1, {ONE: 1}, ONE), _answer(0, {ONE: 0}, ONE)], _all_up(2)))
     assert survey.addresses[0].pnn == 1
     assert survey.holders[ONE] == {0, 1}
 
@@ -94,7 +97,7 @@ def test_if_two_nodes_have_an_address_the_higher_pnn_counts_and_both_are_holders
 @pytest.mark.parametrize("flag", [NodeFlag.UNHEALTHY, NodeFlag.BANNED, NodeFlag.STOPPED])
 def test_a_node_with_a_flag_can_serve_no_address_despite_its_report(flag: NodeFlag) -> None:
     flags = {0: HEALTHY, 1: flag}
-    survey = survey_of([_answer(0, {ONE: None}, ONE), _answer(1, {ONE: 1}, ONE)], flags)
+    survey = run_to_end(survey_of([_answer(0, {ONE: None}, ONE), _answer(1, {ONE: 1}, ONE)], flags))
     assert _by_ip(survey) == {ONE: (1, {0, 1}, {0})}
 
 
@@ -112,16 +115,16 @@ def test_an_unhealthy_node_is_a_fallback_only_if_no_node_is_healthy_and_the_addr
 
 
 def test_a_cluster_without_addresses_or_without_a_node_to_serve_them_is_idle() -> None:
-    assert survey_of([_answer(0, {})], _all_up(1)).is_idle
-    assert survey_of([_answer(0, {ONE: None})], _all_up(1)).is_idle
-    assert not survey_of([_answer(0, {ONE: None}, ONE)], _all_up(1)).is_idle
+    assert run_to_end(survey_of([_answer(0, {})], _all_up(1))).is_idle
+    assert run_to_end(survey_of([_answer(0, {ONE: None})], _all_up(1))).is_idle
+    assert not run_to_end(survey_of([_answer(0, {ONE: None}, ONE)], _all_up(1))).is_idle
     # The address is on a node where it cannot stay.
-    assert not survey_of([_answer(0, {ONE: 0})], _all_up(1)).is_idle
+    assert not run_to_end(survey_of([_answer(0, {ONE: 0})], _all_up(1))).is_idle
 
 
 def test_reports_are_read_as_they_are_on_the_wire() -> None:
     body = PublicIpList((_ip(ONE, 0), _ip(THREE, None))).pack()
-    survey = survey_of([NodeAddresses(0, PublicIpList.unpack(body).ips)], _all_up(1))
+    survey = run_to_end(survey_of([NodeAddresses(0, PublicIpList.unpack(body).ips)], _all_up(1)))
     assert {each.ip: each.pnn for each in survey.addresses} == {ONE: 0, THREE: None}
 
 
@@ -234,9 +237,9 @@ def test_after_a_run_every_address_is_only_on_its_new_node(
     cluster: tuple[list[NodeAddresses], dict[int, NodeFlag]], algorithm: Algorithm, no_takeover: bool
 ) -> None:
     answers, flags = cluster
-    survey = survey_of(answers, flags)
-    plan = allocate(survey.addresses, Rules(NODES, algorithm, no_takeover=no_takeover))
-    transfers = transfers_of(survey, plan)
+    survey = run_to_end(survey_of(answers, flags))
+    plan = run_to_end(allocate(survey.addresses, Rules(NODES, algorithm, no_takeover=no_takeover)))
+    transfers = run_to_end(transfers_of(survey, plan))
     places = {ip: set(holders) for ip, holders in survey.holders.items()}
     for pnn, orders in releases_by_node(transfers).items():
         for order in orders:

@@ -8,6 +8,7 @@ from itertools import combinations, product
 import pytest
 
 from ctdbpy.core.failover.allocation import AddressState, Algorithm, Rules, allocate
+from ctdbpy.core.failover.slices import run_to_end
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.tunables import Tunables
@@ -28,7 +29,7 @@ def test_nodes_leave_and_return_in_any_order_and_no_address_of_a_bystander_moves
         places: dict[str, int | None] = dict(owners)
         for able in (first, second, everyone):
             addresses = [AddressState(ip, pnn, everyone, able) for ip, pnn in places.items()]
-            plan = allocate(addresses, Rules(4, algorithm, owners=owners))
+            plan = run_to_end(allocate(addresses, Rules(4, algorithm, owners=owners)))
             moved = [move.address for move in plan.moves()]
             assert not [address for address in moved if address.pnn == owners[address.ip] in able], (
                 first,
@@ -42,7 +43,9 @@ def test_nodes_leave_and_return_in_any_order_and_no_address_of_a_bystander_moves
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
 def test_a_single_address_does_not_move_back(algorithm: Algorithm) -> None:
     both = frozenset({0, 1})
-    plan = allocate([AddressState("10.0.0.1", 1, both, both)], Rules(2, algorithm, owners={"10.0.0.1": 0}))
+    plan = run_to_end(
+        allocate([AddressState("10.0.0.1", 1, both, both)], Rules(2, algorithm, owners={"10.0.0.1": 0}))
+    )
     assert plan.moves() == ()
 
 
@@ -51,10 +54,10 @@ def test_a_bystander_gives_an_address_if_balance_needs_it(algorithm: Algorithm) 
     both = frozenset({0, 1})
     addresses = [AddressState(f"10.0.0.{number}", 1, both, both) for number in range(1, 5)]
     owners = {each.ip: 1 for each in addresses} | {"10.0.0.2": 0}
-    plan = allocate(addresses, Rules(2, algorithm, owners=owners))
+    plan = run_to_end(allocate(addresses, Rules(2, algorithm, owners=owners)))
     assert len(plan.moves()) == 2
     assert plan.why("10.0.0.2") == "moves from node 1; node 0 is back, and had it before"
-    assert allocate(addresses, Rules(2, algorithm, no_failback=True, owners=owners)).moves() == ()
+    assert run_to_end(allocate(addresses, Rules(2, algorithm, no_failback=True, owners=owners))).moves() == ()
 
 
 @pytest.mark.parametrize("algorithm", ALGORITHMS)

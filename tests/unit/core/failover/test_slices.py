@@ -7,8 +7,8 @@ from collections.abc import Generator
 
 import pytest
 
-from ctdbpy.core.failover.allocation import AddressState, Algorithm, Rules, allocate, allocate_in_slices
-from ctdbpy.core.failover.moves import NodeAddresses, survey_in_slices, transfers_in_slices
+from ctdbpy.core.failover.allocation import AddressState, Algorithm, Rules, allocate
+from ctdbpy.core.failover.moves import NodeAddresses, survey_of, transfers_of
 from ctdbpy.core.failover.slices import SLICE_BUDGET, Sliced, Slicer, run_to_end
 from ctdbpy.core.procedures import Runner
 from ctdbpy.wire.constants import NodeFlag
@@ -34,8 +34,8 @@ def test_no_part_of_a_plan_is_longer_than_a_slice(algorithm: Algorithm, crowd: i
     addresses = [AddressState(ip, crowd, EVERYONE, EVERYONE) for ip in IPS]
     rules = Rules(NODES, algorithm)
     spent: list[int] = []
-    plan = run_to_end(counted(allocate_in_slices(addresses, rules), spent))
-    assert plan == allocate(addresses, rules)
+    plan = run_to_end(counted(allocate(addresses, rules), spent))
+    assert plan == run_to_end(allocate(addresses, rules))
     assert max(spent) <= SLICE_BUDGET
     if algorithm is Algorithm.LCP2:
         assert sum(spent) > 10 * SLICE_BUDGET
@@ -46,10 +46,10 @@ def test_no_part_of_a_survey_or_of_orders_is_longer_than_a_slice() -> None:
     answers = [NodeAddresses(pnn, known, known) for pnn in range(NODES)]
     spent: list[int] = []
     flags = dict.fromkeys(range(NODES), NodeFlag(0))
-    survey = run_to_end(survey_in_slices(answers, flags))
-    run_to_end(counted(survey_in_slices(answers, flags), spent))
-    plan = allocate(survey.addresses, Rules(NODES))
-    transfers = run_to_end(counted(transfers_in_slices(survey, plan), spent))
+    survey = run_to_end(survey_of(answers, flags))
+    run_to_end(counted(survey_of(answers, flags), spent))
+    plan = run_to_end(allocate(survey.addresses, Rules(NODES)))
+    transfers = run_to_end(counted(transfers_of(survey, plan), spent))
     assert isinstance(transfers, tuple) and len(transfers) == len(IPS)
     assert max(spent) <= SLICE_BUDGET
 
