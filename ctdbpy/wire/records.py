@@ -23,10 +23,12 @@ EMPTY_COPY: Final = b"\1"
 
 #: The fields of `RecordHeader`, for loops in which making the object would take most of the time.
 HEADER: Final = struct.Struct("=QIII4x")
-_REC_DATA: Final = struct.Struct("=IIII")
+#: Length, reqid, and the lengths of key and data.
+REC_DATA_HEADER: Final = struct.Struct("=IIII")
 #: Of a message with one `RecData`: the packet's length and operation, the srvid, the lengths of key and data.
 _TRAVERSE_MESSAGE: Final = struct.Struct("=I12xI12xQ12xII")
-_REC_BUFFER: Final = struct.Struct("=II")
+#: Database id and number of records.
+REC_BUFFER_HEADER: Final = struct.Struct("=II")
 
 _U32: Final = 0xFFFFFFFF
 
@@ -64,7 +66,7 @@ class RecordHeader:
 class RecData(Structure):
     """A record that is sent to a node or client. `data` nearly always begins with the record's header."""
 
-    SIZE_MIN: ClassVar[int] = _REC_DATA.size
+    SIZE_MIN: ClassVar[int] = REC_DATA_HEADER.size
 
     reqid: int
     key: bytes
@@ -95,8 +97,8 @@ class RecData(Structure):
 
     def pack(self) -> bytes:
         keylen, datalen = len(self.key), len(self.data)
-        numbers = (_REC_DATA.size + keylen + datalen, self.reqid, keylen, datalen)
-        return pack_numbers(_REC_DATA, numbers, "RecData") + self.key + self.data
+        numbers = (REC_DATA_HEADER.size + keylen + datalen, self.reqid, keylen, datalen)
+        return pack_numbers(REC_DATA_HEADER, numbers, "RecData") + self.key + self.data
 
     @classmethod
     def unpack(cls, data: Buffer) -> Self:
@@ -105,16 +107,16 @@ class RecData(Structure):
     @classmethod
     def unpack_at(cls, data: Buffer, offset: int) -> tuple[Self, int]:
         """Decode one record at `offset`; returns it and the offset of the next."""
-        length, reqid, keylen, datalen = unpack_numbers(_REC_DATA, data, offset, "RecData")
+        length, reqid, keylen, datalen = unpack_numbers(REC_DATA_HEADER, data, offset, "RecData")
         if length > len(data) - offset:
             raise ProtocolError(
                 f"cannot decode 'RecData': its length is {length}, {len(data) - offset} bytes are left"
             )
-        if length < _REC_DATA.size + keylen + datalen:
+        if length < REC_DATA_HEADER.size + keylen + datalen:
             raise ProtocolError(
                 f"cannot decode 'RecData': key and data of {keylen} + {datalen} bytes exceed length {length}"
             )
-        start = offset + _REC_DATA.size
+        start = offset + REC_DATA_HEADER.size
         key_end, end = start + keylen, start + keylen + datalen
         return cls(reqid, bytes(data[start:key_end]), bytes(data[key_end:end])), offset + length
 
@@ -134,16 +136,16 @@ class RecBuffer(Structure):
     records: tuple[RecData, ...] = ()
 
     def pack(self) -> bytes:
-        head = pack_numbers(_REC_BUFFER, (self.db_id, len(self.records)), "RecBuffer")
+        head = pack_numbers(REC_BUFFER_HEADER, (self.db_id, len(self.records)), "RecBuffer")
         return head + b"".join([record.pack() for record in self.records])
 
     @classmethod
     def unpack(cls, data: Buffer) -> Self:
-        db_id, count = unpack_numbers(_REC_BUFFER, data, 0, "RecBuffer")
-        if count * RecData.SIZE_MIN > len(data) - _REC_BUFFER.size:
-            left = len(data) - _REC_BUFFER.size
+        db_id, count = unpack_numbers(REC_BUFFER_HEADER, data, 0, "RecBuffer")
+        if count * RecData.SIZE_MIN > len(data) - REC_BUFFER_HEADER.size:
+            left = len(data) - REC_BUFFER_HEADER.size
             raise ProtocolError(f"cannot decode 'RecBuffer': {count} records do not fit in {left} bytes")
-        offset = _REC_BUFFER.size
+        offset = REC_BUFFER_HEADER.size
         records: list[RecData] = []
         for _ in range(count):
             record, offset = RecData.unpack_at(data, offset)

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
@@ -18,10 +17,8 @@ from ctdbpy.wire.codecs import I32, U32, U64, Str0
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, BROADCASTS, ControlFlag, DbFlag
 from ctdbpy.wire.controls import Control, encode_reply
 from ctdbpy.wire.names import why_not_file
-from ctdbpy.wire.records import SEQNUM_KEY, RecBuffer, RecData
+from ctdbpy.wire.records import REC_BUFFER_HEADER, SEQNUM_KEY, RecBuffer, RecData
 from ctdbpy.wire.structures import DbIdEntry, DbIdMap, DbVacuum, KeyData, PushRecord
-
-_BUFFER_HEAD: Final = struct.Struct("=II")
 
 _ATTACH_FLAGS: Final = {
     Control.DB_ATTACH: DbFlag(0),
@@ -200,10 +197,10 @@ def _update(
 
 def _parse_buffer_header(data: bytes) -> tuple[int, int]:
     """The database id and the number of records at the start of a buffer. Only a worker reads the records."""
-    if len(data) < _BUFFER_HEAD.size:
+    if len(data) < REC_BUFFER_HEADER.size:
         raise ProtocolError(f"cannot decode 'RecBuffer': {len(data)} bytes are too few")
-    db_id, count = _BUFFER_HEAD.unpack_from(data)
-    if count * RecData.SIZE_MIN > len(data) - _BUFFER_HEAD.size:
+    db_id, count = REC_BUFFER_HEADER.unpack_from(data)
+    if count * RecData.SIZE_MIN > len(data) - REC_BUFFER_HEADER.size:
         raise ProtocolError(f"cannot decode 'RecBuffer': {count} records do not fit in {len(data)} bytes")
     return db_id, count
 

@@ -6,7 +6,6 @@ Source: docs/reference 7.6.
 
 from __future__ import annotations
 
-import struct
 from collections import deque
 from collections.abc import Iterator
 from typing import Final
@@ -15,15 +14,13 @@ from ctdbpy.core.ports import RecordLocked
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.state import Database, State
 from ctdbpy.wire.codecs import U64
-from ctdbpy.wire.records import SEQNUM_KEY, RecordHeader
+from ctdbpy.wire.records import REC_BUFFER_HEADER, REC_DATA_HEADER, SEQNUM_KEY, RecordHeader
 
 #: If the record is locked, reading it is retried at this interval, at most this many times: 5 s together.
 BUSY_RETRY_S: Final = 0.02
 _BUSY_TRIES: Final = 250
 #: Of a larger commit only the last records are compared, because the daemon's loop reads them.
 _COMPARED_MAX: Final = 1000
-_BUFFER_HEAD: Final = struct.Struct("=II")
-_RECORD_HEAD: Final = struct.Struct("=IIII")
 
 
 def decode_commit_number(stored: bytes | None) -> int:
@@ -71,16 +68,16 @@ async def read_commit_number(state: State, runner: Runner, database: Database) -
 
 def _iter_records(buffer: bytes) -> Iterator[tuple[bytes, bytes]]:
     """The keys of a commit, each with header and value. Ends at a record that is malformed."""
-    if len(buffer) < _BUFFER_HEAD.size:
+    if len(buffer) < REC_BUFFER_HEADER.size:
         return
-    _db_id, count = _BUFFER_HEAD.unpack_from(buffer)
-    offset = _BUFFER_HEAD.size
+    _db_id, count = REC_BUFFER_HEADER.unpack_from(buffer)
+    offset = REC_BUFFER_HEADER.size
     for _ in range(count):
-        if offset + _RECORD_HEAD.size > len(buffer):
+        if offset + REC_DATA_HEADER.size > len(buffer):
             return
-        length, _reqid, keylen, datalen = _RECORD_HEAD.unpack_from(buffer, offset)
-        if length < _RECORD_HEAD.size:
+        length, _reqid, keylen, datalen = REC_DATA_HEADER.unpack_from(buffer, offset)
+        if length < REC_DATA_HEADER.size:
             return
-        data_offset = offset + _RECORD_HEAD.size + keylen
+        data_offset = offset + REC_DATA_HEADER.size + keylen
         yield buffer[data_offset - keylen : data_offset], buffer[data_offset : data_offset + datalen]
         offset += length

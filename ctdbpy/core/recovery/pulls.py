@@ -8,7 +8,6 @@ This process passes buffers on, and holds only those in flight.
 from __future__ import annotations
 
 import errno
-import struct
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -22,6 +21,7 @@ from ctdbpy.core.state import Database
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import LMASTER_ANY
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import REC_BUFFER_HEADER
 from ctdbpy.wire.srvids import srvid_of_pace
 from ctdbpy.wire.structures import PullDbExt
 
@@ -30,7 +30,6 @@ from ctdbpy.wire.structures import PullDbExt
 BUFFERS_IN_FLIGHT: Final = 8
 #: If more bytes than this wait for the worker, the nodes that send records have to wait.
 QUEUED_BYTES_MAX: Final = 16 << 20
-_BUFFER_HEAD: Final = struct.Struct("=II")
 _TIMED_OUT: Final = JobResult(errno.ETIMEDOUT, b"", "no answer in time")
 
 
@@ -196,8 +195,8 @@ class CopyPull:
 
     def _on_buffer(self, _pnn: int, buffer: bytes) -> None:
         # Only count the records here. The worker checks them.
-        if len(buffer) >= _BUFFER_HEAD.size:
-            self._received += _BUFFER_HEAD.unpack_from(buffer)[1]
+        if len(buffer) >= REC_BUFFER_HEADER.size:
+            self._received += REC_BUFFER_HEADER.unpack_from(buffer)[1]
         self._merging.append(self._table.add(self._pnn, buffer))
         before, self._progress = self._progress, Promise()
         before.resolve(None)

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import struct
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -16,13 +15,13 @@ from ctdbpy.core.recovery.control_round import ControlRound, RecoveryError, deco
 from ctdbpy.wire.codecs import U64, StructureCodec
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import REC_BUFFER_HEADER
 from ctdbpy.wire.sites import RemoteCopies, RemoteCopy
 
 #: The leader drops a remote node that sends nothing for this long, plus its RTT allowance.
 IDLE_TIMEOUT_S: Final = 3.0
 #: Maximum number of bytes of one node's records that the leader holds in memory.
 BYTES_MAX: Final = 1 << 30
-_BUFFER_HEAD: Final = struct.Struct("=II")
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,9 +49,9 @@ async def fetch(controls: ControlRound, routing: ControlRouter, pnn: int) -> Rem
 
     def buffer_arrived(source: int, buffer: bytes) -> None:
         nonlocal size
-        if source == pnn and len(buffer) >= _BUFFER_HEAD.size and size <= BYTES_MAX:
+        if source == pnn and len(buffer) >= REC_BUFFER_HEADER.size and size <= BYTES_MAX:
             size += len(buffer)
-            db_id, count = _BUFFER_HEAD.unpack_from(buffer)
+            db_id, count = REC_BUFFER_HEADER.unpack_from(buffer)
             counts[db_id] += count
             buffers.setdefault(db_id, []).append(buffer)
 

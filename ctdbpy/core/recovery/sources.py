@@ -9,7 +9,6 @@ Source: docs/decisions/024.
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
@@ -28,13 +27,13 @@ from ctdbpy.wire.codecs import U32, U64, StructureCodec
 from ctdbpy.wire.constants import LMASTER_ANY
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.histories import Content, Copy
+from ctdbpy.wire.records import REC_BUFFER_HEADER
 from ctdbpy.wire.structures import PullDbExt
 
 #: The longest wait until a banned or stopped node, which may hang, describes its copy.
 INACTIVE_TIMEOUT_S: Final = 2.0
 #: The leader holds the copy of a node without histories in memory. A larger one is compared by its number.
 BYTES_MAX: Final = 200 << 20
-_BUFFER_HEAD: Final = struct.Struct("=II")
 _COPY: Final = StructureCodec[Copy](Copy)
 
 
@@ -125,9 +124,9 @@ class SourceSelector:
         def on_buffer(_pnn: int, buffer: bytes) -> None:
             nonlocal count, size
             size += len(buffer)
-            if len(buffer) >= _BUFFER_HEAD.size and size <= BYTES_MAX:
-                count += _BUFFER_HEAD.unpack_from(buffer)[1]
-                parts.append(buffer[_BUFFER_HEAD.size :])
+            if len(buffer) >= REC_BUFFER_HEADER.size and size <= BYTES_MAX:
+                count += REC_BUFFER_HEADER.unpack_from(buffer)[1]
+                parts.append(buffer[REC_BUFFER_HEADER.size :])
 
         srvid = controls.listen(on_buffer)
         try:
@@ -140,7 +139,7 @@ class SourceSelector:
             return b""
         if count != (expected := decode_reply(U32, reply, "its number of records", pnn)):
             raise RecoveryError(f"DB_PULL from node {pnn}: {count} of {expected} records arrived", pnn)
-        return b"".join([_BUFFER_HEAD.pack(db_id, count), *parts])
+        return b"".join([REC_BUFFER_HEADER.pack(db_id, count), *parts])
 
     async def _content(self, db_id: int, seqnum: int, records: bytes) -> Content:
         if not records:
