@@ -52,7 +52,7 @@ def test_every_searched_mutant_exists() -> None:
 
 
 def test_a_mistake_with_a_stale_name_is_not_killed() -> None:
-    verdict = hunt(Mutant("stale", lambda patch: patch.setattr(Cluster, "renamed", None), ("OneDmaster",)))
+    verdict = hunt(Mutant("stale", lambda patch: patch.setattr(SimCluster, "renamed", None), ("OneDmaster",)))
     assert not verdict.is_killed and "outdated" in verdict.text
 
 
