@@ -82,7 +82,7 @@ def test_a_former_leader_does_not_take_its_own_map_that_had_to_wait():
 
 def test_a_new_leader_that_was_alone_for_a_moment_still_fences_a_lost_node():
     """If it made a map of only itself, that map would be the newest, and would not name the lost node."""
-    cluster = DelayingCluster(3, quorum=Quorum.MAJORITY, fences=True)
+    cluster = DelayingCluster(3, quorum=Quorum.MAJORITY, has_fence_devices=True)
     cluster.advance(10)
     assert cluster.ask(1, Control.SET_RECMASTERROLE, U32.pack(0))[0] == 0
     cluster.kill(2)

@@ -490,7 +490,7 @@ def test_a_file_with_an_unknown_interface_changes_nothing() -> None:
 
 
 def test_a_node_that_does_not_manage_addresses_only_reports_them() -> None:
-    harness = alone(puts_addresses=False)
+    harness = alone(manages_interfaces=False)
     harness.effects.clear()
     assert take(harness).status == 0
     assert order(harness.effects) == ["TAKE_IP", "ReplyToClient", "takeip"]

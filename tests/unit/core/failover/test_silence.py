@@ -50,7 +50,7 @@ def test_sessions_are_reset_before_their_smbd_continues():
 
 
 def test_addresses_that_another_program_puts_are_dropped_at_once():
-    harness = serving(puts_addresses=False)
+    harness = serving(manages_interfaces=False)
     harness.give(Paused(2.0))
     assert not harness.node.components.addresses.table.local
     assert not of_kind(harness.effects, SilenceAddresses)

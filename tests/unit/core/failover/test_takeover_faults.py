@@ -108,7 +108,7 @@ def test_during_any_failure_no_address_is_on_two_nodes(
     seed: int, slice_: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for module in (takeover_run, slices):
-        monkeypatch.setattr(module, "SLICE", slice_)
+        monkeypatch.setattr(module, "SLICE_BUDGET", slice_)
     chance = random.Random(seed)
     cluster = Addressed(4)
     troubles = Troubles(cluster, chance)

@@ -35,7 +35,7 @@ from tests.unit.core.test_quorum import logged
 
 def running(count: int = 3) -> Cluster:
     """A cluster with a fence command; the highest pnn leads."""
-    cluster = Cluster(count, quorum=Quorum.MAJORITY, fences=True)
+    cluster = Cluster(count, quorum=Quorum.MAJORITY, has_fence_devices=True)
     cluster.advance(10)
     attach(cluster, 0, VOLATILE, Control.DB_ATTACH)
     cluster.advance(5)
@@ -260,7 +260,7 @@ def test_a_minority_fences_no_node() -> None:
 
 def test_without_a_quorum_no_node_is_fenced() -> None:
     # The nodes file has grown since the start: this configuration is refused for more than one node.
-    cluster = Cluster(3, quorum=Quorum.NONE, fences=True)
+    cluster = Cluster(3, quorum=Quorum.NONE, has_fence_devices=True)
     cluster.advance(10)
     agree(cluster, 0, 1, 2)
     lose(cluster, 0)
@@ -339,7 +339,7 @@ def test_a_lost_node_outside_the_map_is_fenced_too() -> None:
 
 
 def test_a_cluster_that_starts_fences_no_node() -> None:
-    cluster = Cluster(3, quorum=Quorum.MAJORITY, fences=True)
+    cluster = Cluster(3, quorum=Quorum.MAJORITY, has_fence_devices=True)
     lose(cluster, 0)
     cluster.advance(10)
     agree(cluster, 1, 2)
@@ -556,7 +556,7 @@ def test_an_administrator_may_confirm_that_a_node_is_off() -> None:
 
 def test_a_node_that_has_never_had_a_map_fences_the_leader_that_it_has_followed():
     """That leader may serve alone, beside a stopped node."""
-    cluster = DelayingCluster(3, quorum=Quorum.MAJORITY, fences=True)
+    cluster = DelayingCluster(3, quorum=Quorum.MAJORITY, has_fence_devices=True)
     cluster.delay(2, 0, Control.START_RECOVERY)
     cluster.advance_until_delayed()
     lose(cluster, 2)

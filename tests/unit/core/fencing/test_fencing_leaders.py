@@ -17,7 +17,7 @@ from tests.unit.core.test_clusters import agree
 
 class WithFenceCommand(Cluster):
     def __init__(self, count, **changes):
-        super().__init__(count, fences=True, **changes)
+        super().__init__(count, has_fence_devices=True, **changes)
 
 
 class LockedWithFenceCommand(LockedCluster, WithFenceCommand):

@@ -78,7 +78,7 @@ def test_a_minority_releases_no_node():
 
 
 def test_an_eviction_counts_as_fencing_although_heartbeats_arrive():
-    cluster = running(fences=True)
+    cluster = running(has_fence_devices=True)
     lose(cluster, 0, PeerState.STALLED)
     cluster.advance(5)
     (fence,) = of_kind(cluster.nodes[2].effects, Fence)
@@ -133,7 +133,7 @@ def disconnect(cluster, pnn):
 @pytest.mark.parametrize("release", [ReleaseNode, Fence])
 @pytest.mark.parametrize("hangs", [False, True])
 def test_a_release_waits_for_the_grace_period_of_each_member_but_not_for_ever(release, hangs):
-    cluster = running(scripts_first=True, fences=release is Fence)
+    cluster = running(scripts_first=True, has_fence_devices=release is Fence)
     cluster.nodes[1].hold_events = True
     lose(cluster, 0)
     cluster.advance(3)

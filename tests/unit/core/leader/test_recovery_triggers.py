@@ -101,12 +101,12 @@ ALWAYS = ("held back", "members changed", "missing link")
 @pytest.mark.parametrize("rule", RULES)
 def test_a_rule_comes_before_the_recovery(rule):
     changes, expected = RULES[rule]
-    assert action(wanted="because", **changes) == expected
+    assert action(requested_reason="because", **changes) == expected
 
 
 def test_of_two_rules_the_more_urgent_one_decides():
     for (first, expected), (second, _) in combinations(RULES.values(), 2):
-        assert action(wanted="because", **first, **second) == expected, (first, second)
+        assert action(requested_reason="because", **first, **second) == expected, (first, second)
 
 
 @pytest.mark.parametrize("rule", RULES)

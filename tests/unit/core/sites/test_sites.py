@@ -263,7 +263,7 @@ def test_the_main_site_recovers_without_a_remote_node_that_fails_only_after_its_
         if REMOTE in leader.sites.leased:
             leased_s = cluster.nodes[LEADER].now_s
         cluster.advance(0.05)
-    assert cluster.nodes[LEADER].now_s - leased_s >= leader.silence_s
+    assert cluster.nodes[LEADER].now_s - leased_s >= leader.heartbeat_timeout_s
     agree(cluster, 0, LEADER)
     assert cluster.values(VOLATILE)[:2] == [b"main", b"main"]
 
