@@ -17,9 +17,10 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
+from ctdbpy.admin.checks.findings import Level
 from ctdbpy.admin.health.link_security import link_of, link_states
 from ctdbpy.admin.health.snapshot import collect
-from ctdbpy.admin.health.verdict import Level, evaluate
+from ctdbpy.admin.health.verdict import evaluate
 from ctdbpy.client import databases, event_socket
 from ctdbpy.client.addresses import addresses_of
 from ctdbpy.client.connection import Connection

@@ -38,7 +38,7 @@ MOVED_MODULES: Final = {
     "commands.states": "ctdbpy.admin.commands.states",
     "commands.table": "ctdbpy.admin.commands.table",
     "commands.targets": "ctdbpy.admin.commands.targets",
-    "configurations": "ctdbpy.admin.configuration.comparison",
+    "configurations": "ctdbpy.admin.configuration.compat",
     "drain": "ctdbpy.admin.drain",
     "grants": "ctdbpy.admin.access.grants",
     "link_security": "ctdbpy.admin.health.link_security",
@@ -126,14 +126,6 @@ RENAMED: Final[dict[str, dict[str, str]]] = {
         "need_active": "require_active",
         "target": "resolve_node",
         "unknown_node": "unknown_node_error",
-    },
-    "configurations": {
-        "CHANGES_TOLD": "CHANGES_LISTED_MAX",
-        "SKEW_S": "CLOCK_SKEW_MAX_S",
-        "ask_nodes": "request_reports",
-        "mistakes": "reported_errors",
-        "troubles": "reported_warnings",
-        "with_name": "with_file_name",
     },
     "rollback": {"CALM_S": "STABLE_S", "Trial": "UnconfirmedChange", "harm_between": "find_regression"},
     "applying": {

@@ -8,8 +8,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from ctdbpy.admin.checks.findings import Cause
 from ctdbpy.admin.health.snapshot import collect
-from ctdbpy.admin.health.verdict import Cause, evaluate
+from ctdbpy.admin.health.verdict import evaluate
 from ctdbpy.client.connection import Connection
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster

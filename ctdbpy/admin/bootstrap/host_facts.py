@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 import socket
@@ -17,15 +16,14 @@ from typing import Final
 
 import ctdbpy
 from ctdbpy.admin.bootstrap.plan import SOURCE, HostInterface, HostReport, strip_location
-from ctdbpy.admin.checks.network import firewall_problems, interface_of
+from ctdbpy.admin.checks.host import Host
+from ctdbpy.admin.checks.registry import Scope, run_checks
 from ctdbpy.client.connection import Connection, NoDaemon
-from ctdbpy.config.configuration import Configuration, host_problems, host_warnings, load_cluster
+from ctdbpy.config.configuration import load_cluster
 from ctdbpy.config.key_file import read_keys
-from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.mounts import cluster_mounts
-from ctdbpy.config.validation.plausibility import configuration_errors
 from ctdbpy.errors import ClientError, ConfigError, HostError
 from ctdbpy.host.ip import netlink
 from ctdbpy.host.ip.announcements import format_address
@@ -154,18 +152,8 @@ def problems(paths: Paths, planned: PlannedFiles) -> Iterator[str]:
     except ConfigError as error:
         yield from map(strip_location, str(error).split("\n"))
         return
-    yield from map(strip_location, (*host_problems(configuration), *host_warnings(configuration)))
-    yield from map(strip_location, configuration_errors(configuration))
-    if planned.probe and (problem := _check_lock_probe(planned.probe)):
-        yield problem
-    own = next((each.address for each in configuration.nodes if is_local_address(each.address)), "")
-    if not _check_no_daemon(paths):
-        yield from _port_problems(own, configuration.port)
-        yield from _present_addresses(configuration)
-    try:
-        yield from firewall_problems(configuration.port, interface_of(own))
-    except HostError:
-        pass  # A rule may still block the port. Then the nodes do not reach each other, and that is reported.
+    host = Host(configuration, has_daemon=bool(_check_no_daemon(paths)), lock_probe=planned.probe)
+    yield from (strip_location(str(each)) for each in run_checks(host, Scope.INIT))
 
 
 def has_files(paths: Paths, planned: PlannedFiles) -> bool:
@@ -176,49 +164,3 @@ def has_files(paths: Paths, planned: PlannedFiles) -> bool:
     except ConfigError:
         return False
     return text == planned.text and ids == [*planned.key_ids]
-
-
-def _port_problems(address: str, port: int) -> Iterator[str]:
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    for kind, name in ((socket.SOCK_STREAM, "TCP"), (socket.SOCK_DGRAM, "UDP")):
-        with socket.socket(family, kind) as sock:
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(kind == socket.SOCK_STREAM))
-            try:
-                sock.bind((address, port))
-            except OSError as error:
-                yield (
-                    f"{name} port {port} of {address} is not free: {error.strerror}; 'ss -lnp' names the "
-                    "program that has it: stop it"
-                )
-
-
-def _present_addresses(configuration: Configuration) -> Iterator[str]:
-    """Public addresses that the host has already. Only the daemon may add and remove them."""
-    for each in configuration.public_addresses:
-        if interface := interface_of(each.address):
-            yield (
-                f"public address {each.address} is on '{interface}' already; remove it from the host's "
-                f"network configuration, then run 'ip address del {each.address}/{each.prefix} dev "
-                f"{interface}'"
-            )
-
-
-def _check_lock_probe(path: str) -> str:
-    """Try to lock a file that another host has locked. Returns the problem, or "" if the lock is refused."""
-    directory = os.path.dirname(path)
-    try:
-        with open(path, "r+b") as file:
-            fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except FileNotFoundError:
-        return (
-            f"it does not see a file that another node has just made in '{directory}': mount the cluster "
-            "file system there"
-        )
-    except BlockingIOError:
-        return ""
-    except OSError as error:
-        return f"it cannot lock a file in '{directory}': {error.strerror}"
-    return (
-        f"it got a lock in '{directory}' that another node holds: the file system there has no locks between "
-        "hosts; turn them on (mount options, lock service), or have a majority without a lock"
-    )

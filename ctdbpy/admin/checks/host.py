@@ -1,20 +1,30 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl config check` on this host alone. It needs no daemon."""
+"""Checks of this host and its configuration, for `config check` and `cluster init`. They need no daemon."""
 
 from __future__ import annotations
 
+import fcntl
 import os
+import socket
 import subprocess
 from collections.abc import Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.admin.checks.findings import (
+    Finding,
+    Level,
+    error,
+    from_daemon_warning,
+    note,
+    warning,
+)
 from ctdbpy.admin.checks.network import firewall_problems, interface_of
 from ctdbpy.admin.checks.o2cb import check_ocfs2
 from ctdbpy.admin.checks.pacemaker import check_fencing_owner, is_stonith_enabled
 from ctdbpy.admin.checks.pause_tolerance import pause_warnings
-from ctdbpy.admin.configuration.comparison import Finding, error, warning
+from ctdbpy.admin.checks.registry import Scope, check, run_checks
 from ctdbpy.config.configuration import (
     Configuration,
     cluster_problems,
@@ -31,75 +41,87 @@ from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.parsing.files import read_secret, read_text
 from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.fence_devices import FenceDevice
 from ctdbpy.config.schema.storage import failover_delay_note
 from ctdbpy.config.validation.plausibility import configuration_errors, static_address_conflicts
 from ctdbpy.config.validation.secrets import world_readable_warning
 from ctdbpy.config.validation.service_files import check_service_files
 from ctdbpy.config.yaml.reader import read_cluster_leniently
-from ctdbpy.errors import ConfigError, HostError
+from ctdbpy.errors import ConfigError
 from ctdbpy.host.interface_script import skipped_code_warnings
 
 _SCRIPT_TIMEOUT_S: Final = 20.0
 
 
+@dataclass(frozen=True, slots=True)
+class Host:
+    """This host with a configuration. lock_probe: A file beside the cluster lock that a peer has locked."""
+
+    configuration: Configuration
+    has_daemon: bool
+    lock_probe: str = ""
+
+    @property
+    def private_address(self) -> str:
+        """The address at which other nodes reach this host, "" if it has none."""
+        configured = self.configuration.settings.node_address
+        addresses = (node.address for node in self.configuration.nodes if not node.deleted)
+        return next((each for each in addresses if configured in (None, each) and is_local_address(each)), "")
+
+    @property
+    def private_interface(self) -> str:
+        return self.private_address and interface_of(self.private_address)
+
+    @property
+    def fence_devices(self) -> list[FenceDevice]:
+        return [device for _pnn, levels in self.configuration.fences for level in levels for device in level]
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigFiles:
+    """The arguments of `check_host`. `configuration` is None if the files have errors."""
+
+    paths: Paths
+    file: Path | None
+    configuration: Configuration | None
+
+
 def check_host(paths: Paths, file: Path | None) -> list[Finding]:
     """Check the files that this host uses, or `file`: a cluster file or a directory of upstream's files."""
+    scope = Scope.CONFIG_IN_USE if file is None else Scope.CONFIG_FILE
     try:
-        configuration = load_target(paths, file)
+        if file is None:
+            configuration = load(paths)
+        elif file.is_dir():
+            configuration = load_files(paths_in_directory(paths, file))
+        else:
+            configuration = load_cluster(read_cluster_text(file), str(file), paths)
     except ConfigError as failure:
-        return [
-            *_all_findings(paths, file, failure),
-            *_check_services(paths, file, None),
-            *_check_scripts(paths, file),
-        ]
-    findings = [_classify_warning(text) for text in configuration.warnings]
-    findings += map(error, host_problems(configuration))
-    findings += map(error, configuration_errors(configuration))
-    if not paths.socket.exists():
-        # A daemon that runs knows which addresses it has put here, and checks this itself.
-        findings += map(warning, static_address_conflicts(configuration, ()))
-    findings += map(warning, host_warnings(configuration))
-    findings += map(error, _own_address(configuration))
-    findings += map(warning, pause_warnings(configuration, _private_interface(configuration)))
-    findings += _check_services(paths, file, configuration)
-    findings += map(warning, dict.fromkeys(_fence_secrets(configuration)))
-    if file is None and (text := world_readable_warning(configuration, paths.cluster)):
-        findings.append(warning(text))
-    findings += _check_scripts(paths, file)
-    if file is None:
-        findings += map(error, _key_problems(paths))
-        for script in ("50.samba", "60.nfs"):
-            findings += map(warning, _run_script_check(paths, script))
-        findings += map(warning, _check_damaged_copies(configuration.paths.persistent))
-        findings += check_ocfs2(configuration.nodes)
-        findings += check_fencing_owner(configuration.fences, is_stonith_enabled())[0]
-    try:
-        findings += map(error, firewall_problems(configuration.port, _private_interface(configuration)))
-    except HostError as failure:
-        findings.append(warning(str(failure)))
-    return findings
+        return _load_errors(paths, file, failure) + run_checks(ConfigFiles(paths, file, None), scope)
+    return [
+        *map(from_daemon_warning, configuration.warnings),
+        *run_checks(Host(configuration, paths.socket.exists()), scope),
+        *run_checks(ConfigFiles(paths, file, configuration), scope),
+    ]
 
 
-def fence_notes(paths: Paths, file: Path | None) -> list[str]:
-    """Which side decides that a node is fenced, if any does, and what the file system adds to a failover."""
-    try:
-        configuration = load_target(paths, file)
-    except ConfigError:
-        return []  # `check_host` reports it.
-    settings = configuration.settings
-    notes = check_fencing_owner(configuration.fences, is_stonith_enabled())[1]
-    lock = (settings.lock or "") if configuration.quorum is QuorumSetting.LOCK else ""
-    if len(configuration.nodes) > 1 and (cost := failover_delay_note(settings.storage_driver, lock)):
-        notes.append(cost)
-    return notes
+def paths_in_directory(paths: Paths, directory: Path) -> Paths:
+    """`paths`, but with upstream's files in this directory."""
+    directory = directory.absolute()
+    return replace(paths, etc=directory, nodes=str(directory / "nodes"))
 
 
-def _classify_warning(text: str) -> Finding:
-    """A warning of the daemon. It counts as an error if a line has no effect."""
-    return error(text) if " is ignored" in text else warning(text)
+def read_cluster_text(file: Path) -> str:
+    """The text of a cluster file. Raises ConfigError, also if there is no such file."""
+    text = read_text(file)
+    if text is None:
+        raise ConfigError(
+            f"cannot read '{file}': there is no such file; 'ctdbctl config import' can make one"
+        )
+    return text
 
 
-def _all_findings(paths: Paths, file: Path | None, failure: ConfigError) -> list[Finding]:
+def _load_errors(paths: Paths, file: Path | None, failure: ConfigError) -> list[Finding]:
     """All that is wrong with files which cannot be loaded. `failure` has only what stops the daemon."""
     source, messages = file or paths.cluster, str(failure).split("\n")
     is_directory = file is not None and file.is_dir()
@@ -113,13 +135,177 @@ def _all_findings(paths: Paths, file: Path | None, failure: ConfigError) -> list
         return [*map(error, messages)]
     files = UpstreamFiles(paths_in_directory(paths, source) if is_directory else paths)
     errors = (*(files.errors or messages), *host_problems_of_files(files))
-    return [*map(error, errors), *map(_classify_warning, files.warnings)]
+    return [*map(error, errors), *map(from_daemon_warning, files.warnings)]
 
 
-def _check_services(
-    paths: Paths, file: Path | None, configuration: Configuration | None
-) -> Iterator[Finding]:
+@check(Host, Scope.CONFIG | Scope.INIT)
+def _check_values(host: Host) -> Iterator[Finding]:
+    """The cluster lock, the interfaces, and values that endanger the service."""
+    yield from map(error, (*host_problems(host.configuration), *configuration_errors(host.configuration)))
+    yield from map(warning, host_warnings(host.configuration))
+
+
+@check(Host, Scope.INIT)
+def _check_lock_probe(host: Host) -> Iterator[Finding]:
+    if not host.lock_probe:
+        return
+    directory = os.path.dirname(host.lock_probe)
+    try:
+        with open(host.lock_probe, "r+b") as file:
+            fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except FileNotFoundError:
+        text = f"it does not see a file that another node has just made in '{directory}'"
+        yield error(f"{text}: mount the cluster file system there")
+    except BlockingIOError:
+        pass  # The lock of the other host is visible here, as it should be.
+    except OSError as failure:
+        yield error(f"it cannot lock a file in '{directory}': {failure.strerror}")
+    else:
+        yield error(
+            f"it got a lock in '{directory}' that another node holds: the file system there has no locks "
+            "between hosts; turn them on (mount options, lock service), or have a majority without a lock"
+        )
+
+
+@check(Host, Scope.INIT)
+def _check_free_ports(host: Host) -> Iterator[Finding]:
+    address, port = host.private_address, host.configuration.port
+    for kind, name in () if host.has_daemon else ((socket.SOCK_STREAM, "TCP"), (socket.SOCK_DGRAM, "UDP")):
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, kind) as sock:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(kind == socket.SOCK_STREAM))
+            try:
+                sock.bind((address, port))
+            except OSError as failure:
+                text = f"{name} port {port} of {address} is not free: {failure.strerror}"
+                yield error(text, "'ss -lnp' names the program that has it: stop it")
+
+
+@check(Host, Scope.INIT)
+def _check_free_addresses(host: Host) -> Iterator[Finding]:
+    for each in () if host.has_daemon else host.configuration.public_addresses:
+        if interface := interface_of(each.address):
+            command = f"ip address del {each.address}/{each.prefix} dev {interface}"
+            repair = f"remove it from the host's network configuration, then run '{command}'"
+            yield error(f"public address {each.address} is on '{interface}' already", repair)
+
+
+@check(Host, Scope.CONFIG)
+def _check_static_addresses(host: Host) -> Iterator[Finding]:
+    # A running daemon knows which addresses it has added, and checks this itself.
+    if not host.has_daemon:
+        yield from map(warning, static_address_conflicts(host.configuration, ()))
+
+
+@check(Host, Scope.CONFIG)
+def _check_private_address(host: Host) -> Iterator[Finding]:
+    """With a cluster file, loading the configuration has checked this already."""
+    configuration, configured = host.configuration, host.configuration.settings.node_address
+    nodes = [node for node in configuration.nodes if not node.deleted and configured in (None, node.address)]
+    if configuration.cluster is None and nodes and not host.private_address:
+        addresses = ", ".join(node.address for node in nodes)
+        text = f"{configuration.paths.nodes}:{nodes[0].line}: this host has none of the addresses {addresses}"
+        yield error(text, "is the private network up, is it the nodes file of this cluster?")
+
+
+@check(Host, Scope.CONFIG | Scope.INIT)
+def _check_firewall(host: Host) -> Iterator[Finding]:
+    return map(error, firewall_problems(host.configuration.port, host.private_interface))
+
+
+@check(Host, Scope.CONFIG)
+def _check_pause_tolerance(host: Host) -> Iterator[Finding]:
+    return map(warning, pause_warnings(host.configuration, host.private_interface))
+
+
+@check(Host, Scope.CONFIG)
+def _check_fence_secrets(host: Host) -> Iterator[Finding]:
+    """Passwords of fence devices that this host cannot read, or that look mistyped."""
+    for name, path in dict.fromkeys(each for device in host.fence_devices for each in device.secrets):
+        try:
+            secret = read_secret(Path(path), f"the {name} of a fence device")
+            if secret != secret.strip():
+                yield warning(
+                    f"the {name} in '{path}' begins or ends with a space, which counts as a part of it"
+                )
+        except ConfigError as failure:
+            yield warning(str(failure))
+
+
+@check(Host, Scope.CONFIG_IN_USE)
+def _check_fencing_owner(host: Host) -> Iterator[Finding]:
+    return check_fencing_owner(host.fence_devices, is_stonith_enabled())
+
+
+@check(Host, Scope.CONFIG_FILE)
+def _note_fencing_owner(host: Host) -> Iterator[Finding]:
+    """No errors: Pacemaker may be reconfigured before the file is applied."""
+    return (each for each in _check_fencing_owner(host) if each.level is Level.OK)
+
+
+@check(Host, Scope.CONFIG)
+def _note_failover_delay(host: Host) -> Iterator[Finding]:
+    settings = host.configuration.settings
+    lock = (settings.lock or "") if host.configuration.quorum is QuorumSetting.LOCK else ""
+    if len(host.configuration.nodes) > 1 and (text := failover_delay_note(settings.storage_driver, lock)):
+        yield note(text)
+
+
+@check(Host, Scope.CONFIG_IN_USE)
+def _check_secret_files(host: Host) -> Iterator[Finding]:
+    """The mode of the cluster file, and the cluster key if this user may read it."""
+    paths = host.configuration.paths
+    if text := world_readable_warning(host.configuration, paths.cluster):
+        yield warning(text)
+    try:
+        if os.access(paths.cluster_key, os.R_OK):
+            read_keys(paths.cluster_key)
+    except ConfigError as failure:
+        yield from map(error, str(failure).split("\n"))
+
+
+@check(Host, Scope.CONFIG_IN_USE)
+def _check_damaged_copies(host: Host) -> Iterator[Finding]:
+    """Damaged databases that the daemon has put aside: they may hold records that no other copy has."""
+    if copies := sorted(host.configuration.paths.persistent.glob("*.tdb.*.corrupted.*")):
+        size = sum(each.stat().st_size for each in copies) / 1e6
+        text = f"{len(copies)} damaged copies of databases take {size:.1f} MB, for example '{copies[0]}'"
+        yield warning(text, "remove them when 'ctdbctl db status' shows that these databases are healthy")
+
+
+@check(Host, Scope.CONFIG_IN_USE)
+def _check_ocfs2(host: Host) -> Iterator[Finding]:
+    return check_ocfs2(host.configuration.nodes)
+
+
+@check(Host, Scope.CONFIG_IN_USE)
+def _check_smb_and_nfs(host: Host) -> Iterator[Finding]:
+    for name in ("50.samba", "60.nfs"):
+        yield from map(warning, _run_script_check(host.configuration.paths, name))
+
+
+def _run_script_check(paths: Paths, name: str) -> list[str]:
+    """Ask an event script to check its configuration. Older scripts do not know `check`."""
+    script = paths.event_scripts / f"{name}.script"
+    if not os.access(script, os.X_OK):
+        return []
+    try:
+        result = subprocess.run(
+            [script, "check"],
+            env={**os.environ, "CTDB_BASE": str(paths.etc)},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=_SCRIPT_TIMEOUT_S,
+        )
+    except (OSError, subprocess.TimeoutExpired) as failure:
+        return [f"cannot ask event script '{script}' about its configuration: {failure}"]
+    return [f"{name}: {line}" for line in result.stdout.splitlines()]
+
+
+@check(ConfigFiles, Scope.CONFIG)
+def _check_services(files: ConfigFiles) -> Iterator[Finding]:
     """Check what event scripts and services read, even if the daemon's own configuration is wrong."""
+    paths, file, configuration = files.paths, files.file, files.configuration
     cluster = configuration.cluster if configuration is not None else None
     source = file or paths.cluster
     if file is not None and file.is_dir():
@@ -134,31 +320,10 @@ def _check_services(
         yield error(each.text) if each.is_error else warning(each.text)
 
 
-def _key_problems(paths: Paths) -> list[str]:
-    """Why the daemon cannot use the cluster key. Nothing for a user who may not read it."""
-    try:
-        if os.access(paths.cluster_key, os.R_OK):
-            read_keys(paths.cluster_key)
-    except ConfigError as failure:
-        return str(failure).split("\n")
-    return []
-
-
-def _fence_secrets(configuration: Configuration) -> Iterator[str]:
-    """Passwords of fence devices that this host cannot read, or that look mistyped."""
-    devices = (device for _pnn, levels in configuration.fences for level in levels for device in level)
-    for device in devices:
-        for name, path in device.secrets:
-            try:
-                secret = read_secret(Path(path), f"the {name} of a fence device")
-                if secret != secret.strip():
-                    yield f"the {name} in '{path}' begins or ends with a space, which counts as a part of it"
-            except ConfigError as failure:
-                yield str(failure)
-
-
-def _check_scripts(paths: Paths, file: Path | None) -> Iterator[Finding]:
+@check(ConfigFiles, Scope.CONFIG)
+def _check_scripts(files: ConfigFiles) -> Iterator[Finding]:
     """Warn if no event script is enabled, if the file of one is missing, or if a site's code is skipped."""
+    paths, file = files.paths, files.file
     if file is not None and not file.is_dir():
         return
     # Imported here because it imports asyncio, which takes a while.
@@ -184,80 +349,3 @@ def _check_scripts(paths: Paths, file: Path | None) -> Iterator[Finding]:
                 f"'{os.path.realpath(script.path)}'; it counts as disabled: install its package again, or "
                 f"run 'ctdbctl script disable {script.name}'"
             )
-
-
-def _check_damaged_copies(directory: Path) -> Iterator[str]:
-    """Damaged databases that the daemon has put aside: they may hold records that no other copy has."""
-    copies = sorted(directory.glob("*.tdb.*.corrupted.*"))
-    if copies:
-        size = sum(each.stat().st_size for each in copies) / 1e6
-        yield (
-            f"{len(copies)} damaged copies of databases take {size:.1f} MB, for example '{copies[0]}'; "
-            "remove them when 'ctdbctl db status' shows that these databases are healthy"
-        )
-
-
-def _run_script_check(paths: Paths, name: str) -> list[str]:
-    """Ask an event script to check its configuration. Older scripts do not know `check`."""
-    script = paths.event_scripts / f"{name}.script"
-    if not os.access(script, os.X_OK):
-        return []
-    try:
-        result = subprocess.run(
-            [script, "check"],
-            env={**os.environ, "CTDB_BASE": str(paths.etc)},
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=_SCRIPT_TIMEOUT_S,
-        )
-    except (OSError, subprocess.TimeoutExpired) as failure:
-        return [f"cannot ask event script '{script}' about its configuration: {failure}"]
-    return [f"{name}: {line}" for line in result.stdout.splitlines()]
-
-
-def load_target(paths: Paths, file: Path | None) -> Configuration:
-    """The configuration that this host uses, or would use with `file`. Raises ConfigError."""
-    if file is None:
-        return load(paths)
-    if file.is_dir():
-        return load_files(paths_in_directory(paths, file))
-    return load_cluster(read_cluster_text(file), str(file), paths)
-
-
-def paths_in_directory(paths: Paths, directory: Path) -> Paths:
-    """`paths`, but with upstream's files in this directory."""
-    directory = directory.absolute()
-    return replace(paths, etc=directory, nodes=str(directory / "nodes"))
-
-
-def read_cluster_text(file: Path) -> str:
-    """The text of a cluster file. Raises ConfigError, also if there is no such file."""
-    text = read_text(file)
-    if text is None:
-        raise ConfigError(
-            f"cannot read '{file}': there is no such file; 'ctdbctl config import' can make one"
-        )
-    return text
-
-
-def _private_interface(configuration: Configuration) -> str:
-    """The interface by which other nodes reach this host, "" if there is none."""
-    own = configuration.settings.node_address
-    nodes = [node.address for node in configuration.nodes if not node.deleted and own in (None, node.address)]
-    return next((interface_of(address) for address in nodes if is_local_address(address)), "")
-
-
-def _own_address(configuration: Configuration) -> Iterator[str]:
-    """Report that this host has no address of the nodes file.
-
-    With a cluster file, loading the configuration has checked this already.
-    """
-    configured = configuration.settings.node_address
-    nodes = [node for node in configuration.nodes if not node.deleted and configured in (None, node.address)]
-    if configuration.cluster is None and nodes and not any(is_local_address(node.address) for node in nodes):
-        addresses = ", ".join(node.address for node in nodes)
-        yield (
-            f"{configuration.paths.nodes}:{nodes[0].line}: this host has none of the addresses {addresses}; "
-            "is the private network up, is it the nodes file of this cluster?"
-        )

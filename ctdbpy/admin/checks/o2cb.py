@@ -9,15 +9,15 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.admin.checks.findings import Finding, error, warning
 from ctdbpy.admin.checks.multipath import DiskStall, disk_stalls, shared_disks
 from ctdbpy.admin.checks.network import firewall_problems, interface_of
-from ctdbpy.admin.configuration.comparison import Finding, error, warning
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.schema.mounts import mounts_of
 from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.services import o2cb
 from ctdbpy.config.services.o2cb import StackCluster
-from ctdbpy.errors import ConfigError, HostError
+from ctdbpy.errors import ConfigError
 
 _KERNEL: Final = Path("/proc/sys/kernel")
 _FSTAB: Final = Path("/etc/fstab")
@@ -167,7 +167,4 @@ def _check_nodes(cluster: StackCluster, nodes: list[ConfiguredNode]) -> Iterator
             yield warning(
                 f"{where}: {title} of this cluster is not an OCFS2 node: it cannot mount the file system"
             )
-    try:
-        yield from (error(f"OCFS2: {text}") for text in port_notes(cluster))
-    except HostError as failure:
-        yield warning(str(failure))
+    yield from (error(f"OCFS2: {text}") for text in port_notes(cluster))

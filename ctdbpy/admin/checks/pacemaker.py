@@ -6,12 +6,16 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-from collections.abc import Iterable
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.configuration.comparison import Finding, error
-from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind, FenceLevels
+from ctdbpy.admin.checks.findings import (
+    Finding,
+    error,
+    note,
+)
+from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind
 
 WAIT_PROGRAM: Final = "ctdb_wait_for_pacemaker"
 FENCE_PROGRAM: Final = "ctdb_fence_with_pacemaker"
@@ -37,39 +41,30 @@ def is_stonith_enabled() -> bool | None:
     )
 
 
-def check_fencing_owner(
-    fences: Iterable[tuple[int, FenceLevels]], stonith_enabled: bool | None
-) -> tuple[list[Finding], list[str]]:
-    """Errors, and a note that names the side that decides. `stonith_enabled` is None without Pacemaker."""
-    devices = [device for _pnn, levels in fences for level in levels for device in level]
+def check_fencing_owner(devices: Sequence[FenceDevice], stonith_enabled: bool | None) -> Iterator[Finding]:
+    """An error, or a note that names the side that decides. `stonith_enabled` is None without Pacemaker."""
     waiting = [device for device in devices if _runs_program(device, WAIT_PROGRAM)]
-    others = [device for device in devices if not _runs_program(device, WAIT_PROGRAM)]
-    if stonith_enabled is None:
-        if waiting or any(_runs_program(device, FENCE_PROGRAM) for device in others):
-            where = (waiting or others)[0].target
-            return [error(f"fence: '{where}' needs Pacemaker, which does not run on this host")], []
-        return [], ["ctdbpyd decides which nodes are fenced"] if devices else []
-    if waiting and not stonith_enabled:
-        text = (
-            f"fence: '{waiting[0].target}' waits for Pacemaker, which fences no nodes (stonith-enabled=false)"
-        )
-        return [error(f"{text}: use {FENCE_PROGRAM}, or enable fencing in Pacemaker")], []
-    if others and stonith_enabled:
+    others = [device for device in devices if device not in waiting]
+    dependent = waiting or [device for device in others if _runs_program(device, FENCE_PROGRAM)]
+    if dependent and stonith_enabled is None:
+        yield error(f"fence: '{dependent[0].target}' needs Pacemaker, which does not run on this host")
+    elif waiting and not stonith_enabled:
+        text = f"'{waiting[0].target}' waits for Pacemaker, which fences no nodes (stonith-enabled=false)"
+        yield error(f"fence: {text}: use {FENCE_PROGRAM}, or enable fencing in Pacemaker")
+    elif others and stonith_enabled:
         both = f"both Pacemaker and ctdbpyd decide which nodes are fenced, the latter by '{others[0].title}'"
-        return [
-            error(
-                f"fence: {both}: use {WAIT_PROGRAM} for every node, or set stonith-enabled=false in Pacemaker"
-            )
-        ], []
-    if stonith_enabled:
-        if waiting:
-            return [], ["Pacemaker decides which nodes are fenced, and ctdbpyd waits for it"]
-        return [], [
+        repair = f"use {WAIT_PROGRAM} for every node, or set stonith-enabled=false in Pacemaker"
+        yield error(f"fence: {both}: {repair}")
+    elif waiting:
+        yield note("Pacemaker decides which nodes are fenced, and ctdbpyd waits for it")
+    elif stonith_enabled:
+        yield note(
             f"Pacemaker decides which nodes are fenced. ctdbpyd does not wait for it: {WAIT_PROGRAM} does"
-        ]
-    return [], ["ctdbpyd decides which nodes are fenced"] if devices else [
-        "neither Pacemaker nor ctdbpyd fences nodes"
-    ]
+        )
+    elif devices:
+        yield note("ctdbpyd decides which nodes are fenced")
+    elif stonith_enabled is not None:
+        yield note("neither Pacemaker nor ctdbpyd fences nodes")
 
 
 def _runs_program(device: FenceDevice, program: str) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
+from ctdbpy.admin.checks.peers import differing_values
 from ctdbpy.admin.commands.answers import Answer, pnn_or_none
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.states import NodeState, node_states
@@ -209,14 +210,10 @@ def status(cluster: Cluster, *, settle_s: float = snapshot.SETTLE_S) -> ClusterS
 
 def mixed_release_notes(nodes: Iterable[NodeState]) -> Iterator[str]:
     """Yield a note if nodes run different releases. New features stay off until all nodes support them."""
-    by_release: dict[str, list[str]] = {}
-    for node in nodes:
-        if "DISCONNECTED" not in node.state:
-            release = (node.profile or {}).get("version") or "an older one"
-            by_release.setdefault(release, []).append(str(node.node))
-    if len(by_release) > 1:
-        summary = "; ".join(f"{release} on node {', '.join(pnns)}" for release, pnns in by_release.items())
-        yield f"nodes run different releases: {summary}. Finish the upgrade soon"
+    present = (node for node in nodes if "DISCONNECTED" not in node.state)
+    releases = {node.node: (node.profile or {}).get("version") or "an older one" for node in present}
+    if values := differing_values(releases):
+        yield f"nodes run different releases: {'; '.join(values)}. Finish the upgrade soon"
 
 
 def unsafe_handle_notes(nodes: Iterable[NodeState]) -> Iterator[str]:

@@ -3,26 +3,22 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.admin.checks.registry import Scope
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.admin.configuration.comparison import (
-    compare,
-    reported_errors,
-    reported_warnings,
-    request_reports,
-    skewed_clocks,
+    check_nodes,
 )
 from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S
 from ctdbpy.admin.configuration.rollout import apply_plan, make_plan
 from ctdbpy.client.connection import Connection
-from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.facts import parse_facts
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS, parse_log_level
 from ctdbpy.config.parsing.quantities import format_quantity, parse_quantity
@@ -168,16 +164,8 @@ def check(cluster: Cluster, *, text: str = "") -> Checked:
     Args:
         text: The content of the file. If empty, the nodes check their current configuration.
     """
-    connection = cluster.connection
-    action = ConfigurationAction.CHECK if text else ConfigurationAction.READ
-    began_us = time.time_ns() // 1000
-    nodes = connected(cluster.nodes())
-    reports, found = request_reports(connection, ConfigurationRequest(action, text), nodes)
-    found += skewed_clocks(reports, began_us, time.time_ns() // 1000)
-    found += reported_errors(reports, (), None)
-    found += compare(reports, is_file=bool(text))
-    found += reported_warnings(connection)
-    return Checked(tuple(ConfigurationFinding(each.level, each.text) for each in found))
+    findings = check_nodes(cluster.connection, Scope.CONFIG_API, text)
+    return Checked(tuple(ConfigurationFinding(**each.as_data()) for each in findings))
 
 
 @command("Configuration", Role.ADMINISTER, secrets=("text",))

@@ -1,50 +1,102 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Compares the configurations of nodes: different settings, clocks that differ, errors that they report."""
+"""The cluster-wide part of `config check`: configuration drift, errors of nodes, clocks and missing links."""
 
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.admin.checks.findings import (
+    Finding,
+    error,
+    format_nodes,
+    from_daemon_warning,
+    warning,
+)
+from ctdbpy.admin.checks.network import diagnose_port
+from ctdbpy.admin.checks.peers import Clocks, clock_ahead_s
+from ctdbpy.admin.checks.registry import Scope, check, run_checks
 from ctdbpy.admin.health.verdict import TROUBLE
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.config.facts import ADDRESS, NODE, TUNABLE, changes, is_shared, parse_facts
-from ctdbpy.wire.constants import UNKNOWN_PNN
+from ctdbpy.config.schema.nodes import PORT_DEFAULT
+from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.extensions import GIVEN_FILE
-from ctdbpy.wire.structures import ConfigurationReport, ConfigurationRequest, ReasonReport
+from ctdbpy.wire.structures import (
+    ConfigurationAction,
+    ConfigurationReport,
+    ConfigurationRequest,
+    NodeEntry,
+    NodeMap,
+    ReasonReport,
+)
 
-#: Clocks may differ by this much without a warning: logs of nodes can still be read side by side.
-CLOCK_SKEW_MAX_S: Final = 1.0
 #: At most this many changes are listed for one node.
 CHANGES_LISTED_MAX: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
-    """An error that has to be corrected (`error`), or a hint (`warning`)."""
+class NodeReports:
+    """The reports of the connected nodes. is_file: They are not about the files in use."""
 
-    level: str
-    text: str
-
-    @property
-    def is_error(self) -> bool:
-        return self.level == "error"
-
-    def as_data(self) -> dict[str, str]:
-        """The finding as JSON data."""
-        return {"level": self.level, "text": self.text}
+    connection: Connection
+    nodes: Collection[NodeEntry]
+    reports: Mapping[int, ConfigurationReport]
+    is_file: bool
 
 
-def error(text: str) -> Finding:
-    return Finding("error", text)
+def check_nodes(
+    connection: Connection, scope: Scope, text: str, file: Path | None = None, known: Collection[str] = ()
+) -> list[Finding]:
+    """Have all nodes check the cluster file `text`, or their own files if it is "". Raises ClientError.
+
+    file: Its name for messages. known: Errors that were reported already.
+    """
+    request = ConfigurationRequest(ConfigurationAction.CHECK if text else ConfigurationAction.READ, text)
+    nodes = Cluster(connection).nodes()
+    began_us = time.time_ns() // 1000
+    reports, findings = request_reports(connection, request, connected(nodes))
+    findings += skewed_clocks(reports, began_us, time.time_ns() // 1000, scope)
+    findings += reported_errors(reports, known, file)
+    return findings + run_checks(NodeReports(connection, nodes, reports, bool(text or file)), scope)
 
 
-def warning(text: str) -> Finding:
-    return Finding("warning", text)
+@check(NodeReports, Scope.CONFIG | Scope.CONFIG_API)
+def _check_drift_and_warnings(cluster: NodeReports) -> Iterator[Finding]:
+    yield from compare(cluster.reports, is_file=cluster.is_file)
+    yield from reported_warnings(cluster.connection)
+
+
+@check(NodeReports, Scope.CONFIG)
+def _check_links(cluster: NodeReports) -> Iterator[Finding]:
+    """Missing links, from this node and between other nodes."""
+    connection, reachable = cluster.connection, connected(cluster.nodes)
+    report = cluster.reports.get(connection.pnn)
+    port = int(parse_facts(report.running if report else "").get("[cluster] port", PORT_DEFAULT))
+    known = {node.pnn: node for node in cluster.nodes if not node.flags & NodeFlag.DELETED}
+    own = known[connection.pnn].address.host
+    for pnn, node in known.items():
+        if pnn not in reachable:
+            yield error(
+                f"node {pnn}: this node has no link to it: {diagnose_port(own, node.address.host, port)}"
+            )
+    maps = connection.controls(Control.GET_NODEMAP, nodes=[pnn for pnn in reachable if pnn != connection.pnn])
+    for pnn, reply in sorted(maps.items()):
+        if reply.status != 0:
+            continue
+        nodemap: NodeMap = decode_reply(Control.GET_NODEMAP, reply.data)
+        for node in nodemap.nodes:
+            if node.pnn in reachable and node.flags & NodeFlag.DISCONNECTED and node.pnn != pnn:
+                yield error(
+                    f"node {pnn}: it has no link to node {node.pnn} ({node.address.host}), this node has; "
+                    f"look for a firewall or a cable: run 'ctdbctl config check' on node {pnn}"
+                )
 
 
 def reported_warnings(connection: Connection) -> Iterator[Finding]:
@@ -78,24 +130,11 @@ def request_reports(
 
 
 def skewed_clocks(
-    reports: Mapping[int, ConfigurationReport], began_us: int, ended_us: int
-) -> Iterator[Finding]:
-    """Warn of nodes whose clock differs from this node's.
-
-    began_us, ended_us: This node's time before and after the nodes were asked.
-    """
-    for pnn, report in reports.items():
-        ahead_s = clock_ahead_s(report.wall_us, began_us, ended_us)
-        if abs(ahead_s) > CLOCK_SKEW_MAX_S:
-            direction = "ahead of" if ahead_s > 0 else "behind"
-            yield warning(
-                f"node {pnn}: its clock is {abs(ahead_s):.1f} s {direction} this node's; run NTP on all nodes"
-            )
-
-
-def clock_ahead_s(wall_us: int, began_us: int, ended_us: int) -> float:
-    """How far another host's clock is ahead, if it showed `wall_us` between these times of this host."""
-    return max(wall_us - ended_us, 0) / 1e6 or min(wall_us - began_us, 0) / 1e6
+    reports: Mapping[int, ConfigurationReport], began_us: int, ended_us: int, scope: Scope = Scope.CONFIG
+) -> list[Finding]:
+    """Check the clocks in reports that were made between these two times of this node."""
+    ahead = {f"node {pnn}": clock_ahead_s(each.wall_us, began_us, ended_us) for pnn, each in reports.items()}
+    return run_checks(Clocks("this node", ahead), scope)
 
 
 def reported_errors(
@@ -105,15 +144,14 @@ def reported_errors(
 
     Errors that are already in `said` are left out.
     """
-    by_line: dict[tuple[bool, str], list[int]] = {}
+    by_finding: dict[Finding, list[int]] = {}
     for pnn, report in reports.items():
-        for line in report.problems.splitlines():
-            by_line.setdefault((True, with_file_name(line, file)), []).append(pnn)
-        for line in report.notes.splitlines():
-            by_line.setdefault((" is ignored" in line, with_file_name(line, file)), []).append(pnn)
-    for (is_error, line), pnns in by_line.items():
-        if line not in said:
-            yield Finding("error" if is_error else "warning", f"{_format_nodes(pnns)}: {line}")
+        for lines, to_finding in ((report.problems, error), (report.notes, from_daemon_warning)):
+            for line in lines.splitlines():
+                by_finding.setdefault(to_finding(with_file_name(line, file)), []).append(pnn)
+    for finding, pnns in by_finding.items():
+        if finding.text not in said:
+            yield replace(finding, text=f"{format_nodes(pnns)}: {finding.text}")
 
 
 def with_file_name(line: str, file: Path | None) -> str:
@@ -126,40 +164,23 @@ def with_file_name(line: str, file: Path | None) -> str:
 def compare(reports: Mapping[int, ConfigurationReport], *, is_file: bool) -> Iterator[Finding]:
     """Differences between the nodes, and between a node and its own files."""
     running = {pnn: parse_facts(report.running) for pnn, report in reports.items()}
-    yield from _differences(running, "run with")
-    if not is_file:
-        in_files = {pnn: parse_facts(report.found) for pnn, report in reports.items() if report.found}
-        drifted = set(_differing_names(running))
-        yield from (
-            finding
-            for name, finding in _named_differences(in_files, "have files with")
-            if name not in drifted
-        )
-        for pnn, facts in in_files.items():
-            changed = list(changes(running[pnn], facts))
-            if changed:
-                listed = "; ".join(
-                    f"{name}: {after or 'none'} instead of {before or 'none'}"
-                    for name, before, after in changed[:CHANGES_LISTED_MAX]
-                )
-                more = (
-                    f"; and {len(changed) - CHANGES_LISTED_MAX} more"
-                    if len(changed) > CHANGES_LISTED_MAX
-                    else ""
-                )
-                yield warning(f"node {pnn}: its files differ from what it runs with: {listed}{more}")
+    in_files = {pnn: parse_facts(each.found) for pnn, each in reports.items() if each.found and not is_file}
+    drifted = dict(_differences(running, "run with"))
+    yield from drifted.values()
+    yield from (each for name, each in _differences(in_files, "have files with") if name not in drifted)
+    for pnn, facts in in_files.items():
+        changed = changes(running[pnn], facts)
+        texts = [
+            f"{name}: {after or 'none'} instead of {before or 'none'}" for name, before, after in changed
+        ]
+        if len(texts) > CHANGES_LISTED_MAX:
+            texts[CHANGES_LISTED_MAX:] = [f"and {len(texts) - CHANGES_LISTED_MAX} more"]
+        if texts:
+            yield warning(f"node {pnn}: its files differ from what it runs with: {'; '.join(texts)}")
     yield from _check_addresses(running)
 
 
-def _differing_names(facts: Mapping[int, Mapping[str, str]]) -> Iterator[str]:
-    return (name for name, _finding in _named_differences(facts, ""))
-
-
-def _differences(facts: Mapping[int, Mapping[str, str]], verb: str) -> Iterator[Finding]:
-    return (finding for _name, finding in _named_differences(facts, verb))
-
-
-def _named_differences(facts: Mapping[int, Mapping[str, str]], verb: str) -> Iterator[tuple[str, Finding]]:
+def _differences(facts: Mapping[int, Mapping[str, str]], verb: str) -> Iterator[tuple[str, Finding]]:
     names = dict.fromkeys(name for each in facts.values() for name in each if is_shared(name))
     for name in names:
         by_value: dict[str, list[int]] = {}
@@ -168,7 +189,7 @@ def _named_differences(facts: Mapping[int, Mapping[str, str]], verb: str) -> Ite
             if name in each or not name.startswith(("[", TUNABLE)):
                 by_value.setdefault(each.get(name, "none"), []).append(pnn)
         if len(by_value) > 1:
-            listed = ", ".join(f"'{value}' on {_format_nodes(pnns)}" for value, pnns in by_value.items())
+            listed = ", ".join(f"'{value}' on {format_nodes(pnns)}" for value, pnns in by_value.items())
             yield name, error(f"nodes {verb} a different {name}: {listed}; make it the same on all nodes")
 
 
@@ -188,7 +209,7 @@ def _check_addresses(running: Mapping[int, Mapping[str, str]]) -> Iterator[Findi
                 hosts.setdefault(name.removeprefix(ADDRESS), {}).setdefault(prefix, []).append(pnn)
     for address, by_prefix in hosts.items():
         if len(by_prefix) > 1:
-            listed = ", ".join(f"'{prefix}' on {_format_nodes(pnns)}" for prefix, pnns in by_prefix.items())
+            listed = ", ".join(f"'{prefix}' on {format_nodes(pnns)}" for prefix, pnns in by_prefix.items())
             yield error(f"public address {address} has different prefix lengths: {listed}")
         if address in private:
             yield error(f"public address {address} is the private address of node {private[address]}")
@@ -197,7 +218,3 @@ def _check_addresses(running: Mapping[int, Mapping[str, str]]) -> Iterator[Findi
         yield warning(
             f"only one node may host {', '.join(single_node)}: no other node can take over when it fails"
         )
-
-
-def _format_nodes(pnns: Collection[int]) -> str:
-    return ("node " if len(pnns) == 1 else "nodes ") + ", ".join(map(str, sorted(pnns)))

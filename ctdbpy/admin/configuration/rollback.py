@@ -11,8 +11,9 @@ import time
 from collections.abc import Collection
 from typing import Final
 
+from ctdbpy.admin.checks.findings import Cause, Level
 from ctdbpy.admin.health import snapshot
-from ctdbpy.admin.health.verdict import SUSPENDED, Cause, Level, Snapshot, evaluate, why_unserved
+from ctdbpy.admin.health.verdict import SUSPENDED, Snapshot, evaluate, why_unserved
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.admin.checks.findings import format_pnns
 from ctdbpy.admin.configuration.comparison import request_reports, with_file_name
 from ctdbpy.admin.configuration.rollback import (
     ROLLBACK_AFTER_S,
@@ -131,7 +132,7 @@ def make_plan(
     unreachable = _unreachable_nodes(new_file, nodes, reachable)
     if unreachable and not skip_unreachable:
         raise ClientError(
-            f"cannot apply '{source}': no daemon answers on node {_format_pnns(unreachable)}; start it, "
+            f"cannot apply '{source}': no daemon answers on node {format_pnns(unreachable)}; start it, "
             "reach the host with --via, or leave it out with --skip-unreachable and apply again later"
         )
     _check_deleted(new_file, nodes, reachable, source)
@@ -256,8 +257,8 @@ def _quorum_warnings(
     voters, missing = rule.voters.intersection(running), rule.voters.intersection(new_nodes)
     if missing and len(voters) == rule.votes_needed:
         yield (
-            f"from now on nodes need {rule}: until node {_format_pnns(missing)} runs, the cluster stops if "
-            f"any of node {_format_pnns(voters)} fails; start the new node right after this"
+            f"from now on nodes need {rule}: until node {format_pnns(missing)} runs, the cluster stops if "
+            f"any of node {format_pnns(voters)} fails; start the new node right after this"
         )
 
 
@@ -299,7 +300,7 @@ def _format_changes(plan: _Changes) -> Iterator[str]:
         for each in changed:
             by_change.setdefault(each, []).append(pnn)
     for (name, before, after), pnns in by_change.items():
-        where = "every node" if len(pnns) == len(plan) else f"node {_format_pnns(pnns)}"
+        where = "every node" if len(pnns) == len(plan) else f"node {format_pnns(pnns)}"
         when = "at once"
         if _needs_restart(name):
             when = "after a restart of all nodes together" if name in NEED_FULL_RESTART else "after a restart"
@@ -326,7 +327,7 @@ def _stored_file_ids(cluster: Cluster, nodes: Collection[int], expected: str) ->
     stored_ids = {pnn: parse_facts(report.found).get(FILES, "") for pnn, report in reports.items()}
     if expected and (others := [pnn for pnn in nodes if stored_ids.get(pnn) != expected]):
         raise ClientError(
-            f"cannot apply it, nothing was changed: the configuration on node {_format_pnns(others)} is "
+            f"cannot apply it, nothing was changed: the configuration on node {format_pnns(others)} is "
             "another one, or has an error; see 'ctdbctl config check', and run 'ctdbctl config apply' with "
             "the right file"
         )
@@ -451,7 +452,3 @@ def _needs_restart(name: str) -> bool:
 
 def _names_needing_restart(changed: list[tuple[str, str | None, str | None]]) -> list[str]:
     return [name for name, _before, _after in changed if _needs_restart(name)]
-
-
-def _format_pnns(pnns: Collection[int]) -> str:
-    return ", ".join(map(str, sorted(pnns)))

@@ -5,6 +5,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
+from ctdbpy.admin.checks.findings import (
+    format_pnns,
+)
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.client.quorum import profiles_of
 from ctdbpy.wire.link_security import PLAIN, REFUSED, LinkSecurity, LinkStates
 from ctdbpy.wire.profiles import Profile
 
@@ -46,7 +52,7 @@ def security_notes(profiles: Mapping[int, Profile], own: int, connected: Collect
         return
     if plain := [pnn for pnn in connected if link_of(profiles, own, pnn) == PLAIN]:
         yield (
-            f"the link with node {_format_pnns(plain)} is plain, because that node has no cluster key, or "
+            f"the link with node {format_pnns(plain)} is plain, because that node has no cluster key, or "
             f"runs a release without secure links: {DANGER}"
         )
         return
@@ -57,10 +63,12 @@ def security_notes(profiles: Mapping[int, Profile], own: int, connected: Collect
     ]
     if accepting_plain:
         yield (
-            f"all links are secure, but node {_format_pnns(accepting_plain)} still accepts plain ones: set "
+            f"all links are secure, but node {format_pnns(accepting_plain)} still accepts plain ones: set "
             "'link security' to 'require' under 'settings: cluster:'"
         )
 
 
-def _format_pnns(pnns: Collection[int]) -> str:
-    return ", ".join(map(str, sorted(pnns)))
+def query_security_notes(connection: Connection) -> list[str]:
+    """`security_notes` for the node of this connection. Raises ClientError."""
+    others = [pnn for pnn in connected(Cluster(connection).nodes()) if pnn != connection.pnn]
+    return list(security_notes(profiles_of(connection), connection.pnn, others))

@@ -8,11 +8,17 @@ facts that `snapshot` collects. The CLI, the metrics and the web UI only show th
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from enum import IntEnum, StrEnum
 from typing import Final
 
+from ctdbpy.admin.checks.findings import (
+    Cause,
+    Finding,
+    Level,
+    format_nodes,
+)
+from ctdbpy.admin.checks.registry import Scope, check, checks_of, run_checks
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.fences import WAITS_FOR_FENCING
 from ctdbpy.wire.mtu import WRONG_MTU
@@ -37,42 +43,6 @@ _FENCING: Final = WAITS_FOR_FENCING.format(pnn=r"(\d+)")
 _NO_LINK: Final = "none of its public addresses has a link"
 #: Part of a remote node's text if it reaches no node of the main site.
 CUT_OFF: Final = "cut off from the main site"
-
-
-class Level(IntEnum):
-    """Severity. ERROR: clients cannot work. WARNING: an administrator should look."""
-
-    OK = 0
-    WARNING = 1
-    ERROR = 2
-
-
-class Cause(StrEnum):
-    """The subject of a finding, as one word for programs. Each has an alert in etc/prometheus."""
-
-    NO_SERVICE = "no_service"
-    ADDRESS_UNSERVED = "address_unserved"
-    NO_HEALTHY_NODE = "no_healthy_node"
-    NODE_SUSPENDED = "node_suspended"
-    NODE_DISCONNECTED = "node_disconnected"
-    NODE_BANNED = "node_banned"
-    NODE_STOPPED = "node_stopped"
-    NODE_DISABLED = "node_disabled"
-    NODE_UNHEALTHY = "node_unhealthy"
-    DATABASE_DAMAGED = "database_damaged"
-    TROUBLE = "trouble"
-
-
-@dataclass(frozen=True, slots=True)
-class Finding:
-    """A problem that an administrator should know, how to repair it, and the node or address concerned."""
-
-    level: Level
-    cause: Cause
-    text: str
-    repair: str = ""
-    node: int | None = None
-    address: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,8 +106,7 @@ class HealthVerdict:
 
 def evaluate(sight: Snapshot) -> HealthVerdict:
     """Look for all known problems. The worst come first, and causes before their consequences."""
-    findings = [finding for cause in CAUSES for finding in cause(sight)]
-    findings.sort(key=lambda finding: -finding.level)
+    findings = sorted(run_checks(sight, Scope.STATUS), key=lambda finding: -finding.level)
     return HealthVerdict(tuple(findings), _summary(sight))
 
 
@@ -148,9 +117,10 @@ def _summary(snapshot: Snapshot) -> str:
     return text
 
 
-# -- causes ------------------------------------------------------------------------------------------
+# -- checks: causes come before their consequences ---------------------------------------------------
 
 
+@check(Snapshot, Scope.STATUS)
 def _check_outage(snapshot: Snapshot) -> Iterator[Finding]:
     """No reachable node serves records."""
     active = [node for node in snapshot.nodes if not node.flags & NodeFlag.INACTIVE]
@@ -210,6 +180,22 @@ def _wrong_mtu(snapshot: Snapshot, pnn: int) -> str:
     return next((text for text in snapshot.said(pnn, TROUBLE) if WRONG_MTU in text), "")
 
 
+@check(Snapshot, Scope.STATUS)
+def _check_shared_fault(snapshot: Snapshot) -> Iterator[Finding]:
+    """Nodes keep the public addresses although they cannot serve them well, because no node is better."""
+    holders = sorted({pnn for pnn in snapshot.addresses.values() if pnn is not None})
+    unhealthy = [pnn for pnn in holders if snapshot.flags(pnn) == NodeFlag.UNHEALTHY]
+    if holders and all(_NO_LINK in snapshot.said(pnn, TROUBLE) for pnn in holders):
+        text = "no public address has a link; they stay where they are"
+        yield Finding(Level.ERROR, Cause.NO_SERVICE, text, "check the switch of the public network")
+    elif unhealthy and all(node.flags for node in snapshot.nodes):
+        why = snapshot.reason(unhealthy[0], NodeFlag.UNHEALTHY)
+        text = "no node is healthy, so the public addresses stay where they are" + (f": {why}" if why else "")
+        repair = "repair what the nodes share; 'ctdbctl script status' shows more"
+        yield Finding(Level.ERROR, Cause.NO_HEALTHY_NODE, text, _hint(why) or repair)
+
+
+@check(Snapshot, Scope.STATUS)
 def _check_addresses(snapshot: Snapshot) -> Iterator[Finding]:
     """Public addresses that no node serves although nodes are in service. One finding for each cause."""
     if any(_check_outage(snapshot)):
@@ -227,20 +213,6 @@ def _check_addresses(snapshot: Snapshot) -> Iterator[Finding]:
         yield Finding(level, Cause.ADDRESS_UNSERVED, text, repair, address=unserved[0])
 
 
-def _check_shared_fault(snapshot: Snapshot) -> Iterator[Finding]:
-    """Nodes keep the public addresses although they cannot serve them well, because no node is better."""
-    holders = sorted({pnn for pnn in snapshot.addresses.values() if pnn is not None})
-    unhealthy = [pnn for pnn in holders if snapshot.flags(pnn) == NodeFlag.UNHEALTHY]
-    if holders and all(_NO_LINK in snapshot.said(pnn, TROUBLE) for pnn in holders):
-        text = "no public address has a link; they stay where they are"
-        yield Finding(Level.ERROR, Cause.NO_SERVICE, text, "check the switch of the public network")
-    elif unhealthy and all(node.flags for node in snapshot.nodes):
-        why = snapshot.reason(unhealthy[0], NodeFlag.UNHEALTHY)
-        text = "no node is healthy, so the public addresses stay where they are" + (f": {why}" if why else "")
-        repair = "repair what the nodes share; 'ctdbctl script status' shows more"
-        yield Finding(Level.ERROR, Cause.NO_HEALTHY_NODE, text, _hint(why) or repair)
-
-
 def why_unserved(sight: Snapshot, address: str) -> tuple[str, str]:
     """What keeps each node from serving an address, and how to repair that."""
     #: By interface name and problem, the nodes concerned. So each problem is named once.
@@ -253,7 +225,7 @@ def why_unserved(sight: Snapshot, address: str) -> tuple[str, str]:
             for each in known:
                 interfaces.setdefault((each.name, _interface_problem(sight, pnn, each.name)), []).append(pnn)
     reasons = [
-        f"interface {name} of {_format_nodes(pnns)} {what}" for (name, what), pnns in interfaces.items()
+        f"interface {name} of {format_nodes(pnns)} {what}" for (name, what), pnns in interfaces.items()
     ] + reasons
     reasons += [
         f"node {node.pnn} is {_why_ineligible(sight, node.pnn)}"
@@ -272,14 +244,22 @@ def _interface_problem(snapshot: Snapshot, pnn: int, name: str) -> str:
     return next(reports, f"{prefix}has no link").removeprefix(prefix)
 
 
-def _format_nodes(pnns: Sequence[int]) -> str:
-    return f"node{'s' if len(pnns) > 1 else ''} {', '.join(map(str, pnns))}"
-
-
 def _is_disconnected(node: NodeEntry) -> bool:
     return bool(node.flags & NodeFlag.DISCONNECTED)
 
 
+@check(Snapshot, Scope.STATUS)
+def _check_suspended(snapshot: Snapshot) -> Iterator[Finding]:
+    """Nodes that are suspended while others serve."""
+    active = [node for node in snapshot.nodes if not node.flags & NodeFlag.INACTIVE]
+    suspended = [(node.pnn, why) for node in active for why in snapshot.said(node.pnn, SUSPENDED)]
+    if len(suspended) < len(active) and not snapshot.is_recovering:
+        for pnn, why in suspended:
+            text = f"node {pnn} is suspended: {why}"
+            yield Finding(Level.WARNING, Cause.NODE_SUSPENDED, text, _repair(snapshot, why), node=pnn)
+
+
+@check(Snapshot, Scope.STATUS)
 def _check_node_flags(snapshot: Snapshot) -> Iterator[Finding]:
     """Nodes that are disconnected, banned, stopped, disabled or unhealthy."""
     for node in snapshot.nodes:
@@ -295,6 +275,7 @@ def _check_node_flags(snapshot: Snapshot) -> Iterator[Finding]:
                 break
 
 
+@check(Snapshot, Scope.STATUS)
 def _check_links(snapshot: Snapshot) -> Iterator[Finding]:
     """Two nodes do not reach each other, although a third one reaches both."""
     addresses = {node.pnn: node.address.host for node in snapshot.nodes}
@@ -316,16 +297,16 @@ def _check_links(snapshot: Snapshot) -> Iterator[Finding]:
             yield Finding(Level.WARNING, Cause.TROUBLE, text, repair)
 
 
-def _check_suspended(snapshot: Snapshot) -> Iterator[Finding]:
-    """Nodes that are suspended while others serve."""
-    active = [node for node in snapshot.nodes if not node.flags & NodeFlag.INACTIVE]
-    suspended = [(node.pnn, why) for node in active for why in snapshot.said(node.pnn, SUSPENDED)]
-    if len(suspended) < len(active) and not snapshot.is_recovering:
-        for pnn, why in suspended:
-            text = f"node {pnn} is suspended: {why}"
-            yield Finding(Level.WARNING, Cause.NODE_SUSPENDED, text, _repair(snapshot, why), node=pnn)
+@check(Snapshot, Scope.STATUS)
+def _check_databases(snapshot: Snapshot) -> Iterator[Finding]:
+    """Persistent databases that cannot be used."""
+    for name, why in snapshot.damaged.items():
+        text = f"database '{name}' of node {snapshot.pnn} is damaged: {why}"
+        repair = "start a node that has a good copy, or restore a backup: 'ctdbctl db restore FILE'"
+        yield Finding(Level.WARNING, Cause.DATABASE_DAMAGED, text, repair, node=snapshot.pnn)
 
 
+@check(Snapshot, Scope.STATUS)
 def _check_node_warnings(snapshot: Snapshot) -> Iterator[Finding]:
     """Problems that nodes report although they serve. The same report of several nodes is one finding."""
     by_text: dict[str, list[int]] = {}
@@ -338,29 +319,11 @@ def _check_node_warnings(snapshot: Snapshot) -> Iterator[Finding]:
     for text, pnns in by_text.items():
         only_node = pnns[0] if len(pnns) == 1 else None
         yield Finding(
-            Level.WARNING, Cause.TROUBLE, f"{_format_nodes(pnns)}: {text}", _hint(text), node=only_node
+            Level.WARNING, Cause.TROUBLE, f"{format_nodes(pnns)}: {text}", _hint(text), node=only_node
         )
 
 
-def _check_databases(snapshot: Snapshot) -> Iterator[Finding]:
-    """Persistent databases that cannot be used."""
-    for name, why in snapshot.damaged.items():
-        text = f"database '{name}' of node {snapshot.pnn} is damaged: {why}"
-        repair = "start a node that has a good copy, or restore a backup: 'ctdbctl db restore FILE'"
-        yield Finding(Level.WARNING, Cause.DATABASE_DAMAGED, text, repair, node=snapshot.pnn)
-
-
-#: Called in this order: causes come before their consequences.
-CAUSES: Final[tuple[Callable[[Snapshot], Iterable[Finding]], ...]] = (
-    _check_outage,
-    _check_shared_fault,
-    _check_addresses,
-    _check_suspended,
-    _check_node_flags,
-    _check_links,
-    _check_databases,
-    _check_node_warnings,
-)
+CAUSES: Final = checks_of(Snapshot, Scope.STATUS)
 
 #: Flags that have another name than their cause.
 _CAUSE_NAMES: Final = {NodeFlag.PERMANENTLY_DISABLED: "disabled"}
@@ -460,7 +423,7 @@ def _repair(snapshot: Snapshot, why: str) -> str:
     disconnected = [node.pnn for node in snapshot.nodes if _is_disconnected(node)]
     repair = _hint(why)
     if disconnected and repair == _HINTS[0][1]:
-        return f"start ctdbpyd on {_format_nodes(disconnected)}, or repair the network"
+        return f"start ctdbpyd on {format_nodes(disconnected)}, or repair the network"
     return repair or "see 'ctdbctl why' and the log of the leader"
 
 

@@ -10,9 +10,9 @@ from typing import Any
 
 import click
 
+from ctdbpy.admin.checks.findings import Cause, Level
 from ctdbpy.admin.commands import cluster
 from ctdbpy.admin.commands.answers import to_json_data
-from ctdbpy.admin.health.verdict import Cause, Level
 from ctdbpy.admin.qualify.drift import with_qualification
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand, watch_option

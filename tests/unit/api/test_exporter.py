@@ -16,7 +16,7 @@ import pytest
 from prometheus_client import Metric
 from prometheus_client.parser import text_string_to_metric_families
 
-from ctdbpy.admin.health.verdict import Cause
+from ctdbpy.admin.checks.findings import Cause
 from ctdbpy.api.exporter import IDLE_MAX, ExporterServer, main
 from ctdbpy.api.metrics import FLAG_NAMES
 from ctdbpy.client import databases

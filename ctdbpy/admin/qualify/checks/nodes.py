@@ -7,14 +7,17 @@ from collections.abc import Iterator, Mapping
 from statistics import median
 from typing import Any, Final
 
+from ctdbpy.admin.checks.findings import (
+    format_nodes,
+)
+from ctdbpy.admin.checks.peers import Clocks, Versions, differing_values
+from ctdbpy.admin.checks.registry import Scope, run_checks
 from ctdbpy.admin.qualify.context import CheckFailed, Measurement, NotTested, RunContext, Test
-from ctdbpy.admin.qualify.pool import ClockOffset, measure_offset
+from ctdbpy.admin.qualify.pool import measure_offset
 from ctdbpy.config.services import o2cb
 
 #: A commit to a persistent database waits for several syncs, and Samba commits at logins of new users.
 _SYNC_SLOW_MS: Final = 50.0
-#: Kerberos allows five minutes. Times of files and logs are confusing long before.
-_SKEW_S: Final = 1.0
 #: With `kernel oplocks`, smbd gets a signal for each oplock that breaks.
 _SIGNALS_MIN: Final = 4096
 _CONNTRACK_USAGE_MAX: Final = 0.8
@@ -125,23 +128,14 @@ def _limit_problems(facts: Facts, refused: Mapping[str, str]) -> Iterator[str]:
 
 def check_clocks(context: RunContext) -> Measurement:
     """The clocks of the nodes agree, and are synchronized."""
-    found = {agent.node.pnn: measure_offset(agent, "wall_clock") for agent in context.new_agents()}
-    skew_s = _skew_s(found)
-    unsynchronized = [f"node {pnn}" for pnn, facts in context.facts.items() if not facts["clock_is_kept"]]
-    if skew_s > _SKEW_S:
-        raise CheckFailed(f"the clocks of the nodes differ by {skew_s:.1f} s", repair="run NTP on all nodes")
-    if unsynchronized:
-        raise CheckFailed(
-            f"the clock of {', '.join(unsynchronized)} is not synchronized", repair="run NTP on all nodes"
-        )
-    return Measurement(f"{skew_s * 1000:.0f} ms apart at most")
-
-
-def _skew_s(clocks: Mapping[int, ClockOffset]) -> float:
-    """A lower bound for the skew between the clocks."""
-    earliest = min(clocks.values(), key=lambda clock: clock.ahead_s)
-    latest = max(clocks.values(), key=lambda clock: clock.ahead_s)
-    return max(0.0, latest.ahead_s - latest.error_s - earliest.ahead_s - earliest.error_s)
+    clocks = {str(agent.node): measure_offset(agent, "wall_clock") for agent in context.new_agents()}
+    earliest = min(clocks, key=lambda node: clocks[node].ahead_s)
+    base_s = clocks[earliest].ahead_s + clocks[earliest].error_s
+    ahead_s = {node: max(0.0, each.ahead_s - each.error_s - base_s) for node, each in clocks.items()}
+    _require_no_findings(Clocks(earliest, ahead_s))
+    if pnns := [pnn for pnn, facts in context.facts.items() if not facts["clock_is_kept"]]:
+        raise CheckFailed(f"no time synchronization on {format_nodes(pnns)}", repair="run NTP on all nodes")
+    return Measurement(f"{max(ahead_s.values()) * 1000:.0f} ms apart at most")
 
 
 def check_sysctls(context: RunContext) -> Measurement:
@@ -155,11 +149,9 @@ def check_sysctls(context: RunContext) -> Measurement:
                 f"node {pnn} tracks {count} connections of {maximum} (nf_conntrack_max): it will refuse new "
                 "ones"
             )
-    settings = {
-        pnn: {name: value for name, value in facts["settings"].items() if "conntrack" not in name}
-        for pnn, facts in context.facts.items()
-    }
-    problems += _differences(settings)
+    for name, by_node in _by_name({pnn: facts["settings"] for pnn, facts in context.facts.items()}).items():
+        if "conntrack" not in name and (values := differing_values(by_node)):
+            problems.append(f"{name} differs: {', '.join(values)}")
     if problems:
         raise CheckFailed("; ".join(problems), repair="set them alike in /etc/sysctl.d on all nodes")
     return Measurement("alike on all nodes")
@@ -171,22 +163,20 @@ def check_versions(context: RunContext) -> Measurement:
         pnn: {**facts["versions"], "mount options": facts["mount"].get("options", "")}
         for pnn, facts in context.facts.items()
     }
-    if problems := list(_differences(by_node)):
-        raise CheckFailed("; ".join(problems), repair="finish the update on all nodes")
+    _require_no_findings(Versions(_by_name(by_node)))
     first = next(iter(context.facts.values()))["versions"]
     return Measurement(", ".join(f"{name} {version}" for name, version in first.items()))
 
 
-def _differences(by_node: Mapping[int, Mapping[str, object]]) -> Iterator[str]:
-    for name in dict.fromkeys(name for each in by_node.values() for name in each):
-        values: dict[object, list[int]] = {}
-        for pnn, each in by_node.items():
-            values.setdefault(each.get(name, "none"), []).append(pnn)
-        if len(values) > 1:
-            listed = ", ".join(
-                f"{value} on node {', '.join(map(str, pnns))}" for value, pnns in values.items()
-            )
-            yield f"{name} differs: {listed}"
+def _by_name(by_node: Mapping[int, Facts]) -> dict[str, dict[int, object]]:
+    names = (name for each in by_node.values() for name in each)
+    return {name: {pnn: each.get(name, "none") for pnn, each in by_node.items()} for name in names}
+
+
+def _require_no_findings(facts: Clocks | Versions) -> None:
+    if findings := run_checks(facts, Scope.QUALIFY):
+        repairs = dict.fromkeys(each.repair for each in findings)
+        raise CheckFailed("; ".join(each.text for each in findings), repair="; ".join(repairs))
 
 
 TESTS: Final = (

@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.admin.bootstrap.plan import HostReport, NewNode
-from ctdbpy.admin.configuration.comparison import CLOCK_SKEW_MAX_S, clock_ahead_s
+from ctdbpy.admin.checks.peers import Clocks, Versions, clock_ahead_s
+from ctdbpy.admin.checks.registry import Scope, run_checks
 from ctdbpy.admin.ssh import memory_file, query_ctdbctl
 from ctdbpy.cli.ctdbctl.framework.session import Session
-from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
 from ctdbpy.config.yaml.writer import format_cluster
 from ctdbpy.errors import ClientError
@@ -56,22 +56,14 @@ def collect_reports(session: Session, nodes: Sequence[NewNode]) -> list[HostRepo
         nodes, (str(each) if isinstance(each, ClientError) else each["taken"] for each in replies)
     )
     reports = [HostReport.from_data(each) for each in replies]
-    own = next(report for node, report in zip(nodes, reports, strict=True) if is_local_address(node.address))
-    raise_on_problems(nodes, (_mismatch(own, each, began_us, ended_us) for each in reports))
+    hosts = dict(zip(map(_host_label, nodes), reports, strict=True))
+    releases = {host: each.release for host, each in hosts.items()}
+    samba = {host: each.samba for host, each in hosts.items() if each.samba}
+    ahead_s = {host: clock_ahead_s(each.wall_us, began_us, ended_us) for host, each in hosts.items()}
+    facts = (Versions({"ctdbpy": releases, "Samba": samba}), Clocks("this host", ahead_s))
+    if texts := [str(finding) for each in facts for finding in run_checks(each, Scope.INIT)]:
+        raise ClientError(UNCHANGED_PREFIX + "\n".join(texts))
     return reports
-
-
-def _mismatch(own: HostReport, other: HostReport, began_us: int, ended_us: int) -> str:
-    """Describe a mismatch of versions or clocks between two hosts; "" if there is none."""
-    if own.release != other.release:
-        return f"it has ctdbpy {other.release}, and this host {own.release}; install the same package on all"
-    if own.samba != other.samba and own.samba and other.samba:
-        return f"it has Samba {other.samba}, and this host {own.samba}; install the same release on all"
-    ahead_s = clock_ahead_s(other.wall_us, began_us, ended_us)
-    if abs(ahead_s) > CLOCK_SKEW_MAX_S:
-        direction = "ahead of" if ahead_s > 0 else "behind"
-        return f"its clock is {abs(ahead_s):.1f} s {direction} this host's; run NTP on all hosts"
-    return ""
 
 
 def raise_on_problems(

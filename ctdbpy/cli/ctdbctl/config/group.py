@@ -9,12 +9,12 @@ from pathlib import Path
 
 import click
 
-from ctdbpy.admin.checks.host import check_host, fence_notes, paths_in_directory, read_cluster_text
+from ctdbpy.admin.checks.findings import Level
+from ctdbpy.admin.checks.host import check_host, paths_in_directory, read_cluster_text
 from ctdbpy.admin.commands import configuration as commands
-from ctdbpy.admin.configuration.comparison import Finding
+from ctdbpy.admin.configuration.check import check_configuration
 from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S, ROLLBACK_AFTER_S_MAX
 from ctdbpy.cli.ctdbctl.config.apply import ApplyOptions, apply_file, apply_text
-from ctdbpy.cli.ctdbctl.config.check import check_cluster, link_notes, running_settings
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, LegacyNOption, group, yes_option
 from ctdbpy.cli.ctdbctl.framework.remote import local_only_error, supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
@@ -56,8 +56,7 @@ def show(session: Session, running: bool) -> None:
         session.show(dict(sorted(session.run(commands.show).settings.items())), format_facts)
         return
     if running:
-        with session.connect() as connection:
-            session.show(running_settings(connection), format_facts)
+        session.show(dict(session.run(commands.show).settings), format_facts)
         return
     paths = _paths()
     configuration = load(paths)
@@ -86,20 +85,17 @@ def check(session: Session, file: Path | None, local: bool) -> int:
         if local:
             raise local_only_error()
         checked = session.run(commands.check, text="" if file is None else read_cluster_text(file) or "\n")
-        findings = [Finding(each.level, each.text) for each in checked.findings]
-        session.show(checked, lambda _answer: _format_findings(findings))
-        return int(any(each.is_error for each in findings))
-    findings = check_host(paths, file)
-    if not local:
-        findings += check_cluster(session, paths, file, findings)
-    answer: dict[str, object] = {"findings": [each.as_data() for each in findings]}
-    notes = fence_notes(paths, file) + ([] if local else link_notes(session, paths))
-    if notes or not local:
-        answer["notes"] = notes
-    for note in () if session.as_json else notes:
-        click.echo(f"note: {note}", err=True)
-    session.show(answer, lambda _answer: _format_findings(findings))
-    return 1 if any(each.is_error for each in findings) else 0
+        rows = [{"level": each.level, "text": each.text} for each in checked.findings]
+        session.show(checked, lambda _answer: _format_findings(rows))
+    else:
+        findings = check_host(paths, file) if local else check_configuration(paths, file, session.connect)
+        rows = [each.as_data() for each in findings if each.level is not Level.OK]
+        notes = [str(each) for each in findings if each.level is Level.OK]
+        for note in () if session.as_json else notes:
+            click.echo(f"note: {note}", err=True)
+        answer = {"findings": rows, **({"notes": notes} if notes or not local else {})}
+        session.show(answer, lambda _answer: _format_findings(rows))
+    return int(any(each["level"] == "error" for each in rows))
 
 
 @config.command("import")
@@ -241,9 +237,9 @@ def _paths() -> Paths:
     return Paths.from_environment(os.environ)
 
 
-def _format_findings(findings: list[Finding]) -> str:
-    lines = [f"{each.level}: {each.text}" for each in findings]
-    errors = sum(each.is_error for each in findings)
+def _format_findings(findings: list[dict[str, str]]) -> str:
+    lines = [f"{each['level']}: {each['text']}" for each in findings]
+    errors = sum(each["level"] == "error" for each in findings)
     if sys.stdout.isatty():
         lines = [click.style(line, fg="red" if line.startswith("error") else "yellow") for line in lines]
     counts = (_count(errors, "mistake"), _count(len(findings) - errors, "warning"))

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ctdbpy.admin.checks.network import Packet, blocking_rules, diagnose_port
-from ctdbpy.admin.configuration.comparison import compare, skewed_clocks
+from ctdbpy.client.configurations import compare, skewed_clocks
 from ctdbpy.wire.structures import ConfigurationReport
 
 Expressions = list[dict[str, Any]]

@@ -7,7 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.admin.health.verdict import SUSPENDED, TROUBLE, Level, Snapshot, evaluate
+from ctdbpy.admin.checks.findings import Level
+from ctdbpy.admin.health.verdict import SUSPENDED, TROUBLE, Snapshot, evaluate
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.structures import Iface, NodeEntry, Reason, SockAddr
 
