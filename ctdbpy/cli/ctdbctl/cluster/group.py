@@ -12,7 +12,7 @@ from ctdbpy.cli.ctdbctl.framework.session import Session
 
 cluster = group(
     "A new cluster; leader, recovery, lmasters, cluster lock, cluster key, sites.",
-    "ctdbpy.cli.ctdbctl.cluster.new_host",
+    "ctdbpy.admin.bootstrap.host_steps",
     "ctdbpy.cli.ctdbctl.cluster.init",
     "ctdbpy.cli.ctdbctl.cluster.key",
     "ctdbpy.cli.ctdbctl.cluster.sites",

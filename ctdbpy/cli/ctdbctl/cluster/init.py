@@ -19,14 +19,7 @@ import click
 
 from ctdbpy.admin.bootstrap.host_facts import collect_report
 from ctdbpy.admin.bootstrap.plan import SOURCE, InitAnswers, NewNode, cluster_file, strip_location
-from ctdbpy.admin.checks.pause_tolerance import PROPOSED_TOLERANCE_S
-from ctdbpy.admin.commands.answers import to_json_data
-from ctdbpy.admin.commands.cluster import verdict_of
-from ctdbpy.admin.health.link_security import security_notes
-from ctdbpy.admin.health.snapshot import collect as look_at_cluster
-from ctdbpy.admin.health.verdict import evaluate
-from ctdbpy.cli.ctdbctl.cluster.group import cluster
-from ctdbpy.cli.ctdbctl.cluster.host_requests import (
+from ctdbpy.admin.bootstrap.setup import (
     UNCHANGED_PREFIX,
     check_all,
     collect_reports,
@@ -34,6 +27,13 @@ from ctdbpy.cli.ctdbctl.cluster.host_requests import (
     raise_on_problems,
     request_all,
 )
+from ctdbpy.admin.checks.pause_tolerance import PROPOSED_TOLERANCE_S
+from ctdbpy.admin.commands.answers import to_json_data
+from ctdbpy.admin.commands.cluster import verdict_of
+from ctdbpy.admin.health.link_security import security_notes
+from ctdbpy.admin.health.snapshot import collect as look_at_cluster
+from ctdbpy.admin.health.verdict import evaluate
+from ctdbpy.cli.ctdbctl.cluster.group import cluster
 from ctdbpy.cli.ctdbctl.cluster.questions import InitOptions, Questions
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, LegacyNOption, wait_option, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
@@ -116,8 +116,8 @@ class ClusterSetup:
     "--pause-tolerance",
     metavar="SECONDS",
     help="Pauses of hosts and network gaps up to this time cause no failover; a real failover takes that "
-    f"much longer. Default: {PROPOSED_TOLERANCE_S} on virtual machines and bonds, else 0. Give some seconds if you "
-    "will use power fencing.",
+    f"much longer. Default: {PROPOSED_TOLERANCE_S} on virtual machines and bonds, else 0. Give some seconds "
+    "if you will use power fencing.",
 )
 @click.option(
     "--storage-driver",
@@ -201,8 +201,9 @@ def _prompt_for_setup(session: Session, questions: Questions, paths: Paths) -> C
     nodes = questions.nodes()
     if not any(is_local_address(node.address) for node in nodes):
         raise ClientError(
-            f"{UNCHANGED_PREFIX}this host has none of the addresses {', '.join(node.address for node in nodes)}; "
-            "run this on one of the nodes, and name it, too: --node NAME=ADDRESS"
+            f"{UNCHANGED_PREFIX}this host has none of the addresses "
+            f"{', '.join(node.address for node in nodes)}; run this on one of the nodes, and name it, too: "
+            "--node NAME=ADDRESS"
         )
     reports = collect_reports(session, nodes)
     answers = questions.answers(nodes, reports)
@@ -223,8 +224,8 @@ def _validate_quorum(answers: InitAnswers, count: int) -> None:
         raise ClientError(f"{UNCHANGED_PREFIX}quorum 'lock' needs a lock; name it with --lock")
     if count == 2 and not answers.lock and not answers.quorum:
         raise ClientError(
-            f"{UNCHANGED_PREFIX}two nodes need a lock on the cluster file system, or both serve when they lose each "
-            "other, and destroy data; name it with --lock FILE, or take a third node"
+            f"{UNCHANGED_PREFIX}two nodes need a lock on the cluster file system, or both serve when they "
+            "lose each other, and destroy data; name it with --lock FILE, or take a third node"
         )
 
 
