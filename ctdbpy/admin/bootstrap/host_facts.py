@@ -6,7 +6,6 @@ from __future__ import annotations
 import os
 import shutil
 import socket
-import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -17,6 +16,7 @@ from typing import Final
 import ctdbpy
 from ctdbpy.admin.bootstrap.plan import SOURCE, HostInterface, HostReport, strip_location
 from ctdbpy.admin.checks.host import Host
+from ctdbpy.admin.checks.programs import output_of
 from ctdbpy.admin.checks.registry import Scope, run_checks
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.configuration import load_cluster
@@ -105,13 +105,7 @@ def _check_no_databases(paths: Paths) -> str:
 
 def _samba_version() -> str:
     program = shutil.which("smbd", path=f"{os.environ.get('PATH', '')}:/usr/sbin")
-    if program is None:
-        return ""
-    try:
-        result = subprocess.run([program, "-V"], capture_output=True, timeout=_SMBD_TIMEOUT_S, check=False)
-    except (OSError, subprocess.TimeoutExpired):
-        return ""
-    return result.stdout.decode(errors="replace").strip().removeprefix("Version ")
+    return output_of([program, "-V"], _SMBD_TIMEOUT_S).strip().removeprefix("Version ") if program else ""
 
 
 def _interfaces() -> Iterator[HostInterface]:

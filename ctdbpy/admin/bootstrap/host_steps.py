@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl cluster new-host`: one step of `cluster init` on a host. Standard input has the request as JSON.
+"""The steps of `cluster init` on each host. They arrive as JSON, through `ctdbctl cluster new-host`.
 
     {"do": "look"}                                  report facts about the host
     {"do": "check", "text", "key_ids", "probe"}     list problems that keep it from being a node
@@ -12,18 +12,14 @@ Each step is idempotent. The marker tells a later run that it may replace the fi
 
 from __future__ import annotations
 
-import json
 import os
 import select
 import subprocess
 import sys
-from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
-
-import click
 
 from ctdbpy.admin.bootstrap.host_facts import (
     PlannedFiles,
@@ -32,7 +28,7 @@ from ctdbpy.admin.bootstrap.host_facts import (
     problems,
     unfinished_marker,
 )
-from ctdbpy.cli.ctdbctl.cluster.group import cluster
+from ctdbpy.admin.checks.programs import output_of
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.key_file import MODE
 from ctdbpy.config.paths import Paths
@@ -53,19 +49,15 @@ _START_TIMEOUT_S: Final = 150.0
 _STOP_TIMEOUT_S: Final = 60.0
 
 
-@cluster.command("new-host", hidden=True)
-def new_host() -> None:
-    """Do one step of `cluster init` on this host."""
-    request: dict[str, Any] = json.loads(sys.stdin.buffer.read())
-    paths = Paths.from_environment(os.environ)
-    answer: dict[str, Any] = {}
+def handle_request(paths: Paths, request: dict[str, Any]) -> dict[str, Any]:
+    """Do one step, and return the reply. Raises ClientError."""
     try:
         match request["do"]:
             case "look":
-                answer = asdict(collect_report(paths))
+                return asdict(collect_report(paths))
             case "check":
                 expected = PlannedFiles(request["text"], tuple(request["key_ids"]), request["probe"])
-                answer = {"problems": list(problems(paths, expected))}
+                return {"problems": list(problems(paths, expected))}
             case "store":
                 _store(paths, request["text"], request["keys"])
             case "start":
@@ -79,7 +71,7 @@ def new_host() -> None:
     except OSError as error:
         name = error.filename2 or error.filename
         raise ClientError(f"cannot write '{name}': {error.strerror}") from error
-    click.echo(json.dumps(answer))
+    return {}
 
 
 def _store(paths: Paths, text: str, keys: str) -> None:
@@ -133,20 +125,11 @@ def _start(paths: Paths) -> None:
 
 def _journal_tail() -> str:
     """The daemon's last log lines, from the journal."""
-    try:
-        output = subprocess.run(
-            ["journalctl", "--unit=ctdbpyd", "--identifier=ctdbpyd", "--output=cat", "--lines=3", "--quiet"],
-            capture_output=True,
-            timeout=_STOP_TIMEOUT_S,
-            check=False,
-        )
-    except (OSError, subprocess.TimeoutExpired):
-        return ""
-    return output.stdout.decode(errors="replace").strip()
+    argv = ["journalctl", "--unit=ctdbpyd", "--identifier=ctdbpyd", "--output=cat", "--lines=3", "--quiet"]
+    return output_of(argv, _STOP_TIMEOUT_S).strip()
 
 
-def _run(argv: Iterable[str]) -> None:
-    args = list(argv)
+def _run(args: list[str]) -> None:
     try:
         result = subprocess.run(
             args, stdin=subprocess.DEVNULL, capture_output=True, timeout=_START_TIMEOUT_S, check=False

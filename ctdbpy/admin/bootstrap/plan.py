@@ -127,6 +127,16 @@ def neighbours(hosts: str, report: HostReport, own_address: str) -> list[str]:
     return list(found.values())
 
 
+def propose_interface(reports: Sequence[HostReport], private: set[str]) -> str | None:
+    """An interface that all hosts have, if possible one without a private address."""
+    names = [
+        (any(str(one.ip) in private for one in each.networks()), each.name)
+        for each in reports[0].interfaces
+        if each.name != "lo" and all(each.name in [one.name for one in other.interfaces] for other in reports)
+    ]
+    return min(names, key=lambda pair: pair[0])[1] if names else None
+
+
 def propose_lock(reports: Iterable[HostReport]) -> str:
     """A lock file on a cluster file system that all hosts have mounted at the same place, "" without one."""
     mounts = [report.mounts for report in reports]

@@ -1,60 +1,123 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Sends a request (see `new_host`) to all hosts of a new cluster, and checks the replies."""
+"""Checks and installs a new cluster, by sending `host_steps` to all its hosts.
+
+This host gets its files first, and its "unfinished" marker is removed last. So an interrupted run can always
+be repeated here.
+"""
 
 from __future__ import annotations
 
 import fcntl
 import json
+import secrets
 import tempfile
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from ctdbpy.admin.bootstrap.plan import HostReport, NewNode
+from ctdbpy.admin.bootstrap.plan import SOURCE, HostReport, InitAnswers, NewNode, cluster_file, strip_location
 from ctdbpy.admin.checks.peers import Clocks, Versions, clock_ahead_s
 from ctdbpy.admin.checks.registry import Scope, run_checks
+from ctdbpy.admin.health.link_security import query_security_notes
 from ctdbpy.admin.ssh import memory_file, query_ctdbctl
-from ctdbpy.cli.ctdbctl.framework.session import Session
-from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
+from ctdbpy.client.connection import TimeUp
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.config.key_file import read_keys
+from ctdbpy.config.parsing.addresses import is_local_address
+from ctdbpy.config.parsing.files import read_text
+from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode, RawSetting
+from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.config.yaml.writer import format_cluster
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, ConfigError
+from ctdbpy.wire.cluster_keys import SECRET_BYTES, ClusterKey, keys_text, new_key
+from ctdbpy.wire.link_security import LinkSecurity
 
 #: Longer than the time that a host gives its daemon to start.
 _STEP_TIMEOUT_S: Final = 200.0
 UNCHANGED_PREFIX: Final = "cannot make the cluster, nothing was changed: "
+#: All nodes of a new cluster have its key.
+_SECURE_SETTINGS: Final = (RawSetting("cluster", "link security", LinkSecurity.REQUIRE.value),)
+#: A new cluster is healthy in seconds, unless something is wrong. Busy hosts may take longer.
+_HEALTHY_TIMEOUT_S: Final = 60.0
+_RETRY_PREFIX: Final = "cannot make the cluster; after the repair run 'ctdbctl cluster init' again: "
 
 
-def request_all(nodes: Sequence[NewNode | ClusterNode], action: str, **params: object) -> list[Any]:
-    """Send a request to all hosts in parallel. Returns a reply or a ClientError for each."""
-    if not nodes:
-        return []
-    request = json.dumps({"do": action, **params}).encode()
+@dataclass(frozen=True, slots=True)
+class ClusterSetup:
+    """The configuration and keys to install on all hosts."""
 
-    def send(node: NewNode | ClusterNode) -> Any:
-        with memory_file() as stdin:
-            stdin.write(request)
-            stdin.seek(0)
-            try:
-                return query_ctdbctl(node.address, ["cluster", "new-host"], stdin, timeout_s=_STEP_TIMEOUT_S)
-            except ClientError as error:
-                return error
+    file: ClusterFile
+    keys: tuple[ClusterKey, ...]
+    key_source: str
 
-    with ThreadPoolExecutor(len(nodes)) as pool:
-        return list(pool.map(send, nodes))
+    @property
+    def text(self) -> str:
+        return format_cluster(self.file)
 
 
-def collect_reports(session: Session, nodes: Sequence[NewNode]) -> list[HostReport]:
+def load_unfinished_setup(paths: Paths) -> ClusterSetup | None:
+    """Load the files that an unfinished run wrote on this host. None if it wrote none."""
+    text, keys = read_text(paths.cluster), read_keys(paths.cluster_key)
+    if text is None or not keys:
+        return None
+    return ClusterSetup(read_cluster(text, SOURCE), keys, "of the earlier run")
+
+
+def plan_setup(
+    paths: Paths, nodes: Sequence[NewNode], reports: Sequence[HostReport], answers: InitAnswers, key_file: str
+) -> ClusterSetup:
+    """Generate the files. Raises ClientError, ConfigError."""
+    _validate_quorum(answers, len(nodes))
+    file = cluster_file(nodes, reports, answers, _SECURE_SETTINGS)
+    try:
+        read_cluster(format_cluster(file), SOURCE)
+    except ConfigError as error:
+        raise ClientError(
+            UNCHANGED_PREFIX + "\n".join(map(strip_location, str(error).split("\n")))
+        ) from error
+    keys, source = _load_or_generate_keys(key_file, paths)
+    return ClusterSetup(file, keys, source)
+
+
+def _validate_quorum(answers: InitAnswers, count: int) -> None:
+    if answers.quorum == "lock" and not answers.lock:
+        raise ClientError(f"{UNCHANGED_PREFIX}quorum 'lock' needs a lock; name it with --lock")
+    if count == 2 and not answers.lock and not answers.quorum:
+        raise ClientError(
+            f"{UNCHANGED_PREFIX}two nodes need a lock on the cluster file system, or both serve when they "
+            "lose each other, and destroy data; name it with --lock FILE, or take a third node"
+        )
+
+
+def _load_or_generate_keys(source: str, paths: Paths) -> tuple[tuple[ClusterKey, ...], str]:
+    """The cluster's keys, and where they come from. Raises ConfigError."""
+    file = Path(source) if source else paths.cluster_key
+    if keys := read_keys(file):
+        return keys, f"from '{file}'"
+    if source:
+        raise ConfigError(f"cannot read '{file}': there is no such file")
+    return (new_key((), time.time(), secrets.token_bytes(SECRET_BYTES)),), "new"
+
+
+def collect_reports(
+    nodes: Sequence[NewNode | ClusterNode], progress: Callable[[str], None]
+) -> list[HostReport]:
     """Collect the reports of all hosts. Raises ClientError with the problems of all of them."""
-    session.progress(f"{len(nodes)} hosts have answered")
+    if not any(is_local_address(node.address) for node in nodes):
+        raise ClientError(
+            f"{UNCHANGED_PREFIX}this host has none of the addresses "
+            f"{', '.join(node.address for node in nodes)}; run this on one of the nodes, and name it, too: "
+            "--node NAME=ADDRESS"
+        )
+    progress(f"{len(nodes)} hosts have answered")
     began_us = time.time_ns() // 1000
-    replies = request_all(nodes, "look")
+    replies = _request_all(nodes, "look")
     ended_us = time.time_ns() // 1000
-    raise_on_problems(
-        nodes, (str(each) if isinstance(each, ClientError) else each["taken"] for each in replies)
-    )
     reports = [HostReport.from_data(each) for each in replies]
     hosts = dict(zip(map(_host_label, nodes), reports, strict=True))
     releases = {host: each.release for host, each in hosts.items()}
@@ -66,38 +129,12 @@ def collect_reports(session: Session, nodes: Sequence[NewNode]) -> list[HostRepo
     return reports
 
 
-def raise_on_problems(
-    nodes: Sequence[NewNode | ClusterNode], problems: Iterable[str], prefix: str = UNCHANGED_PREFIX
-) -> None:
-    """Raise ClientError if a host has a problem."""
-    texts = [
-        f"{_host_label(node)}: {line}"
-        for node, problem in zip(nodes, problems, strict=True)
-        for line in problem.split("\n")
-        if line
-    ]
-    if texts:
-        raise ClientError("\n".join((prefix.rstrip(), *texts)) if len(texts) > 1 else prefix + texts[0])
-
-
-def _host_label(node: NewNode | ClusterNode) -> str:
-    return f"{node.name} ({node.address})" if node.name else node.address
-
-
-def names_of(nodes: Iterable[ClusterNode]) -> str:
-    return ", ".join(node.name or node.address for node in nodes)
-
-
-def check_all(session: Session, file: ClusterFile, key_ids: Sequence[str]) -> None:
+def check_all(setup: ClusterSetup, progress: Callable[[str], None]) -> None:
     """Have each host check the files. Raises ClientError with the problems of all hosts."""
-    nodes = file.nodes
-    session.progress(f"{len(nodes)} hosts have checked the files")
-    with _probe_file(file.lock if len(nodes) > 1 else "") as probe:
-        replies = request_all(nodes, "check", text=format_cluster(file), key_ids=key_ids, probe=probe)
-    raise_on_problems(
-        nodes,
-        (str(each) if isinstance(each, ClientError) else "\n".join(each["problems"]) for each in replies),
-    )
+    nodes = setup.file.nodes
+    progress(f"{len(nodes)} hosts have checked the files")
+    with _probe_file(setup.file.lock if len(nodes) > 1 else "") as probe:
+        _request_all(nodes, "check", text=setup.text, key_ids=[key.id for key in setup.keys], probe=probe)
 
 
 @contextmanager
@@ -117,3 +154,80 @@ def _probe_file(lock: str) -> Iterator[str]:
         raise ClientError(
             f"{UNCHANGED_PREFIX}cannot lock a file in '{directory}': {error.strerror}"
         ) from error
+
+
+def install(setup: ClusterSetup, progress: Callable[[str], None]) -> None:
+    """Write the files, locally first, and start the daemons. Idempotent. Raises ClientError."""
+    nodes = _this_host_last(setup.file.nodes)
+    _make_lock_directory(setup.file.lock)
+    for batch in (nodes[-1:], nodes[:-1]):
+        progress(f"the files are on {names_of(batch)}")
+        _request_all(batch, "store", text=setup.text, keys=keys_text(setup.keys))
+    progress("the daemons have started")
+    _request_all(nodes, "start")
+
+
+def _make_lock_directory(lock: str) -> None:
+    """Make the directory of a lock file. All nodes see it: `check_all` has verified that."""
+    if lock.startswith("/"):
+        try:
+            Path(lock).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        except OSError as error:
+            raise ClientError(
+                f"{UNCHANGED_PREFIX}cannot make '{error.filename}': {error.strerror}"
+            ) from error
+
+
+def finish(setup: ClusterSetup, cluster: Cluster, *, wait: bool) -> bool:
+    """Remove the "unfinished" markers. With `wait`, only if the cluster becomes healthy; False if not."""
+    cluster.limit_s = _HEALTHY_TIMEOUT_S
+    if wait:
+        try:
+            cluster.wait_healthy()
+            cluster.until(
+                "all links are secure", lambda: not query_security_notes(cluster.connection) or None
+            )
+        except TimeUp:
+            return False
+    nodes = _this_host_last(setup.file.nodes)
+    for batch in (nodes[:-1], nodes[-1:]):
+        _request_all(batch, "finish")
+    return True
+
+
+def _request_all(nodes: Sequence[NewNode | ClusterNode], action: str, **params: object) -> list[Any]:
+    """Send a request to all hosts in parallel. Raises ClientError with the problems of all of them."""
+
+    def send(node: NewNode | ClusterNode) -> Any:
+        with memory_file() as stdin:
+            stdin.write(json.dumps({"do": action, **params}).encode())
+            stdin.seek(0)
+            try:
+                return query_ctdbctl(node.address, ["cluster", "new-host"], stdin, timeout_s=_STEP_TIMEOUT_S)
+            except ClientError as error:
+                return {"problems": [str(error)]}
+
+    with ThreadPoolExecutor(len(nodes) or 1) as pool:
+        replies = list(pool.map(send, nodes))
+    texts = [
+        f"{_host_label(node)}: {line}"
+        for node, reply in zip(nodes, replies, strict=True)
+        for problem in (reply.get("taken", ""), *reply.get("problems", ()))
+        for line in problem.splitlines()
+    ]
+    if texts:
+        prefix = UNCHANGED_PREFIX if action in ("look", "check") else _RETRY_PREFIX
+        raise ClientError("\n".join((prefix.rstrip(), *texts)) if len(texts) > 1 else prefix + texts[0])
+    return replies
+
+
+def _host_label(node: NewNode | ClusterNode) -> str:
+    return f"{node.name} ({node.address})" if node.name else node.address
+
+
+def names_of(nodes: Iterable[ClusterNode]) -> str:
+    return ", ".join(node.name or node.address for node in nodes)
+
+
+def _this_host_last(nodes: Sequence[ClusterNode]) -> list[ClusterNode]:
+    return sorted(nodes, key=lambda node: is_local_address(node.address))

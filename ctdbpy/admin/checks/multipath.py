@@ -12,14 +12,13 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
-import subprocess
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.admin.checks.disks import disks_of
+from ctdbpy.admin.checks.programs import output_of
 
 _SYS: Final = Path("/sys")
 _COMMAND_TIMEOUT_S: Final = 5.0
@@ -97,13 +96,9 @@ def paths_of(
 
 def multipath_queues() -> dict[str, float]:
     """For how many seconds each multipath map keeps requests without a path. Empty without multipathd."""
-    program = shutil.which("multipathd")
-    if program is None:
-        return {}
-    output = _output_of([program, "show", "maps", "raw", "format", "%d %Q"])
-    polling = re.search(
-        r"^\s*polling_interval\s+\"?(\d+)", _output_of([program, "show", "config"]), re.MULTILINE
-    )
+    output = output_of(["multipathd", "show", "maps", "raw", "format", "%d %Q"], _COMMAND_TIMEOUT_S)
+    settings = output_of(["multipathd", "show", "config"], _COMMAND_TIMEOUT_S)
+    polling = re.search(r"^\s*polling_interval\s+\"?(\d+)", settings, re.MULTILINE)
     return parse_queues(output, float(polling[1]) if polling else _POLLING_S)
 
 
@@ -136,13 +131,3 @@ def _multipath_maps(directory: Path) -> Iterator[str]:
 def _read_device_number(path: Path) -> int:
     major, _, minor = path.read_text().strip().partition(":")
     return os.makedev(int(major), int(minor))
-
-
-def _output_of(argv: list[str]) -> str:
-    try:
-        result = subprocess.run(
-            argv, capture_output=True, text=True, errors="replace", timeout=_COMMAND_TIMEOUT_S
-        )
-    except (OSError, subprocess.TimeoutExpired):
-        return ""
-    return result.stdout if result.returncode == 0 else ""

@@ -4,8 +4,6 @@
 from __future__ import annotations
 
 import os
-import shutil
-import subprocess
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
@@ -15,30 +13,20 @@ from ctdbpy.admin.checks.findings import (
     error,
     note,
 )
+from ctdbpy.admin.checks.programs import output_of
 from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind
 
 WAIT_PROGRAM: Final = "ctdb_wait_for_pacemaker"
 FENCE_PROGRAM: Final = "ctdb_fence_with_pacemaker"
 #: Pacemaker's configuration. It exists once Pacemaker has run on this host.
 _CIB: Final = Path("/var/lib/pacemaker/cib/cib.xml")
-_TIMEOUT_S: Final = 10.0
 
 
 def is_stonith_enabled() -> bool | None:
     """Whether Pacemaker fences lost nodes itself. None if it does not run on this host."""
-    program = shutil.which("crm_attribute")
-    if program is None or not _CIB.exists():
-        return None
-    argv = [program, "--type", "crm_config", "--name", "stonith-enabled", "--query", "--quiet"]
-    try:
-        result = subprocess.run(
-            [*argv, "--default", "true"], capture_output=True, text=True, timeout=_TIMEOUT_S
-        )
-    except (OSError, subprocess.TimeoutExpired):
-        return None
-    return (
-        result.stdout.strip().lower() not in ("false", "no", "off", "0") if result.returncode == 0 else None
-    )
+    argv = ["crm_attribute", "--type", "crm_config", "--name", "stonith-enabled", "--query", "--quiet"]
+    value = output_of([*argv, "--default", "true"]) if os.path.exists(_CIB) else ""
+    return value.strip().lower() not in ("false", "no", "off", "0") if value else None
 
 
 def check_fencing_owner(devices: Sequence[FenceDevice], stonith_enabled: bool | None) -> Iterator[Finding]:

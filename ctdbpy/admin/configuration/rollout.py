@@ -20,7 +20,9 @@ from ctdbpy.admin.configuration.rollback import (
     STABLE_S,
     UnconfirmedChange,
 )
+from ctdbpy.admin.ssh import run_script, write_file_script
 from ctdbpy.client import addresses
+from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import why_not_reload
 from ctdbpy.config.facts import (
@@ -41,6 +43,7 @@ from ctdbpy.config.parsing.quantities import format_quantity
 from ctdbpy.config.schema.cluster_file import ClusterFile
 from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.config.validation.plausibility import file_errors
+from ctdbpy.config.validation.secrets import has_secrets
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.core.quorum import Quorum, QuorumRule
 from ctdbpy.errors import ClientError
@@ -51,6 +54,8 @@ from ctdbpy.wire.srvids import SRVID_DISABLE_RECOVERIES
 from ctdbpy.wire.structures import ConfigurationAction, ConfigurationRequest, NodeEntry, TunableValue
 from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 
+#: The command with which a node's administrator stores the file there. The file is its standard input.
+_STORE_COMMAND: Final = "ctdbctl config apply --this-node --yes -"
 _LOG_LEVEL: Final = "[logging] log level"
 _LINK_SECURITY: Final = "[cluster] link security"
 #: Tunables that are only read when a database is opened.
@@ -196,6 +201,40 @@ def apply_plan(
             "stored it, but use only its script options yet: correct that, and apply the file again"
         )
     return replace(outcome, failures=[*store_failures, *outcome.failures])
+
+
+def apply_with_ssh(
+    cluster: Cluster, plan: RolloutPlan, path: Path, via: str | None, rollback_after_s: int
+) -> RolloutResult:
+    """Like `apply_plan`, but log in on nodes that accept the file only from their own administrator.
+
+    via: A command to use instead of ssh. With it, the file is also written to `path` where no daemon runs.
+    """
+
+    def store(pnn: int, reason: str) -> list[str]:
+        address = next(node.address.host for node in cluster.nodes() if node.pnn == pnn)
+        error = run_script(address, _STORE_COMMAND, plan.text.encode(), via=via, name=pnn)
+        return [f"node {pnn}: {reason}; cannot store the file there: {error}"] if error else []
+
+    result = apply_plan(cluster, plan, store, rollback_after_s=rollback_after_s)
+    script = write_file_script(path, 0o640 if has_secrets(plan.wanted) else 0o644, make_directory=True)
+    for pnn in () if via is None or result.rolled_back else (*plan.absent, *plan.fresh):
+        node = plan.wanted.node(pnn)
+        assert node is not None, "only nodes of the file are absent"
+        if error := run_script(node.address, script, plan.text.encode(), via=via, name=node.name or pnn):
+            result.failures.append(f"node {pnn}: cannot copy the file there with '{via}': {error}")
+    return result
+
+
+def store_locally(connection: Connection, text: str, source: Path) -> None:
+    """Have this node alone store the file, even if it names programs that run as root. Raises ClientError."""
+    request = ConfigurationRequest(ConfigurationAction.STORE, text)
+    reports, findings = request_reports(connection, request, [connection.pnn])
+    problems = [each.text for each in findings]
+    for report in reports.values():
+        problems += [with_file_name(line, source) for line in report.problems.splitlines()]
+    if problems:
+        raise ClientError("cannot apply it, nothing was changed: " + "\n".join(problems))
 
 
 def _activate_and_confirm(

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import platform
 import shutil
-import subprocess
 from typing import Final
 
 import ctdbpy
+from ctdbpy.admin.checks.programs import output_of
 from ctdbpy.config.schema.mounts import mount_of
 
 #: Packages whose versions matter. `*` stands for any text.
@@ -16,7 +16,6 @@ _PACKAGES: Final = (
     *("samba", "ctdb", "ctdbpy", "glusterfs-client", "glusterfs-fuse", "moosefs-client", "ceph-common"),
     *("ocfs2-tools", "gfs2-utils", "gpfs.base", "lustre-client*", "nfs-ganesha", "tgt"),
 )
-_TIMEOUT_S: Final = 10.0
 
 
 def versions(*, with_packages: bool = True) -> dict[str, str]:
@@ -40,9 +39,6 @@ def _packages() -> dict[str, str]:
         argv = ["rpm", "-qa", "--qf", "ii |%{NAME}|%{VERSION}-%{RELEASE}\\n", *_PACKAGES]
     else:
         return {}
-    try:
-        result = subprocess.run(argv, capture_output=True, text=True, timeout=_TIMEOUT_S, check=False)
-    except (OSError, subprocess.TimeoutExpired):
-        return {}
-    rows = (line.split("|") for line in result.stdout.splitlines())
+    # dpkg-query fails if one of the packages is unknown.
+    rows = (line.split("|") for line in output_of(argv, must_succeed=False).splitlines())
     return {row[1]: row[2] for row in rows if len(row) == 3 and row[0].startswith("ii")}

@@ -12,7 +12,6 @@ from ctdbpy.cli.ctdbctl.framework.session import Session
 
 cluster = group(
     "A new cluster; leader, recovery, lmasters, cluster lock, cluster key, sites.",
-    "ctdbpy.admin.bootstrap.host_steps",
     "ctdbpy.cli.ctdbctl.cluster.init",
     "ctdbpy.cli.ctdbctl.cluster.key",
     "ctdbpy.cli.ctdbctl.cluster.sites",

@@ -26,6 +26,7 @@ from ctdbpy.admin.bootstrap.plan import (
     neighbours,
     parse_node,
     private_addresses,
+    propose_interface,
     propose_lock,
 )
 from ctdbpy.admin.checks.network import interface_of
@@ -83,7 +84,7 @@ class Questions:
             local = self._ask("Private address of this host, for the links between nodes", *proposals[:1])
             hosts = _HOSTS.read_text(errors="replace") if _HOSTS.exists() else ""
             others = self._ask(
-                "The other nodes: private addresses or names, with blanks between them",
+                "The other nodes: private addresses or names, separated by spaces",
                 " ".join(neighbours(hosts, self._local_report, local)) or NONE,
             )
             words = [local, *(word for word in others.replace(",", " ").split() if word != NONE)]
@@ -103,7 +104,7 @@ class Questions:
             and not interfaces
             and not all(matching_interfaces(each, addresses[0]) for each in reports)
         ):
-            proposed = self._public_interface(reports, {node.address for node in nodes})
+            proposed = propose_interface(reports, {node.address for node in nodes})
             interfaces = tuple(self._ask("Interface for the public addresses", proposed).split())
         for interface in interfaces:
             self._options += ["--interface", interface]
@@ -180,17 +181,6 @@ class Questions:
         self.has_asked = True
         answer: str = click.prompt(question, default=default, err=True)
         return answer.strip()
-
-    @staticmethod
-    def _public_interface(reports: Sequence[HostReport], private: set[str]) -> str | None:
-        """An interface that all hosts have, if possible one without a private address."""
-        names = [
-            (any(str(one.ip) in private for one in each.networks()), each.name)
-            for each in reports[0].interfaces
-            if each.name != "lo"
-            and all(each.name in [one.name for one in other.interfaces] for other in reports)
-        ]
-        return min(names, key=lambda pair: pair[0])[1] if names else None
 
 
 def _resolve(word: str) -> str:

@@ -184,13 +184,7 @@ def apply(
     A node accepts programs that run as root, and variables that name such a program, from its own
     administrator only. If FILE changes them, it is copied by ssh, or with --via.
     """
-    options = ApplyOptions(
-        dry_run=dry_run,
-        skip_unreachable=skip_unreachable,
-        via=via,
-        this_node=this_node,
-        rollback_after_s=rollback_after,
-    )
+    options = ApplyOptions(dry_run, skip_unreachable, via, this_node, rollback_after)
     return apply_file(session, _paths(), file, options)
 
 
