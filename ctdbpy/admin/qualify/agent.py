@@ -7,6 +7,7 @@ Locks belong to processes, so each lock holder and each waiter of a test is an a
 from __future__ import annotations
 
 import ctypes
+import inspect
 import json
 import signal
 import socket
@@ -27,15 +28,10 @@ from ctdbpy.admin.qualify.actions import (
 from ctdbpy.admin.qualify.actions.state import AgentState
 
 ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
-    **files.ACTIONS,
-    **contention.ACTIONS,
-    **races.ACTIONS,
-    **isolation.ACTIONS,
-    **address_moves.ACTIONS,
-    **leases_notify.ACTIONS,
-    **network.ACTIONS,
-    **nfs.ACTIONS,
-    **facts.ACTIONS,
+    name: function
+    for module in (address_moves, contention, facts, files, isolation, leases_notify, network, nfs, races)
+    for name, function in inspect.getmembers(module, inspect.isfunction)
+    if function.__module__ == module.__name__ and not name.startswith("_")
 }
 _PR_SET_PDEATHSIG: Final = 1
 

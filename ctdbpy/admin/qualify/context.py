@@ -15,7 +15,6 @@ from ctdbpy.admin.qualify.pool import (
     REPLY_TIMEOUT_S,
     Agent,
     ClockOffset,
-    NodeLost,
     WorkerPool,
     measure_offset,
 )
@@ -133,8 +132,7 @@ class RunContext:
     def new_agents(self, per_node: int = 1) -> list[Agent]:
         """New agents on every node, beginning with one on each. Raises NodeLost."""
         for node in self.pool.nodes:
-            if node.lost_reason:
-                raise NodeLost(f"{node} is lost: {node.lost_reason}", node.pnn)
+            node.require_alive()
         return [self.pool.new_agent(node) for _ in range(per_node) for node in self.pool.alive()]
 
     def create_file(self, agent: Agent, name: str, *, text: str = "", size: int = 0) -> str:

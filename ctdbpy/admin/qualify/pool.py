@@ -50,10 +50,6 @@ class ActionTimeout(ClientError):
 class NodeLost(ClientError):
     """The worker of a node has exited, or sends no heartbeats."""
 
-    def __init__(self, text: str, pnn: int) -> None:
-        super().__init__(text)
-        self.pnn = pnn
-
 
 @dataclass(slots=True)
 class PendingCall:
@@ -91,6 +87,10 @@ class WorkerNode:
 
     def __str__(self) -> str:
         return f"node {self.pnn}"
+
+    def require_alive(self) -> None:
+        if self.lost_reason:
+            raise NodeLost(f"{self} is lost: {self.lost_reason}")
 
 
 @dataclass(eq=False, slots=True)
@@ -231,8 +231,7 @@ class WorkerPool:
         """Send a request to an agent."""
         self._last_id += 1
         call = PendingCall(agent, action)
-        if agent.node.lost_reason:
-            raise NodeLost(f"{agent.node} is lost: {agent.node.lost_reason}", agent.node.pnn)
+        agent.node.require_alive()
         self._pending[self._last_id] = call
         self._send(agent.node, {"id": self._last_id, "hand": agent.name, "do": action, "with": args})
         return call
@@ -243,10 +242,7 @@ class WorkerPool:
         deadline_s = time.monotonic() + timeout_s
         while waiting := [each for each in calls if not each.is_answered]:
             for each in waiting:
-                if each.agent.node.lost_reason:
-                    raise NodeLost(
-                        f"{each.agent.node} is lost: {each.agent.node.lost_reason}", each.agent.node.pnn
-                    )
+                each.agent.node.require_alive()
             remaining_s = deadline_s - time.monotonic()
             if remaining_s <= 0:
                 late = waiting[0]
@@ -263,10 +259,7 @@ class WorkerPool:
             for each in calls:
                 if each.is_answered:
                     return each
-                if each.agent.node.lost_reason:
-                    raise NodeLost(
-                        f"{each.agent.node} is lost: {each.agent.node.lost_reason}", each.agent.node.pnn
-                    )
+                each.agent.node.require_alive()
             remaining_s = deadline_s - time.monotonic()
             if remaining_s <= 0:
                 raise ActionTimeout(

@@ -178,21 +178,26 @@ def _run_all(
 _NOT_SHARED: Final = "the nodes see different file systems"
 
 
-@dataclass(frozen=True, slots=True)
-class _Attempt:
-    """How a test has ended."""
-
-    outcome: CheckOutcome
-    text: str
-    measurement: Measurement = field(default_factory=Measurement)
-    repair: str = ""
-    counts: bool = True
-
-
 def _run_one(context: RunContext, test: Test) -> CheckResult:
     started_s = time.monotonic()
-    attempt = _attempt(context, test)
-    outcome, repair, measurement = attempt.outcome, attempt.repair, attempt.measurement
+    outcome, measurement, repair, counts = CheckOutcome.FAILED, Measurement(), "", test.is_required
+    try:
+        alive = context.pool.alive()
+        if len(alive) < test.nodes_min:
+            raise NotTested(f"it needs {test.nodes_min} nodes")
+        context.pool.new_agent(alive[0]).call("make_directory", path=context.directory)
+        measurement = test.run(context)
+        outcome, text = CheckOutcome.PASSED, measurement.text
+    except NotTested as error:
+        outcome, text, counts = CheckOutcome.NOT_TESTED, str(error), counts and error.counts
+    except NodeLost as error:
+        outcome, text = CheckOutcome.NOT_TESTED, str(error)
+    except ActionFailed as error:
+        outcome, text = CheckOutcome.NOT_TESTED if error.errno in _DISK_FULL_ERRNOS else outcome, str(error)
+    except ActionTimeout as error:
+        text = str(error)
+    except CheckFailed as error:
+        text, measurement, repair = str(error), error.measurement, error.repair
     if outcome is CheckOutcome.FAILED:
         outcome = CheckOutcome.FAILED if test.is_required else CheckOutcome.LIMITED
         kinds = {file_system_type(facts.get("mount", {})) for facts in context.facts.values()}
@@ -201,37 +206,15 @@ def _run_one(context: RunContext, test: Test) -> CheckResult:
         test.name,
         test.title,
         outcome,
-        attempt.text,
+        text,
         repair,
-        counts=test.is_required and attempt.counts,
+        counts=counts,
         seconds=round(time.monotonic() - started_s, 2),
         figures=measurement.figures,
         distributions={name: Distribution.of(times) for name, times in measurement.samples.items() if times},
         pairs=measurement.pairs,
         advice=measurement.advice,
     )
-
-
-def _attempt(context: RunContext, test: Test) -> _Attempt:
-    try:
-        alive = context.pool.alive()
-        if len(alive) < test.nodes_min:
-            raise NotTested(f"it needs {test.nodes_min} nodes")
-        context.pool.new_agent(alive[0]).call("make_directory", path=context.directory)
-        measurement = test.run(context)
-    except NotTested as error:
-        return _Attempt(CheckOutcome.NOT_TESTED, str(error), counts=error.counts)
-    except NodeLost as error:
-        return _Attempt(CheckOutcome.NOT_TESTED, str(error))
-    except ActionFailed as error:
-        return _Attempt(
-            CheckOutcome.NOT_TESTED if error.errno in _DISK_FULL_ERRNOS else CheckOutcome.FAILED, str(error)
-        )
-    except ActionTimeout as error:
-        return _Attempt(CheckOutcome.FAILED, str(error))
-    except CheckFailed as error:
-        return _Attempt(CheckOutcome.FAILED, str(error), error.measurement, error.repair)
-    return _Attempt(CheckOutcome.PASSED, measurement.text, measurement)
 
 
 def _untested(test: Test, why: str) -> CheckResult:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
@@ -202,3 +202,11 @@ def read_link_security(text: str, _context: ParseContext) -> LinkSecurity:
         return LinkSecurity(text.lower())
     except ValueError:
         raise InvalidValue("write allow, prefer or require") from None
+
+
+def did_you_mean(name: str, known: Iterable[str]) -> str:
+    """A hint with the most similar known name, "" if none is similar."""
+    import difflib  # Imported late: event scripts load this module at each start.
+
+    similar = difflib.get_close_matches(name.lower(), sorted(known), n=1)
+    return f"; did you mean '{similar[0]}'?" if similar else ""

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import difflib
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -12,7 +11,7 @@ from pathlib import Path
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.parsing.inifile import MalformedLine, Option, Section, parse_items
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS
-from ctdbpy.config.parsing.values import InvalidValue, ParseContext, QuorumSetting, Value
+from ctdbpy.config.parsing.values import InvalidValue, ParseContext, QuorumSetting, Value, did_you_mean
 from ctdbpy.config.schema.old_names import migration_hint
 from ctdbpy.config.schema.table import SETTINGS, SettingSpec
 from ctdbpy.errors import ConfigError
@@ -151,8 +150,7 @@ def _known_options(
                 section = name.lower() if name.lower() in _SECTIONS else None
                 if section is None:
                     warnings.append(
-                        f"{path}:{line}: unknown section '[{name}]' is "
-                        f"ignored{_did_you_mean(name, _SECTIONS)}"
+                        f"{path}:{line}: unknown section '[{name}]' is ignored{did_you_mean(name, _SECTIONS)}"
                     )
             case Option(line, name, None):
                 warnings.append(f"{path}:{line}: '{name}' is ignored: it has no '='")
@@ -164,12 +162,7 @@ def _known_options(
                     yield line, spec, raw
                 else:
                     options = {option for of, option in _BY_NAME if of == section}
-                    hint = f"; {old}" if (old := migration_hint(name)) else _did_you_mean(name, options)
+                    hint = f"; {old}" if (old := migration_hint(name)) else did_you_mean(name, options)
                     warnings.append(f"{path}:{line}: unknown option '{name}' in [{section}] is ignored{hint}")
             case _:
                 raise AssertionError(item)
-
-
-def _did_you_mean(name: str, known: set[str]) -> str:
-    similar = difflib.get_close_matches(name.lower(), sorted(known), n=1)
-    return f"; did you mean '{similar[0]}'?" if similar else ""

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import difflib
 import os
 import re
 import subprocess
@@ -16,6 +15,7 @@ from ctdbpy.config.configuration import Configuration
 from ctdbpy.config.legacy.home_nodes import home_node_warnings
 from ctdbpy.config.legacy.script_options import option_errors, option_files, parse_plain_options
 from ctdbpy.config.parsing.files import read_text
+from ctdbpy.config.parsing.values import did_you_mean
 from ctdbpy.config.paths import ISCSI_FILE, Paths
 from ctdbpy.config.schema.cluster_file import EVERY_SCRIPT, ClusterFile
 from ctdbpy.config.schema.script_variables import why_invalid, why_unknown
@@ -124,8 +124,7 @@ def _check_scripts(options: Iterable[_Option], paths: Paths) -> Iterator[FilePro
     known = packaged | {path.stem for path in paths.event_scripts.glob("*.script")} | {EVERY_SCRIPT}
     for script, where in {each.script: each.where for each in options}.items():
         if script not in known:
-            similar = difflib.get_close_matches(script, sorted(known), n=1)
-            hint = f"; did you mean '{similar[0]}'?" if similar else ""
+            hint = did_you_mean(script, known)
             yield FileProblem(f"{where}: there is no event script '{script}'{hint}", is_error=False)
 
 

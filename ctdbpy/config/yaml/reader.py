@@ -12,7 +12,7 @@ from typing import Final
 
 from ctdbpy.config.legacy.tunables_file import normalize_tunable, parse_tunable
 from ctdbpy.config.parsing.addresses import parse_address, why_not_an_address
-from ctdbpy.config.parsing.values import InvalidValue
+from ctdbpy.config.parsing.values import InvalidValue, did_you_mean
 from ctdbpy.config.schema.cluster_file import (
     EVERY_SCRIPT,
     ClusterAddress,
@@ -26,7 +26,7 @@ from ctdbpy.config.schema.public_addresses import parse_address_with_prefix, why
 from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.config.yaml.fence_reader import FenceReader
 from ctdbpy.config.yaml.parser import Mapping, Tree, parse_yaml
-from ctdbpy.config.yaml.tree_reader import TreeReader, did_you_mean
+from ctdbpy.config.yaml.tree_reader import TreeReader
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.tunables import find_tunable
 

@@ -3,12 +3,11 @@
 
 from __future__ import annotations
 
-import difflib
 import re
 from collections.abc import Iterable, Iterator
 
 from ctdbpy.config.parsing.quantities import parse_bool
-from ctdbpy.config.parsing.values import InvalidValue
+from ctdbpy.config.parsing.values import InvalidValue, did_you_mean
 from ctdbpy.config.yaml.parser import Mapping, Scalar, Sequence, Tree, describe_value
 
 
@@ -85,9 +84,3 @@ class TreeReader:
         except InvalidValue as error:
             self._add_error(tree.line, f"'{name}': '{text}' is not valid: {error}")
             return False
-
-
-def did_you_mean(name: str, known: Iterable[str]) -> str:
-    """A hint with the most similar known name, "" if none is similar."""
-    similar = difflib.get_close_matches(name.lower(), sorted(known), n=1)
-    return f"; did you mean '{similar[0]}'?" if similar else ""

@@ -9,7 +9,6 @@ import select
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -86,8 +85,3 @@ def _link_for(address: str) -> netlink.Link:
     finally:
         route.close()
     raise OSError(errno.EADDRNOTAVAIL, f"no interface has an address in {network}")
-
-
-ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
-    each.__name__: each for each in (is_taken, take_address, release_address, await_answer)
-}

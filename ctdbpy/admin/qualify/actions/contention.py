@@ -7,7 +7,6 @@ import mmap
 import os
 import struct
 import time
-from collections.abc import Callable, Mapping
 from typing import Final
 
 from ctdbpy.admin.qualify.actions import locking
@@ -116,8 +115,3 @@ def appended(_state: AgentState, *, file: str) -> dict[str, int]:
             else:
                 found[""].add(str(number))
     return {name: len(lines) for name, lines in found.items()}
-
-
-ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
-    each.__name__: each for each in (clock, wall_clock, take_turns, count, counted, append, appended)
-}

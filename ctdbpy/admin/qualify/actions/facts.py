@@ -7,7 +7,6 @@ import ctypes
 import os
 import stat
 import time
-from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -138,8 +137,3 @@ def _configuration_facts(paths: Paths) -> dict[str, Any]:
         "fence_disks": _disks_below(settings.disk_heartbeat) if settings.disk_heartbeat else [],
         "fence_threshold": settings.disk_threshold,
     }
-
-
-ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
-    each.__name__: each for each in (facts, priority, sync_times, keep_report)
-}

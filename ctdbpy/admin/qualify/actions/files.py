@@ -7,7 +7,6 @@ import errno
 import os
 import shutil
 import time
-from collections.abc import Callable, Mapping
 from typing import Final
 
 from ctdbpy.admin.qualify.actions import locking
@@ -167,25 +166,3 @@ def attribute(_state: AgentState, *, path: str, name: str) -> str | None:
         if error.errno == errno.ENODATA:
             return None
         raise
-
-
-ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
-    each.__name__: each
-    for each in (
-        *(
-            make,
-            make_many,
-            make_directory,
-            remove,
-            names,
-            lock,
-            try_lock,
-            try_locks,
-            unlock,
-            is_locked,
-            write,
-            read_open,
-        ),
-        *(read, await_text, await_size, status, set_attribute, attribute),
-    )
-}

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Mapping
 from typing import Final
 
 from ctdbpy.admin.qualify.actions.nfs import nfs_unlock
@@ -55,6 +54,3 @@ def cut_off(state: AgentState, *, seconds: float) -> None:
             nfs_unlock(state)
         finally:
             os._exit(0)
-
-
-ACTIONS: Final[Mapping[str, Callable[..., object]]] = {"cut_off": cut_off}

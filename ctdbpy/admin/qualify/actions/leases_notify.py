@@ -10,7 +10,6 @@ import errno
 import fcntl
 import select
 import signal
-from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -56,8 +55,3 @@ def await_change(state: AgentState, *, limit_s: float) -> bool:
     """Wait for a change in the directory that is watched."""
     assert state.watch is not None
     return bool(select.select([state.watch], [], [], limit_s)[0])
-
-
-ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
-    each.__name__: each for each in (take_lease, await_break, open_file, watch, await_change)
-}

@@ -12,7 +12,6 @@ import socket
 import struct
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -208,8 +207,3 @@ def _link_of(address: str) -> netlink.Link:
     finally:
         route.close()
     raise OSError(errno.EADDRNOTAVAIL, f"no interface has the address {address}")
-
-
-ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
-    each.__name__: each for each in (listen, answer, probe, largest_packet, receive, send, interface, rivals)
-}

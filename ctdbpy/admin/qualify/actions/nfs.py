@@ -7,7 +7,6 @@ import errno
 import os
 import socket
 import time
-from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import reduce
 from typing import Final
@@ -62,8 +61,3 @@ def nfs_unlock(state: AgentState) -> None:
     if state.nfs_lock is not None:
         with suppress(ServiceError):
             _CLIENT.unlock(state.nfs_lock)
-
-
-ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
-    each.__name__: each for each in (nfs_open, nfs_lock, nfs_wait, nfs_unlock)
-}

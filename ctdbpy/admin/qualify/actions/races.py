@@ -5,8 +5,6 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Mapping
-from typing import Final
 
 from ctdbpy.admin.qualify.actions.state import AgentState, wait_until
 
@@ -69,8 +67,3 @@ def find_always(_state: AgentState, *, file: str, seconds: float, pause_s: float
         if pause_s:
             wait_until(time.monotonic() + pause_s)
     return found
-
-
-ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
-    each.__name__: each for each in (race_to_create, race_to_rename, replace, find_always)
-}

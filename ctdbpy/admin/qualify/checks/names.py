@@ -17,16 +17,7 @@ _START_DELAY_S: Final = 0.1
 
 def check_create(context: RunContext) -> Measurement:
     """All nodes create the same name exclusively at the same moment. One of them may succeed."""
-    won = _race(context, "race_to_create")
-    duplicates = sum(count > 1 for count in won.values())
-    if duplicates:
-        raise CheckFailed(
-            f"{duplicates} of {context.pace.rounds} files were created exclusively by several nodes at once"
-        )
-    if len(won) < context.pace.rounds:
-        raise CheckFailed(
-            f"{context.pace.rounds - len(won)} of {context.pace.rounds} files could be created by no node"
-        )
+    won = _race(context, "race_to_create", "created exclusively")
     return Measurement(f"{len(won)} files, one creator each")
 
 
@@ -34,16 +25,7 @@ def check_rename(context: RunContext) -> Measurement:
     """All nodes rename the same file at the same moment; and a file that is replaced is never missing."""
     first = context.new_agents()[0]
     first.call("make_many", directory=context.directory, count=context.pace.rounds, timeout_s=60)
-    won = _race(context, "race_to_rename")
-    duplicates = sum(count > 1 for count in won.values())
-    if duplicates:
-        raise CheckFailed(
-            f"{duplicates} of {context.pace.rounds} files were renamed by several nodes at once"
-        )
-    if len(won) < context.pace.rounds:
-        raise CheckFailed(
-            f"{context.pace.rounds - len(won)} of {context.pace.rounds} files could be renamed by no node"
-        )
+    won = _race(context, "race_to_rename", "renamed")
     remaining = first.call("names", path=context.directory)
     if len(remaining) != context.pace.rounds:
         raise CheckFailed(f"{context.pace.rounds} files were renamed, and now there are {len(remaining)}")
@@ -62,8 +44,8 @@ def check_rename(context: RunContext) -> Measurement:
     return Measurement(f"{len(won)} files, renamed by one node each; {replaced} replacements")
 
 
-def _race(context: RunContext, action: str) -> Counter[int]:
-    """By round, how many agents were successful."""
+def _race(context: RunContext, action: str, verb: str) -> Counter[int]:
+    """By round, how many agents succeeded. Raises CheckFailed unless it is always one."""
     agents = context.new_agents()
     clocks = context.clocks(agents)
     begin_s = time.monotonic() + _START_DELAY_S
@@ -73,7 +55,12 @@ def _race(context: RunContext, action: str) -> Counter[int]:
         args |= {"directory": context.directory, "begin_s": begin_s + clocks[agent.node.pnn].ahead_s}
         calls.append(agent.submit(action, step_s=_ROUND_INTERVAL_S, rounds=context.pace.rounds, **args))
     won = context.pool.wait(calls, 60 + context.pace.rounds * 0.2)
-    return Counter(number for each in won for number in each)
+    winners, rounds = Counter(number for each in won for number in each), context.pace.rounds
+    if duplicates := sum(count > 1 for count in winners.values()):
+        raise CheckFailed(f"{duplicates} of {rounds} files were {verb} by several nodes at once")
+    if len(winners) < rounds:
+        raise CheckFailed(f"{rounds - len(winners)} of {rounds} files could be {verb} by no node")
+    return winners
 
 
 TESTS: Final = (
