@@ -125,7 +125,7 @@ def test_the_cluster_lock_has_to_be_one_file(lab: Lab, workers: WorkerPool) -> N
 
 @pytest.mark.long
 def test_the_network_between_the_nodes_is_sound(workers: WorkerPool) -> None:
-    report = run_tests(workers, "/cluster", "network.links", "network.moves", spare="10.78.0.250/24")
+    report = run_tests(workers, "/cluster", "network.links", "network.moves", spare_address="10.78.0.250/24")
     assert not_passed(report) == {}
     (links, *_) = report.results
     assert links.pairs["median round trip, ms"].keys() == {"0-1", "0-2", "1-0", "1-2", "2-0", "2-1"}
@@ -183,7 +183,7 @@ ip neighbour replace 10.78.0.251 lladdr 02:00:00:00:00:01 dev pub0 nud permanent
     shell(lab, "n1", with_limit)
     try:
         found = not_passed(
-            run_tests(workers, "/cluster", "network.speed", "network.moves", spare="10.78.0.251/24")
+            run_tests(workers, "/cluster", "network.speed", "network.moves", spare_address="10.78.0.251/24")
         )
     finally:
         shell(lab, "n1", "nft delete table inet slow; ip neighbour del 10.78.0.251 dev pub0")

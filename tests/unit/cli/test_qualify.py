@@ -46,7 +46,7 @@ def test_one_node_is_tested_as_far_as_that_goes(run: Run, tmp_path: Path) -> Non
     words = ("qualify", str(tmp_path), "--tests", "locks.woken,nodes.versions")
     done = run(*words, "--html", str(tmp_path / "page.html"), **where)
     assert done.returncode == 4, done.stderr
-    assert "NOT TESTED: waiters are woken: it takes 2 nodes" in done.stdout
+    assert "NOT TESTED: waiters are woken: it needs 2 nodes" in done.stdout
     assert "not tested" in (tmp_path / "page.html").read_text()
     assert run("qualify", "--last", **where).stdout == done.stdout
     again = run(*words, "--compare", **where)

@@ -130,4 +130,4 @@ def test_a_cluster_that_could_split_is_warned_about(
 ) -> None:
     warnings = load_files(tmp_path, nodes=nodes, ctdb_conf=conf).warnings
     assert bool(warnings) == is_warned
-    assert all("split cluster" in warning for warning in warnings)
+    assert all("split brain" in warning for warning in warnings)

@@ -26,8 +26,8 @@ HOST = """
     exec "$0" -c "$2"
 """
 ASK = f"""
-from ctdbpy.config.parsing.addresses import host_has
-print(*(address for address in {HERE + ELSEWHERE} if host_has(address)))
+from ctdbpy.config.parsing.addresses import is_local_address
+print(*(address for address in {HERE + ELSEWHERE} if is_local_address(address)))
 """
 
 

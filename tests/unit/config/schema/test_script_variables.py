@@ -50,13 +50,13 @@ def test_numbers_have_the_same_bounds_as_in_the_services() -> None:
     for path in (ROOT / "ctdbpy" / "services").rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             match node:
-                case ast.Call(ast.Attribute(attr="number"), [ast.Constant(str(name)), *_], keywords):
+                case ast.Call(ast.Attribute(attr="option_int"), [ast.Constant(str(name)), *_], keywords):
                     if all(isinstance(each.value, ast.Constant) for each in keywords):
                         bounds = {str(each.arg): ast.literal_eval(each.value) for each in keywords}
                         assert VARIABLES[name].description == number(**bounds).description
                         found += 1
-                case ast.Call(ast.Attribute(attr="flag"), [ast.Constant(str(name)), *_]) | ast.Call(
-                    ast.Name("Sharing"), [*_, ast.Constant(str(name))]
+                case ast.Call(ast.Attribute(attr="option_bool"), [ast.Constant(str(name)), *_]) | ast.Call(
+                    ast.Name("FileServer"), [*_, ast.Constant(str(name))]
                 ):
                     assert VARIABLES[name].description == "'yes' or 'no'"
                     found += 1
