@@ -146,7 +146,8 @@ cdef class ConnectionTable:
                 # A call that is forwarded from node to node keeps the srcnode of the node that sent it first.
                 if load32(p + AT_SRCNODE) != conn.pnn and operation != OP_REQ_CALL:
                     self.close_conn(conn,
-                                    b"it claims to be another node: do all nodes files number the nodes alike?")
+                                    b"it claims to be another node: "
+                                    b"do all nodes files number the nodes alike?")
                     return
                 self.counters.node_packets_recv += 1
                 if operation < OPERATIONS:

@@ -87,7 +87,7 @@ cdef class Delegation(PendingCalls):
 
     cdef int handle_node_readonly(self, Db *db, const char *key, uint32_t keylen, Header *header,
                                   cbool wants_readonly, const char *p, size_t n) noexcept nogil:
-        """Handle a node's call for a record that has or may get copies. Returns a `Verdict` or NOT_HANDLED."""
+        """Handle a node's call for a read-only or delegated record. Returns a `Verdict` or NOT_HANDLED."""
         if header.flags & RO_REVOKE_COMPLETE and not self.clear_revoked(db, key, keylen, header):
             return FAILED
         if header.flags & RO_REVOKING or (header.flags & RO_FLAGS and not wants_readonly):

@@ -85,13 +85,19 @@ def _describe_state(state: str, reason: int, age_us: int, progress_us: int, extr
             )
         case "unknown":
             return (
-                f"no heartbeat since its link came up {extra[2] / 1000:.2f} s ago: it has no guard, or UDP is "
-                "blocked; only keepalives monitor it"
+                f"no heartbeat since its link came up {extra[2] / 1000:.2f} s ago: "
+                "it has no guard, or UDP is blocked; only keepalives monitor it"
             )
         case "silent":
-            return f"no heartbeat for {_seconds(age_us)} ({limit}); its daemon's last progress {_seconds(progress_us)} ago"
+            return (
+                f"no heartbeat for {_seconds(age_us)} ({limit}); "
+                f"its daemon's last progress {_seconds(progress_us)} ago"
+            )
         case "stalled":
-            return f"its guard is alive, but its daemon has stalled (last progress seen {_seconds(progress_us)} ago)"
+            return (
+                "its guard is alive, but its daemon has stalled "
+                f"(last progress seen {_seconds(progress_us)} ago)"
+            )
         case "gone":
             return "its guard reports that its daemon has exited"
         case "still":
