@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import errno as errno_names
 import os
+from contextlib import contextmanager
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 cimport cython
@@ -24,7 +25,6 @@ from ctdbpy.store.libtdb cimport TDB_DATA, TDB_ERROR, tdb_context
 from ctdbpy.store.packed cimport ByteBuffer, get32, put, put32, release, reserve
 
 from ctdbpy.errors import StoreError
-from ctdbpy.store.transactions import Transaction
 
 # libtdb's open flags; tdb.h defines them as macros with these values, which Samba sends over the wire.
 DEFAULT = 0
@@ -436,7 +436,7 @@ cdef class Tdb:
 
     def transaction(self, *, bint frozen=False):
         """Context manager that commits on success and cancels on an exception. See `transaction_start`."""
-        return Transaction(self, frozen)
+        return _transaction(self, frozen)
 
     def transaction_start(self, *, bint frozen=False):
         """Start a transaction; wait if another process has one. Not for TDBs in memory. Raises StoreError.
@@ -574,6 +574,18 @@ cdef class Tdb:
         if log_text:
             reason += f"; libtdb: {log_text}"
         return StoreError(f"cannot {verb} {self.path or 'a TDB in memory'!r}: {reason}")
+
+
+@contextmanager
+def _transaction(tdb, frozen):
+    tdb.transaction_start(frozen=frozen)
+    try:
+        yield tdb
+    except BaseException:
+        if not tdb.closed:
+            tdb.transaction_cancel(frozen=frozen)
+        raise
+    tdb.transaction_commit(frozen=frozen)
 
 
 def jenkins_hash(bytes key not None):
