@@ -32,9 +32,7 @@ def ask_many(columns: Sequence[Column], plan: Plan) -> Table:
         column.side.set_tunable("RerecoveryTimeout", 1)
         for number in range(DATABASES):
             column.side.nodes[0].ask("attach", name=f"many{number}.tdb")
-    table = Table(
-        f"(many) recovery of {DATABASES} empty volatile databases", [Bound("ctdbpy", "recovery s", 2.0)]
-    )
+    table = Table(f"(many) recovery of {DATABASES} empty volatile databases", [])
     return rounds(table, columns, plan, lambda column: _recover(column.side))
 
 

@@ -5,7 +5,8 @@ A file has 100,001 chains, and most of Samba's databases use few of them. libtdb
 while clients wait for the recovery. Reading the table of chains takes a twentieth of that.
 
 A file begins with a header. If its locks are mutexes, these follow, and then the header again. After it
-come the offset of the free list and the offset of each chain's first record, or 0.
+come the offset of the free list and the offset of each chain's first record, or 0. This is TDB's
+versioned file format. A file with any other version or feature is left to libtdb, and no mutex is read.
 
 Source: Samba's lib/tdb/common/tdb_private.h (tdb_header) and mutex.c.
 """

@@ -1,8 +1,12 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Finds the processes that hold locks in a TDB file, without taking any lock.
+"""Finds the processes that hold locks in a TDB file, without blocking.
 
-A robust mutex has the thread id of its owner in its first word, because the kernel needs it there. For fcntl
-locks the kernel names the owner.
+The kernel names the owners of fcntl locks. No API does so for mutexes, so this reads the owner's thread
+id from the futex word, which glibc puts first in a mutex. With any other C library, architecture or file
+layout it names no owner, and the freeze just keeps waiting.
+
+The pids are a diagnosis, and never the reason why a database counts as frozen. `core.records.lock_holders`
+logs them. It kills one only if that is a client of a node that is already out of the cluster.
 
 Source: Samba's lib/tdb/common/mutex.c; Linux's Documentation/locking/robust-futex-ABI.rst.
 """
@@ -16,6 +20,7 @@ import struct
 from collections.abc import Iterator
 from typing import Final
 
+from ctdbpy.errors import StoreError
 from ctdbpy.store.chains import HEADER_BYTES, mutex_bytes
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.lock_holders import LockHolder, LockHolders
@@ -31,23 +36,35 @@ _MUTEX_BYTES: Final = (
     else 0
 )
 _THREAD_ID_MASK: Final = 0x3FFFFFFF
-#: The flag that keeps processes from locking a chain. It follows the mutex of the whole file.
+#: libtdb's flag that keeps processes from locking a chain. It follows the mutex of the whole file.
 _FLAG: Final = struct.Struct("=h")
 #: `struct flock`: type, whence, start, length, pid.
 _FLOCK: Final = struct.Struct("@hhqqi4x")
 _END: Final = 1 << 62
 _QUERIES_MAX: Final = 1000
+#: Several keys, because a client may hold the chain of one.
+_PROBE_KEYS: Final = tuple(b"%d" % number for number in range(16))
 
 
 def find_holders(tdb: Tdb, waiter_pid: int) -> LockHolders:
     """The processes that keep `waiter_pid` from locking the whole file."""
     try:
-        threads, is_exclusive = _mutex_owners(tdb)
+        threads, is_locking = _mutex_owners(tdb)
+        is_exclusive = is_locking and _refuses_chain_locks(tdb)
         owners = [*threads, *_fcntl_owners(tdb.fileno())]
-    except OSError:
+    except (OSError, StoreError):
         return LockHolders()
     holders = dict.fromkeys(_process_of(each) for each in owners if each != waiter_pid)
     return LockHolders(tuple(holders)[:HOLDERS_MAX], is_exclusive)
+
+
+def _refuses_chain_locks(tdb: Tdb) -> bool:
+    """Confirm through libtdb that clients are locked out. A suspended node relies on that."""
+    for key in _PROBE_KEYS:
+        if tdb.chainlock_nonblock(key):
+            tdb.chainunlock(key)
+            return False
+    return True
 
 
 def _mutex_owners(tdb: Tdb) -> tuple[list[int], bool]:

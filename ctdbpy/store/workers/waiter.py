@@ -19,7 +19,6 @@ from typing import NoReturn
 
 from ctdbpy.errors import StoreError
 from ctdbpy.store.tdb import Tdb
-from ctdbpy.store.whole_lock import WholeLock
 from ctdbpy.store.workers.pdeathsig import die_with_parent
 from ctdbpy.store.workers.waiter_ipc import Op, WaitAnswer, WaitRequest, pop_request
 
@@ -32,8 +31,6 @@ class Waiter:
 
     def __init__(self) -> None:
         self._open: dict[str, Tdb] = {}
-        #: By path: what locks that open file as a whole, if it needs no waiting.
-        self._whole: dict[str, WholeLock | Tdb] = {}
         self._held: dict[str, WaitRequest] = {}
 
     def handle(self, request: WaitRequest) -> WaitAnswer:
@@ -58,10 +55,7 @@ class Waiter:
             case Op.TRY_LOCKALL:
                 if request.path in self._held or len(self._held) >= _OPEN_MAX:
                     return errno.EBUSY
-                tdb = self._open_tdb(request)
-                if request.path not in self._whole:
-                    self._whole[request.path] = WholeLock.of(tdb) or tdb
-                if not self._whole[request.path].lockall_nonblock():
+                if not self._open_tdb(request).lockall_nonblock():
                     return errno.EAGAIN
                 self._held[request.path] = request
             case Op.RELEASE:
@@ -71,33 +65,27 @@ class Waiter:
                 tdb = self._open[held.path]
                 if held.op is Op.CHAIN:
                     tdb.chainunlock(held.key)
-                elif held.op is Op.TRY_LOCKALL:
-                    self._whole[held.path].unlockall()
                 else:
                     tdb.unlockall()
             case Op.FORGET:
                 if request.path in self._held:
                     return errno.EBUSY
                 if forgotten := self._open.pop(request.path, None):
-                    self._close(forgotten)
+                    forgotten.close()
         return 0
 
     def _open_tdb(self, request: WaitRequest) -> Tdb:
         tdb = self._open.pop(request.path, None)
         if tdb is not None and _is_replaced(tdb, request.path):
-            self._close(tdb)
+            tdb.close()
             tdb = None
         if tdb is None:
             if len(self._open) >= _OPEN_MAX:
                 # Evict the least recently used file.
-                self._close(self._open.pop(next(path for path in self._open if path not in self._held)))
+                self._open.pop(next(path for path in self._open if path not in self._held)).close()
             tdb = Tdb.open(request.path, flags=request.tdb_flags, open_flags=os.O_RDWR)
         self._open[request.path] = tdb
         return tdb
-
-    def _close(self, tdb: Tdb) -> None:
-        self._whole.pop(tdb.path, None)
-        tdb.close()
 
 
 def _is_replaced(tdb: Tdb, path: str) -> bool:
