@@ -225,7 +225,7 @@ def ask_endure(stage: SiteStage, options: argparse.Namespace) -> Figures:
 
 #: Each question but `speed`, with the most that its figures may be.
 QUESTIONS = {
-    "locks": (ask_locks, dict.fromkeys(("to remote", "to main", "whole remote", "whole main"), 2.0)),
+    "locks": (ask_locks, {}),
     "commits": (ask_commits, {"median s": 0.5, "password out s": 1.0, "password in s": 1.0}),
     "endure": (ask_endure, {"false deaths": 0.0}),
     "cuts": (ask_cuts, {"bans": 0.0, "held / death": 1.0}),

@@ -16,7 +16,6 @@ The engine is a stack of classes, one per module. Each inherits from the one abo
     fast_controls  controls answered without Python: answer_control, begin_control_reply
     forwarding     controls forwarded without Python: forward_control, forward_reply
     pushes         copies of a record on all nodes: push, store_copy, push_deletion
-    file_locks     fewer WAN round trips for smbd's locks: fetch_ahead, prepare_wakeup
     sites          records on remote nodes: reclaim
     core_api       what the core calls: attach_tdb, set_frozen, vacuuming, counters
     engine         what the event loop calls: run, feed_client, pop_client_output, pop_upcalls

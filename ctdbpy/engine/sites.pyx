@@ -14,7 +14,7 @@ from libcpp.string cimport string
 
 from ctdbpy.engine.calls cimport OP_REPLY_DMASTER
 from ctdbpy.engine.engine_types cimport Db, Header, PendingCall, QueuedPacket, store32
-from ctdbpy.engine.file_locks cimport FileLocks
+from ctdbpy.engine.pushes cimport RecordPushes
 from ctdbpy.engine.records cimport RECORD_FOUND, RECORD_UNREADABLE
 from ctdbpy.store.storing cimport MIGRATED_WITH_DATA, RO_FLAGS
 from ctdbpy.engine.queues cimport DONE
@@ -37,7 +37,7 @@ cdef void invalidate_packets(deque[QueuedPacket] *queue) noexcept nogil:
             store32(<char *>queue[0][i].bytes.data() + 12, INVALID_GENERATION)
 
 
-cdef class RemoteRecords(FileLocks):
+cdef class RemoteRecords(RecordPushes):
     """Lets remote nodes leave and join a generation without a recovery."""
 
     def set_remote_peers(self, tuple pnns):
@@ -125,6 +125,9 @@ cdef class RemoteRecords(FileLocks):
 
     # -- which records are at remote nodes ---------------------------------------------
 
+    cdef bint is_remote(self, uint32_t pnn) noexcept nogil:
+        return pnn < self.remote.size() and self.remote[pnn]
+
     cdef cbool send_dmaster(self, uint32_t operation, uint32_t destnode, uint32_t reqid, Db *db,
                             Header *header, uint32_t dmaster, uint32_t old_dmaster, const char *key,
                             uint32_t keylen, const char *data, uint32_t datalen) noexcept nogil:
@@ -137,14 +140,14 @@ cdef class RemoteRecords(FileLocks):
                     self.incomplete_dbs.insert(db.db_id)
             elif self.is_remote(old_dmaster):
                 self.remote_keys[db.db_id].erase(string(key, <size_t>keylen))
-        return FileLocks.send_dmaster(self, operation, destnode, reqid, db, header, dmaster, old_dmaster, key,
-                                      keylen, data, datalen)
+        return RecordPushes.send_dmaster(self, operation, destnode, reqid, db, header, dmaster, old_dmaster,
+                                         key, keylen, data, datalen)
 
     cdef int become_dmaster(self, Db *db, const char *key, uint32_t keylen, const char *data,
                             uint32_t datalen, uint64_t rsn, uint32_t flags, uint32_t reqid,
                             uint32_t old_dmaster) noexcept nogil:
-        cdef int verdict = FileLocks.become_dmaster(self, db, key, keylen, data, datalen, rsn, flags, reqid,
-                                                    old_dmaster)
+        cdef int verdict = RecordPushes.become_dmaster(self, db, key, keylen, data, datalen, rsn, flags,
+                                                       reqid, old_dmaster)
         if not self.remote_keys.empty() and verdict == DONE and self.is_remote(old_dmaster):
             self.remote_keys[db.db_id].erase(string(key, <size_t>keylen))
         return verdict

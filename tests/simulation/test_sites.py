@@ -22,6 +22,7 @@ from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import CallFlag, CallId, RecordFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader, db_id_of
+from ctdbpy.wire.srvids import SRVID_LIVING
 from ctdbpy.wire.structures import PidSrvid
 
 
@@ -139,59 +140,22 @@ class Asker(SimClient):
         assert self.world.run_until(lambda: self.waiting_since_s is None, 3.0, step_s=0.001)
 
 
-def test_byte_range_locks_cross_the_line_together_with_share_modes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(network, "WAN_LOSS", 0.0)
-    cluster = working()
-    for pnn in (2, 0, 2, 1):
-        askers = [Asker(cluster, pnn, name) for name in ("locking.tdb", "brlock.tdb")]
-        assert 0.2 < sum(asker.fetch_s(b"file") for asker in askers) < 0.3
-
-
-def keep_clocks_right(cluster: SimCluster) -> None:
-    """A simulated engine learns the time only after it has read its packets. A real one does so before."""
-    for node in cluster.nodes:
-        node.pump()
-    cluster.world.later(0.002, lambda: keep_clocks_right(cluster))
-
-
-def wait_for_a_lock(cluster: SimCluster, pnn: int) -> Asker:
-    """Process 4711 of this node becomes the watcher of a file's share modes, as smbd does."""
-    waiter = Asker(cluster, pnn, "locking.tdb", pid=4711)
-    waiter.control(Control.REGISTER_SRVID, b"", srvid=1)
-    Asker(cluster, pnn, "brlock.tdb").fetch_s(b"file")
-    waiter.fetch_s(b"file")
-    tdb = waiter.node.records.tdb(waiter.db_id)
-    tdb.store(b"file", (tdb.fetch(b"file") or b"") + struct.pack("<IQIIQQ", 1, 4711, 0, pnn, 1, 9))
-    return waiter
-
-
 @pytest.mark.parametrize(("here", "there"), [(0, 2), (1, 2), (2, 0), (2, 1)])
-def test_a_lock_reaches_a_waiting_process_within_two_round_trips(
+def test_the_liveness_hint_of_an_earlier_build_changes_nothing(
     here: int, there: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(network, "WAN_LOSS", 0.0)
     cluster = working()
-    holder = Asker(cluster, here, "locking.tdb")
-    held, ranges = (Asker(cluster, pnn, "brlock.tdb") for pnn in (here, there))
-    waiter = wait_for_a_lock(cluster, there)
-    keep_clocks_right(cluster)
-    began_s = cluster.world.now_s
-    holder.fetch_s(b"file")
-    assert holder.finds_process(there) and holder.finds_process(there)
-    assert held.fetch_s(b"file") + holder.fetch_s(b"file") < 0.02, "the recall leaves time for the unlock"
-    cluster.world.run(network.WAN_DELAY_S[0])  # The message that wakes the process.
+    holder, waiter = Asker(cluster, here, "locking.tdb"), Asker(cluster, there, "locking.tdb", pid=4711)
+    before = generations(cluster)
     waiter.fetch_s(b"file")
-    ranges.fetch_s(b"file")
-    assert ranges.answered_s - began_s < 0.42
-
-    holder.fetch_s(b"file")
-    waiter.control(Control.DEREGISTER_SRVID, b"", srvid=1)
-    cluster.world.run(0.1)
-    assert not holder.finds_process(there), "the news of a process counts only for a moment"
-    assert holder.fetch_s(b"file") < 0.1, "one wait has one recall"
-    waiter.fetch_s(b"file")
-    holder.fetch_s(b"file")
-    assert not holder.finds_process(there), "a watcher that has ended is not announced"
+    waiter.node.records.send_message(here, SRVID_LIVING, struct.pack("=IQI", 4711, 1, there) + b"file")
+    assert holder.fetch_s(b"file") < 0.3
+    assert not holder.finds_process(there)
+    waiter.control(Control.REGISTER_SRVID, b"", srvid=1)
+    assert holder.finds_process(there)
+    assert waiter.fetch_s(b"file") < 0.3
+    assert generations(cluster) == before
 
 
 @pytest.mark.parametrize(("key_bytes", "searches"), [(24, False), (1000, True)])
