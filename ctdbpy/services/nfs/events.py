@@ -11,9 +11,15 @@ from typing import Final
 
 from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services.nfs import ganesha_restart, rpc_checks
-from ctdbpy.services.nfs.grace import requests
-from ctdbpy.services.nfs.servers import Ganesha, NfsServer, ServerProfile, configured_server, custom_callout
+from ctdbpy.services.nfs import grace_requests, rpc_checks
+from ctdbpy.services.nfs.servers import ganesha_restart
+from ctdbpy.services.nfs.servers.base import (
+    Ganesha,
+    NfsServer,
+    ServerProfile,
+    configured_server,
+    custom_callout,
+)
 from ctdbpy.services.runtime import addresses, supervisor
 from ctdbpy.services.runtime.checks import locked, tolerate_check_errors
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -51,7 +57,7 @@ def run(event: ScriptEvent) -> None:
         case "releaseip":
             _release_ip(event, configured_server(event), event.arguments[1])
         case "ipreallocated":
-            requests.end_hold(event, requests.TAKEOVER)
+            grace_requests.end_hold(event, grace_requests.TAKEOVER)
             notify_clients(event, configured_server(event))
         case supervisor.EXIT_EVENT if service := _supervised(event):
             supervisor.handle_exit(event, service)
@@ -84,16 +90,16 @@ def notify_clients(event: ScriptEvent, server: NfsServer) -> None:
     """
     if is_forwarding(event):
         return
-    from ctdbpy.services.nfs.locking import statd_callout
+    from ctdbpy.services.nfs.locking import lock_clients
 
-    file, due = state_dir(event) / "hosted", requests.path(event, "due")
+    file, due = state_dir(event) / "hosted", grace_requests.path(event, "due")
     with locked(state_dir(event) / "hosted.lock"):
-        hosted, wanted = addresses.hosted(event), requests.read_roles(event, "wanted")
+        hosted, wanted = addresses.hosted(event), grace_requests.read_roles(event, "wanted")
         if event.name == "ipreallocated":
             wanted = {address: wanted.get(address, time.time_ns()) for address in hosted}
-            requests.set_wanted_roles(event, wanted)
+            grace_requests.set_wanted_roles(event, wanted)
         before = file.read_text(encoding="ascii").split() if file.exists() else []
-        if wanted.items() - requests.read_roles(event, "ready").items():
+        if wanted.items() - grace_requests.read_roles(event, "ready").items():
             if event.name == "ipreallocated":  # An address that has left may be back before the wait ends.
                 file.write_text(" ".join(set(before) & set(hosted)), encoding="ascii")
             due.touch()
@@ -101,7 +107,7 @@ def notify_clients(event: ScriptEvent, server: NfsServer) -> None:
         hosted = [address for address in hosted if address in wanted]
         if hosted and set(hosted) != set(before):
             begins_grace = bool(set(hosted) - set(before)) and not server.has_online_grace
-            statd_callout.notify_hosted(event, server, hosted, begins_grace=begins_grace)
+            lock_clients.notify_hosted(event, server, hosted, begins_grace=begins_grace)
         file.write_text(" ".join(hosted), encoding="ascii")
         due.unlink(missing_ok=True)
 
@@ -112,8 +118,8 @@ def notify_clients(event: ScriptEvent, server: NfsServer) -> None:
 def _start(event: ScriptEvent, server: NfsServer) -> None:
     state = state_dir(event)
     rpc_checks.reset_counters(state)
-    for name in requests.active_holds(event):  # Their deadlines may be from before a reboot.
-        requests.end_hold(event, name)
+    for name in grace_requests.active_holds(event):  # Their deadlines may be from before a reboot.
+        grace_requests.end_hold(event, name)
     (state / "hosted").unlink(missing_ok=True)
     event.warnings.extend(_configuration_warnings(event, server))
     shares.before_start(event, _file_server(server))
@@ -140,7 +146,7 @@ def _start_helpers(event: ScriptEvent) -> None:
     from ctdbpy.services.nfs.locking import client_watch
 
     client_watch.start(event)
-    requests.monitor(event)
+    grace_requests.monitor(event)
 
 
 def _can_check(server: NfsServer, check: NfsCheck) -> bool:
@@ -156,7 +162,7 @@ def _before_release(event: ScriptEvent, server: NfsServer) -> None:
     own = server.v4_clients()
     if server.has_online_grace and (own is not None or not is_forwarding(event)):
         # The hold comes first, because a server that waits for the lost node may answer too late.
-        requests.hold(event, requests.TAKEOVER, requests.HOLD_TIMEOUT_S - server.grace_s)
+        grace_requests.hold(event, grace_requests.TAKEOVER, grace_requests.HOLD_TIMEOUT_S - server.grace_s)
         server.begin_takeover_grace(own or set())
 
 
@@ -175,7 +181,9 @@ def _begin_grace(event: ScriptEvent, server: NfsServer) -> None:
             if clients or not is_forwarding(event):
                 server.begin_takeover_grace(clients)
                 if event.name == "startipreallocate":
-                    requests.hold(event, requests.TAKEOVER, requests.HOLD_TIMEOUT_S - server.grace_s)
+                    grace_requests.hold(
+                        event, grace_requests.TAKEOVER, grace_requests.HOLD_TIMEOUT_S - server.grace_s
+                    )
         except ServiceError as error:
             event.warnings.append(f"{error}: other clients may get locks before their holders reclaim them")
             return
@@ -213,7 +221,9 @@ def _hold_for_v4_clients(
     if clients:
         before = {client: [pnn for pnn in listed if client in listed[pnn]] for client in clients}
         # If no node lists a client yet, its first record would look like its arrival at a new node.
-        requests.hold(event, name, server.lease_s - server.grace_s, before if all(before.values()) else None)
+        grace_requests.hold(
+            event, name, server.lease_s - server.grace_s, before if all(before.values()) else None
+        )
 
 
 def _is_grace_recent(event: ScriptEvent, server: NfsServer) -> bool:
@@ -243,12 +253,14 @@ def _release_ip(event: ScriptEvent, server: NfsServer, address: str) -> None:
         event.warnings.append(f"{error}: NFSv4 clients of '{address}' may lose their locks")
     if is_forwarding(event):
         return
-    from ctdbpy.services.nfs.locking import statd_callout
+    from ctdbpy.services.nfs.locking import lock_clients
 
     try:
-        statd_callout.release_locks(event, server, address)
-        wanted = requests.read_roles(event, "wanted")
-        requests.set_wanted_roles(event, {role: number for role, number in wanted.items() if role != address})
+        lock_clients.release_locks(event, server, address)
+        wanted = grace_requests.read_roles(event, "wanted")
+        grace_requests.set_wanted_roles(
+            event, {role: number for role, number in wanted.items() if role != address}
+        )
     except CtdbpyError as error:
         event.warnings.append(f"{error}: clients of '{address}' may be refused their own locks")
 
@@ -308,7 +320,7 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
     )
     with tolerate_check_errors(event):
         server.check_grace()
-    from ctdbpy.services.nfs.locking import statd_callout
+    from ctdbpy.services.nfs.locking import lock_clients
     from ctdbpy.services.nfs.shared_state import SharedState
     from ctdbpy.services.runtime import connections
 
@@ -321,8 +333,8 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
         return
     try:
         with SharedState(event) as shared:
-            statd_callout.expire_absent_nodes(event, shared)
+            lock_clients.expire_absent_nodes(event, shared)
             if not is_forwarding(event):
-                statd_callout.record_pending(event, server, shared)
+                lock_clients.record_pending(event, server, shared)
     except CtdbpyError as error:
         event.warnings.append(f"{error}: clients that hold locks are recorded later")

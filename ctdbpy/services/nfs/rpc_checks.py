@@ -18,7 +18,7 @@ from ctdbpy.config.services.nfs_checks import NfsCheck, list_check_files, read_c
 from ctdbpy.errors import CheckError, ConfigError, ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
-from ctdbpy.services.nfs.servers import ServerProfile
+from ctdbpy.services.nfs.servers.base import ServerProfile
 from ctdbpy.services.runtime import commands, state
 from ctdbpy.services.runtime.checks import report_long_wait, tolerate_check_errors
 from ctdbpy.services.runtime.event import ScriptEvent

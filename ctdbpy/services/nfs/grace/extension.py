@@ -22,12 +22,11 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import CheckError, CtdbpyError
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.services.nfs import events
-from ctdbpy.services.nfs.grace import requests
-from ctdbpy.services.nfs.grace.requests import LOCK_NODE
+from ctdbpy.services.nfs import events, grace_requests
+from ctdbpy.services.nfs.grace_requests import LOCK_NODE
 from ctdbpy.services.nfs.locking import nlm
 from ctdbpy.services.nfs.sentinel_locks import NAME, Sentinel
-from ctdbpy.services.nfs.servers import NfsServer, configured_server
+from ctdbpy.services.nfs.servers.base import NfsServer, configured_server
 from ctdbpy.services.nfs.shared_state import SharedState
 from ctdbpy.services.runtime import checks, configured, state
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -54,7 +53,7 @@ def run(event: ScriptEvent) -> None:
     """Run until the daemon exits, which raises ClientError."""
     with (
         suppress(BlockingIOError),
-        checks.locked(requests.path(event, "process"), blocking=False),
+        checks.locked(grace_requests.path(event, "process"), blocking=False),
         Connection(configured.paths(event).socket) as daemon,
     ):
         server, timeout_s = configured_server(event), _TIMEOUT_S
@@ -90,7 +89,7 @@ class Sentinels:
 
     def step(self, now_s: float) -> None:
         """Acquire and release locks, if the roles have changed or it is time to retry."""
-        wanted = requests.read_roles(self._event, "wanted")
+        wanted = grace_requests.read_roles(self._event, "wanted")
         if wanted.items() == self.status.keys() and now_s < self._next_s:
             return
         self._next_s = now_s + _RETRY_S
@@ -110,7 +109,7 @@ class Sentinels:
         if set(self.status.values()) <= {"held", "failed"} and used == self._known.keys():
             self._next_s = now_s + (self._backoff_s if failed else _REFRESH_S)
         self._backoff_s = min(2 * self._backoff_s, _REFRESH_S) if failed else _RETRY_S
-        state.write(requests.path(self._event, "trouble"), next(iter(warnings), ""))
+        state.write(grace_requests.path(self._event, "trouble"), next(iter(warnings), ""))
 
     def _acquire(self, key: tuple[str, int], used: set[Sentinel], warnings: list[str]) -> Status:
         errors: dict[str, Exception] = {}
@@ -169,17 +168,17 @@ class ReclaimCoordinator:
             self._next_check_s = now_s + _RENEW_S
             self._resign_if_inactive()
             self._check_server_restart()
-        wanted, ready = requests.read_roles(event, "wanted"), requests.read_roles(event, "ready")
+        wanted, ready = grace_requests.read_roles(event, "wanted"), grace_requests.read_roles(event, "ready")
         self._waits = {
             key: self._waits.get(key, _Wait(now_s, now_s)) for key in wanted.items() - ready.items()
         }
         for (role, number), wait in self._waits.items():
             if self._try_finish_wait(role, number, wait, now_s):
                 ready[role] = number
-                state.write(requests.path(event, "ready"), ready)
+                state.write(grace_requests.path(event, "ready"), ready)
         if not self._waits:
-            requests.end_hold(event, "storage")
-        if requests.path(event, "due").exists():
+            grace_requests.end_hold(event, "storage")
+        if grace_requests.path(event, "due").exists():
             if events.is_forwarding(event):
                 nlm.notify_clients(event)
             else:
@@ -196,7 +195,7 @@ class ReclaimCoordinator:
             return False
         with SharedState(event) as shared:
             if any(holder.server == ("" if role == LOCK_NODE else role) for holder in shared.holders()):
-                requests.hold(event, "storage", requests.HOLD_TIMEOUT_S)
+                grace_requests.hold(event, "storage", grace_requests.HOLD_TIMEOUT_S)
                 if role == LOCK_NODE or self._server.has_online_grace:
                     self._server.renew_grace()
                 if not is_over:
@@ -218,7 +217,7 @@ class ReclaimCoordinator:
 
     def _resign_if_inactive(self) -> None:
         """Release all locks of a banned or stopped node. Its events cannot, as they need the database."""
-        wanted = requests.read_roles(self._event, "wanted")
+        wanted = grace_requests.read_roles(self._event, "wanted")
         if not wanted:
             return
         with Connection(configured.paths(self._event).socket) as daemon:
@@ -228,11 +227,11 @@ class ReclaimCoordinator:
             nlm.resign(self._event)
         else:
             self._server.drop_locks(list(self._server.monitored_clients()))
-            requests.set_wanted_roles(self._event, {})
+            grace_requests.set_wanted_roles(self._event, {})
             state.delete(events.state_dir(self._event) / "hosted")
 
     def _check_v4_arrivals(self) -> None:
-        for name, clients in requests.active_holds(self._event).items():
+        for name, clients in grace_requests.active_holds(self._event).items():
             if clients:
                 with SharedState(self._event) as shared:
                     listed = shared.v4_clients()
@@ -240,12 +239,12 @@ class ReclaimCoordinator:
                     any(client in listed[pnn] for pnn in listed.keys() - before)
                     for client, before in clients.items()
                 ):
-                    requests.end_hold(self._event, name)
+                    grace_requests.end_hold(self._event, name)
                     self._event.warnings.append(f"all NFSv4 clients have reached their new nodes ({name})")
 
     def _check_server_restart(self) -> None:
         """Give the NFSv4 clients of a restarted server a whole lease to notice that."""
-        state_file = requests.path(self._event, "life")
+        state_file = grace_requests.path(self._event, "life")
         incarnation, before = self._server.incarnation(), state.read(state_file)
         if not incarnation or incarnation == before:
             return
@@ -257,7 +256,7 @@ class ReclaimCoordinator:
                     *(v for pnn, v in shared.v4_clients().items() if pnn != shared.pnn)
                 )
         if clients:
-            requests.hold(self._event, "restart", self._server.lease_s - self._server.grace_s)
+            grace_requests.hold(self._event, "restart", self._server.lease_s - self._server.grace_s)
         state.write(state_file, incarnation)
 
 
@@ -268,7 +267,7 @@ def _extend_grace(
     daemon.listen(_SRVID_HOLD)
     sent_s = renewed_s = 0.0
     while all(thread.is_alive() for thread in threads):
-        if time.monotonic() >= sent_s + _RETRY_S and requests.active_holds(event):
+        if time.monotonic() >= sent_s + _RETRY_S and grace_requests.active_holds(event):
             daemon.message(BROADCAST_CONNECTED, _SRVID_HOLD, b"hold")
             sent_s = time.monotonic()
         if daemon.message_to(_SRVID_HOLD, timeout_s=_RETRY_S) and time.monotonic() >= renewed_s + _RENEW_S:
@@ -277,7 +276,7 @@ def _extend_grace(
             renewed_s = time.monotonic()
         while event.warnings:
             line = event.warnings.pop(0)
-            with suppress(OSError), requests.path(event, "log").open("a", encoding="utf-8") as log:
+            with suppress(OSError), grace_requests.path(event, "log").open("a", encoding="utf-8") as log:
                 log.write(f"at {time.strftime('%T')}: {line}\n")
 
 

@@ -26,9 +26,9 @@ from ctdbpy.client.connection import NoDaemon
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.host.files.inotify import Inotify
 from ctdbpy.services.nfs.events import is_forwarding
-from ctdbpy.services.nfs.locking import statd_callout
+from ctdbpy.services.nfs.locking import lock_clients
 from ctdbpy.services.nfs.locking.status_relay import StatusRelay
-from ctdbpy.services.nfs.servers import NfsServer, configured_server
+from ctdbpy.services.nfs.servers.base import NfsServer, configured_server
 from ctdbpy.services.nfs.shared_state import SharedState
 from ctdbpy.services.runtime import addresses, commands, configured
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -155,7 +155,7 @@ class ClientWatcher:
                 read.append(name)
         if not monitored:
             return
-        statd_callout.record_monitored(self._event, self._shared, monitored)
+        lock_clients.record_monitored(self._event, self._shared, monitored)
         if len(self._recorded) > _RECORDED_MAX:
             self._recorded.clear()
         self._recorded.update(dict.fromkeys(read, self._context))

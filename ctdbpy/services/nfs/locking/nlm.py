@@ -27,10 +27,10 @@ from typing import Any, Final
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
-from ctdbpy.services.nfs.grace import requests
+from ctdbpy.services.nfs import grace_requests
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
-from ctdbpy.services.nfs.servers import LOCALHOST, NfsServer, configured_server
+from ctdbpy.services.nfs.servers.base import LOCALHOST, NfsServer, configured_server
 from ctdbpy.services.nfs.shared_state import RECORD_EXPIRY_S, LockNode, NfsNode, SharedState
 from ctdbpy.services.runtime import addresses, checks
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -62,7 +62,7 @@ def run(event: ScriptEvent) -> None:
             node.reconcile(timeout_s=0.0)
             node.notify_clients()
             node.update_client_records()
-            requests.monitor(event)
+            grace_requests.monitor(event)
         case _:
             pass  # other events are ignored
 
@@ -96,7 +96,7 @@ class _LocalNode:
     def clear_role(self) -> None:
         """Forget that this node was the lock node."""
         (self._state / "serving").unlink(missing_ok=True)
-        requests.set_wanted_roles(self._event, {})
+        grace_requests.set_wanted_roles(self._event, {})
 
     def resign(self) -> None:
         """Drop all lock traffic, and release the locks of the clients that the status monitor watches."""
@@ -138,7 +138,7 @@ class _LocalNode:
 
         timeout_s: how long to wait for another node to claim the role.
         """
-        from ctdbpy.services.nfs.locking import statd_callout
+        from ctdbpy.services.nfs.locking import lock_clients
 
         with SharedState(self._event) as shared, checks.locked(self._state / "role.lock"):
             lock_node = self._elect(shared, timeout_s)
@@ -148,16 +148,16 @@ class _LocalNode:
             forwarding = LockRouting(shared.pnn, members, number, self._public(), self._ports)
             self._apply(forwarding, lock_node)
             if lock_node is not None and number == shared.pnn:
-                requests.set_wanted_roles(self._event, {requests.LOCK_NODE: lock_node.epoch})
+                grace_requests.set_wanted_roles(self._event, {grace_requests.LOCK_NODE: lock_node.epoch})
             elif was_serving:
-                self._resign(statd_callout.known_clients(self._event, shared))
+                self._resign(lock_clients.known_clients(self._event, shared))
 
     def notify_clients(self) -> None:
         """Notify the previous lock node's clients to reclaim their locks, once from each hosted address.
 
         Deferred while the file system has the old locks, because a client reclaims each lock only once.
         """
-        due = requests.path(self._event, "due")
+        due = grace_requests.path(self._event, "due")
         with SharedState(self._event) as shared, checks.locked(self._state / "told.lock"):
             epoch = shared.epoch()
             if self._read("part").get("epoch") == epoch:
@@ -172,10 +172,10 @@ class _LocalNode:
 
         The lock node also deletes clients that have not come back.
         """
-        from ctdbpy.services.nfs.locking import statd_callout
+        from ctdbpy.services.nfs.locking import lock_clients
 
         with SharedState(self._event) as shared:
-            statd_callout.record_pending(self._event, self._server, shared)
+            lock_clients.record_pending(self._event, self._server, shared)
             lock_node = shared.lock_node()
             if lock_node is None or lock_node.pnn != shared.pnn:
                 return
@@ -247,7 +247,9 @@ class _LocalNode:
             self._log(f"this node is the lock node, epoch {lock_node.epoch}")
             if shared.holders():
                 # Outside a takeover run, other nodes notify clients only at their next `monitor` event.
-                requests.hold(self._event, requests.TAKEOVER, requests.HOLD_TIMEOUT_S - self._server.grace_s)
+                grace_requests.hold(
+                    self._event, grace_requests.TAKEOVER, grace_requests.HOLD_TIMEOUT_S - self._server.grace_s
+                )
         return lock_node
 
     def _has_served_since(self, lock_node: LockNode) -> bool:
@@ -258,7 +260,7 @@ class _LocalNode:
     # -- actions ----------------------------------------------------------------------------
 
     def _notify(self, shared: SharedState, epoch: int, *, was_deferred: bool) -> None:
-        from ctdbpy.services.nfs.locking import statd_callout
+        from ctdbpy.services.nfs.locking import lock_clients
 
         notified = self._read("told")
         done: list[str] = notified["sources"] if notified.get("epoch") == epoch else []
@@ -268,7 +270,7 @@ class _LocalNode:
         if time.time() - epoch < RECORD_EXPIRY_S:
             # A client that has asked for a new lock during the wait may be recorded in this epoch already.
             clients = [holder.client for holder in shared.holders() if was_deferred or holder.epoch < epoch]
-            statd_callout.notify(self._event, clients, sources, epoch)
+            lock_clients.notify(self._event, clients, sources, epoch)
         self._write("told", {"epoch": epoch, "sources": [*done, *sources]})
 
     def _resign(self, clients: list[str]) -> None:

@@ -12,9 +12,9 @@ from typing import Any, cast
 
 import pytest
 
-from ctdbpy.services.nfs.locking import statd_callout
+from ctdbpy.services.nfs.locking import lock_clients
 from ctdbpy.services.nfs.locking.client_watch import ClientWatcher
-from ctdbpy.services.nfs.servers import Ganesha
+from ctdbpy.services.nfs.servers.base import Ganesha
 from ctdbpy.services.nfs.shared_state import SharedState
 from ctdbpy.services.runtime.event import ScriptEvent
 
@@ -57,7 +57,7 @@ class Stage:
         server = Ganesha(event)
         patch.setattr(server, "statd_directory", lambda: self.statd.parent)
         self.cluster = Cluster()
-        patch.setattr(statd_callout, "record_monitored", self._note)
+        patch.setattr(lock_clients, "record_monitored", self._note)
         self.acknowledged = directory / "nfs-clients"
         watcher = ClientWatcher(event, server, cast(SharedState, self.cluster))
         self.thread = threading.Thread(target=lambda: all(iter(watcher.step, False)), daemon=True)

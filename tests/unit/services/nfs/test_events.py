@@ -15,7 +15,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.services.nfs import rpc_checks
-from ctdbpy.services.nfs.servers import Ganesha, KernelServer, ServerProfile
+from ctdbpy.services.nfs.servers.base import Ganesha, KernelServer, ServerProfile
 from ctdbpy.services.runtime import connections
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage.shares import Share

@@ -10,8 +10,8 @@ from typing import cast
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.nfs.ganesha_configuration import GaneshaConfiguration, client_names
-from ctdbpy.services.nfs.locking import statd_callout
+from ctdbpy.services.nfs.locking import lock_clients
+from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration, client_names
 from ctdbpy.services.nfs.shared_state import RECORD_EXPIRY_S, NfsNode, SharedState
 from ctdbpy.services.runtime import state
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -138,10 +138,10 @@ class Known:
 
 def test_clients_of_a_node_that_stays_away_are_forgotten(tmp_path: Path) -> None:
     event, known = ScriptEvent("monitor", (), tmp_path, tmp_path, {}), Known()
-    statd_callout.expire_absent_nodes(event, cast(SharedState, known))
+    lock_clients.expire_absent_nodes(event, cast(SharedState, known))
     assert known.clients == {0: {NEW}, 1: {OLD}}, "they may claim their locks elsewhere"
     state.write(tmp_path / "60.nfs" / "nodes-away", {"1": time.time() - RECORD_EXPIRY_S - 1})
-    statd_callout.expire_absent_nodes(event, cast(SharedState, known))
+    lock_clients.expire_absent_nodes(event, cast(SharedState, known))
     assert known.clients == {0: {NEW}, 1: set()}
 
 

@@ -9,9 +9,10 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from ctdbpy.services.nfs.grace import extension, requests
+from ctdbpy.services.nfs import grace_requests
+from ctdbpy.services.nfs.grace import extension
 from ctdbpy.services.nfs.grace.extension import ReclaimCoordinator, Sentinels
-from ctdbpy.services.nfs.grace.requests import LOCK_NODE
+from ctdbpy.services.nfs.grace_requests import LOCK_NODE
 from ctdbpy.services.nfs.sentinel_locks import NAME, MountSentinel, on_mounts
 from ctdbpy.services.nfs.shared_state import LockingClient
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -28,7 +29,7 @@ class Node:
         self.records.__enter__.return_value = self.records
         self.sentinels = Sentinels(self.event, lambda role: on_mounts([str(directory)], role))
         self.reclaims = ReclaimCoordinator(self.event, MagicMock(incarnation=str), self.sentinels, 360)
-        requests.set_wanted_roles(self.event, {LOCK_NODE: 2})
+        grace_requests.set_wanted_roles(self.event, {LOCK_NODE: 2})
 
     def tells_at(self, *times_s: float) -> list[bool]:
         found = []
@@ -41,12 +42,12 @@ class Node:
 
 @pytest.fixture
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
-    monkeypatch.setattr(requests, "start", lambda _event: None)
+    monkeypatch.setattr(grace_requests, "start", lambda _event: None)
     monkeypatch.setattr(ReclaimCoordinator, "_resign_if_inactive", lambda _self: None)
     node = Node(tmp_path)
     monkeypatch.setattr(extension, "SharedState", lambda _event: node.records)
     yield node
-    requests.set_wanted_roles(node.event, {})
+    grace_requests.set_wanted_roles(node.event, {})
     node.sentinels.step(0)
     node.previous.release()
 
@@ -54,10 +55,10 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
 def test_clients_are_told_after_the_release_and_the_grace_period_is_held_until_then(node: Node) -> None:
     assert node.previous.acquire()
     assert node.tells_at(0, 300) == [False, False]
-    assert "storage" in requests.active_holds(node.event)
+    assert "storage" in grace_requests.active_holds(node.event)
     node.previous.release()
     assert node.tells_at(301, 302, 303) == [False, True, True]
-    assert not requests.active_holds(node.event)
+    assert not grace_requests.active_holds(node.event)
 
 
 def test_a_lock_that_is_never_released_ends_in_a_warning(node: Node) -> None:
@@ -78,14 +79,14 @@ def test_without_clients_nothing_waits(node: Node) -> None:
     assert node.previous.acquire()
     node.records.holders = list
     assert node.tells_at(0) == [True]
-    assert not requests.active_holds(node.event)
+    assert not grace_requests.active_holds(node.event)
 
 
 def test_a_link_in_place_of_the_file_is_a_trouble_and_costs_a_fixed_wait(node: Node) -> None:
     node.file.symlink_to("elsewhere")
     assert node.tells_at(0, 59, 60) == [False, False, True]
     assert not node.file.exists()
-    requests.monitor(node.event)
+    grace_requests.monitor(node.event)
     assert node.event.status_warnings[0].startswith(f"cannot lock '{NAME}' in the export ")
 
 
@@ -95,6 +96,6 @@ def test_the_lock_lasts_as_long_as_the_role_even_if_its_file_is_deleted(node: No
     node.file.unlink()
     node.tells_at(60)
     assert not node.previous.acquire()
-    requests.set_wanted_roles(node.event, {})
+    grace_requests.set_wanted_roles(node.event, {})
     node.tells_at(61)
     assert node.previous.acquire()

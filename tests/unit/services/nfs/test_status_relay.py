@@ -16,7 +16,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService, opaque, uint
 from ctdbpy.services.nfs.locking.status_relay import StatusRelay
-from ctdbpy.services.nfs.servers import NLM_SM_NOTIFY
+from ctdbpy.services.nfs.servers.base import NLM_SM_NOTIFY
 from ctdbpy.services.runtime.event import ScriptEvent
 
 LIMIT_S = 10.0

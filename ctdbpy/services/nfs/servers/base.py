@@ -20,7 +20,11 @@ from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService, opaque, uint
-from ctdbpy.services.nfs.ganesha_configuration import TAKEOVER_ADDRESS, GaneshaConfiguration, client_names
+from ctdbpy.services.nfs.servers.ganesha_configuration import (
+    TAKEOVER_ADDRESS,
+    GaneshaConfiguration,
+    client_names,
+)
 from ctdbpy.services.runtime import commands, port_block, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon

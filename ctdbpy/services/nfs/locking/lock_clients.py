@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.services.nfs import grace_requests
 from ctdbpy.services.nfs.events import is_forwarding
-from ctdbpy.services.nfs.grace import requests
 from ctdbpy.services.nfs.locking import nsm
-from ctdbpy.services.nfs.servers import NfsServer, configured_server
+from ctdbpy.services.nfs.servers.base import NfsServer, configured_server
 from ctdbpy.services.nfs.shared_state import RECORD_EXPIRY_S, LockingClient, SharedState
 from ctdbpy.services.runtime import addresses, commands, state
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -54,13 +54,15 @@ def run(event: ScriptEvent) -> None:
             epoch, *words = event.arguments
             hold = f"notices-{os.getpid()}"
             with suppress(ServiceError):
-                requests.hold(event, hold, requests.HOLD_TIMEOUT_S - configured_server(event).grace_s)
+                grace_requests.hold(
+                    event, hold, grace_requests.HOLD_TIMEOUT_S - configured_server(event).grace_s
+                )
             nsm.send(
                 [nsm.SmNotify(*word.split("@")) for word in words],
                 int(epoch),
-                timeout_s=requests.HOLD_TIMEOUT_S,
+                timeout_s=grace_requests.HOLD_TIMEOUT_S,
             )
-            requests.end_hold(event, hold)
+            grace_requests.end_hold(event, hold)
         case _:
             raise ServiceError(
                 f"cannot do '{event.name}': it must be add-client, del-client, notify, reclaim or watch"
