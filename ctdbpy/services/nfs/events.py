@@ -13,13 +13,9 @@ from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.nfs import grace_requests, rpc_checks
 from ctdbpy.services.nfs.servers import ganesha_restart
-from ctdbpy.services.nfs.servers.base import (
-    Ganesha,
-    NfsServer,
-    ServerProfile,
-    configured_server,
-    custom_callout,
-)
+from ctdbpy.services.nfs.servers.base import NfsServer, ServerProfile
+from ctdbpy.services.nfs.servers.ganesha import Ganesha
+from ctdbpy.services.nfs.servers.selection import configured_server, custom_callout
 from ctdbpy.services.runtime import addresses, supervisor
 from ctdbpy.services.runtime.checks import locked, tolerate_check_errors
 from ctdbpy.services.runtime.event import ScriptEvent

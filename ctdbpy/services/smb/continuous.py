@@ -115,7 +115,7 @@ def _missing_settings(configuration: SambaConfiguration, required: _Sections) ->
 
 
 def _nfs_conflict(event: ScriptEvent, configuration: SambaConfiguration, share: str) -> str:
-    from ctdbpy.services.nfs.servers.base import configured_server
+    from ctdbpy.services.nfs.servers.selection import configured_server
 
     if not _is_enabled(event, "60.nfs"):
         return ""

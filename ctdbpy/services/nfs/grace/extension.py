@@ -26,7 +26,8 @@ from ctdbpy.services.nfs import events, grace_requests
 from ctdbpy.services.nfs.grace_requests import LOCK_NODE
 from ctdbpy.services.nfs.locking import nlm
 from ctdbpy.services.nfs.sentinel_locks import NAME, Sentinel
-from ctdbpy.services.nfs.servers.base import NfsServer, configured_server
+from ctdbpy.services.nfs.servers.base import NfsServer
+from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.nfs.shared_state import SharedState
 from ctdbpy.services.runtime import checks, configured, state
 from ctdbpy.services.runtime.event import ScriptEvent

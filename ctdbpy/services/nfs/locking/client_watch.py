@@ -28,7 +28,8 @@ from ctdbpy.host.files.inotify import Inotify
 from ctdbpy.services.nfs.events import is_forwarding
 from ctdbpy.services.nfs.locking import lock_clients
 from ctdbpy.services.nfs.locking.status_relay import StatusRelay
-from ctdbpy.services.nfs.servers.base import NfsServer, configured_server
+from ctdbpy.services.nfs.servers.base import NfsServer
+from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.nfs.shared_state import SharedState
 from ctdbpy.services.runtime import addresses, commands, configured
 from ctdbpy.services.runtime.event import ScriptEvent

@@ -17,7 +17,8 @@ from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.nfs import grace_requests
 from ctdbpy.services.nfs.events import is_forwarding
 from ctdbpy.services.nfs.locking import nsm
-from ctdbpy.services.nfs.servers.base import NfsServer, configured_server
+from ctdbpy.services.nfs.servers.base import NfsServer
+from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.nfs.shared_state import RECORD_EXPIRY_S, LockingClient, SharedState
 from ctdbpy.services.runtime import addresses, commands, state
 from ctdbpy.services.runtime.event import ScriptEvent

@@ -30,7 +30,8 @@ from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.services.nfs import grace_requests
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
-from ctdbpy.services.nfs.servers.base import LOCALHOST, NfsServer, configured_server
+from ctdbpy.services.nfs.servers.base import LOCALHOST, NfsServer
+from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.nfs.shared_state import RECORD_EXPIRY_S, LockNode, NfsNode, SharedState
 from ctdbpy.services.runtime import addresses, checks
 from ctdbpy.services.runtime.event import ScriptEvent

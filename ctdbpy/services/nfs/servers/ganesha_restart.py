@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.nfs.servers.base import Ganesha
+from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.runtime import addresses, commands, configured
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.supervisor import SupervisedService

@@ -14,7 +14,7 @@ import pytest
 
 from ctdbpy.services.nfs.locking import lock_clients
 from ctdbpy.services.nfs.locking.client_watch import ClientWatcher
-from ctdbpy.services.nfs.servers.base import Ganesha
+from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.shared_state import SharedState
 from ctdbpy.services.runtime.event import ScriptEvent
 

@@ -15,7 +15,9 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.services.nfs import rpc_checks
-from ctdbpy.services.nfs.servers.base import Ganesha, KernelServer, ServerProfile
+from ctdbpy.services.nfs.servers.base import ServerProfile
+from ctdbpy.services.nfs.servers.ganesha import Ganesha
+from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.runtime import connections
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage.shares import Share

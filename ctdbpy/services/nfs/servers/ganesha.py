@@ -1,0 +1,287 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""NFS-Ganesha: start, stop, grace periods over D-Bus, and the takeover of NFSv4 clients."""
+
+from __future__ import annotations
+
+import random
+import re
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from ctdbpy.errors import ServiceError
+from ctdbpy.net.rpc import oncrpc
+from ctdbpy.net.rpc.oncrpc import RpcService, opaque, uint
+from ctdbpy.services.nfs.servers.base import (
+    COMMAND_TIMEOUT_S,
+    DEFAULT_GRACE_S,
+    DEFAULT_LEASE_S,
+    LOCALHOST,
+    NLM_SM_NOTIFY,
+    NfsServer,
+    ServerProfile,
+    read_optional,
+)
+from ctdbpy.services.nfs.servers.ganesha_configuration import (
+    TAKEOVER_ADDRESS,
+    GaneshaConfiguration,
+    client_names,
+)
+from ctdbpy.services.runtime import commands, port_block, service_control
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.service_control import Daemon
+from ctdbpy.services.storage.shares import Share
+
+if TYPE_CHECKING:
+    from ctdbpy.services.nfs.sentinel_locks import Sentinel
+
+_DBUS_TIMEOUT_S: Final = 3.0
+_RPC_TIMEOUT_S: Final = 2.0
+_BUS_NAME: Final = "org.ganesha.nfsd"
+#: NFS-Ganesha's grace event codes. _RELEASE_IP takes a part of a client's name, or
+#: in new releases an address. _TAKE_IP takes an address.
+_JUST_GRACE: Final = 0
+_RELEASE_IP: Final = 2
+_TAKE_IP: Final = 5
+_ONE_BY_ONE_MAX: Final = 50
+#: Words for "no" in NFS-Ganesha's configuration.
+_OFF: Final = ("false", "no", "off")
+#: The client's state number in the call. NFS-Ganesha keeps locks that were taken in this state; clients take
+#: locks only in states with odd numbers, so none are kept.
+_RESTARTED_STATE: Final = 2
+_PRIVATE: Final = b"\0" * 16
+
+
+class Ganesha(NfsServer):
+    """NFS-Ganesha. Its grace periods are begun over D-Bus."""
+
+    has_online_grace = True
+
+    def __init__(self, event: ScriptEvent) -> None:
+        super().__init__(event)
+        self._config = Path(event.option("CTDB_GANESHA_CONF", "/etc/ganesha/ganesha.conf"))
+        log = event.option("CTDB_GANESHA_LOG", "/var/log/ganesha/ganesha.log")
+        pid_file = Path("/run/ganesha.pid")
+        # NFS-Ganesha's default epoch is the second of its start. Two nodes that start in the same second
+        # would have the same epoch, and each would mistake the other's clients for its own.
+        epoch = str(random.randrange(1, 1 << 31))
+        command = ("ganesha.nfsd", "-f", str(self._config), "-L", log, "-p", str(pid_file), "-E", epoch)
+        self._daemon = Daemon(("nfs-ganesha", "ganesha"), command, "ganesha.nfsd", pid_file)
+        self._log = Path(log)
+
+    @property
+    def daemon(self) -> Daemon:
+        """Its program and unit."""
+        return self._daemon
+
+    def start_nfs(self) -> None:
+        self._log.parent.mkdir(parents=True, exist_ok=True)
+        service_control.start(self.event, self._daemon)
+
+    def stop_nfs(self) -> None:
+        service_control.stop(self.event, self._daemon)
+
+    @property
+    def grace_s(self) -> float:
+        value = self.configuration().value("Grace_Period")
+        return float(value) if value.isdigit() else DEFAULT_GRACE_S
+
+    @property
+    def lease_s(self) -> float:
+        value = self.configuration().value("Lease_Lifetime")
+        return float(value) if value.isdigit() else DEFAULT_LEASE_S
+
+    def sentinels(self, role: str) -> list[Sentinel]:
+        from ctdbpy.net.rpc.nfs3 import Nfs3Client
+        from ctdbpy.services.nfs.sentinel_locks import ServerSentinel
+
+        profile = self.profile()
+        if 3 not in profile.versions or not profile.has_lock_manager:
+            return []
+        return super().sentinels(role) + [
+            ServerSentinel(path, role, Nfs3Client(profile.address or LOCALHOST, profile.port, self.lock_port))
+            for path in self.configuration().remote_v3_exports()
+        ]
+
+    def configuration(self) -> GaneshaConfiguration:
+        """Its configuration as it is now. Raises ServiceError."""
+        return GaneshaConfiguration(self._config)
+
+    def v4_clients(self) -> set[str] | None:
+        configuration = self.configuration()
+        return configuration.clients() if configuration.supports_takeover else None
+
+    def reclaimable_v4_clients(self) -> set[str]:
+        configuration = self.configuration()
+        return (
+            configuration.clients() | configuration.old_clients()
+            if configuration.supports_takeover
+            else set()
+        )
+
+    def v4_recovery_dirs(self) -> list[Path]:
+        if not self.configuration().supports_takeover:
+            return []
+        shared = self.configuration().recovery_dir
+        return [shared, *(each for each in shared.glob("node*") if each.is_dir())]
+
+    def begin_takeover_grace(self, clients: set[str]) -> None:
+        configuration = self.configuration()
+        if configuration.supports_takeover:
+            configuration.write_takeover_clients(clients, with_marker=bool(clients) and self._reads_marker())
+        self.begin_grace(TAKEOVER_ADDRESS)
+
+    def _reads_marker(self) -> bool:
+        """Whether the running server looks for the file `reclaim_complete` in a client's directory.
+
+        Older releases ignore a client that has this file. The first release that reads it is not known, so
+        this looks for the name of that function in the server's library.
+        """
+        with suppress(OSError):
+            maps = read_optional(Path(f"/proc/{service_control.main_process(self._daemon)}/maps"))
+            if library := re.search(r"/\S*libganesha_nfsd\S*", maps):
+                return b"fs_check_reclaim_complete" in Path(library[0]).read_bytes()
+        return False
+
+    def release_v4_clients(self, address: str) -> set[str]:
+        port = int(self.configuration().value("NFS_Port", "2049"))
+        clients = self.v4_clients()
+        if not clients:
+            return set()
+        # Imported here: no other event needs it, and the import takes as long as all the others together.
+        from ctdbpy.services.runtime import connections
+
+        peers = connections.clients(address, port)
+        names = client_names(clients, peers)
+        if not names:
+            return set()
+        port_block.block(address, port)
+        # For many clients one call releases the locks of all clients. Those of other addresses then reclaim
+        # their locks here again.
+        is_all = len(names) > _ONE_BY_ONE_MAX
+        if self.releases_by_address:
+            self._call_grace(f"{_RELEASE_IP}:{address}")
+        try:
+            for name in [""] if is_all else names:
+                self._call_grace(f"{_RELEASE_IP}:{name}")
+        except ServiceError:
+            if not self.releases_by_address:
+                raise
+        return {client for client in clients if is_all or client_names([client], peers)}
+
+    @property
+    def releases_by_address(self) -> bool:
+        # Up to 7-dev.11 the argument is a part of a client's name. Some later release refuses names.
+        return self._major_version >= 7
+
+    def unblock_address(self, address: str) -> None:
+        port_block.unblock(address, int(self.configuration().value("NFS_Port", "2049")))
+
+    def configuration_warnings(self) -> list[str]:
+        configuration = self.configuration()
+        found = configuration.warnings()
+        if configuration.supports_takeover and not configuration.value("Grace_Period"):
+            found.append(
+                "NFSv4 clients wait 90 s for new opens and locks after an address moves: "
+                "set 'Grace_Period = 10' in the block NFSv4 on all nodes; "
+                "the cluster extends it while clients are missing"
+            )
+        # glusterfs_lock_op2: 4.3 closes the file of an NFSv4 lock at once; 6.5 and 9.14 ignore a denial.
+        if configuration.uses_fsal("GLUSTER", 4):
+            found.append(
+                "with the FSAL GLUSTER, NFSv4 clients of two nodes can get the same lock: "
+                "set 'Protocols = 3' for exports whose clients need locks, and enable 61.nlm-forward"
+            )
+        elif configuration.uses_fsal("GLUSTER", 3) and self._major_version >= 6:
+            found.append(
+                "the FSAL GLUSTER of this NFS-Ganesha grants locks that GlusterFS denies: "
+                "it needs 61.nlm-forward, and SMB clients must not lock the same files"
+            )
+        # Source: nfs-ganesha/ntirpc issue 326. Debian 13 has a library with this fault.
+        if configuration.value("Enable_UDP").lower() not in _OFF and self._major_version == 6:
+            found.append(
+                "NFS-Ganesha 6 answers one UDP call, then keeps a CPU busy; 'mount' for NFSv3 "
+                "makes such a call: set 'Enable_UDP = false' in the block NFS_CORE_PARAM on all nodes"
+            )
+        return found
+
+    @property
+    def serves_udp(self) -> bool:
+        return self.configuration().value("Enable_UDP").lower() not in (*_OFF, "mount")
+
+    @cached_property
+    def _major_version(self) -> int:
+        """The first number of its release; 0 if it is unknown."""
+        try:
+            result = commands.run([self._daemon.command[0], "-v"], timeout_s=COMMAND_TIMEOUT_S)
+        except ServiceError:
+            return 0  # The start of the server reports the reason.
+        found = re.search(r"Release = V(\d+)", result.output + result.stderr)
+        return int(found[1]) if found else 0
+
+    def begin_grace(self, address: str) -> None:
+        self._call_grace(f"{_TAKE_IP}:{address}")
+
+    def renew_grace(self) -> None:
+        self._call_grace(f"{_JUST_GRACE}:")
+
+    def extend_grace(self) -> None:
+        # The answer has two booleans: whether a grace period runs, and whether the call has succeeded.
+        if "boolean false" not in self._call_admin("get_grace"):
+            self.renew_grace()
+
+    def _call_admin(self, method: str, *arguments: str) -> str:
+        argv = ["dbus-send", "--system", "--print-reply", f"--reply-timeout={_DBUS_TIMEOUT_S * 1000:.0f}"]
+        argv += [f"--dest={_BUS_NAME}", "/org/ganesha/nfsd/admin", f"org.ganesha.nfsd.admin.{method}"]
+        return commands.run([*argv, *arguments], timeout_s=_DBUS_TIMEOUT_S + 1).output
+
+    def _call_grace(self, argument: str) -> None:
+        reply = self._call_admin("grace", f"string:{argument}")
+        if "boolean true" not in reply:
+            raise ServiceError(f"cannot begin a grace period: NFS-Ganesha says '{' '.join(reply.split())}'")
+
+    def check_grace(self) -> None:
+        if not service_control.is_running(self.event, self._daemon):
+            return  # The checks of its RPC services report that, and count the failures.
+        argv = ["dbus-send", "--system", "--print-reply=literal", "--dest=org.freedesktop.DBus"]
+        argv += ["/org/freedesktop/DBus", "org.freedesktop.DBus.NameHasOwner", f"string:{_BUS_NAME}"]
+        reply = commands.run(argv, timeout_s=_DBUS_TIMEOUT_S + 1).output
+        if "true" not in reply:
+            raise ServiceError("cannot begin grace periods: NFS-Ganesha does not listen on D-Bus")
+
+    def drop_locks(self, clients: list[str]) -> None:
+        """Tell NFS-Ganesha that these clients have restarted, as rpc.statd would: it frees their locks."""
+        lock_manager = RpcService("nlockmgr", oncrpc.LOCK_MANAGER, 4, self.lock_port)
+        try:
+            for client in clients:
+                restarted = opaque(client.encode()) + uint(_RESTARTED_STATE) + _PRIVATE
+                oncrpc.call(LOCALHOST, lock_manager, NLM_SM_NOTIFY, restarted, timeout_s=_RPC_TIMEOUT_S)
+        except ServiceError:
+            # A server that does not answer must not keep the locks.
+            service_control.stop(self.event, self._daemon)
+
+    def incarnation(self) -> str:
+        pid = service_control.main_process(self._daemon)
+        if pid is None:
+            return ""
+        try:
+            stat = Path(f"/proc/{pid}/stat").read_text(encoding="ascii", errors="replace")
+        except OSError:
+            return ""
+        return f"{pid} {stat.rpartition(')')[2].split()[19]}"
+
+    def exports(self) -> list[Share]:
+        return self.configuration().exports()
+
+    def profile(self) -> ServerProfile:
+        configuration = self.configuration()
+        address = configuration.value("Bind_addr")
+        return ServerProfile(
+            configuration.versions,
+            configuration.value("Enable_NLM").lower() not in _OFF,
+            self.serves_udp,
+            "" if address in ("0.0.0.0", "::") else address,
+            int(configuration.value("NFS_Port", "2049")),
+            configuration.has_remote_storage,
+        )

@@ -1,0 +1,37 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Selects the NFS server from the options of 60.nfs."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.services.nfs.servers.base import (
+    NfsServer,
+)
+from ctdbpy.services.nfs.servers.ganesha import Ganesha
+from ctdbpy.services.nfs.servers.kernel import KernelServer
+from ctdbpy.services.runtime.event import ScriptEvent
+
+#: Names of upstream's callouts. This package does their work itself.
+_CALLOUTS: Final = ("", "nfs-linux-kernel-callout", "nfs-ganesha-callout")
+
+
+def configured_server(event: ScriptEvent) -> NfsServer:
+    """The server that the options select. Raises ServiceError."""
+    kind = event.option("CTDB_NFS_SERVER")
+    if not kind:
+        # Configurations made for upstream's scripts choose the server by the name of its callout.
+        kind = "ganesha" if "ganesha" in event.option("CTDB_NFS_CALLOUT") else "kernel"
+    if kind == "ganesha":
+        return Ganesha(event)
+    if kind == "kernel":
+        return KernelServer(event)
+    raise event.option_error("CTDB_NFS_SERVER", "it must be 'kernel' or 'ganesha'")
+
+
+def custom_callout(event: ScriptEvent) -> str:
+    """The administrator's own callout, which is not run; empty if there is none."""
+    callout = event.option("CTDB_NFS_CALLOUT")
+    is_known = event.option("CTDB_NFS_SERVER") or Path(callout).name in _CALLOUTS
+    return "" if is_known else callout
