@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The state files through which events talk to the process that extends grace periods (`extension`).
+"""The state files through which events talk to `grace.extension`, which extends grace periods.
 
     holds/NAME   a reason to extend the grace period of all nodes, with its deadline
     wanted       this node's roles, each with a number that changes when the node gets the role again

@@ -29,7 +29,7 @@ SERVICES: Final[dict[str, str]] = {
     "policy_routing": "ctdbpy.services.network.policy_routing",
     "reclock": "ctdbpy.services.storage.reclock",
     "samba": "ctdbpy.services.smb.smbd",
-    "statd": "ctdbpy.services.nfs.locking.lock_clients",
+    "statd": "ctdbpy.services.nfs.statd",
     "system": "ctdbpy.services.system.resources",
     "winbind": "ctdbpy.services.domain.winbind",
 }

@@ -6,7 +6,7 @@ for each thing that can hang:
 
     the file system   `Sentinels` acquires and releases this node's sentinel locks
     the database      `ReclaimCoordinator` decides when to notify clients, and detects NFSv4 arrivals
-    the server        `_extend_grace` renews the grace period while any node has a hold (see `requests`)
+    the server        `_extend_grace` renews the grace period while any node has a hold (`grace_requests`)
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import CheckError, CtdbpyError
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.services.nfs import events, grace_requests
+from ctdbpy.services.nfs import grace_requests
 from ctdbpy.services.nfs.grace_requests import LOCK_NODE
-from ctdbpy.services.nfs.locking import nlm
+from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
+from ctdbpy.services.nfs.locking import lock_clients, nlm
 from ctdbpy.services.nfs.sentinel_locks import NAME, Sentinel
 from ctdbpy.services.nfs.servers.base import NfsServer
 from ctdbpy.services.nfs.servers.selection import configured_server
@@ -180,10 +181,10 @@ class ReclaimCoordinator:
         if not self._waits:
             grace_requests.end_hold(event, "storage")
         if grace_requests.path(event, "due").exists():
-            if events.is_forwarding(event):
+            if is_forwarding(event):
                 nlm.notify_clients(event)
             else:
-                events.notify_clients(event, self._server)
+                lock_clients.notify_after_move(event, self._server)
         self._check_v4_arrivals()
 
     def _try_finish_wait(self, role: str, number: int, wait: _Wait, now_s: float) -> bool:
@@ -229,7 +230,7 @@ class ReclaimCoordinator:
         else:
             self._server.drop_locks(list(self._server.monitored_clients()))
             grace_requests.set_wanted_roles(self._event, {})
-            state.delete(events.state_dir(self._event) / "hosted")
+            state.delete(state_dir(self._event) / "hosted")
 
     def _check_v4_arrivals(self) -> None:
         for name, clients in grace_requests.active_holds(self._event).items():

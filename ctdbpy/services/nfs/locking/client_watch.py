@@ -25,7 +25,7 @@ from typing import Final
 from ctdbpy.client.connection import NoDaemon
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.host.files.inotify import Inotify
-from ctdbpy.services.nfs.events import is_forwarding
+from ctdbpy.services.nfs.local_state import is_forwarding
 from ctdbpy.services.nfs.locking import lock_clients
 from ctdbpy.services.nfs.locking.status_relay import StatusRelay
 from ctdbpy.services.nfs.servers.base import NfsServer

@@ -9,65 +9,22 @@ import socket
 import sys
 import time
 from collections.abc import Iterable
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.nfs import grace_requests
-from ctdbpy.services.nfs.events import is_forwarding
+from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
 from ctdbpy.services.nfs.locking import nsm
 from ctdbpy.services.nfs.servers.base import NfsServer
-from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.nfs.shared_state import RECORD_EXPIRY_S, LockingClient, SharedState
-from ctdbpy.services.runtime import addresses, commands, state
+from ctdbpy.services.runtime import addresses, checks, commands, state
 from ctdbpy.services.runtime.event import ScriptEvent
 
 #: How long an event waits for clients' answers. A separate process then retries the unanswered ones.
 _NOTIFY_TIMEOUT_S: Final = 1.5
 #: The status monitor serves no other client while it waits for this.
 _RECORD_TIMEOUT_S: Final = 5.0
-
-
-def run(event: ScriptEvent) -> None:
-    """Handle a call of rpc.statd (`add-client`, `del-client`), or run a process of this package.
-
-    `notify` keeps notifying clients after an event; `watch` records clients as they come; `reclaim` extends
-    grace periods.
-    """
-    match event.name:
-        case "add-client":
-            record_client(event, event.arguments[0])
-        case "del-client":
-            # Ignored. A server that stops or starts sends this for all clients, just when they have to be
-            # told. A client without locks ignores the notification. Its record is deleted after the next
-            # grace period.
-            pass
-        case "watch":
-            from ctdbpy.services.nfs.locking import client_watch
-
-            client_watch.run(event)
-        case "reclaim":
-            from ctdbpy.services.nfs.grace import extension
-
-            extension.run(event)
-        case "notify":
-            epoch, *words = event.arguments
-            hold = f"notices-{os.getpid()}"
-            with suppress(ServiceError):
-                grace_requests.hold(
-                    event, hold, grace_requests.HOLD_TIMEOUT_S - configured_server(event).grace_s
-                )
-            nsm.send(
-                [nsm.SmNotify(*word.split("@")) for word in words],
-                int(epoch),
-                timeout_s=grace_requests.HOLD_TIMEOUT_S,
-            )
-            grace_requests.end_hold(event, hold)
-        case _:
-            raise ServiceError(
-                f"cannot do '{event.name}': it must be add-client, del-client, notify, reclaim or watch"
-            )
 
 
 def record_client(event: ScriptEvent, name: str) -> None:
@@ -152,7 +109,32 @@ def release_locks(event: ScriptEvent, server: NfsServer, address: str) -> None:
         server.drop_locks(sorted(clients))
 
 
-def notify_hosted(event: ScriptEvent, server: NfsServer, hosted: list[str], *, begins_grace: bool) -> None:
+def notify_after_move(event: ScriptEvent, server: NfsServer) -> None:
+    """If addresses have moved and there is no lock node, notify this node's clients to reclaim their locks.
+
+    Deferred while the file system still holds the locks of an address's previous node.
+    """
+    file, due = state_dir(event) / "hosted", grace_requests.path(event, "due")
+    with checks.locked(state_dir(event) / "hosted.lock"):
+        hosted, wanted = addresses.hosted(event), grace_requests.read_roles(event, "wanted")
+        if event.name == "ipreallocated":
+            wanted = {address: wanted.get(address, time.time_ns()) for address in hosted}
+            grace_requests.set_wanted_roles(event, wanted)
+        before = file.read_text(encoding="ascii").split() if file.exists() else []
+        if wanted.items() - grace_requests.read_roles(event, "ready").items():
+            if event.name == "ipreallocated":  # An address that has left may be back before the wait ends.
+                file.write_text(" ".join(set(before) & set(hosted)), encoding="ascii")
+            due.touch()
+            return
+        hosted = [address for address in hosted if address in wanted]
+        if hosted and set(hosted) != set(before):
+            begins_grace = bool(set(hosted) - set(before)) and not server.has_online_grace
+            _notify_hosted(event, server, hosted, begins_grace=begins_grace)
+        file.write_text(" ".join(hosted), encoding="ascii")
+        due.unlink(missing_ok=True)
+
+
+def _notify_hosted(event: ScriptEvent, server: NfsServer, hosted: list[str], *, begins_grace: bool) -> None:
     """Tell the clients of all addresses on this node to reclaim their locks.
 
     Not only those of new addresses: a client that lost its locks with one address may have had locks at

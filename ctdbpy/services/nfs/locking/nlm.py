@@ -28,7 +28,7 @@ from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.services.nfs import grace_requests
-from ctdbpy.services.nfs.locking import nlm_forwarding
+from ctdbpy.services.nfs.locking import lock_clients, nlm_forwarding
 from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
 from ctdbpy.services.nfs.servers.base import LOCALHOST, NfsServer
 from ctdbpy.services.nfs.servers.selection import configured_server
@@ -139,8 +139,6 @@ class _LocalNode:
 
         timeout_s: how long to wait for another node to claim the role.
         """
-        from ctdbpy.services.nfs.locking import lock_clients
-
         with SharedState(self._event) as shared, checks.locked(self._state / "role.lock"):
             lock_node = self._elect(shared, timeout_s)
             was_serving = self._read("serving")
@@ -173,8 +171,6 @@ class _LocalNode:
 
         The lock node also deletes clients that have not come back.
         """
-        from ctdbpy.services.nfs.locking import lock_clients
-
         with SharedState(self._event) as shared:
             lock_clients.record_pending(self._event, self._server, shared)
             lock_node = shared.lock_node()
@@ -261,8 +257,6 @@ class _LocalNode:
     # -- actions ----------------------------------------------------------------------------
 
     def _notify(self, shared: SharedState, epoch: int, *, was_deferred: bool) -> None:
-        from ctdbpy.services.nfs.locking import lock_clients
-
         notified = self._read("told")
         done: list[str] = notified["sources"] if notified.get("epoch") == epoch else []
         sources = [address for address in addresses.hosted(self._event) if address not in done]
