@@ -3,8 +3,6 @@
 
 from __future__ import annotations
 
-import os
-from contextlib import ExitStack
 from datetime import datetime
 from pathlib import Path
 from typing import Any, Final
@@ -12,16 +10,10 @@ from typing import Any, Final
 import click
 
 from ctdbpy.admin.backup.manifest import Manifest
-from ctdbpy.admin.commands.targets import nodes_of, require_active
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, wait_option
 from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, terminal_width
-from ctdbpy.client.connection import Connection
 from ctdbpy.client.databases import Database
-from ctdbpy.config.configuration import load
-from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.nodes import ConfiguredNode
-from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.wire.constants import DbFlag
 
 backup = group(
@@ -70,34 +62,16 @@ def create(session: Session, target: Path, keep: int | None, if_leader: bool, ke
     database cannot be read, the backup is made without it. The exit code is 3 then, and the file's name in a
     DIRECTORY ends with .partial.tar.gz.
     """
-    from ctdbpy.admin.backup import creation
-    from ctdbpy.cli.ctdbctl.backup.hosts import fetch_parts
+    from ctdbpy.admin.backup import cluster_backup
 
-    is_directory = target.is_dir()
-    if keep is not None and not is_directory:
-        raise ClientError(f"cannot keep {keep} backups in '{target}': it is not a directory")
-    directory = target if is_directory else target.parent
-    if not directory.is_dir():
-        raise ClientError(f"cannot write '{target}': there is no directory '{directory}'")
-    with session.cluster() as cluster, ExitStack() as stack:
+    cluster_backup.check_target(target, keep)
+    with session.cluster() as cluster:
         if if_leader and cluster.leader(session.timeout_s) != cluster.connection.pnn:
             session.done("this node does not lead the cluster: nothing to do here", file=None)
             return 0
-        require_active(cluster.connection, "back the cluster up")
-        nodes = _nodes(cluster.connection)
-        parts, missing = fetch_parts(session, nodes, secrets=bool(key))
-        try:
-            stored, unread = creation.read_databases(
-                cluster.connection, directory, stack, secrets=bool(key), progress=session.progress
-            )
-            missing += unread
-            is_whole = not missing and not any(part.missing for part in parts)
-            path = creation.new_path(target, is_whole=is_whole) if is_directory else target
-            session.progress(f"'{path}' is written")
-            manifest = creation.write_cluster(path, parts, stored, missing, key)
-            old = creation.prune_backups(directory, keep) if keep is not None else []
-        except OSError as error:
-            raise ClientError(f"cannot write the backup into '{directory}': {error.strerror}") from error
+        path, manifest, old = cluster_backup.create(
+            cluster.connection, target, keep=keep, key=key, progress=session.progress
+        )
     session.done(
         f"{path} has {_summary(manifest)}",
         file=str(path),
@@ -190,15 +164,3 @@ def _format_manifest(answer: Answer) -> str:
     missing = "".join(f"it lacks {each}\n" for each in answer["missing"])
     parts = [tables.format_table(answer[name], width, colourize) for name in ("nodes", "databases", "files")]
     return head + missing + "\n" + "\n".join(part for part in parts if part)
-
-
-def _nodes(connection: Connection) -> list[ConfiguredNode]:
-    """The nodes of the cluster, with the names that its configuration gives them."""
-    try:
-        names = {each.pnn: each.name for each in load(Paths.from_environment(os.environ)).nodes}
-    except ConfigError:
-        names = {}
-    return [
-        ConfiguredNode(each.pnn, each.address.host, name=names.get(each.pnn, ""))
-        for each in nodes_of(connection)
-    ]

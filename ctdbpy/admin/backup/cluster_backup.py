@@ -1,0 +1,128 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Backs up a running cluster: fetches each node's files by ssh, and copies the databases."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+from typing import IO
+
+from ctdbpy.admin.backup import creation
+from ctdbpy.admin.backup.collection import collect_files
+from ctdbpy.admin.backup.creation import NodePart, read_part
+from ctdbpy.admin.backup.manifest import DamagedBackup, Manifest, NodeEntry
+from ctdbpy.admin.commands.targets import nodes_of, require_active
+from ctdbpy.admin.ssh import QUERY_TIMEOUT_S, memory_file, run_ctdbctl
+from ctdbpy.client.connection import Connection
+from ctdbpy.config.configuration import load
+from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.nodes import ConfiguredNode
+from ctdbpy.errors import ClientError, ConfigError
+
+
+def check_target(target: Path, keep: int | None) -> Path:
+    """Return the directory into which a backup to `target` is written. Raises ClientError."""
+    is_directory = target.is_dir()
+    if keep is not None and not is_directory:
+        raise ClientError(f"cannot keep {keep} backups in '{target}': it is not a directory")
+    directory = target if is_directory else target.parent
+    if not directory.is_dir():
+        raise ClientError(f"cannot write '{target}': there is no directory '{directory}'")
+    return directory
+
+
+def create(
+    connection: Connection, target: Path, *, keep: int | None, key: bytes, progress: Callable[[str], None]
+) -> tuple[Path, Manifest, list[Path]]:
+    """Write a backup. Returns its path, its manifest, and the deleted old backups. Raises ClientError."""
+    directory = check_target(target, keep)
+    require_active(connection, "back the cluster up")
+    nodes = _nodes(connection)
+    progress(f"{len(nodes)} nodes have sent their files")
+    parts, missing = _fetch_parts(nodes, secrets=bool(key))
+    with ExitStack() as stack:
+        try:
+            stored, unread = creation.read_databases(
+                connection, directory, stack, secrets=bool(key), progress=progress
+            )
+            missing += unread
+            is_whole = not missing and not any(part.missing for part in parts)
+            path = creation.new_path(target, is_whole=is_whole) if directory == target else target
+            progress(f"'{path}' is written")
+            manifest = creation.write_cluster(path, parts, stored, missing, key)
+            old = creation.prune_backups(directory, keep) if keep is not None else []
+        except OSError as error:
+            raise ClientError(f"cannot write the backup into '{directory}': {error.strerror}") from error
+    return path, manifest, old
+
+
+def collect_local_part(paths: Paths, number: int, *, secrets: bool) -> NodePart:
+    """Collect this host's files, as those of the node with this number."""
+    nodes = str(paths.cluster)
+    try:
+        configuration = load(paths)
+    except ConfigError:
+        persistent = paths.persistent  # The error is reported when the files are collected.
+    else:
+        persistent = configuration.paths.persistent
+        if configuration.cluster is None:
+            nodes = configuration.paths.nodes
+    source = nodes if nodes.startswith("!") else os.path.realpath(nodes)
+    files, missing = collect_files(paths, secrets=secrets)
+    node = NodeEntry(number, "", "", str(persistent), source)
+    return NodePart(node, files, missing)
+
+
+def _nodes(connection: Connection) -> list[ConfiguredNode]:
+    """The nodes of the cluster, with the names that its configuration gives them."""
+    try:
+        names = {each.pnn: each.name for each in load(Paths.from_environment(os.environ)).nodes}
+    except ConfigError:
+        names = {}
+    return [
+        ConfiguredNode(each.pnn, each.address.host, name=names.get(each.pnn, ""))
+        for each in nodes_of(connection)
+    ]
+
+
+def _fetch_parts(nodes: list[ConfiguredNode], *, secrets: bool) -> tuple[list[NodePart], list[str]]:
+    """Fetch the files of all nodes at the same time.
+
+    Returns a part for each node, and texts about what is missing. A node that sends nothing has a part
+    without files.
+    """
+
+    def fetch(node: ConfiguredNode) -> NodePart | ClientError:
+        args = ["backup", "node-files", str(node.pnn), *(["--secrets"] if secrets else [])]
+        try:
+            with memory_file() as answer:
+                run_ctdbctl(node.address, args, stdout=answer, timeout_s=QUERY_TIMEOUT_S)
+                answer.seek(0)
+                part = _read(answer)
+        except ClientError as error:
+            return error
+        return replace(part, node=replace(part.node, address=node.address, name=node.name))
+
+    with ThreadPoolExecutor(len(nodes)) as pool:
+        answers = list(pool.map(fetch, nodes))
+    parts, missing = [], []
+    for node, answer in zip(nodes, answers, strict=True):
+        if isinstance(answer, ClientError):
+            missing.append(f"files of node {node.pnn}: {answer}")
+            parts.append(NodePart(NodeEntry(node.pnn, node.address, node.name, "/", "/"), ()))
+        else:
+            parts.append(answer)
+    return parts, missing
+
+
+def _read(answer: IO[bytes]) -> NodePart:
+    try:
+        return read_part(answer)
+    except DamagedBackup as error:
+        raise ClientError(
+            f"cannot read what it sends: {error}; does a login there print something?"
+        ) from error

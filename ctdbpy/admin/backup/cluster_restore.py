@@ -1,0 +1,171 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Restores a cluster from a backup: all its hosts by ssh, or single databases while it runs."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+from ctdbpy.admin.backup.creation import (
+    SAMBA_SECRET_DATABASES,
+    DatabasePart,
+    NodePart,
+    write_part,
+)
+from ctdbpy.admin.backup.extraction import UnpackedBackup, unpack_cluster
+from ctdbpy.admin.backup.installation import scratch_directory
+from ctdbpy.admin.backup.manifest import DatabaseEntry
+from ctdbpy.admin.backup.remapping import (
+    Remapping,
+    files_containing,
+    parse_replacements,
+    plan_remapping,
+    remap_part,
+)
+from ctdbpy.admin.ssh import CHANGE_TIMEOUT_S, query_ctdbctl
+from ctdbpy.client import backups, databases
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.config.parsing.addresses import is_local_address
+from ctdbpy.config.paths import Paths
+from ctdbpy.errors import ClientError
+from ctdbpy.wire.constants import DbFlag
+
+
+@contextmanager
+def unpack(file: Path, paths: Paths, key: bytes) -> Iterator[tuple[UnpackedBackup, Path]]:
+    """Unpack the backup beside the databases, where there is enough space and other users cannot read it."""
+    with ExitStack() as stack:
+        try:
+            scratch = stack.enter_context(scratch_directory(paths.var))
+            unpacked = unpack_cluster(file, scratch, key)
+        except OSError as error:
+            raise ClientError(f"cannot unpack '{file}' in '{paths.var}': {error.strerror}") from error
+        yield unpacked, scratch
+
+
+def remap(
+    unpacked: UnpackedBackup, addresses: Sequence[str], replacements: Sequence[str], paths: Paths
+) -> tuple[Remapping, list[NodePart]]:
+    """Adapt each node's files to new node addresses and to OLD=NEW replacements. Raises ClientError."""
+    mapping = plan_remapping(unpacked.parts, addresses, parse_replacements(replacements))
+    parts = [remap_part(unpacked.parts, number, mapping, paths) for number in sorted(mapping.nodes)]
+    if unused := sorted(parse_replacements(replacements).keys() - mapping.words.used):
+        raise ClientError(f"cannot replace '{unused[0]}': it is nowhere in the configuration of the backup")
+    return mapping, parts
+
+
+def select_nodes(parts: Sequence[NodePart], this_node: int | None) -> list[NodePart]:
+    """The nodes to restore. This host's node is last, which allows a retry after a failure elsewhere.
+
+    Raises ClientError.
+    """
+    if this_node is not None:
+        found = [part for part in parts if part.node.number == this_node]
+        if not found:
+            known = ", ".join(str(part.node.number) for part in parts)
+            raise ClientError(f"cannot restore node {this_node}: there is no such node; there are {known}")
+        return found
+    if not any(is_local_address(part.node.address) for part in parts):
+        known = ", ".join(part.node.address for part in parts)
+        raise ClientError(
+            f"cannot restore the cluster: this host has none of the addresses {known}; "
+            "run it on one of the new nodes, and give their addresses with --nodes if they are others"
+        )
+    return sorted(parts, key=lambda part: is_local_address(part.node.address))
+
+
+def check_hosts(parts: Sequence[NodePart], targets: Mapping[int, str], overwrite: bool) -> None:
+    """Ask every host whether it can be restored. Raises ClientError with the problems of all hosts."""
+
+    def check(part: NodePart) -> object:
+        args = [
+            "backup",
+            "node-install",
+            "--look",
+            part.node.persistent,
+            *(["--overwrite"] if overwrite else []),
+        ]
+        try:
+            return query_ctdbctl(targets[part.node.number], args).get("problem")
+        except ClientError as error:
+            return error
+
+    with ThreadPoolExecutor(len(parts)) as pool:
+        replies = dict(zip(targets, pool.map(check, parts), strict=True))
+    problems = [f"node {pnn}, {targets[pnn] or 'this host'}: {each}" for pnn, each in replies.items() if each]
+    if problems:
+        raise ClientError("cannot restore the cluster, nothing was changed: " + "\n".join(problems))
+
+
+def install_node(
+    part: NodePart, address: str, unpacked: UnpackedBackup, overwrite: bool, scratch: Path
+) -> dict[str, Any]:
+    """Install a node on its host. Returns the node's row of the answer."""
+    row: dict[str, Any] = {
+        "node": part.node.number,
+        "address": part.node.address,
+        "problem": "",
+        "kept": "",
+        "to_do": [],
+    }
+    args = ["backup", "node-install", *(["--overwrite"] if overwrite else [])]
+    try:
+        with ExitStack() as stack:
+            stored = [
+                DatabasePart(
+                    each.name, DbFlag(each.flags), each.records, stack.enter_context(file.open("rb"))
+                )
+                for each, file in unpacked.databases
+            ]
+            archive = stack.enter_context(tempfile.TemporaryFile(dir=scratch))
+            write_part(archive, part, stored)
+            archive.seek(0)
+            return row | query_ctdbctl(address, args, archive, timeout_s=CHANGE_TIMEOUT_S)
+    except OSError as error:
+        return row | {"problem": f"cannot write the node's archive into '{scratch.parent}': {error.strerror}"}
+    except ClientError as error:
+        return row | {"problem": str(error)}
+
+
+def remaining_steps(
+    unpacked: UnpackedBackup, mapping: Remapping, parts: Sequence[NodePart], *, has_key: bool
+) -> Iterator[str]:
+    """The steps that are left to the administrator."""
+    yield from (f"the backup lacks {each}" for each in unpacked.manifest.missing)
+    for number in mapping.added:
+        yield f"node {number} is new, and has the files of the first node: check them"
+    for part in unpacked.parts:
+        if part.node.number in mapping.gone and (files := files_containing(part.node.address, parts)):
+            yield f"{part.node.address} is no longer a node, but still stands in {', '.join(files)}"
+    names = {each.name for each, _path in unpacked.databases}
+    if has_key and "passdb.tdb" in names:
+        yield "Samba's local users need their Unix accounts on every node (useradd, or a directory service)"
+    elif not names & SAMBA_SECRET_DATABASES:
+        yield (
+            "Samba's secrets are not restored: join the domain again (net ads join), or create local "
+            "users again (smbpasswd -a)"
+            + ("; --secrets restores them" if unpacked.manifest.sealed is not None else "")
+        )
+    if not has_key:
+        yield (
+            "if the cluster had them, make these again: its key (ctdbctl cluster key make, then push), "
+            "password files of fence devices and iSCSI, grants of the API"
+        )
+    replicated = [each.name for each, _path in unpacked.databases if not each.flags & DbFlag.PERSISTENT]
+    if replicated:
+        yield f"when the cluster runs: ctdbctl backup restore-db FILE {' '.join(replicated)}"
+    yield "start it: systemctl enable --now ctdbpyd ctdbpy-exporter, on every node; then ctdbctl status"
+
+
+def restore_database(cluster: Cluster, entry: DatabaseEntry, path: Path) -> None:
+    """Replace a database's records on all nodes by those of its unpacked file. Raises ClientError."""
+    stored = backups.read_backup(str(path))
+    backups.check_backup(stored)
+    database = databases.attach(cluster.connection, entry.name, DbFlag(entry.flags))
+    databases.replace_records(
+        cluster, database, backups.read_buffers(stored), count=stored.records, renumber=True
+    )
