@@ -3,10 +3,9 @@
 
 from __future__ import annotations
 
-import os
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -17,11 +16,12 @@ from ctdbpy.admin.backup.archive import COMPRESS_FAST, ArchiveReader, ArchiveWri
 from ctdbpy.admin.backup.collection import HostFile
 from ctdbpy.admin.backup.encryption import encrypt
 from ctdbpy.admin.backup.manifest import ArchiveMember, DatabaseEntry, FileEntry, Manifest, NodeEntry
+from ctdbpy.admin.ssh import memory_file
 from ctdbpy.client import databases
 from ctdbpy.client.backups import write_backup_to
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.errors import CtdbpyError
-from ctdbpy.host.files.atomic import rename_durably
+from ctdbpy.services.system.backup_series import BackupSeries, create_backup_file
 from ctdbpy.wire.constants import DbFlag
 
 SECRETS_MEMBER: Final = "secrets.tar.gz.gpg"
@@ -31,11 +31,6 @@ SAMBA_SECRET_DATABASES: Final = frozenset({"secrets.tdb", "passdb.tdb"})
 SECRET_DATABASES: Final = SAMBA_SECRET_DATABASES | {"ctdbpy_api.tdb"}
 
 _PREFIX: Final = "cluster-"
-_SUFFIX: Final = ".tar.gz"
-#: Suffix of incomplete backups.
-_PARTIAL: Final = ".partial.tar.gz"
-#: A temporary file that is older than this was left behind by a process that has exited.
-_ABANDONED_AFTER_S: Final = 24 * 3600
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +120,7 @@ def read_databases(
 
 def _anonymous_file(scratch: Path, *, in_memory: bool) -> IO[bytes]:
     if in_memory:
-        return open(os.memfd_create("ctdbpy-backup"), "w+b")
+        return memory_file()
     return tempfile.TemporaryFile(dir=scratch, prefix=".cluster-")
 
 
@@ -141,14 +136,8 @@ def write_cluster(
     Raises OSError, ClientError.
     """
     missing = [*missing, *(f"node {part.node.number}: {each}" for part in parts for each in part.missing)]
-    temporary = path.with_name(f".{path.name}.{os.getpid()}.part")
-    try:
-        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-            manifest = _write_with_secrets(file, path.parent, parts, stored, missing, key)
-        rename_durably(temporary, path)
-    finally:
-        temporary.unlink(missing_ok=True)
-    return manifest
+    with create_backup_file(path) as file:
+        return _write_with_secrets(file, path.parent, parts, stored, missing, key)
 
 
 def _write_with_secrets(
@@ -247,29 +236,9 @@ def _filter_files(part: NodePart, *, is_secret: bool) -> NodePart:
 
 def new_path(directory: Path, *, is_whole: bool) -> Path:
     """The path for a backup that is made now."""
-    now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-    return directory / f"{_PREFIX}{now}{_SUFFIX if is_whole else _PARTIAL}"
+    return BackupSeries(directory, _PREFIX).new_path(is_complete=is_whole)
 
 
 def prune_backups(directory: Path, keep: int) -> list[Path]:
-    """Delete old backups and abandoned temporary files; the newest `keep` stay. Raises OSError.
-
-    Complete and incomplete backups are counted separately, so incomplete ones never replace complete ones.
-    """
-    found = sorted(directory.glob(f"{_PREFIX}*{_SUFFIX}"), reverse=True)
-    partial = [path for path in found if path.name.endswith(_PARTIAL)]
-    complete = [path for path in found if path not in partial]
-    old = complete[keep:] + partial[keep:]
-    temporaries = directory.glob(f".{_PREFIX}*.part")
-    for path in (*old, *_abandoned(temporaries)):
-        path.unlink(missing_ok=True)
-    return old
-
-
-def _abandoned(temporaries: Iterable[Path]) -> Iterator[Path]:
-    for path in temporaries:
-        try:
-            if time.time() - path.stat().st_mtime > _ABANDONED_AFTER_S:
-                yield path
-        except FileNotFoundError:
-            continue
+    """Delete and return the old backups of a cluster, as `BackupSeries.prune` does."""
+    return BackupSeries(directory, _PREFIX).prune(keep)

@@ -14,19 +14,15 @@ import sys
 import tarfile
 import time
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.host.files.atomic import rename_durably
 from ctdbpy.services.runtime import commands, ctdb_tool, state
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.system.backup_series import BackupSeries, create_backup_file
 
 _PREFIX: Final = "persistent-databases."
-_SUFFIX: Final = ".tar.gz"
-#: Archives that lack a database have this suffix.
-_PARTIAL: Final = ".partial.tar.gz"
 _DAY_S: Final = 24 * 3600
 #: How often to check whether a backup is due.
 _CHECK_INTERVAL_S: Final = 600
@@ -74,12 +70,6 @@ def read_options(event: ScriptEvent, directory: Path) -> BackupOptions:
     return BackupOptions(directory, limit, mode)
 
 
-def is_due(directory: Path) -> bool:
-    """Whether no backup is younger than a day."""
-    newest = max((path.stat().st_mtime for path in _backups(directory)), default=0.0)
-    return time.time() - newest >= _DAY_S
-
-
 def _run_backup(event: ScriptEvent, options: BackupOptions, *, force: bool) -> None:
     """Make a backup if needed, and delete the oldest above the limit.
 
@@ -103,67 +93,44 @@ def _run_backup(event: ScriptEvent, options: BackupOptions, *, force: bool) -> N
 
 
 def _is_due_here(event: ScriptEvent, options: BackupOptions) -> bool:
+    """Whether no backup is younger than a day, and this node is the leader."""
+    backups = BackupSeries(options.directory, _PREFIX).paths()
     return (
-        is_due(options.directory)
+        all(time.time() - path.stat().st_mtime >= _DAY_S for path in backups)
         and ctdb_tool.run(event, "leader").strip() == ctdb_tool.run(event, "pnn").strip()
     )
 
 
 def _back_up(event: ScriptEvent, options: BackupOptions) -> list[str]:
-    """Make a backup and delete old ones. Returns what went wrong.
-
-    Raises OSError, and ServiceError if no database could be saved.
-    """
+    """Make a backup and delete old ones. Returns what went wrong. Raises OSError and ServiceError."""
     if not options.directory.is_dir():
         options.directory.mkdir(parents=True)
         options.directory.chmod(options.mode)
     scratch = options.directory / f".new-{os.uname().nodename}"
     shutil.rmtree(scratch, ignore_errors=True)
     scratch.mkdir(mode=0o700)
+    series = BackupSeries(options.directory, _PREFIX)
+    errors, copies = [], []
     try:
-        errors = _write(event, options.directory, scratch)
-    finally:
-        shutil.rmtree(scratch, ignore_errors=True)
-    backups = _backups(options.directory)
-    partial = [path for path in backups if path.name.endswith(_PARTIAL)]
-    whole = [path for path in backups if path not in partial]
-    # Count complete and partial backups separately. Otherwise partial ones would push out the last copy of a
-    # database that cannot be read any more.
-    for old in whole[options.limit :] + partial[options.limit :]:
-        old.unlink()
-    return errors
-
-
-def _write(event: ScriptEvent, directory: Path, scratch: Path) -> list[str]:
-    """Write the archive of all databases that can be read. Returns the errors of the others.
-
-    Raises ServiceError if no database can be read.
-    """
-    errors = []
-    names = ctdb_tool.database_names(event)
-    archive = scratch / "archive"
-    with tarfile.open(archive, "w:gz") as tar:
-        for name in names:
+        for name in ctdb_tool.database_names(event):
             copy = scratch / f"{name}.backup"
             try:
+                # A process for each database, so that one that hangs or crashes libtdb spares the others.
                 ctdb_tool.run(event, "backupdb", name, str(copy), timeout_s=_DATABASE_TIMEOUT_S)
-                tar.add(copy, copy.name)
-                copy.unlink()
+                copies.append(copy)
             except ServiceError as error:
                 errors.append(str(error))
-    if errors and len(errors) == len(names):
-        raise ServiceError("; ".join(errors))
-    archive.chmod(0o600)
-    now = datetime.now(UTC)
-    suffix = _PARTIAL if errors else _SUFFIX
-    # The archive gets its final name when it is complete, so a crash leaves no half archive under that name.
-    rename_durably(archive, directory / f"{_PREFIX}{now:%Y%m%dT%H%M%SZ}{suffix}")
+        if errors and not copies:
+            return errors
+        path = series.new_path(is_complete=not errors)
+        with create_backup_file(path) as file, tarfile.open(path, "w:gz", file) as tar:
+            for copy in copies:
+                tar.add(copy, copy.name)
+                copy.unlink()
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)
+    series.prune(options.limit)
     return errors
-
-
-def _backups(directory: Path) -> list[Path]:
-    """All backups, the youngest first."""
-    return sorted(directory.glob(f"{_PREFIX}*{_SUFFIX}"), reverse=True)
 
 
 def _state_file(event: ScriptEvent) -> Path:

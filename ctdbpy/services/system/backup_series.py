@@ -1,0 +1,66 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Names, writes and rotates backup files, for both 95.database and `ctdbctl backup create`."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO, Final
+
+from ctdbpy.host.files.atomic import rename_durably
+
+_SUFFIX: Final = ".tar.gz"
+#: Suffix of incomplete backups.
+_PARTIAL: Final = ".partial.tar.gz"
+#: A temporary file that is older than this was left behind by a process that has exited.
+_ABANDONED_AFTER_S: Final = 24 * 3600
+
+
+@dataclass(frozen=True, slots=True)
+class BackupSeries:
+    """The backups in a directory whose names are a prefix and a timestamp."""
+
+    directory: Path
+    prefix: str
+
+    def paths(self) -> list[Path]:
+        """All backups, the newest first."""
+        return sorted(self.directory.glob(f"{self.prefix}*{_SUFFIX}"), reverse=True)
+
+    def new_path(self, *, is_complete: bool) -> Path:
+        """The path for a backup that is made now."""
+        now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+        return self.directory / f"{self.prefix}{now}{_SUFFIX if is_complete else _PARTIAL}"
+
+    def prune(self, keep: int) -> list[Path]:
+        """Delete and return all but the newest `keep` backups. Also deletes abandoned temporary files.
+
+        Incomplete backups are counted separately, or they would push out the last copy of a database that
+        can no longer be read. Raises OSError.
+        """
+        paths = self.paths()
+        partial = [path for path in paths if path.name.endswith(_PARTIAL)]
+        old = [path for path in paths if path not in partial][keep:] + partial[keep:]
+        for path in old:
+            path.unlink(missing_ok=True)
+        for path in self.directory.glob(f".{self.prefix}*.part"):
+            with suppress(FileNotFoundError):
+                if time.time() - path.stat().st_mtime > _ABANDONED_AFTER_S:
+                    path.unlink()
+        return old
+
+
+@contextmanager
+def create_backup_file(path: Path) -> Iterator[IO[bytes]]:
+    """Open a file that only its owner can read. It appears at `path` when it is complete. Raises OSError."""
+    temporary = path.with_name(f".{path.name}.{os.getpid()}.part")
+    try:
+        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+            yield file
+        rename_durably(temporary, path)
+    finally:
+        temporary.unlink(missing_ok=True)
