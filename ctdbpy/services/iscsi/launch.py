@@ -14,6 +14,8 @@ pidfd) instead of note and argv. This process, a *locker*, then holds the locks 
 
 Lines written to `report`: `waiting PATH`, then `locked`. Or `failed REASON`, and the process exits with
 status 1.
+
+After a package upgrade the old supervisor runs the new file, so its path, REQUEST and reports are fixed.
 """
 
 from __future__ import annotations
