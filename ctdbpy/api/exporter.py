@@ -32,7 +32,7 @@ from ctdbpy.client.names import node_names
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CtdbpyError, HostError
-from ctdbpy.wire.names import with_node_names
+from ctdbpy.wire.text import with_node_names
 
 PORT: Final = 9385
 _INDEX: Final = "Endpoints: /metrics, /live, /ready\nWeb UI: run 'ctdbctl page' on this node\n"

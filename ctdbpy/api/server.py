@@ -40,6 +40,7 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, CtdbpyError, HostError
 from ctdbpy.host.unix_socket import ListeningSocket
 from ctdbpy.store.tdb import robust_mutexes_supported
+from ctdbpy.wire.text import printable
 
 log = logging.getLogger("ctdbpy.api")
 
@@ -226,8 +227,17 @@ def _login_validator(run_dir: Path, authenticator: Authenticator) -> TokenValida
     return check
 
 
+class _EscapingFormatter(logging.Formatter):
+    """Escapes control characters, because log lines quote what callers have sent."""
+
+    def formatMessage(self, record: logging.LogRecord) -> str:
+        return printable(super().formatMessage(record))
+
+
 def _configure_logging(audit_log: Path | None) -> None:
-    logging.basicConfig(level=logging.INFO, format="%(message)s")
+    journal = logging.StreamHandler()
+    journal.setFormatter(_EscapingFormatter())
+    logging.basicConfig(level=logging.INFO, handlers=[journal])
     if audit_log is None:
         return
     try:
@@ -236,7 +246,7 @@ def _configure_logging(audit_log: Path | None) -> None:
     except OSError as error:
         log.warning("changes are only in the journal: cannot write '%s': %s", audit_log, error.strerror)
         return
-    handler.setFormatter(logging.Formatter("%(asctime)s %(message)s"))
+    handler.setFormatter(_EscapingFormatter("%(asctime)s %(message)s"))
     logging.getLogger("ctdbpy.api.audit").addHandler(handler)
 
 

@@ -22,6 +22,7 @@ from ctdbpy.cache import control, fstab, mount_process, reports
 from ctdbpy.cache.mount_process import MountOptions
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.process.sd_notify import Notifier
+from ctdbpy.wire.text import printable
 
 _UNITS: Final = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 _NFS_PORT: Final = 2049
@@ -204,11 +205,11 @@ def _conflicts(args: argparse.Namespace) -> int:
 
 
 def _print_lines(lines: Iterable[str]) -> None:
-    print("\n".join(map(reports.plain, lines)), flush=True)
+    print("\n".join(map(printable, lines)), flush=True)
 
 
 def _print_error(text: str) -> None:
-    print(f"ctdbpy-cache: {reports.plain(text)}", file=sys.stderr)
+    print(f"ctdbpy-cache: {printable(text)}", file=sys.stderr)
 
 
 def _parser() -> argparse.ArgumentParser:

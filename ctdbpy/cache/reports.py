@@ -14,11 +14,6 @@ from ctdbpy.cache.control import Message
 _MB: Final = 1 << 20
 
 
-def plain(text: str) -> str:
-    """The text without characters that a terminal would act on. Any user can choose a file's name."""
-    return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
-
-
 def describe_freshness(status: Message) -> str:
     """A sentence on how stale the cached data may be now."""
     if status["is_cut"]:

@@ -17,6 +17,7 @@ from ctdbpy.admin.commands.definition import Command, parameters_of
 from ctdbpy.admin.commands.table import COMMANDS, method_name
 from ctdbpy.admin.remote.schema import SCHEMA
 from ctdbpy.errors import ClientError
+from ctdbpy.wire.text import valid_utf8
 
 A = TypeVar("A", bound=Answer)
 
@@ -92,8 +93,25 @@ def encode_request(command: Command, facts: Mapping[str, object], request_id: st
 def encode_answer(answer: Answer) -> Message:
     """An answer as a message."""
     message = message_class(type(answer).__name__)()
-    _fill(message, {field.name: getattr(answer, field.name) for field in fields(answer)})
+    _fill(message, _field_values(answer))
     return message
+
+
+def _field_values(answer: Answer) -> dict[str, object]:
+    return {field.name: _encodable(getattr(answer, field.name)) for field in fields(answer)}
+
+
+def _encodable(value: object) -> object:
+    """Escape bytes that are not UTF-8, because protobuf rejects them in strings."""
+    match value:
+        case str():
+            return valid_utf8(value)
+        case tuple() | list():
+            return [_encodable(each) for each in value]
+        case Mapping():
+            return {_encodable(key): _encodable(each) for key, each in value.items()}
+        case _:
+            return value
 
 
 def _fill(message: Message, values: Mapping[str, object]) -> None:
@@ -104,12 +122,12 @@ def _fill(message: Message, values: Mapping[str, object]) -> None:
             case Answer():
                 part = getattr(message, name)
                 part.SetInParent()
-                _fill(part, {field.name: getattr(value, field.name) for field in fields(value)})
+                _fill(part, _field_values(value))
             case tuple() | list():
                 parts = getattr(message, name)
                 for each in value:
                     if isinstance(each, Answer):
-                        _fill(parts.add(), {field.name: getattr(each, field.name) for field in fields(each)})
+                        _fill(parts.add(), _field_values(each))
                     else:
                         parts.append(each)
             case Mapping():

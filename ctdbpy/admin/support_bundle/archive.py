@@ -23,6 +23,7 @@ from ctdbpy.admin.support_bundle.masking import mask_data, mask_text
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, ConfigError
+from ctdbpy.wire.text import format_json
 
 #: Longer logs and files are truncated to their tail.
 TAIL_BYTES: Final = 8 << 20
@@ -174,7 +175,7 @@ class _Bundle:
     def _add_query(self, file: str, query: str) -> bool:
         data = self._query(query)
         if data is not None:
-            self._add(file, json.dumps(mask_data(data), indent=2, ensure_ascii=False) + "\n")
+            self._add(file, format_json(mask_data(data), indent=2) + "\n")
         return data is not None
 
     def _add_output(self, file: str, argv: list[str]) -> None:

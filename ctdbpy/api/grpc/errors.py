@@ -17,6 +17,7 @@ from ctdbpy.api.idempotency import OutcomeUnknown, RequestIdReused
 from ctdbpy.client.connection import NoDaemon, Refused, TimeUp
 from ctdbpy.client.databases import Unknown
 from ctdbpy.errors import ClientError, CtdbpyError
+from ctdbpy.wire.text import valid_utf8
 
 Code = grpc.StatusCode
 
@@ -56,7 +57,7 @@ async def abort_call(context: Any, error: Exception) -> None:
     """Abort a call with this error. Does not return."""
     status, code, repair = next(row[1:] for row in _ERROR_TABLE if isinstance(error, row[0]))
     text = str(error) if isinstance(error, CtdbpyError | ValueError) else f"{type(error).__name__} in the API"
-    reason, _, hint = text.partition("; ")
+    reason, _, hint = valid_utf8(text).partition("; ")
     reason, repair = _truncate(reason), _truncate(hint or repair)
     problem = new_message("Problem", code=code, reason=reason, repair=repair)
     await context.abort(status, f"{reason}; {repair}", ((PROBLEM_KEY, problem.SerializeToString()),))

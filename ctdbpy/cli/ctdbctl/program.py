@@ -171,8 +171,8 @@ def _run(argv: Sequence[str] | None, session: Session) -> int:
         code = ctdbctl.main(argv, prog_name="ctdbctl", standalone_mode=False, obj=session)
     except CtdbpyError as error:
         sys.stdout.flush()
-        sys.stderr.write(f"ctdbctl: {session.add_node_names(str(error))}\n")
-        session.show_error(session.add_node_names(str(error)), EXIT_FAILED)
+        sys.stderr.write(f"ctdbctl: {session.format_message(str(error))}\n")
+        session.show_error(session.format_message(str(error)), EXIT_FAILED)
         return EXIT_FAILED
     except click.ClickException as error:
         error.show()

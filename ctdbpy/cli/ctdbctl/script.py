@@ -32,7 +32,7 @@ def _complete_events(_context: click.Context, _param: click.Parameter, prefix: s
 def status(session: Session, name: str) -> int:
     """Show the results of an event's scripts when it last ran. The exit code is 1 if one failed."""
     result = session.run(scripts.status, event=name)
-    session.show(result, _format_status)
+    session.show(result, _format_status, verbatim=True)
     return int(any(each.status not in ("OK", "DISABLED") for each in result.scripts))
 
 

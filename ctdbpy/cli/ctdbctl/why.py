@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
 from ipaddress import ip_address
 from typing import Any, Final
 
@@ -12,7 +13,7 @@ import click
 from ctdbpy.admin.commands import databases, reasons
 from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.admin.commands.reasons import Event
-from ctdbpy.cli.ctdbctl.db.records import escape_bytes, parse_bytes
+from ctdbpy.cli.ctdbctl.db.records import parse_bytes
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, CtlCommand
 from ctdbpy.cli.ctdbctl.framework.completers import complete_why
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
@@ -20,6 +21,7 @@ from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.framework.tables import format_findings, format_local_time
 from ctdbpy.cli.ctdbctl.log import tail_log
 from ctdbpy.errors import ClientError
+from ctdbpy.wire.text import escape_bytes
 
 LOG_LINES_SHOWN: Final = 5
 
@@ -67,7 +69,11 @@ def why(session: Session, about: int | str | tuple[str, ...] | None) -> None:
             session.show(session.run(reasons.why_recovery), _format_recoveries)
         case ("record", database, key):
             result = session.run(databases.why, database=database, key=parse_bytes(key))
-            session.show({**to_json_data(result), "key": escape_bytes(result.key)}, _format_record)
+            session.show(
+                {**to_json_data(result), "key": escape_bytes(result.key)},
+                partial(_format_record, session),
+                verbatim=True,
+            )
         case tuple():
             raise ClientError(
                 f"cannot explain '{' '.join(about)}': give a node's number, an address, "
@@ -88,7 +94,7 @@ def _explain_nodes(session: Session, node: int | None) -> None:
         # The logs of other nodes are on their hosts.
         is_local = not session.api and result.nodes[0].this_node
         answer["log"] = tail_log(LOG_LINES_SHOWN) if is_local else []
-    session.show(answer, _format_nodes)
+    session.show(answer, partial(_format_nodes, session), verbatim=True)
 
 
 @click.command(cls=CtlCommand)
@@ -119,7 +125,7 @@ def events(session: Session, node: int | None, last: int | None, number: int | N
 # -- as text --------------------------------------------------------------------------------------
 
 
-def _format_nodes(answer: _Answer) -> str:
+def _format_nodes(session: Session, answer: _Answer) -> str:
     lines = format_findings(answer["verdict"]["findings"]).splitlines()
     for node in answer["nodes"]:
         own = " (this node)" if node["this_node"] else ""
@@ -140,6 +146,7 @@ def _format_nodes(answer: _Answer) -> str:
             "last events:",
             *(f"    {line}" for line in _event_lines(answer["events"], with_node=False)),
         ]
+    lines = [*map(session.format_message, lines)]
     if answer.get("log"):
         lines += ["last lines of its log:", *(f"    {line}" for line in answer["log"])]
     return "".join(f"{line}\n" for line in lines)
@@ -185,7 +192,7 @@ def _format_recoveries(answer: _Answer) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _format_record(answer: _Answer) -> str:
+def _format_record(session: Session, answer: _Answer) -> str:
     lines = [f"record {answer['key']} of {answer['database']}"]
     if answer["dmaster"] is not None:
         flags = f", {' '.join(answer['flags'])}" if answer["flags"] else ""
@@ -194,6 +201,7 @@ def _format_record(answer: _Answer) -> str:
         lines.append(f"    its lmaster: node {answer['lmaster']}")
     lines.append(f"    longest wait for a lock of this database: {answer['lock_wait_max_s']:.3f} s")
     lines += [f"    {each}" for each in answer["because"]]
+    lines[1:] = map(session.format_message, lines[1:])
     return "".join(f"{line}\n" for line in lines)
 
 

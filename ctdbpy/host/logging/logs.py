@@ -27,7 +27,7 @@ from typing import TextIO
 from ctdbpy.errors import HostError
 from ctdbpy.host.logging.rate_limit import LogRateLimiter
 from ctdbpy.host.logging.syslog import SYSLOG_METHODS, SyslogHandler
-from ctdbpy.wire.names import printable, with_node_names
+from ctdbpy.wire.text import printable, with_node_names
 
 NOTICE = 25
 """Python's number for a level that logging does not have: between INFO and WARNING."""

@@ -25,11 +25,14 @@ from ctdbpy.admin.access import grants
 from ctdbpy.admin.commands import cluster, nodes
 from ctdbpy.admin.commands.databases import Record
 from ctdbpy.admin.commands.definition import Role
+from ctdbpy.admin.commands.scripts import EventRun, ScriptRun
 from ctdbpy.admin.commands.table import ROLES
 from ctdbpy.admin.remote.channels import start_position
 from ctdbpy.admin.remote.messages import (
     PATHS,
     REQUEST_ID,
+    decode_answer,
+    encode_answer,
     encode_request,
     message_class,
     new_message,
@@ -39,6 +42,7 @@ from ctdbpy.api.changes.streams import STREAMS_MAX
 from ctdbpy.api.client import ApiError, AsyncClient, Client, Credentials, Follower
 from ctdbpy.cli.ctdbctl.program import main
 from ctdbpy.client.nodes import Cluster
+from ctdbpy.errors import ClientError
 from tests.unit.cli.test_json_fields import fields as paths_in
 from tests.unit.daemon.conftest import LIMIT_S, Daemon, own_network, wait_until
 
@@ -478,3 +482,15 @@ def test_both_clients_read_the_same_streams_even_inside_an_event_loop(api: Api) 
     with Client(api.unix) as blocking:
         asyncio.run(compare(blocking))
     assert "password" not in api.audit_log.read_text()
+
+
+def test_control_characters_are_escaped_in_the_audit_log(api: Api) -> None:
+    with Client(api.unix) as client, pytest.raises(ClientError):
+        client.databases.wipe(database="odd\x1b.tdb")
+    log = api.audit_log.read_text()
+    assert r"odd\x1b.tdb" in log and "\x1b" not in log
+
+
+def test_an_answer_may_have_bytes_that_are_not_utf8() -> None:
+    answer = EventRun("monitor", (ScriptRun("60.odd", "OK", 0.0, "", "M\udcfcller \x1b\n"),))
+    assert decode_answer(EventRun, encode_answer(answer)).scripts[0].output == "M\\xfcller \x1b\n"

@@ -14,8 +14,8 @@ import pytest
 from ctdbpy.cli.ctdbctl.framework import fields
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.names import with_node_names
 from ctdbpy.wire.structures import ConfigurationAction, ConfigurationRequest
+from ctdbpy.wire.text import with_node_names
 from tests.unit.cli.conftest import Run
 from tests.unit.daemon.conftest import LIMIT_S, PATIENT_NODE, Cluster, Daemon, wait_until
 
@@ -29,6 +29,9 @@ NAMES = {0: "alpha", 1: "beta"}
         ("Node 0: node 1's link", "Node 0 (alpha): node 1 (beta)'s link"),
         ("node 1 (192.0.2.2) is gone", "node 1 (beta, 192.0.2.2) is gone"),
         ("node 1 (beta) leads, node 0 'alpha' not", "node 1 (beta) leads, node 0 'alpha' not"),
+        ("no key 'node 1' on node 1", "no key 'node 1' on node 1 (beta)"),
+        ("node 0: 60.own: node 1 is slow", "node 0 (alpha): 60.own: node 1 is slow"),
+        ("60.own failed: 'no 'x' on node 1' [node 0]", "60.own failed: 'no 'x' on node 1' [node 0 (alpha)]"),
         ("node 7, node 1… and 'node unban 1'", "node 7, node 1… and 'node unban 1'"),
     ],
 )
@@ -144,3 +147,33 @@ def test_an_answer_can_be_watched(run: Run, daemon: Daemon, tmp_path: Path) -> N
             assert watch.wait(LIMIT_S) == 0
     states = [json.loads(line)["nodes"][0]["state"] for line in shown.read_text().splitlines()]
     assert (states[0], states[-1]) == ("OK", "DISABLED") and len(states) <= 4
+
+
+def test_records_and_the_output_of_scripts_are_escaped_but_get_no_names(run: Run, make: Cluster) -> None:
+    (daemon,) = make()
+    named_cluster(daemon, ("alpha",))
+    script = daemon.base / "events/legacy/60.odd.script"
+    script.parent.mkdir(parents=True)
+    script.write_text("#!/bin/sh\n" + r"printf 'M\374ller \033[31m\007\342\200\256 node 0 ok\n'")
+    script.chmod(0o755)
+    daemon.spawn()
+    daemon.wait_log("own flags UNHEALTHY -> OK")
+
+    def ask(*words: str) -> str:
+        done = run(*words, socket=daemon.socket, CTDB_TEST_MODE="1", CTDB_BASE=str(daemon.base))
+        assert all(line.isprintable() for line in (done.stdout + done.stderr).split("\n"))
+        return done.stdout + done.stderr
+
+    escaped = r"M\xfcller \x1b[31m\x07\u202e node 0 ok"
+    assert escaped in ask("script", "status")
+    assert escaped in ask("top", "--interval", "0.2")
+    (row,) = json.loads(ask("script", "status", "--json"))["scripts"]
+    assert row["output"] == "M\\xfcller \x1b[31m\x07\u202e node 0 ok\n"
+    daemon.wait_log(r"60\.odd: .* node 0 ok")
+
+    ask("db", "attach", "odd.tdb", "persistent")
+    ask("db", "put", "odd.tdb", "node 0", "on node 0 \\")
+    assert ask("db", "get", "odd.tdb", "node 0") == "on node 0 \\x5c\n"
+    assert "node 0" in ask("db", "keys", "odd.tdb").splitlines()
+    assert ask("why", "record", "odd.tdb", "node 0").startswith("record node 0 of odd.tdb")
+    assert r"'node 0 \x1b\xfc'" in ask("db", "status", "node 0 \x1b\udcfc")

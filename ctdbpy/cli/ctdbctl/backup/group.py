@@ -91,7 +91,7 @@ def show(session: Session, file: Path) -> None:
     from ctdbpy.admin.backup.extraction import read_manifest
 
     manifest = read_manifest(file)
-    session.show(_manifest_fields(manifest), _format_manifest)
+    session.show(_manifest_fields(manifest), _format_manifest, verbatim=True)
 
 
 @backup.command("verify")

@@ -143,7 +143,7 @@ def init(
         raise
     session.clear_progress()
     if dry_run:
-        session.show(_describe_files(setup, paths), _format_files)
+        session.show(_describe_files(setup, paths), _format_files, verbatim=True)
         return 0
     if not session.assume_yes:
         click.echo(_format_files(_describe_files(setup, paths)), err=True)

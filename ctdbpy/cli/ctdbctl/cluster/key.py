@@ -68,7 +68,7 @@ def push(session: Session, via: str | None) -> int:
         {"key": keys[0].id, "copied": copied, "failed": failed}, lambda shown: f"{_format_push(shown)}\n"
     )
     for error in failed:
-        click.echo(f"ctdbctl: {session.add_node_names(error)}", err=True)
+        click.echo(f"ctdbctl: {session.format_message(error)}", err=True)
     return int(bool(failed))
 
 

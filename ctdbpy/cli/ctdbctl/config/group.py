@@ -53,16 +53,16 @@ def show(session: Session, running: bool) -> None:
     """Show this node's configuration as a cluster file. JSON has the individual settings as well."""
     if session.api:
         # The API has no files, only the running configuration.
-        session.show(dict(sorted(session.run(commands.show).settings.items())), format_facts)
+        session.show(dict(sorted(session.run(commands.show).settings.items())), format_facts, verbatim=True)
         return
     if running:
-        session.show(dict(session.run(commands.show).settings), format_facts)
+        session.show(dict(session.run(commands.show).settings), format_facts, verbatim=True)
         return
     paths = _paths()
     configuration = load(paths)
     file = export_file(configuration, paths)
     answer = {**facts_of(configuration), "cluster_file": cluster_data(file)}
-    session.show(answer, lambda _answer: format_cluster(file))
+    session.show(answer, lambda _answer: format_cluster(file), verbatim=True)
 
 
 @config.command("check")
@@ -140,7 +140,7 @@ def import_(session: Session, directory: Path | None, nodes: tuple[str, ...], ou
     for note in () if session.as_json else imported.notes:
         click.echo(f"note: {note}", err=True)
     facts = {"text": text, "file": None if output is None else str(output), "notes": list(imported.notes)}
-    session.show(facts, lambda _facts: text if output is None else "")
+    session.show(facts, lambda _facts: text if output is None else "", verbatim=True)
     if not imported.skipped:
         return 0
     if not session.as_json:

@@ -109,7 +109,7 @@ def file_get(session: Session, file: str, key: str, output: str | None, nul: boo
         except OSError as error:
             raise ClientError(f"cannot write '{output}': {error.strerror}") from error
     answer = record_fields(raw, RecordHeader.unpack(data), data[RecordHeader.SIZE :])
-    session.show(answer, format_record)
+    session.show(answer, format_record, verbatim=True)
 
 
 @db.command("file-put")

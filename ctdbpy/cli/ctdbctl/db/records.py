@@ -24,6 +24,7 @@ from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import RecordFlag
 from ctdbpy.wire.records import RecordHeader
+from ctdbpy.wire.text import escape_bytes
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 _OTHER_QUOTES: Final = "'`\u00b4\u2018\u2019\u201a\u201b\u201c\u201d\u201e\u201f\u2033\u00ab\u00bb"
@@ -78,7 +79,7 @@ def _traverse_local(session: Session, database: str) -> Iterator[tuple[bytes, Re
 def keys(session: Session, database: str) -> None:
     """Show the keys of all records of a database in the cluster."""
     shown = sorted(escape_bytes(key) for key, _header, _value in _traverse_cluster(session, database))
-    session.show({"keys": shown}, lambda answer: "".join(f"{key}\n" for key in answer["keys"]))
+    session.show({"keys": shown}, lambda answer: "".join(f"{key}\n" for key in answer["keys"]), verbatim=True)
 
 
 @db.command("get")
@@ -93,7 +94,7 @@ def get(session: Session, database: str, key: str, copy: bool, nul: bool) -> Non
     raw = parse_bytes(key, nul=nul)
     value = session.run(commands.get, database=database, key=raw, copy=copy).value
     answer = {"key": escape_bytes(raw), "value": escape_bytes(value), "value_hex": value.hex()}
-    session.show(answer, lambda shown: f"{shown['value']}\n")
+    session.show(answer, lambda shown: f"{shown['value']}\n", verbatim=True)
 
 
 @db.command("put")
@@ -195,18 +196,6 @@ def parse_bytes(text: str, *, nul: bool = False) -> bytes:
     else:
         data = text.encode("utf-8", "surrogateescape")
     return data + b"\0" if nul else data
-
-
-def escape_bytes(data: bytes) -> str:
-    r"""Bytes as text. Printable UTF-8 stays as it is; other bytes, and backslashes, become \xNN."""
-    text = data.decode("utf-8", "surrogateescape")
-    if text.isprintable() and "\\" not in text:
-        return text
-    return "".join(each if each.isprintable() and each != "\\" else _bytes_of(each) for each in text)
-
-
-def _bytes_of(character: str) -> str:
-    return "".join(f"\\x{byte:02x}" for byte in character.encode("utf-8", "surrogateescape"))
 
 
 def record_fields(key: bytes, header: RecordHeader, value: bytes) -> dict[str, Any]:

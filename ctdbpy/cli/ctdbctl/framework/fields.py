@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.errors import ClientError
-from ctdbpy.wire.names import with_node_names
+from ctdbpy.wire.text import printable_lines, with_node_names
 
 #: Fields with the number of the node that a record is about.
 _NODE_FIELDS: Final = ("node", "pnn")
@@ -34,19 +34,23 @@ _TIME_FIELDS: Final = {
 }
 #: Old fields with 0 or 1 -> the current fields.
 _BOOLEAN_FIELDS: Final = {"frozen": "is_frozen", "recovering": "is_recovering"}
+#: Fields with stored data, or with the output of other programs. They never get node names.
+_DATA_FIELDS: Final = frozenset({"key", "value", "output", "database", "name", "file", "path"})
 
 
-def with_names(answer: Any, names: Mapping[int, str]) -> Any:
-    """Add the names of nodes to an answer: as fields, and after the numbers in texts."""
-    if not names:
-        return answer
+def for_terminal(answer: Any, names: Mapping[int, str]) -> Any:
+    """Escape the strings of an answer. Add node names: as fields, and after the numbers in messages."""
     match answer:
         case str():
-            return with_node_names(answer, names)
+            return printable_lines(with_node_names(answer, names))
         case list():
-            return [with_names(each, names) for each in answer]
+            return [for_terminal(each, names) for each in answer]
         case dict():
-            return _add_name_fields({key: with_names(value, names) for key, value in answer.items()}, names)
+            fields = {
+                key: for_terminal(value, {} if key in _DATA_FIELDS else names)
+                for key, value in answer.items()
+            }
+            return _add_name_fields(fields, names) if names else fields
         case _:
             return answer
 

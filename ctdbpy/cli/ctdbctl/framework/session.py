@@ -3,8 +3,8 @@
 
 from __future__ import annotations
 
-import json
 import os
+import re
 import shutil
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -20,7 +20,7 @@ from ctdbpy.cli.ctdbctl.framework.remote import local_only_error
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import find_node, no_such_node, node_names
 from ctdbpy.errors import ClientError
-from ctdbpy.wire.names import with_node_names
+from ctdbpy.wire.text import format_json, printable_lines, with_node_names
 
 if TYPE_CHECKING:
     from ctdbpy.admin.remote.blocking import Client
@@ -34,6 +34,7 @@ TIMEOUT_S: Final = 10.0
 #: The timeout of commands that change something.
 CHANGE_TIMEOUT_S: Final = 120.0
 
+_COLOUR_CODE: Final = re.compile(r"(\x1b\[(?:[01]|3[123])m)")
 _COLOURS: Final = {"OK": "green", "yes": "green", "NORMAL": "green"}
 _COLOURED_COLUMNS: Final = frozenset({"state", "recovery_mode", "status", "health"})
 
@@ -89,9 +90,9 @@ class Session:
         with self.connect() as connection:
             return find_node(connection, name)
 
-    def add_node_names(self, text: str) -> str:
-        """Add the names of nodes after their numbers, in a human-readable message."""
-        return with_node_names(text, self.names)
+    def format_message(self, text: str) -> str:
+        """Prepare a message for the terminal: add node names, and escape control characters."""
+        return printable_lines(with_node_names(text, self.names))
 
     @contextmanager
     def cluster(self) -> Iterator[Cluster]:
@@ -128,34 +129,48 @@ class Session:
         if self._client is not None:
             self._client.close()
 
-    def show(self, answer: Mapping[str, Any] | Answer, to_text: Callable[[Any], str] | None = None) -> None:
-        """Print an answer: as text, as JSON, or one field of it alone."""
+    def show(
+        self,
+        answer: Mapping[str, Any] | Answer,
+        to_text: Callable[[Any], str] | None = None,
+        *,
+        verbatim: bool = False,
+    ) -> None:
+        """Print an answer: as text, as JSON, or one field of it alone.
+
+        verbatim: The text has stored data or the output of a program, so add no node names to it.
+        """
         record = to_json_data(answer)
-        text = self._render(record, to_text)
+        text = self._render(record, to_text, {} if verbatim else self.names)
         self.has_output = True
         if self.watch is not None:
             self.watch(record, text)
         else:
             click.echo(text, nl=False)
 
-    def _render(self, answer: Mapping[str, Any], to_text: Callable[[Any], str] | None) -> str:
+    def _render(
+        self, answer: Mapping[str, Any], to_text: Callable[[Any], str] | None, names: Mapping[int, str]
+    ) -> str:
         if self.only:
             found = fields.field_values(fields.for_json(answer, self.names), self.only)
             return "".join(f"{each}\n" for each in found)
         if self.as_json:
             indent = None if self.is_compact else 2
             answer = fields.for_json(answer, self.names)
-            return json.dumps(answer, indent=indent, ensure_ascii=False) + "\n"
-        # Add names before tables are made, so that the columns have room for them.
-        answer = fields.with_names(answer, self.names)
-        if to_text is not None:
-            return self.add_node_names(to_text(answer))
-        return tables.format_answer(answer, terminal_width(), colourize)
+            return format_json(answer, indent) + "\n"
+        # This comes before tables are made, so that their columns are wide enough.
+        answer = fields.for_terminal(answer, names)
+        if to_text is None:
+            return tables.format_answer(answer, terminal_width(), colourize)
+        # `to_text` may add text that is not in the answer. Escape that too, but keep its colours.
+        parts = _COLOUR_CODE.split(with_node_names(to_text(answer), names))
+        parts[::2] = map(printable_lines, parts[::2])
+        return "".join(parts)
 
     def show_error(self, text: str, exit_code: int) -> None:
         """With --json, print an error in place of the answer. A single answer stays a single document."""
         if self.as_json and not self.only and (self.is_compact or not self.has_output):
-            click.echo(json.dumps({"error": text, "exit_code": exit_code}))
+            click.echo(format_json({"error": text, "exit_code": exit_code}))
 
     def done(self, text: str, **extra: object) -> None:
         """Print a success message. JSON output has the extra fields as well."""
@@ -176,7 +191,7 @@ class Session:
             return
         if not (sys.stdin.isatty() and sys.stderr.isatty()):
             raise ClientError(f"cannot go on without a confirmation: {consequence}; add --yes")
-        click.confirm(f"{self.add_node_names(consequence)}. Go on?", abort=True, err=True)
+        click.confirm(f"{self.format_message(consequence)}. Go on?", abort=True, err=True)
 
     # -- progress ----------------------------------------------------------------------------
 
@@ -185,7 +200,7 @@ class Session:
 
         On a terminal this is one line that changes. Elsewhere there are lines only with --wait.
         """
-        condition = self.add_node_names(condition)
+        condition = self.format_message(condition)
         if sys.stderr.isatty():
             width = terminal_width(sys.stderr.fileno()) or 80
             sys.stderr.write(f"\r\x1b[K{f'waiting until {condition}'[: width - 1]}")

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Final
 
-from ctdbpy.wire.names import printable
+from ctdbpy.wire.text import printable
 
 #: Shown for an unknown or empty value.
 EMPTY_CELL: Final = "-"

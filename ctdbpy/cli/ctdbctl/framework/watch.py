@@ -72,7 +72,7 @@ def _poll_loop(session: Session, poll: Callable[[], object], on_error: Callable[
                 poll()
             except ClientError as error:
                 session.clear_progress()
-                on_error(str(error))
+                on_error(session.format_message(str(error)))
             select.select([], [], [], max(0.1, INTERVAL_S - (time.monotonic() - began_s)))
     except KeyboardInterrupt:
         session.clear_progress()

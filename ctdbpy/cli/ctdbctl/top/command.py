@@ -68,8 +68,9 @@ def _print(session: Session, interval: float, count: int) -> None:
         session.show(
             snapshots[-1],
             lambda _answer: render(
-                fields.with_names(list(snapshots), session.names), width or _WIDTH, colour=is_coloured
+                fields.for_terminal(list(snapshots), session.names), width or _WIDTH, colour=is_coloured
             ),
+            verbatim=True,
         )
 
 
@@ -90,7 +91,7 @@ def _watch(session: Session, interval: float) -> None:
                 snapshots.append(snapshot(session))
                 due_s = time.monotonic() + interval
             width, height = live.console.size
-            text = render(fields.with_names(list(snapshots), session.names), width, colour=True, only=only)
+            text = render(fields.for_terminal(list(snapshots), session.names), width, colour=True, only=only)
             lines = text.splitlines()[: max(1, height - 1)]
             state = "stopped  " if is_paused else ""
             lines += [""] * (height - 1 - len(lines)) + [f"{state}{KEY_HELP}"[:width]]
