@@ -3,18 +3,9 @@
 
 from __future__ import annotations
 
-import gc
 import sys
 
-
-def main() -> int:
-    """Run the daemon; returns its exit code."""
-    # The search for garbage would take a tenth of the imports' time. `start` allows it again.
-    gc.disable()
-    from ctdbpy.daemon import start
-
-    return start.main()
-
+from ctdbpy.daemon.start import main
 
 if __name__ == "__main__":
     sys.exit(main())

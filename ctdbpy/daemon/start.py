@@ -230,7 +230,6 @@ def _run(
     # Modules stay forever. Without this, every full collection would stop the loop to search them.
     gc.freeze()
     gc.set_threshold(_GC_THRESHOLD)
-    gc.enable()
     try:
         with asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(selector)) as runner:
             result = runner.run(daemon.serve(records, poller, selector, sockets))

@@ -22,11 +22,10 @@ _PREFIX: Final = "build-"
 #: Separate programs, which neither the daemon nor its helpers import.
 _EXCLUDED: Final = frozenset({"admin", "api", "cache", "cli", "client", "lab", "services", "sim"})
 _SUFFIXES: Final = (".py", ".pyc", ".so")
-_CHUNK_BYTES: Final = 1 << 24
 
 
 class PackageSnapshot:
-    """The copy. It takes about 6 MB, and 10 ms of CPU time."""
+    """The copy of the package, below `root`."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -52,10 +51,13 @@ class PackageSnapshot:
                     problems.append(f"'{directory}' is mounted noexec")
                     continue
                 root.mkdir(mode=0o700)
-                _copy(ctdbpy.__path__[0], str(root / "ctdbpy"), _EXCLUDED)
+                # This preserves modification times, which Python compares with those in .pyc files.
+                shutil.copytree(ctdbpy.__path__[0], root / "ctdbpy", ignore=_not_needed)
             except OSError as error:
                 shutil.rmtree(root, ignore_errors=True)
-                problems.append(f"'{directory}': {error.strerror}")
+                # A shutil.Error has (source, target, reason) for each file that has failed.
+                reason = error.args[0][0][2] if isinstance(error, shutil.Error) else error.strerror
+                problems.append(f"'{directory}': {reason}")
             else:
                 return cls(root)
         raise HostError(f"cannot copy the package 'ctdbpy': {'; '.join(problems)}")
@@ -73,29 +75,7 @@ def _import_from(root: Path) -> None:
             module.__path__ = [str(root.joinpath(*name.split(".")))]
 
 
-def _copy(source: str, target: str, left_out: frozenset[str] = frozenset()) -> None:
-    """Copy everything that can be imported, with its times: Python compares them with compiled files."""
-    os.mkdir(target, 0o700)
-    with os.scandir(source) as entries:
-        for entry in entries:
-            if entry.is_dir():
-                if entry.name not in left_out:
-                    _copy(entry.path, f"{target}/{entry.name}")
-            elif entry.name.endswith(_SUFFIXES):
-                _copy_file(entry.path, f"{target}/{entry.name}")
-
-
-def _copy_file(source: str, target: str) -> None:
-    # This takes a third of the CPU time that shutil needs for small files.
-    reading = os.open(source, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        writing = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-        try:
-            while os.sendfile(writing, reading, None, _CHUNK_BYTES):
-                pass
-            status = os.fstat(reading)
-            os.utime(writing, ns=(status.st_atime_ns, status.st_mtime_ns))
-        finally:
-            os.close(writing)
-    finally:
-        os.close(reading)
+def _not_needed(directory: str, names: list[str]) -> set[str]:
+    """Return the entries of a directory that no helper imports."""
+    others = {name for name in names if not name.endswith(_SUFFIXES) and not Path(directory, name).is_dir()}
+    return others | _EXCLUDED if directory == ctdbpy.__path__[0] else others

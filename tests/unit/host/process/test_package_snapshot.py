@@ -37,13 +37,14 @@ def test_modules_are_found_in_the_copy_until_it_is_removed(tmp_path: Path) -> No
 
 def test_every_helper_can_be_imported_from_the_copy_alone(build: PackageSnapshot) -> None:
     modules = (
-        "fencer.__main__",
-        "fencer.disk",
-        "guard.__main__",
-        "host.address_helper",
-        "host.lock_helper",
-        "store.fork_server",
-        "config.apart",
+        "daemon.helpers.fencer.__main__",
+        "daemon.helpers.fencer.disk",
+        "daemon.helpers.guard.__main__",
+        "daemon.helpers.storage_drivers.__main__",
+        "daemon.helpers.address_helper",
+        "daemon.helpers.lock_helper",
+        "store.workers.fork_server",
+        "config.parse_subprocess",
     )
     names = ", ".join(f"ctdbpy.{module}" for module in modules)
     program = (
@@ -88,3 +89,13 @@ def test_the_error_names_the_problem_of_each_directory(tmp_path: Path) -> None:
         "'/proc': No such file or directory"
     )
     assert ctdbpy.__path__ == installed
+
+
+def test_a_full_disk_is_reported_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_args: object, **_options: object) -> None:
+        raise OSError("No space left on device")
+
+    monkeypatch.setattr("shutil.copyfile", fail)
+    with pytest.raises(HostError, match=r"': No space left on device$"):
+        PackageSnapshot.create([tmp_path])
+    assert list(tmp_path.iterdir()) == []
