@@ -28,8 +28,8 @@ from typing import Final
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip.announcements import format_address
-from ctdbpy.host.ip.connections import FAMILY
-from ctdbpy.host.ip.netlink import Netlink
+from ctdbpy.host.ip.connections import FAMILY, normalize_address
+from ctdbpy.host.ip.netlink import Netlink, parse_attributes
 from ctdbpy.host.ip.nftables import Nftables, delete_elements, delete_table, renew_elements
 
 #: Timeouts for servers to reply, for servers to close, and for replies to arrive. The kernel retransmits lost
@@ -85,10 +85,8 @@ _HEAD: Final = struct.Struct("!BBxxHH16s16s")
 _QUEUES: Final = struct.Struct("=II")
 _QUEUES_OFFSET: Final = 56
 _ATTRIBUTES_OFFSET: Final = 72
-_ATTRIBUTE: Final = struct.Struct("=HH")
 #: In tcp_info: milliseconds since data was last sent, and since it was last received.
-_LAST_SENT_OFFSET: Final = 44
-_LAST_RECEIVED_OFFSET: Final = 52
+_IDLE_TIMES: Final = struct.Struct("=44xI4xI")
 
 
 @dataclass(frozen=True, slots=True)
@@ -229,22 +227,10 @@ class ConnectionDrainer:
 def _parse_socket(answer: bytes) -> _SocketState:
     family, state, port, _client_port, address, _client = _HEAD.unpack_from(answer)
     unread, unsent = _QUEUES.unpack_from(answer, _QUEUES_OFFSET)
-    sent_ms = received_ms = 0
-    offset = _ATTRIBUTES_OFFSET
-    while offset + _ATTRIBUTE.size <= len(answer):
-        size, kind = _ATTRIBUTE.unpack_from(answer, offset)
-        if kind == _TCP_INFO:
-            (sent_ms,) = struct.unpack_from("=I", answer, offset + _ATTRIBUTE.size + _LAST_SENT_OFFSET)
-            (received_ms,) = struct.unpack_from(
-                "=I", answer, offset + _ATTRIBUTE.size + _LAST_RECEIVED_OFFSET
-            )
-        offset += max(_ATTRIBUTE.size, size + 3 & ~3)
-    # All addresses here have this form: 4 bytes for IPv4, even if the program listens on IPv6.
-    is_ipv4 = family == socket.AF_INET or address.startswith(bytes(10) + b"\xff\xff")
-    short = address[:4] if family == socket.AF_INET else address[12:]
-    return _SocketState(
-        short if is_ipv4 else address, port, state == _CLOSED, unread, unsent, sent_ms, received_ms
-    )
+    info = dict(parse_attributes(answer, _ATTRIBUTES_OFFSET)).get(_TCP_INFO)
+    sent_ms, received_ms = _IDLE_TIMES.unpack_from(info) if info else (0, 0)
+    address = normalize_address(family, address)
+    return _SocketState(address, port, state == _CLOSED, unread, unsent, sent_ms, received_ms)
 
 
 def _elements(verb: str, sets: tuple[str, ...], address: bytes, ports: Collection[int]) -> str:

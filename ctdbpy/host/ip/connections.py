@@ -124,9 +124,9 @@ def _read_proc_net() -> Iterator[TcpSocket]:
             number = int(state, 16)
             if _ALL_STATES & 1 << number:
                 yield TcpSocket(
-                    _normalize_address(family, address),
+                    normalize_address(family, address),
                     port,
-                    _normalize_address(family, client),
+                    normalize_address(family, client),
                     client_port,
                     number == _TCP_ESTABLISHED,
                     number in _CLIENT_WAITS,
@@ -161,9 +161,9 @@ def _parse_socket(answer: bytes) -> TcpSocket:
     identity = answer[4 : 4 + _IDENTITY_BYTES]
     port, client_port, address, client = _IDENTITY.unpack_from(identity)
     return TcpSocket(
-        _normalize_address(answer[0], address),
+        normalize_address(answer[0], address),
         port,
-        _normalize_address(answer[0], client),
+        normalize_address(answer[0], client),
         client_port,
         answer[1] == _TCP_ESTABLISHED,
         answer[1] in _CLIENT_WAITS,
@@ -173,7 +173,8 @@ def _parse_socket(answer: bytes) -> TcpSocket:
     )
 
 
-def _normalize_address(family: int, address: bytes) -> bytes:
+def normalize_address(family: int, address: bytes) -> bytes:
+    """Shorten an address of sock_diag to 4 bytes if it is IPv4, even on an IPv6 socket."""
     if family == socket.AF_INET:
         return address[:4]
     return address[12:] if address.startswith(_MAPPED) else address
@@ -286,6 +287,13 @@ def _reset_on_ack(
     return count
 
 
+def attach_filter(capture: socket.socket, program: Collection[tuple[int, int, int, int]]) -> None:
+    """Attach a classic BPF program to a socket. Raises OSError."""
+    code = ctypes.create_string_buffer(b"".join(_FILTER.pack(*instruction) for instruction in program))
+    fprog = struct.pack("@HP", len(program), ctypes.addressof(code))
+    capture.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, fprog)
+
+
 def _open_capture(address: bytes) -> socket.socket:
     """Open a socket that gets the IP packets which arrive for an address. Raises OSError."""
     protocol = socket.htons(ETHERTYPE_IPV4 if len(address) == 4 else ETHERTYPE_IPV6)
@@ -294,15 +302,12 @@ def _open_capture(address: bytes) -> socket.socket:
     try:
         offset = 16 if len(address) == 4 else 24
         words = struct.unpack(f"!{len(address) // 4}I", address)
-        program = b""
+        program = []
         for number, word in enumerate(words):
             beyond = 2 * (len(words) - number) - 1
             # Load the word. If it differs, skip to the last instruction, which rejects the packet.
-            program += _FILTER.pack(0x20, 0, 0, offset + 4 * number) + _FILTER.pack(0x15, 0, beyond, word)
-        program += _FILTER.pack(0x06, 0, 0, 0xFFFFFFFF) + _FILTER.pack(0x06, 0, 0, 0)
-        memory = ctypes.create_string_buffer(program, len(program))
-        head = struct.pack("@HP", len(program) // _FILTER.size, ctypes.addressof(memory))
-        capture.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, head)
+            program += [(0x20, 0, 0, offset + 4 * number), (0x15, 0, beyond, word)]
+        attach_filter(capture, [*program, (0x06, 0, 0, 0xFFFFFFFF), (0x06, 0, 0, 0)])
     except OSError:
         capture.close()
         raise

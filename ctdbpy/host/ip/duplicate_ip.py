@@ -10,8 +10,6 @@ Source: RFC 5227, section 2.1.1.
 from __future__ import annotations
 
 import socket
-import struct
-from array import array
 from collections.abc import Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass
@@ -19,6 +17,7 @@ from typing import Final
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip import netlink, raw_packets
+from ctdbpy.host.ip.connections import attach_filter
 from ctdbpy.host.ip.raw_packets import ArpKind
 
 #: Delay of the first probe after an address was added. By then its previous node has released it.
@@ -28,7 +27,6 @@ PROBE_INTERVAL_S: Final = 15.0
 _READ_BYTES: Final = 256
 #: Read at most this many replies per call, because the network may be flooded with them.
 _REPLIES_MAX: Final = 100
-_SO_ATTACH_FILTER: Final = 26
 #: A socket filter that passes only ARP replies, so that the network's requests do not wake this process.
 #: Source: Documentation/networking/filter.rst of the Linux kernel.
 _ONLY_REPLIES: Final = (
@@ -52,11 +50,9 @@ class DuplicateIpDetector:
         """Raises OSError if this process may not open a raw socket."""
         flags = socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
         self._socket = socket.socket(socket.AF_PACKET, flags, socket.htons(raw_packets.ETHERTYPE_ARP))
-        program = array("B", b"".join(struct.pack("HBBI", *line) for line in _ONLY_REPLIES))
-        fprog = struct.pack("HP", len(_ONLY_REPLIES), program.buffer_info()[0])
         # Without the filter, `read` drops the requests.
         with suppress(OSError):
-            self._socket.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, fprog)
+            attach_filter(self._socket, _ONLY_REPLIES)
         self._due_s: dict[bytes, float] = {}
         self._conflicts: dict[bytes, _Conflict] = {}
         #: The addresses that `due_probes` was last given.

@@ -206,7 +206,7 @@ def links(netlink: Netlink) -> dict[int, Link]:
         if kind != _RTM_NEWLINK:
             continue
         _family, hardware, index, flags, _change = _LINK.unpack_from(body)
-        attributes = dict(_attributes(body, _LINK.size))
+        attributes = dict(parse_attributes(body, _LINK.size))
         name = os.fsdecode(attributes.get(_IFLA_IFNAME, b"").rstrip(b"\0"))
         # A loopback interface has no cable, so only IFF_UP counts for it.
         is_up = bool(flags & _IFF_UP and flags & (_IFF_RUNNING | _IFF_LOOPBACK))
@@ -222,7 +222,7 @@ def addresses(netlink: Netlink) -> list[InterfaceAddress]:
         if kind != _RTM_NEWADDR:
             continue
         _family, prefix, _flags, _scope, index = _ADDRESS.unpack_from(body)
-        attributes = dict(_attributes(body, _ADDRESS.size))
+        attributes = dict(parse_attributes(body, _ADDRESS.size))
         # On a point-to-point interface, IFA_ADDRESS is the address of the other end.
         address = attributes.get(_IFA_LOCAL) or attributes.get(_IFA_ADDRESS)
         if address:
@@ -279,7 +279,8 @@ def attribute(kind: int, value: bytes) -> bytes:
     return _ATTRIBUTE.pack(_ATTRIBUTE.size + len(value), kind) + value + bytes(-len(value) % 4)
 
 
-def _attributes(body: bytes, offset: int) -> Iterator[tuple[int, bytes]]:
+def parse_attributes(body: bytes, offset: int) -> Iterator[tuple[int, bytes]]:
+    """Yield the kind and value of each attribute from `offset` on."""
     while offset + _ATTRIBUTE.size <= len(body):
         length, kind = _ATTRIBUTE.unpack_from(body, offset)
         if length < _ATTRIBUTE.size:

@@ -9,18 +9,16 @@ from __future__ import annotations
 import os
 import signal
 import socket
-import struct
-from array import array
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from typing import Final
 
 from ctdbpy.host.ip import raw_packets
+from ctdbpy.host.ip.connections import attach_filter
 
 _READ_BYTES: Final = 256
 #: Read at most this many packets per call, because the network may be full of them.
 _PACKETS_MAX: Final = 100
-_SO_ATTACH_FILTER: Final = 26
 #: A socket filter that passes only neighbour advertisements, of all IPv6 packets.
 #: Source: Documentation/networking/filter.rst of the Linux kernel; RFC 4861, section 4.4.
 _ONLY_ADVERTISEMENTS: Final = (
@@ -44,9 +42,7 @@ class TakeoverListener:
         with suppress(OSError):
             for kind in (raw_packets.ETHERTYPE_ARP, raw_packets.ETHERTYPE_IPV6):
                 self.sockets.append(socket.socket(socket.AF_PACKET, flags, socket.htons(kind)))
-            program = array("B", b"".join(struct.pack("HBBI", *line) for line in _ONLY_ADVERTISEMENTS))
-            fprog = struct.pack("HP", len(_ONLY_ADVERTISEMENTS), program.buffer_info()[0])
-            self.sockets[-1].setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, fprog)
+            attach_filter(self.sockets[-1], _ONLY_ADVERTISEMENTS)
 
     def close(self) -> None:
         """Stop listening."""
