@@ -191,12 +191,12 @@ class AddressHelper:
                 self._on_input(ConnectionsEnded(parse_connections(rest)))
             case "silenced":
                 self._on_input(AddressesSilenced(rest))
-            case "seen":
+            case "snapshot":
                 self._on_input(parse_snapshot(rest))
-            case "rival":
+            case "duplicate":
                 address, _, hardware_address = rest.partition(" ")
                 self._on_input(DuplicateIpDetected(address, hardware_address))
-            case "said":
+            case "log":
                 log.warning("addresses: %s", rest)
             case _:
                 log.warning("the address helper sent an unknown line: %r", line)
@@ -269,7 +269,7 @@ class FakeAddresses:
 
 
 def parse_snapshot(text: str) -> InterfacesChanged:
-    """Decode the helper's line `seen`: the host's interfaces and addresses."""
+    """Decode the helper's line `snapshot`: the host's interfaces and addresses."""
     links: list[LinkState] = []
     addresses: list[HostAddress] = []
     for word in text.split():
@@ -302,11 +302,11 @@ def _format_request(effect: Effect) -> str:
         case effects.HoldReplies(operation_id, address, ports):
             return " ".join(("hold_answers", str(operation_id), address, *map(str, ports)))
         case effects.DrainConnections(operation_id, address):
-            return f"part {operation_id} {address}"
+            return f"release_answers {operation_id} {address}"
         case effects.AnnounceAddress(address, interface, connections):
             return " ".join(("announce", address, interface, *_format_connections(connections)))
         case effects.StopAnnouncing(address):
-            return f"hush {address}"
+            return f"stop_announcing {address}"
         case effects.SilenceAddresses(operation_id):
             return f"silence {operation_id}"
         case effects.ResumeAddresses():

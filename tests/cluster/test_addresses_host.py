@@ -98,9 +98,9 @@ class Holder(Talk):
 
     def see(self) -> InterfacesChanged:
         """The next state that it reports."""
-        while not (line := self.hear()).startswith("seen "):
+        while not (line := self.hear()).startswith("snapshot "):
             assert not line.startswith("done "), line
-        self.seen = parse_snapshot(line.removeprefix("seen "))
+        self.seen = parse_snapshot(line.removeprefix("snapshot "))
         return self.seen
 
     def do(self, verb: str, *words: str) -> str:
@@ -117,8 +117,8 @@ class Holder(Talk):
     def done(self, deed: int) -> str:
         """Wait until it has finished. Returns the error, "" if there was none."""
         while not (line := self.hear()).startswith("done "):
-            if line.startswith("seen "):
-                self.seen = parse_snapshot(line.removeprefix("seen "))
+            if line.startswith("snapshot "):
+                self.seen = parse_snapshot(line.removeprefix("snapshot "))
         _verb, number, *error = line.split(" ", 2)
         assert int(number) == deed
         return "".join(error)
@@ -226,16 +226,16 @@ def test_another_machine_with_the_same_address_is_noticed(stage: Stage, holder: 
     stage.run("n1", f"ip addr add {IPV4}/24 dev pub0")
     try:
         holder.take(IPV4, 24)
-        while not (line := holder.hear()).startswith("rival "):
+        while not (line := holder.hear()).startswith("duplicate "):
             pass
-        assert line.split()[:2] == ["rival", IPV4]
+        assert line.split()[:2] == ["duplicate", IPV4]
         assert line.split()[2] in stage.run("n1", "ip link show pub0")
     finally:
         stage.run("n1", f"ip addr del {IPV4}/24 dev pub0")
     assert holder.do("remove", IPV4) == ""
-    while not (line := holder.hear()).startswith("rival "):
+    while not (line := holder.hear()).startswith("duplicate "):
         pass
-    assert line == f"rival {IPV4}"
+    assert line == f"duplicate {IPV4}"
 
 
 def _add_a_second_card(stage: Stage, host: str) -> None:
@@ -271,9 +271,9 @@ def test_a_second_card_of_the_host_is_not_another_machine(stage: Stage) -> None:
     # The helper asks for the address that another machine really has after the other one.
     holder.take(IPV4, 24)
     holder.take(taken, 24)
-    while not (line := holder.hear()).startswith("rival "):
+    while not (line := holder.hear()).startswith("duplicate "):
         pass
-    assert line == f"rival {taken} {stage.run('n1', 'cat /sys/class/net/pub0/address').strip()}"
+    assert line == f"duplicate {taken} {stage.run('n1', 'cat /sys/class/net/pub0/address').strip()}"
 
 
 def _source(stage: Stage, host: str) -> str:
@@ -405,13 +405,13 @@ def test_a_container_without_raw_sockets_has_addresses_and_one_warning(stage: St
     assert holder.do("put", IPV4, "24", "pub0") == ""
     stage.run("c0", f"ping -c1 -W1 {IPV4}")
     holder.say(f"announce {IPV4} pub0")
-    while not (line := holder.hear()).startswith("said "):
+    while not (line := holder.hear()).startswith("log "):
         pass
     assert "cannot announce public addresses" in line
     assert "CAP_NET_RAW" in line
     holder.say(f"announce {IPV4} pub0", f"tickle {IPV4} 445 10.78.0.101 40000", f"remove 9 {IPV4}")
     while (line := holder.hear()) != "done 9":
-        assert not line.startswith("said "), "one warning is enough"
+        assert not line.startswith("log "), "one warning is enough"
 
 
 def test_an_address_on_infiniband_is_announced() -> None:

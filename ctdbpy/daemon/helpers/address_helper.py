@@ -14,14 +14,14 @@ put ID ADDRESS PREFIX INTERFACE                         `done ID`, or `done ID T
 remove ID ADDRESS [INTERFACE]                           the same
 hold ADDRESS INTERFACE                                  none: an earlier helper has put this address
 hold_answers ID ADDRESS PORT…                           `done ID` when clients only wait for held answers
-part ID ADDRESS                                         `done ID` when the clients have got these answers
+release_answers ID ADDRESS                              `done ID` when the clients have got these answers
 announce ADDRESS INTERFACE [SERVER PORT CLIENT PORT]…   none
-hush ADDRESS                                            none: announce the address no more
+stop_announcing ADDRESS                                 none
 tickle [SERVER PORT CLIENT PORT]…                       none
 kill ADDRESS                                            none: end the connections of the address
 silence ID                                              `done ID`: no packet passes for any address
 resume                                                  none: end the silence
-pause [PID]…                                            none: keep exactly these processes from running
+pause [PID]…                                            none: pause these processes, resume all others
 lease GRACE_US|-                                        none: hold addresses only under a lease; `-`: without
                                                         one. The first such line has two descriptors: of the
                                                         memory to which the guard writes the lease, and of the
@@ -29,13 +29,13 @@ lease GRACE_US|-                                        none: hold addresses onl
 priority                                                none: take a real-time priority, lock memory
 
 Lines that this process sends by itself:
-seen NAME=UP… ADDRESS/PREFIX/NAME…   interfaces and addresses, at the start and soon after each change
-ended [SERVER PORT CLIENT PORT]…     connections that ended with their address, before `done` for the address
-rival ADDRESS HARDWARE_ADDRESS       another machine answers for an address that is held here
-rival ADDRESS                        it does so no more
-silenced                             the lease has ended, and all addresses are silent
-silenced TEXT                        the silent addresses are removed, for this reason
-said TEXT                            for the log
+snapshot NAME=UP… ADDRESS/PREFIX/NAME…   interfaces and addresses, at the start and soon after each change
+ended [SERVER PORT CLIENT PORT]…         connections that were killed with their address, before its `done`
+duplicate ADDRESS MAC                    another host answers ARP for an address that is held here
+duplicate ADDRESS                        that conflict is resolved
+silenced                                 the lease has expired, and all addresses are silent
+silenced TEXT                            the silent addresses were removed, for this reason
+log TEXT                                 a warning for the daemon's log
 """
 
 from __future__ import annotations
@@ -248,7 +248,7 @@ class AddressServer:
         if self._duplicates.fileno() not in ready and not self._duplicates.has_work(now_s, held):
             return
         for address, hardware_address in self._duplicates.read(now_s, held):
-            self._send(f"rival {format_address(address)} {hardware_address}")
+            self._send(f"duplicate {format_address(address)} {hardware_address}")
         for address in self._duplicates.due_probes(now_s, held):
             try:
                 link = self._host.link(self._held[address])
@@ -256,7 +256,7 @@ class AddressServer:
                 continue  # The interface is gone, and the address with it.
             self._announcer.send_arp_probe(address, link)
         for address in self._duplicates.pop_resolved(now_s, held):
-            self._send(f"rival {format_address(address)}")
+            self._send(f"duplicate {format_address(address)}")
 
     def _remove_all(self) -> None:
         held, self._held = self._held, {}
@@ -308,14 +308,14 @@ class AddressServer:
                 self._remove(request_id, pack_address(address), "".join(interface), removed)
             case "hold_answers", [request_id, address, *ports]:
                 self._hold_replies(request_id, pack_address(address), [int(port) for port in ports])
-            case "part", [request_id, address]:
+            case "release_answers", [request_id, address]:
                 if not self._drainer.release(request_id, pack_address(address)):
                     self._send(f"done {request_id}")
             case "hold", [address, interface]:
                 self._held[pack_address(address)] = interface
             case "announce", [address, interface, *endpoints]:
                 self._announce(pack_address(address), interface, tuple(_parse_endpoints(endpoints)))
-            case "hush", [address]:
+            case "stop_announcing", [address]:
                 self._announcer.stop(pack_address(address))
             case "tickle", endpoints:
                 self._log(self._announcer.tickle(_parse_endpoints(endpoints)))
@@ -462,11 +462,11 @@ class AddressServer:
         text = " ".join(words)
         if text != self._last_report:
             self._last_report = text
-            self._send(f"seen {text}")
+            self._send(f"snapshot {text}")
 
     def _log(self, text: str) -> None:
         if text and len(self._unsent) < UNSENT_BYTES_MAX:
-            self._send(f"said {text}")
+            self._send(f"log {text}")
 
     def _send(self, line: str) -> None:
         self._unsent += os.fsencode(f"{line}\n")
@@ -510,7 +510,7 @@ def main() -> None:
         try:
             helper = AddressServer(connection)
         except HostError as error:
-            connection.sendall(os.fsencode(f"said {error}\n"))
+            connection.sendall(os.fsencode(f"log {error}\n"))
             os._exit(1)
         helper.serve()
         os._exit(0)

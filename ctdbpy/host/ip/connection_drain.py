@@ -56,10 +56,10 @@ _RULES: Final = f"""
 table {_TABLE} {{
     set held4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_HOLD_EXPIRY_S}s; }}
     set held6 {{ type ipv6_addr . inet_service; flags timeout; timeout {_HOLD_EXPIRY_S}s; }}
-    set deaf4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_HOLD_EXPIRY_S}s; }}
-    set deaf6 {{ type ipv6_addr . inet_service; flags timeout; timeout {_HOLD_EXPIRY_S}s; }}
-    set shut4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_SYN_BLOCK_EXPIRY_S}s; }}
-    set shut6 {{ type ipv6_addr . inet_service; flags timeout; timeout {_SYN_BLOCK_EXPIRY_S}s; }}
+    set blocked4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_HOLD_EXPIRY_S}s; }}
+    set blocked6 {{ type ipv6_addr . inet_service; flags timeout; timeout {_HOLD_EXPIRY_S}s; }}
+    set no_syn4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_SYN_BLOCK_EXPIRY_S}s; }}
+    set no_syn6 {{ type ipv6_addr . inet_service; flags timeout; timeout {_SYN_BLOCK_EXPIRY_S}s; }}
     chain out {{
         type filter hook output priority 0; policy accept;
         ip saddr . tcp sport @held4 meta length > {_EMPTY_BYTES_MAX} drop
@@ -67,10 +67,10 @@ table {_TABLE} {{
     }}
     chain in {{
         type filter hook input priority 0; policy accept;
-        ip daddr . tcp dport @deaf4 meta length > {_EMPTY_BYTES_MAX} drop
-        ip6 daddr . tcp dport @deaf6 meta length > {_EMPTY_BYTES_MAX} drop
-        ip daddr . tcp dport @shut4 tcp flags & (syn | ack) == syn drop
-        ip6 daddr . tcp dport @shut6 tcp flags & (syn | ack) == syn drop
+        ip daddr . tcp dport @blocked4 meta length > {_EMPTY_BYTES_MAX} drop
+        ip6 daddr . tcp dport @blocked6 meta length > {_EMPTY_BYTES_MAX} drop
+        ip daddr . tcp dport @no_syn4 tcp flags & (syn | ack) == syn drop
+        ip6 daddr . tcp dport @no_syn6 tcp flags & (syn | ack) == syn drop
     }}
 }}
 """
@@ -146,7 +146,7 @@ class ConnectionDrainer:
         if self._nft is None:
             self._nft = Nftables()
             self._nft.run(_CLEAR + _RULES)
-        self._nft.run(_elements("add", ("held", "shut"), address, ports))
+        self._nft.run(_elements("add", ("held", "no_syn"), address, ports))
         self._drains[address] = _Drain(request_id, frozenset(ports), time.monotonic() + _HOLD_TIMEOUT_S)
         self._next_poll_s = 0.0
 
@@ -170,7 +170,7 @@ class ConnectionDrainer:
             nft.run(_CLEAR)
             nft.close()
         elif self._nft is not None:
-            self._nft.run(_elements("delete", ("held", "deaf", "shut"), address, drain.ports))
+            self._nft.run(_elements("delete", ("held", "blocked", "no_syn"), address, drain.ports))
         return drain.request_id
 
     def poll(self) -> list[str]:
@@ -197,7 +197,7 @@ class ConnectionDrainer:
             if drain.blocks_requests or not (is_quiescent or timed_out):
                 return is_quiescent or timed_out
             # Poll again after blocking requests: one may have arrived just now.
-            self._update_set("add", "deaf", address, drain)
+            self._update_set("add", "blocked", address, drain)
             drain.blocks_requests = True
             return timed_out
         if not drain.is_sending:
