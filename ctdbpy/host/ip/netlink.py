@@ -2,7 +2,7 @@
 """Requests to the kernel over netlink, one at a time, and the interfaces and addresses that it reports.
 
 A request may have to wait while another program changes the network. So the address helper makes them, never
-the daemon's loop. pyroute2 is not used because importing it takes 80 ms, and the helper has to start quickly.
+the daemon's loop. docs/decisions/032 says why pyroute2 is not used.
 
 Source: Linux' uapi headers netlink.h, rtnetlink.h, if_addr.h; rtnetlink(7).
 """
