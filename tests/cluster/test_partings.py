@@ -15,7 +15,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 #: A client that has sent a request, and a slow server at the address that leaves.
 SCRIPT = """
 import select, socket, subprocess, time
-from ctdbpy.host.ip.connection_drain import Partings
+from ctdbpy.host.ip.connection_drain import ConnectionDrainer
 
 subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
 address = socket.inet_aton("127.0.0.1")
@@ -25,19 +25,19 @@ client = socket.create_connection(("127.0.0.1", port))
 server = listener.accept()[0]
 idle_since_s = time.monotonic()
 idle = socket.create_connection(("127.0.0.1", port))
-partings = Partings()
+drainer = ConnectionDrainer()
 QUESTION, ANSWER = b"question" * 20, b"answer" * 20
 
-def wait(deed):
-    while deed not in partings.look():
+def wait(request_id):
+    while request_id not in drainer.poll():
         pass
 
 def has_come(connection, limit_s=0.0):
     return bool(select.select([connection], [], [], limit_s)[0])
 
 client.sendall(QUESTION)
-partings.hold("1", address, [port])
-assert partings.look() == [], "the question has no answer yet"
+drainer.hold("1", address, [port])
+assert drainer.poll() == [], "the question has no answer yet"
 assert server.recv(1000) == QUESTION
 server.sendall(ANSWER)
 wait("1")
@@ -46,15 +46,15 @@ assert time.monotonic() - idle_since_s > 0.9, "a client without an open request 
 late = socket.socket()
 late.setblocking(False)
 late.connect_ex(("127.0.0.1", port))
-assert partings.part("2", address)
+assert drainer.release("2", address)
 server.close()
 listener.accept()[0].close()
 wait("2")
 assert has_come(client, 5)
 assert (client.recv(1000), client.recv(1000)) == (ANSWER, b""), "the end comes with it"
 assert not has_come(listener), "nobody new has come in"
-assert partings.forget(address) is None
-assert partings.deadline_s is None
+assert drainer.forget(address) is None
+assert drainer.deadline_s is None
 rules = subprocess.run(["nft", "list", "ruleset"], check=True, capture_output=True, text=True).stdout
 assert rules == "", rules
 print("parted")

@@ -110,7 +110,7 @@ def test_orders_without_a_helper_go_to_the_next_one(
 
     assert asyncio.run(run()) == (
         "lease 5\npriority\nput 1 10.0.0.1 24 eth0\n"
-        "announce 10.0.0.1 eth0 10.0.0.1 445 10.0.0.9 1234\nremove 2 10.0.0.1\nhush 10.0.0.1\n"
+        "announce 10.0.0.1 eth0 10.0.0.1 445 10.0.0.9 1234\nremove 2 10.0.0.1\nstop_announcing 10.0.0.1\n"
     )
 
 

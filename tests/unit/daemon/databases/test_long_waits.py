@@ -19,7 +19,7 @@ HASTY = """
 import sys
 from ctdbpy.daemon.databases import long_waits
 from ctdbpy.daemon.start import main
-long_waits.LONG_S = 0.2
+long_waits.CHECK_INTERVAL_S = 0.2
 sys.exit(main())
 """
 

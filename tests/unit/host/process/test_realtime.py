@@ -44,7 +44,7 @@ size = 64 << 20
 later = mmap.mmap(-1, size)
 resident_pages = int(Path("/proc/self/statm").read_text().split()[1])
 later[0:4096] = b"x" * 4096
-print(json.dumps([outcome.done, outcome.text, before, resident_pages * 4]))
+print(json.dumps([outcome.succeeded, outcome.text, before, resident_pages * 4]))
 """)
     done, text, locked_kib, resident_kib = result
     assert (done, text) == (True, "memory locked")
@@ -57,7 +57,7 @@ def test_a_limit_that_may_not_be_exceeded_is_reported_and_allocation_still_works
         """
 resource.setrlimit(resource.RLIMIT_MEMLOCK, (8 << 20, 8 << 20))
 outcome = lock_memory()
-print(json.dumps([outcome.done, outcome.text, len(bytearray(64 << 20))]))
+print(json.dumps([outcome.succeeded, outcome.text, len(bytearray(64 << 20))]))
 """,
         *WITHOUT_RIGHTS,
     )
@@ -74,7 +74,7 @@ def test_priority_is_set_and_not_inherited_by_children() -> None:
 outcome = raise_priority()
 asks = [sys.executable, "-c", "import os; print(os.sched_getscheduler(0))"]
 child = subprocess.run(asks, capture_output=True)
-print(json.dumps([outcome.done, outcome.text, os.sched_getscheduler(0), int(child.stdout)]))
+print(json.dumps([outcome.succeeded, outcome.text, os.sched_getscheduler(0), int(child.stdout)]))
 """)
     if not done:
         # In a control group without a real-time budget even root is refused. The reason must say so.
@@ -89,7 +89,7 @@ def test_without_the_right_to_priority_the_reason_names_the_setting() -> None:
     done, text, policy = in_process(
         """
 outcome = raise_priority()
-print(json.dumps([outcome.done, outcome.text, os.sched_getscheduler(0)]))
+print(json.dumps([outcome.succeeded, outcome.text, os.sched_getscheduler(0)]))
 """,
         *WITHOUT_RIGHTS,
     )
@@ -100,11 +100,11 @@ print(json.dumps([outcome.done, outcome.text, os.sched_getscheduler(0)]))
 
 def test_precedence_is_set_and_not_inherited_by_children() -> None:
     done, text, policy, nice, child = in_process("""
-outcome = take_precedence()
+outcome = set_nice()
 asks = [sys.executable, "-c", "import os; print(os.getpriority(os.PRIO_PROCESS, 0))"]
 child = subprocess.run(asks, capture_output=True)
 nice = os.getpriority(os.PRIO_PROCESS, 0)
-print(json.dumps([outcome.done, outcome.text, os.sched_getscheduler(0), nice, int(child.stdout)]))
+print(json.dumps([outcome.succeeded, outcome.text, os.sched_getscheduler(0), nice, int(child.stdout)]))
 """)
     assert (done, text) == (True, "nice value -20 taken")
     assert (policy, nice, child) == (os.SCHED_OTHER | os.SCHED_RESET_ON_FORK, -20, 0)
@@ -117,7 +117,7 @@ def test_only_a_session_of_its_own_gets_precedence(leads_session: bool, nice: in
 os.setsid()
 if not {leads_session} and os.fork():
     sys.exit(os.wait()[1])
-take_precedence()
+set_nice()
 print(Path("/proc/self/autogroup").read_text().split()[-1])
 """
     assert in_process(body) == nice
@@ -126,8 +126,8 @@ print(Path("/proc/self/autogroup").read_text().split()[-1])
 def test_without_the_right_to_precedence_the_reason_names_the_setting() -> None:
     done, text, nice = in_process(
         """
-outcome = take_precedence()
-print(json.dumps([outcome.done, outcome.text, os.getpriority(os.PRIO_PROCESS, 0)]))
+outcome = set_nice()
+print(json.dumps([outcome.succeeded, outcome.text, os.getpriority(os.PRIO_PROCESS, 0)]))
 """,
         *WITHOUT_RIGHTS,
     )

@@ -100,7 +100,7 @@ def test_a_refused_request_is_not_repeated(goes_off: bool) -> None:
             yield from ()
             return not (goes_off and requests)
 
-        def turn(self, *, on):
+        def set_power(self, *, on):
             assert not requests
             requests.append(on)
             raise device_protocol.DeviceError("refused")
