@@ -5,7 +5,7 @@ gRPC's Python server cannot make client certificates optional, and silently drop
 one. This proxy forwards every connection and records its `PeerIdentity`. The server then authorizes each
 request, and can return a clear error.
 
-Source: docs/decisions/015-a-door-before-grpc.md.
+Source: docs/decisions/015-tls-proxy-for-grpc.md.
 """
 
 from __future__ import annotations
