@@ -250,7 +250,7 @@ class Components:
         return reason
 
     def _restore_addresses(self, addresses: tuple[PublicAddressEntry, ...]) -> str:
-        self.addresses.run_reason = "a change of the configuration was rolled back"
+        self.addresses.takeover_run_reason = "a change of the configuration was rolled back"
         return self.addresses.configure(addresses)
 
     @property

@@ -347,7 +347,7 @@ class Node:
         if config.watchdog_problem:
             state.set_warning("watchdog", config.watchdog_problem)
         components.configuration.begin()
-        components.addresses.begin()
+        components.addresses.load_configured()
         components.runner.spawn("come up", self._start_up())
 
     async def _start_up(self) -> None:

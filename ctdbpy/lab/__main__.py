@@ -16,7 +16,7 @@ from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.namespaces import state_dirs
 from ctdbpy.lab.stack import Stack, StackSpec, spec
 
-_NAME = "lab"
+_DEFAULT_LAB_NAME = "lab"
 _FOREVER_S = 10.0 * 365 * 86400
 
 
@@ -126,7 +126,7 @@ def _sweep(_arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _on_host(action: Callable[[Lab, argparse.Namespace], None]) -> Callable[[argparse.Namespace], int]:
+def _with_lab(action: Callable[[Lab, argparse.Namespace], None]) -> Callable[[argparse.Namespace], int]:
     def run(arguments: argparse.Namespace) -> int:
         action(Lab.find(arguments.name), arguments)
         return 0
@@ -141,7 +141,7 @@ def _with_host(action: Callable[[Lab, str], None]) -> Callable[[Lab, argparse.Na
 def _parser() -> argparse.ArgumentParser:
     named = argparse.ArgumentParser(add_help=False)
     named.add_argument(
-        "--name", default=_NAME, help="which lab, when there are several (default: %(default)s)"
+        "--name", default=_DEFAULT_LAB_NAME, help="which lab, when there are several (default: %(default)s)"
     )
     parser = argparse.ArgumentParser(prog="./dev lab", description="A cluster of namespaces on this machine.")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
@@ -171,7 +171,9 @@ def _parser() -> argparse.ArgumentParser:
     sh = add("sh", _sh, "run a command on a host, or a shell")
     sh.add_argument("host", metavar="HOST")
     sh.add_argument("command", nargs=argparse.REMAINDER, metavar="CMD")
-    cut = add("cut", _on_host(lambda lab, a: lab.cut(a.host, a.side, manner=a.manner)), "cut a host's cables")
+    cut = add(
+        "cut", _with_lab(lambda lab, a: lab.cut(a.host, a.side, manner=a.manner)), "cut a host's cables"
+    )
     cut.add_argument("host", metavar="HOST")
     cut.add_argument("side", choices=["private", "public", "all"])
     cut.add_argument(
@@ -182,7 +184,7 @@ def _parser() -> argparse.ArgumentParser:
         dest="manner",
         help="lose packets only; the host still sees a carrier",
     )
-    delay = add("delay", _on_host(_delay), "move hosts to another site, behind an emulated WAN link")
+    delay = add("delay", _with_lab(_delay), "move hosts to another site, behind an emulated WAN link")
     delay.add_argument("host", metavar="HOST", help="or several, as n2,n3: these stay near each other")
     delay.add_argument("ms", type=float, metavar="MS", help="RTT to all other hosts; 0 removes the link")
     delay.add_argument("jitter", type=float, nargs="?", default=0.0, metavar="JITTER", help="ms, each way")
@@ -198,7 +200,7 @@ def _parser() -> argparse.ArgumentParser:
         ("thaw", Lab.thaw, "resume a paused host"),
     ]
     for name, action, description in simple:
-        command = add(name, _on_host(_with_host(action)), description)
+        command = add(name, _with_lab(_with_host(action)), description)
         command.add_argument("host", metavar="HOST")
     add("status", _status, "show the hosts")
     down = add("down", _down, "take a lab down and remove all of it")

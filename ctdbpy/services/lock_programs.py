@@ -33,14 +33,14 @@ FAILED: Final = "3"
 #: How often to check that the lock file was not removed or replaced.
 CHECK_INTERVAL_S: Final = 5.0
 #: RADOS drops a lock that was not renewed for this time. The command line can give another one.
-DURATION_S: Final = 10
+RADOS_LOCK_TTL_S: Final = 10
 #: Without a renewal, exit after this fraction of the duration, so that the daemon can stop serving first.
 SAFE_FRACTION: Final = 0.9
 #: How long Ceph may take for its first answer.
 CONNECT_TIMEOUT_S: Final = 30.0
 
 _FLAG_RENEW: Final = 1  # LIBRADOS_LOCK_FLAG_RENEW
-_LOCK: Final = "ctdb_reclock_mutex"
+_RADOS_LOCK_NAME: Final = "ctdb_reclock_mutex"
 
 
 class Contended(Exception):
@@ -107,7 +107,7 @@ class _Deadline:
 
 @contextmanager
 def hold_object(
-    cluster: str, user: str, pool: str, name: str, duration_s: int = DURATION_S, namespace: str = ""
+    cluster: str, user: str, pool: str, name: str, duration_s: int = RADOS_LOCK_TTL_S, namespace: str = ""
 ) -> Iterator[Renewal]:
     """Hold an exclusive lock on a RADOS object, and renew it. Raises Contended and LockError.
 
@@ -128,7 +128,9 @@ def hold_object(
 
             def lock(flags: int) -> None:
                 duration, requested_s = duration_s or None, time.monotonic()
-                ioctx.lock_exclusive(name, _LOCK, _LOCK, "CTDB cluster lock", duration, flags)
+                ioctx.lock_exclusive(
+                    name, _RADOS_LOCK_NAME, _RADOS_LOCK_NAME, "CTDB cluster lock", duration, flags
+                )
                 deadline.set(requested_s + duration * SAFE_FRACTION - time.monotonic() if duration else None)
 
             try:
@@ -138,7 +140,7 @@ def hold_object(
             try:
                 yield (duration_s / 4 or CHECK_INTERVAL_S), lambda: lock(_FLAG_RENEW)
             finally:
-                ioctx.unlock(name, _LOCK, _LOCK)
+                ioctx.unlock(name, _RADOS_LOCK_NAME, _RADOS_LOCK_NAME)
     except rados.Error as error:
         raise LockError(f"cannot lock RADOS object '{name}' of pool '{pool}': {error}") from None
 
@@ -176,7 +178,7 @@ def _lock_from_args(args: list[str]) -> Any:
                 return hold_file(path)
             case "rados", [cluster, user, pool, name, *duration]:
                 options = dict(option_pairs)
-                duration_s = int(duration[0]) if duration else DURATION_S
+                duration_s = int(duration[0]) if duration else RADOS_LOCK_TTL_S
                 return hold_object(cluster, user, pool, name, duration_s, options.get("-n", ""))
             case _:
                 pass  # wrong usage, see below

@@ -14,7 +14,7 @@ from typing import Final, Self
 
 from ctdbpy.wire.cluster_keys import ID_LETTERS, KEYS_MAX
 
-_ID: Final = re.compile(rb"(?<!\S)[0-9a-f]{%d}(?!\S)" % ID_LETTERS)
+_KEY_ID_PATTERN: Final = re.compile(rb"(?<!\S)[0-9a-f]{%d}(?!\S)" % ID_LETTERS)
 #: Names of the states in a profile, in this order.
 SECURE: Final = "secure"
 PLAIN: Final = "plain"
@@ -42,7 +42,7 @@ def key_ids_text(ids: Iterable[str]) -> bytes:
 
 def parse_key_ids(data: bytes) -> tuple[str, ...]:
     """Read the ids from another node's message. Other words are left out."""
-    return tuple(match.decode() for match in _ID.findall(data[:256])[:KEYS_MAX])
+    return tuple(match.decode() for match in _KEY_ID_PATTERN.findall(data[:256])[:KEYS_MAX])
 
 
 @dataclass(frozen=True, slots=True)

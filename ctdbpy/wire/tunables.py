@@ -224,7 +224,7 @@ _BOUNDS: Final = {
 }
 
 
-def _live(name: str, field: str, unit: str, meaning: str) -> TunableSpec:
+def _effective(name: str, field: str, unit: str, meaning: str) -> TunableSpec:
     bounds = _BOUNDS.get(name, (0, 0xFFFFFFFF))
     return TunableSpec(name, _DEFAULTS[field], field, False, unit, meaning, *bounds)
 
@@ -242,64 +242,66 @@ def _obsolete(name: str, field: str) -> TunableSpec:
 #: Upstream's tunables, in the order of the structure.
 TUNABLES: Final[tuple[TunableSpec, ...]] = (
     _obsolete("MaxRedirectCount", "max_redirect_count"),
-    _live(
+    _effective(
         "SeqnumInterval",
         "seqnum_interval",
         "ms",
         "between announcements that a database with a sequence number has changed",
     ),
-    _live("ControlTimeout", "control_timeout", "s", "a daemon waits for the answer to a control"),
-    _live("TraverseTimeout", "traverse_timeout", "s", "a traverse may take"),
-    _live("KeepaliveInterval", "keepalive_interval", "s", "between keepalives to each node"),
-    _live(
+    _effective("ControlTimeout", "control_timeout", "s", "a daemon waits for the answer to a control"),
+    _effective("TraverseTimeout", "traverse_timeout", "s", "a traverse may take"),
+    _effective("KeepaliveInterval", "keepalive_interval", "s", "between keepalives to each node"),
+    _effective(
         "KeepaliveLimit",
         "keepalive_limit",
         "intervals",
         "without a packet from a node until it counts as dead",
     ),
-    _live("RecoverTimeout", "recover_timeout", "s", "recovery waits for the answer to a control"),
-    _live("RecoverInterval", "recover_interval", "s", "between the checks that look for a reason to recover"),
+    _effective("RecoverTimeout", "recover_timeout", "s", "recovery waits for the answer to a control"),
+    _effective(
+        "RecoverInterval", "recover_interval", "s", "between the checks that look for a reason to recover"
+    ),
     _no_effect(
         "ElectionTimeout", "election_timeout", "s", "an election ends once all nodes have shown their claims"
     ),
-    _live(
+    _effective(
         "TakeoverTimeout",
         "takeover_timeout",
         "s",
         "a step of a takeover run may take; the whole run gets three times this",
     ),
-    _live("MonitorInterval", "monitor_interval", "s", "between monitor events"),
-    _live(
+    _effective("MonitorInterval", "monitor_interval", "s", "between monitor events"),
+    _effective(
         "TickleUpdateInterval",
         "tickle_update_interval",
         "s",
         "between updates of the other nodes' tickle lists",
     ),
-    _live("EventScriptTimeout", "script_timeout", "s", "all scripts of one event together may take"),
-    _live(
+    _effective("EventScriptTimeout", "script_timeout", "s", "all scripts of one event together may take"),
+    _effective(
         "MonitorTimeoutCount",
         "monitor_timeout_count",
         "events",
         "monitor events in a row that may time out before the node is unhealthy",
     ),
     _obsolete("EventScriptUnhealthyOnTimeout", "script_unhealthy_on_timeout"),
-    _live("RecoveryGracePeriod", "recovery_grace_period", "s", "until ban credits are forgiven"),
-    _live(
+    _effective("RecoveryGracePeriod", "recovery_grace_period", "s", "until ban credits are forgiven"),
+    _effective(
         "RecoveryBanPeriod",
         "recovery_ban_period",
         "s",
         "a node stays banned, or waits at most",
     ),
-    _live("DatabaseHashSize", "database_hash_size", "chains", "hash chains of a new TDB file"),
+    _effective("DatabaseHashSize", "database_hash_size", "chains", "hash chains of a new TDB file"),
     # Dead records are reused only in their own hash chain, so with random keys they make a file grow.
     _no_effect(
         "DatabaseMaxDead", "database_max_dead", "records", "a deleted record goes to the freelist at once"
     ),
     _no_effect("RerecoveryTimeout", "rerecovery_timeout", "s", "a recovery that is needed begins at once"),
-    _live("EnableBans", "enable_bans", "flag", "0: nodes are never banned"),
+    _effective("EnableBans", "enable_bans", "flag", "0: nodes are never banned"),
     _obsolete("DeterministicIPs", "deterministic_public_ips"),
     _obsolete("ReclockPingPeriod", "reclock_ping_period"),
-    _live(
+    _effective(
         "NoIPFailback",
         "no_ip_failback",
         "flag",
@@ -313,23 +315,25 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
     _no_effect(
         "RecdFailCount", "recd_ping_failcount", "pings", "there is no recovery daemon; StallLimit does this"
     ),
-    _live("LogLatencyMs", "log_latency_ms", "ms", "of latency beyond which a call is logged; 0: none is"),
-    _live(
+    _effective(
+        "LogLatencyMs", "log_latency_ms", "ms", "of latency beyond which a call is logged; 0: none is"
+    ),
+    _effective(
         "RecLockLatencyMs",
         "reclock_latency_ms",
         "ms",
         "of latency beyond which taking the cluster lock is logged",
     ),
-    _live(
+    _effective(
         "RecoveryDropAllIPs",
         "recovery_drop_all_ips",
         "s",
         "in recovery after which all public addresses are dropped",
     ),
     _obsolete("VerifyRecoveryLock", "verify_recovery_lock"),
-    _live("VacuumInterval", "vacuum_interval", "s", "between vacuum runs of a database"),
-    _live("VacuumMaxRunTime", "vacuum_max_run_time", "s", "a vacuum run may take"),
-    _live(
+    _effective("VacuumInterval", "vacuum_interval", "s", "between vacuum runs of a database"),
+    _effective("VacuumMaxRunTime", "vacuum_max_run_time", "s", "a vacuum run may take"),
+    _effective(
         "RepackLimit",
         "repack_limit",
         "areas",
@@ -342,17 +346,21 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
         "packets",
         "a client is disconnected when 256 MiB wait for it",
     ),
-    _live("AllowUnhealthyDBRead", "allow_unhealthy_db_read", "flag", "1: unhealthy databases may be read"),
-    _live("StatHistoryInterval", "stat_history_interval", "s", "each entry of the statistics history covers"),
-    _live("DeferredAttachTO", "deferred_attach_timeout", "s", "an attach waits for a recovery to end"),
-    _live(
+    _effective(
+        "AllowUnhealthyDBRead", "allow_unhealthy_db_read", "flag", "1: unhealthy databases may be read"
+    ),
+    _effective(
+        "StatHistoryInterval", "stat_history_interval", "s", "each entry of the statistics history covers"
+    ),
+    _effective("DeferredAttachTO", "deferred_attach_timeout", "s", "an attach waits for a recovery to end"),
+    _effective(
         "VacuumFastPathCount",
         "vacuum_fast_path_count",
         "runs",
         "vacuum runs from the delete queue for each run over the whole file",
     ),
     _obsolete("LCP2PublicIPs", "lcp2_public_ip_assignment"),
-    _live(
+    _effective(
         "AllowClientDBAttach",
         "allow_client_db_attach",
         "flag",
@@ -360,21 +368,21 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
     ),
     _obsolete("RecoverPDBBySeqNum", "recover_pdb_by_seqnum"),
     _obsolete("DeferredRebalanceOnNodeAdd", "deferred_rebalance_on_node_add"),
-    _live(
+    _effective(
         "FetchCollapse",
         "fetch_collapse",
         "flag",
         "1: one request for a record stands for all clients that want it",
     ),
-    _live(
+    _effective(
         "HopcountMakeSticky",
         "hopcount_make_sticky",
         "hops",
         "after which a record of a sticky database becomes sticky",
     ),
-    _live("StickyDuration", "sticky_duration", "s", "a record stays sticky"),
-    _live("StickyPindown", "sticky_pindown", "ms", "a sticky record stays on a node"),
-    _live("NoIPTakeover", "no_ip_takeover", "flag", "1: addresses that no node holds are not assigned"),
+    _effective("StickyDuration", "sticky_duration", "s", "a record stays sticky"),
+    _effective("StickyPindown", "sticky_pindown", "ms", "a sticky record stays on a node"),
+    _effective("NoIPTakeover", "no_ip_takeover", "flag", "1: addresses that no node holds are not assigned"),
     _no_effect(
         "DBRecordCountWarn",
         "db_record_count_warn",
@@ -398,51 +406,57 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
         "processes",
         "32 processes wait for the locks of all databases",
     ),
-    _live(
+    _effective(
         "RecBufferSizeLimit",
         "rec_buffer_size_limit",
         "bytes",
         "of records sent together in recovery and vacuum",
     ),
     _no_effect("QueueBufferSize", "queue_buffer_size", "bytes", "64 KiB are read at a time"),
-    _live(
+    _effective(
         "IPAllocAlgorithm",
         "ip_alloc_algorithm",
         "algorithm",
         "0: deterministic, 1: non-deterministic, 2: LCP2",
     ),
-    _live("AllowMixedVersions", "allow_mixed_versions", "flag", "1: nodes of another version may join"),
+    _effective("AllowMixedVersions", "allow_mixed_versions", "flag", "1: nodes of another version may join"),
 )
 
 #: Our own tunables.
 OWN_TUNABLES: Final[tuple[TunableSpec, ...]] = (
-    _live(
+    _effective(
         "PauseTolerance",
         "pause_tolerance",
         "s",
         "that a host may be paused, or the private network silent, without a failover; it extends the "
         "other timeouts, and delays the failover of a dead host",
     ),
-    _live("HeartbeatInterval", "heartbeat_interval", "ms", "between heartbeats to each node"),
-    _live(
+    _effective("HeartbeatInterval", "heartbeat_interval", "ms", "between heartbeats to each node"),
+    _effective(
         "HeartbeatLimit", "heartbeat_limit", "intervals", "without a heartbeat until a node counts as silent"
     ),
-    _live(
+    _effective(
         "StallLimit",
         "stall_limit",
         "ms",
         "without progress until a daemon counts as dead though its guard lives",
     ),
-    _live("RecordHoldUs", "record_hold_us", "us", "a record that just arrived stays for its client at most"),
-    _live(
+    _effective(
+        "RecordHoldUs", "record_hold_us", "us", "a record that just arrived stays for its client at most"
+    ),
+    _effective(
         "RecordReliefMoves",
         "record_relief_moves",
         "moves",
         "of a record within a second while several clients here wait make it stay a moment; 0: never",
     ),
-    _live("RecordReliefSeconds", "record_relief_seconds", "s", "for which a record that bounces is relieved"),
-    _live("RecordReliefUs", "record_relief_us", "us", "a relieved record stays for its clients at most"),
-    _live("SpinUs", "spin_us", "us", "to look again, with recent traffic, before sleeping; 0: sleep at once"),
+    _effective(
+        "RecordReliefSeconds", "record_relief_seconds", "s", "for which a record that bounces is relieved"
+    ),
+    _effective("RecordReliefUs", "record_relief_us", "us", "a relieved record stays for its clients at most"),
+    _effective(
+        "SpinUs", "spin_us", "us", "to look again, with recent traffic, before sleeping; 0: sleep at once"
+    ),
 )
 
 _BY_NAME: Final = {spec.name.lower(): spec for spec in (*TUNABLES, *OWN_TUNABLES)}

@@ -13,7 +13,7 @@ from ctdbpy.admin.checks.findings import Finding, error, warning
 from ctdbpy.admin.checks.multipath import DiskStall, disk_stalls, shared_disks
 from ctdbpy.admin.checks.network import firewall_problems, interface_of
 from ctdbpy.config.parsing.addresses import is_local_address
-from ctdbpy.config.schema.mounts import mounts_of
+from ctdbpy.config.schema.mounts import mounts_of_type
 from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.services import o2cb
 from ctdbpy.config.services.o2cb import StackCluster
@@ -89,7 +89,7 @@ def own_node(cluster: StackCluster) -> o2cb.StackNode | None:
 
 def devices() -> list[str]:
     """Devices with an OCFS2 file system that is mounted, or that /etc/fstab mounts."""
-    found = {mount.source for mount in mounts_of("ocfs2")}
+    found = {mount.source for mount in mounts_of_type("ocfs2")}
     try:
         lines = _FSTAB.read_text(errors="replace").splitlines()
     except OSError:
@@ -140,7 +140,7 @@ def check_ocfs2(nodes: Iterable[ConfiguredNode]) -> Iterator[Finding]:
 
 def _check_timeouts(path: Path, settings: o2cb.Settings) -> Iterator[Finding]:
     yield from (error(f"{path}: {text}") for text in o2cb.setting_errors(settings))
-    mounted = [os.stat(mount.mount_point).st_dev for mount in mounts_of("ocfs2")]
+    mounted = [os.stat(mount.mount_point).st_dev for mount in mounts_of_type("ocfs2")]
     disks = disk_stalls(mounted) if mounted else shared_disks()
     threshold = o2cb.effective_value(settings, o2cb.NUMERIC_SETTINGS[0])
     yield from (warning(f"OCFS2: {text}") for text in threshold_notes(threshold, disks))

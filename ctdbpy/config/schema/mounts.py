@@ -125,7 +125,7 @@ def cluster_mounts(mounts: Path = MOUNTS) -> list[str]:
     ]
 
 
-def mounts_of(kind: str, mounts: Path = MOUNTS) -> list[Mount]:
+def mounts_of_type(kind: str, mounts: Path = MOUNTS) -> list[Mount]:
     """All mounted file systems of this kind."""
     return [mount for mount in read_mounts(mounts).values() if mount.kind == kind]
 

@@ -49,7 +49,7 @@ def _get_fallback_ips(components: Components, _request: ControlRequest, _value: 
     if components.state.lease.suspended:
         return refuse(IN_RECOVERY)
     may_take = components.health.was_healthy and not components.state.storage.fault
-    entries = components.addresses.fallback(may_take=may_take)
+    entries = components.addresses.last_resort_addresses(may_take=may_take)
     return ControlReply(data=components.addresses.table.public_ips(entries).pack())
 
 

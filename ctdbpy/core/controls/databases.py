@@ -182,7 +182,7 @@ def _commit_here(
     database = components.state.databases.get(db_id)
     if database is None:
         return no_database(db_id)
-    return components.commits.commit_for(request.pnn, database, data)
+    return components.commits.commit_for_remote_node(request.pnn, database, data)
 
 
 def _update(

@@ -53,7 +53,7 @@ class AddressRepair:
         self._operations.update_from_host(report)
         for change in self._table.update_from_host(report):
             self._state.log(LogLevel.WARNING, change)
-            self._addresses.run_reason = change
+            self._addresses.takeover_run_reason = change
             for entry in self._table.entries.values():
                 # With changed interfaces the host may be able to assign addresses that failed before.
                 entry.failures, entry.backoff_until_s = 0, 0.0
@@ -78,8 +78,8 @@ class AddressRepair:
         if interface is None:
             return False
         if self._table.mark(interface, is_up):
-            self._addresses.run_reason = f"interface {name} is marked {'up' if is_up else 'down'}"
-            self._state.log(LogLevel.WARNING, self._addresses.run_reason)
+            self._addresses.takeover_run_reason = f"interface {name} is marked {'up' if is_up else 'down'}"
+            self._state.log(LogLevel.WARNING, self._addresses.takeover_run_reason)
             for entry in list(self._table.local.values()):
                 self._check(entry)
         return True
@@ -151,7 +151,7 @@ class AddressRepair:
                 # The kernel removed the routes with the address. Scripts add them at `takeip` and
                 # `ipreallocated`, and a takeover run triggers both events.
                 entry.needs_takeip = True
-                self._addresses.run_reason = f"{entry.address} was put back on {entry.interface}"
+                self._addresses.takeover_run_reason = f"{entry.address} was put back on {entry.interface}"
         return error
 
     # -- asking for takeover runs ------------------------------------------------------------------
@@ -174,14 +174,14 @@ class AddressRepair:
             # During a run the set shrinks as addresses are taken. That is no reason for another request.
             if unserved and (is_due or not unserved <= self._unserved):
                 reason = f"no node serves {len(unserved)} of the addresses that this node could serve"
-                self._addresses.run_reason = self._addresses.run_reason or reason
+                self._addresses.takeover_run_reason = self._addresses.takeover_run_reason or reason
                 self._next_request_s = state.now_s + REQUEST_INTERVAL_S
             elif not unserved:
                 self._next_request_s = None
             self._unserved = unserved
-        if self._addresses.run_reason:
-            self._request_run(self._addresses.run_reason)
-            self._addresses.run_reason = ""
+        if self._addresses.takeover_run_reason:
+            self._request_run(self._addresses.takeover_run_reason)
+            self._addresses.takeover_run_reason = ""
 
     def _report_interfaces(self) -> None:
         faults = self._table.interface_faults()

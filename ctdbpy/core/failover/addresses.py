@@ -73,11 +73,11 @@ class LocalAddresses:
         #: By address: when the event `takeip` runs again, after it was cancelled or has failed.
         self._takeip_retry_s: dict[str, float] = {}
         #: Why this node has to ask for a takeover run, "" if it need not.
-        self.run_reason = ""
+        self.takeover_run_reason = ""
         self._unstable_since_s: float | None = None
         self._reads: PendingRequests[PublicAddressesRead] = PendingRequests()
 
-    def begin(self) -> None:
+    def load_configured(self) -> None:
         """Add the addresses that were configured when the daemon started."""
         for each in self._state.config.public_addresses:
             if problem := self.table.add(each):
@@ -346,7 +346,7 @@ class LocalAddresses:
         """DEL_PUBLIC_IP: remove an address. If this node has it, the entry stays until the release."""
         if entry.is_local:
             entry.is_deleted = True
-            self.run_reason = f"public address {entry.address} was deleted on this node"
+            self.takeover_run_reason = f"public address {entry.address} was deleted on this node"
         else:
             self.table.remove(entry)
         self._state.log(LogLevel.NOTICE, f"public address {entry.address} is deleted")
@@ -393,7 +393,7 @@ class LocalAddresses:
         """The addresses that this node could serve now."""
         return self._candidates() if self.may_serve else []
 
-    def fallback(self, *, may_take: bool) -> list[AddressEntry]:
+    def last_resort_addresses(self, *, may_take: bool) -> list[AddressEntry]:
         """The addresses that this node keeps, and with `may_take` takes, if no other node can serve them."""
         state = self._state
         if state.runstate is not RunState.RUNNING or state.own.flags & ~NodeFlag.UNHEALTHY:

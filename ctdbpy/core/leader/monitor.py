@@ -80,7 +80,7 @@ class ClusterMonitor:
         self._term: Term | None = None
         self._last_inputs: object = None
         self._disabled_until_s: float | None = None
-        self._due_s: float | None = None
+        self._next_poll_at_s: float | None = None
         self._recovering = False
         #: Done when the recovery in progress has ended.
         self._recovery_done: Promise[None] = Promise()
@@ -137,12 +137,12 @@ class ClusterMonitor:
         )
         if inputs != self._last_inputs:
             self._last_inputs = inputs
-            self._due_s = state.now_s
-        if self._due_s is not None and self._due_s <= state.now_s:
+            self._next_poll_at_s = state.now_s
+        if self._next_poll_at_s is not None and self._next_poll_at_s <= state.now_s:
             self._start_poll()
 
     def _stop(self) -> None:
-        self._due_s = self._last_inputs = None
+        self._next_poll_at_s = self._last_inputs = None
         self._remote.reconcile(is_leader=False)
         self._reachability.reset()
         self._joint_quorum.reset()
@@ -175,16 +175,16 @@ class ClusterMonitor:
     @property
     def deadline_s(self) -> float | None:
         """When to poll next."""
-        return None if self._poll_procedure is not None else self._due_s
+        return None if self._poll_procedure is not None else self._next_poll_at_s
 
     def wake(self, now_s: float) -> None:
         """Start a poll if one is due."""
-        if self._due_s is not None and now_s >= self._due_s:
+        if self._next_poll_at_s is not None and now_s >= self._next_poll_at_s:
             self._start_poll()
 
     def _start_poll(self) -> None:
         if self._poll_procedure is None:
-            self._due_s = None
+            self._next_poll_at_s = None
             self._poll_procedure = self._runner.spawn("look at the cluster", self._poll())
 
     async def _poll(self) -> None:
@@ -196,7 +196,7 @@ class ClusterMonitor:
         self._poll_procedure = None
         # If the members changed during this poll, poll again at once.
         is_same = self._node_flags() == members and self._remote.reason in ("", remote)
-        self._due_s = max(next_poll_s, state.now_s) if is_same else state.now_s
+        self._next_poll_at_s = max(next_poll_s, state.now_s) if is_same else state.now_s
 
     def _cluster_view(self, nodes: tuple[NodeView, ...]) -> ClusterView:
         state = self._state

@@ -66,10 +66,10 @@ class Commits:
         self._runner = runner
         self._routing = routing
         self._jobs = jobs
-        self._pushes = pushes
+        self._push_policy = pushes
         self._histories = histories
         self._remote = remote
-        self._serving = serving
+        self._early_serving = serving
         self._commits_in_recovery = commits_in_recovery
         #: On a remote node: commits that wait until it is readmitted, or until another commit has ended.
         self._waiters: list[tuple[Database, Promise[None]]] = []
@@ -81,7 +81,7 @@ class Commits:
             return await self._commit_via_leader(client, database, buffer)
         if database.committing and number_after(buffer) is not None:
             # The lock's last holder has died during its commit, which may have the same number.
-            await self._serving.wait_until(
+            await self._early_serving.wait_until(
                 lambda: not database.committing, 2 * state.tunables.control_timeout
             )
             return await self._answer_after_recovery(client, database, buffer)
@@ -95,7 +95,7 @@ class Commits:
             # No client is left that could repeat the commit, and nodes may now have different copies.
             state.request_recovery(f"client {client.pid} vanished while committing to {database.name!r}")
             return refuse("the client is gone")
-        if not error and self._serving.serves(database):
+        if not error and self._early_serving.serves(database):
             return OK
         if error:
             state.request_recovery(f"commit to {database.name!r} failed on {error}")
@@ -117,7 +117,7 @@ class Commits:
                 # As in `_write`: the commit would look unfinished after a crash.
                 await self._runner.sleep(_DISK_RETRY_S)
                 continue
-            if not self._serving.serves(database) or database.thaws != thaws:
+            if not self._early_serving.serves(database) or database.thaws != thaws:
                 continue
             try:
                 is_taken = is_number_taken(state, database, buffer)
@@ -137,16 +137,16 @@ class Commits:
 
         That this node's copy is thawed is not enough: the node could die before any other has stored it.
         """
-        state, serving = self._state, self._serving
+        state, serving = self._state, self._early_serving
         deadline_s = state.now_s + max(state.tunables.control_timeout, 1)
         probed_generation: int | None = None
 
-        def is_due() -> bool:
+        def can_proceed() -> bool:
             return not state.is_recovering or (
                 serving.serves(database) and state.generation != probed_generation
             )
 
-        while await serving.wait_until(is_due, deadline_s - state.now_s) and state.is_recovering:
+        while await serving.wait_until(can_proceed, deadline_s - state.now_s) and state.is_recovering:
             probed_generation = state.generation
             # A node answers an update without records when it serves the database.
             empty_update = RecBuffer(database.db_id, ()).pack()
@@ -211,7 +211,7 @@ class Commits:
         current = self._state.generation
         return current != generation and await self._remote.wait_for_commit(database, number, current)
 
-    async def commit_for(self, pnn: int, database: Database, buffer: bytes) -> ControlReply:
+    async def commit_for_remote_node(self, pnn: int, database: Database, buffer: bytes) -> ControlReply:
         """As leader, commit for a client of the remote node `pnn`."""
         state = self._state
         what = f"commit to {database.name!r} for node {pnn}"
@@ -235,7 +235,7 @@ class Commits:
 
         generation: that of the sender. It may have thawed the database a moment before this node.
         """
-        state, serving = self._state, self._serving
+        state, serving = self._state, self._early_serving
         await serving.wait_until(
             lambda: serving.serves(database) or not serving.is_rebuilding(generation),
             state.tunables.control_timeout,
@@ -253,7 +253,7 @@ class Commits:
     async def _write(self, database: Database, buffer: bytes) -> ControlReply:
         state = self._state
         thaws = database.thaws
-        kind = JobKind.HANDLES_UPDATE if self._pushes.may_prune(database) else JobKind.UPDATE
+        kind = JobKind.HANDLES_UPDATE if self._push_policy.may_prune(database) else JobKind.UPDATE
         job = self._jobs.start(kind, database.db_id, buffer)
         outcome = await self._runner.with_timeout(job.ended, state.tunables.control_timeout, _TIMED_OUT)
         if outcome is _TIMED_OUT:
@@ -287,7 +287,7 @@ class Commits:
 
     def _why_not_commit(self, client_id: int, database: Database) -> str:
         if self._state.is_recovering and not (
-            self._serving.serves(database)
+            self._early_serving.serves(database)
             and all(map(self._commits_in_recovery, self._state.storing_nodes()))
         ):
             return _IN_RECOVERY

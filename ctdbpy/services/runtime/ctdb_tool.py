@@ -84,7 +84,7 @@ def tunable(event: ScriptEvent, name: str) -> int:
     return int(value)
 
 
-def database_names(event: ScriptEvent) -> list[str]:
+def persistent_database_names(event: ScriptEvent) -> list[str]:
     """The names of the persistent databases. Raises ServiceError."""
     return [row["Name"] for row in _parse_rows(run(event, "-X", "getdbmap")) if row.get("Persistent") == "1"]
 

@@ -112,7 +112,7 @@ def _back_up(event: ScriptEvent, options: BackupOptions) -> list[str]:
     series = BackupSeries(options.directory, _PREFIX)
     errors, copies = [], []
     try:
-        for name in ctdb_tool.database_names(event):
+        for name in ctdb_tool.persistent_database_names(event):
             copy = scratch / f"{name}.backup"
             try:
                 # A process for each database, so that one that hangs or crashes libtdb spares the others.

@@ -31,7 +31,7 @@ from ctdbpy.config.configuration import load
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.mounts import mounts_of
+from ctdbpy.config.schema.mounts import mounts_of_type
 from ctdbpy.config.services import o2cb as files
 from ctdbpy.config.services.o2cb import StackCluster, StackNode
 from ctdbpy.errors import ClientError, ConfigError, HostError
@@ -278,7 +278,7 @@ def offline(session: Session, cluster: str | None) -> None:
     if not kernel.is_online(name):
         session.done(f"cluster '{name}' is not online", cluster=name)
         return
-    if mounted := mounts_of("ocfs2"):
+    if mounted := mounts_of_type("ocfs2"):
         raise ClientError(f"cannot take cluster '{name}' offline: unmount {mounted[0].mount_point} first")
     is_global = kernel.attributes(name, ["heartbeat/mode"])["heartbeat/mode"] == files.GLOBAL
     kernel.stop(name, is_global=is_global)
@@ -366,7 +366,7 @@ def _read_heartbeats(
 
 
 def _liveness_rank(heartbeat: HeartbeatStatus) -> tuple[bool, int]:
-    return heartbeat.liveness is NodeLiveness.ALIVE, heartbeat.beat.clock_s
+    return heartbeat.liveness is NodeLiveness.ALIVE, heartbeat.beat.written_at_s
 
 
 def _row(node: StackNode, heartbeat: HeartbeatStatus | None) -> dict[str, Any]:
@@ -375,8 +375,8 @@ def _row(node: StackNode, heartbeat: HeartbeatStatus | None) -> dict[str, Any]:
         "name": node.name,
         "address": node.address,
         "state": heartbeat.liveness.value if heartbeat is not None else None,
-        "last_heartbeat": heartbeat.beat.clock_s if heartbeat is not None else None,
-        "dead_after_s": heartbeat.beat.dead_ms // 1000 if heartbeat is not None else None,
+        "last_heartbeat": heartbeat.beat.written_at_s if heartbeat is not None else None,
+        "dead_after_s": heartbeat.beat.dead_timeout_ms // 1000 if heartbeat is not None else None,
     }
 
 
@@ -406,5 +406,5 @@ def _format_status(answer: Mapping[str, Any]) -> str:
     return "\n".join(lines) + "\n" + format_table(rows)
 
 
-def _format_time(clock_s: int | None) -> str:
-    return "" if clock_s is None else time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(clock_s))
+def _format_time(written_at_s: int | None) -> str:
+    return "" if written_at_s is None else time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(written_at_s))

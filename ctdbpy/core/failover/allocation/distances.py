@@ -28,14 +28,14 @@ class AddressDistances:
         self._highs = list(dict.fromkeys(_split_words(key >> 32) for key in keys))
         high_ids = {high: high_id for high_id, high in enumerate(self._highs)}
         self._high_ids = [high_ids[_split_words(key >> 32)] for key in keys]
-        self._bits: dict[int, bytes] = {}
+        self._prefix_bits_cache: dict[int, bytes] = {}
 
     def squares(self, index: int, others: Sequence[int]) -> list[int]:
         """The squared distances from an address to others, in their order. To itself it is 128 squared."""
         low, lows, squares = self._lows[index], self._lows, _SQUARES
         if len(self._highs) == 1:
             return [squares[(lows[other] ^ low).bit_length()] for other in others]
-        bits, high_ids = self._high_bits(self._high_ids[index]), self._high_ids
+        bits, high_ids = self._differing_prefix_bits(self._high_ids[index]), self._high_ids
         return [squares[bits[high_ids[other]] + (lows[other] ^ low).bit_length()] for other in others]
 
     def total(self, index: int, others: Sequence[int]) -> int:
@@ -49,15 +49,15 @@ class AddressDistances:
             sum(reduce(or_, (word ^ words[0] for word in words), 0).bit_length() for words in columns)
         ]
 
-    def _high_bits(self, high_id: int) -> bytes:
+    def _differing_prefix_bits(self, high_id: int) -> bytes:
         """Compare one prefix (three words) with every other: the number of bits after the equal ones."""
-        if high_id not in self._bits:
+        if high_id not in self._prefix_bits_cache:
             first, second, third = self._highs[high_id]
-            self._bits[high_id] = bytes(
+            self._prefix_bits_cache[high_id] = bytes(
                 (a ^ first).bit_length() + (b ^ second).bit_length() + (c ^ third).bit_length()
                 for a, b, c in self._highs
             )
-        return self._bits[high_id]
+        return self._prefix_bits_cache[high_id]
 
 
 def _split_words(high: int) -> tuple[int, int, int]:

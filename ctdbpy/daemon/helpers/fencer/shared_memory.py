@@ -28,7 +28,7 @@ class Mailbox:
     def __init__(self, memory: mmap.mmap, direction: int, wake_fd: int) -> None:
         self._memory = memory
         self._start = direction * RING_BYTES
-        self._data = self._start + _COUNTERS.size
+        self._data_start = self._start + _COUNTERS.size
         self.wake_fd = wake_fd
 
     def write(self, data: bytes) -> bool:
@@ -38,9 +38,9 @@ class Mailbox:
             return False
         offset = written % _CAPACITY
         first = data[: _CAPACITY - offset]
-        self._memory[self._data + offset : self._data + offset + len(first)] = first
+        self._memory[self._data_start + offset : self._data_start + offset + len(first)] = first
         rest = data[len(first) :]
-        self._memory[self._data : self._data + len(rest)] = rest
+        self._memory[self._data_start : self._data_start + len(rest)] = rest
         _COUNTER.pack_into(self._memory, self._start, written + len(data))
         os.eventfd_write(self.wake_fd, 1)
         return True
@@ -53,8 +53,8 @@ class Mailbox:
             pass
         written, read = _COUNTERS.unpack_from(self._memory, self._start)
         offset, length = read % _CAPACITY, written - read
-        first = self._memory[self._data + offset : self._data + min(offset + length, _CAPACITY)]
-        rest = self._memory[self._data : self._data + length - len(first)]
+        first = self._memory[self._data_start + offset : self._data_start + min(offset + length, _CAPACITY)]
+        rest = self._memory[self._data_start : self._data_start + length - len(first)]
         _COUNTER.pack_into(self._memory, self._start + _COUNTER.size, written)
         return first + rest
 

@@ -87,7 +87,7 @@ class KernelServer(NfsServer):
         return [
             f"the NFSv3 mount '{mount.mount_point}' keeps lockd running, which then begins no grace period "
             "and ignores CTDB_NFS_LOCK_PORT: mount it with 'nolock' or by NFSv4"
-            for mount in mounts.mounts_of("nfs")
+            for mount in mounts.mounts_of_type("nfs")
             if "nolock" not in mount.options.split(",")
         ]
 

@@ -35,14 +35,14 @@ _READ_TIMEOUT_S: Final = 8.0
 _NODES_MAX: Final = 255
 _SECTOR_BYTES: Final = 512
 _BLOCK_BITS: Final = (9, 10, 11, 12)
-_BYTES_MAX: Final = 1 << 20
+_REGION_BYTES_MAX: Final = 1 << 20
 #: Sequence, node, checksum, generation, and the time in ms after which others may count the node as dead.
 _BEAT: Final = struct.Struct("<QB3xIQI")
 _CHECKSUM: Final = slice(12, 16)
 
 # Offsets in an inode, and in the superblock, which is the second half of one.
 _SIGNATURE: Final = b"OCFSV2"
-_INODE: Final = b"INODE01"
+_INODE_SIGNATURE: Final = b"INODE01"
 _INLINE: Final = 0x0001
 _HEARTBEAT_FILE: Final = b"heartbeat"
 
@@ -60,12 +60,12 @@ class Region:
 
 @dataclass(frozen=True, slots=True)
 class HeartbeatBlock:
-    """A node's block. clock_s: the node's time when it wrote. generation: 0 after the node has left."""
+    """A node's block. written_at_s: the node's time when it wrote. generation: 0 after the node has left."""
 
     node: int
-    clock_s: int
+    written_at_s: int
     generation: int
-    dead_ms: int
+    dead_timeout_ms: int
 
 
 class NodeLiveness(Enum):
@@ -112,13 +112,13 @@ def read_heartbeats(region: Region) -> dict[int, HeartbeatBlock]:
 
 def parse_heartbeat(node: int, block: bytes) -> HeartbeatBlock | None:
     """The heartbeat in the block of this node. None if the node has never written, or is just writing."""
-    clock_s, number, checksum, generation, dead_ms = _BEAT.unpack_from(block)
+    written_at_s, number, checksum, generation, dead_timeout_ms = _BEAT.unpack_from(block)
     zeroed = bytearray(block)
     zeroed[_CHECKSUM] = bytes(4)
     # The kernel's checksum begins with 0 and ends without an inversion, zlib's does neither.
-    if not clock_s or number != node or zlib.crc32(zeroed, 0xFFFFFFFF) ^ 0xFFFFFFFF != checksum:
+    if not written_at_s or number != node or zlib.crc32(zeroed, 0xFFFFFFFF) ^ 0xFFFFFFFF != checksum:
         return None
-    return HeartbeatBlock(number, clock_s, generation, dead_ms)
+    return HeartbeatBlock(number, written_at_s, generation, dead_timeout_ms)
 
 
 # -- where the heartbeats are -------------------------------------------------------------------------
@@ -134,7 +134,7 @@ def active_regions(cluster: str, config: Path = CONFIGFS) -> Iterator[Region]:
             ]
         except (OSError, ValueError):
             continue  # The file system is just being mounted or unmounted.
-        if device and all(numbers) and numbers[1] * numbers[2] <= _BYTES_MAX:
+        if device and all(numbers) and numbers[1] * numbers[2] <= _REGION_BYTES_MAX:
             yield Region(f"/dev/{device}", directory.name, *numbers)
 
 
@@ -196,7 +196,7 @@ class _FileSystemReader:
 
     def _inode(self, number: int) -> bytes:
         block = self._block(number)
-        if not block.startswith(_INODE):
+        if not block.startswith(_INODE_SIGNATURE):
             raise self.corruption_error(f"block {number} is not an inode")
         return block
 
