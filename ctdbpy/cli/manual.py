@@ -77,7 +77,7 @@ node 2 10.77.0.3: BANNED
 
 
 def ctdbctl_page() -> str:
-    """The page of ctdbctl."""
+    """The manual page of ctdbctl."""
     lines = [
         _LICENCE,
         '.TH CTDBCTL 8 "" ctdbpy "System administration"',
@@ -109,7 +109,7 @@ def ctdbctl_page() -> str:
 
 
 def ctdb_page() -> str:
-    """The page of ctdb."""
+    """The manual page of ctdb."""
     lines = [
         _LICENCE,
         '.TH CTDB 1 "" ctdbpy "User commands"',

@@ -161,7 +161,7 @@ def _parser() -> argparse.ArgumentParser:
     up.add_argument(
         "--flavour",
         choices=[*services.FLAVOURS, "none"],
-        help="which cluster daemon to run (default: ctdbpy in a stack, else none, that is bare hosts)",
+        help="cluster daemon to run (default: ctdbpy with --samba, --fs or --domain; otherwise none)",
     )
     up.add_argument(
         "--remote", type=int, default=0, metavar="N", help="the last N nodes are at a remote site"
@@ -185,7 +185,7 @@ def _parser() -> argparse.ArgumentParser:
         help="lose packets only; the host still sees a carrier",
     )
     delay = add("delay", _with_lab(_delay), "move hosts to another site, behind an emulated WAN link")
-    delay.add_argument("host", metavar="HOST", help="or several, as n2,n3: these stay near each other")
+    delay.add_argument("host", metavar="HOST", help="one host, or several (n2,n3) with no delay between them")
     delay.add_argument("ms", type=float, metavar="MS", help="RTT to all other hosts; 0 removes the link")
     delay.add_argument("jitter", type=float, nargs="?", default=0.0, metavar="JITTER", help="ms, each way")
     delay.add_argument(

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Lock programs with upstream's names, for `cluster lock = !PROGRAM ARGUMENTS` of this daemon or Samba's.
+"""Cluster mutex helpers with CTDB's names, for `cluster lock = !PROGRAM ARGUMENTS` in ctdbpyd or ctdbd.
 
     python -m ctdbpy.services.lock_programs fcntl FILE
     python -m ctdbpy.services.lock_programs rados CLUSTER USER POOL OBJECT [SECONDS] [-n NAMESPACE] [-R]

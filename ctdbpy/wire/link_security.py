@@ -15,17 +15,17 @@ from typing import Final, Self
 from ctdbpy.wire.cluster_keys import ID_LETTERS, KEYS_MAX
 
 _KEY_ID_PATTERN: Final = re.compile(rb"(?<!\S)[0-9a-f]{%d}(?!\S)" % ID_LETTERS)
-#: Names of the states in a profile, in this order.
+#: Link states, in the order in which a node advertises them to its peers.
 SECURE: Final = "secure"
 PLAIN: Final = "plain"
 REFUSED: Final = "refused"
 _STATES: Final = re.compile(rf"({SECURE}|{PLAIN}|{REFUSED}) ([0-9,-]+)")
-#: No cluster has more nodes. A range from another node may not make a longer list.
+#: No cluster has more nodes. Limits the expansion of PNN ranges received from peers.
 _PNN_MAX: Final = 1 << 12
 
 
 class LinkSecurity(Enum):
-    """A node's TLS policy. Between nodes with the cluster key, every value makes them secure."""
+    """A node's TLS policy. If both nodes have the cluster key, their link uses TLS under every policy."""
 
     ALLOW = "allow"
     """A link starts unencrypted, and upgrades to TLS once both nodes are known to support it."""

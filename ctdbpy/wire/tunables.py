@@ -200,7 +200,7 @@ _BOUNDS: Final = {
     "TraverseTimeout": (1, 0xFFFFFFFF),
     "VacuumMaxRunTime": (1, 0xFFFFFFFF),
     "DeferredAttachTO": (1, 0xFFFFFFFF),
-    # An ordinary election and recovery would take all addresses off the network.
+    # With a lower value, even a normal election and recovery would drop all addresses.
     "RecoveryDropAllIPs": (5, 0xFFFFFFFF),
     # Higher values would hide a dead node for too long.
     "KeepaliveInterval": (0, 3600),
@@ -215,7 +215,7 @@ _BOUNDS: Final = {
     "DatabaseHashSize": (0, 10_000_000),
     # A buffer is sent as one packet, and too long packets end the link between two nodes.
     "RecBufferSizeLimit": (0, 100_000_000),
-    # Clients that wait for such a record, or for the daemon, wait this long.
+    # These delays add directly to client latency.
     "StickyPindown": (0, 60_000),
     "RecordHoldUs": (0, 1_000_000),
     "RecordReliefUs": (0, 1_000_000),
@@ -246,58 +246,71 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
         "SeqnumInterval",
         "seqnum_interval",
         "ms",
-        "between announcements that a database with a sequence number has changed",
+        "interval at which other nodes are notified of changes to a database with a sequence number",
     ),
-    _effective("ControlTimeout", "control_timeout", "s", "a daemon waits for the answer to a control"),
-    _effective("TraverseTimeout", "traverse_timeout", "s", "a traverse may take"),
-    _effective("KeepaliveInterval", "keepalive_interval", "s", "between keepalives to each node"),
+    _effective("ControlTimeout", "control_timeout", "s", "timeout for a control (a request) to another node"),
+    _effective("TraverseTimeout", "traverse_timeout", "s", "timeout for reading all records of a database"),
+    _effective("KeepaliveInterval", "keepalive_interval", "s", "interval between keepalives to each node"),
     _effective(
         "KeepaliveLimit",
         "keepalive_limit",
         "intervals",
-        "without a packet from a node until it counts as dead",
+        "a node counts as dead after this many keepalive intervals without a packet from it",
     ),
-    _effective("RecoverTimeout", "recover_timeout", "s", "recovery waits for the answer to a control"),
     _effective(
-        "RecoverInterval", "recover_interval", "s", "between the checks that look for a reason to recover"
+        "RecoverTimeout", "recover_timeout", "s", "timeout for each request to a node during a recovery"
+    ),
+    _effective(
+        "RecoverInterval",
+        "recover_interval",
+        "s",
+        "interval at which the leader checks for a needed recovery",
     ),
     _no_effect(
-        "ElectionTimeout", "election_timeout", "s", "an election ends once all nodes have shown their claims"
+        "ElectionTimeout",
+        "election_timeout",
+        "s",
+        "an election ends once every node has announced its candidacy",
     ),
     _effective(
         "TakeoverTimeout",
         "takeover_timeout",
         "s",
-        "a step of a takeover run may take; the whole run gets three times this",
+        "timeout for each step of moving public addresses; a whole takeover run may take three times as long",
     ),
-    _effective("MonitorInterval", "monitor_interval", "s", "between monitor events"),
+    _effective("MonitorInterval", "monitor_interval", "s", "interval between health checks (monitor events)"),
     _effective(
         "TickleUpdateInterval",
         "tickle_update_interval",
         "s",
-        "between updates of the other nodes' tickle lists",
+        "interval at which a node sends its list of client TCP connections (tickles) to the other nodes",
     ),
-    _effective("EventScriptTimeout", "script_timeout", "s", "all scripts of one event together may take"),
+    _effective("EventScriptTimeout", "script_timeout", "s", "timeout for all scripts of one event together"),
     _effective(
         "MonitorTimeoutCount",
         "monitor_timeout_count",
         "events",
-        "monitor events in a row that may time out before the node is unhealthy",
+        "number of consecutive monitor events that may time out before the node becomes unhealthy",
     ),
     _obsolete("EventScriptUnhealthyOnTimeout", "script_unhealthy_on_timeout"),
-    _effective("RecoveryGracePeriod", "recovery_grace_period", "s", "until ban credits are forgiven"),
+    _effective(
+        "RecoveryGracePeriod",
+        "recovery_grace_period",
+        "s",
+        "a node's failures (ban credits) are forgotten after this time without a new one",
+    ),
     _effective(
         "RecoveryBanPeriod",
         "recovery_ban_period",
         "s",
-        "a node stays banned, or waits at most",
+        "duration of an automatic ban; also the maximum delay before a flapping node may rejoin",
     ),
-    _effective("DatabaseHashSize", "database_hash_size", "chains", "hash chains of a new TDB file"),
+    _effective("DatabaseHashSize", "database_hash_size", "chains", "number of hash chains in a new TDB file"),
     # Dead records are reused only in their own hash chain, so with random keys they make a file grow.
     _no_effect(
         "DatabaseMaxDead", "database_max_dead", "records", "a deleted record goes to the freelist at once"
     ),
-    _no_effect("RerecoveryTimeout", "rerecovery_timeout", "s", "a recovery that is needed begins at once"),
+    _no_effect("RerecoveryTimeout", "rerecovery_timeout", "s", "recoveries always start without delay"),
     _effective("EnableBans", "enable_bans", "flag", "0: nodes are never banned"),
     _obsolete("DeterministicIPs", "deterministic_public_ips"),
     _obsolete("ReclockPingPeriod", "reclock_ping_period"),
@@ -305,59 +318,68 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
         "NoIPFailback",
         "no_ip_failback",
         "flag",
-        "1: addresses stay where they are while that node is healthy",
+        "1: public addresses stay on their current node as long as it is healthy",
     ),
     _obsolete("DisableIPFailover", "disable_ip_failover"),
-    _no_effect("VerboseMemoryNames", "verbose_memory_names", "flag", "there are no allocations with names"),
+    _no_effect("VerboseMemoryNames", "verbose_memory_names", "flag", "memory allocations have no names"),
+    _no_effect("RecdPingTimeout", "recd_ping_timeout", "s", "there is no recovery daemon; see StallLimit"),
     _no_effect(
-        "RecdPingTimeout", "recd_ping_timeout", "s", "there is no recovery daemon; StallLimit does this"
+        "RecdFailCount", "recd_ping_failcount", "pings", "there is no recovery daemon; see StallLimit"
     ),
-    _no_effect(
-        "RecdFailCount", "recd_ping_failcount", "pings", "there is no recovery daemon; StallLimit does this"
-    ),
-    _effective(
-        "LogLatencyMs", "log_latency_ms", "ms", "of latency beyond which a call is logged; 0: none is"
-    ),
+    _effective("LogLatencyMs", "log_latency_ms", "ms", "log record requests slower than this; 0: log none"),
     _effective(
         "RecLockLatencyMs",
         "reclock_latency_ms",
         "ms",
-        "of latency beyond which taking the cluster lock is logged",
+        "log if acquiring the cluster lock takes longer than this",
     ),
     _effective(
         "RecoveryDropAllIPs",
         "recovery_drop_all_ips",
         "s",
-        "in recovery after which all public addresses are dropped",
+        "a node drops all its public addresses after this time in recovery",
     ),
     _obsolete("VerifyRecoveryLock", "verify_recovery_lock"),
-    _effective("VacuumInterval", "vacuum_interval", "s", "between vacuum runs of a database"),
-    _effective("VacuumMaxRunTime", "vacuum_max_run_time", "s", "a vacuum run may take"),
+    _effective(
+        "VacuumInterval",
+        "vacuum_interval",
+        "s",
+        "interval between vacuum runs, which purge a database's deleted records",
+    ),
+    _effective("VacuumMaxRunTime", "vacuum_max_run_time", "s", "timeout for one vacuum run"),
     _effective(
         "RepackLimit",
         "repack_limit",
         "areas",
-        "free in a file beyond which it is repacked, unless it has more than 20000 records",
+        "repack a TDB file when its freelist has more entries than this, unless it has over 20000 records",
     ),
     _obsolete("VacuumLimit", "vacuum_limit"),
     _no_effect(
         "MaxQueueDropMsg",
         "max_queue_depth_drop_msg",
         "packets",
-        "a client is disconnected when 256 MiB wait for it",
+        "a client is disconnected when its send queue reaches 256 MiB",
     ),
     _effective(
         "AllowUnhealthyDBRead", "allow_unhealthy_db_read", "flag", "1: unhealthy databases may be read"
     ),
     _effective(
-        "StatHistoryInterval", "stat_history_interval", "s", "each entry of the statistics history covers"
+        "StatHistoryInterval",
+        "stat_history_interval",
+        "s",
+        "time covered by each entry of the statistics history",
     ),
-    _effective("DeferredAttachTO", "deferred_attach_timeout", "s", "an attach waits for a recovery to end"),
+    _effective(
+        "DeferredAttachTO",
+        "deferred_attach_timeout",
+        "s",
+        "how long a client that attaches a database waits for a recovery to end",
+    ),
     _effective(
         "VacuumFastPathCount",
         "vacuum_fast_path_count",
         "runs",
-        "vacuum runs from the delete queue for each run over the whole file",
+        "number of fast vacuum runs (delete queue only) per scan of the whole database",
     ),
     _obsolete("LCP2PublicIPs", "lcp2_public_ip_assignment"),
     _effective(
@@ -372,31 +394,38 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
         "FetchCollapse",
         "fetch_collapse",
         "flag",
-        "1: one request for a record stands for all clients that want it",
+        "1: concurrent requests of local clients for the same record are merged into one",
     ),
     _effective(
         "HopcountMakeSticky",
         "hopcount_make_sticky",
         "hops",
-        "after which a record of a sticky database becomes sticky",
+        "in a sticky database, a record becomes sticky when a request for it is forwarded this many times",
     ),
-    _effective("StickyDuration", "sticky_duration", "s", "a record stays sticky"),
-    _effective("StickyPindown", "sticky_pindown", "ms", "a sticky record stays on a node"),
-    _effective("NoIPTakeover", "no_ip_takeover", "flag", "1: addresses that no node holds are not assigned"),
+    _effective(
+        "StickyDuration", "sticky_duration", "s", "how long a record stays sticky (see StickyPindown)"
+    ),
+    _effective(
+        "StickyPindown",
+        "sticky_pindown",
+        "ms",
+        "how long a sticky record stays on a node before it may migrate again",
+    ),
+    _effective("NoIPTakeover", "no_ip_takeover", "flag", "1: unassigned public addresses stay unassigned"),
     _no_effect(
         "DBRecordCountWarn",
         "db_record_count_warn",
         "records",
-        "recoveries warn of nothing",
+        "recoveries do not warn about large databases",
     ),
     _no_effect(
         "DBRecordSizeWarn",
         "db_record_size_warn",
         "bytes",
-        "recoveries warn of nothing",
+        "recoveries do not warn about large records",
     ),
-    _no_effect("DBSizeWarn", "db_size_warn", "bytes", "recoveries warn of nothing"),
-    _no_effect("PullDBPreallocation", "pulldb_preallocation_size", "bytes", "buffers grow by themselves"),
+    _no_effect("DBSizeWarn", "db_size_warn", "bytes", "recoveries do not warn about large databases"),
+    _no_effect("PullDBPreallocation", "pulldb_preallocation_size", "bytes", "buffers grow as needed"),
     _obsolete("NoIPHostOnAllDisabled", "no_ip_host_on_all_disabled"),
     _obsolete("Samba3AvoidDeadlocks", "samba3_hack"),
     _obsolete("TDBMutexEnabled", "mutex_enabled"),
@@ -404,20 +433,20 @@ TUNABLES: Final[tuple[TunableSpec, ...]] = (
         "LockProcessesPerDB",
         "lock_processes_per_db",
         "processes",
-        "32 processes wait for the locks of all databases",
+        "all databases share 32 processes that wait for locks",
     ),
     _effective(
         "RecBufferSizeLimit",
         "rec_buffer_size_limit",
         "bytes",
-        "of records sent together in recovery and vacuum",
+        "size limit for a batch of records sent during recovery or vacuuming",
     ),
-    _no_effect("QueueBufferSize", "queue_buffer_size", "bytes", "64 KiB are read at a time"),
+    _no_effect("QueueBufferSize", "queue_buffer_size", "bytes", "sockets are read 64 KiB at a time"),
     _effective(
         "IPAllocAlgorithm",
         "ip_alloc_algorithm",
         "algorithm",
-        "0: deterministic, 1: non-deterministic, 2: LCP2",
+        "how public addresses are assigned to nodes; 0: deterministic, 1: non-deterministic, 2: LCP2",
     ),
     _effective("AllowMixedVersions", "allow_mixed_versions", "flag", "1: nodes of another version may join"),
 )
@@ -428,34 +457,52 @@ OWN_TUNABLES: Final[tuple[TunableSpec, ...]] = (
         "PauseTolerance",
         "pause_tolerance",
         "s",
-        "that a host may be paused, or the private network silent, without a failover; it extends the "
+        "how long a host may be paused, or the private network down, without a failover; it extends the "
         "other timeouts, and delays the failover of a dead host",
     ),
-    _effective("HeartbeatInterval", "heartbeat_interval", "ms", "between heartbeats to each node"),
+    _effective("HeartbeatInterval", "heartbeat_interval", "ms", "interval between heartbeats to each node"),
     _effective(
-        "HeartbeatLimit", "heartbeat_limit", "intervals", "without a heartbeat until a node counts as silent"
+        "HeartbeatLimit",
+        "heartbeat_limit",
+        "intervals",
+        "a node counts as unreachable after this many heartbeat intervals without a heartbeat from it",
     ),
     _effective(
         "StallLimit",
         "stall_limit",
         "ms",
-        "without progress until a daemon counts as dead though its guard lives",
+        "how long a daemon may hang before it counts as dead, even if its heartbeat process (guard) runs",
     ),
     _effective(
-        "RecordHoldUs", "record_hold_us", "us", "a record that just arrived stays for its client at most"
+        "RecordHoldUs",
+        "record_hold_us",
+        "us",
+        "maximum time to hold a newly migrated record for the client that requested it",
     ),
     _effective(
         "RecordReliefMoves",
         "record_relief_moves",
         "moves",
-        "of a record within a second while several clients here wait make it stay a moment; 0: never",
+        "a record becomes hot (see RecordReliefUs) after this many migrations in a second while several "
+        "local clients wait for it; 0: never",
     ),
     _effective(
-        "RecordReliefSeconds", "record_relief_seconds", "s", "for which a record that bounces is relieved"
+        "RecordReliefSeconds",
+        "record_relief_seconds",
+        "s",
+        "how long a record stays hot (see RecordReliefMoves)",
     ),
-    _effective("RecordReliefUs", "record_relief_us", "us", "a relieved record stays for its clients at most"),
     _effective(
-        "SpinUs", "spin_us", "us", "to look again, with recent traffic, before sleeping; 0: sleep at once"
+        "RecordReliefUs",
+        "record_relief_us",
+        "us",
+        "maximum time to hold a hot record for local clients before it may migrate again",
+    ),
+    _effective(
+        "SpinUs",
+        "spin_us",
+        "us",
+        "how long the daemon busy-polls after recent traffic before it sleeps; 0: sleep at once",
     ),
 )
 

@@ -42,7 +42,7 @@ def make_link(run: Path, name: str, role: str) -> str:
             json.dump({"name": name, "role": role}, token_file)
     except OSError as error:
         raise ClientError(
-            f"cannot make a link to the page: '{error.filename}': {error.strerror}; are you root?"
+            f"cannot make a link to the web UI: '{error.filename}': {error.strerror}; are you root?"
         ) from error
     return token
 

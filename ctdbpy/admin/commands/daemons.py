@@ -127,7 +127,8 @@ def _describe_changes(before: tuple[NodeEntry, ...], new_map: NodeMap) -> list[s
         if is_deleted and not was_deleted:
             if not node.flags & NodeFlag.DISCONNECTED:
                 raise ClientError(
-                    f"cannot reload the nodes: node {node.pnn} is deleted there but runs; shut it down first"
+                    f"cannot reload the nodes: node {node.pnn} is deleted in the new list "
+                    "but is still running; shut it down first"
                 )
             changes.append(f"node {node.pnn} {node.address} is deleted")
         elif was_deleted and not is_deleted:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The HTTP server of the web UI.
 
-    GET  /         the page and its files, without a login: they say nothing about the cluster
+    GET  /         the web UI and its files, without a login: they say nothing about the cluster
     POST /login    begin a session with a token
     POST /logout   end it
     GET  /live     live updates (`web.live`)
@@ -50,7 +50,7 @@ _TYPES: Final = {
     "js": "text/javascript",
     "svg": "image/svg+xml",
 }
-#: Only our own files run or are shown, nothing frames the page, and text cannot become markup.
+#: Only our own files run or are shown, nothing frames the web UI, and text cannot become markup.
 _HEADERS: Final = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
     "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
@@ -143,7 +143,7 @@ class WebServer:
         if found is None:
             return _error(401, "this link or token is not valid, or no longer; 'ctdbctl page' prints another")
         session = self._sessions.create(found[0], time.monotonic(), found[1])
-        log.info("%s has logged in to the page, role %s", session.user.name, session.user.role.name.lower())
+        log.info("%s has logged in to the web UI, role %s", session.user.name, session.user.role.name.lower())
         response = web.json_response({"key": session.key})
         response.set_cookie(
             self._cookie,
@@ -197,7 +197,7 @@ class WebServer:
         except ConnectionError:
             pass
         except TimeoutError:
-            log.info("closed the page of %s: it does not read", user.name)
+            log.info("closed the web UI connection of %s: the browser stopped reading", user.name)
             if request.transport is not None:
                 request.transport.abort()
         return response

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Browser sessions. No I/O: the server passes in the time and the authenticated user.
 
-A session has two secrets, and each request needs both. The cookie is hidden from scripts. The page keeps the
+A session has two secrets, and each request needs both. Scripts cannot read the cookie. The web UI keeps the
 key, and sends it in a header that other pages cannot set. Browsers send a cookie to every port of a host, so
 on the loopback a program of another user may see it. It does not see the key.
 """

@@ -47,7 +47,7 @@ def page(session: Session, role: str, port: int, here: bool) -> None:
     path = run_dir / PAGE_SOCKET
     if not path.is_socket():
         raise ClientError(
-            "cannot open the page: ctdbpy-api does not run; 'systemctl enable --now ctdbpy-api' starts it"
+            "cannot open the web UI: ctdbpy-api does not run; 'systemctl enable --now ctdbpy-api' starts it"
         )
     token = make_link(run_dir, os.environ.get("SUDO_USER") or getpass.getuser(), role)
     if here:

@@ -51,7 +51,7 @@ def settings_markdown() -> str:
             + " |"
             for row in rows
         ]
-    lines += ["", '## Tunables\n\nRead unit and meaning as one sentence: "15 s between monitor events".', ""]
+    lines += ["", "## Tunables", ""]
     lines += _tunables_table(tuple(spec for spec in TUNABLES if not spec.obsolete))
     lines += ["", "These exist only in this daemon. `ctdbctl tunable list` shows them, too:", ""]
     lines += _tunables_table(OWN_TUNABLES)

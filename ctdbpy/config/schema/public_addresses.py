@@ -32,7 +32,7 @@ class ConfiguredAddress:
 
 
 def trailing_text_warnings(addresses: Iterable[ConfiguredAddress], source: str) -> Iterator[str]:
-    """A warning for each line with more than two words. A comment is meant to have no effect."""
+    """A warning for each line with more than two words. A trailing comment causes no warning."""
     for each in addresses:
         if each.ignored and not each.ignored.startswith("#"):
             names = ",".join(each.interfaces)

@@ -83,7 +83,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "log_level",
         _LEVEL,
         "NOTICE",
-        "Log lines of this level and more important ones.",
+        "The lowest severity that is logged.",
         read_log_level,
     ),
     SettingSpec(
@@ -132,7 +132,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "lock_timeout_s",
         "seconds, from 1",
         "120",
-        "How long a node waits for the cluster lock to answer, when it takes the lock and while it holds it.",
+        "Timeout for acquiring the cluster lock, and for each check of the lock while a node holds it.",
         read_integer(1),
         unit="s",
     ),
@@ -240,7 +240,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         (
             "Makes the cluster file system release a lost node, so that clients do not wait for its timeout. "
             "cephfs evicts the node, which also fences it; its options are user=NAME, conf=FILE and fs=NAME. "
-            "glusterfs ends the connections to the node. The leader runs a program as 'FILE ARGUMENTS "
+            "glusterfs closes connections to the node. The leader runs a program as 'FILE ARGUMENTS "
             "release PNN ADDRESS'. Needs a quorum."
         ),
         read_storage_driver,
@@ -255,7 +255,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "none",
         (
             "A watchdog device, such as /dev/watchdog. It resets this host if the node has lost the right to "
-            "serve and has not given up its records and addresses. The others then know when a lost node is "
+            "serve and has not released its records and addresses. The others then know when a lost node is "
             "certainly off, and need no fence device for it. Needs quorum = majority."
         ),
         read_device,
@@ -268,8 +268,8 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "seconds, from 5",
         "10",
         (
-            "The watchdog resets the host after this time. Without a fence device, failover after the loss "
-            "of a whole host takes as long."
+            "Time after which the watchdog resets the host. Without a fence device, failover after the loss "
+            "of a whole host also takes this long."
         ),
         read_integer(5),
         unit="s",
@@ -282,9 +282,10 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "FILE",
         "none",
         (
-            "A block device that all nodes share, or a file on the cluster file system, of at least 1 MiB. "
-            "Each node writes its own block there. So the others know whether a node that cannot be reached "
-            "is dead or only cut off, and it can be asked to give up its records and addresses."
+            "A shared block device, or a file on the cluster file system, of at least 1 MiB. Each node "
+            "writes heartbeats to its own block. They show whether an unreachable node is dead or only cut "
+            "off from the network. Through the disk, that node can also be asked to release its records and "
+            "addresses."
         ),
         read_device,
         is_extension=True,
@@ -296,9 +297,9 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "number, from 7",
         "31",
         (
-            "How long this node's path to the disk may hang, as OCFS2 counts it: timeout in seconds / 2 + 1. "
-            "31 means 60 s. It must be more than multipath or iSCSI need to change the path. After that time "
-            "a node gives its addresses to nodes that reach the disk. If none does, all go on."
+            "How long I/O to the heartbeat disk may hang, in OCFS2's unit: timeout in seconds / 2 + 1, so "
+            "31 means 60 s. It must exceed the path failover time of multipath or iSCSI. After the timeout, "
+            "the node's addresses move to nodes that can reach the disk. If no node can, all keep serving."
         ),
         read_integer(7),
         is_extension=True,
@@ -336,10 +337,10 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "allow, prefer, require",
         "allow",
         (
-            "Whether links between nodes may be plain. Nodes that have the cluster key make their links "
-            "secure in any case. allow: a link starts as plain, and is secure a moment later if both nodes "
-            "can. prefer: it is plain only if the other node cannot do better. require: there are no plain "
-            "links (docs/security.md)."
+            "Whether links between nodes may be unencrypted. Two nodes that have the cluster key always use "
+            "TLS. allow: a link starts unencrypted, and upgrades to TLS if both nodes support it. prefer: "
+            "a link is unencrypted only if the peer cannot use TLS. require: unencrypted links are refused "
+            "(docs/security.md)."
         ),
         read_link_security,
         is_extension=True,
@@ -476,7 +477,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "lmaster_capability",
         _BOOL,
         "true",
-        "Whether this node may be the location master (lmaster) of records.",
+        "Whether this node may be a location master (lmaster), which tracks the node that owns a record.",
         read_boolean,
     ),
     SettingSpec(
@@ -485,7 +486,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "start_as_stopped",
         _BOOL,
         "false",
-        "Start with the flag STOPPED.",
+        "Start the node as STOPPED: it stays out of the cluster until `ctdbctl node continue`.",
         read_boolean,
     ),
     SettingSpec(
@@ -494,7 +495,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "start_as_disabled",
         _BOOL,
         "false",
-        "Start with the flag DISABLED.",
+        "Start the node as DISABLED: it joins the cluster, but serves no public addresses.",
         read_boolean,
     ),
     SettingSpec(

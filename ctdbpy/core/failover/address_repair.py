@@ -111,7 +111,7 @@ class AddressRepair:
     def _schedule_repair(self, entry: AddressEntry) -> None:
         if entry.address not in self._scheduled:
             self._scheduled.add(entry.address)
-            self._runner.spawn(f"mend {entry.address}", self._repair_when_due(entry))
+            self._runner.spawn(f"repair {entry.address}", self._repair_when_due(entry))
 
     async def _repair_when_due(self, entry: AddressEntry) -> None:
         """Repair an address now, or REPAIR_INTERVAL_S after its last repair: other software may undo it."""

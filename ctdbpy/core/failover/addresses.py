@@ -48,7 +48,7 @@ BACKOFF_MAX_S: Final = 300.0
 #: Maximum number of addresses that one log line names.
 LOGGED_MAX: Final = 20
 
-#: Flags of a node that may serve no address. An int for speed: each step tests it.
+#: Flags of a node that may serve no address. An int for speed: it is tested after every input.
 _BLOCKING_FLAGS: Final = int(NodeFlag.INACTIVE | NodeFlag.DISABLED)
 
 _RunEvent = Callable[..., Promise[Any]]
@@ -394,7 +394,7 @@ class LocalAddresses:
         return self._candidates() if self.may_serve else []
 
     def last_resort_addresses(self, *, may_take: bool) -> list[AddressEntry]:
-        """The addresses that this node keeps, and with `may_take` takes, if no other node can serve them."""
+        """Addresses to serve if no other node can: those held now, and new ones if `may_take`."""
         state = self._state
         if state.runstate is not RunState.RUNNING or state.own.flags & ~NodeFlag.UNHEALTHY:
             return []

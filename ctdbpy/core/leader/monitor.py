@@ -49,8 +49,7 @@ from ctdbpy.wire.structures import NodeFlagChange, NodeMap, VnnMap
 DISABLE_WAIT_S: Final = 5.0
 #: A node that wants a recovery sends its leader at most this many bytes of the reason.
 REASON_BYTES_MAX: Final = 512
-#: If the lock is the quorum: after this time a leader has learned whether its host was paused or its lock
-#: lost.
+#: With quorum = lock: the time that a leader needs to detect a host pause or a lost lock.
 PAUSE_DETECTION_S: Final = 0.1
 _POLL_CONTROLS = (Control.GET_NODEMAP, Control.GET_RECMODE, Control.GETVNNMAP, Control.GET_CAPABILITIES)
 
@@ -165,7 +164,7 @@ class ClusterMonitor:
             )
 
     def on_recovery_request(self, pnn: int) -> None:
-        """A node asks for a recovery. Poll at once: its recovery mode is then a reason to recover."""
+        """A node asks for a recovery. Poll now: the poll finds it in recovery mode, and starts one."""
         self._remote.on_recovery_request(pnn)
         self._recovery.on_request(pnn)
         if self._state.is_leader and not self._recovering:
@@ -217,7 +216,7 @@ class ClusterMonitor:
             remote_lease_s=self._remote.lease_wait_s(),
             reclaim_reason=self._remote.reclaim_reason(),
             unfenced=self._fencing.lost(self._possibly_serving(nodes)),
-            # Only a recovery shows whether ctdbd, which sends no profile, finds the lock held.
+            # Upstream's ctdbd does not report its lock test; only a recovery can verify the lock there.
             lock_is_unverified=state.lock_is_unverified and state.profiles.keys() >= set(state.main_active()),
             may_be_stale=bool(self._recovery.stale.why_wait()),
             knows_members=state.has_majority or bool(state.membership.trusted_generations),
@@ -250,12 +249,12 @@ class ClusterMonitor:
 
     async def _fence(self, lost: tuple[int, ...]) -> None:
         await self._fencing.wait_for_self_fence(lost)
-        # The storage driver may be the fence device.
+        # Notify the storage driver first, since it may itself fence the nodes.
         await self._recovery.storage.announce(self._fencing.lost(lost))
         state, began_s = self._state, float("-inf")
         while state.policy.lock_is_quorum and state.now_s - began_s >= state.heartbeat_timeout_s:
-            # This leader has no lease that ends while its host is paused. If it learns of a pause meanwhile,
-            # it steps down, which cancels this procedure. A pause during this wait needs another one.
+            # In this mode no lease expiry stops a paused leader. If the leader detects a pause,
+            # it steps down, which cancels this procedure. If it is paused during this wait, wait again.
             began_s = state.now_s
             await self._runner.sleep(PAUSE_DETECTION_S)
         if lost := self._fencing.lost(lost):
@@ -275,7 +274,7 @@ class ClusterMonitor:
     # -- what the nodes report ------------------------------------------------------------------------
 
     async def _collect_views(self) -> tuple[NodeView, ...] | None:
-        """Ask the main site's nodes for their state. None if one does not answer: its link soon shows why."""
+        """Query the main site's nodes. None if one does not answer; link monitoring handles that."""
         state = self._state
         peers = [node for node in state.main_others() if node.is_connected]
         before = {node.pnn: node.flags for node in state.nodes}
@@ -326,9 +325,10 @@ class ClusterMonitor:
         )
 
     def _possibly_serving(self, views: tuple[NodeView, ...]) -> set[int]:
-        """Nodes that may serve by the newest map that any node has. A leader that has just started has none.
+        """Nodes that might still be serving, according to the newest vnnmap on any node.
 
-        Older maps do not count. They name nodes that were excluded later, and may be off for good reasons.
+        A newly started leader has no map of its own. Older maps do not count: they name nodes
+        that were excluded later, and may be off for good reasons.
         """
         newest = latest(view.generation for view in views if view.is_active)
         state = self._state

@@ -101,7 +101,7 @@ class Flags:
         elif not any(node.is_active for node in state.main_others()):
             self.ban(0, "no other node is active")
         elif state.leader != NOBODY:
-            self.ban(0, f"node {state.leader} leads now, and decides anew")
+            self.ban(0, f"node {state.leader} leads now, and re-evaluates bans")
         elif self._leaderless_until_s is None:
             self._leaderless_until_s = state.now_s + LEADERLESS_S
         elif state.now_s >= self._leaderless_until_s:

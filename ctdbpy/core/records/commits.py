@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Transactions on persistent and replicated databases: each node stores a client's changes.
 
-No commit waits for remote nodes (`remote_commits`). Their clients have the leader commit. So the main site
-has all of a transaction or nothing, whenever the WAN link fails.
+No commit waits for remote nodes (`remote_commits`). They forward their clients' commits to the leader. So
+the main site has all of a transaction or nothing, whenever the WAN link fails.
 
 A client may hold a chain lock while it commits. So commits do not wait for the end of a recovery, only until
 their database is rebuilt (`serving`).
@@ -80,7 +80,7 @@ class Commits:
         if state.own.is_remote and not database.is_volatile:
             return await self._commit_via_leader(client, database, buffer)
         if database.committing and number_after(buffer) is not None:
-            # The lock's last holder has died during its commit, which may have the same number.
+            # The last holder of the transaction lock died mid-commit, perhaps with our sequence number.
             await self._early_serving.wait_until(
                 lambda: not database.committing, 2 * state.tunables.control_timeout
             )
@@ -114,7 +114,7 @@ class Commits:
                 continue
             thaws = database.thaws
             if await self._histories.sync(database):
-                # As in `_write`: the commit would look unfinished after a crash.
+                # The history sync failed. Retry, or the commit would look unfinished after a crash.
                 await self._runner.sleep(_DISK_RETRY_S)
                 continue
             if not self._early_serving.serves(database) or database.thaws != thaws:
@@ -148,7 +148,7 @@ class Commits:
 
         while await serving.wait_until(can_proceed, deadline_s - state.now_s) and state.is_recovering:
             probed_generation = state.generation
-            # A node answers an update without records when it serves the database.
+            # Probe with an empty update: a node replies only once it serves the database.
             empty_update = RecBuffer(database.db_id, ()).pack()
             answers = [
                 self._routing.call(pnn, Control.UPDATE_RECORD, empty_update) for pnn in state.storing_nodes()
@@ -179,7 +179,7 @@ class Commits:
         """Have the leader commit, and wait until this remote node has the commit, too."""
         state = self._state
         deadline_s = state.now_s + state.tunables.control_timeout
-        reply = refuse("this node does not take part", NOT_BEGUN)
+        reply = refuse("this remote node is not admitted to the cluster", NOT_BEGUN)
         while reply.status == NOT_BEGUN and state.now_s < deadline_s and client.client_id in state.clients:
             if state.is_recovering or database.committing:
                 waiter: Promise[None] = Promise()
@@ -205,7 +205,7 @@ class Commits:
         return refuse(reason)
 
     async def _wait_for_commit(self, database: Database, number: int, generation: int) -> bool:
-        """Wait for a commit that the main site has. If a recovery interrupts it, the new copy brings it."""
+        """Wait for a commit from the main site. After a recovery, the recovered database contains it."""
         if await self._remote.wait_for_commit(database, number, generation):
             return True
         current = self._state.generation
@@ -217,7 +217,7 @@ class Commits:
         what = f"commit to {database.name!r} for node {pnn}"
         current = None if state.is_recovering else await read_commit_number(state, self._runner, database)
         if not state.is_leader or pnn not in state.sites.members:
-            return refuse(f"cannot {what}: that node does not take part under this leader")
+            return refuse(f"cannot {what}: this node is not the leader, or has not admitted that node")
         if state.is_recovering or current is None:
             return refuse(f"cannot {what}: it is frozen", NOT_BEGUN)
         if reason := self._why_not_commit(_REMOTE_CLIENT, database):
@@ -261,7 +261,7 @@ class Commits:
             return refuse(f"cannot update {database.name!r}: {outcome.error}")
         if not outcome.is_good:
             return refuse(f"cannot update {database.name!r}: {outcome.error}", UPDATE_REFUSED)
-        # After a crash, a commit in an epoch that is not on disk would look like one that was never finished.
+        # Persist the history's epoch first, or this commit would look unfinished after a crash.
         if problem := await self._histories.sync(database):
             return refuse(f"cannot update {database.name!r}: {problem}")
         if database.thaws != thaws:

@@ -133,7 +133,7 @@ class Console:
         self._selector.register(self._wakeup, selectors.EVENT_READ, self._reap)
 
     def serve(self) -> None:
-        """Work until the power is switched off."""
+        """Run until the host is powered off."""
         while True:
             for key, _events in self._selector.select():
                 key.data(key.fileobj)

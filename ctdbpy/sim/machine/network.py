@@ -255,7 +255,7 @@ class Network:
         old = self._connection(node.pnn, peer.pnn)
         if old is not None and old.in_open and old.target_incarnation == peer.incarnation:
             # The peer has not noticed yet that the old connection is gone.
-            self._tear_down(peer.pnn, node.pnn, "connected anew")
+            self._tear_down(peer.pnn, node.pnn, "reconnected")
         reverse = self._connection(peer.pnn, node.pnn)
         is_closing = (
             reverse

@@ -14,12 +14,12 @@ from typing import Final
 
 _WORD: Final = 0xFFFFFFFF
 
-#: The squared distance, by the number of bits after the equal leading ones, added up over the four words.
+#: Squared distances. The index counts the bits after the common prefix of each word, over all four words.
 _SQUARES: Final = [(128 - bits) ** 2 for bits in range(129)]
 
 
 class AddressDistances:
-    """The squared distances between the addresses with these keys."""
+    """The squared distances between addresses, which are given as 128-bit integers."""
 
     def __init__(self, keys: Sequence[int]) -> None:
         # Most addresses differ only in their last word. So the distance of the first three words is kept for

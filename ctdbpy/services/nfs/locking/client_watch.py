@@ -71,7 +71,7 @@ def run(event: ScriptEvent) -> None:
 class ClientWatcher:
     """Knows which clients are recorded, and which directories to watch.
 
-    Files come and go all the time while a client takes and releases one lock after another. So each change
+    Files appear and disappear while a client takes and releases one lock after another. So each change
     costs only a directory listing, and slower lookups are cached for `_CACHE_TTL_S`.
     """
 

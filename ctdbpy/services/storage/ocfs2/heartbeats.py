@@ -30,7 +30,7 @@ HEARTBEAT_INTERVAL_S: Final = 2.0
 #: A node that writes nothing for this long counts as silent, even if its disk is busy.
 SILENCE_TIMEOUT_S: Final = 2.5 * HEARTBEAT_INTERVAL_S
 _POLL_INTERVAL_S: Final = 0.3
-#: Ample for one read; a disk without a path may never answer.
+#: Ample for one read; a multipath disk that has lost all paths may block forever.
 _READ_TIMEOUT_S: Final = 8.0
 _NODES_MAX: Final = 255
 _SECTOR_BYTES: Final = 512
@@ -40,7 +40,7 @@ _REGION_BYTES_MAX: Final = 1 << 20
 _BEAT: Final = struct.Struct("<QB3xIQI")
 _CHECKSUM: Final = slice(12, 16)
 
-# Offsets in an inode, and in the superblock, which is the second half of one.
+# The on-disk format. The superblock is stored in the second half of an inode.
 _SIGNATURE: Final = b"OCFSV2"
 _INODE_SIGNATURE: Final = b"INODE01"
 _INLINE: Final = 0x0001
@@ -60,7 +60,7 @@ class Region:
 
 @dataclass(frozen=True, slots=True)
 class HeartbeatBlock:
-    """A node's block. written_at_s: the node's time when it wrote. generation: 0 after the node has left."""
+    """A node's block. written_at_s: by that node's clock. generation: 0 after the node has left."""
 
     node: int
     written_at_s: int
@@ -205,7 +205,7 @@ class _FileSystemReader:
 
 
 def _find_entry(directory: bytes, name: bytes) -> int:
-    """The inode's number of a name in a part of a directory, 0 if it is not there."""
+    """Look up a name in a block of directory entries. Return its inode number, or 0."""
     offset = 0
     while offset + 12 <= len(directory):
         inode, size, length = struct.unpack_from("<QHB", directory, offset)
@@ -235,7 +235,7 @@ def _read(device: str, block_bytes: int, first: int, count: int) -> bytes:
             "this disk"
         ) from None
     if reader.returncode != 0 or len(data) != block_bytes * count:
-        reason = stderr.decode(errors="replace").strip().rpartition(": ")[2] or "it ends too early"
+        reason = stderr.decode(errors="replace").strip().rpartition(": ")[2] or "short read"
         raise HostError(f"cannot read '{device}': {reason}")
     return data
 
@@ -254,7 +254,7 @@ def _sector_bytes(device: str) -> int:
     if not stat.S_ISBLK(status.st_mode):
         return _SECTOR_BYTES
     directory = Path(f"/sys/dev/block/{os.major(status.st_rdev)}:{os.minor(status.st_rdev)}").resolve()
-    # A partition has the queue of its disk.
+    # A partition has no queue/ directory in sysfs; use that of its disk.
     for each in (directory, directory.parent):
         try:
             return int((each / "queue" / "logical_block_size").read_text())

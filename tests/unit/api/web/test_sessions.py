@@ -69,5 +69,5 @@ def test_a_link_works_once_and_for_ten_minutes(tmp_path: Path) -> None:
 
 
 def test_a_link_needs_a_directory_that_can_be_written(tmp_path: Path) -> None:
-    with pytest.raises(ClientError, match="cannot make a link to the page"):
+    with pytest.raises(ClientError, match="cannot make a link to the web UI"):
         make_link(tmp_path / "missing", "anna", "view")
