@@ -22,7 +22,8 @@ SKIPPED_EVENTS: Final = ("takeip", "releaseip", "updateip")
 RELEASED: Final = {
     "62c27bc5b0fda511": "ctdbpy 0.1",
     "c3c69213e0da4f17": "ctdbpy 0.2",
-    "3dc88133cf7f8ca9": "ctdbpy, present",
+    "3dc88133cf7f8ca9": "ctdbpy 0.2, later builds",
+    "a2d258b5f5b04f5e": "ctdbpy, present",
     "4174a9829aa46093": "Samba 4.13",
     "dc58ee67bca885e1": "Samba 4.14.9",
     "eda49d4a36961fc4": "Samba 4.17",
