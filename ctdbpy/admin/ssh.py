@@ -145,7 +145,9 @@ def run_script(address: str, script: str, stdin: bytes, *, via: str | None, name
     with memory_file() as file:
         file.write(stdin)
         file.seek(0)
-        return _run([*login, script], file, QUERY_TIMEOUT_S)
+        argv = [*login, script]
+        failure = _run(argv, file, QUERY_TIMEOUT_S)
+    return failure and f"'{argv[0]}' says: {failure}"
 
 
 def _run(argv: list[str], stdin: IO[bytes], timeout_s: float | None) -> str:
@@ -153,8 +155,9 @@ def _run(argv: list[str], stdin: IO[bytes], timeout_s: float | None) -> str:
         result = subprocess.run(argv, stdin=stdin, capture_output=True, timeout=timeout_s, check=False)
     except (OSError, subprocess.TimeoutExpired) as error:
         return str(error)
-    stderr = result.stderr.decode(errors="replace").strip() or f"status {result.returncode}"
-    return f"'{argv[0]}' says: {stderr}" if result.returncode else ""
+    if result.returncode == 0:
+        return ""
+    return result.stderr.decode(errors="replace").strip() or f"status {result.returncode}"
 
 
 # -- shell commands -------------------------------------------------------------------------------

@@ -164,8 +164,8 @@ def _advice(settings: files.Settings, cluster: StackCluster | None) -> Iterable[
     if cluster is None:
         if settings[files.CLUSTER]:
             yield (
-                f"{files.CLUSTER_CONF} does not define cluster '{settings[files.CLUSTER]}': give its nodes with "
-                "'ctdbctl o2cb configure --node NAME=ADDRESS', once for each"
+                f"{files.CLUSTER_CONF} does not define cluster '{settings[files.CLUSTER]}': give its nodes "
+                "with 'ctdbctl o2cb configure --node NAME=ADDRESS', once for each"
             )
         return
     if own_node(cluster) is None:
