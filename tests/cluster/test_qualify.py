@@ -201,7 +201,7 @@ def test_a_slow_disk_a_wrong_clock_and_low_limits_of_a_node_are_named(lab: Lab) 
         workers.close()
         shell(lab, "n2", "umount /var/lib/ctdb")
     assert "a sync of node 2 takes" in found["nodes.disk"]
-    assert re.search(r"differ by (99|100)\.", found["nodes.clocks"])
+    assert re.search(r"its clock is (99|100)\.\d s ahead of", found["nodes.clocks"])
     assert "only 100 signals may wait" in found["nodes.limits"]
 
 
