@@ -17,6 +17,7 @@ from ctdbpy.config.facts import FENCE, SERVICE, Facts, changes
 
 _LOG: Final = "[logging] location"
 _LOCK: Final = "[cluster] cluster lock"
+_STORAGE_DRIVER: Final = "[cluster] storage driver"
 #: Settings that name a program, or a directory in which the daemon creates files.
 _PRIVILEGED_SETTINGS: Final = frozenset(
     {
@@ -55,6 +56,9 @@ def _is_privileged(name: str, value: str) -> bool:
         return True
     if name == _LOCK:
         return value.startswith("!")
+    if name == _STORAGE_DRIVER:
+        # A program, or a ceph.conf, which can name plugins.
+        return value.startswith("/") or "conf=" in value
     if name == _LOG:
         return any(_is_suspicious_log_path(path) for path in _paths(value))
     return name in _PRIVILEGED_SETTINGS and value not in ("default", "none")
