@@ -13,9 +13,13 @@ from ipaddress import AddressValueError, IPv4Address, IPv6Address
 from typing import ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
-from ctdbpy.wire.buffers import Reader, Writer, encode_text, read_list, write_list
+from ctdbpy.wire.buffers import Reader, Writer, encode_text
 from ctdbpy.wire.codecs import Structure
 from ctdbpy.wire.constants import UNKNOWN_PNN
+from ctdbpy.wire.fields import (
+    Fields,
+    UInt32,
+)
 
 # Linux' numbers, because the protocol carries the C structure.
 _AF_UNSPEC: Final = 0
@@ -133,15 +137,8 @@ class PublicIp(Structure):
 
 
 @dataclass(frozen=True, slots=True)
-class PublicIpList(Structure):
+class PublicIpList(Fields):
     ips: tuple[PublicIp, ...] = ()
-
-    def write(self, writer: Writer) -> None:
-        write_list(writer, self.ips)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(read_list(reader, PublicIp, PublicIp.SIZE))
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,33 +168,17 @@ class Iface(Structure):
 
 
 @dataclass(frozen=True, slots=True)
-class IfaceList(Structure):
+class IfaceList(Fields):
     ifaces: tuple[Iface, ...] = ()
-
-    def write(self, writer: Writer) -> None:
-        write_list(writer, self.ifaces)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(read_list(reader, Iface, Iface.SIZE))
 
 
 @dataclass(frozen=True, slots=True)
-class PublicIpInfo(Structure):
+class PublicIpInfo(Fields):
     """A public IP, its interfaces, and the index of the one that carries it (`UNKNOWN_PNN` for none)."""
 
     ip: PublicIp
-    active_idx: int = UNKNOWN_PNN
+    active_idx: UInt32 = UNKNOWN_PNN
     ifaces: tuple[Iface, ...] = ()
-
-    def write(self, writer: Writer) -> None:
-        self.ip.write(writer)
-        writer.u32(self.active_idx, "active_idx")
-        IfaceList(self.ifaces).write(writer)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(PublicIp.read(reader), reader.u32("active_idx"), IfaceList.read(reader).ifaces)
 
 
 @dataclass(frozen=True, slots=True)
@@ -221,20 +202,11 @@ class AddrInfo(Structure):
 
 
 @dataclass(frozen=True, slots=True)
-class TickleList(Structure):
+class TickleList(Fields):
     """The connections to a public IP. Its next owner sends tickles to their clients."""
 
     address: SockAddr
     connections: tuple[Connection, ...] = ()
-
-    def write(self, writer: Writer) -> None:
-        self.address.write(writer)
-        write_list(writer, self.connections)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        address = SockAddr.read(reader)
-        return cls(address, read_list(reader, Connection, Connection.SIZE))
 
 
 @lru_cache(maxsize=4096)

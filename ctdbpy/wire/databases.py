@@ -10,9 +10,12 @@ import struct
 from dataclasses import dataclass
 from typing import ClassVar, Self
 
-from ctdbpy.wire.buffers import Reader, Writer, read_list, write_list
+from ctdbpy.wire.buffers import Reader, Writer
 from ctdbpy.wire.codecs import Numbers, Structure
 from ctdbpy.wire.constants import LMASTER_ANY
+from ctdbpy.wire.fields import (
+    Fields,
+)
 from ctdbpy.wire.records import RecordHeader
 
 
@@ -26,17 +29,10 @@ class DbIdEntry(Numbers):
 
 
 @dataclass(frozen=True, slots=True)
-class DbIdMap(Structure):
+class DbIdMap(Fields):
     """The databases a node has attached."""
 
     entries: tuple[DbIdEntry, ...] = ()
-
-    def write(self, writer: Writer) -> None:
-        write_list(writer, self.entries)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(read_list(reader, DbIdEntry, DbIdEntry.SIZE))
 
 
 @dataclass(frozen=True, slots=True)

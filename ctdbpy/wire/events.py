@@ -10,11 +10,16 @@ from __future__ import annotations
 import struct
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import ClassVar, Final, Self
+from typing import Annotated, ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.buffers import Buffer, Reader, Writer, encode_text, unpack_numbers
 from ctdbpy.wire.codecs import Structure
+from ctdbpy.wire.fields import (
+    Encoding,
+    Fields,
+    Int32,
+)
 from ctdbpy.wire.nodes import Timeval
 
 #: Upstream defines version 1, but its programs send 0 and do not read the field.
@@ -71,21 +76,13 @@ class RunRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class StatusRequest:
+class StatusRequest(Fields):
     """Ask how the scripts of an event ended when it last ran."""
 
     COMMAND: ClassVar[Command] = Command.STATUS
 
-    component: str
-    event: str
-
-    def write(self, writer: Writer) -> None:
-        _write_text(writer, self.component, "component")
-        _write_text(writer, self.event, "event")
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(_read_name(reader, "component"), _read_name(reader, "event"))
+    component: _Name
+    event: _Name
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,28 +113,16 @@ Request = RunRequest | StatusRequest | ScriptRequest
 
 
 @dataclass(frozen=True, slots=True)
-class ScriptStatus:
+class ScriptStatus(Fields):
     """How a script ended. `result` is 0, its exit status, or an errno; negative if it could not be run."""
 
     SIZE_MIN: ClassVar[int] = 44
 
-    name: str
+    name: _Name
     begin: Timeval
     end: Timeval
-    result: int = 0
-    output: str | None = None
-
-    def write(self, writer: Writer) -> None:
-        _write_text(writer, self.name, "name")
-        self.begin.write(writer)
-        self.end.write(writer)
-        writer.i32(self.result, "result")
-        _write_text(writer, self.output, "output")
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        name, begin, end = _read_name(reader, "name"), Timeval.read(reader), Timeval.read(reader)
-        return cls(name, begin, end, reader.i32("result"), _read_text(reader, "output"))
+    result: Int32 = 0
+    output: _OptionalText = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -267,3 +252,7 @@ def _read_text(reader: Reader, field: str) -> str | None:
 
 def _read_name(reader: Reader, field: str) -> str:
     return _read_text(reader, field) or ""
+
+
+_Name = Annotated[str, Encoding(_read_name, _write_text)]
+_OptionalText = Annotated[str | None, Encoding(_read_text, _write_text)]

@@ -9,12 +9,20 @@ from __future__ import annotations
 import struct
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import ClassVar, Final, Self
+from functools import partial
+from typing import Annotated, ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.addresses import Connection, SockAddr
-from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_list, write_list
+from ctdbpy.wire.buffers import Reader, Writer, encode_text
 from ctdbpy.wire.codecs import Numbers, Structure
+from ctdbpy.wire.fields import (
+    Bool32,
+    Encoding,
+    Fields,
+    UInt32,
+    UInt64,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,17 +37,10 @@ class DbGeneration(Numbers):
 
 
 @dataclass(frozen=True, slots=True)
-class DbGenerations(Structure):
+class DbGenerations(Fields):
     """The generations of all databases that a node has attached."""
 
     entries: tuple[DbGeneration, ...] = ()
-
-    def write(self, writer: Writer) -> None:
-        write_list(writer, self.entries)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(read_list(reader, DbGeneration, DbGeneration.SIZE))
 
 
 #: Longest text of a reason, in bytes of UTF-8. The rest is cut off.
@@ -87,10 +88,7 @@ class Reason(Structure):
 
 
 def _read_text(reader: Reader, field: str = "text", limit: int = REASON_TEXT_MAX) -> str:
-    length = reader.u32(field)
-    if length > limit:
-        raise reader.error(field, f"{length} bytes, no more than {limit} are allowed")
-    return decode_text(reader.take(length, field))
+    return reader.texts([limit], field)[0]
 
 
 def reason_text(text: str) -> str:
@@ -105,31 +103,16 @@ def reason_text(text: str) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Reasons(Structure):
+class Reasons(Fields):
     entries: tuple[Reason, ...] = ()
-
-    def write(self, writer: Writer) -> None:
-        write_list(writer, self.entries)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(read_list(reader, Reason, Reason.SIZE_MIN))
 
 
 @dataclass(frozen=True, slots=True)
-class ReasonReport(Structure):
+class ReasonReport(Fields):
     """Why nodes are in their current state (`standing`), and what led to it (`events`, the newest last)."""
 
     standing: Reasons = Reasons()
     events: Reasons = Reasons()
-
-    def write(self, writer: Writer) -> None:
-        self.standing.write(writer)
-        self.events.write(writer)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(Reasons.read(reader), Reasons.read(reader))
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,21 +130,13 @@ class EventsWanted(Numbers):
 
 
 @dataclass(frozen=True, slots=True)
-class NodeEvent(Structure):
+class NodeEvent(Fields):
     """An event with the number that its node gave it. No other event of that node ever has this number."""
 
-    number: int
+    number: UInt64
     event: Reason
 
     SIZE_MIN: ClassVar[int] = 8 + Reason.SIZE_MIN
-
-    def write(self, writer: Writer) -> None:
-        writer.u64(self.number, "number")
-        self.event.write(writer)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(reader.u64("number"), Reason.read(reader))
 
 
 #: Maximum number of events in one answer. The client then asks for those after them.
@@ -169,27 +144,18 @@ EVENTS_TOLD_MAX: Final = 200
 
 
 @dataclass(frozen=True, slots=True)
-class NodeEvents(Structure):
+class NodeEvents(Fields):
     """Events of one node, in the order of their numbers.
 
     forgotten: the highest number that this run of the daemon has given and no longer keeps, or 0.
     """
 
-    forgotten: int = 0
+    forgotten: UInt64 = 0
     entries: tuple[NodeEvent, ...] = ()
-
-    def write(self, writer: Writer) -> None:
-        writer.u64(self.forgotten, "forgotten")
-        write_list(writer, self.entries)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        forgotten = reader.u64("forgotten")
-        return cls(forgotten, read_list(reader, NodeEvent, NodeEvent.SIZE_MIN))
 
 
 @dataclass(frozen=True, slots=True)
-class Placement(Structure):
+class Placement(Fields):
     """Why a public address is where it is.
 
     The reason's `pnn` is the node that has it, UNKNOWN_PNN if none has. If another node has had to give
@@ -201,33 +167,16 @@ class Placement(Structure):
 
     SIZE_MIN: ClassVar[int] = SockAddr.SIZE + Reason.SIZE_MIN
 
-    def write(self, writer: Writer) -> None:
-        self.address.write(writer)
-        self.reason.write(writer)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(SockAddr.read(reader), Reason.read(reader))
-
 
 @dataclass(frozen=True, slots=True)
-class Placements(Structure):
+class Placements(Fields):
     """The placements of several addresses.
 
     is_news: they have just been decided. Otherwise, a node that knows a later one keeps that.
     """
 
-    is_news: bool = False
+    is_news: Bool32 = False
     entries: tuple[Placement, ...] = ()
-
-    def write(self, writer: Writer) -> None:
-        writer.u32(int(self.is_news), "is_news")
-        write_list(writer, self.entries)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        is_news = reader.u32("is_news")
-        return cls(bool(is_news), read_list(reader, Placement, Placement.SIZE_MIN))
 
 
 class CheckResult(IntEnum):
@@ -246,20 +195,11 @@ CONNECTIONS_NAMED_MAX: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
-class ServedConnections(Structure):
+class ServedConnections(Fields):
     """How many client connections to public addresses a node's processes serve, and the first of them."""
 
-    count: int = 0
+    count: UInt32 = 0
     first: tuple[Connection, ...] = ()
-
-    def write(self, writer: Writer) -> None:
-        writer.u32(self.count, "count")
-        write_list(writer, self.first)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        count = reader.u32("count")
-        return cls(count, read_list(reader, Connection, Connection.SIZE))
 
 
 #: Longest text about a configuration in one packet, in bytes of UTF-8.
@@ -311,7 +251,7 @@ class ConfigurationRequest(Structure):
 
 
 @dataclass(frozen=True, slots=True)
-class ConfigurationReport(Structure):
+class ConfigurationReport(Fields):
     """A node's running configuration, and the one that it would have with the files or text in question.
 
     wall_us: the node's clock, microseconds since 1970.
@@ -320,23 +260,12 @@ class ConfigurationReport(Structure):
     problems, notes: lines of text.
     """
 
-    wall_us: int
-    source: str = ""
-    running: str = ""
-    found: str = ""
-    problems: str = ""
-    notes: str = ""
-
-    def write(self, writer: Writer) -> None:
-        writer.u64(self.wall_us, "wall_us")
-        for field in ("source", "running", "found", "problems", "notes"):
-            _write_long(writer, getattr(self, field), field)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        wall_us = reader.u64("wall_us")
-        fields = ("source", "running", "found", "problems", "notes")
-        return cls(wall_us, *(_read_text(reader, field, CONFIGURATION_TEXT_MAX) for field in fields))
+    wall_us: UInt64
+    source: _LongText = ""
+    running: _LongText = ""
+    found: _LongText = ""
+    problems: _LongText = ""
+    notes: _LongText = ""
 
 
 #: A node rolls a change back after this time at the latest.
@@ -355,24 +284,16 @@ class TrialStep(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class TrialRequest(Structure):
+class TrialRequest(Fields):
     """A step of a trial. trial_id: chosen by the program that begins it; not 0."""
 
     SIZE: ClassVar[int] = 12
     #: The status if a node cannot take the step. A node that takes no part in trials answers with -1.
     REFUSED: ClassVar[int] = 1
 
-    step: int
-    trial_id: int
-    limit_s: int = 0
-
-    def write(self, writer: Writer) -> None:
-        for field in ("step", "trial_id", "limit_s"):
-            writer.u32(getattr(self, field), field)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(reader.u32("step"), reader.u32("trial_id"), reader.u32("limit_s"))
+    step: UInt32
+    trial_id: UInt32
+    limit_s: UInt32 = 0
 
 
 def _write_long(writer: Writer, text: str, field: str) -> None:
@@ -380,3 +301,6 @@ def _write_long(writer: Writer, text: str, field: str) -> None:
     if len(data) > CONFIGURATION_TEXT_MAX:
         raise ProtocolError(f"cannot encode field '{field}': {len(data)} bytes of text are too many")
     writer.counted(data, field)
+
+
+_LongText = Annotated[str, Encoding(partial(_read_text, limit=CONFIGURATION_TEXT_MAX), _write_long)]

@@ -11,8 +11,14 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, Final, Self
 
-from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_entries, read_list, write_list
+from ctdbpy.wire.buffers import Reader, Writer, read_entries, read_list, write_list
 from ctdbpy.wire.codecs import Numbers, Structure
+from ctdbpy.wire.fields import (
+    CountedText,
+    Fields,
+    UInt32,
+    UInt64,
+)
 
 #: `Silence.watchdog_ms` of a node that the answering one has not been linked with since it started.
 UNKNOWN_WATCHDOG: Final = 0xFFFFFFFF
@@ -63,32 +69,21 @@ class Silences(Structure):
 
 
 @dataclass(frozen=True, slots=True)
-class FenceState(Structure):
+class FenceState(Fields):
     """What a fence device of node `pnn` has answered.
 
     wall_us: when. level: devices of one level are used together, levels one after the other.
     state: `on`, `off`, `ready`, or "" if the device cannot be asked or has failed; `error` then says why.
     """
 
-    wall_us: int
-    pnn: int
-    level: int
-    device: str
-    state: str
-    error: str
+    wall_us: UInt64
+    pnn: UInt32
+    level: UInt32
+    device: CountedText
+    state: CountedText
+    error: CountedText
 
     SIZE_MIN: ClassVar[int] = 28
-
-    def write(self, writer: Writer) -> None:
-        writer.u64(self.wall_us, "wall_us").u32(self.pnn, "pnn").u32(self.level, "level")
-        for name in ("device", "state", "error"):
-            writer.counted(encode_text(getattr(self, name), name), name)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        wall_us, pnn, level = reader.u64("wall_us"), reader.u32("pnn"), reader.u32("level")
-        texts = (decode_text(reader.counted(name)) for name in ("device", "state", "error"))
-        return cls(wall_us, pnn, level, *texts)
 
 
 @dataclass(frozen=True, slots=True)

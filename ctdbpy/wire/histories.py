@@ -14,6 +14,10 @@ from typing import ClassVar, Final, NamedTuple, Self
 
 from ctdbpy.wire.buffers import Reader, Writer, pack_numbers
 from ctdbpy.wire.codecs import Numbers, Structure
+from ctdbpy.wire.fields import (
+    Fields,
+    UInt32,
+)
 
 #: Flags of an epoch. It began with a restore or a wipe.
 REPLACED: Final = 1
@@ -106,16 +110,8 @@ class Copy(Structure):
 
 
 @dataclass(frozen=True, slots=True)
-class DbHistory(Structure):
+class DbHistory(Fields):
     """The history that a database has when its open transaction is committed."""
 
-    db_id: int
+    db_id: UInt32
     history: History
-
-    def write(self, writer: Writer) -> None:
-        writer.u32(self.db_id, "db_id")
-        self.history.write(writer)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(reader.u32("db_id"), History.read(reader))

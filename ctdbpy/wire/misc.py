@@ -12,6 +12,11 @@ from typing import ClassVar, Self
 
 from ctdbpy.wire.buffers import Reader, Writer, encode_text
 from ctdbpy.wire.codecs import Numbers, Structure
+from ctdbpy.wire.fields import (
+    CountedBytes,
+    Fields,
+    UInt64,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,18 +53,11 @@ class VarList(Structure):
 
 
 @dataclass(frozen=True, slots=True)
-class NotifyData(Structure):
+class NotifyData(Fields):
     """A message that a client leaves with the daemon, to be sent to `srvid` when the client is gone."""
 
-    srvid: int
-    data: bytes = b""
-
-    def write(self, writer: Writer) -> None:
-        writer.u64(self.srvid, "srvid").counted(self.data, "data")
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(reader.u64("srvid"), reader.counted("data"))
+    srvid: UInt64
+    data: CountedBytes = b""
 
 
 @dataclass(frozen=True, slots=True)

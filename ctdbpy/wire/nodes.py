@@ -8,12 +8,17 @@ from __future__ import annotations
 
 import struct
 from dataclasses import dataclass
-from typing import ClassVar, Final, Self
+from typing import Annotated, ClassVar, Final, Self
 
 from ctdbpy.wire.addresses import SockAddr
-from ctdbpy.wire.buffers import Reader, Writer, read_list, write_list
+from ctdbpy.wire.buffers import Reader, Writer
 from ctdbpy.wire.codecs import Numbers, Structure
 from ctdbpy.wire.constants import INVALID_GENERATION
+from ctdbpy.wire.fields import (
+    Fields,
+    Padding,
+    UInt32,
+)
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -78,15 +83,8 @@ class NodeEntry(Structure):
 
 
 @dataclass(frozen=True, slots=True)
-class NodeMap(Structure):
+class NodeMap(Fields):
     nodes: tuple[NodeEntry, ...] = ()
-
-    def write(self, writer: Writer) -> None:
-        write_list(writer, self.nodes)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(read_list(reader, NodeEntry, NodeEntry.SIZE))
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +109,7 @@ class BanState(Numbers):
 
 
 @dataclass(frozen=True, slots=True)
-class Uptime(Structure):
+class Uptime(Fields):
     SIZE: ClassVar[int] = 64
 
     now: Timeval
@@ -119,36 +117,17 @@ class Uptime(Structure):
     recovery_start: Timeval = NEVER
     recovery_end: Timeval = NEVER
 
-    def write(self, writer: Writer) -> None:
-        for moment in (self.now, self.start, self.recovery_start, self.recovery_end):
-            moment.write(writer)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(Timeval.read(reader), Timeval.read(reader), Timeval.read(reader), Timeval.read(reader))
-
 
 @dataclass(frozen=True, slots=True)
-class ElectionMessage(Structure):
+class ElectionMessage(Fields):
     """A candidate's claim to lead: more connected nodes win, then the earlier `priority_time`."""
 
     SIZE: ClassVar[int] = 32
 
-    num_connected: int
+    num_connected: Annotated[UInt32, Padding(4)]
     priority_time: Timeval
-    pnn: int
-    node_flags: int
-
-    def write(self, writer: Writer) -> None:
-        writer.u32(self.num_connected, "num_connected").pad(4)
-        self.priority_time.write(writer)
-        writer.u32(self.pnn, "pnn").u32(self.node_flags, "node_flags")
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        num_connected = reader.u32("num_connected")
-        reader.skip(4)
-        return cls(num_connected, Timeval.read(reader), reader.u32("pnn"), reader.u32("node_flags"))
+    pnn: UInt32
+    node_flags: UInt32
 
 
 @dataclass(frozen=True, slots=True)

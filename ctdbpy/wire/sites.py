@@ -10,8 +10,14 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, Final, Self
 
-from ctdbpy.wire.buffers import Reader, Writer, decode_text, encode_text, read_entries
+from ctdbpy.wire.buffers import Reader, Writer
 from ctdbpy.wire.codecs import Structure
+from ctdbpy.wire.fields import (
+    CountedText,
+    Fields,
+    UInt32,
+    UInt64,
+)
 
 #: The volatile database with the locks of transactions.
 LOCKS: Final = "g_lock.tdb"
@@ -27,18 +33,11 @@ class ReclaimStep(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Reclaim(Structure):
+class Reclaim(Fields):
     """The request RECLAIM. step: a `ReclaimStep`."""
 
-    generation: int
-    step: int
-
-    def write(self, writer: Writer) -> None:
-        writer.u32(self.generation, "generation").u32(self.step, "step")
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(reader.u32("generation"), reader.u32("step"))
+    generation: UInt32
+    step: UInt32
 
 
 def transaction_lock_key(db_id: int) -> bytes:
@@ -68,41 +67,23 @@ class CommitNotice(Structure):
 
 
 @dataclass(frozen=True, slots=True)
-class RemoteCopy(Structure):
+class RemoteCopy(Fields):
     """A remote node's frozen copy of a database.
 
     number: Of a volatile database, how many records the node has sent. Of others, the last commit.
     """
 
-    db_id: int
-    flags: int
-    generation: int
-    number: int
-    name: str
+    db_id: UInt32
+    flags: UInt32
+    generation: UInt32
+    number: UInt64
+    name: CountedText
 
     SIZE_MIN: ClassVar[int] = 24
 
-    def write(self, writer: Writer) -> None:
-        writer.u32(self.db_id, "db_id").u32(self.flags, "flags").u32(self.generation, "generation")
-        writer.u64(self.number, "number").counted(encode_text(self.name, "name"), "name")
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        numbers = reader.u32("db_id"), reader.u32("flags"), reader.u32("generation"), reader.u64("number")
-        return cls(*numbers, decode_text(reader.counted("name")))
-
 
 @dataclass(frozen=True, slots=True)
-class RemoteCopies(Structure):
+class RemoteCopies(Fields):
     """The answer to STAND_BY: all databases of a remote node."""
 
     entries: tuple[RemoteCopy, ...] = ()
-
-    def write(self, writer: Writer) -> None:
-        writer.u32(len(self.entries), "num")
-        for entry in self.entries:
-            entry.write(writer)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        return cls(read_entries(reader, RemoteCopy, reader.count(RemoteCopy.SIZE_MIN, "num")))

@@ -8,10 +8,16 @@ from __future__ import annotations
 
 import struct
 from dataclasses import dataclass
-from typing import Any, ClassVar, Final, Self
+from typing import Annotated, ClassVar, Final, Self
 
 from ctdbpy.wire.buffers import Reader, Writer, pack_numbers, read_entries
 from ctdbpy.wire.codecs import Numbers, Structure
+from ctdbpy.wire.fields import (
+    Encoding,
+    Fields,
+    Padding,
+    UInt32,
+)
 from ctdbpy.wire.nodes import NEVER, Timeval
 
 BUCKETS: Final = 16
@@ -76,7 +82,7 @@ class Timeouts(Numbers):
 
 
 @dataclass(frozen=True, slots=True)
-class LockStatistics(Structure):
+class LockStatistics(Fields):
     """Waits for locks, by result and by how long they took.
 
     The buckets end at 1, 10 and 100 ms, 1, 2, 4, 8, 16, 32 and 64 s; the next one counts all longer waits.
@@ -85,120 +91,50 @@ class LockStatistics(Structure):
 
     SIZE: ClassVar[int] = 112
 
-    num_calls: int = 0
-    num_current: int = 0
-    num_pending: int = 0
-    num_failed: int = 0
+    num_calls: UInt32 = 0
+    num_current: UInt32 = 0
+    num_pending: UInt32 = 0
+    num_failed: UInt32 = 0
     latency: LatencyCounter = LatencyCounter()
-    buckets: tuple[int, ...] = _NO_BUCKETS
-
-    def write(self, writer: Writer) -> None:
-        writer.u32(self.num_calls, "num_calls").u32(self.num_current, "num_current")
-        writer.u32(self.num_pending, "num_pending").u32(self.num_failed, "num_failed")
-        self.latency.write(writer)
-        _write_buckets(writer, self.buckets)
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        calls, current = reader.u32("num_calls"), reader.u32("num_current")
-        pending, failed = reader.u32("num_pending"), reader.u32("num_failed")
-        return cls(calls, current, pending, failed, LatencyCounter.read(reader), _read_buckets(reader))
+    buckets: _Buckets = _NO_BUCKETS
 
 
 @dataclass(frozen=True, slots=True)
-class Statistics(Structure):
+class Statistics(Fields):
     """All counters of a node, counted from `start` to `current`."""
 
     SIZE: ClassVar[int] = 488
 
-    num_clients: int = 0
-    frozen: int = 0
-    recovering: int = 0
-    client_packets_sent: int = 0
-    client_packets_recv: int = 0
-    node_packets_sent: int = 0
-    node_packets_recv: int = 0
-    keepalive_packets_sent: int = 0
-    keepalive_packets_recv: int = 0
+    num_clients: UInt32 = 0
+    frozen: UInt32 = 0
+    recovering: UInt32 = 0
+    client_packets_sent: UInt32 = 0
+    client_packets_recv: UInt32 = 0
+    node_packets_sent: UInt32 = 0
+    node_packets_recv: UInt32 = 0
+    keepalive_packets_sent: UInt32 = 0
+    keepalive_packets_recv: UInt32 = 0
     node: NodePackets = NodePackets()
     client: ClientPackets = ClientPackets()
-    timeouts: Timeouts = Timeouts()
+    timeouts: Annotated[Timeouts, Padding(4)] = Timeouts()
     reclock_ctdbd: LatencyCounter = LatencyCounter()
     reclock_recd: LatencyCounter = LatencyCounter()
     locks: LockStatistics = LockStatistics()
-    total_calls: int = 0
-    pending_calls: int = 0
-    childwrite_calls: int = 0
-    pending_childwrite_calls: int = 0
-    memory_used: int = 0
-    last_counter: int = 0
-    max_hop_count: int = 0
-    hop_count_bucket: tuple[int, ...] = _NO_BUCKETS
+    total_calls: UInt32 = 0
+    pending_calls: UInt32 = 0
+    childwrite_calls: UInt32 = 0
+    pending_childwrite_calls: UInt32 = 0
+    memory_used: UInt32 = 0
+    last_counter: UInt32 = 0
+    max_hop_count: UInt32 = 0
+    hop_count_bucket: Annotated[_Buckets, Padding(4)] = _NO_BUCKETS
     call_latency: LatencyCounter = LatencyCounter()
     childwrite_latency: LatencyCounter = LatencyCounter()
-    num_recoveries: int = 0
+    num_recoveries: Annotated[UInt32, Padding(4)] = 0
     start: Timeval = NEVER
     current: Timeval = NEVER
-    total_ro_delegations: int = 0
-    total_ro_revokes: int = 0
-
-    def write(self, writer: Writer) -> None:
-        for name in _STATISTICS_HEAD:
-            writer.u32(getattr(self, name), name)
-        for group in (self.node, self.client, self.timeouts):
-            group.write(writer)
-        writer.pad(4)
-        for part in (self.reclock_ctdbd, self.reclock_recd, self.locks):
-            part.write(writer)
-        for name in _STATISTICS_CALLS:
-            writer.u32(getattr(self, name), name)
-        _write_buckets(writer, self.hop_count_bucket)
-        writer.pad(4)
-        self.call_latency.write(writer)
-        self.childwrite_latency.write(writer)
-        writer.u32(self.num_recoveries, "num_recoveries").pad(4)
-        self.start.write(writer)
-        self.current.write(writer)
-        writer.u32(self.total_ro_delegations, "total_ro_delegations")
-        writer.u32(self.total_ro_revokes, "total_ro_revokes")
-
-    @classmethod
-    def read(cls, reader: Reader) -> Self:
-        values: list[Any] = [reader.u32(name) for name in _STATISTICS_HEAD]
-        values += NodePackets.read(reader), ClientPackets.read(reader), Timeouts.read(reader)
-        reader.skip(4)
-        values += LatencyCounter.read(reader), LatencyCounter.read(reader), LockStatistics.read(reader)
-        values += [reader.u32(name) for name in _STATISTICS_CALLS]
-        values.append(_read_buckets(reader))
-        reader.skip(4)
-        values += LatencyCounter.read(reader), LatencyCounter.read(reader)
-        values.append(reader.u32("num_recoveries"))
-        reader.skip(4)
-        values += Timeval.read(reader), Timeval.read(reader)
-        values += reader.u32("total_ro_delegations"), reader.u32("total_ro_revokes")
-        return cls(*values)
-
-
-_STATISTICS_HEAD: Final = (
-    "num_clients",
-    "frozen",
-    "recovering",
-    "client_packets_sent",
-    "client_packets_recv",
-    "node_packets_sent",
-    "node_packets_recv",
-    "keepalive_packets_sent",
-    "keepalive_packets_recv",
-)
-_STATISTICS_CALLS: Final = (
-    "total_calls",
-    "pending_calls",
-    "childwrite_calls",
-    "pending_childwrite_calls",
-    "memory_used",
-    "last_counter",
-    "max_hop_count",
-)
+    total_ro_delegations: UInt32 = 0
+    total_ro_revokes: UInt32 = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -276,9 +212,12 @@ class DbStatistics(Structure):
         )
 
 
-def _write_buckets(writer: Writer, buckets: tuple[int, ...]) -> None:
-    writer.raw(pack_numbers(_BUCKETS, buckets, "buckets"))
+def _write_buckets(writer: Writer, buckets: tuple[int, ...], field: str = "buckets") -> None:
+    writer.raw(pack_numbers(_BUCKETS, buckets, field))
 
 
-def _read_buckets(reader: Reader) -> tuple[int, ...]:
-    return _BUCKETS.unpack(reader.take(_BUCKETS.size, "buckets"))
+def _read_buckets(reader: Reader, field: str = "buckets") -> tuple[int, ...]:
+    return reader.numbers(_BUCKETS, field)
+
+
+_Buckets = Annotated[tuple[int, ...], Encoding(_read_buckets, _write_buckets)]
