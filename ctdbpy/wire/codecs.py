@@ -43,8 +43,12 @@ class Numbers(Structure):
 
     __slots__ = ()
 
+    SIZE: ClassVar[int]
     LAYOUT: ClassVar[struct.Struct]
     __match_args__: ClassVar[tuple[str, ...]]  # the names of the fields: `dataclass` sets it
+
+    def __init_subclass__(cls) -> None:
+        cls.SIZE = cls.LAYOUT.size
 
     def write(self, writer: Writer) -> None:
         numbers = [getattr(self, name) for name in self.__match_args__]

@@ -21,7 +21,6 @@ from ctdbpy.wire.records import RecordHeader
 
 @dataclass(frozen=True, slots=True)
 class DbIdEntry(Numbers):
-    SIZE: ClassVar[int] = 8
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=IB3x")
 
     db_id: int
@@ -82,7 +81,6 @@ class PushRecord(Structure):
 class TraverseStart(Numbers):
     """A client's request for all records of a database, as messages to `srvid`."""
 
-    SIZE: ClassVar[int] = 16
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=IIQ")
 
     db_id: int
@@ -92,7 +90,6 @@ class TraverseStart(Numbers):
 
 @dataclass(frozen=True, slots=True)
 class TraverseStartExt(Numbers):
-    SIZE: ClassVar[int] = 24
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=IIQ?7x")
 
     db_id: int
@@ -105,7 +102,6 @@ class TraverseStartExt(Numbers):
 class TraverseAll(Numbers):
     """Asks every node for its records, as controls to node `pnn` with this `reqid`."""
 
-    SIZE: ClassVar[int] = 24
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=IIIIQ")
 
     db_id: int
@@ -117,7 +113,6 @@ class TraverseAll(Numbers):
 
 @dataclass(frozen=True, slots=True)
 class TraverseAllExt(Numbers):
-    SIZE: ClassVar[int] = 32
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=IIIIQ?7x")
 
     db_id: int
@@ -132,7 +127,6 @@ class TraverseAllExt(Numbers):
 class PullDbExt(Numbers):
     """Pulls from or pushes to a database of a node. The records travel as messages to `srvid`."""
 
-    SIZE: ClassVar[int] = 16
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=IIQ")
 
     db_id: int
@@ -144,7 +138,6 @@ class PullDbExt(Numbers):
 class TransDb(Numbers):
     """A database and the recovery transaction on it; the transaction's id is the new generation."""
 
-    SIZE: ClassVar[int] = 8
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=II")
 
     db_id: int
@@ -153,7 +146,6 @@ class TransDb(Numbers):
 
 @dataclass(frozen=True, slots=True)
 class DbVacuum(Numbers):
-    SIZE: ClassVar[int] = 5
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=I?")
 
     db_id: int

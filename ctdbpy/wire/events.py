@@ -104,7 +104,7 @@ class ScriptRequest:
     def read(cls, reader: Reader) -> Self:
         component, script = _read_name(reader, "component"), _read_name(reader, "script")
         action = reader.u32("action")
-        if action not in _ACTIONS:
+        if action not in list(ScriptAction):
             raise reader.error("action", f"{action} is neither 0 (disable) nor 1 (enable)")
         return cls(component, script, ScriptAction(action))
 
@@ -211,17 +211,13 @@ def peek_length(buf: Buffer) -> int | None:
     return length
 
 
-_COMMANDS: Final = frozenset(int(command) for command in Command)
-_ACTIONS: Final = frozenset(int(action) for action in ScriptAction)
-
-
 def _has_status(command: Command, result: int) -> bool:
     return command is Command.STATUS and result == 0
 
 
 def _read_command(reader: Reader) -> Command:
     command = reader.u32("command")
-    if command not in _COMMANDS:
+    if command not in list(Command):
         raise reader.error("command", f"{command} is unknown")
     return Command(command)
 

@@ -29,7 +29,6 @@ from ctdbpy.wire.fields import (
 class DbGeneration(Numbers):
     """The last recovery of a node's copy of a database; INVALID_GENERATION if there is no valid one."""
 
-    SIZE: ClassVar[int] = 8
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=II")
 
     db_id: int
@@ -122,7 +121,6 @@ class EventsWanted(Numbers):
     wait_ms: how long the node may wait for such an event before it answers.
     """
 
-    SIZE: ClassVar[int] = 12
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=QI")
 
     after: int

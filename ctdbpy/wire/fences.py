@@ -42,7 +42,6 @@ class Silence(Numbers):
     since_ms: 0 if it does so now. watchdog_ms: 0 if the other node has none.
     """
 
-    SIZE: ClassVar[int] = 16
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=QII")
 
     since_ms: int
@@ -90,7 +89,6 @@ class FenceState(Fields):
 class FenceTime(Numbers):
     """How long a fence device took for its answer, and its timeout."""
 
-    SIZE: ClassVar[int] = 8
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=II")
 
     took_ms: int

@@ -35,7 +35,6 @@ _EPOCH: Final = struct.Struct("=QQQI")
 class Content(Numbers):
     """What a copy holds: its sequence number, and the digest of its records (0 if it has none)."""
 
-    SIZE: ClassVar[int] = 16
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=QQ")
 
     number: int = 0

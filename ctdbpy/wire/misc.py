@@ -79,7 +79,6 @@ class EchoData(Structure):
 class PidSrvid(Numbers):
     """A process and a srvid that it has registered; 12 bytes, without alignment."""
 
-    SIZE: ClassVar[int] = 12
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=iQ")
 
     pid: int
@@ -90,7 +89,6 @@ class PidSrvid(Numbers):
 class ServerId(Numbers):
     """A process of Samba anywhere in the cluster."""
 
-    SIZE: ClassVar[int] = 24
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=QIIQ")
 
     pid: int

@@ -25,7 +25,6 @@ from ctdbpy.wire.fields import (
 class Timeval(Numbers):
     """A point in time since 1970; all zero means never."""
 
-    SIZE: ClassVar[int] = 16
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=qq")
 
     sec: int = 0
@@ -89,7 +88,6 @@ class NodeMap(Fields):
 
 @dataclass(frozen=True, slots=True)
 class NodeFlagChange(Numbers):
-    SIZE: ClassVar[int] = 12
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=III")
 
     pnn: int
@@ -101,7 +99,6 @@ class NodeFlagChange(Numbers):
 class BanState(Numbers):
     """A node and the seconds for which it is banned; 0 if it is not, or to end its ban."""
 
-    SIZE: ClassVar[int] = 8
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=II")
 
     pnn: int
@@ -134,7 +131,6 @@ class ElectionMessage(Fields):
 class SrvidMessage(Numbers):
     """Where to send the answer to a message; srvid 0 if none is wanted."""
 
-    SIZE: ClassVar[int] = 16
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=I4xQ")
 
     pnn: int
@@ -145,7 +141,6 @@ class SrvidMessage(Numbers):
 class DisableMessage(Numbers):
     """Ask the leader to run no takeover runs or recoveries for some seconds; 0 allows them again."""
 
-    SIZE: ClassVar[int] = 24
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=I4xQI4x")
 
     pnn: int

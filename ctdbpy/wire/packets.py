@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import struct
 from dataclasses import dataclass
-from typing import ClassVar, Final, Self
+from typing import ClassVar, Final, Self, get_args
 
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.buffers import Buffer, Reader, encode_text, pack_numbers, unpack_numbers
@@ -301,21 +301,7 @@ Packet = (
 #: generation, destnode, srcnode, reqid: the first fields of every packet.
 Common = tuple[int, int, int, int]
 
-_PACKETS: Final[dict[int, type[Packet]]] = {
-    kind.OPERATION: kind
-    for kind in (
-        ReqCall,
-        ReplyCall,
-        ReplyError,
-        ReqDmaster,
-        ReplyDmaster,
-        ReqMessage,
-        ReqControl,
-        ReplyControl,
-        ReqKeepalive,
-        ReqTunnel,
-    )
-}
+_PACKETS: Final[dict[int, type[Packet]]] = {kind.OPERATION: kind for kind in get_args(Packet)}
 
 _U32: Final = struct.Struct("=I")
 _STATUS_LENGTH: Final = struct.Struct("=iI")

@@ -31,7 +31,6 @@ _NO_BUCKETS: Final = (0,) * BUCKETS
 class LatencyCounter(Numbers):
     """How long something took: the number of times, and the least, most and total seconds."""
 
-    SIZE: ClassVar[int] = 32
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=i4xddd")
 
     num: int = 0
@@ -44,7 +43,6 @@ class LatencyCounter(Numbers):
 class NodePackets(Numbers):
     """Packets from and to other nodes by kind."""
 
-    SIZE: ClassVar[int] = 36
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=9I")
 
     req_call: int = 0
@@ -62,7 +60,6 @@ class NodePackets(Numbers):
 class ClientPackets(Numbers):
     """Packets from clients by kind."""
 
-    SIZE: ClassVar[int] = 16
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=4I")
 
     req_call: int = 0
@@ -73,7 +70,6 @@ class ClientPackets(Numbers):
 
 @dataclass(frozen=True, slots=True)
 class Timeouts(Numbers):
-    SIZE: ClassVar[int] = 12
     LAYOUT: ClassVar[struct.Struct] = struct.Struct("=3I")
 
     call: int = 0
