@@ -10,27 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from ctdbpy.config.parsing import values
 from ctdbpy.config.parsing.quantities import parse_bool, parse_quantity
-from ctdbpy.config.parsing.values import (
-    ParseContext,
-    Value,
-    read_address,
-    read_boolean,
-    read_boolean_or_auto,
-    read_command,
-    read_device,
-    read_directory,
-    read_integer,
-    read_link_security,
-    read_log_format,
-    read_log_level,
-    read_log_location,
-    read_port,
-    read_quorum,
-    read_script,
-    read_string,
-    read_transport,
-)
+from ctdbpy.config.parsing.values import ParseContext, Value
 from ctdbpy.config.schema.cluster_lock import read_deprecated_lock, read_lock
 from ctdbpy.config.schema.storage import read_storage_driver
 
@@ -56,7 +38,9 @@ class SettingSpec:
 
     def normalize(self, text: str) -> str:
         """Convert a YAML value, such as '5 min', to the form of ctdb.conf. Raises InvalidValue."""
-        if self.read is read_boolean or (self.read is read_boolean_or_auto and text.lower() != "auto"):
+        if self.read is values.read_boolean or (
+            self.read is values.read_boolean_or_auto and text.lower() != "auto"
+        ):
             return "true" if parse_bool(text) else "false"
         return str(parse_quantity(text, self.unit)) if self.unit else text
 
@@ -75,7 +59,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "Where to write the log. METHOD is nonblocking (datagrams to /dev/log), udp or udp-rfc5424 "
             "(127.0.0.1 port 514). The directory of PATH must exist."
         ),
-        read_log_location,
+        values.read_log_location,
     ),
     SettingSpec(
         "logging",
@@ -84,7 +68,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         _LEVEL,
         "NOTICE",
         "The lowest severity that is logged.",
-        read_log_level,
+        values.read_log_level,
     ),
     SettingSpec(
         "logging",
@@ -97,7 +81,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "line is a JSON object with time, host, program, pid, level, text and incident "
             "(docs/operations.md). It has no effect on syslog."
         ),
-        read_log_format,
+        values.read_log_format,
         is_extension=True,
     ),
     SettingSpec(
@@ -133,7 +117,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "seconds, from 1",
         "120",
         "Timeout for acquiring the cluster lock, and for each check of the lock while a node holds it.",
-        read_integer(1),
+        values.read_integer(1),
         unit="s",
     ),
     SettingSpec(
@@ -143,7 +127,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         _BOOL,
         "true",
         "Whether this node may become leader.",
-        read_boolean,
+        values.read_boolean,
     ),
     SettingSpec(
         "cluster",
@@ -152,7 +136,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "seconds, from 1",
         "5",
         "If a node receives nothing from the leader for this time, it calls an election.",
-        read_integer(1),
+        values.read_integer(1),
         unit="s",
         must_match=True,
     ),
@@ -163,7 +147,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "IP address",
         "the first address in the nodes file that this host has",
         "The private address of this node. It must be in the nodes file.",
-        read_address,
+        values.read_address,
     ),
     SettingSpec(
         "cluster",
@@ -172,7 +156,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "tcp",
         "tcp",
         "How nodes communicate with each other.",
-        read_transport,
+        values.read_transport,
         must_match=True,
     ),
     SettingSpec(
@@ -183,7 +167,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "/etc/ctdb/nodes",
         "The nodes file, or a command that prints its contents (full path, arguments separated by spaces, no "
         "quoting).",
-        read_string,
+        values.read_string,
         is_after_4_17=True,
     ),
     SettingSpec(
@@ -198,7 +182,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "set. A change takes effect when the files of all nodes have the same value. Until then the "
             "previous quorum applies."
         ),
-        read_quorum,
+        values.read_quorum,
         is_extension=True,
         must_match=True,
     ),
@@ -215,7 +199,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "Until it succeeds, the others neither recover databases nor take over the node's addresses. "
             "FILE is a full path, and spaces separate the arguments. Needs a quorum."
         ),
-        read_command,
+        values.read_command,
         is_extension=True,
         must_match=True,
     ),
@@ -226,7 +210,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "seconds, from 1",
         "20",
         "Timeout for the fence command and for the storage driver.",
-        read_integer(1),
+        values.read_integer(1),
         unit="s",
         is_extension=True,
         must_match=True,
@@ -258,7 +242,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "serve and has not released its records and addresses. The others then know when a lost node is "
             "certainly off, and need no fence device for it. Needs quorum = majority."
         ),
-        read_device,
+        values.read_device,
         is_extension=True,
     ),
     SettingSpec(
@@ -271,7 +255,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "Time after which the watchdog resets the host. Without a fence device, failover after the loss "
             "of a whole host also takes this long."
         ),
-        read_integer(5),
+        values.read_integer(5),
         unit="s",
         is_extension=True,
     ),
@@ -287,7 +271,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "off from the network. Through the disk, that node can also be asked to release its records and "
             "addresses."
         ),
-        read_device,
+        values.read_device,
         is_extension=True,
     ),
     SettingSpec(
@@ -301,7 +285,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "31 means 60 s. It must exceed the path failover time of multipath or iSCSI. After the timeout, "
             "the node's addresses move to nodes that can reach the disk. If no node can, all keep serving."
         ),
-        read_integer(7),
+        values.read_integer(7),
         is_extension=True,
         must_match=True,
     ),
@@ -312,7 +296,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "1-65535",
         "service ctdb in /etc/services, else 4379",
         "TCP port of the links between nodes. It must be the same on all nodes.",
-        read_port,
+        values.read_port,
         unit="number",
         is_extension=True,
         must_match=True,
@@ -327,7 +311,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "Refuse node links from ports above 1023, which any user of a node can open. This release "
             "connects from lower ports; Debian's ctdbd and ctdbpyd 0.1.0 do not."
         ),
-        read_boolean,
+        values.read_boolean,
         is_extension=True,
     ),
     SettingSpec(
@@ -342,7 +326,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "a link is unencrypted only if the peer cannot use TLS. require: unencrypted links are refused "
             "(docs/security.md)."
         ),
-        read_link_security,
+        values.read_link_security,
         is_extension=True,
     ),
     SettingSpec(
@@ -352,7 +336,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "directory",
         "/var/lib/ctdb/volatile",
         "Directory of volatile databases, on local storage. It must exist. It may be on a tmpfs.",
-        read_directory,
+        values.read_directory,
     ),
     SettingSpec(
         "database",
@@ -361,7 +345,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "directory",
         "/var/lib/ctdb/persistent",
         "Directory of persistent databases, on local storage that survives a restart. It must exist.",
-        read_directory,
+        values.read_directory,
     ),
     SettingSpec(
         "database",
@@ -370,7 +354,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "directory",
         "/var/lib/ctdb/state",
         "Directory of the daemon's own databases. It must exist.",
-        read_directory,
+        values.read_directory,
     ),
     SettingSpec(
         "database",
@@ -383,7 +367,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "Its arguments are upstream's: PID of the waiting process, RECORD or DB, file, MUTEX or FCNTL. "
             "Its output is logged. A directory in the value is ignored."
         ),
-        read_script,
+        values.read_script,
     ),
     SettingSpec(
         "database",
@@ -392,7 +376,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         _BOOL,
         "true",
         "Use robust mutexes instead of file locks for volatile databases.",
-        read_boolean,
+        values.read_boolean,
         must_match=True,
     ),
     SettingSpec(
@@ -402,7 +386,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "file name",
         "none",
         "Script in /etc/ctdb to run if an event script hangs. A directory in the value is ignored.",
-        read_script,
+        values.read_script,
     ),
     SettingSpec(
         "failover",
@@ -411,7 +395,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         _BOOL,
         "false",
         "Never move public addresses.",
-        read_boolean,
+        values.read_boolean,
         must_match=True,
     ),
     SettingSpec(
@@ -422,7 +406,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "true",
         "Whether the daemon adds public addresses to interfaces. If false, other software has to do it; "
         "events and `ctdbctl ip list` say on which node each address belongs.",
-        read_boolean,
+        values.read_boolean,
         is_extension=True,
         must_match=True,
     ),
@@ -434,7 +418,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "auto",
         "Whether event scripts run before addresses move, not afterwards. auto means true if an NFS event "
         "script is enabled.",
-        read_boolean_or_auto,
+        values.read_boolean_or_auto,
         is_extension=True,
         must_match=True,
     ),
@@ -445,7 +429,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "seconds, 0 is off",
         "10",
         "How long a node that shuts down waits until other nodes have taken over its addresses.",
-        read_integer(0),
+        values.read_integer(0),
         unit="s",
         is_after_4_17=True,
     ),
@@ -457,7 +441,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "0",
         "How long a node that shuts down keeps running after other nodes have taken over its addresses, so "
         "that clients can reclaim their open files.",
-        read_integer(0),
+        values.read_integer(0),
         unit="s",
         is_after_4_17=True,
     ),
@@ -469,7 +453,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "true",
         "Run the processes that send heartbeats and move addresses with real-time priority, and the daemon "
         "with nice value -20, so that a busy machine does not delay them.",
-        read_boolean,
+        values.read_boolean,
     ),
     SettingSpec(
         "legacy",
@@ -478,7 +462,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         _BOOL,
         "true",
         "Whether this node may be a location master (lmaster), which tracks the node that owns a record.",
-        read_boolean,
+        values.read_boolean,
     ),
     SettingSpec(
         "legacy",
@@ -487,7 +471,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         _BOOL,
         "false",
         "Start the node as STOPPED: it stays out of the cluster until `ctdbctl node continue`.",
-        read_boolean,
+        values.read_boolean,
     ),
     SettingSpec(
         "legacy",
@@ -496,7 +480,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         _BOOL,
         "false",
         "Start the node as DISABLED: it joins the cluster, but serves no public addresses.",
-        read_boolean,
+        values.read_boolean,
     ),
     SettingSpec(
         "legacy",
@@ -505,6 +489,6 @@ SETTINGS: tuple[SettingSpec, ...] = (
         _LEVEL,
         "ERROR",
         "The level at which the output of event scripts is logged.",
-        read_log_level,
+        values.read_log_level,
     ),
 )
