@@ -26,6 +26,7 @@ from ctdbpy.config.schema.fence_devices import FenceLevels
 from ctdbpy.config.schema.nodes import ConfiguredNode, node_port
 from ctdbpy.config.schema.public_addresses import ConfiguredAddress, label_warnings
 from ctdbpy.config.schema.settings import Settings, option_location
+from ctdbpy.config.yaml.reader import read_cluster, read_cluster_leniently
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.tunables import Tunables
 
@@ -77,7 +78,7 @@ def load_cluster(text: str, source: str, paths: Paths, *, number: int | None = N
 
     Raises ConfigError.
     """
-    file = _read_cluster(text, source)
+    file = read_cluster(text, source)
     node = own_node(file, paths.own_node) if number is None else file.node(number)
     if node is None:
         line = next((each.line for each in file.nodes if each.number == number), 0)
@@ -91,8 +92,6 @@ def load_cluster(text: str, source: str, paths: Paths, *, number: int | None = N
 
 def cluster_problems(text: str, source: str, paths: Paths) -> list[str]:
     """All errors in a cluster file as seen from this host, even if some of them hide others."""
-    from ctdbpy.config.yaml.reader import read_cluster_leniently
-
     try:
         file, problems = read_cluster_leniently(text, source)
     except ConfigError as error:
@@ -153,14 +152,7 @@ def load_cluster_nodes(paths: Paths) -> tuple[ConfiguredNode, ...]:
     text = read_text(paths.cluster)
     if text is None:
         raise ConfigError(f"cannot read '{paths.cluster}': there is no such file")
-    return _read_cluster(text, str(paths.cluster)).node_addresses()
-
-
-def _read_cluster(text: str, source: str) -> ClusterFile:
-    # Imported only here: YAML takes a tenth of the daemon's start, and upstream's files do not need it.
-    from ctdbpy.config.yaml.reader import read_cluster
-
-    return read_cluster(text, source)
+    return read_cluster(text, str(paths.cluster)).node_addresses()
 
 
 def load_files(paths: Paths) -> Configuration:

@@ -10,18 +10,15 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from typing import Final
 
 from ctdbpy.errors import StoreError
 from ctdbpy.store import bulk
 from ctdbpy.store.disk_errors import sync_path
 from ctdbpy.store.tdb import NOSYNC, Tdb
-
-if TYPE_CHECKING:
-    # Workers load this module, and pathlib would slow their start.
-    from pathlib import Path
 
 _NAME: Final = re.compile(r"(.+)\.\d+\.(?:diverged|foreign|unknown|corrupted)\.\d{14}\.\d+Z(?:\.dismissed)?")
 _DISMISSED: Final = ".dismissed"
@@ -77,18 +74,13 @@ def _new_file(tdb: Tdb, stem: str) -> Iterator[tuple[str, str]]:
     path = f"{directory}/{stem}.{datetime.now(UTC):%Y%m%d%H%M%S.%f}Z"
     temp_path = f"{directory}/.{stem}.part"
     try:
-        _remove(temp_path)
+        Path(temp_path).unlink(missing_ok=True)
         try:
             yield temp_path, path
             sync_path(temp_path)
             os.rename(temp_path, path)
         finally:
-            _remove(temp_path)
+            Path(temp_path).unlink(missing_ok=True)
         sync_path(directory)
     except OSError as error:
         raise StoreError(f"cannot write {path!r}: {error.strerror}") from error
-
-
-def _remove(path: str) -> None:
-    with suppress(FileNotFoundError):
-        os.unlink(path)

@@ -18,6 +18,7 @@ import mmap
 import os
 import struct
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import StoreError
@@ -104,15 +105,9 @@ def _fcntl_owners(descriptor: int) -> Iterator[int]:
 
 def _process_of(thread_id: int) -> LockHolder:
     try:
-        lines = _read(f"/proc/{thread_id}/status").splitlines()
+        lines = Path(f"/proc/{thread_id}/status").read_bytes().splitlines()
         pid = next(int(line.split()[1]) for line in lines if line.startswith(b"Tgid:"))
-        name = _read(f"/proc/{pid}/comm").decode("ascii", "replace").strip()
+        name = Path(f"/proc/{pid}/comm").read_bytes().decode("ascii", "replace").strip()
     except OSError:
         return LockHolder(thread_id, "")
     return LockHolder(pid, "".join(each if each.isascii() and each.isprintable() else "?" for each in name))
-
-
-def _read(path: str) -> bytes:
-    # Without pathlib, which would make the start of the fork server slower.
-    with open(path, "rb") as file:
-        return file.read()

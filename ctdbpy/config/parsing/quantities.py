@@ -7,6 +7,7 @@ Upstream's files follow upstream's rules instead, for example that a leading 0 m
 from __future__ import annotations
 
 import re
+from fractions import Fraction
 from typing import Final
 
 from ctdbpy.config.parsing.values import InvalidValue
@@ -66,9 +67,6 @@ def parse_quantity(text: str, unit: str = "") -> int:
         raise InvalidValue(
             f"it may mean {text.partition('.')[0]} or {text.replace('.', '')}; write one of them"
         )
-    # Imported late: event scripts start often and only need `parse_bool`.
-    from fractions import Fraction
-
     number = Fraction(found[1])
     if found[2]:
         number = number * units[found[2].lower()] / units[{"bytes": "b"}.get(unit, unit)]

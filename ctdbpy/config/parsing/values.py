@@ -6,6 +6,7 @@ The rules are those of the upstream program that reads the same file; checked ag
 
 from __future__ import annotations
 
+import difflib
 import os
 import re
 from collections.abc import Callable, Iterable
@@ -206,7 +207,5 @@ def read_link_security(text: str, _context: ParseContext) -> LinkSecurity:
 
 def did_you_mean(name: str, known: Iterable[str]) -> str:
     """A hint with the most similar known name, "" if none is similar."""
-    import difflib  # Imported late: event scripts load this module at each start.
-
     similar = difflib.get_close_matches(name.lower(), sorted(known), n=1)
     return f"; did you mean '{similar[0]}'?" if similar else ""
