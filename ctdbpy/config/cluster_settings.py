@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -101,7 +101,8 @@ def _parse_settings(
     """The values by field of `Settings`, and the problems. Later entries win."""
     values: dict[str, Value] = {}
     problems: list[str] = []
-    for each in _effective_entries(entries):
+    last_entries = {(each.section, each.option): each for each in entries}
+    for each in last_entries.values():
         row = _BY_NAME[each.section, each.option]
         if not is_local and row.read in _HOST_DEPENDENT:
             continue
@@ -113,8 +114,3 @@ def _parse_settings(
             notes.append(f"'{each.text}' is not valid: {error}")
         problems += [f"{where}: {note}" for note in notes]
     return values, problems
-
-
-def _effective_entries(entries: Iterable[RawSetting]) -> Iterator[RawSetting]:
-    """Keep the last entry of each setting. Those of the node itself come last."""
-    return iter({(each.section, each.option): each for each in entries}.values())

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from pathlib import Path
 from typing import Final
 
 from ctdbpy.config.configuration import Configuration
@@ -91,8 +90,6 @@ def format_setting(settings: Settings, field: str) -> str:
             return str(value.value)
         case int() if field.endswith("log_level"):
             return _LEVELS.get(value, str(value))
-        case Path():
-            return str(value)
         case _:
             return str(value)
 

@@ -47,27 +47,17 @@ class Paths:
         CTDB_SOCKET overrides the path of the client socket in both modes. Raises ConfigError if test mode is
         set without CTDB_BASE.
         """
-        if "CTDB_TEST_MODE" not in environ:
-            return cls._from_directories(
-                Path("/etc/ctdb"),
-                Path("/run/ctdb"),
-                Path("/var/lib/ctdb"),
-                Path("/usr/share/ctdb"),
-                environ,
-                False,
-            )
-        if not environ.get("CTDB_BASE"):
+        test_mode = "CTDB_TEST_MODE" in environ
+        if not test_mode:
+            etc, run, var, data = map(Path, ("/etc/ctdb", "/run/ctdb", "/var/lib/ctdb", "/usr/share/ctdb"))
+        elif environ.get("CTDB_BASE"):
+            etc = Path(environ["CTDB_BASE"])
+            run, var, data = etc / "run", etc / "var", etc / "share"
+        else:
             raise ConfigError(
                 "cannot choose paths: CTDB_TEST_MODE is set without CTDB_BASE; set CTDB_BASE to a directory "
                 "of the test, or unset CTDB_TEST_MODE"
             )
-        base = Path(environ["CTDB_BASE"])
-        return cls._from_directories(base, base / "run", base / "var", base / "share", environ, True)
-
-    @classmethod
-    def _from_directories(
-        cls, etc: Path, run: Path, var: Path, data: Path, environ: Mapping[str, str], test_mode: bool
-    ) -> Paths:
         return cls(
             etc=etc,
             run=run,

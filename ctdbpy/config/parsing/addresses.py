@@ -17,24 +17,16 @@ def parse_address(text: str) -> str | None:
 
     IPv6 may be in brackets. An IPv4 address mapped into IPv6 is returned as IPv4, as upstream does.
     """
-    if ":" not in text:
-        return _canonical(socket.AF_INET, text)
-    if text.startswith("[") and text.endswith("]"):
+    family = socket.AF_INET6 if ":" in text else socket.AF_INET
+    if family == socket.AF_INET6 and text.startswith("[") and text.endswith("]"):
         text = text[1:-1]
     try:
-        packed = socket.inet_pton(socket.AF_INET6, text)
+        packed = socket.inet_pton(family, text)
     except (OSError, ValueError):
         return None
     if packed.startswith(_MAPPED_PREFIX):
         return socket.inet_ntop(socket.AF_INET, packed[12:])
-    return socket.inet_ntop(socket.AF_INET6, packed)
-
-
-def _canonical(family: socket.AddressFamily, text: str) -> str | None:
-    try:
-        return socket.inet_ntop(family, socket.inet_pton(family, text))
-    except (OSError, ValueError):
-        return None
+    return socket.inet_ntop(family, packed)
 
 
 def is_local_address(address: str) -> bool:

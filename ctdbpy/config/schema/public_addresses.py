@@ -130,12 +130,9 @@ def _parse_line(line: str) -> ConfiguredAddress | str:
     parsed = parse_address_with_prefix(words[0])
     if isinstance(parsed, str):
         return f"{parsed} INTERFACE" if parsed.endswith("ADDRESS/BITS") else parsed
-    match [] if words[1:] and words[1].startswith("#") else words[1:]:
-        case []:
-            return "the interface is missing; write ADDRESS/BITS INTERFACE[,INTERFACE...]"
-        case [names, *rest]:
-            interfaces = tuple(name for name in names.split(",") if name)
-        case _:
-            raise AssertionError(words)
+    if len(words) < 2 or words[1].startswith("#"):
+        return "the interface is missing; write ADDRESS/BITS INTERFACE[,INTERFACE...]"
+    names, *rest = words[1:]
+    interfaces = tuple(name for name in names.split(",") if name)
     problem = why_not_interfaces(interfaces) if interfaces else "the interface is missing"
     return problem if problem is not None else ConfiguredAddress(*parsed, interfaces, ignored=" ".join(rest))

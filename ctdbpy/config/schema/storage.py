@@ -76,7 +76,7 @@ def detect_driver(table: Path = mounts.MOUNTS) -> str:
 def failover_delay_note(setting: str | None, quorum_lock: str, table: Path = mounts.MOUNTS) -> str:
     """Why the file system will delay a failover, and what to do. "" if it will not, or if that is accepted.
 
-    deciding_lock: the cluster lock if it is the quorum, else "".
+    quorum_lock: the cluster lock if it is the quorum, else "".
     """
     driver = driver_of(setting) or detect_driver(table)
     if setting == NONE or driver not in FILE_SYSTEMS:

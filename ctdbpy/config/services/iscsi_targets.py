@@ -160,13 +160,10 @@ class _Reader:
         return Target(name, number_of(name), address, initiators, user, password, luns)
 
     def _name(self, tree: Tree | None, line: int) -> str:
-        text = self._text(tree, "name")
-        if text is None:
-            self._report_missing(
-                tree, line, "the target has no name; write 'name: iqn.YEAR-MONTH.DOMAIN:WORD'"
-            )
+        if tree is None:
+            self._add_error(line, "the target has no name; write 'name: iqn.YEAR-MONTH.DOMAIN:WORD'")
+        if tree is None or (text := self._text(tree, "name")) is None:
             return ""
-        assert tree is not None
         if _NAME.fullmatch(text) is None or len(text) > _NAME_MAX:
             self._add_error(
                 tree.line,
@@ -184,13 +181,12 @@ class _Reader:
         return text
 
     def _address(self, tree: Tree | None, line: int) -> str:
-        text = self._text(tree, "address")
-        if text is None:
-            self._report_missing(
-                tree, line, "the target has no address; write 'address:' and one of the public addresses"
+        if tree is None:
+            self._add_error(
+                line, "the target has no address; write 'address:' and one of the public addresses"
             )
+        if tree is None or (text := self._text(tree, "address")) is None:
             return ""
-        assert tree is not None
         address = parse_address(text)
         if address is None:
             self._add_error(tree.line, f"'{text}' is not valid: {why_not_an_address(text)}")
@@ -313,26 +309,22 @@ class _Reader:
             )
 
     def _number(self, tree: Tree | None, line: int) -> int:
-        text = self._text(tree, "number")
-        if text is None:
-            self._report_missing(
-                tree, line, "the LUN has no number; write 'number: 1' for the first, and never change it"
+        if tree is None:
+            self._add_error(
+                line, "the LUN has no number; write 'number: 1' for the first, and never change it"
             )
+        if tree is None or (text := self._text(tree, "number")) is None:
             return 0
         if not text.isdecimal() or not 1 <= int(text) <= LUN_MAX:
-            assert tree is not None
             self._add_error(tree.line, f"'{text}' is not the number of a LUN; write one from 1 to {LUN_MAX}")
             return 0
         return int(text)
 
     def _file(self, tree: Tree | None, line: int) -> str:
-        text = self._text(tree, "file")
-        if text is None:
-            self._report_missing(
-                tree, line, "the LUN has no file; write 'file:' and a path on the cluster file system"
-            )
+        if tree is None:
+            self._add_error(line, "the LUN has no file; write 'file:' and a path on the cluster file system")
+        if tree is None or (text := self._text(tree, "file")) is None:
             return ""
-        assert tree is not None
         if not text.startswith("/") or "," in text or not text.isprintable():
             self._add_error(
                 tree.line,
@@ -398,11 +390,6 @@ class _Reader:
     def _check_unique(self, seen: dict[str, int], key: str, line: int, what: str, remedy: str) -> None:
         if seen.setdefault(key, line) != line:
             self._add_error(line, f"{what} is on line {seen[key]} already; {remedy}")
-
-    def _report_missing(self, tree: Tree | None, line: int, text: str) -> None:
-        """Report a missing value. An invalid value in its place (`tree`) has been reported already."""
-        if tree is None:
-            self._add_error(line, text)
 
     def _add_error(self, line: int, text: str) -> None:
         self._problems.append((line, text))

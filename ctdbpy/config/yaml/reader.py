@@ -138,20 +138,18 @@ class _Reader(TreeReader):
     # -- nodes -------------------------------------------------------------------------------------
 
     def _nodes(self, tree: Tree | None, line: int) -> Iterator[ClusterNode]:
-        numbers: dict[int, int] = {}
-        names: dict[str, int] = {}
-        addresses: dict[str, int] = {}
+        seen: dict[str, int] = {}
         found = 0
         for item in self._items(tree, "nodes", "a list of nodes"):
             node = self._node(item)
             if node is None:
                 continue
             found += not node.deleted
-            self._check_unique(numbers, node.number, node.line, f"node number {node.number}")
+            self._check_unique(seen, node.line, f"node number {node.number}")
             if node.name:
-                self._check_unique(names, node.name, node.line, f"node name '{node.name}'")
+                self._check_unique(seen, node.line, f"node name '{node.name}'")
             if not node.deleted:
-                self._check_unique(addresses, node.address, node.line, f"address '{node.address}'")
+                self._check_unique(seen, node.line, f"address '{node.address}'")
             yield node
         if not found and not self._problems:
             self._add_error(
@@ -183,33 +181,23 @@ class _Reader(TreeReader):
         )
         return ""
 
-    def _check_unique(self, seen: dict[str, int] | dict[int, int], key: object, line: int, what: str) -> None:
-        table: dict[object, int] = seen  # type: ignore[assignment]
-        if key in table:
+    def _check_unique(self, seen: dict[str, int], line: int, what: str) -> None:
+        if what in seen:
             self._add_error(
-                line, f"{what} is used by the node on line {table[key]} already; each node has its own"
+                line, f"{what} is used by the node on line {seen[what]} already; each node has its own"
             )
-        else:
-            table[key] = line
+        seen.setdefault(what, line)
 
     def _node(self, tree: Tree) -> ClusterNode | None:
         fields = self._fields(tree, "a node", _NODE_KEYS)
         if not isinstance(tree, Mapping):
             return None
         number = self._number(fields.get("number"), tree.line)
-        name = self._text(fields.get("name"), "name") or ""
-        if name and _NAME.fullmatch(name) is None:
-            self._add_error(
-                fields["name"].line, f"'{name}' is not a name: letters, digits, '-' and '.', not digits alone"
-            )
+        name = self._name(fields, "name")
         deleted = self._boolean(fields.get("deleted"), "deleted")
         settings = tuple(self._settings(fields.get("settings")))
         tunables = tuple(self._tunables(fields.get("tunables")))
-        site = self._text(fields.get("site"), "site") or ""
-        if site and _NAME.fullmatch(site) is None:
-            self._add_error(
-                fields["site"].line, f"'{site}' is not a name: letters, digits, '-' and '.', not digits alone"
-            )
+        site = self._name(fields, "site")
         fences = FenceReader(self._problems).levels(fields.get("fence"))
         address: str | None = DELETED_ADDRESS
         if not deleted:
@@ -217,6 +205,14 @@ class _Reader(TreeReader):
         if number is None or address is None:
             return None
         return ClusterNode(number, address, name, deleted, settings, tunables, fences, site, tree.line)
+
+    def _name(self, fields: dict[str, Tree], key: str) -> str:
+        name = self._text(fields.get(key), key) or ""
+        if name and _NAME.fullmatch(name) is None:
+            self._add_error(
+                fields[key].line, f"'{name}' is not a name: letters, digits, '-' and '.', not digits alone"
+            )
+        return name
 
     def _number(self, tree: Tree | None, line: int) -> int | None:
         if tree is None:
