@@ -42,8 +42,8 @@ def decode(notice: bytes) -> Event:
     ("seen", pnn, state, text), ("lease_lost", text), ("lease_held",), ("paused", seconds),
     ("blocked", pnn, True if the node's heartbeats arrive only over its TCP link),
     ("signatures", pnn, True if the node signs its heartbeats), or
-    ("refused", sender, one of REFUSALS, how many since the guard began). The sender is a node's number, or
-    the address of a host that is not a node.
+    ("refused", sender, one of REJECTION_REASONS, how many since the guard began). The sender is a node's
+    number, or the address of a host that is not a node.
     """
     kind, state, reason, count, pnn, first, second, *extra = NOTICE.unpack(notice)
     if kind == _PEER_STATE:

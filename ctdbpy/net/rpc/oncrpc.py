@@ -343,8 +343,6 @@ def _ignore_unreachable() -> Iterator[None]:
     """Ignore ICMP unreachable errors: the server may answer the next datagram."""
     try:
         yield
-    except TimeoutError:
-        raise
     except OSError as error:
         if error.errno not in _UNREACHABLE:
             raise

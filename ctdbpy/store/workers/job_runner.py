@@ -6,7 +6,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Generator, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import contextmanager
 from typing import Final
 
 from ctdbpy.errors import StoreError
@@ -187,7 +187,6 @@ class JobRunner:
                     self.tdb.transaction_commit(frozen=True)
             case TaskKind.CANCEL:
                 self._require_transaction("cancel")
-                self.in_transaction = False
                 self._cancel()
             case TaskKind.WIPE:
                 self._require_transaction("wipe")
@@ -219,7 +218,6 @@ class JobRunner:
             raise WrongState(f"cannot begin a transaction on {self.database.path!r}: it is not frozen")
         if self.in_transaction:
             # As in upstream's daemon, a second start cancels the first transaction.
-            self.in_transaction = False
             self._cancel()
         if self.tdb.is_in_memory:
             self._rollback_records = dict(self.tdb.traverse())
@@ -233,6 +231,7 @@ class JobRunner:
             self._is_started = True
 
     def _cancel(self) -> None:
+        self.in_transaction = False
         if self._is_started:
             self._is_started = False
             self.tdb.transaction_cancel(frozen=True)
@@ -246,7 +245,6 @@ class JobRunner:
         """Drop merged records and cancel an open transaction. Done before the locks are released."""
         self._merge = None
         if self.in_transaction:
-            self.in_transaction = False
             self._cancel()
         self.is_frozen = False
 
@@ -260,21 +258,18 @@ class JobRunner:
         if not self.in_transaction:
             raise WrongState(f"cannot {verb} {self.database.path!r}: no transaction has begun")
 
-    def _borrow_locks(self) -> AbstractContextManager[None]:
+    @contextmanager
+    def _borrow_locks(self) -> Iterator[None]:
         # Mark the locks, which another process holds for this one. Without that, reading would wait for them.
         # A transaction has them already.
-        if self.is_frozen and not self._is_started and not self.tdb.is_in_memory:
-            return _mark_locked(self.tdb)
-        return nullcontext()
-
-
-@contextmanager
-def _mark_locked(tdb: Tdb) -> Iterator[None]:
-    tdb.lockall_mark()
-    try:
-        yield
-    finally:
-        tdb.lockall_unmark()
+        if not self.is_frozen or self._is_started or self.tdb.is_in_memory:
+            yield
+            return
+        self.tdb.lockall_mark()
+        try:
+            yield
+        finally:
+            self.tdb.lockall_unmark()
 
 
 def status_of(error: Exception) -> int:

@@ -91,14 +91,10 @@ class Waiter:
 def _is_replaced(tdb: Tdb, path: str) -> bool:
     # After a detach, the file may have been removed, and created again under the same name.
     try:
-        return tdb.identity != _identity(path)
+        status = os.stat(path)
+        return tdb.identity != (status.st_dev, status.st_ino)
     except OSError:
         return True
-
-
-def _identity(path: str) -> tuple[int, int]:
-    status = os.stat(path)
-    return status.st_dev, status.st_ino
 
 
 def inherited_socket() -> socket.socket:

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import os
 import struct
+import sys
 from enum import IntEnum
 from typing import Final, NamedTuple
 
@@ -71,7 +72,7 @@ def pop_request(buffer: bytearray) -> WaitRequest | None:
     """Remove the first request from the buffer; None if it is incomplete. Raises ProtocolError."""
     if len(buffer) < 4:
         return None
-    size = int.from_bytes(buffer[:4], "little" if _IS_LITTLE_ENDIAN else "big")
+    size = int.from_bytes(buffer[:4], sys.byteorder)
     if not _REQUEST.size <= size <= REQUEST_SIZE_MAX:
         raise ProtocolError(
             f"cannot decode a lock request: its length is {size}, not {_REQUEST.size} to {REQUEST_SIZE_MAX}"
@@ -105,6 +106,3 @@ def pop_answer(buffer: bytearray) -> WaitAnswer | None:
     answer = WaitAnswer(*_ANSWER.unpack_from(buffer))
     del buffer[:ANSWER_SIZE]
     return answer
-
-
-_IS_LITTLE_ENDIAN: Final = struct.pack("=H", 1) == b"\1\0"

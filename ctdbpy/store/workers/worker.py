@@ -188,12 +188,10 @@ class BulkWorker:
                 data = self._execute(request)
         except JobCancelled:
             status = errno.ECANCELED
-        except StoreError as error:
+        except (StoreError, ProtocolError) as error:
             status = status_of(error)
             text = describe_disk_error(error, request.database.path) if status == errno.EIO else str(error)
             data = text.encode("utf-8", "replace")
-        except ProtocolError as error:
-            status, data = status_of(error), str(error).encode("utf-8", "replace")
         self._queue.running = None
         self._connection.sendall(JobReply(request.job_id, status, True, data).pack())
 
