@@ -9,20 +9,17 @@ from __future__ import annotations
 
 import functools
 import hmac
-import mmap
 import os
 import signal
-import socket
 import sys
 from collections.abc import Callable
 
 from ctdbpy.daemon.helpers.fencer.ciphers import BLOCK_BYTES, AesCbc
 from ctdbpy.daemon.helpers.fencer.devices import NetworkDevice
 from ctdbpy.daemon.helpers.fencer.handshake import receive
-from ctdbpy.daemon.helpers.fencer.ipc import TO_DAEMON, TO_FENCER, FencerHello, LogLine, pack
+from ctdbpy.daemon.helpers.fencer.ipc import FencerHello, LogLine
 from ctdbpy.daemon.helpers.fencer.loop import FencerLoop
 from ctdbpy.daemon.helpers.fencer.memory import reserve
-from ctdbpy.daemon.helpers.fencer.shared_memory import MEMORY_BYTES, Mailbox
 from ctdbpy.errors import HostError
 from ctdbpy.host.process.realtime import URGENT, lock_memory, raise_priority, set_io_flusher
 
@@ -31,24 +28,20 @@ def main(descriptor: int) -> int:
     """Serve the daemon until it ends."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
-    daemon = socket.socket(fileno=descriptor)
-    received = receive(daemon, 3)
+    received = receive(descriptor, 3)
     if received is None:
         return 0
-    hello, descriptors = received
+    daemon, hello, _other_fds = received
     assert isinstance(hello, FencerHello)
-    memory = mmap.mmap(descriptors[0], MEMORY_BYTES)
-    requests = Mailbox(memory, TO_FENCER, descriptors[1])
-    replies = Mailbox(memory, TO_DAEMON, descriptors[2])
     cipher: Callable[[], AesCbc] = functools.cache(AesCbc)
     devices = [NetworkDevice(device, cipher) for device in hello.devices]
     if any(device.kind == "ipmi" for device in hello.devices):
         _warm_up(cipher)
-    loop = FencerLoop(daemon, requests, replies, devices)
+    loop = FencerLoop(daemon, devices)
     reserve()
     if hello.realtime:
         for outcome in (lock_memory(), raise_priority(URGENT), set_io_flusher()):
-            replies.write(pack(LogLine(outcome.succeeded, outcome.text)))
+            daemon.send(LogLine(outcome.succeeded, outcome.text))
     loop.run()
     return 0
 

@@ -12,43 +12,19 @@ import mmap
 import os
 import select
 import signal
-import socket
 import struct
 import sys
 import time
 from typing import Final
 
-from ctdbpy.core.fencing.disk_heartbeat import (
-    READ_INTERVAL_S,
-    DiskHeartbeatProtocol,
-    Event,
-    KillDaemon,
-    PeerChanged,
-    SelfFenceConfirmed,
-    SlotConflict,
-)
+from ctdbpy.core.fencing import disk_heartbeat
+from ctdbpy.core.fencing.disk_heartbeat import READ_INTERVAL_S, DiskHeartbeatProtocol
 from ctdbpy.core.inputs import DiskPeerState
+from ctdbpy.daemon.helpers.fencer import ipc
 from ctdbpy.daemon.helpers.fencer.disk_file import DiskFile
-from ctdbpy.daemon.helpers.fencer.handshake import receive
-from ctdbpy.daemon.helpers.fencer.ipc import (
-    TO_DAEMON,
-    TO_FENCER,
-    CancelRequest,
-    DiskHello,
-    DiskIoResult,
-    DiskNodeState,
-    DiskPeerChanged,
-    DiskShutdown,
-    FenceAction,
-    FenceReply,
-    FenceRequest,
-    LogLine,
-    Message,
-    pack,
-    pop_messages,
-)
+from ctdbpy.daemon.helpers.fencer.handshake import DaemonChannel, receive
+from ctdbpy.daemon.helpers.fencer.ipc import FenceReply, LogLine
 from ctdbpy.daemon.helpers.fencer.memory import reserve
-from ctdbpy.daemon.helpers.fencer.shared_memory import MEMORY_BYTES, Mailbox
 from ctdbpy.errors import HostError
 from ctdbpy.host.process.realtime import URGENT, lock_memory, raise_priority, set_io_flusher
 
@@ -68,38 +44,27 @@ _POWER: Final = {
 class DiskHeartbeatLoop:
     """Reads and writes the disk, until the daemon has exited and the others know it."""
 
-    def __init__(
-        self,
-        hello: DiskHello,
-        daemon: socket.socket,
-        daemon_fd: int,
-        lease: mmap.mmap,
-        requests: Mailbox,
-        replies: Mailbox,
-    ) -> None:
+    def __init__(self, hello: ipc.DiskHello, daemon: DaemonChannel, daemon_fd: int, lease: mmap.mmap) -> None:
         self._daemon = daemon
         #: A pidfd of the daemon.
         self._daemon_fd = daemon_fd
         self._lease = lease
-        self._requests = requests
-        self._replies = replies
         self._pnn = hello.pnn
         self._disk = DiskFile(hello.path)
         self._protocol = DiskHeartbeatProtocol(hello.pnn, int.from_bytes(os.urandom(8), "little"))
         self._node_count = hello.pnn + 1
-        self._received = bytearray()
         self._exit_at_s: float | None = None
 
     def run(self) -> None:
-        """Read and write the disk every READ_S, and immediately after a request from the daemon."""
+        """Read and write the disk every READ_INTERVAL_S, and immediately after a request from the daemon."""
         poll = select.poll()
-        poll.register(self._daemon, select.POLLIN)
-        poll.register(self._requests.wake_fd, select.POLLIN)
+        poll.register(self._daemon.socket, select.POLLIN)
+        poll.register(self._daemon.requests.wake_fd, select.POLLIN)
         while True:
             for fd, _events in poll.poll(READ_INTERVAL_S * 1000):
-                if fd == self._daemon.fileno():
+                if fd == self._daemon.socket.fileno():
                     # The daemon sends nothing there, so it has ended.
-                    poll.unregister(self._daemon)
+                    poll.unregister(self._daemon.socket)
                     self._protocol.mark_exited()
                     self._exit_at_s = self._exit_at_s or time.monotonic() + LINGER_S
             self._handle_requests()
@@ -108,20 +73,19 @@ class DiskHeartbeatLoop:
                 return
 
     def _handle_requests(self) -> None:
-        self._received += self._requests.read()
-        for message in pop_messages(self._received):
+        for message in self._daemon.read():
             match message:
-                case DiskNodeState(nodes, quiesced):
+                case ipc.DiskNodeState(nodes, quiesced):
                     self._node_count = max(nodes, self._pnn + 1)
                     self._protocol.set_state(quiesced=quiesced)
-                case FenceRequest(number, pnn, FenceAction.OFF):
+                case ipc.FenceRequest(number, pnn, ipc.FenceAction.OFF):
                     self._protocol.request_self_fence(number, pnn)
-                case FenceRequest(number, pnn):
-                    self._send(self._state_of(number, pnn))
-                case CancelRequest(number):
+                case ipc.FenceRequest(number, pnn):
+                    self._daemon.send(self._state_of(number, pnn))
+                case ipc.CancelRequest(number):
                     self._protocol.cancel_request(number)
-                    self._send(FenceReply(number, error="it was cancelled"))
-                case DiskShutdown():
+                    self._daemon.send(FenceReply(number, error="it was cancelled"))
+                case ipc.DiskShutdown():
                     self._protocol.mark_exited()
                     self._exit_at_s = time.monotonic()
                 case _:
@@ -151,42 +115,32 @@ class DiskHeartbeatLoop:
             if (slot := self._protocol.to_write(time.monotonic())) is not None:
                 self._disk.write(slot)
         except HostError as error:
-            self._send(DiskIoResult(str(error)))
+            self._daemon.send(ipc.DiskIoResult(str(error)))
         except OSError as error:
             self._disk.close()
-            self._send(DiskIoResult(f"cannot use the shared disk: {error.strerror}"))
+            self._daemon.send(ipc.DiskIoResult(f"cannot use the shared disk: {error.strerror}"))
         else:
             if slot is not None:
-                self._send(DiskIoResult())
+                self._daemon.send(ipc.DiskIoResult())
 
     def _has_lease(self) -> bool:
         (until_us,) = _LEASE.unpack_from(self._lease)
         return bool(until_us == 0 or until_us > time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1000)
 
-    def _handle_event(self, event: Event) -> None:
+    def _handle_event(self, event: disk_heartbeat.Event) -> None:
         match event:
-            case PeerChanged(pnn, peer_state):
-                self._send(DiskPeerChanged(pnn, peer_state.value))
-            case SelfFenceConfirmed(number):
-                self._send(FenceReply(number, state="off"))
-            case SlotConflict():
-                self._send(
-                    LogLine(
-                        False,
-                        f"another host writes into the block of node {self._pnn}: do two clusters use this "
-                        "disk, or "
-                        "do two nodes have one number?",
-                    )
-                )
-            case KillDaemon():
-                self._send(
-                    LogLine(False, "killing the hung daemon, because other nodes ask this node to self-fence")
-                )
+            case disk_heartbeat.PeerChanged(pnn, peer_state):
+                self._daemon.send(ipc.DiskPeerChanged(pnn, peer_state.value))
+            case disk_heartbeat.SelfFenceConfirmed(number):
+                self._daemon.send(FenceReply(number, state="off"))
+            case disk_heartbeat.SlotConflict():
+                problem = f"another host writes into the block of node {self._pnn}"
+                causes = "do two clusters use this disk, or do two nodes have one number?"
+                self._daemon.send(LogLine(False, f"{problem}: {causes}"))
+            case disk_heartbeat.KillDaemon():
+                text = "killing the hung daemon, because other nodes ask this node to self-fence"
+                self._daemon.send(LogLine(False, text))
                 signal.pidfd_send_signal(self._daemon_fd, signal.SIGKILL)
-
-    def _send(self, message: Message) -> None:
-        # If the mailbox is full, the message is dropped: the heartbeat must not wait for the daemon.
-        self._replies.write(pack(message))
 
 
 def main(descriptor: int) -> int:
@@ -196,21 +150,17 @@ def main(descriptor: int) -> int:
     daemon_fd = os.pidfd_open(os.getppid())
     # Helpers are normally killed when the daemon dies. This one must survive to tell the other nodes.
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, 0, 0, 0, 0)
-    daemon = socket.socket(fileno=descriptor)
-    received = receive(daemon, 4)
+    received = receive(descriptor, 4)
     if received is None:
         return 0
-    hello, (memory_fd, requests_fd, replies_fd, lease_fd) = received
-    assert isinstance(hello, DiskHello)
-    memory = mmap.mmap(memory_fd, MEMORY_BYTES)
-    requests = Mailbox(memory, TO_FENCER, requests_fd)
-    replies = Mailbox(memory, TO_DAEMON, replies_fd)
+    daemon, hello, (lease_fd,) = received
+    assert isinstance(hello, ipc.DiskHello)
     lease = mmap.mmap(lease_fd, mmap.PAGESIZE, prot=mmap.PROT_READ)
-    heartbeat = DiskHeartbeatLoop(hello, daemon, daemon_fd, lease, requests, replies)
+    heartbeat = DiskHeartbeatLoop(hello, daemon, daemon_fd, lease)
     reserve()
     if hello.realtime:
         for outcome in (lock_memory(), raise_priority(URGENT), set_io_flusher()):
-            replies.write(pack(LogLine(outcome.succeeded, outcome.text)))
+            daemon.send(LogLine(outcome.succeeded, outcome.text))
     heartbeat.run()
     return 0
 

@@ -28,6 +28,11 @@ class DiskFile:
 
     def open(self) -> None:
         """Open the disk, and check that it contains no foreign data. Raises HostError."""
+        if problem := self._open_and_check():
+            self.close()
+            raise HostError(f"cannot use '{self._path}' for the disk heartbeat: {problem}")
+
+    def _open_and_check(self) -> str:
         flags = os.O_RDWR | os.O_DSYNC | os.O_CLOEXEC
         try:
             try:
@@ -39,23 +44,14 @@ class DiskFile:
                 self._fd = os.open(self._path, flags)
             size = os.preadv(self._fd, [self._view], 0)
         except OSError as error:
-            self.close()
             hint = f"; {_CREATE_HINT}" if error.errno == errno.ENOENT else ""
-            raise HostError(
-                f"cannot use '{self._path}' for the disk heartbeat: {error.strerror}{hint}"
-            ) from None
+            return f"{error.strerror}{hint}"
         if size < AREA_BYTES:
-            self.close()
-            raise HostError(
-                f"cannot use '{self._path}' for the disk heartbeat: it has less than 1 MiB; {_CREATE_HINT}"
-            )
+            return f"it has less than 1 MiB; {_CREATE_HINT}"
         for start in range(0, AREA_BYTES, BLOCK_BYTES):
             if not is_ours(bytes(self._view[start : start + BLOCK_BYTES])):
-                self.close()
-                raise HostError(
-                    f"cannot use '{self._path}' for the disk heartbeat: it has other data at byte {start}. "
-                    f"Name another device, or {_CREATE_HINT}"
-                )
+                return f"it has other data at byte {start}. Name another device, or {_CREATE_HINT}"
+        return ""
 
     @property
     def is_open(self) -> bool:

@@ -13,7 +13,7 @@ import json
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from enum import Enum
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 #: Directions of the mailboxes.
 TO_FENCER: Final = 0
@@ -135,21 +135,7 @@ Message = (
     | DiskIoResult
     | DiskPeerChanged
 )
-_KINDS: Final = {
-    kind.__name__: kind
-    for kind in (
-        FencerHello,
-        FenceRequest,
-        CancelRequest,
-        FenceReply,
-        LogLine,
-        DiskHello,
-        DiskNodeState,
-        DiskShutdown,
-        DiskIoResult,
-        DiskPeerChanged,
-    )
-}
+_KINDS: Final = {kind.__name__: kind for kind in get_args(Message)}
 
 
 def pack(message: Message) -> bytes:

@@ -77,6 +77,9 @@ class _Suite:
     digest: str
     signature_bytes: int
 
+    def sign(self, key: bytes, data: bytes) -> bytes:
+        return hmac.digest(key, data, self.digest)
+
 
 #: Suite 3 is the one that all controllers have to support, but some administrators allow only suite 17.
 _SUITES: Final = (_Suite(1, 1, "sha1", 12), _Suite(3, 4, "sha256", 16))
@@ -91,6 +94,9 @@ class _Session:
     cipher_key: bytes
     sequence: int = 0
     request: int = 0
+
+    def signature(self, data: bytes) -> bytes:
+        return self.suite.sign(self.integrity_key, data)[: self.suite.signature_bytes]
 
 
 class Bmc:
@@ -178,24 +184,24 @@ class Bmc:
         _check(answer, 40)
         bmc_random, bmc_guid = answer[8:24], answer[24:40]
         ids = struct.pack("<II", console_id, bmc_id)
-        auth_code = self._sign(suite, self._password, ids + console_random + bmc_random + bmc_guid + user)
+        auth_code = suite.sign(self._password, ids + console_random + bmc_random + bmc_guid + user)
         if not hmac.compare_digest(auth_code, answer[40 : 40 + len(auth_code)]):
             self._abort = _handshake_packet(_RAKP_3, struct.pack("<xB2xI", _INVALID_AUTH_CODE, bmc_id))
             raise DeviceError("the password is wrong, or another device answers")
 
-        auth_code = self._sign(suite, self._password, bmc_random + struct.pack("<I", console_id) + user)
-        secret = self._sign(suite, self._key, console_random + bmc_random + user)
+        auth_code = suite.sign(self._password, bmc_random + struct.pack("<I", console_id) + user)
+        secret = suite.sign(self._key, console_random + bmc_random + user)
         # The controller has a session from the next message on, even if its answer is lost.
         self._session = _Session(
             suite,
             console_id,
             bmc_id,
-            integrity_key=self._sign(suite, secret, bytes((1,)) * 20),
-            cipher_key=self._sign(suite, secret, bytes((2,)) * 20)[:BLOCK_BYTES],
+            integrity_key=suite.sign(secret, bytes((1,)) * 20),
+            cipher_key=suite.sign(secret, bytes((2,)) * 20)[:BLOCK_BYTES],
         )
         answer = yield from self._handshake(_RAKP_3, _RAKP_4, struct.pack("<3xI", bmc_id) + auth_code)
         _check(answer, 8)
-        auth_code = self._sign(suite, secret, console_random + struct.pack("<I", bmc_id) + bmc_guid)
+        auth_code = suite.sign(secret, console_random + struct.pack("<I", bmc_id) + bmc_guid)
         if not hmac.compare_digest(auth_code[: suite.signature_bytes], answer[8 : 8 + suite.signature_bytes]):
             raise DeviceError("the password is right, but it has another IPMI key (Kg); see 'key file'")
         return True
@@ -210,9 +216,6 @@ class Bmc:
             return body if body is not None and len(body) >= 2 and body[:1] == tag else None
 
         return (yield from exchange(lambda: request, read, (self._timeout_s,)))
-
-    def _sign(self, suite: _Suite, key: bytes, data: bytes) -> bytes:
-        return hmac.digest(key, data, suite.digest)
 
     # -- commands ---------------------------------------------------------------------------------------
 
@@ -251,11 +254,7 @@ class Bmc:
         )
         padding = -(len(head) + len(payload) + 2) % 4
         signed = head + payload + b"\xff" * padding + bytes((padding, 7))
-        return (
-            _RMCP
-            + signed
-            + self._sign(session.suite, session.integrity_key, signed)[: session.suite.signature_bytes]
-        )
+        return _RMCP + signed + session.signature(signed)
 
     def _verify_and_decrypt(self, session: _Session, data: bytes) -> bytes | None:
         """The message in a datagram of this session. None if it is not one, or if its signature is wrong."""
@@ -266,9 +265,7 @@ class Bmc:
         if _HEADER.unpack_from(data, len(_RMCP))[2] != session.console_id:
             return None
         signed, signature = data[len(_RMCP) : -size], data[-size:]
-        if not hmac.compare_digest(
-            self._sign(session.suite, session.integrity_key, signed)[:size], signature
-        ):
+        if not hmac.compare_digest(session.signature(signed), signature):
             return None
         text = self._cipher.decrypt(session.cipher_key, payload[:BLOCK_BYTES], payload[BLOCK_BYTES:])
         return text[: len(text) - 1 - text[-1]]

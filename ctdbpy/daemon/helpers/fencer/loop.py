@@ -6,7 +6,6 @@ from __future__ import annotations
 import errno
 import gc
 import select
-import socket
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -23,15 +22,8 @@ from ctdbpy.daemon.helpers.fencer.device_protocol import (
     switch,
 )
 from ctdbpy.daemon.helpers.fencer.devices import NetworkDevice
-from ctdbpy.daemon.helpers.fencer.ipc import (
-    CancelRequest,
-    FenceAction,
-    FenceReply,
-    FenceRequest,
-    pack,
-    pop_messages,
-)
-from ctdbpy.daemon.helpers.fencer.shared_memory import Mailbox
+from ctdbpy.daemon.helpers.fencer.handshake import DaemonChannel
+from ctdbpy.daemon.helpers.fencer.ipc import CancelRequest, FenceAction, FenceReply, FenceRequest
 
 DATAGRAM_BYTES: Final = 2048
 #: The kernel had no memory for a datagram. It is sent again after SEND_RETRY_S.
@@ -55,22 +47,13 @@ class _Job:
 class FencerLoop:
     """Call `run`; it returns when the daemon's end of the socket is closed."""
 
-    def __init__(
-        self,
-        daemon: socket.socket,
-        requests: Mailbox,
-        replies: Mailbox,
-        devices: Sequence[NetworkDevice],
-    ) -> None:
+    def __init__(self, daemon: DaemonChannel, devices: Sequence[NetworkDevice]) -> None:
         self._daemon = daemon
-        self._requests = requests
-        self._replies = replies
         self._devices = devices
         self._jobs: dict[int, _Job] = {}
-        self._received = bytearray()
         self._poll = select.poll()
-        self._poll.register(daemon, select.POLLIN)
-        self._poll.register(requests.wake_fd, select.POLLIN)
+        self._poll.register(daemon.socket, select.POLLIN)
+        self._poll.register(daemon.requests.wake_fd, select.POLLIN)
 
     def run(self) -> None:
         """Serve the daemon until it ends."""
@@ -81,9 +64,9 @@ class FencerLoop:
                 gc.collect()
             timeout_ms = max(0.0, min(waits)) * 1000 if waits else None
             for fd, _events in self._poll.poll(timeout_ms):
-                if fd == self._daemon.fileno():
+                if fd == self._daemon.socket.fileno():
                     return
-                if fd == self._requests.wake_fd:
+                if fd == self._daemon.requests.wake_fd:
                     self._handle_requests()
                 elif (job := self._job_for_fd(fd)) is not None:
                     self._receive(job)
@@ -97,8 +80,7 @@ class FencerLoop:
                     self._advance(job, None)
 
     def _handle_requests(self) -> None:
-        self._received += self._requests.read()
-        for message in pop_messages(self._received):
+        for message in self._daemon.read():
             match message:
                 case FenceRequest():
                     self._begin(message)
@@ -126,7 +108,7 @@ class FencerLoop:
             power = device.new_session()
             device.connect()
         except DeviceError as error:
-            self._reply(FenceReply(request.request_id, error=str(error)))
+            self._daemon.send(FenceReply(request.request_id, error=str(error)))
             return
         exchange = (
             status(power)
@@ -191,7 +173,7 @@ class FencerLoop:
     def _finish(self, job: _Job, answer: FenceReply) -> None:
         job.exchange.close()
         del self._jobs[job.request.request_id]
-        self._reply(answer)
+        self._daemon.send(answer)
         self._log_out(job, job.power.close())
 
     def _log_out(self, job: _Job, logout: bytes | None) -> None:
@@ -201,6 +183,3 @@ class FencerLoop:
                 job.device.socket.send(logout)
         self._poll.unregister(job.device.socket)
         job.device.change_port()
-
-    def _reply(self, answer: FenceReply) -> None:
-        self._replies.write(pack(answer))
