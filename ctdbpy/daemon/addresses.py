@@ -14,17 +14,8 @@ import signal
 from collections.abc import Callable, Iterable
 from typing import Final, Protocol
 
-from ctdbpy.core import effects
-from ctdbpy.core.inputs import (
-    AddressDone,
-    AddressesSilenced,
-    ConnectionsEnded,
-    DuplicateIpDetected,
-    HostAddress,
-    Input,
-    InterfacesChanged,
-    LinkState,
-)
+from ctdbpy.core import effects, inputs
+from ctdbpy.core.inputs import HostAddress, Input, LinkState
 from ctdbpy.daemon.processes.helper_process import HelperProcess, RestartBackoff
 from ctdbpy.host.process.children import Children
 from ctdbpy.wire.addresses import Connection, SockAddr
@@ -179,7 +170,7 @@ class AddressHelper:
                     self._held.pop(address, None)
             case _:
                 pass
-        self._on_input(AddressDone(operation_id, error))
+        self._on_input(inputs.AddressDone(operation_id, error))
 
     def _handle_line(self, line: str) -> None:
         verb, _, rest = line.partition(" ")
@@ -188,14 +179,14 @@ class AddressHelper:
                 number, _, error = rest.partition(" ")
                 self._complete(int(number), error)
             case "ended":
-                self._on_input(ConnectionsEnded(parse_connections(rest)))
+                self._on_input(inputs.ConnectionsEnded(parse_connections(rest)))
             case "silenced":
-                self._on_input(AddressesSilenced(rest))
+                self._on_input(inputs.AddressesSilenced(rest))
             case "snapshot":
                 self._on_input(parse_snapshot(rest))
             case "duplicate":
                 address, _, hardware_address = rest.partition(" ")
-                self._on_input(DuplicateIpDetected(address, hardware_address))
+                self._on_input(inputs.DuplicateIpDetected(address, hardware_address))
             case "log":
                 log.warning("addresses: %s", rest)
             case _:
@@ -261,14 +252,14 @@ class FakeAddresses:
                 pass
             case _:
                 return
-        self._loop.call_soon(self._on_input, AddressDone(operation_id))
+        self._loop.call_soon(self._on_input, inputs.AddressDone(operation_id))
         self._loop.call_soon(self._report_snapshot)
 
     def _report_snapshot(self) -> None:
-        self._on_input(InterfacesChanged(self._links, tuple(self._assigned.values())))
+        self._on_input(inputs.InterfacesChanged(self._links, tuple(self._assigned.values())))
 
 
-def parse_snapshot(text: str) -> InterfacesChanged:
+def parse_snapshot(text: str) -> inputs.InterfacesChanged:
     """Decode the helper's line `snapshot`: the host's interfaces and addresses."""
     links: list[LinkState] = []
     addresses: list[HostAddress] = []
@@ -280,7 +271,7 @@ def parse_snapshot(text: str) -> InterfacesChanged:
         else:
             name, _, is_up = word.rpartition("=")
             links.append(LinkState(name, is_up == "1"))
-    return InterfacesChanged(tuple(links), tuple(addresses))
+    return inputs.InterfacesChanged(tuple(links), tuple(addresses))
 
 
 def parse_connections(text: str) -> tuple[Connection, ...]:

@@ -15,14 +15,15 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from ctdbpy.config.schema.cluster_lock import local_mount_of
 from ctdbpy.core.effects import AcquireLock, WriteLockValue
 from ctdbpy.core.inputs import Input, LockAnswered, LockLost, LockOutcome, LockStalled, LockValueWritten
 from ctdbpy.daemon.helpers.lock_helper import HELD, LINE_BYTES_MAX
+from ctdbpy.daemon.loop.tasks import Spawn
 from ctdbpy.daemon.processes.helper_process import HelperProcess
 from ctdbpy.errors import HostError
 from ctdbpy.host.process.children import Child, Children, split_command
@@ -123,7 +124,7 @@ class ClusterLocks:
         children: Children,
         step: Callable[[Input], None],
         log: Callable[[str], None],
-        spawn: Callable[[str, Coroutine[Any, Any, None]], object],
+        spawn: Spawn,
         *,
         hang_s: float,
         slow_s: float = LOCK_KEPT_S,

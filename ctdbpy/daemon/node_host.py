@@ -11,10 +11,10 @@ import errno
 import logging
 import os
 import signal
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.effects import LogLevel
@@ -31,6 +31,7 @@ from ctdbpy.daemon.files.history_file import HistoryFile
 from ctdbpy.daemon.files.key_file import KeyFile
 from ctdbpy.daemon.files.quorum_file import QuorumFile
 from ctdbpy.daemon.guard import Guard
+from ctdbpy.daemon.loop.tasks import Spawn
 from ctdbpy.errors import ConfigError, StoreError
 from ctdbpy.host.logging.logs import python_level
 from ctdbpy.host.process.sd_notify import Notifier
@@ -68,7 +69,7 @@ class NodeHost:
     write_log_level: Callable[[int], None]
     #: The version that keepalives carry: (major << 16) | minor.
     version: int
-    spawn: Callable[[str, Coroutine[Any, Any, None]], asyncio.Task[None]]
+    spawn: Spawn
     #: Gives the core an input.
     step: Callable[[inputs.Input], None]
     exited: asyncio.Future[effects.Exit]

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from ctdbpy.daemon.loop.tasks import Spawn
 from ctdbpy.store.tdb import MUTEX_LOCKING, Tdb
 
 #: Shorter waits are not logged. Longer ones are logged at this interval.
@@ -48,7 +49,7 @@ class LockWaitMonitor:
         script: Path | None,
         run: Callable[[list[str]], Coroutine[Any, Any, None]],
         log: Callable[[str], None],
-        spawn: Callable[[str, Coroutine[Any, Any, None]], object],
+        spawn: Spawn,
     ) -> None:
         self._waits = waits
         self._script = script

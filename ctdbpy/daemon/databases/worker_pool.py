@@ -30,25 +30,8 @@ from ctdbpy.daemon.databases.traverse_throttle import DELAY_S, TraverseThrottle
 from ctdbpy.daemon.databases.worker import WorkerProcess
 from ctdbpy.daemon.loop.poller import BEHIND_BYTES
 from ctdbpy.errors import HostError, StoreError
-from ctdbpy.store.workers.jobs import (
-    Digest,
-    Gather,
-    HandlesUpdate,
-    JobDatabase,
-    JobReply,
-    JobRequest,
-    KeepCopy,
-    Merge,
-    PullRecords,
-    PushRecords,
-    SimpleTask,
-    Spread,
-    Task,
-    TaskKind,
-    Traverse,
-    Update,
-    VacuumScan,
-)
+from ctdbpy.store.workers import jobs
+from ctdbpy.store.workers.jobs import JobDatabase, JobReply, JobRequest, SimpleTask, TaskKind
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.records import RecordHeader
 
@@ -324,32 +307,32 @@ class WorkerPool:
         flags = self._records.flags(db_id)
         return JobDatabase(tdb.path, tdb.flags, db_id, not flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED))
 
-    def _build_task(self, job: StartJob) -> Task:
+    def _build_task(self, job: StartJob) -> jobs.Task:
         match job.kind:
             case JobKind.UPDATE:
-                return Update(job.data, self._pnn, self._records.lmasters)
+                return jobs.Update(job.data, self._pnn, self._records.lmasters)
             case JobKind.HANDLES_UPDATE:
-                return HandlesUpdate(job.data, self._pnn, self._records.lmasters)
+                return jobs.HandlesUpdate(job.data, self._pnn, self._records.lmasters)
             case JobKind.PUSH:
-                return PushRecords(job.data, self._pnn, self._records.lmasters)
+                return jobs.PushRecords(job.data, self._pnn, self._records.lmasters)
             case JobKind.TRAVERSE:
                 reqid, owner, with_empty = _TRAVERSE.unpack(job.data)
-                return Traverse(reqid, owner, bool(with_empty))
+                return jobs.Traverse(reqid, owner, bool(with_empty))
             case JobKind.PULL:
                 lmaster, limit = _PULL.unpack(job.data)
-                return PullRecords(lmaster, self._records.lmasters, limit)
+                return jobs.PullRecords(lmaster, self._records.lmasters, limit)
             case JobKind.GATHER:
-                return Gather(self._pnn, bool(job.data[0]))
+                return jobs.Gather(self._pnn, bool(job.data[0]))
             case JobKind.MERGE:
-                return Merge(job.data, job.pnn)
+                return jobs.Merge(job.data, job.pnn)
             case JobKind.SPREAD:
-                return Spread(self._pnn, self._records.lmasters, _U32.unpack(job.data)[0])
+                return jobs.Spread(self._pnn, self._records.lmasters, _U32.unpack(job.data)[0])
             case JobKind.DIGEST:
-                return Digest(job.data)
+                return jobs.Digest(job.data)
             case JobKind.KEEP:
-                return KeepCopy.unpack(job.data)
+                return jobs.KeepCopy.unpack(job.data)
             case JobKind.VACUUM_SCAN:
-                return VacuumScan(self._pnn)
+                return jobs.VacuumScan(self._pnn)
             case _:
                 return SimpleTask(_KINDS_WITHOUT_ARGS[job.kind])
 

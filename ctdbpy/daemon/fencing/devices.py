@@ -13,10 +13,10 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from ctdbpy.config.parsing.files import read_secret
 from ctdbpy.config.schema.fence_devices import PDU_MODELS, FenceDevice, FenceKind
@@ -24,6 +24,7 @@ from ctdbpy.daemon.fencing.disk_heartbeat import DiskHeartbeat
 from ctdbpy.daemon.fencing.fencer import Fencer
 from ctdbpy.daemon.fencing.storage import StorageDriverClient
 from ctdbpy.daemon.helpers.fencer.ipc import Device, FenceAction, FenceReply
+from ctdbpy.daemon.loop.tasks import Spawn
 from ctdbpy.errors import ConfigError, HostError
 from ctdbpy.host.process.children import Child, ChildExit, Children, split_command
 
@@ -71,7 +72,7 @@ class FenceDevices:
         children: Children,
         fencer: Fencer,
         disk: DiskHeartbeat | None,
-        spawn: Callable[[str, Coroutine[Any, Any, None]], object],
+        spawn: Spawn,
         storage: StorageDriverClient | None = None,
     ) -> None:
         self._storage = storage

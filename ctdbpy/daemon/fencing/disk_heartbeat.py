@@ -14,16 +14,8 @@ from typing import Final
 from ctdbpy.core import inputs
 from ctdbpy.core.fencing.disk_heartbeat import WRITE_INTERVAL_S, disk_timeout_s, path_state
 from ctdbpy.core.inputs import DiskPeerState, DiskState
-from ctdbpy.daemon.helpers.fencer.ipc import (
-    DiskHello,
-    DiskIoResult,
-    DiskNodeState,
-    DiskPeerChanged,
-    DiskShutdown,
-    FenceAction,
-    FenceReply,
-    Message,
-)
+from ctdbpy.daemon.helpers.fencer import ipc
+from ctdbpy.daemon.helpers.fencer.ipc import FenceAction, FenceReply
 from ctdbpy.daemon.processes.reserved_process import PreallocatedProcess
 from ctdbpy.host.process.children import Children
 from ctdbpy.wire.timeouts import pause_allowance_s
@@ -49,7 +41,7 @@ class DiskHeartbeat:
         self._on_input = on_input
         self._path = path
         self._configured_threshold = self._threshold = threshold
-        self._hello = DiskHello(path or "", pnn, realtime)
+        self._hello = ipc.DiskHello(path or "", pnn, realtime)
         self._lease_fd = lease_fd
         self._process = PreallocatedProcess(
             children,
@@ -80,7 +72,7 @@ class DiskHeartbeat:
         if self._check_timer is not None:
             self._check_timer.cancel()
             self._check_timer = None
-        self._process.send(DiskShutdown())
+        self._process.send(ipc.DiskShutdown())
         self._process.stop("this daemon ends", kill=False)
 
     def set_limits(self, tunables: Mapping[str, int]) -> None:
@@ -116,17 +108,17 @@ class DiskHeartbeat:
         return await self._process.request(pnn, action, timeout_s, register_cancel, kill=False)
 
     def _send_state(self) -> None:
-        self._process.send(DiskNodeState(self._highest_pnn + 1, self._is_quiesced))
+        self._process.send(ipc.DiskNodeState(self._highest_pnn + 1, self._is_quiesced))
 
-    def _handle_message(self, message: Message) -> None:
+    def _handle_message(self, message: ipc.Message) -> None:
         match message:
-            case DiskIoResult(error):
+            case ipc.DiskIoResult(error):
                 self._error = error
                 if not error:
                     self._last_success_s = self._loop.time()
                     self._has_worked = True
                 self._evaluate()
-            case DiskPeerChanged(pnn, peer_state):
+            case ipc.DiskPeerChanged(pnn, peer_state):
                 self._on_input(inputs.DiskPeerChanged(pnn, DiskPeerState(peer_state)))
             case _:
                 pass

@@ -9,15 +9,16 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind, FenceLevels
 from ctdbpy.core.effects import CheckFence, Fence
 from ctdbpy.core.inputs import DeviceState, FenceChecked, Fenced, Input
 from ctdbpy.daemon.fencing.devices import FenceDevices, FenceOperation
 from ctdbpy.daemon.helpers.fencer.ipc import FenceAction, FenceReply
+from ctdbpy.daemon.loop.tasks import Spawn
 
 #: A fence that would start later than this after the decision is aborted: this host or daemon was paused, and
 #: another node may be the leader by now.
@@ -33,7 +34,7 @@ class FenceRunner:
         self,
         devices: FenceDevices,
         step: Callable[[Input], None],
-        spawn: Callable[[str, Coroutine[Any, Any, None]], object],
+        spawn: Spawn,
         *,
         may_serve: Callable[[], bool],
         clock: Callable[[], float] = lambda: time.clock_gettime(time.CLOCK_BOOTTIME),

@@ -6,12 +6,13 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from ctdbpy.config.schema.storage import GLUSTERFS, driver_of
 from ctdbpy.core.effects import DisconnectStorage, ReleaseNode
 from ctdbpy.core.inputs import Input, StorageDisconnected, StoragePrepared, StorageProbed
+from ctdbpy.daemon.loop.tasks import Spawn
 from ctdbpy.daemon.processes.helper_process import HelperProcess
 from ctdbpy.errors import HostError
 from ctdbpy.host.process.children import Children
@@ -33,7 +34,7 @@ class StorageDriverClient:
         self,
         children: Children,
         step: Callable[[Input], None],
-        spawn: Callable[[str, Coroutine[Any, Any, None]], object],
+        spawn: Spawn,
         *,
         setting: str | None,
         timeout_s: float,

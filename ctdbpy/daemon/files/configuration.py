@@ -14,12 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.config.configuration import (
-    Configuration,
-    host_problems,
-    host_warnings,
-    setting_location,
-)
+from ctdbpy.config.configuration import Configuration, host_problems, host_warnings, setting_location
 from ctdbpy.config.facts import FILES, facts_of, format_facts
 from ctdbpy.config.legacy.home_nodes import load_home_nodes
 from ctdbpy.config.legacy.script_options import format_script_options
@@ -42,14 +37,8 @@ from ctdbpy.daemon.files.rollback_file import RollbackFile
 from ctdbpy.errors import ConfigError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.host.ip.addresses import primary_name
-from ctdbpy.wire.extensions import (
-    CONFIGURATION_TEXT_MAX,
-    GIVEN_FILE,
-    NEEDS_ADMINISTRATOR,
-    ConfigurationAction,
-    ConfigurationReport,
-    TrialStep,
-)
+from ctdbpy.wire import extensions
+from ctdbpy.wire.extensions import ConfigurationAction, ConfigurationReport, TrialStep
 from ctdbpy.wire.link_security import LinkSecurity, LinkStates
 
 ScriptOptions = Mapping[str, Mapping[str, str]]
@@ -253,7 +242,7 @@ class ConfigurationFiles:
         if not names:
             return []
         advice = "run 'ctdbctl config apply --this-node FILE' here"
-        return [f"{NEEDS_ADMINISTRATOR} {', '.join(names)}: {reason}; {advice}"]
+        return [f"{extensions.NEEDS_ADMINISTRATOR} {', '.join(names)}: {reason}; {advice}"]
 
     def _permission_warnings(self) -> list[str]:
         text = world_readable_warning(self._running, self._paths.cluster)
@@ -283,7 +272,7 @@ class ConfigurationFiles:
             raise ConfigError("cannot use the cluster file: it is not UTF-8; save it as UTF-8") from None
         if len(data) > FILE_BYTES_MAX:
             raise ConfigError(f"cannot use the cluster file: it is larger than {FILE_BYTES_MAX} bytes")
-        return load_text(request.text, GIVEN_FILE, self._paths, self._pnn)
+        return load_text(request.text, extensions.GIVEN_FILE, self._paths, self._pnn)
 
     def _node_list_problems(self, loaded: Configuration, nodes: Sequence[inputs.NodesFileEntry]) -> list[str]:
         """Return problems if the new list omits or readdresses an existing node, or deletes this one."""
@@ -405,6 +394,6 @@ def _join_lines(texts: Sequence[str]) -> str:
 def _truncate(text: str) -> str:
     """Cut a text to the size that a report may have, at the end of a line, and make it valid UTF-8."""
     data = text.encode(errors="backslashreplace").replace(b"\0", b"?")
-    if len(data) > CONFIGURATION_TEXT_MAX:
-        data = data[: data.rindex(b"\n", 0, CONFIGURATION_TEXT_MAX) + 1]
+    if len(data) > extensions.CONFIGURATION_TEXT_MAX:
+        data = data[: data.rindex(b"\n", 0, extensions.CONFIGURATION_TEXT_MAX) + 1]
     return data.decode(errors="replace")

@@ -10,12 +10,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from ctdbpy.config.key_file import MODE, read_keys
 from ctdbpy.core import effects, inputs
+from ctdbpy.daemon.loop.tasks import Spawn
 from ctdbpy.errors import ConfigError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.host.files.inotify import Inotify
@@ -43,7 +44,7 @@ class KeyFile:
         on_keys: Callable[[tuple[ClusterKey, ...]], None],
         step: Callable[[inputs.Input], None],
         is_secure: Callable[[int], bool],
-        spawn: Callable[[str, Coroutine[Any, Any, None]], asyncio.Task[None]],
+        spawn: Spawn,
     ) -> None:
         self._path = path
         self._on_keys = on_keys

@@ -7,6 +7,9 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+#: The type of `Tasks.spawn`.
+Spawn = Callable[[str, Coroutine[Any, Any, None]], object]
+
 
 class Tasks:
     """The running tasks. `on_crash(name, error)` is called for every exception that ends one."""

@@ -14,18 +14,8 @@ import socket
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from ctdbpy.daemon.helpers.fencer.ipc import (
-    TO_DAEMON,
-    TO_FENCER,
-    CancelRequest,
-    FenceAction,
-    FenceReply,
-    FenceRequest,
-    LogLine,
-    Message,
-    pack,
-    pop_messages,
-)
+from ctdbpy.daemon.helpers.fencer import ipc
+from ctdbpy.daemon.helpers.fencer.ipc import FenceAction, FenceReply, Message
 from ctdbpy.daemon.helpers.fencer.shared_memory import Mailbox, make_memory, make_wake_fd
 from ctdbpy.daemon.processes.spawn import start_helper
 from ctdbpy.errors import HostError
@@ -103,14 +93,14 @@ class PreallocatedProcess:
         request_id = self._request_id
         answer: asyncio.Future[FenceReply] = asyncio.get_running_loop().create_future()
         self._pending[request_id] = answer
-        self.send(FenceRequest(request_id, device, action, timeout_s))
+        self.send(ipc.FenceRequest(request_id, device, action, timeout_s))
         register_cancel(lambda: self._cancel(request_id))
         try:
             async with asyncio.timeout(timeout_s + HANG_MARGIN_S if kill else timeout_s):
                 return await answer
         except TimeoutError:
             if not kill:
-                self.send(CancelRequest(request_id))
+                self.send(ipc.CancelRequest(request_id))
                 return FenceReply(request_id, error=f"no answer in {timeout_s:g} s")
             self._on_exit("it hangs")
             return FenceReply(request_id, error=f"{self._name} hangs, and was started again")
@@ -119,12 +109,12 @@ class PreallocatedProcess:
 
     def send(self, message: Message) -> None:
         """Send a message if the process runs."""
-        if self._requests is not None and not self._requests.write(pack(message)):
+        if self._requests is not None and not self._requests.write(ipc.pack(message)):
             self._on_exit("it does not read its requests")
 
     def _cancel(self, request_id: int) -> None:
         if request_id in self._pending and self._socket is not None:
-            self.send(CancelRequest(request_id))
+            self.send(ipc.CancelRequest(request_id))
 
     # -- the process ----------------------------------------------------------------------------------
 
@@ -143,14 +133,14 @@ class PreallocatedProcess:
             self._restart_timer = asyncio.get_running_loop().call_later(RESTART_DELAY_S, self._start)
             return
         fd, memory = make_memory()
-        self._requests = Mailbox(memory, TO_FENCER, make_wake_fd())
-        self._replies = Mailbox(memory, TO_DAEMON, make_wake_fd())
+        self._requests = Mailbox(memory, ipc.TO_FENCER, make_wake_fd())
+        self._replies = Mailbox(memory, ipc.TO_DAEMON, make_wake_fd())
         loop = asyncio.get_running_loop()
         loop.add_reader(self._socket.fileno(), self._on_exit, "its end of the socket is closed")
         loop.add_reader(self._replies.wake_fd, self._on_readable, self._replies)
         try:
             fds = [fd, self._requests.wake_fd, self._replies.wake_fd, *self._descriptors]
-            hello = pack(self._hello)
+            hello = ipc.pack(self._hello)
             sent = socket.send_fds(self._socket, [hello], fds)
             assert sent == len(hello), "a socket takes more than this at once"
         except OSError as error:
@@ -187,12 +177,12 @@ class PreallocatedProcess:
 
     def _on_readable(self, replies: Mailbox) -> None:
         self._received += replies.read()
-        for message in pop_messages(self._received):
+        for message in ipc.pop_messages(self._received):
             match message:
                 case FenceReply(request_id):
                     if request_id in self._pending and not self._pending[request_id].done():
                         self._pending[request_id].set_result(message)
-                case LogLine(succeeded, text):
+                case ipc.LogLine(succeeded, text):
                     log.log(logging.INFO if succeeded else logging.WARNING, "%s: %s", self._name, text)
                 case _:
                     self._on_message(message)

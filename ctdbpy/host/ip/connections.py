@@ -21,16 +21,9 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from ctdbpy.host.ip import raw_packets
 from ctdbpy.host.ip.netlink import Netlink
-from ctdbpy.host.ip.raw_packets import (
-    ETHERTYPE_IPV4,
-    ETHERTYPE_IPV6,
-    Segment,
-    TcpFlag,
-    parse_segment,
-    segment,
-    tickle,
-)
+from ctdbpy.host.ip.raw_packets import ETHERTYPE_IPV4, ETHERTYPE_IPV6, Segment, TcpFlag
 
 #: The netlink family that reports on sockets.
 FAMILY: Final = 4
@@ -249,7 +242,7 @@ def reset(sender: RawSender, sockets: Collection[TcpSocket], *, timeout_s: float
         own = {each for each in waiting if each[0] == address}
         with _open_capture(address) as capture:
             for each in own:
-                sender.send(tickle(*each), each[2])
+                sender.send(raw_packets.tickle(*each), each[2])
             count += _reset_on_ack(sender, capture, own, timeout_s)
     return count
 
@@ -264,7 +257,7 @@ def _reset_on_ack(
     while waiting and (left_s := until_s - time.monotonic()) > 0:
         if not poll.poll(left_s * 1000):
             break
-        received = parse_segment(capture.recv(2048))
+        received = raw_packets.parse_segment(capture.recv(2048))
         if received is None or not received.flags & TcpFlag.ACK or received.flags & TcpFlag.RST:
             continue
         server = (received.dst, received.dst_port, received.src, received.src_port)
@@ -282,8 +275,8 @@ def _reset_on_ack(
             TcpFlag.RST | TcpFlag.ACK,
             0,
         )
-        sender.send(segment(to_client), received.src)
-        sender.send(segment(to_server), received.dst)
+        sender.send(raw_packets.segment(to_client), received.src)
+        sender.send(raw_packets.segment(to_server), received.dst)
     return count
 
 
