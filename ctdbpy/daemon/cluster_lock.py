@@ -73,10 +73,6 @@ class _Helper:
         """True if this process may hold the lock now, or get it later."""
         return self.request is not None and not self.request.probe_only
 
-    def close(self) -> None:
-        """Stop reading from the process, and close its descriptors."""
-        raise NotImplementedError
-
 
 class _FileHelper(_Helper):
     """Our own helper for lock files, and the socket to it."""
@@ -84,9 +80,6 @@ class _FileHelper(_Helper):
     def __init__(self, process: HelperProcess) -> None:
         super().__init__(process.child)
         self.process = process
-
-    def close(self) -> None:
-        self.process.close(kill=False)
 
 
 class _ExternalHelper(_Helper):
@@ -112,7 +105,7 @@ class _ExternalHelper(_Helper):
 
 
 class ClusterLocks:
-    """Executes TakeLock and DropLock. Calls `step` with the results as inputs.
+    """Executes `AcquireLock` and `ReleaseLock`. Calls `step` with the results as inputs.
 
     hang_s: a held lock counts as lost if its file system does not answer for this long.
     slow_s: after this time it is reported as stalled.
@@ -400,7 +393,7 @@ class ClusterLocks:
         helper.is_terminating = True
         self._terminating.add(helper)
         if isinstance(helper, _FileHelper):
-            helper.close()
+            helper.process.close(kill=False)
         self._spawn(f"end lock helper {helper.child.pid}", self._reap(helper))
 
     async def _reap(self, helper: _Helper) -> None:

@@ -107,11 +107,6 @@ class Guard:
         self.wake_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         poller.set_page(self._page)
 
-    @property
-    def pid(self) -> int | None:
-        """The guard's process id, None while none runs."""
-        return self._process.pid if self._process is not None else None
-
     def start(self) -> None:
         """Start the process. Raises HostError if it cannot be started."""
         self._start()

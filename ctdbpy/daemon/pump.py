@@ -236,5 +236,3 @@ class Pump:
                 self.step(inputs.ReplyArrived(pnn, packet))
             case packets.ReqKeepalive():
                 self.step(inputs.KeepaliveArrived(pnn, packet.version, packet.uptime_s))
-            case _:
-                pass

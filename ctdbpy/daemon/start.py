@@ -462,7 +462,7 @@ class _Daemon:
         pump.start(selector.upcalls_fd)
         disk.start()
         storage.start()
-        keys.report_loaded()
+        keys.notify_core()
         if notifier.watchdog_s is not None:
             _keep_alive(notifier, notifier.watchdog_s / 2)
         _extend_service_timeout(notifier, node)

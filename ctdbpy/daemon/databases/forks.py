@@ -6,7 +6,6 @@ from __future__ import annotations
 import itertools
 import logging
 import socket
-from collections.abc import Callable
 from functools import partial
 
 from ctdbpy.daemon.processes.helper_process import HelperProcess, HelperSocket
@@ -20,10 +19,8 @@ log = logging.getLogger("ctdbpy.daemon")
 class ForkedProcess(HelperSocket):
     """A child of the fork server. It can be sent requests at once, before it runs."""
 
-    def __init__(self, connection: socket.socket, kill: Callable[[], None]) -> None:
-        super().__init__(connection, kill)
-        #: 0 until the fork server has reported it.
-        self.pid = 0
+    #: 0 until the fork server has reported it.
+    pid = 0
 
 
 class ForkServerClient:

@@ -78,9 +78,8 @@ class LockWaiters:
         for timer in (self._retry_timer, self._trim_timer):
             if timer is not None:
                 timer.cancel()
-        for waiter in self._waiters:
+        for waiter in list(self._waiters):
             self._kill(waiter)
-        self._waiters.clear()
 
     def request_lock(self, db_id: int, key: bytes) -> None:
         """Have a waiter wait for this chain lock, because the engine could not get it at once."""
@@ -100,10 +99,9 @@ class LockWaiters:
         for waiter in list(self._waiters):
             if waiter.lock is not None and waiter.lock[0] == db_id:
                 # This waiter may block on a lock of the file forever.
-                self._waiters.remove(waiter)
                 self._kill(waiter)
             else:
-                self._send(waiter, WaitRequest(FORGET_ID, Op.FORGET, tdb.flags, tdb.path))
+                waiter.process.send(WaitRequest(FORGET_ID, Op.FORGET, tdb.flags, tdb.path).pack())
         self._dispatch()
 
     def waits(self) -> Iterator[LockWait]:
@@ -139,7 +137,7 @@ class LockWaiters:
         waiter.lock = (db_id, key)
         waiter.request_id = self._next_id
         self._next_id = self._next_id % (FORGET_ID - 1) + 1
-        self._send(waiter, WaitRequest(waiter.request_id, Op.CHAIN, tdb.flags, tdb.path, key))
+        waiter.process.send(WaitRequest(waiter.request_id, Op.CHAIN, tdb.flags, tdb.path, key).pack())
 
     def _handle_reply(self, waiter: _Waiter, answer: WaitAnswer) -> None:
         waiter.has_answered = True
@@ -153,7 +151,7 @@ class LockWaiters:
             if answer.status == 0:
                 waiter.is_releasing = True
                 self._engine.lock_granted(db_id, key)
-                self._send(waiter, WaitRequest(0, Op.RELEASE))
+                waiter.process.send(WaitRequest(0, Op.RELEASE).pack())
                 return
             reason = os.strerror(answer.errno)
             self._log(f"cannot wait for a lock of database 0x{db_id:08x}: {reason}; trying again")
@@ -179,9 +177,6 @@ class LockWaiters:
         process.listen(partial(self._on_data, waiter), partial(self._on_exit, waiter))
         return waiter
 
-    def _send(self, waiter: _Waiter, request: WaitRequest) -> None:
-        waiter.process.send(request.pack())
-
     def _on_data(self, waiter: _Waiter, data: bytes) -> None:
         waiter.received += data
         while (answer := pop_answer(waiter.received)) is not None:
@@ -190,7 +185,6 @@ class LockWaiters:
     def _on_exit(self, waiter: _Waiter, reason: str) -> None:
         if waiter not in self._waiters:
             return
-        self._waiters.remove(waiter)
         self._kill(waiter)
         if not waiter.has_answered:
             self._start_after_s = asyncio.get_running_loop().time() + START_RETRY_S
@@ -202,6 +196,7 @@ class LockWaiters:
         self._dispatch()
 
     def _kill(self, waiter: _Waiter) -> None:
+        self._waiters.remove(waiter)
         waiter.process.close(kill=True)
 
     def _schedule_trim(self) -> None:
@@ -213,6 +208,5 @@ class LockWaiters:
         cutoff_s = asyncio.get_running_loop().time() - IDLE_TIMEOUT_S
         idle = [each for each in self._waiters if each.is_free and each.idle_since_s <= cutoff_s]
         for waiter in idle[: len(self._waiters) - WAITERS_MIN]:
-            self._waiters.remove(waiter)
             self._kill(waiter)
         self._schedule_trim()

@@ -87,12 +87,7 @@ class LocalRecords(Engine):
         layout = self._layout
         directory = layout.persistent if kind is DatabaseKind.PERSISTENT else layout.volatile
         tdb = open_database(
-            directory,
-            name,
-            self._pnn,
-            kind,
-            hash_size=layout.hash_size,
-            mutexes=layout.mutexes,
+            directory, name, self._pnn, kind, hash_size=layout.hash_size, mutexes=layout.mutexes
         )
         self.attach_tdb(db_id, flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED), tdb)
         self._names[db_id] = name
@@ -139,7 +134,7 @@ class LocalRecords(Engine):
         self._flags[db_id] = new_flags
 
     def fetch(self, db_id: int, key: bytes) -> bytes | None:
-        """Return the stored record with its header. Raises Busy if its chain is locked."""
+        """Return the stored record with its header. Raises RecordLocked if its chain is locked."""
         is_read, record = self.try_fetch(db_id, key)
         if not is_read:
             raise RecordLocked

@@ -32,7 +32,8 @@ class WorkerProcess:
         self._on_answer = on_answer
         self._on_lost = on_lost
         self._received = bytearray()
-        self._is_paused = False
+        #: True while its answers are not read. The worker soon blocks then, because it cannot write more.
+        self.is_paused = False
         #: The jobs that it has not finished, oldest first.
         self.jobs: dict[int, StartJob] = {}
         self._process.listen(self._on_data, self._on_exit, read_bytes=READ_BYTES)
@@ -42,11 +43,6 @@ class WorkerProcess:
         """Its process id."""
         return self._process.pid
 
-    @property
-    def is_paused(self) -> bool:
-        """True while its answers are not read. The worker soon blocks then, because it cannot write more."""
-        return self._is_paused
-
     def send(self, request: JobRequest) -> None:
         """Send a request as soon as the worker can take it."""
         send = self._process.send_soon if len(self.jobs) > 1 else self._process.send
@@ -54,13 +50,13 @@ class WorkerProcess:
 
     def pause(self) -> None:
         """Read no answers until `resume` is called."""
-        self._is_paused = True
+        self.is_paused = True
         self._process.pause()
 
     def resume(self) -> None:
         """Read answers again."""
-        if self._is_paused:
-            self._is_paused = False
+        if self.is_paused:
+            self.is_paused = False
             asyncio.get_running_loop().call_soon(self._process_replies)
 
     def close(self) -> None:
@@ -73,7 +69,7 @@ class WorkerProcess:
 
     def _process_replies(self) -> None:
         try:
-            while not (self._is_paused or self._process.is_closed):
+            while not (self.is_paused or self._process.is_closed):
                 answer = jobs.pop_reply(self._received)
                 if answer is None:
                     # Read more only now. A worker that is paused after each answer would fill the buffer.

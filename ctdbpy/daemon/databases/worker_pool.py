@@ -50,17 +50,6 @@ _NO_DATABASE: Final = JobDatabase("", 0, 0, False)
 _TRAVERSE: Final = struct.Struct("=IIB")
 _PULL: Final = struct.Struct("=II")
 _U32: Final = struct.Struct("=I")
-_KINDS_WITHOUT_ARGS: Final = {
-    JobKind.FREEZE: TaskKind.FREEZE,
-    JobKind.THAW: TaskKind.THAW,
-    JobKind.BEGIN: TaskKind.BEGIN,
-    JobKind.COMMIT: TaskKind.COMMIT,
-    JobKind.CANCEL: TaskKind.CANCEL,
-    JobKind.WIPE: TaskKind.WIPE,
-    JobKind.CHECK: TaskKind.CHECK,
-    JobKind.FREELIST_SIZE: TaskKind.FREELIST_SIZE,
-    JobKind.REPACK: TaskKind.REPACK,
-}
 
 
 class WorkerPool:
@@ -334,7 +323,8 @@ class WorkerPool:
             case JobKind.VACUUM_SCAN:
                 return jobs.VacuumScan(self._pnn)
             case _:
-                return SimpleTask(_KINDS_WITHOUT_ARGS[job.kind])
+                # The other jobs have no arguments, and the same name as their task.
+                return SimpleTask(TaskKind[job.kind.name])
 
     def _handle_reply(self, worker: WorkerProcess, answer: JobReply) -> None:
         job = worker.jobs.get(answer.job_id)

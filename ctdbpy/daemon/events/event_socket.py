@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable
+from functools import partial
 
-from ctdbpy.daemon.events.runner import EventOutcome, EventRequest, EventRunner, LastEventRun
+from ctdbpy.daemon.events.runner import EventRequest, EventRunner, LastEventRun
 from ctdbpy.errors import ProtocolError
 from ctdbpy.host.scripts import ScriptResult
 from ctdbpy.host.unix_socket import peer_credentials
@@ -35,7 +36,8 @@ class EventSocket:
     async def start(self) -> None:
         """Start to serve."""
         loop = asyncio.get_running_loop()
-        self._server = await loop.create_unix_server(self._client, sock=self._listener)
+        new_client = partial(_Client, self._runner, self._log, self._clients)
+        self._server = await loop.create_unix_server(new_client, sock=self._listener)
 
     def stop(self) -> None:
         """Stop accepting clients, and disconnect the current ones."""
@@ -43,9 +45,6 @@ class EventSocket:
             self._server.close()
         for client in tuple(self._clients):
             client.close()
-
-    def _client(self) -> _Client:
-        return _Client(self._runner, self._log, self._clients)
 
 
 class _Client(asyncio.Protocol):
@@ -114,16 +113,15 @@ class _Client(asyncio.Protocol):
                 event_request = EventRequest(
                     event, words, float(timeout_s), continue_on_error, component, queue_if_busy
                 )
-                self._runner.run(event_request, lambda outcome: self._on_event_done(reqid, outcome))
+                self._runner.run(
+                    event_request, lambda run: self._reply(reqid, Reply(Command.RUN, run.status))
+                )
             case wire.StatusRequest(component, event):
                 self._reply(reqid, _status(self._runner.last_run(component, event)))
             case wire.ScriptRequest(component, script, action):
                 is_enabled = action is wire.ScriptAction.ENABLE
                 result = self._runner.enable(component, script, is_enabled=is_enabled)
                 self._reply(reqid, Reply(Command.SCRIPT, result))
-
-    def _on_event_done(self, reqid: int, outcome: EventOutcome) -> None:
-        self._reply(reqid, Reply(Command.RUN, outcome.status))
 
     def _reply(self, reqid: int, reply: Reply) -> None:
         if self._transport is not None:

@@ -89,24 +89,21 @@ class FenceDevices:
 
     async def execute(self, device: FenceDevice, operation: FenceOperation) -> FenceReply:
         """Execute the operation on one device, and wait for the result."""
+        action, timeout_s = operation.action, float(device.timeout_s)
         try:
             if device.kind is FenceKind.DISK:
-                return await self._run_disk(device, operation)
+                assert self._disk is not None, "only the daemon has a disk heartbeat"
+                return await self._disk.request(operation.pnn, action, timeout_s, operation.on_cancel)
             if device.kind is FenceKind.STORAGE:
                 return await self._run_storage(operation)
             if device.kind.is_built_in:
-                return await self._run_built_in(device, operation)
+                built_in = to_fencer_device(device)
+                return await self._fencer.request(built_in, action, timeout_s, operation.on_cancel)
             if device.kind is FenceKind.AGENT:
                 return await self._run_agent(device, operation)
             return await self._run_command(device, operation)
         except HostError as error:
             return FenceReply(0, error=str(error))
-
-    async def _run_disk(self, device: FenceDevice, operation: FenceOperation) -> FenceReply:
-        assert self._disk is not None, "only the daemon has a disk heartbeat"
-        return await self._disk.request(
-            operation.pnn, operation.action, float(device.timeout_s), operation.on_cancel
-        )
 
     async def _run_storage(self, operation: FenceOperation) -> FenceReply:
         storage = self._storage
@@ -117,12 +114,6 @@ class FenceDevices:
         operation.on_cancel(lambda: storage.stop(f"the fencing of node {operation.pnn} was cancelled"))
         return FenceReply(
             0, error=await storage.fence(operation.pnn, operation.address, operation.storage_addresses)
-        )
-
-    async def _run_built_in(self, device: FenceDevice, operation: FenceOperation) -> FenceReply:
-        timeout_s = float(device.timeout_s)
-        return await self._fencer.request(
-            to_fencer_device(device), operation.action, timeout_s, operation.on_cancel
         )
 
     async def _run_agent(self, device: FenceDevice, operation: FenceOperation) -> FenceReply:
@@ -144,7 +135,9 @@ class FenceDevices:
         argv = split_command(device.target)
         if operation.action is FenceAction.STATUS and dict(device.options).get("status") != "yes":
             # An older script may ignore its first argument, and power the node off.
-            _check_program(argv[0])
+            if not os.access(argv[0], os.X_OK):
+                reason = "there is no such program, or it is not executable"
+                raise HostError(f"cannot start '{argv[0]}': {reason}")
             return FenceReply(0)
         argv += [operation.action.value, str(operation.pnn), operation.address]
         return _reply_from_exit(await self._run(device, operation, argv, None), operation.action)
@@ -211,11 +204,6 @@ def _agent_input(device: FenceDevice, operation: FenceOperation) -> bytes:
 def _agent_path(name: str) -> str:
     path = f"{_AGENT_DIRECTORY}/{name}"
     return path if not name.startswith("/") and os.access(path, os.X_OK) else name
-
-
-def _check_program(path: str) -> None:
-    if not os.access(path, os.X_OK):
-        raise HostError(f"cannot start '{path}': there is no such program, or it is not executable")
 
 
 def _reply_from_exit(result: ChildExit, action: FenceAction) -> FenceReply:

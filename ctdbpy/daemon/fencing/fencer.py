@@ -20,11 +20,6 @@ class Fencer:
             children, "ctdbpy.daemon.helpers.fencer", "the process for built-in fence devices"
         )
 
-    @property
-    def pid(self) -> int | None:
-        """The process id, None while none runs."""
-        return self._process.pid
-
     def set_devices(self, devices: Sequence[Device]) -> None:
         """Have a process ready for these devices."""
         if tuple(devices) == self._devices:

@@ -68,7 +68,7 @@ class FenceRunner:
         """Ask a node's devices for its state; `FenceChecked` follows."""
         self._spawn(f"check the fence devices of node {effect.pnn}", self._check(effect))
 
-    # -- private - --------------------------------------------------------------------------------------
+    # -- private ----------------------------------------------------------------------------------------
 
     async def _fence(self, effect: Fence, operation: FenceOperation, decided_s: float) -> None:
         levels = self._levels.get(effect.pnn, ())

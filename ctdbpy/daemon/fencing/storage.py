@@ -28,7 +28,7 @@ _Reply = tuple[str, Any]
 
 
 class StorageDriverClient:
-    """Executes the effects for the storage, and is the fence device of `Kind.STORAGE`."""
+    """Executes the effects for the storage, and is the fence device of `FenceKind.STORAGE`."""
 
     def __init__(
         self,

@@ -63,10 +63,6 @@ class KeyFile:
         self._watch()
         self._apply(*await asyncio.to_thread(self._read))
 
-    def report_loaded(self) -> None:
-        """Report the loaded keys to the core, once that has started."""
-        self._notify_core()
-
     def stop(self) -> None:
         """Stop watching."""
         for timer in (self._poll_timer, self._debounce_timer):
@@ -133,7 +129,7 @@ class KeyFile:
             before = (self._keys, self._error)
             self._apply(*await asyncio.to_thread(self._read))
         if (self._keys, self._error) != before:
-            self._notify_core()
+            self.notify_core()
 
     def _read(self) -> tuple[tuple[ClusterKey, ...], str]:
         """Return the keys to use, and what is wrong with the file."""
@@ -142,10 +138,8 @@ class KeyFile:
         except ConfigError as error:
             return self._keys, str(error)
         if self._keys and not keys:
-            return (
-                self._keys,
-                f"'{self._path}' is gone, and its keys are used until ctdbpyd ends; copy it back",
-            )
+            problem = f"'{self._path}' is gone, and its keys are used until ctdbpyd ends; copy it back"
+            return self._keys, problem
         return keys, ""
 
     def _apply(self, keys: tuple[ClusterKey, ...], error: str) -> None:
@@ -159,7 +153,8 @@ class KeyFile:
             log.log(NOTICE, "cluster key %s is in use%s", keys[0].id, more)
             self._on_keys(keys)
 
-    def _notify_core(self) -> None:
+    def notify_core(self) -> None:
+        """Report the keys to the core. After `load`, call this once the core has started."""
         self._step(inputs.KeysRead(tuple(key.id for key in self._keys), self._error))
 
     # -- writing ------------------------------------------------------------------------------------
@@ -178,7 +173,7 @@ class KeyFile:
                 error = f"cannot write '{self._path}': {reason.strerror}"
             else:
                 self._apply(keys, "")
-        self._notify_core()
+        self.notify_core()
         self._step(inputs.KeysChanged(effect.change_id, error))
 
     def _write(self, keys: tuple[ClusterKey, ...]) -> None:

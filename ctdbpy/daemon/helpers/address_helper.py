@@ -48,6 +48,7 @@ import socket
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final
 
 from ctdbpy.errors import HostError
@@ -119,7 +120,9 @@ class AddressServer:
         self._announcer = Announcer()
         self._lease = AddressLease()
         self._dead_man = DeadManSwitch(self._log)
-        self._duplicates = _open_duplicate_detector()
+        self._duplicates: DuplicateIpDetector | None = None
+        with suppress(OSError):  # If raw sockets are not allowed, the announcer reports that.
+            self._duplicates = DuplicateIpDetector()
         self._drainer = ConnectionDrainer()
         self._paused = PausedProcesses()
         #: Set exactly while the addresses are silent.
@@ -481,14 +484,6 @@ class AddressServer:
         except OSError:
             # The daemon is gone. The next read notices that, and all addresses are removed then.
             self._unsent.clear()
-
-
-def _open_duplicate_detector() -> DuplicateIpDetector | None:
-    """Return None if raw sockets are not allowed; the announcer reports that."""
-    try:
-        return DuplicateIpDetector()
-    except OSError:
-        return None
 
 
 def _parse_endpoints(words: list[str]) -> Iterator[Endpoints]:

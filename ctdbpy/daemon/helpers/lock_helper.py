@@ -68,7 +68,7 @@ class LockFileError(Exception):
 def acquire(path: str) -> int | None:
     """Open or create the file, and lock it. Returns its fd, None if contended. Raises LockFileError."""
     for _ in range(ATTEMPTS_MAX):
-        fd = _open(path, os.O_RDWR | os.O_CREAT)
+        fd = _open(path)
         try:
             fcntl.lockf(fd, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, 0)
             # The file may have been replaced since then, and another node may have locked the new one.
@@ -92,7 +92,7 @@ def is_free(path: str) -> bool:
     Makes the file if it is missing. Locks on a file that was removed do not count, because it is another
     file.
     """
-    fd = _open(path, os.O_RDWR | os.O_CREAT)
+    fd = _open(path)
     try:
         query = struct.pack(_FLOCK, fcntl.F_WRLCK, os.SEEK_SET, 0, 1, 0)
         found = struct.unpack(_FLOCK, fcntl.fcntl(fd, fcntl.F_GETLK, query)[: len(query)])
@@ -148,7 +148,6 @@ def serve(connection: socket.socket) -> None:
     """Execute the daemon's requests until one has acquired the lock or the socket closes."""
     for line in _read_lines(connection):
         verb, _, rest = line.partition(" ")
-        answer = ""
         try:
             match verb:
                 case "look":
@@ -166,8 +165,7 @@ def serve(connection: socket.socket) -> None:
                     answer = f"{FAILED} unknown request {verb!r}"
         except LockFileError as failure:
             answer = f"{FAILED} {failure}"
-        if answer:
-            _send(connection, answer)
+        _send(connection, answer)
 
 
 def hold(connection: socket.socket, path: str, fd: int, timeouts: tuple[float, ...]) -> None:
@@ -259,9 +257,9 @@ def _run_checker(path: str, fd: int, identity: tuple[int, int], holder: socket.s
             holder.send(f"written {write_value(fd, int(value))}".rstrip().encode(errors="replace"))
 
 
-def _open(path: str, flags: int) -> int:
+def _open(path: str) -> int:
     try:
-        return os.open(path, flags, 0o600)
+        return os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     except FileNotFoundError:
         directory = os.path.dirname(path)
         raise LockFileError(

@@ -21,23 +21,18 @@ class EngineSelector(selectors.EpollSelector):
         super().__init__()
         self._poller = poller
         poller.add_inner_epoll(self.fileno())
-        # Never really readable: its key tells the loop that the engine has upcalls.
-        self._upcalls_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
-
-    @property
-    def upcalls_fd(self) -> int:
-        """The descriptor for `add_reader`, with the callback that takes upcalls."""
-        return self._upcalls_fd
+        #: For `add_reader`. It is never really readable: its key tells the loop that the engine has upcalls.
+        self.upcalls_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         """Serve records until asyncio or the core has something to do, or the time is up."""
         is_inner_ready, has_upcalls = self._poller.wait(-1.0 if timeout is None else max(timeout, 0.0))
         # Upcalls first: after a pause of this host, the core must learn that the lease is lost before it
         # handles anything that has arrived meanwhile.
-        ready = [(self.get_key(self._upcalls_fd), selectors.EVENT_READ)] if has_upcalls else []
+        ready = [(self.get_key(self.upcalls_fd), selectors.EVENT_READ)] if has_upcalls else []
         return ready + super().select(0) if is_inner_ready else ready
 
     def close(self) -> None:
         """Close asyncio's epoll descriptor. The poller's owner closes the poller."""
         super().close()
-        os.close(self._upcalls_fd)
+        os.close(self.upcalls_fd)

@@ -33,7 +33,7 @@ class HelperSocket:
         self._kill = kill
         self._loop = asyncio.get_running_loop()
         self._unsent: deque[memoryview] = deque()
-        self._is_closed = False
+        self.is_closed = False
         self._is_paused = False
         self._read_bytes = READ_BYTES
         self._on_data: Callable[[bytes], None] = lambda _data: None
@@ -44,11 +44,6 @@ class HelperSocket:
     def has_backlog(self) -> bool:
         """True while data is queued because the process reads slowly."""
         return bool(self._unsent)
-
-    @property
-    def is_closed(self) -> bool:
-        """True after `close`."""
-        return self._is_closed
 
     def listen(
         self,
@@ -69,7 +64,7 @@ class HelperSocket:
 
     def send(self, *pieces: bytes | bytearray | memoryview) -> None:
         """Send the data, or queue it if the socket is full. Does nothing after `close`."""
-        if self._is_closed:
+        if self.is_closed:
             return
         is_waiting = bool(self._unsent)
         self._unsent += [memoryview(piece) for piece in pieces if piece]
@@ -78,7 +73,7 @@ class HelperSocket:
 
     def send_soon(self, *pieces: bytes) -> None:
         """Like `send`, but batched until the next loop iteration, so that the process wakes only once."""
-        if self._is_closed:
+        if self.is_closed:
             return
         if not self._unsent:
             self._loop.call_soon(self._write)
@@ -93,21 +88,21 @@ class HelperSocket:
 
     def pause(self) -> None:
         """Read nothing until `resume` is called. The process soon blocks, because it cannot write more."""
-        if not self._is_paused and not self._is_closed:
+        if not self._is_paused and not self.is_closed:
             self._is_paused = True
             self._loop.remove_reader(self.socket.fileno())
 
     def resume(self) -> None:
         """Read again."""
-        if self._is_paused and not self._is_closed:
+        if self._is_paused and not self.is_closed:
             self._is_paused = False
             self._loop.add_reader(self.socket.fileno(), self._on_readable)
 
     def close(self, *, kill: bool) -> None:
         """Close the socket. The process notices that, and exits by itself unless it is killed at once."""
-        if self._is_closed:
+        if self.is_closed:
             return
-        self._is_closed = True
+        self.is_closed = True
         self._unsent.clear()
         self._loop.remove_reader(self.socket.fileno())
         self._loop.remove_writer(self.socket.fileno())
@@ -161,7 +156,7 @@ class HelperSocket:
 
     def _report_exit(self, reason: str) -> None:
         # Deliver the process's last messages first: they may explain its exit.
-        while not self._is_closed:
+        while not self.is_closed:
             try:
                 data = self.socket.recv(self._read_bytes)
             except OSError:

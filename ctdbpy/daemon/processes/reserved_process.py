@@ -57,11 +57,6 @@ class PreallocatedProcess:
         self._request_id = 0
         self._restart_timer: asyncio.TimerHandle | None = None
 
-    @property
-    def pid(self) -> int | None:
-        """The process id, None while none runs."""
-        return self._child.pid if self._child is not None else None
-
     def start(self, hello: Message, descriptors: Sequence[int] = ()) -> None:
         """Start the process and send it `hello`. The caller keeps ownership of the descriptors."""
         self._hello, self._descriptors = hello, descriptors
