@@ -145,12 +145,13 @@ def run(
     configuration = replace(configuration, warnings=(*notes, *configuration.warnings))
     if log_level is not None:
         configuration = replace(configuration, settings=replace(configuration.settings, log_level=log_level))
+    settings = configuration.settings
     with ExitStack() as stack:
         try:
             logs = Logs.open(
-                configuration.settings.log_location,
-                configuration.settings.log_level,
-                form=configuration.settings.log_format,
+                settings.log_location,
+                settings.log_level,
+                form=settings.log_format,
                 is_interactive=is_interactive,
             )
         except HostError as error:
@@ -263,14 +264,12 @@ class _Daemon:
     is_interactive: bool
 
     async def serve(
-        self,
-        records: LocalRecords,
-        poller: Poller,
-        selector: EngineSelector,
-        sockets: _Sockets,
+        self, records: LocalRecords, poller: Poller, selector: EngineSelector, sockets: _Sockets
     ) -> effects.Exit:
         """Build the node and its pump, and run until the core or a signal stops it."""
         configuration, paths = self.configuration, self.configuration.paths
+        settings = configuration.settings
+        realtime = settings.realtime_scheduling and not paths.test_mode
         loop = asyncio.get_running_loop()
         crashed: asyncio.Future[effects.Exit] = loop.create_future()
 
@@ -286,7 +285,8 @@ class _Daemon:
                 error if isinstance(error, BaseException) else RuntimeError(str(context)),
             )
 
-        version = _version(paths, os.environ)
+        major, minor = _version(paths, os.environ)
+        version = major << 16 | minor
         began_s = loop.time()
         notifier = Notifier.from_environment(os.environ)
         loop.set_exception_handler(on_loop_error)
@@ -312,11 +312,15 @@ class _Daemon:
             lambda: {each.pnn: each.name for each in node.state.nodes if each.name}
         )
         pump: Pump
+
+        def step(event: inputs.Input) -> None:
+            pump.step(event)
+
         forks = ForkServerClient(children)
         workers = WorkerPool(
             records,
             forks,
-            lambda event: pump.step(event),
+            step,
             log.warning,
             pnn=self.pnn,
             backlog=poller.backlog,
@@ -328,51 +332,55 @@ class _Daemon:
             udp_socket,
             poller,
             children,
-            lambda event: pump.step(event),
+            step,
             lambda pnn, data: records.send_message(pnn, SRVID_HEARTBEAT, data),
-            realtime=configuration.settings.realtime_scheduling and not paths.test_mode,
+            realtime=realtime,
             watchdog_fd=watchdog.fd if watchdog is not None else -1,
         )
         records.on_tunables.append(guard.set_limits)
-        addresses = self._make_address_backend(children, guard, lambda event: pump.step(event))
+        addresses: AddressBackend
+        if paths.test_mode:
+            interfaces = (name for each in configuration.public_addresses for name in each.interfaces)
+            addresses = FakeAddresses(interfaces, step)
+        else:
+            addresses = AddressHelper(children, (guard.memory_fd, guard.wake_fd), step, realtime=realtime)
         guard.on_lease.append(addresses.require_lease)
         waiters = LockWaiters(records, forks, log.warning)
         records.on_detach += [workers.forget, waiters.forget]
         cluster_locks = ClusterLocks(
-            configuration.settings.lock or "",
+            settings.lock or "",
             children,
-            lambda event: pump.step(event),
+            step,
             log.warning,
             tasks.spawn,
-            hang_s=configuration.settings.lock_timeout_s,
+            hang_s=settings.lock_timeout_s,
             # The stall must be reported first: that is how the core distinguishes a hang from other losses.
-            slow_s=min(LOCK_KEPT_S, configuration.settings.lock_timeout_s / 2),
+            slow_s=min(LOCK_KEPT_S, settings.lock_timeout_s / 2),
         )
         records.on_tunables.append(cluster_locks.set_limits)
-        fencer = Fencer(children, realtime=configuration.settings.realtime_scheduling and not paths.test_mode)
+        fencer = Fencer(children, realtime=realtime)
         disk = DiskHeartbeat(
             children,
-            lambda event: pump.step(event),
-            path=configuration.settings.disk_heartbeat,
-            threshold=configuration.settings.disk_threshold,
+            step,
+            path=settings.disk_heartbeat,
+            threshold=settings.disk_threshold,
             pnn=self.pnn,
             lease_fd=guard.memory_fd,
-            realtime=configuration.settings.realtime_scheduling and not paths.test_mode,
+            realtime=realtime,
         )
         storage = StorageDriverClient(
             children,
-            lambda event: pump.step(event),
+            step,
             tasks.spawn,
-            setting=configuration.settings.storage_driver,
-            timeout_s=configuration.settings.fence_timeout_s,
+            setting=settings.storage_driver,
+            timeout_s=settings.fence_timeout_s,
             failover_cost=lambda: failover_delay_note(
-                configuration.settings.storage_driver,
-                node.state.cluster_lock if node.state.policy.lock_is_quorum else "",
+                settings.storage_driver, node.state.cluster_lock if node.state.policy.lock_is_quorum else ""
             ),
         )
         fences = FenceRunner(
             FenceDevices(children, fencer, disk, tasks.spawn, storage),
-            lambda event: pump.step(event),
+            step,
             tasks.spawn,
             may_serve=lambda: poller.has_lease,
         )
@@ -388,17 +396,15 @@ class _Daemon:
             close=records.close_link,
             finish=poller.finish_link,
             send_key_ids=lambda pnn, data: records.send_message(pnn, SRVID_LINK_KEYS, data),
-            probe=lambda pnn: records.send_keepalive(
-                pnn, version[0] << 16 | version[1], int(loop.time() - began_s)
-            ),
+            probe=lambda pnn: records.send_keepalive(pnn, version, int(loop.time() - began_s)),
             unanswered=lambda link_id: unanswered(poller.link_fd(link_id)),
             link_fd=poller.link_fd,
             ask_to_probe=lambda pnn, suspect: records.send_message(pnn, SRVID_PROBE_PATH, U32.pack(suspect)),
             on_mtu_fault=lambda pnn, fault: pump.step(inputs.MtuFaultChanged(pnn, fault)),
             log=log.warning,
             spawn=tasks.spawn,
-            only_privileged=configuration.settings.privileged_ports_only,
-            security=configuration.settings.link_security,
+            only_privileged=settings.privileged_ports_only,
+            security=settings.link_security,
         )
         records.on_tunables += [
             links.set_limits,
@@ -408,7 +414,7 @@ class _Daemon:
         events = self._make_event_runner(children, tasks)
         long_waits = LockWaitMonitor(
             lambda: (*waiters.waits(), *workers.waits()),
-            configuration.settings.lock_debug_script,
+            settings.lock_debug_script,
             lambda argv: events.run_and_log("lock_debug", argv, DEBUG_TIMEOUT_S),
             log.warning,
             tasks.spawn,
@@ -418,11 +424,7 @@ class _Daemon:
         await event_socket.start()
         host: NodeHost
         keys = KeyFile(
-            self.base.cluster_key,
-            lambda found: host.set_keys(found),
-            lambda event: pump.step(event),
-            links.is_secure,
-            tasks.spawn,
+            self.base.cluster_key, lambda found: host.set_keys(found), step, links.is_secure, tasks.spawn
         )
         host = NodeHost(
             links=links,
@@ -448,9 +450,9 @@ class _Daemon:
             ),
             keys=keys,
             write_log_level=self.logs.set_level,
-            version=version[0] << 16 | version[1],
+            version=version,
             spawn=tasks.spawn,
-            step=lambda event: pump.step(event),
+            step=step,
             exited=loop.create_future(),
         )
         pump = Pump(node, records, poller, listener=sockets.clients.socket, waiters=waiters, host=host)
@@ -499,20 +501,6 @@ class _Daemon:
         if watchdog.warning:
             log.warning("%s", watchdog.warning)
         return watchdog, watchdog.warning
-
-    def _make_address_backend(
-        self, children: Children, guard: Guard, on_input: Callable[[inputs.Input], None]
-    ) -> AddressBackend:
-        configuration = self.configuration
-        if configuration.paths.test_mode:
-            names = (name for each in configuration.public_addresses for name in each.interfaces)
-            return FakeAddresses(names, on_input)
-        return AddressHelper(
-            children,
-            (guard.memory_fd, guard.wake_fd),
-            on_input,
-            realtime=configuration.settings.realtime_scheduling,
-        )
 
     def _make_event_runner(self, children: Children, tasks: Tasks) -> EventRunner:
         paths, settings = self.configuration.paths, self.configuration.settings
