@@ -15,6 +15,8 @@ import os
 import socket
 import struct
 from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from ctdbpy.host.ip import raw_packets
@@ -47,13 +49,13 @@ class Endpoints(NamedTuple):
     client_port: int
 
 
+@dataclass(slots=True)
 class _Announcement:
-    def __init__(self, link: Link | None, connections: tuple[Endpoints, ...], due_s: float) -> None:
-        #: None if the address has left this host. Then only its clients are tickled.
-        self.link = link
-        self.connections = connections
-        self.due_s = due_s
-        self.remaining = REPEATS
+    #: None if the address has left this host. Then only its clients are tickled.
+    link: Link | None
+    connections: tuple[Endpoints, ...]
+    due_s: float
+    remaining: int = REPEATS
 
 
 class Announcer:
@@ -64,11 +66,12 @@ class Announcer:
 
     def __init__(self) -> None:
         flags = socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
-        self._sender: RawSender | None = None
+        #: Also for other raw packets; None if raw sockets are not allowed.
+        self.sender: RawSender | None = None
         self._unreported_error = ""
         try:
             self._packet_socket = socket.socket(socket.AF_PACKET, flags, 0)
-            self._sender = RawSender()
+            self.sender = RawSender()
         except OSError as error:
             self._unreported_error = (
                 f"cannot announce public addresses: {error.strerror}; clients find a moved address only when "
@@ -77,41 +80,30 @@ class Announcer:
         self._running: dict[bytes, _Announcement] = {}
 
     @property
-    def sender(self) -> RawSender | None:
-        """For sending other raw packets; None if that is not allowed."""
-        return self._sender
-
-    @property
     def deadline_s(self) -> float | None:
         """When the next announcement is due; None if there is none."""
         return min((each.due_s for each in self._running.values()), default=None)
 
     def announce(self, now_s: float, address: bytes, link: Link, connections: tuple[Endpoints, ...]) -> str:
         """Announce an address now and two more times. Returns the error this time, or ""."""
-        if self._sender is None:
+        if self.sender is None:
             missing, self._unreported_error = self._unreported_error, ""
             return missing
         announcement = _Announcement(link, connections, now_s)
         self._running[address] = announcement
         return self._send(now_s, address, announcement)
 
-    def send_arp_probe(self, address: bytes, link: Link) -> str:
-        """Probe whether another host has an IPv4 address. Returns the error, or ""."""
+    def send_arp_probe(self, address: bytes, link: Link) -> None:
+        """Probe whether another host has an IPv4 address, if the link allows it."""
         own_mac, hardware = link.hardware_address, link.hardware
-        if self._sender is None or len(own_mac) != _HARDWARE_BYTES.get(hardware, 0):
-            return ""
-        probe = raw_packets.arp_probe(own_mac, address, hardware)
-        try:
-            self._send_frame(probe, link, raw_packets.ETHERTYPE_ARP, link.broadcast)
-        except OSError as error:
-            return (
-                f"cannot look for others with '{format_address(address)}' on '{link.name}': {error.strerror}"
-            )
-        return ""
+        if self.sender is not None and len(own_mac) == _HARDWARE_BYTES.get(hardware, 0):
+            probe = raw_packets.arp_probe(own_mac, address, hardware)
+            with suppress(OSError):
+                self._send_frame(probe, link, raw_packets.ETHERTYPE_ARP, link.broadcast)
 
     def tickle_later(self, now_s: float, connections: tuple[Endpoints, ...]) -> None:
         """Tickle an address's clients three times, beginning when another node may have the address."""
-        if self._sender is not None and connections:
+        if self.sender is not None and connections:
             self._running[_RELEASED] = _Announcement(None, connections, now_s + TAKEOVER_DELAY_S)
 
     def stop(self, address: bytes) -> None:
@@ -126,11 +118,11 @@ class Announcer:
     def tickle(self, connections: Iterable[Endpoints]) -> str:
         """Send tickle ACKs to these clients. Returns the last error, or ""."""
         failure = ""
-        if self._sender is None:
+        if self.sender is None:
             return failure
         for each in connections:
             try:
-                self._sender.send(raw_packets.tickle(*each), each.client)
+                self.sender.send(raw_packets.tickle(*each), each.client)
             except OSError as error:
                 client = format_address(each.client)
                 failure = f"cannot tickle client '{client}' port {each.client_port}: {error.strerror}"

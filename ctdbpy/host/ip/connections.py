@@ -265,16 +265,9 @@ def _reset_on_ack(
             continue
         waiting.discard(server)
         count += 1
+        client = (received.src, received.src_port, received.dst, received.dst_port)
         to_client = Segment(*server, received.ack, received.seq, TcpFlag.RST | TcpFlag.ACK, 0)
-        to_server = Segment(
-            received.src,
-            received.src_port,
-            *server[:2],
-            received.seq,
-            received.ack,
-            TcpFlag.RST | TcpFlag.ACK,
-            0,
-        )
+        to_server = Segment(*client, received.seq, received.ack, TcpFlag.RST | TcpFlag.ACK, 0)
         sender.send(raw_packets.segment(to_client), received.src)
         sender.send(raw_packets.segment(to_server), received.dst)
     return count

@@ -177,12 +177,8 @@ class DeadManSwitch:
         """Remove the tables that a killed helper has left."""
         self._is_clear = True
         # Without the library, no helper can have made any.
-        with contextlib.suppress(HostError):
-            nft = Nftables()
-            try:
-                nft.run(_CLEAR)
-            finally:
-                nft.close()
+        with contextlib.suppress(HostError), contextlib.closing(Nftables()) as nft:
+            nft.run(_CLEAR)
 
 
 def _elements(verb: str, addresses: Collection[bytes]) -> str:

@@ -12,7 +12,6 @@ from __future__ import annotations
 import socket
 from collections.abc import Mapping
 from contextlib import closing, suppress
-from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import HostError
@@ -37,12 +36,6 @@ _ONLY_REPLIES: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class _Conflict:
-    hardware_address: bytes
-    last_seen_s: float
-
-
 class DuplicateIpDetector:
     """Tracks other hosts that reply for addresses held here. The caller sends the probes."""
 
@@ -54,7 +47,8 @@ class DuplicateIpDetector:
         with suppress(OSError):
             attach_filter(self._socket, _ONLY_REPLIES)
         self._due_s: dict[bytes, float] = {}
-        self._conflicts: dict[bytes, _Conflict] = {}
+        #: When another host last answered for each address.
+        self._conflicts: dict[bytes, float] = {}
         #: The addresses that `due_probes` was last given.
         self._held: set[bytes] = set()
         #: When the next probe is due.
@@ -101,15 +95,15 @@ class DuplicateIpDetector:
                 continue
             if answer.sender not in self._conflicts:
                 new.append((answer.sender, answer.sender_hardware.hex(":")))
-            self._conflicts[answer.sender] = _Conflict(answer.sender_hardware, now_s)
+            self._conflicts[answer.sender] = now_s
         return new
 
     def pop_resolved(self, now_s: float, held: Mapping[bytes, str]) -> list[bytes]:
         """Return addresses for which no other machine answers any more, or that have left this host."""
         resolved = [
             address
-            for address, conflict in self._conflicts.items()
-            if address not in held or conflict.last_seen_s + 2 * PROBE_INTERVAL_S + 1 < now_s
+            for address, last_seen_s in self._conflicts.items()
+            if address not in held or last_seen_s + 2 * PROBE_INTERVAL_S + 1 < now_s
         ]
         for address in resolved:
             del self._conflicts[address]

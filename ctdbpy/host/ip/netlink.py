@@ -112,12 +112,11 @@ class Netlink:
 
     def request(self, kind: int, flags: int, body: bytes) -> None:
         """Have the kernel change something. Raises OSError with the kernel's errno."""
-        for _kind, _body in self._exchange(kind, flags | ACK, body):
-            pass
+        self.request_batch([(kind, flags | ACK, body)])
 
     def get(self, kind: int, body: bytes) -> list[tuple[int, bytes]]:
         """Send a query, and return the replies as pairs of kind and body. Raises OSError."""
-        return list(self._exchange(kind, ACK, body))
+        return list(self._transact([(kind, ACK, body)]))
 
     def dump(self, kind: int, body: bytes) -> list[tuple[int, bytes]]:
         """List everything of one kind, as pairs of kind and body. Raises OSError.
@@ -127,7 +126,7 @@ class Netlink:
         found: list[tuple[int, bytes]] = []
         for _ in range(DUMP_ATTEMPTS):
             self._is_inconsistent = False
-            found = list(self._exchange(kind, DUMP, body))
+            found = list(self._transact([(kind, DUMP, body)]))
             if not self._is_inconsistent:
                 break
         return found
@@ -139,9 +138,6 @@ class Netlink:
         """
         for _kind, _body in self._transact(requests):
             pass
-
-    def _exchange(self, kind: int, flags: int, body: bytes) -> Iterator[tuple[int, bytes]]:
-        return self._transact([(kind, flags, body)])
 
     def _transact(self, requests: Iterable[tuple[int, int, bytes]]) -> Iterator[tuple[int, bytes]]:
         self._sequence += 1
@@ -157,13 +153,8 @@ class Netlink:
                     # An answer to an earlier request, for which this process no longer waits.
                     continue
                 self._is_inconsistent |= bool(answer_flags & _DUMP_CHANGED)
-                if answer_kind == _NLMSG_ERROR:
-                    (code,) = _ERRNO.unpack_from(answer)
-                    if code:
-                        raise OSError(-code, os.strerror(-code))
-                    return
-                if answer_kind == _NLMSG_DONE:
-                    # The end of a list may carry an error, for example that a module is missing.
+                if answer_kind in (_NLMSG_ERROR, _NLMSG_DONE):
+                    # The end of a list may carry an error too, for example that a module is missing.
                     (code,) = _ERRNO.unpack_from(answer) if len(answer) >= _ERRNO.size else (0,)
                     if code < 0:
                         raise OSError(-code, os.strerror(-code))

@@ -16,7 +16,6 @@ import shutil
 import struct
 import subprocess
 from collections.abc import Collection, Mapping, Sequence
-from functools import cache
 from typing import Any, Final, NamedTuple, Protocol
 
 from ctdbpy.errors import HostError
@@ -39,8 +38,6 @@ _NESTED: Final = 0x8000
 _TABLE, _SET, _ELEMENTS = 1, 2, 3
 _ELEMENT = _KEY = _VALUE = 1
 _TIMEOUT: Final = 4
-#: Stands for the timeout in requests that are made once and sent many times.
-_TIMEOUT_PLACEHOLDER: Final = b"\xff" * 8
 
 
 class _Completed(Protocol):
@@ -155,21 +152,15 @@ class Nftables:
         The library is not used: it would first read the tables from the kernel, which takes several times
         as long as the change.
         """
-        timeout = timeout_ms.to_bytes(8, "big")
-        requests = [
-            (kind, flags, body.replace(_TIMEOUT_PLACEHOLDER, timeout))
-            for kind, flags, body in _refill_requests(sets)
-        ]
         try:
-            self._netlink.request_batch(requests)
+            self._netlink.request_batch(_refill_requests(sets, timeout_ms))
         except OSError as error:
             raise HostError(f"cannot change a set of nftables: {error.strerror or error}") from None
 
 
-@cache
-def _refill_requests(sets: tuple[TimedSet, ...]) -> tuple[tuple[int, int, bytes], ...]:
+def _refill_requests(sets: tuple[TimedSet, ...], timeout_ms: int) -> tuple[tuple[int, int, bytes], ...]:
     """Kind, flags and body of the requests for `refill`."""
-    timeout = attribute(_TIMEOUT, _TIMEOUT_PLACEHOLDER)
+    timeout = attribute(_TIMEOUT, timeout_ms.to_bytes(8, "big"))
     requests = [(_BATCH_BEGIN, 0, _NFGENMSG.pack(0, _NFTABLES))]
     for each in sets:
         set_header = _NFGENMSG.pack(_FAMILIES[each.family], 0)

@@ -18,7 +18,6 @@ INFINIBAND: Final = 32
 ETHERTYPE_IPV4: Final = 0x0800
 ETHERTYPE_ARP: Final = 0x0806
 ETHERTYPE_IPV6: Final = 0x86DD
-BROADCAST: Final = b"\xff" * 6
 #: The multicast address of every IPv6 host on a link.
 ALL_NODES: Final = bytes.fromhex("ff02" + "00" * 13 + "01")
 

@@ -59,7 +59,8 @@ class Logs:
     def __init__(self, handler: logging.Handler, level: int, note: str | None) -> None:
         self.note = note
         """A warning to log first if the configured location is unavailable. Usually None."""
-        self._level = level
+        #: CTDB's number of the level in force. `set_level` changes it.
+        self.level = level
         self._handler = handler
         self._queue_handler = _QueueHandler()
         self._listener = _Writer(self._queue_handler.waiting, handler)
@@ -107,15 +108,10 @@ class Logs:
             raise HostError(f"cannot log to '{location}': write file:PATH, syslog or syslog:METHOD")
         return cls(handler, level, note)
 
-    @property
-    def level(self) -> int:
-        """CTDB's number of the level in force, as it was set."""
-        return self._level
-
     def set_level(self, level: int) -> None:
         """Change the level. Raises ValueError outside 0-10."""
         self._logger.setLevel(python_level(level))
-        self._level = level
+        self.level = level
 
     def set_incident_source(self, incident: Callable[[], int | None]) -> None:
         """Set the callback that returns the current recovery's generation, or None, for each line."""
@@ -274,13 +270,9 @@ class _JsonFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         """Return one line, even if the message has several."""
         when = datetime.fromtimestamp(record.created).astimezone().isoformat(timespec="microseconds")
-        content = {"level": logging.getLevelName(record.levelno), "text": "\n".join(_lines_of(record))}
+        lines = getattr(record, "lines", [record.getMessage()])
+        content = {"level": logging.getLevelName(record.levelno), "text": "\n".join(lines)}
         number = getattr(record, "incident", None)
         # The number as well, because tools show generations as numbers.
         context = {"incident": None if number is None else f"{number:08x}", "generation": number}
         return json.dumps({"time": when, **self._origin, **content, **context}, ensure_ascii=False)
-
-
-def _lines_of(record: logging.LogRecord) -> list[str]:
-    lines: list[str] | None = getattr(record, "lines", None)
-    return [record.getMessage()] if lines is None else lines

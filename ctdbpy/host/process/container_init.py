@@ -59,11 +59,9 @@ def _run_init(child: int, forwarded: set[signal.Signals]) -> NoReturn:
         left_s = until_s - time.monotonic()
         if code is not None and (not others_live or left_s <= 0):
             os._exit(code)
-        if code is None:
-            number = signal.sigwait(forwarded | {signal.SIGCHLD})
-        elif (info := signal.sigtimedwait({signal.SIGCHLD}, left_s)) is not None:
-            number = info.si_signo
-        if code is None and number != signal.SIGCHLD:
+        if code is not None:
+            signal.sigtimedwait({signal.SIGCHLD}, left_s)
+        elif (number := signal.sigwait(forwarded | {signal.SIGCHLD})) != signal.SIGCHLD:
             os.kill(child, number)
 
 

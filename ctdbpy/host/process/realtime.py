@@ -44,8 +44,8 @@ def lock_memory() -> TuningResult:
     # Two calls: the first one loads everything that is mapped now. The second one makes sure that a database
     # file which is mapped later is not loaded as a whole.
     for flags in (MCL_CURRENT, MCL_FUTURE | MCL_ONFAULT):
-        code = _mlockall(flags)
-        if code:
+        if ctypes.CDLL(None, use_errno=True).mlockall(flags) != 0:
+            code = ctypes.get_errno()
             return TuningResult(
                 False,
                 f"cannot lock memory: {os.strerror(code)} (RLIMIT_MEMLOCK is {_format_size(limit)}; "
@@ -111,12 +111,6 @@ def _raise_memory_limit() -> int:
         except (OSError, ValueError):
             continue
     return resource.getrlimit(resource.RLIMIT_MEMLOCK)[0]
-
-
-def _mlockall(flags: int) -> int:
-    """Return 0 or the errno."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    return ctypes.get_errno() if libc.mlockall(flags) != 0 else 0
 
 
 def _has_capability(number: int) -> bool:

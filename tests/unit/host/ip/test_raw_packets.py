@@ -115,7 +115,7 @@ def test_infiniband_has_longer_hardware_addresses() -> None:
 
 
 def test_each_kind_of_link_has_its_own_multicast_address_for_all_ipv6_nodes() -> None:
-    ethernet = raw_packets.all_nodes_hardware(raw_packets.ETHERNET, raw_packets.BROADCAST)
+    ethernet = raw_packets.all_nodes_hardware(raw_packets.ETHERNET, b"\xff" * 6)
     assert ethernet == bytes.fromhex("333300000001")
     infiniband = raw_packets.all_nodes_hardware(raw_packets.INFINIBAND, _IPOIB_BROADCAST)
     assert infiniband == bytes.fromhex("00ffffffff12601bffff00000000000000000001")
