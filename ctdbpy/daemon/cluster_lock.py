@@ -16,6 +16,7 @@ import asyncio
 import os
 import signal
 from collections.abc import Callable, Mapping
+from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from typing import Final
 
@@ -104,6 +105,7 @@ class _ExternalHelper(_Helper):
             os.close(fd)
 
 
+@dataclass(eq=False, repr=False)
 class ClusterLocks:
     """Executes `AcquireLock` and `ReleaseLock`. Calls `step` with the results as inputs.
 
@@ -111,29 +113,20 @@ class ClusterLocks:
     slow_s: after this time it is reported as stalled.
     """
 
-    def __init__(
-        self,
-        lock: str,
-        children: Children,
-        step: Callable[[Input], None],
-        log: Callable[[str], None],
-        spawn: Spawn,
-        *,
-        hang_s: float,
-        slow_s: float = LOCK_KEPT_S,
-        stall_s: float = STALL_S_MIN,
-        lease_s: float = RELEASE_TIMEOUT_S,
-    ) -> None:
-        self._lock = lock
-        self._children = children
-        self._step = step
-        self._log = log
-        self._spawn = spawn
-        self._hang_s = hang_s
+    lock: str
+    children: Children
+    step: Callable[[Input], None]
+    log: Callable[[str], None]
+    spawn: Spawn
+    _: KW_ONLY
+    hang_s: float
+    slow_s: float = LOCK_KEPT_S
+    stall_s: float = STALL_S_MIN
+    lease_s: float = RELEASE_TIMEOUT_S
+
+    def __post_init__(self) -> None:
         #: The HANG and STALL arguments of the helper's protocol.
-        self._timeouts = (hang_s, stall_s)
-        self._slow_s = slow_s
-        self._lease_s = lease_s
+        self._timeouts = (self.hang_s, self.stall_s)
         self._active: dict[int, _Helper] = {}
         self._terminating: set[_Helper] = set()
         self._spare: _FileHelper | None = None
@@ -160,7 +153,7 @@ class ClusterLocks:
     def set_limits(self, tunables: Mapping[str, int]) -> None:
         """Use a new StallLimit and PauseTolerance. A lock that is held gets them with the next ping."""
         stall_s = max(tunables["StallLimit"] / 1000 + STALL_MARGIN_S, STALL_S_MIN)
-        self._timeouts = (self._hang_s + link_allowance_s(tunables["PauseTolerance"]), stall_s)
+        self._timeouts = (self.hang_s + link_allowance_s(tunables["PauseTolerance"]), stall_s)
 
     def acquire(self, request: AcquireLock) -> None:
         """Start to acquire or test the lock. `LockAnswered` follows, unless `release` comes first."""
@@ -180,12 +173,12 @@ class ClusterLocks:
             helper = self._get_helper()
         except HostError as error:
             outcome = LockOutcome.TIMEOUT if len(self._terminating) >= HUNG_HELPERS_MAX else LockOutcome.ERROR
-            self._step(LockAnswered(request.attempt, outcome, str(error)))
+            self.step(LockAnswered(request.attempt, outcome, str(error)))
             return
         helper.request = request
         self._active[request.attempt] = helper
         if isinstance(helper, _FileHelper):
-            self._spawn(f"attempt {request.attempt} at the lock", self._send_request(helper, request))
+            self.spawn(f"attempt {request.attempt} at the lock", self._send_request(helper, request))
 
     def write_value(self, request: WriteLockValue) -> None:
         """Have the holder store a generation. `LockValueWritten` follows, unless the lock is lost first."""
@@ -203,18 +196,18 @@ class ClusterLocks:
     async def _send_request(self, helper: _FileHelper, request: AcquireLock) -> None:
         """Find the lock file's file system, then have the helper acquire or test the lock."""
         # No timeout here, because the core has one. A guess could mistake a local disk for a shared one.
-        mount = await asyncio.to_thread(local_mount_of, self._lock)
+        mount = await asyncio.to_thread(local_mount_of, self.lock)
         if self._active.get(request.attempt) is helper:
             helper.local_mount = str(mount or "")
             hang_s, stall_s = self._timeouts
-            verb = "look" if request.probe_only else f"take {self._slow_s:g} {hang_s:g} {stall_s:g}"
-            helper.process.send(os.fsencode(f"{verb} {self._lock}\n"))
+            verb = "look" if request.probe_only else f"take {self.slow_s:g} {hang_s:g} {stall_s:g}"
+            helper.process.send(os.fsencode(f"{verb} {self.lock}\n"))
 
     # -- starting helpers ------------------------------------------------------------------
 
     @property
     def _is_file(self) -> bool:
-        return bool(self._lock) and not self._lock.startswith("!")
+        return bool(self.lock) and not self.lock.startswith("!")
 
     def _get_helper(self) -> _Helper:
         if len(self._terminating) >= HUNG_HELPERS_MAX:
@@ -228,7 +221,7 @@ class ClusterLocks:
         return helper
 
     def _start_file_helper(self) -> _FileHelper:
-        process = HelperProcess(self._children, "ctdbpy.daemon.helpers.lock_helper")
+        process = HelperProcess(self.children, "ctdbpy.daemon.helpers.lock_helper")
         helper = _FileHelper(process)
         process.listen(partial(self._on_data, helper), partial(self._on_disconnect, helper))
         return helper
@@ -239,22 +232,22 @@ class ClusterLocks:
         try:
             self._spare = self._start_file_helper()
         except HostError as error:
-            self._log(f"{error}; the cluster lock's helper will be started when it is needed")
+            self.log(f"{error}; the cluster lock's helper will be started when it is needed")
 
     def _start_program(self) -> _ExternalHelper:
-        argv = split_command(self._lock[1:])
+        argv = split_command(self.lock[1:])
         if not argv:
-            raise HostError(f"cannot run cluster lock '{self._lock}': there is no program after the '!'")
+            raise HostError(f"cannot run cluster lock '{self.lock}': there is no program after the '!'")
         output, output_end = os.pipe()
         errors, errors_end = os.pipe()
         try:
-            child = self._children.spawn(
+            child = self.children.spawn(
                 argv,
                 stdout=output_end,
                 stderr=errors_end,
                 death_signal=signal.SIGTERM,
                 kill_group_on_exit=True,
-                grace_s=self._lease_s,
+                grace_s=self.lease_s,
             )
         except HostError:
             os.close(output)
@@ -268,7 +261,7 @@ class ClusterLocks:
         for fd, reader in ((output, self._read_output), (errors, self._read_errors)):
             os.set_blocking(fd, False)
             loop.add_reader(fd, reader, helper)
-        self._spawn(f"watch lock helper {child.pid}", self._watch(helper))
+        self.spawn(f"watch lock helper {child.pid}", self._watch(helper))
         return helper
 
     # -- replies from the helpers ---------------------------------------------------------
@@ -288,9 +281,9 @@ class ClusterLocks:
             elif word in _OUTCOMES:
                 self._handle_result(helper, _OUTCOMES[word], text)
             elif helper.request is not None and word == "written":
-                self._step(LockValueWritten(helper.request.attempt, text))
+                self.step(LockValueWritten(helper.request.attempt, text))
             elif helper.request is not None:
-                self._step(LockStalled(helper.request.attempt, is_stalled=word == "stalled"))
+                self.step(LockStalled(helper.request.attempt, is_stalled=word == "stalled"))
 
     def _read_output(self, helper: _ExternalHelper) -> None:
         try:
@@ -337,7 +330,7 @@ class ClusterLocks:
             helper.last_line = line.decode(errors="replace")
             helper.lines += 1
             if helper.lines <= LINES_MAX:
-                self._log(f"cluster lock: {helper.last_line}")
+                self.log(f"cluster lock: {helper.last_line}")
 
     def _handle_result(
         self, helper: _Helper, outcome: LockOutcome, text: str, value: int | None = None
@@ -353,7 +346,7 @@ class ClusterLocks:
         else:
             del self._active[request.attempt]
             self._recycle(helper)
-        self._step(LockAnswered(request.attempt, outcome, text, helper.local_mount, value))
+        self.step(LockAnswered(request.attempt, outcome, text, helper.local_mount, value))
 
     def _recycle(self, helper: _Helper) -> None:
         """After an attempt, keep a file helper as the spare; terminate any other helper."""
@@ -370,15 +363,15 @@ class ClusterLocks:
             self._spare = None
         self._terminate(helper)
         if request is None:
-            self._log(
+            self.log(
                 f"cluster lock: {reason} while it waited for work; another one is started when it is needed"
             )
             return
         del self._active[request.attempt]
         if helper.is_held:
-            self._step(LockLost(request.attempt, reason))
+            self.step(LockLost(request.attempt, reason))
         else:
-            self._step(LockAnswered(request.attempt, LockOutcome.ERROR, reason))
+            self.step(LockAnswered(request.attempt, LockOutcome.ERROR, reason))
 
     # -- pings and termination -----------------------------------------------------------------
 
@@ -394,7 +387,7 @@ class ClusterLocks:
         self._terminating.add(helper)
         if isinstance(helper, _FileHelper):
             helper.process.close(kill=False)
-        self._spawn(f"end lock helper {helper.child.pid}", self._reap(helper))
+        self.spawn(f"end lock helper {helper.child.pid}", self._reap(helper))
 
     async def _reap(self, helper: _Helper) -> None:
         if isinstance(helper, _FileHelper):
@@ -403,7 +396,7 @@ class ClusterLocks:
         try:
             await helper.child.terminate()
         except HostError as error:
-            self._log(f"cluster lock: {error}")
+            self.log(f"cluster lock: {error}")
             await helper.child.wait()
         finally:
             if isinstance(helper, _ExternalHelper):
@@ -419,7 +412,7 @@ class ClusterLocks:
         if request is not None:
             pids = ", ".join(str(helper.child.pid) for helper in self._terminating)
             text = f"an earlier lock helper (process {pids}), which may still hold the lock, does not end"
-            self._step(LockAnswered(request.attempt, LockOutcome.TIMEOUT, text))
+            self.step(LockAnswered(request.attempt, LockOutcome.TIMEOUT, text))
 
     def _set_timer(self, name: str, seconds: float, callback: Callable[[], None]) -> None:
         previous = self._timers.get(name)

@@ -11,6 +11,7 @@ import asyncio
 import logging
 import socket
 import time
+from dataclasses import KW_ONLY, dataclass
 
 from ctdbpy.core import inputs
 from ctdbpy.core.dispatch import execute_effect
@@ -38,59 +39,53 @@ ACCEPT_LOG_INTERVAL_S = 60.0
 CLOCK_JUMP_S = 0.05
 
 
+@dataclass(eq=False, repr=False)
 class Pump:
     """Connects one node's core with its record engine and the host."""
 
-    def __init__(
-        self,
-        node: Node,
-        records: LocalRecords,
-        poller: Poller,
-        *,
-        listener: socket.socket,
-        waiters: LockWaiters,
-        host: NodeHost,
-    ) -> None:
-        self._node = node
-        self._records = records
-        self._poller = poller
-        self._listener = listener
-        self._waiters = waiters
-        self._host = host
+    node: Node
+    records: LocalRecords
+    poller: Poller
+    _: KW_ONLY
+    listener: socket.socket
+    waiters: LockWaiters
+    host: NodeHost
+
+    def __post_init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
         self._accept_timer: asyncio.TimerHandle | None = None
         self._next_accept_log_s = 0.0
         self._pending: list[inputs.Input] = []
-        self._wall_offset_s = node.state.wall_offset_s
+        self._wall_offset_s = self.node.state.wall_offset_s
         self._is_stepping = False
 
     def start(self, upcalls_fd: int) -> None:
         """Start to serve."""
         self._loop.add_reader(upcalls_fd, self.handle_upcalls)
-        self._loop.add_reader(self._listener.fileno(), self._accept)
-        self._waiters.start()
-        self._host.workers.start()
-        self._host.cluster_locks.start()
-        self._records.listen_for_core(SRVID_HEARTBEAT)
-        self._records.listen_for_core(SRVID_LINK_KEYS)
-        self._records.listen_for_core(SRVID_PROBE_PATH)
-        self._host.guard.start()
-        self._host.addresses.start()
+        self._loop.add_reader(self.listener.fileno(), self._accept)
+        self.waiters.start()
+        self.host.workers.start()
+        self.host.cluster_locks.start()
+        self.records.listen_for_core(SRVID_HEARTBEAT)
+        self.records.listen_for_core(SRVID_LINK_KEYS)
+        self.records.listen_for_core(SRVID_PROBE_PATH)
+        self.host.guard.start()
+        self.host.addresses.start()
         self.step(inputs.Started())
 
     def stop_serving(self) -> None:
         """Stop accepting clients, nodes and jobs, and remove the public addresses."""
-        self._loop.remove_reader(self._listener.fileno())
+        self._loop.remove_reader(self.listener.fileno())
         for timer in (self._timer, self._accept_timer):
             if timer is not None:
                 timer.cancel()
-        self._host.links.stop()
-        self._waiters.stop()
-        self._host.workers.stop()
-        self._host.cluster_locks.stop()
-        self._host.guard.stop()
-        self._host.addresses.stop()
+        self.host.links.stop()
+        self.waiters.stop()
+        self.host.workers.stop()
+        self.host.cluster_locks.stop()
+        self.host.guard.stop()
+        self.host.addresses.stop()
 
     # -- inputs ---------------------------------------------------------------------
 
@@ -107,8 +102,8 @@ class Pump:
         self._check_clock()
         try:
             while self._pending:
-                for effect in self._node.step(self._loop.time(), self._pending.pop(0)):
-                    execute_effect(effect, self._records, self._host)
+                for effect in self.node.step(self._loop.time(), self._pending.pop(0)):
+                    execute_effect(effect, self.records, self.host)
         finally:
             self._is_stepping = False
         self._set_timer()
@@ -121,7 +116,7 @@ class Pump:
             self._pending.insert(0, inputs.ClockSet(offset_s))
 
     def _set_timer(self) -> None:
-        deadline_s = self._node.deadline_s
+        deadline_s = self.node.deadline_s
         if self._timer is not None:
             if deadline_s is not None and self._timer.when() == deadline_s:
                 return
@@ -137,7 +132,7 @@ class Pump:
     def _accept(self) -> None:
         for _ in range(ACCEPT_BATCH):
             try:
-                connection, _address = self._listener.accept()
+                connection, _address = self.listener.accept()
             except (BlockingIOError, InterruptedError):
                 return
             except OSError as error:
@@ -150,7 +145,7 @@ class Pump:
                 continue
             connection.setblocking(False)
             try:
-                client_id = self._poller.add_client(connection.detach(), credentials.pid)
+                client_id = self.poller.add_client(connection.detach(), credentials.pid)
             except HostError as error:
                 log.error("cannot serve a client: %s", error)
                 continue
@@ -162,16 +157,16 @@ class Pump:
         if self._loop.time() >= self._next_accept_log_s:
             self._next_accept_log_s = self._loop.time() + ACCEPT_LOG_INTERVAL_S
             log.error("cannot accept clients: %s; new ones wait until others disconnect", error.strerror)
-        self._loop.remove_reader(self._listener.fileno())
+        self._loop.remove_reader(self.listener.fileno())
         self._accept_timer = self._loop.call_later(ACCEPT_RETRY_S, self._resume_accepting)
 
     def _resume_accepting(self) -> None:
         self._accept_timer = None
-        self._loop.add_reader(self._listener.fileno(), self._accept)
+        self._loop.add_reader(self.listener.fileno(), self._accept)
 
     def handle_upcalls(self) -> None:
         """Handle what the engine left to Python, in order."""
-        for kind, number, second, data in self._records.pop_upcalls():
+        for kind, number, second, data in self.records.pop_upcalls():
             self._handle_upcall(kind, number, second, data)
 
     def _handle_upcall(self, kind: int, number: int, second: int, data: bytes) -> None:
@@ -181,21 +176,21 @@ class Pump:
             case upcalls.NODE_CONTROL | upcalls.NODE_REPLY | upcalls.KEEPALIVE:
                 self._handle_node_packet(number, data)
             case upcalls.MESSAGE if second == SRVID_HEARTBEAT:
-                self._host.guard.forward_heartbeat(number, data)
+                self.host.guard.forward_heartbeat(number, data)
             case upcalls.MESSAGE if second == SRVID_LINK_KEYS:
-                self._host.links.handle_key_ids(number, data)
+                self.host.links.handle_key_ids(number, data)
             case upcalls.MESSAGE if second == SRVID_PROBE_PATH:
-                self._host.links.path_mtu.check(int.from_bytes(data[:4], "little"))
+                self.host.links.path_mtu.check(int.from_bytes(data[:4], "little"))
             case upcalls.MESSAGE:
                 self.step(inputs.MessageArrived(number, second, data))
             case upcalls.CLIENT_CLOSED:
                 self.step(inputs.ClientGone(number, data.decode(errors="replace")))
             case upcalls.LINK_CLOSED:
-                self._host.links.handle_closed(number, data.decode(errors="replace"))
+                self.host.links.handle_closed(number, data.decode(errors="replace"))
             case upcalls.LOCK_WAIT:
-                self._waiters.request_lock(number, data)
+                self.waiters.request_lock(number, data)
             case upcalls.LOCK_DROPPED:
-                self._waiters.cancel_request(number, data)
+                self.waiters.cancel_request(number, data)
             case upcalls.FAULT:
                 what, _blank, text = data.decode().partition(" ")
                 self.step(inputs.EngineFaultReported(what, number, second, text))
@@ -205,11 +200,11 @@ class Pump:
             case upcalls.TRAVERSE_END:
                 self.step(inputs.TraverseEnded(second, number))
             case upcalls.LEASE_LOST:
-                self._host.guard.on_lease_expired()
+                self.host.guard.on_lease_expired()
             case pollers.BEHIND:
                 self.step(inputs.ClientBehind(number, True))
             case pollers.DRAINED:
-                self._host.workers.on_drained()
+                self.host.workers.on_drained()
                 self.step(inputs.ClientBehind(number, False))
             case _:
                 raise AssertionError(f"unknown upcall {kind}")
@@ -218,7 +213,7 @@ class Pump:
         try:
             packet = packets.decode(data)
         except ProtocolError as error:
-            self._records.close_client(client_id, str(error))
+            self.records.close_client(client_id, str(error))
             return
         if isinstance(packet, packets.ReqControl):
             self.step(inputs.ClientControlArrived(client_id, packet))
@@ -227,7 +222,7 @@ class Pump:
         try:
             packet = packets.decode(data)
         except ProtocolError as error:
-            self._host.links.drop(pnn, str(error), forget=False)
+            self.host.links.drop(pnn, str(error), forget=False)
             return
         match packet:
             case packets.ReqControl():

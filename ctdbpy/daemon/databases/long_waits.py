@@ -40,22 +40,17 @@ class LockWait:
         return cls(wait_id, pid, is_record, tdb.path, bool(tdb.flags & MUTEX_LOCKING))
 
 
+@dataclass(eq=False, repr=False)
 class LockWaitMonitor:
     """Samples all waits every ten seconds, so short waits cost nothing."""
 
-    def __init__(
-        self,
-        waits: Callable[[], Iterable[LockWait]],
-        script: Path | None,
-        run: Callable[[list[str]], Coroutine[Any, Any, None]],
-        log: Callable[[str], None],
-        spawn: Spawn,
-    ) -> None:
-        self._waits = waits
-        self._script = script
-        self._run = run
-        self._log = log
-        self._spawn = spawn
+    waits: Callable[[], Iterable[LockWait]]
+    script: Path | None
+    run: Callable[[list[str]], Coroutine[Any, Any, None]]
+    log: Callable[[str], None]
+    spawn: Spawn
+
+    def __post_init__(self) -> None:
         self._intervals_waited: dict[LockWait, int] = {}
         self._is_debugging = False
         self._timer: asyncio.TimerHandle | None = None
@@ -71,16 +66,16 @@ class LockWaitMonitor:
 
     def check(self) -> None:
         """Log the waits that were already pending at the previous check."""
-        self._intervals_waited = {each: self._intervals_waited.get(each, -1) + 1 for each in self._waits()}
+        self._intervals_waited = {each: self._intervals_waited.get(each, -1) + 1 for each in self.waits()}
         overdue = {each: intervals for each, intervals in self._intervals_waited.items() if intervals}
         for wait, intervals in overdue.items():
             what = "a record" if wait.is_record else "every record"
-            advice = "" if self._script else "; '[database] lock debug script' can tell which"
+            advice = "" if self.script else "; '[database] lock debug script' can tell which"
             held = f"a program has held {what} of '{wait.path}' locked"
-            self._log(f"{held} for more than {CHECK_INTERVAL_S * intervals:g} s{advice}")
-        if overdue and self._script is not None and not self._is_debugging:
+            self.log(f"{held} for more than {CHECK_INTERVAL_S * intervals:g} s{advice}")
+        if overdue and self.script is not None and not self._is_debugging:
             self._is_debugging = True
-            self._spawn("lock debug script", self._debug(self._script, next(iter(overdue))))
+            self.spawn("lock debug script", self._debug(self.script, next(iter(overdue))))
 
     def _on_timer(self) -> None:
         self.check()
@@ -89,6 +84,6 @@ class LockWaitMonitor:
     async def _debug(self, script: Path, wait: LockWait) -> None:
         scope, kind = "RECORD" if wait.is_record else "DB", "MUTEX" if wait.has_mutexes else "FCNTL"
         try:
-            await self._run([str(script), str(wait.pid), scope, wait.path, kind])
+            await self.run([str(script), str(wait.pid), scope, wait.path, kind])
         finally:
             self._is_debugging = False

@@ -18,6 +18,7 @@ import os
 import struct
 from collections import deque
 from collections.abc import Callable, Iterator
+from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
 from ctdbpy.core import inputs
@@ -52,31 +53,24 @@ _PULL: Final = struct.Struct("=II")
 _U32: Final = struct.Struct("=I")
 
 
+@dataclass(eq=False, repr=False)
 class WorkerPool:
     """All worker processes of the daemon.
 
-    answer(input): called on the loop with each result. backlog(client_id, pnn): bytes that wait to be sent to
+    on_result: called on the loop with each result. backlog(client_id, pnn): bytes that wait to be sent to
     a client or node. await_drained(client_id, pnn): have `on_drained` called when few of them are left.
     """
 
-    def __init__(
-        self,
-        records: LocalRecords,
-        forks: ForkServerClient,
-        answer: Callable[[inputs.Input], None],
-        log: Callable[[str], None],
-        *,
-        pnn: int,
-        backlog: Callable[[int, int], int],
-        await_drained: Callable[[int, int], None],
-    ) -> None:
-        self._records = records
-        self._forks = forks
-        self._on_result = answer
-        self._log = log
-        self._pnn = pnn
-        self._backlog = backlog
-        self._await_drained = await_drained
+    records: LocalRecords
+    forks: ForkServerClient
+    on_result: Callable[[inputs.Input], None]
+    log: Callable[[str], None]
+    _: KW_ONLY
+    pnn: int
+    backlog: Callable[[int, int], int]
+    await_drained: Callable[[int, int], None]
+
+    def __post_init__(self) -> None:
         self._writers: list[WorkerProcess] = []
         self._scanners: list[WorkerProcess] = []
         self._session_workers: list[WorkerProcess] = []
@@ -164,12 +158,12 @@ class WorkerPool:
         for worker in self._session_workers:
             for job in worker.jobs.values():
                 if job.kind is JobKind.FREEZE:
-                    yield LockWait.of(self._records.tdb(job.db_id), job.job_id, worker.pid, is_record=False)
+                    yield LockWait.of(self.records.tdb(job.db_id), job.job_id, worker.pid, is_record=False)
 
     def on_drained(self) -> None:
         """A slow reader has read most of its backlog, or is gone: resume the workers that waited for it."""
         for worker, receiver in list(self._backpressured.items()):
-            if self._backlog(receiver.client_id, receiver.pnn) <= BEHIND_BYTES:
+            if self.backlog(receiver.client_id, receiver.pnn) <= BEHIND_BYTES:
                 del self._backpressured[worker]
                 self._update_flow_control(worker)
 
@@ -211,7 +205,7 @@ class WorkerPool:
 
     def _read(self, job: StartJob) -> bytes | None:
         if not job.session:
-            return self._records.fetch(job.db_id, job.data)
+            return self.records.fetch(job.db_id, job.data)
         if job.session not in self._sessions:
             raise StoreError(f"cannot read database 0x{job.db_id:08x}: it is not frozen any more")
         worker, _db_id = self._sessions[job.session]
@@ -219,11 +213,11 @@ class WorkerPool:
             other.kind is JobKind.FREEZE and other.session == job.session for other in worker.jobs.values()
         ):
             raise RecordLocked
-        return self._records.fetch_frozen(job.db_id, job.data)
+        return self.records.fetch_frozen(job.db_id, job.data)
 
     def _deliver_fetch(self, answer: inputs.JobAnswered) -> None:
         self._fetches.pop(answer.job_id, None)
-        self._on_result(answer)
+        self.on_result(answer)
 
     # -- choosing a worker -------------------------------------------------------------
 
@@ -256,7 +250,7 @@ class WorkerPool:
             if job.kind is JobKind.TRAVERSE:
                 now_s = asyncio.get_running_loop().time()
                 self._throttles[worker] = TraverseThrottle(
-                    now_s, self._records.calls, self._records.traverse_timeout_s
+                    now_s, self.records.calls, self.records.traverse_timeout_s
                 )
             try:
                 self._submit(worker, job)
@@ -281,7 +275,7 @@ class WorkerPool:
         return worker
 
     def _start_worker(self) -> WorkerProcess:
-        return WorkerProcess(self._forks, self._handle_reply, self._on_worker_lost)
+        return WorkerProcess(self.forks, self._handle_reply, self._on_worker_lost)
 
     # -- requests and replies -------------------------------------------------------------
 
@@ -291,37 +285,37 @@ class WorkerPool:
         worker.send(request)
 
     def _database(self, db_id: int) -> JobDatabase:
-        tdb = self._records.tdb(db_id)
+        tdb = self.records.tdb(db_id)
         # Use the current flags: with SEQNUM, the worker's changes must increase the sequence number too.
-        flags = self._records.flags(db_id)
+        flags = self.records.flags(db_id)
         return JobDatabase(tdb.path, tdb.flags, db_id, not flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED))
 
     def _build_task(self, job: StartJob) -> jobs.Task:
         match job.kind:
             case JobKind.UPDATE:
-                return jobs.Update(job.data, self._pnn, self._records.lmasters)
+                return jobs.Update(job.data, self.pnn, self.records.lmasters)
             case JobKind.HANDLES_UPDATE:
-                return jobs.HandlesUpdate(job.data, self._pnn, self._records.lmasters)
+                return jobs.HandlesUpdate(job.data, self.pnn, self.records.lmasters)
             case JobKind.PUSH:
-                return jobs.PushRecords(job.data, self._pnn, self._records.lmasters)
+                return jobs.PushRecords(job.data, self.pnn, self.records.lmasters)
             case JobKind.TRAVERSE:
                 reqid, owner, with_empty = _TRAVERSE.unpack(job.data)
                 return jobs.Traverse(reqid, owner, bool(with_empty))
             case JobKind.PULL:
                 lmaster, limit = _PULL.unpack(job.data)
-                return jobs.PullRecords(lmaster, self._records.lmasters, limit)
+                return jobs.PullRecords(lmaster, self.records.lmasters, limit)
             case JobKind.GATHER:
-                return jobs.Gather(self._pnn, bool(job.data[0]))
+                return jobs.Gather(self.pnn, bool(job.data[0]))
             case JobKind.MERGE:
                 return jobs.Merge(job.data, job.pnn)
             case JobKind.SPREAD:
-                return jobs.Spread(self._pnn, self._records.lmasters, _U32.unpack(job.data)[0])
+                return jobs.Spread(self.pnn, self.records.lmasters, _U32.unpack(job.data)[0])
             case JobKind.DIGEST:
                 return jobs.Digest(job.data)
             case JobKind.KEEP:
                 return jobs.KeepCopy.unpack(job.data)
             case JobKind.VACUUM_SCAN:
-                return jobs.VacuumScan(self._pnn)
+                return jobs.VacuumScan(self.pnn)
             case _:
                 # The other jobs have no arguments, and the same name as their task.
                 return SimpleTask(TaskKind[job.kind.name])
@@ -347,7 +341,7 @@ class WorkerPool:
             data = data[:4]
         if job.kind is JobKind.THAW or (job.kind is JobKind.FREEZE and answer.status):
             self._sessions.pop(job.session, None)
-        self._on_result(inputs.JobAnswered(answer.job_id, True, answer.status, data, error))
+        self.on_result(inputs.JobAnswered(answer.job_id, True, answer.status, data, error))
         self._on_idle(worker)
 
     def _on_idle(self, worker: WorkerProcess) -> None:
@@ -358,17 +352,17 @@ class WorkerPool:
             worker.close()
 
     def _handle_part(self, worker: WorkerProcess, answer: JobReply) -> None:
-        self._records.pop_receiver()
-        self._on_result(inputs.JobAnswered(answer.job_id, False, answer.status, answer.data, ""))
-        receiver = self._records.pop_receiver()
+        self.records.pop_receiver()
+        self.on_result(inputs.JobAnswered(answer.job_id, False, answer.status, answer.data, ""))
+        receiver = self.records.pop_receiver()
         if receiver is None or answer.job_id not in worker.jobs:
             return
-        if self._backlog(receiver.client_id, receiver.pnn) > BEHIND_BYTES:
+        if self.backlog(receiver.client_id, receiver.pnn) > BEHIND_BYTES:
             self._backpressured[worker] = receiver
             self._update_flow_control(worker)
-            self._await_drained(receiver.client_id, receiver.pnn)
+            self.await_drained(receiver.client_id, receiver.pnn)
         loop, throttle = asyncio.get_running_loop(), self._throttles.get(worker)
-        if throttle is not None and throttle.should_delay(loop.time(), self._records.calls):
+        if throttle is not None and throttle.should_delay(loop.time(), self.records.calls):
             self._throttled.add(worker)
             self._update_flow_control(worker)
             loop.call_later(DELAY_S, self._unthrottle, worker)
@@ -379,16 +373,16 @@ class WorkerPool:
 
     def _schedule_deletion(self, db_id: int, key: bytes) -> None:
         try:
-            record = self._records.fetch(db_id, key)
+            record = self.records.fetch(db_id, key)
         except (RecordLocked, StoreError):
             # The next full vacuum scan will find this record.
             return
         if record is not None and len(record) == RecordHeader.SIZE:
-            self._records.schedule_deletion(db_id, record, key)
+            self.records.schedule_deletion(db_id, record, key)
 
     def _fail_job(self, job: StartJob, status: int, error: str) -> None:
         answer = inputs.JobAnswered(job.job_id, True, status, b"", error)
-        asyncio.get_running_loop().call_soon(self._on_result, answer)
+        asyncio.get_running_loop().call_soon(self.on_result, answer)
 
     def _on_worker_lost(self, worker: WorkerProcess, reason: str) -> None:
         if self._is_stopped:
@@ -402,9 +396,9 @@ class WorkerPool:
         sessions = [(number, db_id) for number, (owner, db_id) in self._sessions.items() if owner is worker]
         for number, _db_id in sessions:
             del self._sessions[number]
-        self._log(f"worker process {worker.pid} is lost: {reason}; its {len(worker.jobs)} jobs fail")
+        self.log(f"worker process {worker.pid} is lost: {reason}; its {len(worker.jobs)} jobs fail")
         for job in worker.jobs.values():
             self._fail_job(job, errno.EIO, f"its worker is lost: {reason}")
         for number, db_id in sessions:
-            self._on_result(inputs.SessionLost(number, db_id, reason))
+            self.on_result(inputs.SessionLost(number, db_id, reason))
         self._dispatch_scans()

@@ -64,26 +64,19 @@ class FenceOperation:
             callback()
 
 
+@dataclass(eq=False, repr=False)
 class FenceDevices:
     """Executes operations on fence devices of any kind."""
 
-    def __init__(
-        self,
-        children: Children,
-        fencer: Fencer,
-        disk: DiskHeartbeat | None,
-        spawn: Spawn,
-        storage: StorageDriverClient | None = None,
-    ) -> None:
-        self._storage = storage
-        self._children = children
-        self._fencer = fencer
-        self._disk = disk
-        self._spawn = spawn
+    children: Children
+    fencer: Fencer
+    disk: DiskHeartbeat | None
+    spawn: Spawn
+    storage: StorageDriverClient | None = None
 
     def prepare(self, devices: Iterable[FenceDevice]) -> None:
         """Have the fencer process ready for these devices."""
-        self._fencer.set_devices(
+        self.fencer.set_devices(
             list(dict.fromkeys(to_fencer_device(each) for each in devices if each.kind.is_built_in))
         )
 
@@ -92,13 +85,13 @@ class FenceDevices:
         action, timeout_s = operation.action, float(device.timeout_s)
         try:
             if device.kind is FenceKind.DISK:
-                assert self._disk is not None, "only the daemon has a disk heartbeat"
-                return await self._disk.request(operation.pnn, action, timeout_s, operation.on_cancel)
+                assert self.disk is not None, "only the daemon has a disk heartbeat"
+                return await self.disk.request(operation.pnn, action, timeout_s, operation.on_cancel)
             if device.kind is FenceKind.STORAGE:
                 return await self._run_storage(operation)
             if device.kind.is_built_in:
                 built_in = to_fencer_device(device)
-                return await self._fencer.request(built_in, action, timeout_s, operation.on_cancel)
+                return await self.fencer.request(built_in, action, timeout_s, operation.on_cancel)
             if device.kind is FenceKind.AGENT:
                 return await self._run_agent(device, operation)
             return await self._run_command(device, operation)
@@ -106,7 +99,7 @@ class FenceDevices:
             return FenceReply(0, error=str(error))
 
     async def _run_storage(self, operation: FenceOperation) -> FenceReply:
-        storage = self._storage
+        storage = self.storage
         assert storage is not None, "only the daemon has a storage driver"
         if operation.action is FenceAction.STATUS:
             error = await storage.check()
@@ -146,19 +139,17 @@ class FenceDevices:
         self, device: FenceDevice, operation: FenceOperation, argv: list[str], stdin_data: bytes | None
     ) -> ChildExit:
         child = self._start(argv, stdin_data)
-        operation.on_cancel(
-            lambda: self._spawn(f"end the fencing of node {operation.pnn}", _terminate(child))
-        )
+        operation.on_cancel(lambda: self.spawn(f"end the fencing of node {operation.pnn}", _terminate(child)))
         return await child.finish(float(device.timeout_s))
 
     def _start(self, argv: list[str], stdin_data: bytes | None) -> Child:
         if stdin_data is None:
-            return self._children.spawn(argv, collect_output=True)
+            return self.children.spawn(argv, collect_output=True)
         read_fd, write_fd = os.pipe()
         try:
             os.write(write_fd, stdin_data)
             os.close(write_fd)
-            return self._children.spawn(argv, stdin=read_fd, collect_output=True)
+            return self.children.spawn(argv, stdin=read_fd, collect_output=True)
         finally:
             os.close(read_fd)
 

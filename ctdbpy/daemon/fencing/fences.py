@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import replace
+from dataclasses import KW_ONLY, dataclass, replace
 from typing import Final
 
 from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind, FenceLevels
@@ -27,37 +27,32 @@ MAX_DELAY_S: Final = 0.4
 _SELF_FENCED: Final = "that the node has given up its records and addresses"
 
 
+@dataclass(eq=False, repr=False)
 class FenceRunner:
     """Executes `Fence` and `CheckFence`. Calls `step` with the results as inputs."""
 
-    def __init__(
-        self,
-        devices: FenceDevices,
-        step: Callable[[Input], None],
-        spawn: Spawn,
-        *,
-        may_serve: Callable[[], bool],
-        clock: Callable[[], float] = lambda: time.clock_gettime(time.CLOCK_BOOTTIME),
-    ) -> None:
+    devices: FenceDevices
+    step: Callable[[Input], None]
+    spawn: Spawn
+    _: KW_ONLY
+    may_serve: Callable[[], bool]
+    clock: Callable[[], float] = lambda: time.clock_gettime(time.CLOCK_BOOTTIME)
+
+    def __post_init__(self) -> None:
         self._levels: Mapping[int, FenceLevels] = {}
-        self._devices = devices
-        self._step = step
-        self._spawn = spawn
-        self._may_serve = may_serve
-        self._clock = clock
         self._operations: dict[int, FenceOperation] = {}
 
     def set_levels(self, levels: Mapping[int, FenceLevels]) -> None:
         """Use these devices from now on."""
         self._levels = levels
-        self._devices.prepare(device for each in levels.values() for level in each for device in level)
+        self.devices.prepare(device for each in levels.values() for level in each for device in level)
 
     def fence(self, effect: Fence) -> None:
         """Fence a node; `Fenced` follows."""
         operation = self._operations[effect.pnn] = FenceOperation(
             effect.pnn, effect.address, FenceAction.OFF, effect.storage_addresses
         )
-        self._spawn(f"fence node {effect.pnn}", self._fence(effect, operation, self._clock()))
+        self.spawn(f"fence node {effect.pnn}", self._fence(effect, operation, self.clock()))
 
     def stop(self, pnn: int) -> None:
         """Cancel the fencing of a node. A device may still execute a request that it has received."""
@@ -66,14 +61,14 @@ class FenceRunner:
 
     def check(self, effect: CheckFence) -> None:
         """Ask a node's devices for its state; `FenceChecked` follows."""
-        self._spawn(f"check the fence devices of node {effect.pnn}", self._check(effect))
+        self.spawn(f"check the fence devices of node {effect.pnn}", self._check(effect))
 
     # -- private ----------------------------------------------------------------------------------------
 
     async def _fence(self, effect: Fence, operation: FenceOperation, decided_s: float) -> None:
         levels = self._levels.get(effect.pnn, ())
         if not levels:
-            self._step(Fenced(effect.pnn, "no fence device is configured for it"))
+            self.step(Fenced(effect.pnn, "no fence device is configured for it"))
             return
         number = effect.attempt % len(levels)
         answers = await asyncio.gather(
@@ -92,7 +87,7 @@ class FenceRunner:
             fenced = replace(fenced, confirmation=_SELF_FENCED)
         elif all(device.kind is FenceKind.STORAGE for device in levels[number]):
             fenced = replace(fenced, confirmation="that it has evicted the node", keeps_running=True)
-        self._step(fenced)
+        self.step(fenced)
 
     async def _power_off(
         self, device: FenceDevice, operation: FenceOperation, decided_s: float
@@ -101,13 +96,13 @@ class FenceRunner:
             await asyncio.sleep(device.delay_s)
         if problem := self._abort_reason(operation, decided_s + device.delay_s):
             return FenceReply(0, error=problem)
-        return await self._devices.execute(device, operation)
+        return await self.devices.execute(device, operation)
 
     def _abort_reason(self, operation: FenceOperation, due_s: float) -> str:
         # This host may have been paused since the core decided. Then others may lead by now, even that node.
-        if not self._may_serve():
+        if not self.may_serve():
             return "this node's lease has run out meanwhile"
-        late_s = self._clock() - due_s
+        late_s = self.clock() - due_s
         if late_s >= MAX_DELAY_S:
             # A leader by cluster lock has no lease that could expire, so only the delay shows the pause.
             return f"this host or its daemon was paused for {late_s:.2f} s before the device could be used"
@@ -117,14 +112,14 @@ class FenceRunner:
         states = []
         for number, level in enumerate(self._levels.get(effect.pnn, ())):
             for device in level:
-                began_s = self._clock()
-                answer = await self._devices.execute(
+                began_s = self.clock()
+                answer = await self.devices.execute(
                     device, FenceOperation(effect.pnn, effect.address, FenceAction.STATUS)
                 )
-                duration_s = self._clock() - began_s
+                duration_s = self.clock() - began_s
                 states.append(
                     DeviceState(
                         device.title, number, answer.state, answer.error, duration_s, device.timeout_s
                     )
                 )
-        self._step(FenceChecked(effect.check_id, tuple(states)))
+        self.step(FenceChecked(effect.check_id, tuple(states)))

@@ -7,6 +7,7 @@ import asyncio
 import json
 import logging
 from collections.abc import Callable, Sequence
+from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final
 
 from ctdbpy.config.schema.storage import GLUSTERFS, driver_of
@@ -27,25 +28,19 @@ RETRY_S: Final = 5.0
 _Reply = tuple[str, Any]
 
 
+@dataclass(eq=False, repr=False)
 class StorageDriverClient:
     """Executes the effects for the storage, and is the fence device of `FenceKind.STORAGE`."""
 
-    def __init__(
-        self,
-        children: Children,
-        step: Callable[[Input], None],
-        spawn: Spawn,
-        *,
-        setting: str | None,
-        timeout_s: float,
-        failover_cost: Callable[[], str],
-    ) -> None:
-        self._children = children
-        self._step = step
-        self._spawn = spawn
-        self._setting = setting
-        self._timeout_s = timeout_s
-        self._failover_cost = failover_cost
+    children: Children
+    step: Callable[[Input], None]
+    spawn: Spawn
+    _: KW_ONLY
+    setting: str | None
+    timeout_s: float
+    failover_cost: Callable[[], str]
+
+    def __post_init__(self) -> None:
         self._process: HelperProcess | None = None
         self._received = b""
         self._request_id = 0
@@ -55,7 +50,7 @@ class StorageDriverClient:
 
     def start(self) -> None:
         """Keep the driver prepared. Without a driver, only report what a failover costs."""
-        self._spawn("prepare the storage driver", self._prepare_periodically())
+        self.spawn("prepare the storage driver", self._prepare_periodically())
 
     def stop(self, reason: str) -> None:
         """Kill the helper and fail its pending requests. The next request restarts it."""
@@ -72,9 +67,9 @@ class StorageDriverClient:
             error, _ = await self._await_reply(
                 self._request("disconnect", effect.address, effect.storage_addresses)
             )
-            self._step(StorageDisconnected(effect.request_id, error))
+            self.step(StorageDisconnected(effect.request_id, error))
 
-        self._spawn(f"disconnect the storage from {effect.address}", run())
+        self.spawn(f"disconnect the storage from {effect.address}", run())
 
     def release(self, effect: ReleaseNode) -> None:
         """Release a lost node and log the result. Only the leader does so, except with GlusterFS."""
@@ -85,8 +80,8 @@ class StorageDriverClient:
 
         if effect.pnn in self._fenced:
             self._fenced.remove(effect.pnn)
-        elif effect.is_leader or self._setting == GLUSTERFS:
-            self._spawn(f"release node {effect.pnn}", run())
+        elif effect.is_leader or self.setting == GLUSTERFS:
+            self.spawn(f"release node {effect.pnn}", run())
 
     async def fence(self, pnn: int, address: str, addresses: Sequence[str]) -> str:
         """Release a lost node. Returns the error, or ""."""
@@ -104,24 +99,24 @@ class StorageDriverClient:
 
         async def run() -> None:
             error, mounts = await self._request("probe")
-            self._step(StorageProbed(None if error else tuple(mounts.items())))
+            self.step(StorageProbed(None if error else tuple(mounts.items())))
 
-        self._spawn("probe the storage", run())
+        self.spawn("probe the storage", run())
 
     async def _prepare_periodically(self) -> None:
         reported = StoragePrepared()
         answer: asyncio.Future[_Reply] | None = None
         while True:
             error, addresses = "", None
-            if driver_of(self._setting):
+            if driver_of(self.setting):
                 if answer is None or answer.done():
                     answer = self._request("prepare")
                 error, addresses = await self._await_reply(answer)
-            cost = await asyncio.to_thread(self._failover_cost)
+            cost = await asyncio.to_thread(self.failover_cost)
             current = StoragePrepared(tuple(addresses or reported.addresses), error, cost)
             if current != reported:
                 reported = current
-                self._step(current)
+                self.step(current)
             await asyncio.sleep(RETRY_S if error else INTERVAL_S)
 
     async def _release(self, pnn: int, address: str, addresses: Sequence[str]) -> str:
@@ -135,17 +130,17 @@ class StorageDriverClient:
         return error
 
     async def _await_reply(self, answer: asyncio.Future[_Reply]) -> _Reply:
-        await asyncio.wait([answer], timeout=self._timeout_s)
-        return answer.result() if answer.done() else (f"no answer in {self._timeout_s:g} s", None)
+        await asyncio.wait([answer], timeout=self.timeout_s)
+        return answer.result() if answer.done() else (f"no answer in {self.timeout_s:g} s", None)
 
     def _request(self, method: str, *arguments: object) -> asyncio.Future[_Reply]:
         self._request_id += 1
         answer = self._pending[self._request_id] = asyncio.get_running_loop().create_future()
         try:
             if self._process is None:
-                self._process = HelperProcess(self._children, "ctdbpy.daemon.helpers.storage_drivers")
+                self._process = HelperProcess(self.children, "ctdbpy.daemon.helpers.storage_drivers")
                 self._process.listen(self._on_data, self.stop)
-                self._process.send(json.dumps(self._setting).encode(), b"\n")
+                self._process.send(json.dumps(self.setting).encode(), b"\n")
             self._process.send(json.dumps([self._request_id, method, arguments]).encode(), b"\n")
         except HostError as error:
             self.stop(str(error))

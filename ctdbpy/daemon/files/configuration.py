@@ -10,7 +10,7 @@ import os
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -50,6 +50,7 @@ LINES_MAX: Final = 500
 OLD_SUFFIX: Final = ".old"
 
 
+@dataclass(eq=False, repr=False)
 class ConfigurationFiles:
     """The files of one node.
 
@@ -57,28 +58,21 @@ class ConfigurationFiles:
     with.
     """
 
-    def __init__(
-        self,
-        paths: Paths,
-        running: Configuration,
-        pnn: int,
-        on_script_options: Callable[[ScriptOptions], None],
-        on_link_security: Callable[[LinkSecurity], object],
-        links: Callable[[], LinkStates],
-    ) -> None:
-        self._paths = paths
-        self._running = running
-        self._pnn = pnn
-        self._on_script_options = on_script_options
-        self._on_link_security = on_link_security
-        self._links = links
-        self._nodes = running.nodes
-        self._addresses = KnownAddresses(running, pnn)
+    paths: Paths
+    running: Configuration
+    pnn: int
+    on_script_options: Callable[[ScriptOptions], None]
+    on_link_security: Callable[[LinkSecurity], object]
+    links: Callable[[], LinkStates]
+
+    def __post_init__(self) -> None:
+        self._nodes = self.running.nodes
+        self._addresses = KnownAddresses(self.running, self.pnn)
         #: Each `inspect` runs in its own thread, but only one at a time may store a file.
         self._store_lock = threading.Lock()
         self._cache: tuple[tuple[int, ...], Configuration] | None = None
         #: The cluster file that was used last. An administrator may have edited the one on disk since.
-        self._active_file = running.cluster
+        self._active_file = self.running.cluster
         #: While a change is unconfirmed: the file to roll back to.
         self._previous: RollbackFile | None = None
 
@@ -90,8 +84,8 @@ class ConfigurationFiles:
         loaded = self._load_cluster_file()
         if is_reload:
             self._active_file = None if loaded is None else loaded.cluster
-        self._nodes = load_nodes(self._running.paths.nodes) if loaded is None else loaded.nodes
-        settings = self._running.settings if loaded is None else loaded.settings
+        self._nodes = load_nodes(self.running.paths.nodes) if loaded is None else loaded.nodes
+        settings = self.running.settings if loaded is None else loaded.settings
         quorum = settings.quorum_for(
             sum(not node.deleted for node in self._nodes), sum(node.is_remote for node in self._nodes)
         )
@@ -100,13 +94,13 @@ class ConfigurationFiles:
     def fences(self) -> dict[int, FenceLevels]:
         """Return the fence devices of each node from the files as they are now. Raises ConfigError."""
         loaded = self._load_cluster_file()
-        return dict(self._running.fences if loaded is None else loaded.fences)
+        return dict(self.running.fences if loaded is None else loaded.fences)
 
     def public_addresses(self) -> tuple[inputs.PublicAddressEntry, ...]:
         """Return this node's public addresses from the files as they are now. Raises ConfigError."""
         loaded = self._load_cluster_file()
         self._active_file = None if loaded is None else loaded.cluster
-        path = self._paths.public_addresses
+        path = self.paths.public_addresses
         addresses = load_public_addresses(path) if loaded is None else loaded.public_addresses
         if loaded is None and (problems := private_address_conflicts(self._nodes, addresses, path)):
             raise ConfigError("\n".join(problems))
@@ -116,11 +110,11 @@ class ConfigurationFiles:
     def home_nodes(self) -> tuple[tuple[str, int], ...]:
         """Return the home node of each public address from the files as they are now. Raises ConfigError."""
         loaded = self._load_cluster_file()
-        return tuple(load_home_nodes(self._paths.home_nodes).items()) if loaded is None else loaded.home_nodes
+        return tuple(load_home_nodes(self.paths.home_nodes).items()) if loaded is None else loaded.home_nodes
 
     def node_names(self) -> tuple[tuple[int, str], ...]:
         """Return the nodes' numbers and names from the cluster file that was stored last."""
-        file = self._running.cluster
+        file = self.running.cluster
         return () if file is None else tuple((node.number, node.name) for node in file.nodes)
 
     def _load_cluster_file(self) -> Configuration | None:
@@ -130,21 +124,21 @@ class ConfigurationFiles:
         changed.
         """
         try:
-            status = self._paths.cluster.stat()
+            status = self.paths.cluster.stat()
         except FileNotFoundError:
-            check_symlink(self._paths.cluster)
+            check_symlink(self.paths.cluster)
             return None
         except OSError as error:
-            raise ConfigError(f"cannot read '{self._paths.cluster}': {error.strerror}") from error
+            raise ConfigError(f"cannot read '{self.paths.cluster}': {error.strerror}") from error
         version = (status.st_ino, status.st_mtime_ns, status.st_ctime_ns, status.st_size)
         if self._cache is None or self._cache[0] != version:
-            self._cache = (version, load_stored(self._paths, self._pnn))
+            self._cache = (version, load_stored(self.paths, self.pnn))
         return self._cache[1]
 
     def inspect(self, request: effects.InspectConfiguration) -> ConfigurationReport:
         """Report how the node would run with its files or with the given text. Store the text if asked."""
         effective = replace(
-            self._running,
+            self.running,
             nodes=tuple(
                 ConfiguredNode(each.pnn, each.address, each.deleted, site=each.site, is_remote=each.is_remote)
                 for each in request.nodes
@@ -154,13 +148,13 @@ class ConfigurationFiles:
                 for each in request.public_addresses
             ),
             tunables=request.tunables,
-            settings=replace(self._running.settings, log_level=request.log_level),
+            settings=replace(self.running.settings, log_level=request.log_level),
             home_nodes=self._active_home_nodes(),
             quorum=configured.QuorumSetting(request.quorum.value),
         )
         report = ConfigurationReport(
             wall_us=0,
-            source=str(self._paths.cluster if self._running.cluster is not None else self._paths.etc),
+            source=str(self.paths.cluster if self.running.cluster is not None else self.paths.etc),
             running=_truncate(format_facts(facts_of(effective))),
         )
         try:
@@ -206,34 +200,34 @@ class ConfigurationFiles:
             try:
                 if step is TrialStep.BEGIN:
                     self._previous = RollbackFile(
-                        self._paths.cluster, self._active_file.text if self._active_file else ""
+                        self.paths.cluster, self._active_file.text if self._active_file else ""
                     )
                 elif previous is not None and step is TrialStep.CONFIRM:
                     previous.discard()
                 elif previous is not None and (is_restored := previous.restore()):
-                    self._apply(load_stored(self._paths, self._pnn))
+                    self._apply(load_stored(self.paths, self.pnn))
             except (ConfigError, OSError) as error:
-                problems = _join_lines([f"cannot confirm or roll back '{self._paths.cluster}': {error}"])
+                problems = _join_lines([f"cannot confirm or roll back '{self.paths.cluster}': {error}"])
         report = ConfigurationReport(_wall_us(), problems=problems).pack()
         if not is_restored:
             return inputs.ConfigurationInspected(request_id, report)
         return inputs.ConfigurationInspected(
-            request_id, report, self.node_names(), tuple(configuration_errors(self._running))
+            request_id, report, self.node_names(), tuple(configuration_errors(self.running))
         )
 
     def _refusal_reasons(self, request: effects.InspectConfiguration, loaded: Configuration) -> list[str]:
         """Return the reasons why a valid file may not replace the current one."""
         try:
-            stored = facts_of(load_stored(self._paths, self._pnn))
+            stored = facts_of(load_stored(self.paths, self.pnn))
         except ConfigError:
             # Any node may replace a broken file, but it may not change which programs run as root.
-            stored = facts_of(self._running)
+            stored = facts_of(self.running)
         else:
             if request.replaces not in ("", stored[FILES]):
                 return ["another file has been kept here meanwhile; look at the present one, and apply again"]
         if request.is_trusted:
             return []
-        if self._links().has_key:
+        if self.links().has_key:
             reason = "node links have to be secure for that, and the one with the node that asks is plain"
             names = ["the configuration"]
         else:
@@ -245,14 +239,14 @@ class ConfigurationFiles:
         return [f"{extensions.NEEDS_ADMINISTRATOR} {', '.join(names)}: {reason}; {advice}"]
 
     def _permission_warnings(self) -> list[str]:
-        text = world_readable_warning(self._running, self._paths.cluster)
+        text = world_readable_warning(self.running, self.paths.cluster)
         return [text] if text else []
 
     def _heartbeat_warnings(self, request: effects.InspectConfiguration) -> list[str]:
         addresses = {node.pnn: node.address for node in request.nodes}
         return [
             f"no heartbeats arrive from node {pnn} ({addresses[pnn]}), so its failure is noticed late: "
-            f"UDP port {self._running.port} is blocked between the nodes, or its daemon is not ctdbpyd"
+            f"UDP port {self.running.port} is blocked between the nodes, or its daemon is not ctdbpyd"
             for pnn in request.without_heartbeats
         ]
 
@@ -265,14 +259,14 @@ class ConfigurationFiles:
 
     def _load_candidate(self, request: effects.InspectConfiguration) -> Configuration:
         if request.action is ConfigurationAction.READ:
-            return load_stored(self._paths, self._pnn)
+            return load_stored(self.paths, self.pnn)
         try:
             data = request.text.encode()
         except UnicodeEncodeError:
             raise ConfigError("cannot use the cluster file: it is not UTF-8; save it as UTF-8") from None
         if len(data) > FILE_BYTES_MAX:
             raise ConfigError(f"cannot use the cluster file: it is larger than {FILE_BYTES_MAX} bytes")
-        return load_text(request.text, extensions.GIVEN_FILE, self._paths, self._pnn)
+        return load_text(request.text, extensions.GIVEN_FILE, self.paths, self.pnn)
 
     def _node_list_problems(self, loaded: Configuration, nodes: Sequence[inputs.NodesFileEntry]) -> list[str]:
         """Return problems if the new list omits or readdresses an existing node, or deletes this one."""
@@ -296,14 +290,14 @@ class ConfigurationFiles:
                     f"{source}:{line}: node {node.pnn} runs at '{node.address}', not '{new.address}'; "
                     "a node keeps number and address: delete one and add another with a new number"
                 )
-        own = new_nodes.get(self._pnn)
+        own = new_nodes.get(self.pnn)
         if own is not None and own.deleted:
-            problems.append(f"{source}:{own.line}: this node, {self._pnn}, is deleted; shut it down first")
+            problems.append(f"{source}:{own.line}: this node, {self.pnn}, is deleted; shut it down first")
         return problems
 
     def _link_security_problems(self, loaded: Configuration) -> list[str]:
         """Return a problem if requiring TLS would break an unencrypted link."""
-        states = self._links()
+        states = self.links()
         if (
             loaded.settings.link_security is not LinkSecurity.REQUIRE
             or states.security is LinkSecurity.REQUIRE
@@ -322,7 +316,7 @@ class ConfigurationFiles:
 
     def _store(self, text: str, loaded: Configuration) -> None:
         """Replace the whole file, and keep a copy of the old one."""
-        path = Path(os.path.realpath(self._paths.cluster))
+        path = Path(os.path.realpath(self.paths.cluster))
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
             mode = file_mode(loaded, path.stat().st_mode & 0o7777 if path.exists() else _MODE)
@@ -338,13 +332,13 @@ class ConfigurationFiles:
         """Apply what takes effect immediately: script options, node names and link security."""
         self._active_file = loaded.cluster
         security = loaded.settings.link_security
-        settings = replace(self._running.settings, link_security=security)
-        self._running = replace(
-            self._running, settings=settings, script_options=loaded.script_options, cluster=loaded.cluster
+        settings = replace(self.running.settings, link_security=security)
+        self.running = replace(
+            self.running, settings=settings, script_options=loaded.script_options, cluster=loaded.cluster
         )
-        self._on_link_security(security)
-        self._on_script_options(script_options(loaded.script_options or ()))
-        write_script_options(self._paths, loaded)
+        self.on_link_security(security)
+        self.on_script_options(script_options(loaded.script_options or ()))
+        write_script_options(self.paths, loaded)
 
 
 def script_options(options: Iterable[ScriptOption]) -> dict[str, dict[str, str]]:

@@ -11,6 +11,7 @@ import asyncio
 import logging
 import os
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -31,6 +32,7 @@ POLL_INTERVAL_S: Final = 30.0
 DEBOUNCE_S: Final = 0.2
 
 
+@dataclass(eq=False, repr=False)
 class KeyFile:
     """Reads, watches and replaces the key file.
 
@@ -38,19 +40,13 @@ class KeyFile:
     is_secure: True if the links with a node are secure in both directions, so that it may get the keys.
     """
 
-    def __init__(
-        self,
-        path: Path,
-        on_keys: Callable[[tuple[ClusterKey, ...]], None],
-        step: Callable[[inputs.Input], None],
-        is_secure: Callable[[int], bool],
-        spawn: Spawn,
-    ) -> None:
-        self._path = path
-        self._on_keys = on_keys
-        self._step = step
-        self._is_secure = is_secure
-        self._spawn = spawn
+    path: Path
+    on_keys: Callable[[tuple[ClusterKey, ...]], None]
+    step: Callable[[inputs.Input], None]
+    is_secure: Callable[[int], bool]
+    spawn: Spawn
+
+    def __post_init__(self) -> None:
         self._keys: tuple[ClusterKey, ...] = ()
         self._error = ""
         self._lock = asyncio.Lock()
@@ -75,7 +71,7 @@ class KeyFile:
 
     def export(self, effect: effects.ExportKeys) -> None:
         """Hand the keys to the core for another node, but only if the link to that node uses TLS."""
-        if not self._is_secure(effect.pnn):
+        if not self.is_secure(effect.pnn):
             answer = inputs.KeysExported(
                 effect.request_id, error="the link is not secure, so they do not go over it"
             )
@@ -83,11 +79,11 @@ class KeyFile:
             answer = inputs.KeysExported(effect.request_id, error="it has none")
         else:
             answer = inputs.KeysExported(effect.request_id, keys_text(self._keys).encode())
-        self._step(answer)
+        self.step(answer)
 
     def change(self, effect: effects.ChangeKeys) -> None:
         """Replace the file."""
-        self._spawn(f"change cluster keys {effect.change_id}", self._change(effect))
+        self.spawn(f"change cluster keys {effect.change_id}", self._change(effect))
 
     # -- reading ------------------------------------------------------------------------------------
 
@@ -98,13 +94,13 @@ class KeyFile:
             if self._inotify is None:
                 self._inotify = Inotify()
                 loop.add_reader(self._inotify.fileno(), self._on_change)
-            if self._inotify.watch(self._path.parent, contents=True):
+            if self._inotify.watch(self.path.parent, contents=True):
                 return
         except OSError as error:
             if self._poll_timer is None:
                 log.warning(
                     "cannot watch '%s': %s; reading it every %g s",
-                    self._path,
+                    self.path,
                     error.strerror,
                     POLL_INTERVAL_S,
                 )
@@ -122,7 +118,7 @@ class KeyFile:
 
     def _start_reload(self) -> None:
         self._debounce_timer = None
-        self._spawn("read cluster keys", self._reload())
+        self.spawn("read cluster keys", self._reload())
 
     async def _reload(self) -> None:
         async with self._lock:
@@ -134,11 +130,11 @@ class KeyFile:
     def _read(self) -> tuple[tuple[ClusterKey, ...], str]:
         """Return the keys to use, and what is wrong with the file."""
         try:
-            keys = read_keys(self._path)
+            keys = read_keys(self.path)
         except ConfigError as error:
             return self._keys, str(error)
         if self._keys and not keys:
-            problem = f"'{self._path}' is gone, and its keys are used until ctdbpyd ends; copy it back"
+            problem = f"'{self.path}' is gone, and its keys are used until ctdbpyd ends; copy it back"
             return self._keys, problem
         return keys, ""
 
@@ -151,11 +147,11 @@ class KeyFile:
             others = ", ".join(key.id for key in keys[1:])
             more = f"; accepted, too: {others}" if others else ""
             log.log(NOTICE, "cluster key %s is in use%s", keys[0].id, more)
-            self._on_keys(keys)
+            self.on_keys(keys)
 
     def notify_core(self) -> None:
         """Report the keys to the core. After `load`, call this once the core has started."""
-        self._step(inputs.KeysRead(tuple(key.id for key in self._keys), self._error))
+        self.step(inputs.KeysRead(tuple(key.id for key in self._keys), self._error))
 
     # -- writing ------------------------------------------------------------------------------------
 
@@ -170,14 +166,14 @@ class KeyFile:
             except ConfigError as reason:
                 error = str(reason)
             except OSError as reason:
-                error = f"cannot write '{self._path}': {reason.strerror}"
+                error = f"cannot write '{self.path}': {reason.strerror}"
             else:
                 self._apply(keys, "")
         self.notify_core()
-        self._step(inputs.KeysChanged(effect.change_id, error))
+        self.step(inputs.KeysChanged(effect.change_id, error))
 
     def _write(self, keys: tuple[ClusterKey, ...]) -> None:
-        replace_file(Path(os.path.realpath(self._path)), keys_text(keys).encode(), MODE)
+        replace_file(Path(os.path.realpath(self.path)), keys_text(keys).encode(), MODE)
 
     def _select_keys(self, effect: effects.ChangeKeys) -> tuple[ClusterKey, ...]:
         """Return the requested keys. Raises ConfigError."""

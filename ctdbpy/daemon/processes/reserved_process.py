@@ -12,6 +12,7 @@ import logging
 import os
 import socket
 from collections.abc import Callable, Sequence
+from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
 from ctdbpy.daemon.helpers.fencer import ipc
@@ -29,23 +30,18 @@ RESTART_DELAY_S: Final = 1.0
 HANG_MARGIN_S: Final = 2.0
 
 
+@dataclass(eq=False, repr=False)
 class PreallocatedProcess:
     """Runs one process. `on_message` gets all messages except answers and lines for the log."""
 
-    def __init__(
-        self,
-        children: Children,
-        module: str,
-        name: str,
-        *,
-        on_message: Callable[[Message], None] = lambda _message: None,
-        on_start: Callable[[], None] = lambda: None,
-    ) -> None:
-        self._children = children
-        self._module = module
-        self._name = name
-        self._on_message = on_message
-        self._on_start = on_start
+    children: Children
+    module: str
+    name: str
+    _: KW_ONLY
+    on_message: Callable[[Message], None] = lambda _message: None
+    on_start: Callable[[], None] = lambda: None
+
+    def __post_init__(self) -> None:
         self._hello: Message | None = None
         self._descriptors: Sequence[int] = ()
         self._child: Child | None = None
@@ -83,7 +79,7 @@ class PreallocatedProcess:
         if self._socket is None and self._hello is not None:
             self._start()
         if self._socket is None:
-            return FenceReply(0, error=f"{self._name} does not run")
+            return FenceReply(0, error=f"{self.name} does not run")
         self._request_id += 1
         request_id = self._request_id
         answer: asyncio.Future[FenceReply] = asyncio.get_running_loop().create_future()
@@ -98,7 +94,7 @@ class PreallocatedProcess:
                 self.send(ipc.CancelRequest(request_id))
                 return FenceReply(request_id, error=f"no answer in {timeout_s:g} s")
             self._on_exit("it hangs")
-            return FenceReply(request_id, error=f"{self._name} hangs, and was started again")
+            return FenceReply(request_id, error=f"{self.name} hangs, and was started again")
         finally:
             self._pending.pop(request_id, None)
 
@@ -122,7 +118,7 @@ class PreallocatedProcess:
         try:
             # See ctdbpy.daemon.helpers.fencer.memory.
             environ = {"PYTHONMALLOC": "malloc"}
-            self._child, self._socket = start_helper(self._children, self._module, environ=environ)
+            self._child, self._socket = start_helper(self.children, self.module, environ=environ)
         except HostError as error:
             log.error("%s; trying again in %g s", error, RESTART_DELAY_S)
             self._restart_timer = asyncio.get_running_loop().call_later(RESTART_DELAY_S, self._start)
@@ -141,13 +137,13 @@ class PreallocatedProcess:
         except OSError as error:
             self._on_exit(error.strerror or "it ended at once")
         else:
-            self._on_start()
+            self.on_start()
         finally:
             os.close(fd)
 
     def _on_exit(self, reason: str) -> None:
-        log.error("%s has ended (%s); it is started again", self._name, reason)
-        self._close(f"{self._name} has ended", kill=True)
+        log.error("%s has ended (%s); it is started again", self.name, reason)
+        self._close(f"{self.name} has ended", kill=True)
         self._restart_timer = asyncio.get_running_loop().call_later(RESTART_DELAY_S, self._start)
 
     def _close(self, reason: str, *, kill: bool) -> None:
@@ -178,6 +174,6 @@ class PreallocatedProcess:
                     if request_id in self._pending and not self._pending[request_id].done():
                         self._pending[request_id].set_result(message)
                 case ipc.LogLine(succeeded, text):
-                    log.log(logging.INFO if succeeded else logging.WARNING, "%s: %s", self._name, text)
+                    log.log(logging.INFO if succeeded else logging.WARNING, "%s: %s", self.name, text)
                 case _:
-                    self._on_message(message)
+                    self.on_message(message)
