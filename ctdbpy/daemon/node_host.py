@@ -78,7 +78,6 @@ class NodeHost:
     _cluster_keys: tuple[ClusterKey, ...] = ()
 
     def log(self, level: int, text: str) -> None:
-        """Write a line."""
         log.log(python_level(level), "%s", text)
 
     def report_internal_error(self, what: str, error: Exception) -> None:
@@ -112,11 +111,9 @@ class NodeHost:
         self.guard.set_keys(self._cluster_keys, only_signed=self.links.is_security_required)
 
     def export_keys(self, effect: effects.ExportKeys) -> None:
-        """Give another node the cluster keys."""
         self.keys.export(effect)
 
     def change_keys(self, effect: effects.ChangeKeys) -> None:
-        """Replace the cluster keys."""
         self.keys.change(effect)
 
     def connect(self, pnn: int, address: str) -> None:
@@ -132,65 +129,51 @@ class NodeHost:
         self.links.start()
 
     def disconnect(self, effect: effects.Disconnect) -> None:
-        """Close the link to a node."""
         drop = partial(self.links.drop, forget=effect.forget, refused_s=effect.refused_s)
         self.guard.when_running(partial(drop, effect.pnn, effect.reason))
         if effect.forget:
             self.guard.unwatch(effect.pnn)
 
     def update_guard(self, effect: effects.UpdateGuard) -> None:
-        """Tell the guard and the process for the disk heartbeat what has changed."""
         self.guard.update(effect)
         self.disk.set_quiesced(quiesced=effect.quiesced)
 
     def acquire_lock(self, effect: effects.AcquireLock) -> None:
-        """Try to acquire the cluster lock."""
         self.cluster_locks.acquire(effect)
 
     def write_lock_value(self, effect: effects.WriteLockValue) -> None:
-        """Store a generation in the lock file."""
         self.cluster_locks.write_value(effect)
 
     def release_lock(self, attempt: int) -> None:
-        """Release the cluster lock, or cancel the attempt."""
         self.cluster_locks.release(attempt)
 
     def fence(self, effect: effects.Fence) -> None:
-        """Fence a lost node."""
         self.fences.fence(effect)
 
     def stop_fence(self, pnn: int) -> None:
-        """Cancel the fencing of a node."""
         self.fences.stop(pnn)
 
     def check_fence(self, effect: effects.CheckFence) -> None:
-        """Ask a node's fence devices whether they work."""
         self.fences.check(effect)
 
     def disconnect_storage(self, effect: effects.DisconnectStorage) -> None:
-        """Have this host's clients of the file system continue without a lost node."""
         self.storage.disconnect(effect)
 
     def release_node(self, effect: effects.ReleaseNode) -> None:
-        """Have the file system release a lost node."""
         self.storage.release(effect)
 
     def probe_storage(self) -> None:
-        """Probe this host's mounts."""
         self.storage.probe()
 
     # -- databases ------------------------------------------------------------------------------
 
     def start_job(self, job: effects.StartJob) -> None:
-        """Give a job to a worker process."""
         self.workers.start_job(job)
 
     def stop_job(self, job_id: int) -> None:
-        """Stop a job and ignore its answer."""
         self.workers.stop_job(job_id)
 
     def hold_job(self, job_id: int, *, held: bool) -> None:
-        """Pause a job's answers, or let them come again."""
         self.workers.hold_job(job_id, held=held)
 
     def set_health(self, name: str, reason: str) -> None:
@@ -206,7 +189,6 @@ class NodeHost:
     # -- event scripts and addresses --------------------------------------------------------------
 
     def run_event(self, effect: effects.RunEvent) -> None:
-        """Run the scripts of an event."""
 
         def on_done(outcome: EventOutcome) -> None:
             self._event_runs.pop(effect.event_id, None)
@@ -224,16 +206,13 @@ class NodeHost:
             self._event_runs[effect.event_id] = run
 
     def stop_event(self, event_id: int) -> None:
-        """Cancel an event's scripts."""
         if (run := self._event_runs.get(event_id)) is not None:
             self.events.stop(run)
 
     def run_notify_script(self, event: str, environment: tuple[tuple[str, str], ...]) -> None:
-        """Run the administrator's notification script."""
         self.events.notify(event, dict(environment))
 
     def change_addresses(self, effect: effects.AddressEffect) -> None:
-        """Have the address helper add, remove or announce an address, or kill its connections."""
         self.addresses.execute(effect)
 
     def notify_service_manager(self, text: str, *, ready: bool) -> None:
@@ -245,7 +224,6 @@ class NodeHost:
             self.notifier.status(text)
 
     def exit(self, effect: effects.Exit) -> None:
-        """Stop the daemon."""
         if not self.exited.done():
             self.exited.set_result(effect)
 
@@ -264,15 +242,12 @@ class NodeHost:
                 self.spawn(f"read home nodes {read_id}", self._read_home_nodes(read_id))
 
     def store_quorum_config(self, request_id: int, text: str) -> None:
-        """Write the quorum configuration to disk."""
         self.spawn(f"store quorum config {request_id}", self._store_quorum_config(request_id, text))
 
     def store_history(self, effect: effects.StoreHistory) -> None:
-        """Write the histories of the persistent databases to disk."""
         self.spawn(f"keep history {effect.request_id}", self._in_thread(partial(self.history.write, effect)))
 
     def list_kept_copies(self, effect: effects.ListKeptCopies) -> None:
-        """Look for kept copies of databases, and perhaps dismiss some."""
         work = partial(self.history.list_kept, effect)
         self.spawn(f"list kept copies {effect.list_id}", self._in_thread(work))
 
@@ -280,14 +255,12 @@ class NodeHost:
         self.step(await asyncio.to_thread(work))
 
     def renew_link(self, effect: effects.RenewLink) -> None:
-        """Replace the connection to a node."""
         self.spawn(f"renew the link to node {effect.pnn}", self._renew_link(effect))
 
     async def _renew_link(self, effect: effects.RenewLink) -> None:
         self.step(inputs.LinkRenewed(effect.renew_id, await self.links.rekey(effect.pnn)))
 
     def inspect_configuration(self, effect: effects.InspectConfiguration) -> None:
-        """Check or store a configuration."""
         self.spawn(f"inspect the configuration {effect.request_id}", self._inspect_configuration(effect))
 
     def get_script_status(self, request_id: int, event: str) -> None:

@@ -61,7 +61,6 @@ class Pump:
         self._is_stepping = False
 
     def start(self, upcalls_fd: int) -> None:
-        """Start to serve."""
         self._loop.add_reader(upcalls_fd, self.handle_upcalls)
         self._loop.add_reader(self.listener.fileno(), self._accept)
         self.waiters.start()

@@ -56,11 +56,9 @@ class LockWaitMonitor:
         self._timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
-        """Start the periodic check."""
         self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._on_timer)
 
     def stop(self) -> None:
-        """Stop the periodic check."""
         if self._timer is not None:
             self._timer.cancel()
 

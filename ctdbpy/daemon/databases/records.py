@@ -63,7 +63,6 @@ class LocalRecords(Engine):
         self.traverse_timeout_s = 0
 
     def set_map(self, generation: int, lmasters: tuple[int, ...]) -> None:
-        """Use this vnnmap from now on."""
         self.lmasters = lmasters
         super().set_map(generation, lmasters)
 
@@ -78,7 +77,6 @@ class LocalRecords(Engine):
             callback(tunables)
 
     def flags(self, db_id: int) -> DbFlag:
-        """Flags of an attached database."""
         return self._flags[db_id]
 
     def attach(self, db_id: int, name: str, flags: int) -> None:
@@ -120,7 +118,6 @@ class LocalRecords(Engine):
                     tdb.unlockall()
 
     def path(self, db_id: int) -> str:
-        """Path of the database's file."""
         return self.tdb(db_id).path
 
     def set_db_flags(self, db_id: int, flags: int) -> None:
@@ -161,17 +158,14 @@ class LocalRecords(Engine):
         return receiver
 
     def open_traverse(self, traverse_id: int, client_id: int, srvid: int, reqid: int) -> None:
-        """Send the records of this traverse to a local client."""
         self._traverse_clients[traverse_id] = client_id
         super().open_traverse(traverse_id, client_id, srvid, reqid)
 
     def close_traverse(self, traverse_id: int, finish: bool) -> None:
-        """Forget this traverse."""
         self._traverse_clients.pop(traverse_id, None)
         super().close_traverse(traverse_id, finish)
 
     def forward_traverse(self, traverse_id: int, part: bytes) -> None:
-        """Deliver records to the traverse's client."""
         super().forward_traverse(traverse_id, part)
         self._receiver = BulkReceiver(client_id=self._traverse_clients.get(traverse_id, 0))
 

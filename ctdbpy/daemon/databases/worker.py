@@ -40,7 +40,6 @@ class WorkerProcess:
 
     @property
     def pid(self) -> int:
-        """Its process id."""
         return self._process.pid
 
     def send(self, request: JobRequest) -> None:
@@ -54,7 +53,6 @@ class WorkerProcess:
         self._process.pause()
 
     def resume(self) -> None:
-        """Read answers again."""
         if self.is_paused:
             self.is_paused = False
             asyncio.get_running_loop().call_soon(self._process_replies)

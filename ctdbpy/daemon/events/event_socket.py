@@ -34,7 +34,6 @@ class EventSocket:
         self._clients: set[_Client] = set()
 
     async def start(self) -> None:
-        """Start to serve."""
         loop = asyncio.get_running_loop()
         new_client = partial(_Client, self._runner, self._log, self._clients)
         self._server = await loop.create_unix_server(new_client, sock=self._listener)

@@ -30,7 +30,6 @@ class Fencer:
             self._process.start(FencerHello(self._devices, self._realtime))
 
     def stop(self) -> None:
-        """Stop the process."""
         self._devices = ()
         self._process.stop("this daemon ends")
 

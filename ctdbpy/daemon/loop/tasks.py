@@ -26,7 +26,6 @@ class Tasks:
         return task
 
     def cancel_all(self) -> None:
-        """Cancel all running tasks."""
         for task in self._running:
             task.cancel()
 

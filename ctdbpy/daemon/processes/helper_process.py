@@ -93,7 +93,6 @@ class HelperSocket:
             self._loop.remove_reader(self.socket.fileno())
 
     def resume(self) -> None:
-        """Read again."""
         if self._is_paused and not self.is_closed:
             self._is_paused = False
             self._loop.add_reader(self.socket.fileno(), self._on_readable)
@@ -196,7 +195,6 @@ class RestartBackoff:
         self._failures = 0
 
     def mark_started(self) -> None:
-        """Record that the helper has started."""
         self._started_s = self._loop.time()
 
     def schedule_restart(self) -> float:

@@ -55,11 +55,9 @@ class Fanotify:
         self._inode_cache: dict[bytes, int] = {}
 
     def fileno(self) -> int:
-        """The descriptor, for poll."""
         return self._fd
 
     def close(self) -> None:
-        """Stop watching."""
         os.close(self._fd)
 
     def is_marked(self) -> bool:

@@ -55,7 +55,6 @@ class Inotify:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
     def fileno(self) -> int:
-        """The descriptor, for poll."""
         return self._fd
 
     def watch(self, directory: Path, *, contents: bool = False) -> bool:
@@ -101,5 +100,4 @@ class Inotify:
                 pass
 
     def close(self) -> None:
-        """Stop watching."""
         os.close(self._fd)

@@ -63,7 +63,6 @@ class HostAddresses:
             log("this kernel cannot end connections (no CONFIG_INET_DIAG_DESTROY); using raw packets instead")
 
     def close(self) -> None:
-        """Close the sockets."""
         for each in (self._route, self._diag, self._events):
             each.close()
 

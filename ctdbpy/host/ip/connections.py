@@ -218,7 +218,6 @@ class RawSender:
             self._ipv6 = None
 
     def close(self) -> None:
-        """Close the sockets."""
         self._ipv4.close()
         if self._ipv6 is not None:
             self._ipv6.close()

@@ -107,7 +107,6 @@ class Netlink:
         self._is_inconsistent = False
 
     def close(self) -> None:
-        """Close the socket."""
         self._socket.close()
 
     def request(self, kind: int, flags: int, body: bytes) -> None:

@@ -134,7 +134,6 @@ class Nftables:
         library.nft_ctx_buffer_error(self._context)
 
     def close(self) -> None:
-        """Close the sockets."""
         self._netlink.close()
         self._library.nft_ctx_free(self._context)
 

@@ -45,7 +45,6 @@ class TakeoverListener:
             attach_filter(self.sockets[-1], _ONLY_ADVERTISEMENTS)
 
     def close(self) -> None:
-        """Stop listening."""
         for each in self.sockets:
             each.close()
 

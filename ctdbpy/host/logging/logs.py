@@ -240,7 +240,6 @@ class _LogFile(logging.StreamHandler[TextIO]):
         return f"log file '{self._path}' opened again"
 
     def close(self) -> None:
-        """Close the file too."""
         super().close()
         self.stream.close()
 

@@ -62,7 +62,6 @@ class SyslogHandler(logging.Handler):
             sys.stderr.write(record.getMessage() + "\n")
 
     def close(self) -> None:
-        """Also close the socket."""
         self._disconnect()
         super().close()
 

@@ -137,7 +137,6 @@ class Bmc:
         raise NoResponse(sum(LOGIN_TIMEOUTS_S))
 
     def is_on(self) -> Exchange[bool]:
-        """Whether the host has power."""
         answer = yield from self._command(_CHASSIS, _GET_STATUS, b"")
         if not answer:
             raise DeviceError("it does not say whether the host has power")

@@ -50,12 +50,10 @@ class Outlet:
         """SNMP has no sessions."""
 
     def is_on(self) -> Exchange[bool]:
-        """Whether the outlet has power."""
         value = yield from self._request(_GET, self.status, None)
         return value != self.is_off
 
     def set_power(self, *, on: bool) -> Exchange[None]:
-        """Switch the outlet."""
         yield from self._request(_SET, self.control, self.turn_on if on else self.turn_off)
 
     def _request(self, kind: int, oid: str, value: int | None) -> Exchange[int]:
