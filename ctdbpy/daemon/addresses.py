@@ -168,6 +168,8 @@ class AddressHelper:
             case effects.RemoveAddress(_, address, _, interface) if not error:
                 if interface in ("", self._held.get(address)):
                     self._held.pop(address, None)
+            case _:
+                pass
         self._on_input(inputs.AddressDone(operation_id, error))
 
     def _handle_line(self, line: str) -> None:

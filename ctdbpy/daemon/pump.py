@@ -230,3 +230,5 @@ class Pump:
                 self.step(inputs.ReplyArrived(pnn, packet))
             case packets.ReqKeepalive():
                 self.step(inputs.KeepaliveArrived(pnn, packet.version, packet.uptime_s))
+            case _:
+                pass

@@ -120,6 +120,8 @@ class DiskHeartbeat:
                 self._evaluate()
             case ipc.DiskPeerChanged(pnn, peer_state):
                 self._on_input(inputs.DiskPeerChanged(pnn, DiskPeerState(peer_state)))
+            case _:
+                pass
 
     def _on_timer(self) -> None:
         self._check_timer = self._loop.call_later(CHECK_INTERVAL_S, self._on_timer)

@@ -88,6 +88,8 @@ class DiskHeartbeatLoop:
                 case ipc.DiskShutdown():
                     self._protocol.mark_exited()
                     self._exit_at_s = time.monotonic()
+                case _:
+                    pass
 
     def _state_of(self, number: int, pnn: int) -> FenceReply:
         peer_state = self._protocol.peer_state(pnn)

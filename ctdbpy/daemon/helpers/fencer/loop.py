@@ -86,6 +86,8 @@ class FencerLoop:
                     self._begin(message)
                 case CancelRequest(request_id) if request_id in self._jobs:
                     self._finish(self._jobs[request_id], FenceReply(request_id, error="it was cancelled"))
+                case _:
+                    pass
 
     def _job_for_device(self, device: NetworkDevice) -> _Job | None:
         return next((job for job in self._jobs.values() if job.device is device), None)
