@@ -162,7 +162,7 @@ class AddressServer:
                 now_s = time.monotonic()
                 for error in self._announcer.send_due(now_s):
                     self._log(error)
-                self._check_duplicates(now_s, ready)
+                self._check_duplicates(now_s)
                 if self._report_due_s is not None and self._report_due_s <= now_s:
                     self._report_snapshot()
                 self._update_packet_filter()
@@ -242,14 +242,12 @@ class AddressServer:
         except HostError:
             return set()
 
-    def _check_duplicates(self, now_s: float, ready: list[int]) -> None:
+    def _check_duplicates(self, now_s: float) -> None:
         """Report when another host starts or stops answering ARP for an address held here."""
         if self._duplicates is None:
             return
         # Another machine may well have an address that is silent here.
         held = self._held if self._listener is None else {}
-        if self._duplicates.fileno() not in ready and not self._duplicates.has_work(now_s, held):
-            return
         for address, hardware_address in self._duplicates.read(now_s, held):
             self._send(f"duplicate {format_address(address)} {hardware_address}")
         for address in self._duplicates.due_probes(now_s, held):

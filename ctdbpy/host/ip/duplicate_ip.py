@@ -49,19 +49,12 @@ class DuplicateIpDetector:
         self._due_s: dict[bytes, float] = {}
         #: When another host last answered for each address.
         self._conflicts: dict[bytes, float] = {}
-        #: The addresses that `due_probes` was last given.
-        self._held: set[bytes] = set()
         #: When the next probe is due.
         self.deadline_s: float | None = None
 
     def fileno(self) -> int:
         """Readable when ARP answers have arrived."""
         return self._socket.fileno()
-
-    def has_work(self, now_s: float, held: Mapping[bytes, str]) -> bool:
-        """False if `due_probes` and `pop_resolved` would certainly do nothing."""
-        is_due = self.deadline_s is not None and self.deadline_s <= now_s
-        return is_due or bool(self._conflicts) or held.keys() != self._held
 
     def due_probes(self, now_s: float, held: Mapping[bytes, str]) -> list[bytes]:
         """Return the held addresses to probe now."""
@@ -73,7 +66,6 @@ class DuplicateIpDetector:
         found = [address for address, due_s in self._due_s.items() if due_s <= now_s]
         for address in found:
             self._due_s[address] = now_s + PROBE_INTERVAL_S
-        self._held = set(held)
         self.deadline_s = min(self._due_s.values(), default=None)
         return found
 
