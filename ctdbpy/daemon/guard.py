@@ -130,7 +130,6 @@ class Guard:
         for timer in (self._lease_timer, self._hang_timer, self._ready_timer):
             if timer is not None:
                 timer.cancel()
-        self._lease_timer = self._hang_timer = None
         self._restarts.stop()
         self._close()
         if self._watchdog_fd >= 0:

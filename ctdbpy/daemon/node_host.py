@@ -242,7 +242,8 @@ class NodeHost:
                 self.spawn(f"read home nodes {read_id}", self._read_home_nodes(read_id))
 
     def store_quorum_config(self, request_id: int, text: str) -> None:
-        self.spawn(f"store quorum config {request_id}", self._store_quorum_config(request_id, text))
+        write = self._in_thread(lambda: inputs.QuorumConfigStored(request_id, self.quorum_file.write(text)))
+        self.spawn(f"store quorum config {request_id}", write)
 
     def store_history(self, effect: effects.StoreHistory) -> None:
         self.spawn(f"keep history {effect.request_id}", self._in_thread(partial(self.history.write, effect)))
@@ -294,10 +295,6 @@ class NodeHost:
         except ConfigError as error:
             answer = inputs.HomeNodesRead(read_id, (), str(error))
         self.step(answer)
-
-    async def _store_quorum_config(self, request_id: int, text: str) -> None:
-        error = await asyncio.to_thread(self.quorum_file.write, text)
-        self.step(inputs.QuorumConfigStored(request_id, error))
 
     async def _inspect_configuration(self, request: effects.InspectConfiguration) -> None:
         if request.step is not None:

@@ -12,6 +12,7 @@ import logging
 import socket
 import time
 from dataclasses import KW_ONLY, dataclass
+from functools import partial
 
 from ctdbpy.core import inputs
 from ctdbpy.core.dispatch import execute_effect
@@ -157,11 +158,8 @@ class Pump:
             self._next_accept_log_s = self._loop.time() + ACCEPT_LOG_INTERVAL_S
             log.error("cannot accept clients: %s; new ones wait until others disconnect", error.strerror)
         self._loop.remove_reader(self.listener.fileno())
-        self._accept_timer = self._loop.call_later(ACCEPT_RETRY_S, self._resume_accepting)
-
-    def _resume_accepting(self) -> None:
-        self._accept_timer = None
-        self._loop.add_reader(self.listener.fileno(), self._accept)
+        resume = partial(self._loop.add_reader, self.listener.fileno(), self._accept)
+        self._accept_timer = self._loop.call_later(ACCEPT_RETRY_S, resume)
 
     def handle_upcalls(self) -> None:
         """Handle what the engine left to Python, in order."""

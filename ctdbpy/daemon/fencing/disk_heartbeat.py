@@ -71,7 +71,6 @@ class DiskHeartbeat:
         """Tell the other nodes that this daemon exits, if the disk answers."""
         if self._check_timer is not None:
             self._check_timer.cancel()
-            self._check_timer = None
         self._process.send(ipc.DiskShutdown())
         self._process.stop("this daemon ends", kill=False)
 

@@ -210,14 +210,12 @@ class RestartBackoff:
         """Cancel a pending restart."""
         if self._timer is not None:
             self._timer.cancel()
-            self._timer = None
 
     def _set_timer(self, wait_s: float) -> None:
         self.stop()
         self._timer = self._loop.call_later(wait_s, self._restart)
 
     def _restart(self) -> None:
-        self._timer = None
         try:
             self._start()
         except HostError as error:

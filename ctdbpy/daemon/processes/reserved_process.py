@@ -112,7 +112,6 @@ class PreallocatedProcess:
     def _start(self) -> None:
         if self._restart_timer is not None:
             self._restart_timer.cancel()
-            self._restart_timer = None
         if self._hello is None:
             return
         try:
@@ -149,7 +148,6 @@ class PreallocatedProcess:
     def _close(self, reason: str, *, kill: bool) -> None:
         if self._restart_timer is not None:
             self._restart_timer.cancel()
-            self._restart_timer = None
         if self._socket is not None:
             loop = asyncio.get_running_loop()
             loop.remove_reader(self._socket.fileno())
