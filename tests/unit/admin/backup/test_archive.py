@@ -202,7 +202,7 @@ def test_sizes_are_checked_before_anything_is_written(tmp_path: Path) -> None:
         ]
 
     data = packed([(tarfile.TarInfo("manifest.json"), manifest_text(grow))])
-    with pytest.raises(ClientError, match="has no room"):
+    with pytest.raises(ClientError, match="has no space"):
         unpack(ArchiveReader(io.BytesIO(data)), tmp_path)
     assert not list(tmp_path.iterdir())
     large = manifest_text(lambda facts: facts["files"][0]["member"].update(size=1 << 40))

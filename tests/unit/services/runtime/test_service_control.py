@@ -42,11 +42,11 @@ _RESTART = """
 import sys
 from pathlib import Path
 from ctdbpy.services.runtime import service_control
-from ctdbpy.services.runtime.event import Event
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 home, process, command = sys.argv[1:]
-event = Event("startup", (), Path("/etc/ctdb"), Path(home), {"CTDB_SERVICE_MANAGER": "commands"})
-managers.restart(event, Daemon(("stub",), ("sh", "-c", command), process))
+event = ScriptEvent("startup", (), Path("/etc/ctdb"), Path(home), {"CTDB_SERVICE_MANAGER": "commands"})
+service_control.restart(event, Daemon(("stub",), ("sh", "-c", command), process))
 """
 
 
