@@ -28,7 +28,6 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
-from ctdbpy.wire.packets import ReplyControl
 from ctdbpy.wire.srvids import SRVID_TAKEOVER_RUN, SRVID_TOOL_RANGE
 from ctdbpy.wire.structures import (
     BanState,
@@ -112,6 +111,7 @@ class Drain:
 
     def __init__(self, connection: Connection, pnn: int, on_progress: _OnProgress) -> None:
         self._connection = connection
+        self._cluster = Cluster(connection, limit_s=STEP_TIMEOUT_S)
         self._pnn = pnn
         self._on_progress = on_progress
 
@@ -144,22 +144,15 @@ class Drain:
     def _check_takeover_possible(self, *, force: bool) -> None:
         """Check that other nodes can serve every address of this node."""
         own_addresses = self._addresses()
-        others = [
-            node.pnn
-            for node in self._connection.ask(Control.GET_NODEMAP).nodes
-            if node.pnn != self._pnn and not node.flags
-        ]
+        others = [node.pnn for node in self._cluster.nodes() if node.pnn != self._pnn and not node.flags]
         if not others and not force:
             raise ClientError(
                 f"cannot drain node {self._pnn}: no other node is healthy, so no node would serve clients; "
                 "use --force to drain it anyway"
             )
-        elsewhere: set[str] = set()
-        for other in others:
-            reply = self._connection.control(
-                Control.GET_PUBLIC_IPS, destnode=other, flags=ControlFlag.PUBLIC_IP_ONLY_AVAILABLE
-            )
-            elsewhere |= {ip.address.host for ip in self._ips(reply)}
+        elsewhere = {
+            ip.address.host for pnn in others for ip in self._ips(pnn, ControlFlag.PUBLIC_IP_ONLY_AVAILABLE)
+        }
         stranded = sorted(own_addresses - elsewhere)
         if stranded and not force:
             raise ClientError(
@@ -249,7 +242,7 @@ class Drain:
     def _replicate_records(self, *, force: bool) -> None:
         """Start a recovery: it copies records whose newest version only this node has to all other nodes."""
         try:
-            Cluster(self._connection, limit_s=STEP_TIMEOUT_S).recover(self._pnn)
+            self._cluster.recover(self._pnn)
         except ClientError as error:
             if not force:
                 raise ClientError(
@@ -277,11 +270,11 @@ class Drain:
     # -- controls ---------------------------------------------------------------------------------------
 
     def _node(self) -> NodeEntry:
-        for node in self._connection.ask(Control.GET_NODEMAP).nodes:
+        for node in self._cluster.nodes():
             if node.pnn == self._pnn and not node.flags & NodeFlag.DELETED:
                 if node.flags & NodeFlag.DISCONNECTED:
                     raise ClientError(f"cannot reach node {self._pnn}: it is disconnected")
-                return NodeEntry(node.pnn, node.flags, node.address)
+                return node
         raise ClientError(f"there is no node {self._pnn}")
 
     def _send_control(self, opcode: Control) -> None:
@@ -296,7 +289,8 @@ class Drain:
             # A flag change reaches the other daemons by a message. They have it by the end of a takeover run.
             self._reallocate()
 
-    def _ips(self, reply: ReplyControl) -> tuple[PublicIp, ...]:
+    def _ips(self, pnn: int, flags: int = 0) -> tuple[PublicIp, ...]:
+        reply = self._connection.control(Control.GET_PUBLIC_IPS, destnode=pnn, flags=flags)
         if reply.status != 0:
             raise ClientError(f"cannot do GET_PUBLIC_IPS: {reply.error or f'status {reply.status}'}")
         ips: PublicIpList = decode_reply(Control.GET_PUBLIC_IPS, reply.data)
@@ -304,23 +298,17 @@ class Drain:
 
     def _addresses(self) -> set[str]:
         """The addresses that the node itself reports as served."""
-        ips = self._ips(self._connection.control(Control.GET_PUBLIC_IPS, destnode=self._pnn))
-        return {ip.address.host for ip in ips if ip.pnn == self._pnn}
+        return {ip.address.host for ip in self._ips(self._pnn) if ip.pnn == self._pnn}
 
     def _served_addresses(self) -> set[str]:
         """The addresses that healthy nodes report as served."""
-        served: set[str] = set()
-        for node in self._connection.ask(Control.GET_NODEMAP).nodes:
-            if not node.flags:
-                ips = self._ips(self._connection.control(Control.GET_PUBLIC_IPS, destnode=node.pnn))
-                served |= {ip.address.host for ip in ips if ip.pnn == node.pnn}
-        return served
+        healthy = [node.pnn for node in self._cluster.nodes() if not node.flags]
+        return {ip.address.host for pnn in healthy for ip in self._ips(pnn) if ip.pnn == pnn}
 
     def _connections(self, last_count: int) -> ServedConnections | None:
-        reply = self._connection.control(Control.GET_CONNECTIONS, last_count, destnode=self._pnn)
-        if reply.status != 0:
-            return None
-        served: ServedConnections = decode_reply(Control.GET_CONNECTIONS, reply.data)
+        served: ServedConnections | None = self._connection.try_ask(
+            Control.GET_CONNECTIONS, last_count, destnode=self._pnn
+        )
         return served
 
     def _reallocate(self) -> None:

@@ -12,7 +12,7 @@ from ctdbpy.client.connection import Connection, Refused
 from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.errors import ClientError, ProtocolError
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, UNKNOWN_PNN
-from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import (
     SRVID_DISABLE_IP_CHECK,
     SRVID_DISABLE_TAKEOVER_RUNS,
@@ -65,12 +65,8 @@ def all_addresses(connection: Connection, nodes: Collection[int], timeout_s: flo
     The node of an address is the one that says that it serves the address itself. What a node says about
     other nodes may be out of date and is ignored. Nodes that do not answer in time are left out.
     """
-    replies = connection.controls(Control.GET_PUBLIC_IPS, nodes=nodes, timeout_s=timeout_s)
     merged: dict[SockAddr, PublicIp] = {}
-    for pnn, reply in replies.items():
-        if reply.status != 0:
-            continue
-        found: PublicIpList = decode_reply(Control.GET_PUBLIC_IPS, reply.data)
+    for pnn, found in connection.ask_each(Control.GET_PUBLIC_IPS, nodes=nodes, timeout_s=timeout_s).items():
         for each in found.ips:
             if each.pnn == pnn:
                 merged[each.address] = each

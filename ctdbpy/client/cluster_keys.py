@@ -13,9 +13,9 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.wire.cluster_keys import order
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.controls import Control
 from ctdbpy.wire.link_security import LinkStates
-from ctdbpy.wire.structures import NodeMap, Profiles
+from ctdbpy.wire.structures import NodeMap
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,9 +61,7 @@ def newer_than(ids: Collection[str], nodes: Iterable[NodeKeys]) -> NodeKeys | No
 
 def unsigned_at(connection: Connection, nodes: Collection[int]) -> dict[int, tuple[int, ...]]:
     """Map each node to the peers whose unsigned heartbeats it accepts, if it reports them."""
-    unsigned = {}
-    for pnn, reply in connection.controls(Control.GET_HEARTBEATS, nodes=nodes).items():
-        if reply.status == 0:
-            senders: Profiles = decode_reply(Control.GET_HEARTBEATS, reply.data)
-            unsigned[pnn] = tuple(each.pnn for each in senders.entries if each.get("signed") == "no")
-    return unsigned
+    return {
+        pnn: tuple(each.pnn for each in senders.entries if each.get("signed") == "no")
+        for pnn, senders in connection.ask_each(Control.GET_HEARTBEATS, nodes=nodes).items()
+    }

@@ -228,6 +228,18 @@ class Connection:
             opcode, self.control(opcode, value, destnode=destnode, srvid=srvid, timeout_s=timeout_s)
         )
 
+    def try_ask(self, opcode: Control, value: object = None, *, destnode: int = CURRENT_NODE) -> Any:
+        """Like `ask`, but returns None on a refusal, as from a daemon that does not know the control."""
+        reply = self.control(opcode, value, destnode=destnode)
+        return answer_of(opcode, reply) if reply.status == 0 else None
+
+    def ask_each(
+        self, opcode: Control, value: object = None, *, nodes: Iterable[int], timeout_s: float | None = None
+    ) -> dict[int, Any]:
+        """Like `controls`, but decodes the replies, and leaves out nodes that refuse."""
+        replies = self.controls(opcode, value, nodes=nodes, timeout_s=timeout_s)
+        return {pnn: answer_of(opcode, reply) for pnn, reply in replies.items() if reply.status == 0}
+
     def tell(self, opcode: Control, value: object = None, *, destnode: int = CURRENT_NODE) -> None:
         """Send a control without waiting for a reply; the daemon sends none."""
         self._send(self._protocol.tell(opcode, value, destnode=destnode))

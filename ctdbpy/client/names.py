@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import NodeMap, Profiles
 
 
@@ -24,10 +24,7 @@ def node_sites(connection: Connection) -> dict[int, str]:
 
 def node_texts(connection: Connection, field: str) -> dict[int, str]:
     """One field of the answer to GET_NODE_NAMES, by pnn. Nodes without it are missing."""
-    reply = connection.control(Control.GET_NODE_NAMES)
-    if reply.status != 0:
-        return {}
-    found: Profiles = decode_reply(Control.GET_NODE_NAMES, reply.data)
+    found: Profiles = connection.try_ask(Control.GET_NODE_NAMES) or Profiles()
     return {each.pnn: each.get(field) for each in found.entries if each.get(field)}
 
 

@@ -20,7 +20,7 @@ from ctdbpy.wire.constants import (
     NodeFlag,
     RecoveryMode,
 )
-from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import (
     SRVID_DISABLE_RECOVERIES,
     SRVID_DISABLE_TAKEOVER_RUNS,
@@ -93,8 +93,8 @@ class Cluster:
 
     def leader(self, wait_s: float) -> int | None:
         """The leader's pnn, None if no node announces itself as leader within `wait_s`."""
-        known = self._known_leader()
-        if known is not None:
+        known: int | None = self.connection.try_ask(Control.GET_LEADER)
+        if known not in (None, UNKNOWN_PNN):
             return known
         self.listen_for_leader()
         deadline = time.monotonic() + wait_s
@@ -107,14 +107,6 @@ class Cluster:
             if len(message.data) >= _U32.size:
                 (pnn,) = _U32.unpack_from(message.data)
                 self._leader = None if pnn == UNKNOWN_PNN else pnn
-
-    def _known_leader(self) -> int | None:
-        """The leader that this node's daemon follows. None if there is none, and from upstream's daemon."""
-        reply = self.connection.control(Control.GET_LEADER)
-        if reply.status != 0:
-            return None
-        pnn: int = decode_reply(Control.GET_LEADER, reply.data)
-        return None if pnn == UNKNOWN_PNN else pnn
 
     def generation(self) -> int:
         """The current generation. Waits for the end of a recovery. Raises TimeUp."""

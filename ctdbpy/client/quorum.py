@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from ctdbpy.client.connection import Connection
 from ctdbpy.core.quorum import QUORUM_CONFIGS, QuorumConfig, QuorumRule, parse_quorum_config
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import NodeEntry, Profile, Profiles
 
 
@@ -30,10 +30,7 @@ class QuorumState:
 
 def profiles_of(connection: Connection) -> dict[int, Profile]:
     """The self-description (release, features) of each node. Upstream's daemons have none."""
-    reply = connection.control(Control.GET_PROFILES)
-    if reply.status != 0:
-        return {}
-    found: Profiles = decode_reply(Control.GET_PROFILES, reply.data)
+    found: Profiles = connection.try_ask(Control.GET_PROFILES) or Profiles()
     return {each.pnn: each for each in found.entries}
 
 

@@ -105,6 +105,6 @@ def format_timestamp(wall_us: int) -> str:
         return f"@{wall_us // 1_000_000}"
 
 
-def pnn_or_none(pnn: int) -> int | None:
+def pnn_or_none(pnn: int | None) -> int | None:
     """Map UNKNOWN_PNN to None."""
     return None if pnn == UNKNOWN_PNN else pnn

@@ -18,7 +18,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.quorum import QuorumState, profiles_of, quorum_of
 from ctdbpy.wire.constants import INVALID_GENERATION, RecoveryMode, RunState
-from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.controls import Control
 from ctdbpy.wire.link_security import REFUSED
 from ctdbpy.wire.profiles import PERSISTENT_HANDLES
 from ctdbpy.wire.structures import VnnMap
@@ -245,12 +245,11 @@ def _quorum(state: QuorumState | None) -> Quorum | None:
 
 def leader_of(connection: Connection) -> int | None:
     """The leader that this node follows, or None."""
-    reply = connection.control(Control.GET_LEADER)
-    if reply.status != 0:
+    pnn = connection.try_ask(Control.GET_LEADER)
+    if pnn is None:
         # Upstream's daemon does not know this control. Wait for the leader's broadcast, which comes each
         # second.
         return Cluster(connection).leader(LEADER_WAIT_S)
-    pnn: int = decode_reply(Control.GET_LEADER, reply.data)
     return pnn_or_none(pnn)
 
 

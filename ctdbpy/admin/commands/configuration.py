@@ -24,7 +24,7 @@ from ctdbpy.config.parsing.loglevels import LOG_LEVELS, parse_log_level
 from ctdbpy.config.parsing.quantities import format_quantity, parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.errors import ClientError
-from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import GIVEN_FILE
 from ctdbpy.wire.structures import (
     ConfigurationAction,
@@ -98,10 +98,9 @@ def show(cluster: Cluster, *, node: int | None = None) -> Settings:
     """Show the running configuration of a node's daemon."""
     pnn = resolve_node(cluster.connection, node)
     request = ConfigurationRequest(ConfigurationAction.READ)
-    reply = cluster.connection.control(Control.CONFIGURE, request, destnode=pnn)
-    if reply.status != 0:
+    report: ConfigurationReport | None = cluster.connection.try_ask(Control.CONFIGURE, request, destnode=pnn)
+    if report is None:
         raise ClientError(f"cannot ask for the configuration: the daemon of node {pnn} is not ctdbpyd")
-    report: ConfigurationReport = decode_reply(Control.CONFIGURE, reply.data)
     return Settings(pnn, report.source, parse_facts(report.running))
 
 
@@ -217,10 +216,9 @@ def tunables(cluster: Cluster, *, node: int | None = None) -> TunableList:
     """Show all tunables of a node, and what they mean."""
     connection = cluster.connection
     pnn = resolve_node(connection, node)
-    listed: VarList = connection.ask(Control.LIST_TUNABLES, destnode=pnn)
     found = []
-    for name in (*listed.names, *_own_tunable_names()):
-        value = _read_tunable(connection, name, pnn)
+    for name in _tunable_names(connection, pnn):
+        value = connection.try_ask(Control.GET_TUNABLE, name, destnode=pnn)  # ctdbd lacks our own ones.
         if value is not None:
             found.append(_describe_tunable(name, value))
     return TunableList(tuple(found))
@@ -271,15 +269,10 @@ def set_tunable(cluster: Cluster, *, tunable: str, value: str, node: int | None 
     return TunableSet(text, name, parsed, pnn)
 
 
-def _own_tunable_names() -> list[str]:
-    """ctdbpy's own tunables. LIST_TUNABLES leaves them out, so that its reply matches upstream's."""
-    return [spec.name for spec in OWN_TUNABLES if not spec.obsolete]
-
-
-def _read_tunable(connection: Connection, name: str, node: int) -> int | None:
-    """The value on a node; None if the node does not have the tunable, as with upstream's daemon."""
-    reply = connection.control(Control.GET_TUNABLE, name, destnode=node)
-    return None if reply.status != 0 else decode_reply(Control.GET_TUNABLE, reply.data)
+def _tunable_names(connection: Connection, pnn: int) -> list[str]:
+    """Adds ctdbpy's own tunables. LIST_TUNABLES leaves them out, so that its reply matches upstream's."""
+    listed: VarList = connection.ask(Control.LIST_TUNABLES, destnode=pnn)
+    return [*listed.names, *(spec.name for spec in OWN_TUNABLES if not spec.obsolete)]
 
 
 def unit_of(name: str) -> str:
@@ -290,8 +283,7 @@ def unit_of(name: str) -> str:
 
 def resolve_tunable(connection: Connection, name: str, node: int) -> str:
     """Return the canonical name of a tunable, ignoring case. Raises ClientError."""
-    listed: VarList = connection.ask(Control.LIST_TUNABLES, destnode=node)
-    names = (*listed.names, *_own_tunable_names())
+    names = _tunable_names(connection, node)
     for each in names:
         if each.lower() == name.lower():
             return each

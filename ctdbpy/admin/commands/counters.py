@@ -4,16 +4,16 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass, fields, is_dataclass
 from typing import Any, Final
 
 from ctdbpy.admin.commands.answers import Answer, Done, format_timestamp
 from ctdbpy.admin.commands.definition import Role, command
-from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, resolve_node
+from ctdbpy.admin.commands.targets import poll_connected, resolve_node
 from ctdbpy.client.connection import Connection
-from ctdbpy.client.nodes import Cluster, connected
-from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.wire.controls import Control
 from ctdbpy.wire.nodes import Timeval
 from ctdbpy.wire.statistics import DbStatistics, HotKey, LatencyCounter, Statistics
 from ctdbpy.wire.structures import StatisticsList
@@ -166,20 +166,12 @@ def flatten_counters(structure: Any, prefix: str = "") -> Iterator[Counter]:
 @command("Cluster", Role.VIEW)
 def activity(cluster: Cluster) -> Activity:
     """Show the load of the nodes, and the records that migrate most often."""
-    connection = cluster.connection
-    replies = connection.controls(
-        Control.STATISTICS, nodes=connected(cluster.nodes()), timeout_s=SHORT_TIMEOUT_S
-    )
-    stats_by_node: Mapping[int, Statistics] = {
-        pnn: decode_reply(Control.STATISTICS, reply.data)
-        for pnn, reply in sorted(replies.items())
-        if reply.status == 0
-    }
+    stats_by_node = poll_connected(cluster, Control.STATISTICS)
     return Activity(
         at=format_timestamp(time.time_ns() // 1000),
         monotonic_s=time.monotonic(),
         nodes=tuple(_counters(pnn, found) for pnn, found in stats_by_node.items()),
-        hot_records=hot_records(connection),
+        hot_records=hot_records(cluster.connection),
     )
 
 

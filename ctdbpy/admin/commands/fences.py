@@ -22,7 +22,6 @@ from ctdbpy.wire.constants import CONTROL_TIMED_OUT, UNKNOWN_PNN
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime
 from ctdbpy.wire.packets import ReplyControl
-from ctdbpy.wire.structures import ReasonReport
 
 #: A node may have several devices, each with its own timeout.
 TEST_TIMEOUT_S: Final = 400.0
@@ -111,14 +110,11 @@ def test(cluster: Cluster, *, node: int) -> FenceReport:
 @command("Fences", Role.VIEW)
 def history(cluster: Cluster) -> FenceHistory:
     """Show which nodes were fenced and how, and which devices failed."""
-    replies = cluster.connection.controls(Control.GET_REASONS, UNKNOWN_PNN, nodes=connected(cluster.nodes()))
-    reports: list[ReasonReport] = [
-        decode_reply(Control.GET_REASONS, reply.data) for reply in replies.values() if reply.status == 0
-    ]
+    reports = cluster.connection.ask_each(Control.GET_REASONS, UNKNOWN_PNN, nodes=connected(cluster.nodes()))
     # Several nodes may remember the same event.
     found = {
         (each.wall_us, each.source, each.text): each
-        for report in reports
+        for report in reports.values()
         for each in report.events.entries
         if each.kind == "fence"
     }

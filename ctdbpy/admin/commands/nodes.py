@@ -20,7 +20,7 @@ from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import Capability, NodeFlag, RunState
-from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import BanState, Uptime
 
 #: How long to wait for a broadcast of the leader. It sends one each second.
@@ -45,8 +45,7 @@ def list_(cluster: Cluster) -> NodeList:
     connection = cluster.connection
     nodes = nodes_of(connection)
     report = reasons_of(connection)
-    reply = connection.control(Control.GET_LEADER)
-    leader = pnn_or_none(decode_reply(Control.GET_LEADER, reply.data)) if reply.status == 0 else None
+    leader = pnn_or_none(connection.try_ask(Control.GET_LEADER))
     served = {
         each.address.host: pnn_or_none(each.pnn)
         for each in all_addresses(connection, active(nodes), SHORT_TIMEOUT_S)

@@ -360,11 +360,8 @@ def _address_reason(connection: Connection, ip: PublicIp) -> AddressReason:
 
 
 def _fetch_decision(connection: Connection, address: str) -> Decision | None:
-    reply = connection.control(Control.GET_PLACEMENTS, SockAddr(address))
-    if reply.status != 0:
+    placements: Placements | None = connection.try_ask(Control.GET_PLACEMENTS, SockAddr(address))
+    if placements is None or not placements.entries:
         return None
-    placements: Placements = decode_reply(Control.GET_PLACEMENTS, reply.data)
-    for each in placements.entries:
-        why = each.reason
-        return Decision(pnn_or_none(why.pnn), format_timestamp(why.wall_us), why.source, why.text)
-    return None
+    why = placements.entries[0].reason
+    return Decision(pnn_or_none(why.pnn), format_timestamp(why.wall_us), why.source, why.text)

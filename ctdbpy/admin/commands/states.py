@@ -15,8 +15,8 @@ from ctdbpy.admin.health.verdict import SUSPENDED, TROUBLE
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_sites
 from ctdbpy.wire.constants import NodeFlag, flag_names
-from ctdbpy.wire.controls import Control, decode_reply
-from ctdbpy.wire.structures import BanState, IfaceList, NodeEntry, Profile, Reason
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.structures import NodeEntry, Profile, Reason
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,14 +102,8 @@ def _partially_online(connection: Connection, nodes: Iterable[NodeEntry]) -> set
     Nodes that do not answer within `SHORT_TIMEOUT_S` are left out.
     """
     healthy = [node.pnn for node in nodes if not node.flags]
-    replies = connection.controls(Control.GET_IFACES, nodes=healthy, timeout_s=SHORT_TIMEOUT_S)
-    partial = set()
-    for pnn, reply in replies.items():
-        if reply.status == 0:
-            found: IfaceList = decode_reply(Control.GET_IFACES, reply.data)
-            if any(not iface.link_state for iface in found.ifaces):
-                partial.add(pnn)
-    return partial
+    replies = connection.ask_each(Control.GET_IFACES, nodes=healthy, timeout_s=SHORT_TIMEOUT_S)
+    return {pnn for pnn, reply in replies.items() if any(not iface.link_state for iface in reply.ifaces)}
 
 
 def ban_seconds_left(
@@ -125,14 +119,10 @@ def ban_seconds_left(
         for node in nodes
         if node.flags & NodeFlag.BANNED and not node.flags & (NodeFlag.DISCONNECTED | NodeFlag.DELETED)
     ]
-    if not banned:
-        return {}
     since_us = {each.pnn: each.wall_us for each in standing if each.flags == NodeFlag.BANNED}
-    replies = connection.controls(Control.GET_BAN_STATE, nodes=banned, timeout_s=SHORT_TIMEOUT_S)
-    left = {}
-    for pnn, reply in replies.items():
-        if reply.status == 0 and pnn in since_us:
-            ban: BanState = decode_reply(Control.GET_BAN_STATE, reply.data)
-            if ban.time_s:
-                left[pnn] = max(0, round(ban.time_s + since_us[pnn] / 1_000_000 - time.time()))
-    return left
+    replies = connection.ask_each(Control.GET_BAN_STATE, nodes=banned, timeout_s=SHORT_TIMEOUT_S)
+    return {
+        pnn: max(0, round(ban.time_s + since_us[pnn] / 1_000_000 - time.time()))
+        for pnn, ban in replies.items()
+        if ban.time_s and pnn in since_us
+    }

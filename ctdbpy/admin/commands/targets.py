@@ -3,11 +3,14 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import no_such_node, node_names
+from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, flag_names
-from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import NodeEntry, NodeMap, ReasonReport
 
 #: The timeout for optional details. Nodes that have not replied by then are omitted.
@@ -51,8 +54,12 @@ def unknown_node_error(connection: Connection, pnn: int) -> ClientError:
 
 def reasons_of(connection: Connection, pnn: int = UNKNOWN_PNN) -> ReasonReport | None:
     """Why nodes are in their states. None from upstream's daemon, which keeps no reasons."""
-    reply = connection.control(Control.GET_REASONS, pnn)
-    if reply.status != 0:
-        return None
-    report: ReasonReport = decode_reply(Control.GET_REASONS, reply.data)
+    report: ReasonReport | None = connection.try_ask(Control.GET_REASONS, pnn)
     return report
+
+
+def poll_connected(cluster: Cluster, opcode: Control, value: object = None) -> dict[int, Any]:
+    """The decoded replies of the connected nodes that answer within SHORT_TIMEOUT_S, sorted by pnn."""
+    nodes = connected(cluster.nodes())
+    replies = cluster.connection.ask_each(opcode, value, nodes=nodes, timeout_s=SHORT_TIMEOUT_S)
+    return dict(sorted(replies.items()))

@@ -33,7 +33,6 @@ from ctdbpy.wire.structures import (
     ConfigurationReport,
     ConfigurationRequest,
     NodeEntry,
-    NodeMap,
     ReasonReport,
 )
 
@@ -86,11 +85,8 @@ def _check_links(cluster: NodeReports) -> Iterator[Finding]:
             yield error(
                 f"node {pnn}: this node has no link to it: {diagnose_port(own, node.address.host, port)}"
             )
-    maps = connection.controls(Control.GET_NODEMAP, nodes=[pnn for pnn in reachable if pnn != connection.pnn])
-    for pnn, reply in sorted(maps.items()):
-        if reply.status != 0:
-            continue
-        nodemap: NodeMap = decode_reply(Control.GET_NODEMAP, reply.data)
+    maps = connection.ask_each(Control.GET_NODEMAP, nodes=[pnn for pnn in reachable if pnn != connection.pnn])
+    for pnn, nodemap in sorted(maps.items()):
         for node in nodemap.nodes:
             if node.pnn in reachable and node.flags & NodeFlag.DISCONNECTED and node.pnn != pnn:
                 yield error(
@@ -101,12 +97,10 @@ def _check_links(cluster: NodeReports) -> Iterator[Finding]:
 
 def reported_warnings(connection: Connection) -> Iterator[Finding]:
     """Warnings that the nodes report themselves, such as an interface without a link."""
-    reply = connection.control(Control.GET_REASONS, UNKNOWN_PNN)
-    if reply.status == 0:
-        report: ReasonReport = decode_reply(Control.GET_REASONS, reply.data)
-        for each in report.standing.entries:
-            if each.kind == TROUBLE:
-                yield warning(f"node {each.pnn}: {each.text}")
+    report = connection.try_ask(Control.GET_REASONS, UNKNOWN_PNN) or ReasonReport()
+    for each in report.standing.entries:
+        if each.kind == TROUBLE:
+            yield warning(f"node {each.pnn}: {each.text}")
 
 
 def request_reports(

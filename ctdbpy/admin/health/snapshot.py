@@ -13,18 +13,15 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import active, connected
 from ctdbpy.config.facts import parse_facts
 from ctdbpy.wire.constants import UNKNOWN_PNN, DbFlag, NodeFlag, RecoveryMode
-from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_IPREALLOCATED, SRVID_RECONFIGURE
 from ctdbpy.wire.structures import (
     ConfigurationAction,
-    ConfigurationReport,
     ConfigurationRequest,
     DbIdMap,
     Iface,
     NodeEntry,
     NodeMap,
-    PublicIpInfo,
-    PublicIpList,
     ReasonReport,
     SockAddr,
 )
@@ -59,10 +56,8 @@ def collect(
 def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
     nodemap: NodeMap = connection.ask(Control.GET_NODEMAP)
     nodes = tuple(node for node in nodemap.nodes if not node.flags & NodeFlag.DELETED)
-    reply = connection.control(Control.GET_REASONS, UNKNOWN_PNN)
-    report = decode_reply(Control.GET_REASONS, reply.data) if reply.status == 0 else ReasonReport()
-    reply = connection.control(Control.GET_LEADER)
-    leader: int = decode_reply(Control.GET_LEADER, reply.data) if reply.status == 0 else UNKNOWN_PNN
+    report = connection.try_ask(Control.GET_REASONS, UNKNOWN_PNN) or ReasonReport()
+    leader: int | None = connection.try_ask(Control.GET_LEADER)
     pnns = active(nodes) if peer_timeout_s else [connection.pnn]
     addresses = _address_holders(connection, nodes, pnns, peer_timeout_s or connection.timeout_s)
     unserved = [address for address, pnn in addresses.items() if pnn is None]
@@ -93,15 +88,14 @@ def _links(
     connection: Connection, nodes: Collection[NodeEntry], timeout_s: float
 ) -> dict[int, dict[int, bool]]:
     """By pnn, for each node that answers: which of the other nodes it is connected with."""
-    replies = connection.controls(Control.GET_NODEMAP, nodes=connected(nodes), timeout_s=timeout_s)
+    replies = connection.ask_each(Control.GET_NODEMAP, nodes=connected(nodes), timeout_s=timeout_s)
     return {
         pnn: {
             node.pnn: not node.flags & NodeFlag.DISCONNECTED
-            for node in decode_reply(Control.GET_NODEMAP, reply.data).nodes
+            for node in reply.nodes
             if node.pnn != pnn and not node.flags & NodeFlag.DELETED
         }
         for pnn, reply in replies.items()
-        if reply.status == 0
     }
 
 
@@ -110,11 +104,8 @@ def _damaged_databases(connection: Connection) -> dict[str, str]:
     known: DbIdMap = connection.ask(Control.GET_DBMAP)
     found = {}
     for each in known.entries:
-        if each.flags & DbFlag.PERSISTENT:
-            reply = connection.control(Control.DB_GET_HEALTH, each.db_id)
-            why = decode_reply(Control.DB_GET_HEALTH, reply.data) if reply.status == 0 else ""
-            if why:
-                found[connection.ask(Control.GET_DBNAME, each.db_id)] = why
+        if each.flags & DbFlag.PERSISTENT and (why := connection.try_ask(Control.DB_GET_HEALTH, each.db_id)):
+            found[connection.ask(Control.GET_DBNAME, each.db_id)] = why
     return found
 
 
@@ -127,13 +118,13 @@ def _is_takeover_pending(snapshot: Snapshot) -> bool:
     )
 
 
-def _is_recovering(connection: Connection, nodes: Collection[NodeEntry], leader: int) -> bool:
+def _is_recovering(connection: Connection, nodes: Collection[NodeEntry], leader: int | None) -> bool:
     """True if the cluster is in a recovery.
 
     An inactive node stays in recovery mode, so if this node is inactive, the leader is asked instead.
     """
     active_pnns = active(nodes)
-    if connection.pnn in active_pnns or leader not in active_pnns:
+    if connection.pnn in active_pnns or leader is None or leader not in active_pnns:
         return connection.control(Control.GET_RECMODE).status != RecoveryMode.NORMAL
     replies = connection.controls(Control.GET_RECMODE, nodes=[leader], timeout_s=SETTLE_S)
     return leader not in replies or replies[leader].status != RecoveryMode.NORMAL
@@ -148,18 +139,14 @@ def _address_holders(
     """
     local_view = {each.address.host: each.pnn for each in addresses_of(connection, connection.pnn)}
     active_pnns = active(nodes)
-    replies = connection.controls(Control.GET_PUBLIC_IPS, nodes=pnns, timeout_s=timeout_s)
+    replies = connection.ask_each(Control.GET_PUBLIC_IPS, nodes=pnns, timeout_s=timeout_s)
     found: dict[str, int | None] = dict.fromkeys(local_view)
-    answered = set()
     for pnn, reply in replies.items():
-        if reply.status == 0:
-            answered.add(pnn)
-            known: PublicIpList = decode_reply(Control.GET_PUBLIC_IPS, reply.data)
-            for each in known.ips:
-                host = each.address.host
-                found[host] = pnn if each.pnn == pnn else found.get(host)
+        for each in reply.ips:
+            host = each.address.host
+            found[host] = pnn if each.pnn == pnn else found.get(host)
     for address, pnn in local_view.items():
-        if found[address] is None and pnn in active_pnns and pnn not in answered:
+        if found[address] is None and pnn in active_pnns and pnn not in replies:
             found[address] = pnn
     return found
 
@@ -168,21 +155,13 @@ def _interfaces(
     connection: Connection, address: str, nodes: Collection[int], timeout_s: float
 ) -> dict[int, tuple[Iface, ...]]:
     """By pnn, for each node that knows the address: the interfaces that may carry it."""
-    replies = connection.controls(
+    replies = connection.ask_each(
         Control.GET_PUBLIC_IP_INFO, SockAddr(address), nodes=nodes, timeout_s=timeout_s
     )
-    found = {}
-    for pnn, reply in replies.items():
-        if reply.status == 0:
-            info: PublicIpInfo = decode_reply(Control.GET_PUBLIC_IP_INFO, reply.data)
-            found[pnn] = info.ifaces
-    return found
+    return {pnn: info.ifaces for pnn, info in replies.items()}
 
 
 def _is_failover_disabled(connection: Connection) -> bool:
     """True if other software moves the cluster's public addresses ([failover] disabled)."""
-    reply = connection.control(Control.CONFIGURE, ConfigurationRequest(ConfigurationAction.READ))
-    if reply.status != 0:
-        return False
-    report: ConfigurationReport = decode_reply(Control.CONFIGURE, reply.data)
-    return parse_facts(report.running).get("[failover] disabled") == "true"
+    report = connection.try_ask(Control.CONFIGURE, ConfigurationRequest(ConfigurationAction.READ))
+    return report is not None and parse_facts(report.running).get("[failover] disabled") == "true"

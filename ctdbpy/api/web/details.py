@@ -15,8 +15,8 @@ from ctdbpy.admin.commands.reasons import AddressReason, NodeReasons
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, nodes_of
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
-from ctdbpy.wire.controls import Control, decode_reply
-from ctdbpy.wire.structures import PublicIpInfo, SockAddr
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.structures import SockAddr
 
 #: The dialog lists this many clients of an address.
 CLIENTS_MAX: Final = 10
@@ -51,15 +51,10 @@ def address_details(cluster: Cluster, *, address: str) -> AddressDetails:
     why = reasons.why_address(cluster, address=address)
     connection = cluster.connection
     healthy = [node.pnn for node in nodes_of(connection) if not node.flags]
-    replies = connection.controls(
+    replies = connection.ask_each(
         Control.GET_PUBLIC_IP_INFO, SockAddr(why.address), nodes=healthy, timeout_s=SHORT_TIMEOUT_S
     )
-    hosts = []
-    for pnn, reply in sorted(replies.items()):
-        if reply.status == 0:
-            info: PublicIpInfo = decode_reply(Control.GET_PUBLIC_IP_INFO, reply.data)
-            if any(interface.link_state for interface in info.ifaces):
-                hosts.append(pnn)
+    hosts = sorted(pnn for pnn, info in replies.items() if any(each.link_state for each in info.ifaces))
     count: Counter[str] = Counter()
     if why.node is not None:
         with suppress(ClientError):

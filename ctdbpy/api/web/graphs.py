@@ -13,11 +13,10 @@ from typing import Any, Final
 
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
 from ctdbpy.admin.commands.counters import HotRecord, hot_records
-from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S
-from ctdbpy.client.nodes import Cluster, connected
-from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.admin.commands.targets import poll_connected
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.wire.controls import Control
 from ctdbpy.wire.statistics import Statistics
-from ctdbpy.wire.structures import StatisticsList
 
 #: Samba's databases whose keys begin with a file's device and inode.
 #: Source: librpc/idl/file_id.idl and source3/locking/share_mode_lock.c of Samba 4.17.
@@ -71,23 +70,14 @@ class Reading(Answer):
 
 def read(cluster: Cluster) -> Reading:
     """Read the counters of all nodes."""
-    connection, nodes = cluster.connection, connected(cluster.nodes())
-    stats = connection.controls(Control.STATISTICS, nodes=nodes, timeout_s=SHORT_TIMEOUT_S)
+    counters = poll_connected(cluster, Control.STATISTICS)
     # GET_CONNECTIONS blocks while the count equals its argument, so pass an impossible count.
-    served = connection.controls(Control.GET_CONNECTIONS, 0xFFFFFFFF, nodes=nodes, timeout_s=SHORT_TIMEOUT_S)
+    served = poll_connected(cluster, Control.GET_CONNECTIONS, 0xFFFFFFFF)
     return Reading(
         at=format_timestamp(time.time_ns() // 1000),
-        counters={
-            pnn: decode_reply(Control.STATISTICS, reply.data)
-            for pnn, reply in stats.items()
-            if reply.status == 0
-        },
-        clients={
-            pnn: decode_reply(Control.GET_CONNECTIONS, reply.data).count
-            for pnn, reply in served.items()
-            if reply.status == 0
-        },
-        hot_records=hot_records(connection),
+        counters=counters,
+        clients={pnn: each.count for pnn, each in served.items()},
+        hot_records=hot_records(cluster.connection),
     )
 
 
@@ -103,13 +93,8 @@ def sample(before: Reading, now: Reading) -> Sample:
 
 def read_history(cluster: Cluster) -> Samples:
     """Read the daemons' statistics history: up to a hundred intervals, usually of one second."""
-    nodes = connected(cluster.nodes())
-    replies = cluster.connection.controls(Control.GET_STAT_HISTORY, nodes=nodes, timeout_s=SHORT_TIMEOUT_S)
     by_second: dict[int, dict[int, NodeLoad]] = {}
-    for pnn, reply in replies.items():
-        if reply.status != 0:
-            continue
-        found: StatisticsList = decode_reply(Control.GET_STAT_HISTORY, reply.data)
+    for pnn, found in poll_connected(cluster, Control.GET_STAT_HISTORY).items():
         # Its entries have the calls of one interval, but the latency since the start.
         intervals = [each for each in reversed(found.entries) if each.start.sec]
         for before, after in pairwise(intervals):

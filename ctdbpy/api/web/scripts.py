@@ -7,9 +7,9 @@ from dataclasses import dataclass
 
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.scripts import ScriptRun, to_script_runs
-from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S
-from ctdbpy.client.nodes import Cluster, connected
-from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.admin.commands.targets import poll_connected
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.wire.controls import Control
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,14 +30,5 @@ class NodeRuns(Answer):
 
 def monitor_results(cluster: Cluster) -> NodeRuns:
     """Ask all nodes for the results of the `monitor` event."""
-    nodes = connected(cluster.nodes())
-    replies = cluster.connection.controls(
-        Control.GET_SCRIPTS, "monitor", nodes=nodes, timeout_s=SHORT_TIMEOUT_S
-    )
-    return NodeRuns(
-        tuple(
-            NodeRun(pnn, to_script_runs(decode_reply(Control.GET_SCRIPTS, reply.data)))
-            for pnn, reply in sorted(replies.items())
-            if reply.status == 0
-        )
-    )
+    replies = poll_connected(cluster, Control.GET_SCRIPTS, "monitor")
+    return NodeRuns(tuple(NodeRun(pnn, to_script_runs(status)) for pnn, status in replies.items()))
