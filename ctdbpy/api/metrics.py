@@ -11,6 +11,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import fields
+from itertools import accumulate
 from typing import Final
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
@@ -18,6 +19,7 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from ctdbpy.admin.checks.findings import Level
+from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.admin.health.link_security import link_of, link_states
 from ctdbpy.admin.health.snapshot import collect
 from ctdbpy.admin.health.verdict import evaluate
@@ -58,7 +60,6 @@ class DaemonCollector(Collector):
     def collect(self) -> Iterator[Metric]:
         """All metrics. If the daemon does not answer, only `ctdbpy_up` and the time that the scrape took."""
         began_s = time.monotonic()
-        up = GaugeMetricFamily("ctdbpy_up", "Whether the daemon of this node answers.")
         metrics: list[Metric] = []
         try:
             with Connection(self._socket, timeout_s=self._timeout_s) as connection:
@@ -69,16 +70,14 @@ class DaemonCollector(Collector):
                 metrics += _databases(connection)
                 metrics += _addresses(connection)
             metrics += _scripts(self._events, self._timeout_s)
-            up.add_metric([], 1)
         except CtdbpyError:
             # An incomplete answer would look like a change of the cluster.
             metrics.clear()
-            up.add_metric([], 0)
-        yield up
+        yield GaugeMetricFamily("ctdbpy_up", "Whether the daemon of this node answers.", int(bool(metrics)))
         yield from metrics
-        duration = GaugeMetricFamily("ctdbpy_scrape_seconds", "How long it took to ask the daemon.")
-        duration.add_metric([], time.monotonic() - began_s)
-        yield duration
+        yield GaugeMetricFamily(
+            "ctdbpy_scrape_seconds", "How long it took to ask the daemon.", time.monotonic() - began_s
+        )
 
 
 def is_alive(socket: str, timeout_s: float) -> bool:
@@ -103,17 +102,17 @@ def is_ready(socket: str, timeout_s: float) -> bool:
     return mode == RecoveryMode.NORMAL and own is not None and not own.flags
 
 
-# -- collectors --- ----------------------------------------------------------------------------------
+# -- collectors --------------------------------------------------------------------------------------
 
 
 def _verdict(connection: Connection) -> Iterator[Metric]:
     """The verdict of `ctdbctl status`, from what this node alone knows."""
     verdict = evaluate(collect(connection, patience_s=0.0))
-    level = GaugeMetricFamily(
-        "ctdbpy_health", "0: the cluster serves, 1: an administrator has to look (WARNING), 2: ERROR."
+    yield GaugeMetricFamily(
+        "ctdbpy_health",
+        "0: the cluster serves, 1: an administrator has to look (WARNING), 2: ERROR.",
+        int(verdict.level),
     )
-    level.add_metric([], int(verdict.level))
-    yield level
     findings = GaugeMetricFamily(
         "ctdbpy_findings", "Problems that an administrator has to solve.", labels=["level"]
     )
@@ -135,14 +134,13 @@ def _verdict(connection: Connection) -> Iterator[Metric]:
 
 
 def _nodes(connection: Connection) -> Iterator[Metric]:
-    nodemap: NodeMap = connection.ask(Control.GET_NODEMAP)
+    nodes = nodes_of(connection)
     flags = GaugeMetricFamily(
         "ctdbpy_node_flag", "Whether a node has a flag, as this node sees it.", labels=["node", "flag"]
     )
-    for node in nodemap.nodes:
-        if not node.flags & NodeFlag.DELETED:
-            for flag, name in FLAG_NAMES.items():
-                flags.add_metric([str(node.pnn), name], int(bool(node.flags & flag)))
+    for node in nodes:
+        for flag, name in FLAG_NAMES.items():
+            flags.add_metric([str(node.pnn), name], int(bool(node.flags & flag)))
     yield flags
     info = GaugeMetricFamily(
         "ctdbpy_node_info",
@@ -150,22 +148,21 @@ def _nodes(connection: Connection) -> Iterator[Metric]:
         labels=["node", "name", "address"],
     )
     names = node_names(connection)
-    for node in nodemap.nodes:
-        if not node.flags & NodeFlag.DELETED:
-            info.add_metric([str(node.pnn), names.get(node.pnn, ""), node.address.host], 1)
+    for node in nodes:
+        info.add_metric([str(node.pnn), names.get(node.pnn, ""), node.address.host], 1)
     yield info
-    yield from _links(connection, [node.pnn for node in nodemap.nodes if not node.flags & NodeFlag.DELETED])
+    yield from _links(connection, [node.pnn for node in nodes])
     leader: int = connection.ask(Control.GET_LEADER)
-    leader_gauge = GaugeMetricFamily("ctdbpy_leader", "The leader that this node follows, -1 for none.")
-    leader_gauge.add_metric([], -1 if leader == UNKNOWN_PNN else leader)
-    yield leader_gauge
-    is_leader_gauge = GaugeMetricFamily("ctdbpy_is_leader", "Whether this node leads.")
-    is_leader_gauge.add_metric([], int(leader == connection.pnn))
-    yield is_leader_gauge
+    yield GaugeMetricFamily(
+        "ctdbpy_leader",
+        "The leader that this node follows, -1 for none.",
+        -1 if leader == UNKNOWN_PNN else leader,
+    )
+    yield GaugeMetricFamily("ctdbpy_is_leader", "Whether this node leads.", int(leader == connection.pnn))
     mode = connection.control(Control.GET_RECMODE).status
-    recovering = GaugeMetricFamily("ctdbpy_recovery_mode", "1 while the databases wait for a recovery.")
-    recovering.add_metric([], int(mode != RecoveryMode.NORMAL))
-    yield recovering
+    yield GaugeMetricFamily(
+        "ctdbpy_recovery_mode", "1 while the databases wait for a recovery.", int(mode != RecoveryMode.NORMAL)
+    )
 
 
 def _heartbeats(connection: Connection) -> Iterator[Metric]:
@@ -201,9 +198,11 @@ def _links(connection: Connection, nodes: list[int]) -> Iterator[Metric]:
         for state in (SECURE, PLAIN, REFUSED) if pnn != connection.pnn else ():
             links.add_metric([str(pnn), state], int(found == state))
     yield links
-    key = GaugeMetricFamily("ctdbpy_cluster_key", "Whether this node has a cluster key.")
-    key.add_metric([], int(link_states(profiles.get(connection.pnn)).has_key))
-    yield key
+    yield GaugeMetricFamily(
+        "ctdbpy_cluster_key",
+        "Whether this node has a cluster key.",
+        int(link_states(profiles.get(connection.pnn)).has_key),
+    )
 
 
 def _statistics(connection: Connection) -> Iterator[Metric]:
@@ -215,9 +214,7 @@ def _statistics(connection: Connection) -> Iterator[Metric]:
         "max_hops": (stats.max_hop_count, "The most hops a call has made."),
     }
     for name, (value, help_text) in gauges.items():
-        gauge = GaugeMetricFamily(f"ctdbpy_{name}", help_text)
-        gauge.add_metric([], value)
-        yield gauge
+        yield GaugeMetricFamily(f"ctdbpy_{name}", help_text, value)
     counters = {
         "calls": (stats.total_calls, "Calls for records."),
         "migrations": (stats.node.reply_dmaster, "Records that came to this node."),
@@ -226,7 +223,7 @@ def _statistics(connection: Connection) -> Iterator[Metric]:
         "readonly_revokes": (stats.total_ro_revokes, "Read-only copies taken back."),
     }
     for name, (value, help_text) in counters.items():
-        yield _counter(name, help_text, value)
+        yield CounterMetricFamily(f"ctdbpy_{name}", help_text, value)
     yield from _packets(stats)
     timeouts = CounterMetricFamily(
         "ctdbpy_timeouts", "Requests that were not answered in time.", labels=["what"]
@@ -236,11 +233,11 @@ def _statistics(connection: Connection) -> Iterator[Metric]:
     yield timeouts
     yield from _latency("call", "Calls, from question to answer", stats.call_latency)
     yield lock_wait_histogram([((), stats.locks)], [], "lock_wait_seconds")
-    started = GaugeMetricFamily(
-        "ctdbpy_statistics_start_seconds", "When the counters began at 0, as Unix time."
+    yield GaugeMetricFamily(
+        "ctdbpy_statistics_start_seconds",
+        "When the counters began at 0, as Unix time.",
+        stats.start.sec + stats.start.usec / 1e6,
     )
-    started.add_metric([], stats.start.sec + stats.start.usec / 1e6)
-    yield started
 
 
 def _packets(stats: Statistics) -> Iterator[Metric]:
@@ -293,9 +290,7 @@ def _addresses(connection: Connection) -> Iterator[Metric]:
         owner.add_metric([ip.address.host], -1 if ip.pnn == UNKNOWN_PNN else ip.pnn)
         here += ip.pnn == connection.pnn
     yield owner
-    held = GaugeMetricFamily("ctdbpy_public_addresses_here", "Public addresses that this node has.")
-    held.add_metric([], here)
-    yield held
+    yield GaugeMetricFamily("ctdbpy_public_addresses_here", "Public addresses that this node has.", here)
 
 
 def _scripts(path: str, timeout_s: float) -> Iterator[Metric]:
@@ -319,18 +314,10 @@ def _scripts(path: str, timeout_s: float) -> Iterator[Metric]:
 # -- metric builders --------------------------------------------------------------------------------
 
 
-def _counter(name: str, help_text: str, value: float) -> CounterMetricFamily:
-    counter = CounterMetricFamily(f"ctdbpy_{name}", help_text)
-    counter.add_metric([], value)
-    return counter
-
-
 def _latency(name: str, help_text: str, latency: LatencyCounter) -> Iterator[Metric]:
-    yield _counter(f"{name}_latency_count", f"{help_text}: number.", latency.num)
-    yield _counter(f"{name}_latency_seconds", f"{help_text}: total time.", latency.total)
-    longest = GaugeMetricFamily(f"ctdbpy_{name}_latency_max_seconds", f"{help_text}: the longest.")
-    longest.add_metric([], latency.max)
-    yield longest
+    yield CounterMetricFamily(f"ctdbpy_{name}_latency_count", f"{help_text}: number.", latency.num)
+    yield CounterMetricFamily(f"ctdbpy_{name}_latency_seconds", f"{help_text}: total time.", latency.total)
+    yield GaugeMetricFamily(f"ctdbpy_{name}_latency_max_seconds", f"{help_text}: the longest.", latency.max)
 
 
 def lock_wait_histogram(
@@ -339,11 +326,7 @@ def lock_wait_histogram(
     """A histogram of waits for locks. `found` has pairs of label values and counts."""
     waits = HistogramMetricFamily(f"ctdbpy_{name}", "Waits for locks of records.", labels=labels)
     for values, locks in found:
-        buckets: list[tuple[str, float]] = []
-        cumulative = 0
-        for bound_s, number in zip(_LOCK_BOUNDS_S, locks.buckets, strict=False):
-            cumulative += number
-            buckets.append((str(bound_s), cumulative))
+        buckets = list(zip(map(str, _LOCK_BOUNDS_S), accumulate(locks.buckets), strict=False))
         buckets.append(("+Inf", sum(locks.buckets)))
         waits.add_metric(list(values), buckets, sum_value=locks.latency.total)
     return waits
