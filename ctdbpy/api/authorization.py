@@ -15,11 +15,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.admin.access.grants import Grant, find_grants, hash_token
-from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import Role
 from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.client.connection import NoDaemon
-from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.tasks import spawn
 from ctdbpy.errors import ClientError
 
@@ -57,11 +55,6 @@ class Caller:
 
 
 ROOT: Final = Caller("root", Role.ADMINISTER, "this node")
-
-
-@dataclass(frozen=True, slots=True)
-class _Grants(Answer):
-    grants: tuple[Grant, ...]
 
 
 class Authenticator:
@@ -109,12 +102,12 @@ class Authenticator:
     def is_valid(self, grant_id: str) -> bool:
         """Whether the cached grant is still valid. Refreshes the cache in the background."""
         if time.monotonic() - self._loaded_s >= GRANT_CACHE_S and not self._load_lock.locked():
-            spawn("grants", self._refresh(), _ignore_result)
+            spawn("grants", self._refresh())
         grant = self._grants.get(grant_id)
         return grant is not None and not grant.is_over
 
     async def _refresh(self) -> None:
-        with suppress(ClientError):
+        with suppress(ClientError):  # The next request retries.
             await self._load_grants(GRANT_CACHE_S)
 
     async def _load_grants(self, max_age_s: float) -> Mapping[str, Grant]:
@@ -123,24 +116,16 @@ class Authenticator:
             now_s = time.monotonic()
             if now_s - self._loaded_s >= max_age_s:
                 try:
-                    found = await self._runner.run(_read_grants)
+                    found = await self._runner.run(find_grants)
                 except ClientError:
                     if now_s - self._loaded_s >= _STALE_S:
                         # The caller is not identified yet, so the error gives no details.
                         why = "cannot check credentials on this node now; ask another one, or try again"
                         raise NoDaemon(why) from None
                 else:
-                    self._grants = {each.mark: each for each in found.grants}
+                    self._grants = {each.mark: each for each in found}
                     self._loaded_s = now_s
             return self._grants
-
-
-def _ignore_result(_task: asyncio.Task[None]) -> None:
-    """The next request retries the refresh."""
-
-
-def _read_grants(cluster: Cluster) -> _Grants:
-    return _Grants(find_grants(cluster))
 
 
 def require_role(caller: Caller, role: Role, what: str) -> None:

@@ -33,10 +33,9 @@ from ctdbpy.client.connection import DEFAULT_SOCKET, Connection, NoDaemon, TimeU
 from ctdbpy.client.names import node_names
 from ctdbpy.client.nodes import Cluster, Progress, silent
 from ctdbpy.client.tasks import spawn
-from ctdbpy.errors import ClientError
 
 P = ParamSpec("P")
-R = TypeVar("R", bound=Answer)
+R = TypeVar("R")
 
 #: Identical queries within this time share one answer, so the daemon's load does not grow with the number of
 #: callers.
@@ -68,7 +67,7 @@ class _CacheEntry:
     started_s: float
     position: str
     hits: int = 0
-    result: Answer | None = None
+    result: object = None
 
 
 class CommandRunner:
@@ -93,12 +92,12 @@ class CommandRunner:
         self._running_changes = 0
         self._qualification = QualificationCache()
         self._cache: dict[object, _CacheEntry] = {}
-        self._history: EventLog | None = None
+        #: The events of all nodes.
+        self.history = EventLog(self._socket)
         self._collector: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:
-        self._history = EventLog(self._socket)
-        self._collector = spawn("events of all nodes", self._history.run(), exit_on_failure)
+        self._collector = spawn("events of all nodes", self.history.run(), exit_on_failure)
         return self
 
     async def __aexit__(self, *_error: object) -> None:
@@ -221,16 +220,7 @@ class CommandRunner:
             )
         if isinstance(answer, ClusterStatus):
             answer = cast(R, self._qualification.add_to(answer))
-        return with_names(answer, names)
-
-    # -- events ---------------------------------------------------------------------------------------
-
-    @property
-    def history(self) -> EventLog:
-        """The events of all nodes."""
-        if self._history is None:
-            raise ClientError("cannot read events: the operations have not begun")
-        return self._history
+        return cast(R, with_names(answer, names)) if isinstance(answer, Answer) else answer
 
 
 def cache_key(command: object, args: tuple[object, ...], arguments: Mapping[str, object]) -> object:

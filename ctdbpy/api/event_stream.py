@@ -195,10 +195,7 @@ class EventLog:
                 )
             except TimeUp:
                 reply = None
-            if was_up := is_up:
-                is_up = reply is not None and reply.status == 0
-            elif reply is not None and reply.status == 0:
-                is_up = True
+            was_up, is_up = is_up, reply is not None and reply.status == 0
             if is_up is not was_up:
                 syncs_left = _SYNC_ROUNDS
             if syncs_left:
@@ -233,7 +230,7 @@ class EventLog:
         self._appended.set()
         self._appended = asyncio.Event()
 
-    # -- sync with the peers -- ------------------------------------------------------------------------
+    # -- sync with the peers ---------------------------------------------------------------------------
 
     async def _sync_after_restart(self, daemon: Connection, pnn: int) -> None:
         """Fetch the events from before a daemon's restart, ahead of its new ones.

@@ -147,11 +147,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     except HostError as error:
         sys.stderr.write(f"ctdbpy-exporter: {error}\n")
         return 1
-    with server:
-        try:
-            server.serve_forever()
-        except KeyboardInterrupt:
-            pass
+    with server, suppress(KeyboardInterrupt):
+        server.serve_forever()
     return 0
 
 

@@ -58,18 +58,17 @@ _Key = tuple[str, str]
 class Deduplicator:
     """Deduplicates requests by sender and id. `journal` is a file that survives a restart."""
 
-    def __init__(self, journal: Path | None = None) -> None:
+    def __init__(self, journal: Path) -> None:
         #: The oldest first.
         self._requests: dict[_Key, _Request] = {}
         #: All running requests, including those without an id.
         self._running: set[asyncio.Future[bytes]] = set()
-        self._journal = None if journal is None else _Journal(journal)
-        if self._journal is not None:
-            for key, request in self._journal.read():
-                self._requests.pop(key, None)
-                if request is not None:
-                    self._requests[key] = request
-            self._compact()
+        self._journal = _Journal(journal)
+        for key, request in self._journal.read():
+            self._requests.pop(key, None)
+            if request is not None:
+                self._requests[key] = request
+        self._journal.replace(self._requests)
 
     async def run_once(
         self, sender: str, request_id: str, content: bytes, action: Callable[[], Awaitable[bytes]]
@@ -110,7 +109,7 @@ class Deduplicator:
         self._running.add(running)
         # Retrieve the exception, or asyncio warns about it if the client has disconnected.
         running.add_done_callback(lambda done: done.cancelled() or done.exception())
-        spawn(f"order {key[1][:80]}", self._execute(key, request, running, action), _ignore_result)
+        spawn(f"order {key[1][:80]}", self._execute(key, request, running, action))
 
     async def _execute(
         self,
@@ -141,13 +140,8 @@ class Deduplicator:
                 del self._requests[key]
 
     def _record(self, key: _Key, request: _Request) -> None:
-        if self._journal is not None:
-            self._journal.add(key, request)
-            if self._journal.lines > _LINES_MAX:
-                self._compact()
-
-    def _compact(self) -> None:
-        if self._journal is not None:
+        self._journal.add(key, request)
+        if self._journal.lines > _LINES_MAX:
             self._journal.replace(self._requests)
 
 
@@ -219,7 +213,3 @@ def _parse_entry(content: str, state: str, text: str) -> _Request | None:
             return _Request(content, error=OutcomeUnknown(f"cannot tell whether this was carried out: {why}"))
         case _:
             return None
-
-
-def _ignore_result(_task: asyncio.Task[None]) -> None:
-    """The request's future carries the result."""

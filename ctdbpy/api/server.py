@@ -15,7 +15,6 @@ import signal
 import sys
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AsyncExitStack, suppress
-from dataclasses import dataclass
 from logging.handlers import WatchedFileHandler
 from pathlib import Path
 from typing import Final
@@ -25,7 +24,6 @@ import grpc
 from ctdbpy.admin.access.grants import CertificateAuthority, get_or_create_ca, hash_token
 from ctdbpy.admin.access.login_links import PAGE_SOCKET
 from ctdbpy.admin.commands import daemons
-from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.remote.channels import PORT
 from ctdbpy.api.authorization import Authenticator
 from ctdbpy.api.command_runner import CommandRunner
@@ -34,7 +32,6 @@ from ctdbpy.api.grpc.standard_services import standard_handlers
 from ctdbpy.api.tls_proxy import TlsProxy, host_names
 from ctdbpy.api.web.server import TokenValidator, WebServer, link_validator
 from ctdbpy.api.web.sessions import WebUser
-from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, CtdbpyError, HostError
@@ -88,8 +85,7 @@ class ApiServer:
         # Create the socket with mode 0600, so that it is never open to other users.
         old_umask = os.umask(0o177)
         try:
-            with suppress(FileNotFoundError):
-                self._path.unlink()
+            self._path.unlink(missing_ok=True)
             self._path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
             self._server.add_insecure_port(f"unix:{self._path}")
             await self._server.start()
@@ -105,8 +101,7 @@ class ApiServer:
         assert self._server is not None
         await self._server.stop(_GRACE_S)
         await self._methods.finish(_CHANGES_GRACE_S)
-        with suppress(FileNotFoundError):
-            self._path.unlink()
+        self._path.unlink(missing_ok=True)
 
     async def listen(self, host: str, port: int, page: Path) -> None:
         """Serve callers with credentials on the network, too. Waits for the cluster. Raises HostError.
@@ -131,23 +126,12 @@ class ApiServer:
         last_logged = ""
         while True:
             try:
-                return (await self._runner.run(_read_ca)).authority
+                return await self._runner.run(get_or_create_ca)
             except ClientError as error:
                 if str(error) != last_logged:
                     last_logged = str(error)
                     log.warning("not listening on the network yet: %s", last_logged)
             await asyncio.sleep(_RETRY_S)
-
-
-@dataclass(frozen=True, slots=True)
-class _CaAnswer(Answer):
-    """Wraps the CA as an answer, for `CommandRunner.run`."""
-
-    authority: CertificateAuthority
-
-
-def _read_ca(cluster: Cluster) -> _CaAnswer:
-    return _CaAnswer(get_or_create_ca(cluster))
 
 
 def parse_listen_address(text: str) -> tuple[str, int]:
@@ -197,17 +181,13 @@ async def _serve(args: argparse.Namespace, daemon_socket: str, run_dir: Path) ->
             WebServer(runner, _login_validator(run_dir, server.authenticator))
         )
         await page.listen(listener.socket)
-        await until_one_ends(_listen(server, args.listen or (), run_dir / PAGE_SOCKET), _wait_for(stop))
+        await until_one_ends(_listen(server, args.listen or (), run_dir / PAGE_SOCKET), stop.wait())
 
 
 async def _listen(server: ApiServer, endpoints: Iterable[tuple[str, int]], page: Path) -> None:
     for host, port in endpoints:
         await server.listen(host, port, page)
     await asyncio.Event().wait()
-
-
-async def _wait_for(stop: asyncio.Event) -> None:
-    await stop.wait()
 
 
 def _login_validator(run_dir: Path, authenticator: Authenticator) -> TokenValidator:

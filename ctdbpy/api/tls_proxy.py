@@ -19,8 +19,6 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
-from cryptography import x509
-from cryptography.hazmat.primitives import serialization
 from OpenSSL import SSL, crypto
 
 from ctdbpy.admin.access.grants import CertificateAuthority, issue_certificate
@@ -40,13 +38,9 @@ _CHUNK_BYTES: Final = 1 << 16
 
 #: Messages for OpenSSL's certificate verification errors.
 _VERIFY_ERRORS: Final = {
-    ssl_code: text
-    for text, codes in {
-        "it has expired": (10,),
-        "it is not valid yet; compare the clocks": (9,),
-        "it is of another cluster": (2, 7, 18, 19, 20, 21),
-    }.items()
-    for ssl_code in codes
+    9: "it is not valid yet; compare the clocks",
+    10: "it has expired",
+    **dict.fromkeys((2, 7, 18, 19, 20, 21), "it is of another cluster"),
 }
 
 
@@ -102,15 +96,11 @@ class TlsProxy:
         )
         context = SSL.Context(SSL.TLS_SERVER_METHOD)
         context.set_min_proto_version(SSL.TLS1_3_VERSION)
-        context.use_certificate(
-            crypto.X509.from_cryptography(x509.load_pem_x509_certificate(certificate.encode()))
-        )
-        private = serialization.load_pem_private_key(key.encode(), None)
-        context.use_privatekey(crypto.PKey.from_cryptography_key(private))  # type: ignore[arg-type]
+        context.use_certificate(crypto.load_certificate(crypto.FILETYPE_PEM, certificate.encode()))
+        context.use_privatekey(crypto.load_privatekey(crypto.FILETYPE_PEM, key.encode()))
         store = context.get_cert_store()
         assert store is not None
-        signer = x509.load_pem_x509_certificate(self._ca.certificate.encode())
-        store.add_cert(crypto.X509.from_cryptography(signer))
+        store.add_cert(crypto.load_certificate(crypto.FILETYPE_PEM, self._ca.certificate.encode()))
         # Accept every certificate here; the callback records any verification error.
         context.set_verify(SSL.VERIFY_PEER, _record_verify_error)
         # A resumed session would not present its certificate again.
@@ -154,7 +144,7 @@ class TlsProxy:
         tls = _TlsStream(self._contexts[local_address], reader, writer, lambda: self._mark_active(writer))
         async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
             await tls.handshake()
-        backend = self._backends.get(tls.protocol or b"http/1.1")
+        backend = self._backends.get(tls.protocol)
         if backend is None:
             return
         backend_socket = socket.socket(socket.AF_UNIX)

@@ -12,7 +12,9 @@ _running: set[asyncio.Task[Any]] = set()
 
 
 def spawn(
-    name: str, coro: Coroutine[Any, Any, None], ended: Callable[[asyncio.Task[None]], object]
+    name: str,
+    coro: Coroutine[Any, Any, None],
+    ended: Callable[[asyncio.Task[None]], object] = lambda _task: None,
 ) -> asyncio.Task[None]:
     """Start a background task. `ended` is called with it when it finishes, fails or is cancelled."""
     task = asyncio.create_task(coro, name=name)
@@ -22,9 +24,9 @@ def spawn(
     return task
 
 
-async def until_one_ends(*coros: Coroutine[Any, Any, None]) -> None:
+async def until_one_ends(*coros: Coroutine[Any, Any, Any]) -> None:
     """Run coroutines concurrently until one finishes, then cancel the rest. Propagates its exception."""
-    tasks = [spawn(str(coro), coro, _ignore_result) for coro in coros]
+    tasks = [spawn(str(coro), coro) for coro in coros]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
@@ -33,7 +35,3 @@ async def until_one_ends(*coros: Coroutine[Any, Any, None]) -> None:
         await asyncio.gather(*tasks, return_exceptions=True)
     for task in done:
         task.result()
-
-
-def _ignore_result(_task: asyncio.Task[None]) -> None:
-    """The caller inspects the task itself."""

@@ -28,7 +28,7 @@ _READ_BYTES: Final = 1 << 18
 
 
 async def traverse(socket: str, database: str, *, with_headers: bool) -> AsyncGenerator[bytes, None]:
-    """Yield serialized `Records`. Raises Incomplete at the end if some may be missing, or ClientError."""
+    """Yield serialized `Records`. Raises ClientError, or TraverseIncomplete if some may be missing."""
     async with await Connection.open(socket) as daemon:
         db_id = await _database_id(daemon, database)
         before = await _cluster_state(daemon)

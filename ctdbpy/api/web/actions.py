@@ -128,7 +128,7 @@ class ActionRunner:
         text = f"{action.title}{about}" + (f" node {arguments['node']}" if "node" in arguments else "")
         task = Task(request_id, format_timestamp(time.time_ns() // 1000), text, by)
         self._update(task)
-        spawn(text, self._execute(task, action.command, arguments), lambda _task: None)
+        spawn(text, self._execute(task, action.command, arguments))
         return task
 
     async def _execute(self, task: Task, command: Command, arguments: Mapping[str, Any]) -> None:

@@ -19,13 +19,14 @@ import asyncio
 import json
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
 from ctdbpy.admin.commands import cluster, databases, fences
 from ctdbpy.admin.commands.answers import format_timestamp, to_json_data
+from ctdbpy.admin.commands.definition import Command
 from ctdbpy.admin.commands.reasons import Event
 from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.api.event_stream import EventsLost
@@ -102,7 +103,7 @@ class LiveFeed:
         while True:
             await self._has_viewers.wait()
             await until_one_ends(
-                self._wait_for_no_viewers(),
+                self._has_no_viewers.wait(),
                 self._watch_status(),
                 self._watch_events(),
                 self._watch_load(),
@@ -134,24 +135,18 @@ class LiveFeed:
     def _all_samples(self) -> bytes:
         return encode_event("figures", {"samples": list(self._samples)})
 
-    async def _wait_for_no_viewers(self) -> None:
-        await self._has_no_viewers.wait()
-
     async def _watch_status(self) -> None:
         """Ask for the status at every event, and at least every second."""
         while True:
             self._status_stale.clear()
             # A query that started before an event may be stale, so abandon it.
-            await until_one_ends(self._poll_status(), self._wait_until_stale())
+            await until_one_ends(self._poll_status(), self._status_stale.wait())
             if self._status_stale.is_set():
                 self._status_stale.clear()
                 await self._poll_status()
             with suppress(TimeoutError):
                 async with asyncio.timeout(_STATUS_S):
                     await self._status_stale.wait()
-
-    async def _wait_until_stale(self) -> None:
-        await self._status_stale.wait()
 
     async def _poll_status(self) -> None:
         """Publish the status if it changed. Always publish `alive`, with the error if the query failed."""
@@ -191,13 +186,13 @@ class LiveFeed:
         self._broadcast(encode_event("events", {"events": found}))
 
     async def _watch_load(self) -> None:
-        history = await self._try(self._runner.run_uncached(graphs.read_history))
+        history = await self._try_query(graphs.read_history)
         if history is not None:
             self._samples += to_json_data(history)["samples"]
             self._broadcast(self._all_samples())
         before = None
         while True:
-            now = await self._try(self._runner.run_uncached(graphs.read))
+            now = await self._try_query(graphs.read)
             if now is not None and before is not None:
                 sample = to_json_data(graphs.sample(before, now))
                 self._samples.append(sample)
@@ -209,7 +204,7 @@ class LiveFeed:
     async def _watch_scripts(self) -> None:
         while True:
             self._scripts_stale.clear()
-            found = await self._try(self._runner.run_uncached(scripts.monitor_results))
+            found = await self._try_query(scripts.monitor_results)
             if found is not None:
                 self.publish("scripts", to_json_data(found))
             with suppress(TimeoutError):
@@ -219,14 +214,13 @@ class LiveFeed:
     async def _watch_storage(self) -> None:
         while True:
             for kind, command in (("databases", databases.list_), ("fences", fences.status)):
-                if (found := await self._try(self._runner.run_uncached(command))) is not None:
+                if (found := await self._try_query(command)) is not None:
                     self.publish(kind, to_json_data(found))
             await asyncio.sleep(_STORAGE_S)
 
-    @staticmethod
-    async def _try(query: Coroutine[Any, Any, Any]) -> Any:
-        """Await a query, and return None if it fails. `_watch_status` reports the error."""
+    async def _try_query(self, query: Command) -> Any:
+        """Run a query, and return None if it fails. `_watch_status` reports the error."""
         try:
-            return await query
+            return await self._runner.run_uncached(query)
         except CtdbpyError:
             return None

@@ -67,7 +67,7 @@ TokenValidator = Callable[[str], Awaitable[tuple[WebUser, Callable[[], bool]] | 
 
 
 def link_validator(run_dir: Path) -> TokenValidator:
-    """Accepts the links of `ctdbctl page`. run: the directory of the daemon's socket."""
+    """Accepts the links of `ctdbctl page`. run_dir: the directory of the daemon's socket."""
 
     async def check(token: str) -> tuple[WebUser, Callable[[], bool]] | None:
         found = redeem_link(run_dir, token)

@@ -40,9 +40,9 @@ def story(tell: Callable[[Deeds], Awaitable[None]]) -> None:
     asyncio.run(main())
 
 
-def test_an_order_goes_on_if_its_sender_leaves() -> None:
+def test_an_order_goes_on_if_its_sender_leaves(tmp_path: Path) -> None:
     async def tell(deeds: Deeds) -> None:
-        orders = Deduplicator()
+        orders = Deduplicator(tmp_path / "orders")
         for request_id in ("", "one"):
             sender = asyncio.create_task(orders.run_once("anna", request_id, b"", deeds))
             await asyncio.sleep(0)
@@ -55,11 +55,11 @@ def test_an_order_goes_on_if_its_sender_leaves() -> None:
     story(tell)
 
 
-def test_an_order_that_runs_is_never_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_order_that_runs_is_never_forgotten(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(idempotency, "REQUESTS_MAX", 3)
 
     async def tell(deeds: Deeds) -> None:
-        orders, others = Deduplicator(), Deeds()
+        orders, others = Deduplicator(tmp_path / "orders"), Deeds()
         others.go.set()
         slow = asyncio.create_task(orders.run_once("anna", "slow", b"", deeds))
         await asyncio.sleep(0)
