@@ -14,10 +14,10 @@ import pytest
 
 from ctdbpy.admin.qualify import table
 from ctdbpy.admin.qualify.actions.isolation import TABLE
-from ctdbpy.admin.qualify.context import Pace
+from ctdbpy.admin.qualify.context import Pace, QualifyOptions
 from ctdbpy.admin.qualify.pool import WorkerPool
 from ctdbpy.admin.qualify.report import CheckOutcome, CheckResult, QualifyVerdict, Report
-from ctdbpy.admin.qualify.run import PREFIX, QualifyOptions, run
+from ctdbpy.admin.qualify.run import PREFIX, run
 from ctdbpy.lab import Lab, wait_until
 from tests.cluster.file_systems import PLACE, mount_broken, shell
 from tests.cluster.logins import allow_logins

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.admin.qualify.context import QUICK
+from ctdbpy.admin.qualify.context import QUICK, QualifyOptions
 from ctdbpy.admin.qualify.report import CheckOutcome, QualifyVerdict, Report
-from ctdbpy.admin.qualify.run import PREFIX, QualifyOptions, run
+from ctdbpy.admin.qualify.run import PREFIX, run
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster, Samba
 from ctdbpy.lab.stack import images

@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from ctdbpy.errors import HostError
-from ctdbpy.host.ip import nftables
+from ctdbpy.host.ip import netlink, nftables
+from ctdbpy.host.ip.announcements import pack_address
 
 #: Ample: a node in the same rack answers a thousand times faster.
 CONNECT_TIMEOUT_S: Final = 2.0
@@ -54,19 +55,17 @@ def diagnose_port(own_address: str, address: str, port: int) -> str:
 
 def interface_of(address: str) -> str:
     """The interface of this host that has the address; "" if none has it, or the kernel cannot be asked."""
-    # Imported here because most commands do not need the kernel's list of addresses.
-    from ctdbpy.host.ip.addresses import HostAddresses
-    from ctdbpy.host.ip.announcements import pack_address
-
     try:
-        with closing(HostAddresses(lambda _text: None)) as host:
-            snapshot = host.snapshot()
-    except HostError:
+        return next((link.name for each, link in assigned_addresses() if each == pack_address(address)), "")
+    except (HostError, OSError):
         return ""
-    for assigned in snapshot.addresses.get(pack_address(address), ()):
-        if assigned.index in snapshot.links:
-            return snapshot.links[assigned.index].name
-    return ""
+
+
+def assigned_addresses() -> list[tuple[bytes, netlink.Link]]:
+    """This host's addresses in packed form, each with its interface. Raises HostError, OSError."""
+    with closing(netlink.Netlink()) as route:
+        links = netlink.links(route)
+        return [(each.address, links[each.index]) for each in netlink.addresses(route) if each.index in links]
 
 
 def firewall_problems(port: int, interface: str = "", protocols: Sequence[str] = ("tcp", "udp")) -> list[str]:

@@ -85,6 +85,26 @@ QUICK: Final = Pace("quick", seconds=2.0, agents_per_node=2, pause_s=0.0, rounds
 FULL: Final = Pace("full", seconds=20.0, agents_per_node=4, pause_s=0.0, rounds=1000, files=1000)
 #: For a cluster in production: each node does one thing at a time, and rests longer than it works.
 GENTLE: Final = Pace("gentle", seconds=2.0, agents_per_node=1, pause_s=0.01, rounds=40, files=50)
+PACES: Final[Mapping[str, Pace]] = {each.name: each for each in (QUICK, FULL, GENTLE)}
+
+
+@dataclass(frozen=True, slots=True)
+class QualifyOptions:
+    """What the user asks for.
+
+    only: names of tests, or their first parts; empty for all. cut_off: the node that may be cut off from the
+    network, and cut_off_s for how long. spare_address: an unused address that may move between the nodes.
+    names: of nodes, by pnn. nfs_export: `path` as NFSv3 clients mount it, or "".
+    """
+
+    path: str
+    pace: Pace = QUICK
+    only: tuple[str, ...] = ()
+    cut_off: int | None = None
+    cut_off_s: float = 60.0
+    spare_address: str = ""
+    names: Mapping[int, str] = field(default_factory=dict)
+    nfs_export: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,22 +132,21 @@ class Test:
 
 @dataclass(slots=True)
 class RunContext:
-    """The nodes, the test's own directory on the file system, and the pace.
-
-    facts: by pnn, what `actions.facts` has found. cut_off: the node that may be cut off from the network, and
-    cut_off_s for how long. port: of the cluster, which firewalls let through. spare_address: an address with
-    its prefix length that no machine uses, or "". nfs_export: as in `run.QualifyOptions`.
-    """
+    """What a test works with. directory: its own. facts: by pnn, what `actions.facts` has found."""
 
     pool: WorkerPool
     directory: str
-    pace: Pace
-    facts: Mapping[int, Mapping[str, Any]] = field(default_factory=dict)
-    cut_off: int | None = None
-    cut_off_s: float = 60.0
-    port: int = 4379
-    spare_address: str = ""
-    nfs_export: str = ""
+    options: QualifyOptions
+    facts: Mapping[int, Mapping[str, Any]]
+
+    @property
+    def pace(self) -> Pace:
+        return self.options.pace
+
+    @property
+    def port(self) -> int:
+        """The cluster's port, which firewalls let through."""
+        return int(self.facts[self.pool.nodes[0].pnn]["port"])
 
     def new_agents(self, per_node: int = 1) -> list[Agent]:
         """New agents on every node, beginning with one on each. Raises NodeLost."""

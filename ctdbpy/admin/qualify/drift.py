@@ -73,10 +73,9 @@ def _changes(report: Report, pnn: int, nodes: Profiles) -> Iterator[str]:
         yield f"node {', '.join(map(str, new))} {'is' if len(new) == 1 else 'are'} new"
     if pnn in tested:
         # Asking for the versions of packages takes a while, so check first whether any was installed.
-        before, now = dict(tested[pnn].versions), versions(with_packages=_has_new_packages(report.tested_at))
-        before |= {f"mount {name}": value for name, value in tested[pnn].mount.items()}
-        now |= {f"mount {name}": value for name, value in mount_facts(report.path).items()}
-        yield from _differences(before, now)
+        installed = versions(with_packages=_has_new_packages(report.tested_at))
+        now = replace(tested[pnn], versions=installed, mount=mount_facts(report.path))
+        yield from _differences(tested[pnn].facts, now.facts)
     for other, profile in sorted(nodes.items()):
         if other != pnn and other in tested:
             known = {name: profile[field] for field, name in _PROFILE_FIELDS.items() if profile.get(field)}

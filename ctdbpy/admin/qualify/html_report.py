@@ -61,14 +61,7 @@ def render_html(report: Report) -> str:
 
 def _nodes(report: Report) -> str:
     """Versions and mounts at the time of the test: a column for each node."""
-    columns = [
-        {
-            "address": node.address,
-            **node.versions,
-            **{f"mount {name}": value for name, value in node.mount.items()},
-        }
-        for node in report.nodes
-    ]
+    columns = [{"address": node.address, **node.facts} for node in report.nodes]
     rows = [
         (name, *(each.get(name, "") for each in columns))
         for name in dict.fromkeys(name for each in columns for name in each)

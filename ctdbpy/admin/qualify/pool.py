@@ -78,7 +78,6 @@ class WorkerNode:
     process: subprocess.Popen[bytes]
     stderr: IO[bytes]
     address: str = ""
-    release: str = ""
     is_ready: bool = False
     #: Why the node is lost, "" if it is not.
     lost_reason: str = ""
@@ -131,7 +130,6 @@ class WorkerPool:
 
         Returns by pnn why a worker did not start. Those nodes do not take part.
         """
-        starting: list[WorkerNode] = []
         for pnn, (address, argv) in commands.items():
             # The worker's errors and the login's messages go to a file, which never fills up.
             stderr = tempfile.TemporaryFile()  # noqa: SIM115  # closed by `_reap`
@@ -142,23 +140,21 @@ class WorkerPool:
                 )
             except OSError as error:
                 stderr.close()
-                self.nodes = starting
                 raise ClientError(f"cannot reach node {pnn}: '{argv[0]}': {error.strerror}") from error
-            starting.append(WorkerNode(pnn, process, stderr, address))
-        self.nodes = starting
+            self.nodes.append(WorkerNode(pnn, process, stderr, address))
         deadline_s = time.monotonic() + START_TIMEOUT_S
-        while any(not node.is_ready and not node.lost_reason for node in starting):
-            for node in starting:
+        while any(not node.is_ready and not node.lost_reason for node in self.nodes):
+            for node in self.nodes:
                 if not node.is_ready and not node.lost_reason:
                     node.last_received_s = time.monotonic()  # A login may be silent for longer than a worker.
                     if node.last_received_s > deadline_s:
                         node.lost_reason = f"no worker has started there within {START_TIMEOUT_S:g} s"
             self._poll(0.5)
-        failed = {node.pnn: node.lost_reason for node in starting if node.lost_reason}
-        self.nodes = [node for node in starting if not node.lost_reason]
-        for node in starting:
+        failed = {node.pnn: node.lost_reason for node in self.nodes if node.lost_reason}
+        for node in self.nodes:
             if node.lost_reason:
                 self._reap(node)
+        self.nodes = self.alive()
         return failed
 
     def close(self) -> None:
@@ -304,10 +300,10 @@ class WorkerPool:
             if not isinstance(message, dict):
                 continue
             if "hello" in message:
-                node.is_ready, node.release = True, str(message["release"])
+                node.is_ready, release = True, str(message["release"])
                 if message["hello"] != PROTOCOL_VERSION:
                     node.lost_reason = (
-                        f"its release {node.release} of ctdbctl has other tests; install the same one"
+                        f"its release {release} of ctdbctl has other tests; install the same one"
                     )
             elif "id" in message and (call := self._pending.pop(message["id"], None)) is not None:
                 call.is_answered, call.result = True, message.get("result")

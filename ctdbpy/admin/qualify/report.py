@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from enum import StrEnum
@@ -44,10 +45,7 @@ class Distribution:
     def of(cls, times_ms: Sequence[float]) -> Self:
         """Summarize times. There has to be at least one."""
         ordered = sorted(times_ms)
-        bars: dict[int, int] = {}
-        for each in ordered:
-            bar = math.floor(math.log10(max(each, 1e-4)) * _BUCKETS_PER_DECADE)
-            bars[bar] = bars.get(bar, 0) + 1
+        bars = Counter(math.floor(math.log10(max(each, 1e-4)) * _BUCKETS_PER_DECADE) for each in ordered)
         last = len(ordered) - 1
         median, p99 = ordered[last // 2], ordered[math.ceil(last * 0.99)]
         return cls(
@@ -90,6 +88,10 @@ class NodeInfo:
     address: str
     versions: Mapping[str, str] = field(default_factory=dict)
     mount: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def facts(self) -> dict[str, str]:
+        return {**self.versions, **{f"mount {name}": value for name, value in self.mount.items()}}
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,11 +184,7 @@ def compare(before: Report, after: Report) -> list[ReportDifference]:
 
 
 def _node_facts(report: Report) -> dict[str, str]:
-    found: dict[str, str] = {}
-    for node in report.nodes:
-        found |= {f"node {node.pnn}: {name}": version for name, version in node.versions.items()}
-        found |= {f"node {node.pnn}: mount {name}": value for name, value in node.mount.items()}
-    return found
+    return {f"node {node.pnn}: {name}": value for node in report.nodes for name, value in node.facts.items()}
 
 
 def _outcomes(report: Report) -> dict[str, str]:

@@ -10,18 +10,14 @@ import secrets
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
 from typing import Any, Final
 
 from ctdbpy.admin.qualify import table
 from ctdbpy.admin.qualify.context import (
-    FULL,
-    GENTLE,
-    QUICK,
     CheckFailed,
     Measurement,
     NotTested,
-    Pace,
+    QualifyOptions,
     RunContext,
     Test,
 )
@@ -31,32 +27,12 @@ from ctdbpy.admin.qualify.report import CheckOutcome, CheckResult, Distribution,
 from ctdbpy.admin.qualify.saved_reports import file_name
 from ctdbpy.errors import ClientError
 
-PACES: Final[Mapping[str, Pace]] = {each.name: each for each in (QUICK, FULL, GENTLE)}
 #: The name of a run's directory has its time, so that a later run can remove what a lost cluster left behind.
 PREFIX: Final = ".ctdbpy-qualify-"
 _LEFTOVER: Final = re.compile(re.escape(PREFIX) + r"(\d+)-[0-9a-f]+")
 #: No run takes this long.
 _LEFTOVER_AGE_S: Final = 7200
 _DISK_FULL_ERRNOS: Final = (errno.ENOSPC, errno.EDQUOT)
-
-
-@dataclass(frozen=True, slots=True)
-class QualifyOptions:
-    """What the user asks for.
-
-    only: names of tests, or their first parts; empty for all. cut_off: the node that may be cut off from the
-    network, and cut_off_s for how long. spare_address: an unused address that may move between the nodes.
-    names: of nodes, by pnn. nfs_export: `path` as NFSv3 clients mount it, or "".
-    """
-
-    path: str
-    pace: Pace = QUICK
-    only: tuple[str, ...] = ()
-    cut_off: int | None = None
-    cut_off_s: float = 60.0
-    spare_address: str = ""
-    names: Mapping[int, str] = field(default_factory=dict)
-    nfs_export: str = ""
 
 
 #: Gets the title of the test that begins, how many tests there are and have ended, and the seconds left.
@@ -82,7 +58,7 @@ def run(
     facts: dict[int, Mapping[str, Any]] = {}
     try:
         facts |= _prepare(pool, options.path, directory)
-        _run_all(_make_context(pool, options, directory, facts), tests, results, on_progress)
+        _run_all(RunContext(pool, directory, options, facts), tests, results, on_progress)
     except KeyboardInterrupt:
         ended = len(results) - len(missing)
         results += [_untested(test, "the run was interrupted") for test in tests[ended:]]
@@ -97,22 +73,6 @@ def run(
     )
     _save_report(pool, report)
     return report
-
-
-def _make_context(
-    pool: WorkerPool, options: QualifyOptions, directory: str, facts: Mapping[int, Mapping[str, Any]]
-) -> RunContext:
-    return RunContext(
-        pool,
-        directory,
-        options.pace,
-        facts,
-        cut_off=options.cut_off,
-        cut_off_s=options.cut_off_s,
-        port=facts[pool.nodes[0].pnn]["port"],
-        spare_address=options.spare_address,
-        nfs_export=options.nfs_export,
-    )
 
 
 def _node_info(node: WorkerNode, options: QualifyOptions, facts: Mapping[str, Any]) -> NodeInfo:

@@ -64,10 +64,8 @@ def main() -> int:
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
         signal.signal(number, _handle_signal)
     worker = QualifyWorker(sys.stdin.fileno(), sys.stdout.fileno())
-    try:
+    with suppress(_RunEnded, BrokenPipeError):
         worker.serve()
-    except (_RunEnded, BrokenPipeError):
-        pass
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
         signal.signal(number, signal.SIG_IGN)
     worker.clean_up()
@@ -158,9 +156,8 @@ class QualifyWorker:
             process = self._agents[name] = self._fork_agent()
             self._selector.register(process.sock, selectors.EVENT_READ, name)
         process.pending_ids.append(request_id)
-        with suppress(
-            OSError
-        ):  # If the agent has died, its socket closes, and `_forward_replies` reports that.
+        # If the agent has died, its socket closes, and `_forward_replies` reports that.
+        with suppress(OSError):
             process.sock.sendall(json.dumps(request).encode() + b"\n")
 
     def _fork_agent(self) -> _AgentProcess:

@@ -12,6 +12,7 @@ import time
 from contextlib import suppress
 from typing import Final
 
+from ctdbpy.admin.checks.network import assigned_addresses
 from ctdbpy.admin.qualify.actions.state import AgentState
 from ctdbpy.host.ip import netlink
 from ctdbpy.host.ip.announcements import Announcer, format_address, pack_address
@@ -73,15 +74,7 @@ def _run_ip(verb: str, address: str, interface: str, *args: str) -> None:
 def _link_for(address: str) -> netlink.Link:
     """The interface that has another address of the same network."""
     network = ipaddress.ip_interface(address).network
-    route = netlink.Netlink()
-    try:
-        links = netlink.links(route)
-        for each in netlink.addresses(route):
-            if (
-                ipaddress.ip_address(format_address(each.address)) in network
-                and links[each.index].name != "lo"
-            ):
-                return links[each.index]
-    finally:
-        route.close()
+    for assigned, link in assigned_addresses():
+        if ipaddress.ip_address(format_address(assigned)) in network and link.name != "lo":
+            return link
     raise OSError(errno.EADDRNOTAVAIL, f"no interface has an address in {network}")

@@ -46,8 +46,7 @@ def take_turns(
         wait_until(begins[-1] + hold_s)
         ends.append(time.monotonic())
         locking.set_lock(fd, "none", 0, 1)
-        if pause_s:
-            wait_until(time.monotonic() + pause_s)
+        wait_until(time.monotonic() + pause_s)
     return {"begins": begins, "ends": ends, "waits": waits}
 
 
@@ -73,8 +72,7 @@ def count(
             os.pwrite(fd, _COUNTER.pack(number + 1), 0)
         locking.set_lock(fd, "none", 0, 1)
         done += 1
-        if pause_s:
-            wait_until(time.monotonic() + pause_s)
+        wait_until(time.monotonic() + pause_s)
     return {"count": done, "seconds": time.monotonic() - started_s}
 
 
@@ -97,8 +95,7 @@ def append(state: AgentState, *, file: str, seconds: float, name: str, pause_s: 
             os.write(fd, f"{name} {done}\n".encode())
             locking.set_lock(lock, "none", 0, 1)
             done += 1
-            if pause_s:
-                wait_until(time.monotonic() + pause_s)
+            wait_until(time.monotonic() + pause_s)
     finally:
         os.close(fd)
     return done

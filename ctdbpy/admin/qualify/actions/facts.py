@@ -16,7 +16,9 @@ from ctdbpy.admin.checks.multipath import paths_of
 from ctdbpy.admin.qualify.actions.state import AgentState, wait_until
 from ctdbpy.admin.qualify.saved_reports import save
 from ctdbpy.admin.qualify.versions import mount_facts, versions
+from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.nodes import PORT_DEFAULT
 from ctdbpy.errors import ConfigError
 from ctdbpy.host.process import realtime
 
@@ -65,8 +67,7 @@ def sync_times(_state: AgentState, *, directory: str, count: int, every_s: float
             started_s = time.monotonic()
             os.fsync(fd)
             durations_s.append(time.monotonic() - started_s)
-            if every_s:
-                wait_until(time.monotonic() + every_s)
+            wait_until(time.monotonic() + every_s)
     finally:
         os.close(fd)
     return durations_s
@@ -122,10 +123,6 @@ def _daemon_scheduling(pidfile: Path) -> dict[str, int] | None:
 
 
 def _configuration_facts(paths: Paths) -> dict[str, Any]:
-    # Imported here because that takes half of a worker's time to start, and only this agent needs it.
-    from ctdbpy.config.configuration import load
-    from ctdbpy.config.schema.nodes import PORT_DEFAULT
-
     try:
         configuration = load(paths)
     except ConfigError:

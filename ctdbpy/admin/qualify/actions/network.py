@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.admin.checks.network import assigned_addresses
 from ctdbpy.admin.qualify.actions.state import AgentState
 from ctdbpy.host.ip import netlink
 from ctdbpy.host.ip.announcements import Announcer, pack_address
@@ -198,12 +199,7 @@ def rivals(_state: AgentState, *, address: str, seconds: float) -> list[str]:
 
 
 def _link_of(address: str) -> netlink.Link:
-    route = netlink.Netlink()
-    try:
-        links, own = netlink.links(route), pack_address(address)
-        for each in netlink.addresses(route):
-            if each.address == own:
-                return links[each.index]
-    finally:
-        route.close()
+    for assigned, link in assigned_addresses():
+        if assigned == pack_address(address):
+            return link
     raise OSError(errno.EADDRNOTAVAIL, f"no interface has the address {address}")

@@ -48,8 +48,7 @@ def replace(_state: AgentState, *, file: str, seconds: float, pause_s: float) ->
             stream.write(f"{done:08}")
         os.rename(f"{file}.new", file)
         done += 1
-        if pause_s:
-            wait_until(time.monotonic() + pause_s)
+        wait_until(time.monotonic() + pause_s)
     return done
 
 
@@ -64,6 +63,5 @@ def find_always(_state: AgentState, *, file: str, seconds: float, pause_s: float
                 found["incomplete"] += len(stream.read()) != 8
         except FileNotFoundError:
             found["missing"] += 1
-        if pause_s:
-            wait_until(time.monotonic() + pause_s)
+        wait_until(time.monotonic() + pause_s)
     return found

@@ -34,12 +34,12 @@ _FIGURES: Final = {
 
 def check_isolated_node(context: RunContext) -> Measurement:
     """Cut a node off while it locks and writes, and measure how long another node waits."""
-    if context.cut_off is None:
+    if context.options.cut_off is None:
         raise NotTested("it cuts a node off from the network for a while; allow that with --cut-off NODE")
     agents = {agent.node.pnn: agent for agent in context.new_agents()}
-    victim = agents.pop(context.cut_off, None)
+    victim = agents.pop(context.options.cut_off, None)
     if victim is None:
-        raise NotTested(f"node {context.cut_off}, which may be cut off, does not take part")
+        raise NotTested(f"node {context.options.cut_off}, which may be cut off, does not take part")
     pool, other = context.pool, next(iter(agents.values()))
     locked, written, unused = (
         context.create_file(other, name, size=16) for name in ("locked", "written", "unused")
@@ -48,9 +48,9 @@ def check_isolated_node(context: RunContext) -> Measurement:
     # The agent that isolates the node must have no file open, because its child closes them.
     isolator = pool.new_agent(victim.node)
     try:
-        is_nfs_shared = _lock_by_nfs(context, isolator, other) if context.nfs_export else None
+        is_nfs_shared = _lock_by_nfs(context, isolator, other) if context.options.nfs_export else None
         victim.call("write", file=written, text="old")
-        isolator.call("cut_off", seconds=context.cut_off_s)
+        isolator.call("cut_off", seconds=context.options.cut_off_s)
     except BaseException:
         with suppress(ClientError):
             isolator.call("nfs_unlock")
@@ -60,12 +60,12 @@ def check_isolated_node(context: RunContext) -> Measurement:
     pool.exclude(victim.node, "it was cut off for a test")
     pool.idle(START_DELAY_S + _MARGIN_S)
     calls = {
-        _LOCKS: pool.new_agent(other.node).submit("lock", file=locked, limit_s=context.cut_off_s),
+        _LOCKS: pool.new_agent(other.node).submit("lock", file=locked, limit_s=context.options.cut_off_s),
         _WRITTEN: pool.new_agent(other.node).submit("write", file=written, text="new", sync=True),
         _OTHERS: pool.new_agent(other.node).submit("write", file=unused, text="new", sync=True),
     }
     if is_nfs_shared:
-        calls[_NFS] = other.submit("nfs_wait", limit_s=context.cut_off_s)
+        calls[_NFS] = other.submit("nfs_wait", limit_s=context.options.cut_off_s)
     waits = _measure(context, calls, isolated_at_s)
     with suppress(ActionTimeout):
         other.call("clock")  # If it were killed before its end, it could leave its NFS lock behind.
@@ -74,16 +74,16 @@ def check_isolated_node(context: RunContext) -> Measurement:
 
 def _lock_by_nfs(context: RunContext, holder: Agent, other: Agent) -> bool:
     """Have `holder` lock a file at its NFS server. Returns whether the other node's server sees that lock."""
-    names = context.create_file(other, "nfs", size=16).split("/")[
-        -3:
-    ]  # The run's directory, the test's, the file.
+    # The last three names: the run's directory, the test's, and the file.
+    names = context.create_file(other, "nfs", size=16).split("/")[-3:]
+    export = context.options.nfs_export
     try:
-        context.call_all([holder, other], "nfs_open", export=context.nfs_export, names=names)
+        context.call_all([holder, other], "nfs_open", export=export, names=names)
         for agent in (holder, other):
             is_granted = agent.call("nfs_lock", limit_s=_GRACE_S, timeout_s=_GRACE_S + REPLY_TIMEOUT_S)
     except ActionFailed as error:
         raise NotTested(
-            f"{error}; root at 127.0.0.1 has to reach the tested directory by NFSv3 as '{context.nfs_export}'"
+            f"{error}; root at 127.0.0.1 has to reach the tested directory by NFSv3 as '{export}'"
         ) from None
     other.call("nfs_unlock")
     return not is_granted
@@ -98,7 +98,8 @@ def _measure(
     with suppress(ActionTimeout):
         while waiting:
             context.pool.wait_any(
-                list(waiting.values()), isolated_at_s + context.cut_off_s - _MARGIN_S - time.monotonic()
+                list(waiting.values()),
+                isolated_at_s + context.options.cut_off_s - _MARGIN_S - time.monotonic(),
             )
             for name in [name for name, each in waiting.items() if each.is_answered]:
                 if (answered := waiting.pop(name)).errno != errno.ETIMEDOUT:
@@ -113,10 +114,8 @@ def _evaluate(
     released = {name: wait_s for name, wait_s in waits.items() if wait_s is not None}
     parts = []
     if still_blocked := " and ".join(name for name in waits if name not in released):
-        parts.append(
-            f"node {context.cut_off} was cut off for {context.cut_off_s:g} s, and {still_blocked} stayed "
-            "blocked"
-        )
+        pnn, seconds = context.options.cut_off, context.options.cut_off_s
+        parts.append(f"node {pnn} was cut off for {seconds:g} s, and {still_blocked} stayed blocked")
     if released:
         times = ", ".join(f"{name} for {wait_s:.1f} s" for name, wait_s in released.items())
         parts.append(f"a lost node blocks {times}")

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from itertools import pairwise
 from statistics import fmean, median
 from typing import Any, Final
@@ -61,7 +62,7 @@ def check_links(context: RunContext) -> Measurement:
 
 def _raise_firewall_error(context: RunContext, listeners: Listeners) -> None:
     """Nothing arrives at all. If the daemon uses the cluster's port, that says nothing about the network."""
-    ports = {port for _hand, port in listeners.values()} - {context.port}
+    ports = {port for _agent, port in listeners.values()} - {context.port}
     if ports:
         raise NotTested(
             f"a firewall drops packets to port {min(ports)}, and the daemon uses port {context.port}; test "
@@ -116,9 +117,7 @@ def evaluate_links(
     jitter = max(found.pairs["jitter, ms"].values(), default=0.0)
     worst_loss = max(found.pairs["lost, %"].values())
     losses = f"up to {worst_loss:g} % lost" if worst_loss > 0 else "none lost"
-    return Measurement(
-        f"RTT {slowest:.2f} ms, jitter {jitter:.2f} ms, {losses}", {}, found.samples, found.pairs
-    )
+    return replace(found, text=f"RTT {slowest:.2f} ms, jitter {jitter:.2f} ms, {losses}")
 
 
 def check_mtu(context: RunContext) -> Measurement:
@@ -130,7 +129,7 @@ def check_mtu(context: RunContext) -> Measurement:
         listener.submit("answer", seconds=60)
     largest = {}
     # A ring reaches each node's NIC in both directions.
-    for pnn, to in _ring(list(listeners)):
+    for pnn, to in pairwise([*listeners, next(iter(listeners))]):
         listener, port = listeners[to]
         args = {"address": agents[pnn].node.address, "to": listener.node.address, "port": port}
         mtu = min(mtus[pnn], mtus[to], 65535)
@@ -209,15 +208,15 @@ def check_duplicate_ips(context: RunContext) -> Measurement:
 
 def check_address_move(context: RunContext) -> Measurement:
     """An address moves from node to node, and the others reach it on its new node."""
-    if not context.spare_address:
+    if not context.options.spare_address:
         raise NotTested("it needs an unused public address: --spare-address ADDRESS/PREFIX", counts=False)
-    address = context.spare_address.partition("/")[0]
+    address = context.options.spare_address.partition("/")[0]
     agents = context.new_agents()
-    if agents[0].call("is_taken", address=context.spare_address):
+    if agents[0].call("is_taken", address=context.options.spare_address):
         raise NotTested(f"a machine uses {address} already", counts=False)
     waits: dict[int, float] = {}
     for holder in [*agents, agents[0]]:
-        holder.call("take_address", address=context.spare_address)
+        holder.call("take_address", address=context.options.spare_address)
         try:
             server = context.pool.new_agent(holder.node)
             port = server.call("listen", address=address, port=0)
@@ -225,7 +224,7 @@ def check_address_move(context: RunContext) -> Measurement:
             others = [agent for agent in context.new_agents() if agent.node is not holder.node]
             found = context.call_all(others, "await_answer", to=address, port=port, limit_s=_MOVE_TIMEOUT_S)
         finally:
-            holder.call("release_address", address=context.spare_address)
+            holder.call("release_address", address=context.options.spare_address)
         if None in found:
             raise CheckFailed(
                 f"others do not reach an address {_MOVE_TIMEOUT_S:g} s after it has moved to {holder.node}",
@@ -251,10 +250,6 @@ def _listen(context: RunContext) -> Listeners:
         agent.node.pnn: (agent, port)
         for agent, port in zip(agents, context.pool.wait(calls, 20), strict=True)
     }
-
-
-def _ring(pnns: list[int]) -> list[tuple[int, int]]:
-    return [(pnn, pnns[(index + 1) % len(pnns)]) for index, pnn in enumerate(pnns)]
 
 
 TESTS: Final = (

@@ -25,8 +25,8 @@ from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.errors import ClientError
 
 if TYPE_CHECKING:
+    from ctdbpy.admin.qualify.context import QualifyOptions
     from ctdbpy.admin.qualify.report import Report
-    from ctdbpy.admin.qualify.run import QualifyOptions
 
 #: Exit codes by verdict.
 _EXIT_CODES: Final = {"qualified": 0, "not qualified": 3, "not tested": 4}
@@ -98,7 +98,7 @@ def qualify(
 
         return main()
     from ctdbpy.admin.qualify import saved_reports
-    from ctdbpy.admin.qualify.run import PACES, QualifyOptions
+    from ctdbpy.admin.qualify.context import PACES, QualifyOptions
     from ctdbpy.cli.ctdbctl.qualify.text_report import format_report
 
     session.wait = progress or None

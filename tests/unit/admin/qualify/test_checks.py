@@ -13,7 +13,7 @@ from ctdbpy.admin.checks.disks import disks_of, o2cb_timeout_s
 from ctdbpy.admin.checks.multipath import paths_of
 from ctdbpy.admin.qualify import table
 from ctdbpy.admin.qualify.checks import attributes, network, nodes
-from ctdbpy.admin.qualify.context import QUICK, CheckFailed, NotTested, RunContext
+from ctdbpy.admin.qualify.context import CheckFailed, NotTested, QualifyOptions, RunContext
 from ctdbpy.admin.qualify.pool import WorkerPool
 from ctdbpy.admin.qualify.remedies import file_system_type, remedy
 from ctdbpy.errors import ClientError
@@ -31,7 +31,9 @@ FACTS: dict[str, Any] = {
 
 def stage(**changes: Any) -> RunContext:
     """Two nodes, of which the second one has other facts."""
-    return RunContext(WorkerPool(), "/clusterfs", QUICK, {0: FACTS, 1: {**FACTS, **changes}})
+    return RunContext(
+        WorkerPool(), "/clusterfs", QualifyOptions("/clusterfs"), {0: FACTS, 1: {**FACTS, **changes}}
+    )
 
 
 def trips(*milliseconds: float, sent: int = 100) -> dict[str, Any]:

@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.admin.qualify import pool as crews
-from ctdbpy.admin.qualify.context import Pace
+from ctdbpy.admin.qualify.context import Pace, QualifyOptions
 from ctdbpy.admin.qualify.pool import ActionFailed, ActionTimeout, NodeLost, WorkerPool
 from ctdbpy.admin.qualify.report import CheckOutcome, QualifyVerdict, Report
-from ctdbpy.admin.qualify.run import PREFIX, QualifyOptions, run
+from ctdbpy.admin.qualify.run import PREFIX, run
 from ctdbpy.errors import ClientError
 
 WORKER = [sys.executable, "-P", "-m", "ctdbpy.cli", "qualify", "--worker"]
