@@ -42,19 +42,19 @@ class Readable(Protocol):
 class ArchiveWriter:
     """Collects members, and then writes them as an archive."""
 
-    _contents: dict[str, bytes | IO[bytes]] = field(default_factory=dict)
+    _contents: dict[str, IO[bytes]] = field(default_factory=dict)
 
     def add(self, name: str, content: bytes | IO[bytes]) -> ArchiveMember:
         """Add a member. An open file has to stay open until `write` has finished."""
         if not _fits_ustar(name):
             # Tar programs differ in how they store longer names.
             name = f"long-names/{len(self._contents)}"
-        checksum, size = hashlib.sha256(), 0
-        for chunk in _chunks(content):
+        stream = self._contents[name] = io.BytesIO(content) if isinstance(content, bytes) else content
+        stream.seek(0)
+        checksum = hashlib.sha256()
+        while chunk := stream.read(_CHUNK):
             checksum.update(chunk)
-            size += len(chunk)
-        self._contents[name] = content
-        return ArchiveMember(name, size, checksum.hexdigest())
+        return ArchiveMember(name, stream.tell(), checksum.hexdigest())
 
     def write(self, file: IO[bytes], manifest: Manifest, compression: int = COMPRESS_SMALL) -> None:
         """Write the manifest and all members that it names. Raises OSError."""
@@ -65,8 +65,7 @@ class ArchiveWriter:
             data = manifest.encode()
             tar.addfile(_entry(manifests.NAME, len(data)), io.BytesIO(data))
             for member in manifest.members():
-                content = self._contents[member.name]
-                stream = io.BytesIO(content) if isinstance(content, bytes) else content
+                stream = self._contents[member.name]
                 stream.seek(0)
                 tar.addfile(_entry(member.name, member.size), stream)
 
@@ -136,19 +135,15 @@ class ArchiveReader:
 
     def _read_exactly(self, size: int) -> bytes:
         """Read exactly `size` bytes. Raises DamagedBackup if there are fewer."""
-        parts = []
-        while size > 0:
-            part = self._read(min(size, _CHUNK))
-            if not part:
-                raise DamagedBackup("it is truncated")
-            parts.append(part)
-            size -= len(part)
-        return b"".join(parts)
+        data = self._read(size)
+        if len(data) < size:
+            raise DamagedBackup("it is truncated")
+        return data
 
     def _read(self, size: int) -> bytes:
         parts = []
         try:
-            while size > 0 and (part := self._unpacked.read(size)):
+            while size > 0 and (part := self._unpacked.read(min(size, _CHUNK))):
                 parts.append(part)
                 size -= len(part)
         except EOFError:
@@ -200,15 +195,6 @@ def unpack(archive: ArchiveReader, directory: Path) -> dict[str, Path]:
                 file.write(data)
         paths[member.name] = path
     return paths
-
-
-def _chunks(content: bytes | IO[bytes]) -> Iterator[bytes]:
-    if isinstance(content, bytes):
-        yield content
-        return
-    content.seek(0)
-    while data := content.read(_CHUNK):
-        yield data
 
 
 def _entry(name: str, size: int) -> tarfile.TarInfo:

@@ -9,7 +9,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import IO
 
 from ctdbpy.admin.backup import creation
 from ctdbpy.admin.backup.collection import collect_files
@@ -102,7 +101,9 @@ def _fetch_parts(nodes: list[ConfiguredNode], *, secrets: bool) -> tuple[list[No
             with memory_file() as answer:
                 run_ctdbctl(node.address, args, stdout=answer, timeout_s=QUERY_TIMEOUT_S)
                 answer.seek(0)
-                part = _read(answer)
+                part = read_part(answer)
+        except DamagedBackup as error:
+            return ClientError(f"cannot read what it sends: {error}; does a login there print something?")
         except ClientError as error:
             return error
         return replace(part, node=replace(part.node, address=node.address, name=node.name))
@@ -117,12 +118,3 @@ def _fetch_parts(nodes: list[ConfiguredNode], *, secrets: bool) -> tuple[list[No
         else:
             parts.append(answer)
     return parts, missing
-
-
-def _read(answer: IO[bytes]) -> NodePart:
-    try:
-        return read_part(answer)
-    except DamagedBackup as error:
-        raise ClientError(
-            f"cannot read what it sends: {error}; does a login there print something?"
-        ) from error

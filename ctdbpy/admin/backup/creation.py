@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
@@ -102,7 +103,9 @@ def read_databases(
         if database.is_volatile or (is_secret and not secrets):
             continue
         progress(f"'{database.name}' is copied")
-        file = stack.enter_context(_anonymous_file(scratch, in_memory=is_secret))
+        file = stack.enter_context(
+            memory_file() if is_secret else tempfile.TemporaryFile(dir=scratch, prefix=".cluster-")
+        )
         try:
             with databases.open_file(connection, database) as tdb:
                 written = write_backup_to(
@@ -118,12 +121,6 @@ def read_databases(
     return parts, missing
 
 
-def _anonymous_file(scratch: Path, *, in_memory: bool) -> IO[bytes]:
-    if in_memory:
-        return memory_file()
-    return tempfile.TemporaryFile(dir=scratch, prefix=".cluster-")
-
-
 # -- the whole cluster ----------------------------------------------------------------------------
 
 
@@ -136,37 +133,26 @@ def write_cluster(
     Raises OSError, ClientError.
     """
     missing = [*missing, *(f"node {part.node.number}: {each}" for part in parts for each in part.missing)]
-    with create_backup_file(path) as file:
-        return _write_with_secrets(file, path.parent, parts, stored, missing, key)
-
-
-def _write_with_secrets(
-    file: IO[bytes],
-    scratch: Path,
-    parts: Sequence[NodePart],
-    stored: Sequence[DatabasePart],
-    missing: list[str],
-    key: bytes,
-) -> Manifest:
-    plain = [_filter_files(part, is_secret=False) for part in parts]
-    writer = ArchiveWriter()
-    if not key:
-        manifest = _manifest(parts, _add_databases(writer, stored), _add_files(writer, plain), missing)
-        writer.write(file, manifest)
-        return manifest
-    inner = ArchiveWriter()
-    secret_databases = _add_databases(inner, (each for each in stored if each.name in SECRET_DATABASES))
-    secret_files = _add_files(inner, [_filter_files(part, is_secret=True) for part in parts])
-    secrets = _manifest(parts, secret_databases, secret_files)
-    with tempfile.TemporaryFile(dir=scratch) as sealed:
-        encrypt(key, lambda target: inner.write(target, secrets), sealed)
-        member = writer.add(SECRETS_MEMBER, sealed)
-        plain_databases = _add_databases(
-            writer, (each for each in stored if each.name not in SECRET_DATABASES)
+    writer, member = ArchiveWriter(), None
+    with create_backup_file(path) as file, ExitStack() as stack:
+        if key:
+            sealed = stack.enter_context(tempfile.TemporaryFile(dir=path.parent))
+            encrypt(key, lambda target: _write_secrets(target, parts, stored), sealed)
+            member = writer.add(SECRETS_MEMBER, sealed)
+        plain = _add_databases(
+            writer, (each for each in stored if not key or each.name not in SECRET_DATABASES)
         )
-        manifest = _manifest(parts, plain_databases, _add_files(writer, plain), missing, member)
+        files = _add_files(writer, [_filter_files(part, is_secret=False) for part in parts])
+        manifest = _manifest(parts, plain, files, missing, member)
         writer.write(file, manifest)
     return manifest
+
+
+def _write_secrets(file: IO[bytes], parts: Sequence[NodePart], stored: Sequence[DatabasePart]) -> None:
+    writer = ArchiveWriter()
+    entries = _add_databases(writer, (each for each in stored if each.name in SECRET_DATABASES))
+    files = _add_files(writer, [_filter_files(part, is_secret=True) for part in parts])
+    writer.write(file, _manifest(parts, entries, files))
 
 
 def _manifest(
@@ -199,12 +185,10 @@ def _add_databases(writer: ArchiveWriter, stored: Iterable[DatabasePart]) -> tup
 def _add_files(writer: ArchiveWriter, parts: Sequence[NodePart]) -> tuple[FileEntry, ...]:
     """The files of all nodes. A file that is identical on several nodes is stored once."""
     nodes: dict[HostFile, list[int]] = {}
-    variants: dict[str, int] = {}
     for part in parts:
         for each in part.belongings:
-            if each not in nodes:
-                variants[each.path] = variants.get(each.path, 0) + 1
             nodes.setdefault(each, []).append(part.node.number)
+    variants = Counter(each.path for each in nodes)
     files = []
     for each, numbers in sorted(nodes.items(), key=lambda item: (item[0].path, item[1])):
         prefix = "files" if variants[each.path] == 1 else f"node-{'+'.join(map(str, numbers))}"
