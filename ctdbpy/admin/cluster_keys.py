@@ -48,7 +48,7 @@ def make_first_key(connect: Callable[[], Connection], path: Path) -> ClusterKey:
             f"cannot make a key: node {other.pnn} has key {other.ids[0]} already; "
             "run 'ctdbctl cluster key push' there"
         )
-    key = _generate_key(())
+    key = generate_key(())
     _write(path, (key,))
     return key
 
@@ -91,7 +91,7 @@ def rotate(
     # Another rotation may have begun or ended before the confirmation.
     keys = require_keys(path)
     if len(keys) == 1:
-        keys = (*keys, _generate_key(keys))
+        keys = (*keys, generate_key(keys))
         _write(path, keys)
     key_id, missing = _complete_rotation(cluster, path, max(_ids(keys)), via, now=now)
     if now:
@@ -177,7 +177,7 @@ def require_keys(path: Path) -> tuple[ClusterKey, ...]:
     return keys
 
 
-def _generate_key(known: Collection[ClusterKey]) -> ClusterKey:
+def generate_key(known: Collection[ClusterKey]) -> ClusterKey:
     return new_key(known, time.time(), secrets.token_bytes(SECRET_BYTES))
 
 

@@ -11,7 +11,6 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Coroutine, Iterable
 from contextlib import asynccontextmanager, suppress
-from types import TracebackType
 from typing import Any, Final, Self
 
 from ctdbpy.client.connection import DEFAULT_SOCKET, VOLATILE, NoDaemon, TimeUp
@@ -105,9 +104,7 @@ class Connection:
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_error: object) -> None:
         await self.close()
 
     # -- requests ------------------------------------------------------------------------------------

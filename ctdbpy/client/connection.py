@@ -12,7 +12,6 @@ import struct
 import time
 from collections import deque
 from collections.abc import Iterable, Iterator
-from types import TracebackType
 from typing import Any, Final, Self
 
 from ctdbpy.client.protocol import Protocol, Refused, answer_of, attach_control, encode, reply_to
@@ -88,9 +87,7 @@ class Connection:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_error: object) -> None:
         self.close()
 
     # -- packets -----------------------------------------------------------------

@@ -44,3 +44,7 @@ def no_such_node(asked: object, present: Iterable[int], names: Mapping[int, str]
     known = [f"{pnn} ({names[pnn]})" if names.get(pnn) else str(pnn) for pnn in sorted(present)]
     plural = "" if len(known) == 1 else "s"
     return ClientError(f"there is no node {asked}; this cluster has node{plural} {', '.join(known)}")
+
+
+def format_pnns(pnns: Collection[int]) -> str:
+    return ", ".join(map(str, sorted(pnns)))

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable
 from typing import Final, TypeVar
 
 from ctdbpy.client.connection import Connection, Refused, TimeUp, answer_of
-from ctdbpy.client.names import no_such_node, node_names
+from ctdbpy.client.names import format_pnns, no_such_node, node_names
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import (
     BROADCAST_CONNECTED,
@@ -200,7 +200,7 @@ class Cluster:
                 if reply is None:
                     if refusal:
                         break
-                    raise TimeUp(f"cannot {verb} {what}: no answer from node {_format_pnns(waiting)}")
+                    raise TimeUp(f"cannot {verb} {what}: no answer from node {format_pnns(waiting)}")
                 if len(reply.data) != _I32.size:
                     continue
                 answers -= 1
@@ -225,7 +225,7 @@ class Cluster:
         replies = self.connection.controls(opcode, value, nodes=nodes)
         silent_nodes = set(nodes) - set(replies)
         if silent_nodes:
-            raise TimeUp(f"cannot do {opcode.name} on node {_format_pnns(silent_nodes)}: no answer in time")
+            raise TimeUp(f"cannot do {opcode.name} on node {format_pnns(silent_nodes)}: no answer in time")
         answers: dict[int, object] = {}
         refusals: dict[str, list[int]] = {}
         status = 0
@@ -236,7 +236,7 @@ class Cluster:
                 refusals.setdefault(reply.error or f"status {reply.status}", []).append(pnn)
                 status = error.status
         if refusals:
-            details = "; ".join(f"node {_format_pnns(pnns)}: {reason}" for reason, pnns in refusals.items())
+            details = "; ".join(f"node {format_pnns(pnns)}: {reason}" for reason, pnns in refusals.items())
             raise Refused(f"cannot do {opcode.name}: {details}", status)
         return answers
 
@@ -281,7 +281,3 @@ def _format_flags(flags: NodeFlag) -> str:
         NodeFlag.BANNED: "banned",
     }
     return " or ".join(word for flag, word in words.items() if flags & flag)
-
-
-def _format_pnns(nodes: Iterable[int]) -> str:
-    return ", ".join(str(pnn) for pnn in sorted(nodes))

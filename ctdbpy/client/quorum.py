@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.names import format_pnns
 from ctdbpy.core.quorum import QUORUM_CONFIGS, QuorumConfig, QuorumRule, parse_quorum_config
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
@@ -60,13 +61,13 @@ def why_not_reload(connection: Connection, nodes: Collection[NodeEntry], members
     found = quorum_of(profiles, connection.pnn)
     if found is not None and not found.agreement.is_met_by(connected):
         return (
-            f"nodes need {found.agreement} in order to serve, and only node {_format_pnns(connected)} "
+            f"nodes need {found.agreement} in order to serve, and only node {format_pnns(connected)} "
             "can be reached: start more of them first"
         )
     old = [pnn for pnn in connected if pnn not in profiles or QUORUM_CONFIGS not in profiles[pnn].features]
     if len(old) < len(connected) and old and (len(before) > 2) != (len(members) > 2):
         return (
-            f"the quorum may change with the number of nodes, and node {_format_pnns(old)} runs a release "
+            f"the quorum may change with the number of nodes, and node {format_pnns(old)} runs a release "
             "that cannot change it together with the others: upgrade it first"
         )
     return ""
@@ -77,7 +78,3 @@ def _parse_rule(text: str) -> QuorumRule | None:
         return QuorumRule.parse(text)
     except ValueError:
         return None
-
-
-def _format_pnns(pnns: Collection[int]) -> str:
-    return ", ".join(map(str, sorted(pnns)))

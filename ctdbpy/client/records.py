@@ -38,25 +38,20 @@ class Locked:
 
     def store(self, value: bytes) -> None:
         """Store a new value in this node's file. Other nodes get it when they ask for the record."""
-        self._check_writable()
+        if self.header.flags & _READONLY_FLAGS:
+            raise ClientError(f"cannot change a record of '{self.database.name}': this is a read-only copy")
         self.tdb.store(self.key, self.header.pack() + value)
         self.value = value
 
     def delete(self) -> None:
         """Store an empty value, and ask the daemon to vacuum the record."""
-        self._check_writable()
-        self.tdb.store(self.key, self.header.pack())
-        self.value = b""
+        self.store(b"")
         # The record is empty now. If this request fails, a later vacuuming run finds it.
         self.connection.control(
             Control.SCHEDULE_FOR_DELETION,
             KeyData(self.database.db_id, self.header, self.key),
             srvid=self.database.db_id,
         )
-
-    def _check_writable(self) -> None:
-        if self.header.flags & _READONLY_FLAGS:
-            raise ClientError(f"cannot change a record of '{self.database.name}': this is a read-only copy")
 
 
 @contextmanager

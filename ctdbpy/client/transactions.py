@@ -12,14 +12,12 @@ from __future__ import annotations
 import os
 import struct
 import time
-from types import TracebackType
 from typing import Final, Self
 
 from ctdbpy.client.connection import Connection, Refused, TimeUp
 from ctdbpy.client.databases import Database, attach, open_file
 from ctdbpy.client.records import locked
 from ctdbpy.errors import ClientError, ProtocolError
-from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.buffers import Reader, read_entries
 from ctdbpy.wire.constants import UNKNOWN_PNN, DbFlag
 from ctdbpy.wire.controls import Control
@@ -55,16 +53,14 @@ class Transaction:
         self._limit_s = limit_s
         self._records: dict[bytes, RecData] = {}
         self._tdb = open_file(connection, database)
-        self._locks: Tdb | None = None
         self._lock_name = f"transaction_db_0x{database.db_id:08x}".encode() + b"\0"
         pid, db_id = os.getpid(), database.db_id
         self._own_lock = GLock(not readonly, ServerId(pid, db_id, connection.pnn, db_id << 32 | pid))
         try:
-            lock_database = attach(connection, LOCK_DATABASE, DbFlag(0))
-            self._lock_database = lock_database
-            self._locks = open_file(connection, lock_database)
+            self._lock_database = attach(connection, LOCK_DATABASE, DbFlag(0))
+            self._locks = open_file(connection, self._lock_database)
         except BaseException:
-            self._close()
+            self._tdb.close()
             raise
 
     def __enter__(self) -> Self:
@@ -75,9 +71,7 @@ class Transaction:
             raise
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, kind: type[BaseException] | None, *_error: object) -> None:
         try:
             if kind is None and self._records:
                 self._commit()
@@ -150,7 +144,6 @@ class Transaction:
 
     def _try_lock(self) -> ServerId | None:
         """Take the lock. Returns None, or the process that holds it. Locks of dead processes are ignored."""
-        assert self._locks is not None
         with locked(self._connection, self._locks, self._lock_database, self._lock_name) as record:
             foreign = _samba_holders(record.value)
             for holder in foreign or ():
@@ -167,7 +160,6 @@ class Transaction:
         return None
 
     def _unlock(self) -> None:
-        assert self._locks is not None
         with locked(self._connection, self._locks, self._lock_database, self._lock_name) as record:
             if _samba_holders(record.value) is not None:
                 return
@@ -183,8 +175,7 @@ class Transaction:
 
     def _close(self) -> None:
         self._tdb.close()
-        if self._locks is not None:
-            self._locks.close()
+        self._locks.close()
 
 
 def _holders(value: bytes) -> list[GLock]:

@@ -16,7 +16,7 @@ from typing import Final
 import ctdbpy
 from ctdbpy.admin.bootstrap.plan import SOURCE, HostInterface, HostReport, strip_location
 from ctdbpy.admin.checks.host import Host
-from ctdbpy.admin.checks.programs import output_of
+from ctdbpy.admin.checks.programs import output_of, read_or_empty
 from ctdbpy.admin.checks.registry import Scope, run_checks
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.configuration import load_cluster
@@ -123,10 +123,7 @@ def _interfaces() -> Iterator[HostInterface]:
 
 def _default_route_interface() -> str:
     """The interface of the default route of IPv4, "" without one. Source: proc(5), /proc/net/route."""
-    try:
-        rows = [line.split() for line in _ROUTES.read_text().splitlines()[1:]]
-    except OSError:
-        return ""
+    rows = [line.split() for line in read_or_empty(_ROUTES).splitlines()[1:]]
     return next((row[0] for row in rows if len(row) > 7 and row[1] == row[7] == "00000000"), "")
 
 

@@ -57,6 +57,9 @@ class HostReport:
     taken: str = ""
     is_unfinished: bool = False
 
+    def networks(self) -> list[tuple[HostInterface, IPv4Interface | IPv6Interface]]:
+        return [(each, cidr) for each in self.interfaces for cidr in each.networks()]
+
     @classmethod
     def from_data(cls, data: Mapping[str, Any]) -> HostReport:
         """Build a report from its JSON data."""
@@ -98,31 +101,19 @@ def private_addresses(report: HostReport) -> list[str]:
 
     A private network usually has no default route, and uses a private address range.
     """
-    found = [(each, cidr.ip) for each in report.interfaces for cidr in each.networks()]
+    found = [(each, cidr.ip) for each, cidr in report.networks()]
     found.sort(key=lambda pair: (pair[0].has_default, not pair[1].is_private, pair[1].version))
     return [str(address) for _interface, address in found]
 
 
 def neighbours(hosts: str, report: HostReport, own_address: str) -> list[str]:
     """Names in the text of /etc/hosts whose addresses are in this host's private network."""
-    network = next(
-        (
-            cidr.network
-            for each in report.interfaces
-            for cidr in each.networks()
-            if str(cidr.ip) == own_address
-        ),
-        None,
-    )
+    network = next((cidr.network for _, cidr in report.networks() if str(cidr.ip) == own_address), ())
     found: dict[str, str] = {}
     for line in hosts.splitlines():
         words = line.partition("#")[0].split()
         address = parse_address(words[0]) if len(words) > 1 else None
-        if (
-            network is not None
-            and address not in (None, own_address)
-            and ip_address(address or "") in network
-        ):
+        if address not in (None, own_address) and ip_address(address or "") in network:
             found.setdefault(str(address), words[1])
     return list(found.values())
 
@@ -241,8 +232,7 @@ def matching_interfaces(report: HostReport, address: str, private: Iterable[str]
     public_ip = ip_address(address.partition("/")[0])
     found = [
         (str(cidr.ip) in private, each.name)
-        for each in report.interfaces
-        for cidr in each.networks()
+        for each, cidr in report.networks()
         if cidr.ip.version == public_ip.version and public_ip in cidr.network
     ]
     return (min(found, key=lambda pair: pair[0])[1],) if found else ()
@@ -253,10 +243,9 @@ def _parse_public_address(text: str, reports: Iterable[HostReport]) -> tuple[str
     address = parse_address(text)
     if address is not None:
         for report in reports:
-            for each in report.interfaces:
-                for cidr in each.networks():
-                    if ip_address(address) in cidr.network:
-                        return address, cidr.network.prefixlen
+            for _interface, cidr in report.networks():
+                if ip_address(address) in cidr.network:
+                    return address, cidr.network.prefixlen
     parsed = parse_address_with_prefix(text)
     if isinstance(parsed, str):
         raise ConfigError(f"cannot use public address '{text}': {parsed}")

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import fcntl
 import json
-import secrets
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -22,6 +21,7 @@ from typing import Any, Final
 from ctdbpy.admin.bootstrap.plan import SOURCE, HostReport, InitAnswers, NewNode, cluster_file, strip_location
 from ctdbpy.admin.checks.peers import Clocks, Versions, clock_ahead_s
 from ctdbpy.admin.checks.registry import Scope, run_checks
+from ctdbpy.admin.cluster_keys import generate_key
 from ctdbpy.admin.health.link_security import query_security_notes
 from ctdbpy.admin.ssh import memory_file, query_ctdbctl
 from ctdbpy.client.connection import TimeUp
@@ -34,7 +34,7 @@ from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode, RawSetti
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.config.yaml.writer import format_cluster
 from ctdbpy.errors import ClientError, ConfigError
-from ctdbpy.wire.cluster_keys import SECRET_BYTES, ClusterKey, keys_text, new_key
+from ctdbpy.wire.cluster_keys import ClusterKey, keys_text
 from ctdbpy.wire.link_security import LinkSecurity
 
 #: Longer than the time that a host gives its daemon to start.
@@ -101,7 +101,7 @@ def _load_or_generate_keys(source: str, paths: Paths) -> tuple[tuple[ClusterKey,
         return keys, f"from '{file}'"
     if source:
         raise ConfigError(f"cannot read '{file}': there is no such file")
-    return (new_key((), time.time(), secrets.token_bytes(SECRET_BYTES)),), "new"
+    return (generate_key(()),), "new"
 
 
 def collect_reports(

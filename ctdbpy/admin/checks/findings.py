@@ -7,6 +7,8 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from enum import IntEnum, StrEnum
 
+from ctdbpy.client.names import format_pnns
+
 
 class Level(IntEnum):
     """Severity. OK: only a note. WARNING: needs attention. ERROR: an outage, or a wrong configuration."""
@@ -66,10 +68,6 @@ def note(text: str) -> Finding:
 def from_daemon_warning(text: str) -> Finding:
     """The daemon only warns about a line that it ignores. For a check, that is an error."""
     return error(text) if " is ignored" in text else warning(text)
-
-
-def format_pnns(pnns: Collection[int]) -> str:
-    return ", ".join(map(str, sorted(pnns)))
 
 
 def format_nodes(pnns: Collection[int]) -> str:

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.admin.checks.disks import disks_of
-from ctdbpy.admin.checks.programs import output_of
+from ctdbpy.admin.checks.programs import output_of, read_or_empty
 
 _SYS: Final = Path("/sys")
 _COMMAND_TIMEOUT_S: Final = 5.0
@@ -119,11 +119,8 @@ def _multipath_maps(directory: Path) -> Iterator[str]:
     """The multipath devices at or below a block device."""
     if (directory / "partition").exists():
         directory = directory.parent
-    try:
-        if (directory / "dm" / "uuid").read_text().startswith("mpath-"):
-            yield directory.name
-    except OSError:
-        pass
+    if read_or_empty(directory / "dm" / "uuid").startswith("mpath-"):
+        yield directory.name
     for below in sorted((directory / "slaves").glob("*")):
         yield from _multipath_maps(below.resolve())
 

@@ -12,6 +12,7 @@ from typing import Final
 from ctdbpy.admin.checks.findings import Finding, error, warning
 from ctdbpy.admin.checks.multipath import DiskStall, disk_stalls, shared_disks
 from ctdbpy.admin.checks.network import firewall_problems, interface_of
+from ctdbpy.admin.checks.programs import read_or_empty
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.schema.mounts import mounts_of_type
 from ctdbpy.config.schema.nodes import ConfiguredNode
@@ -64,11 +65,8 @@ def panic_notes(kernel: Path = _KERNEL) -> Iterator[str]:
     }
     missing = {}
     for name, (why, value) in recommended.items():
-        try:
-            if int((kernel / name).read_text()) == 0:
-                missing[f"kernel.{name} = {value}"] = why
-        except (OSError, ValueError):
-            continue
+        if read_or_empty(kernel / name).strip() == "0":
+            missing[f"kernel.{name} = {value}"] = why
     if missing:
         lines = " and ".join(f"'{line}'" for line in missing)
         yield f"{', and '.join(missing.values())}: write {lines} to /etc/sysctl.d/ocfs2.conf"
@@ -90,10 +88,7 @@ def own_node(cluster: StackCluster) -> o2cb.StackNode | None:
 def devices() -> list[str]:
     """Devices with an OCFS2 file system that is mounted, or that /etc/fstab mounts."""
     found = {mount.source for mount in mounts_of_type("ocfs2")}
-    try:
-        lines = _FSTAB.read_text(errors="replace").splitlines()
-    except OSError:
-        lines = []
+    lines = read_or_empty(_FSTAB).splitlines()
     for words in (line.split() for line in lines if not line.lstrip().startswith("#")):
         if len(words) > 2 and words[2] == "ocfs2":
             tag, equals, value = words[0].partition("=")

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.admin.checks.programs import read_or_empty
 from ctdbpy.config.configuration import Configuration
 from ctdbpy.config.importer import keepalive_tolerance_s
 from ctdbpy.config.schema.fence_devices import FenceKind
@@ -27,8 +28,8 @@ _BOND: Final = re.compile(r"^DEVTYPE=(bond|team)$", re.MULTILINE)
 def pause_causes(interface: str, root: Path = Path("/")) -> list[str]:
     """Why this host is likely to be paused or cut off for a moment. interface: its private one, or ""."""
     causes = []
-    if _HYPERVISOR_FLAG.search(_read_or_empty(root / "proc/cpuinfo")) or _VIRTUAL_PRODUCT.search(
-        _read_or_empty(root / "sys/class/dmi/id/product_name")
+    if _HYPERVISOR_FLAG.search(read_or_empty(root / "proc/cpuinfo")) or _VIRTUAL_PRODUCT.search(
+        read_or_empty(root / "sys/class/dmi/id/product_name")
     ):
         causes.append("this host is a virtual machine, which snapshots and migrations pause")
     if interface and _is_on_bond(root / "sys/class/net" / interface):
@@ -65,12 +66,5 @@ def pause_warnings(configuration: Configuration, interface: str) -> Iterator[str
 
 def _is_on_bond(interface: Path) -> bool:
     """True for a bond, and for a VLAN or a bridge above one."""
-    is_bond = _BOND.search(_read_or_empty(interface / "uevent")) is not None
+    is_bond = _BOND.search(read_or_empty(interface / "uevent")) is not None
     return is_bond or any(map(_is_on_bond, interface.glob("lower_*")))
-
-
-def _read_or_empty(path: Path) -> str:
-    try:
-        return path.read_text(errors="replace")
-    except OSError:
-        return ""

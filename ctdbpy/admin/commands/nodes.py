@@ -26,10 +26,7 @@ from ctdbpy.wire.structures import BanState, Uptime
 #: How long to wait for a broadcast of the leader. It sends one each second.
 _LEADER_WAIT_S: Final = 3.0
 
-_ROLES: Final = {
-    "leader": (Capability.RECMASTER, Control.SET_RECMASTERROLE),
-    "lmaster": (Capability.LMASTER, Control.SET_LMASTERROLE),
-}
+_ROLES: Final = {"leader": Control.SET_RECMASTERROLE, "lmaster": Control.SET_LMASTERROLE}
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +130,7 @@ def set_role(cluster: Cluster, *, role: str, allowed: bool, node: int | None = N
     if role not in _ROLES:
         raise ClientError(f"cannot set role '{role}': there are {' and '.join(_ROLES)}")
     target_pnn = resolve_node(cluster.connection, node)
-    cluster.connection.ask(_ROLES[role][1], int(allowed), destnode=target_pnn)
+    cluster.connection.ask(_ROLES[role], int(allowed), destnode=target_pnn)
     return Done(f"node {target_pnn} may {'' if allowed else 'not '}be {role}", target_pnn)
 
 

@@ -12,7 +12,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks.findings import format_pnns
 from ctdbpy.admin.configuration.comparison import request_reports, with_file_name
 from ctdbpy.admin.configuration.rollback import (
     ROLLBACK_AFTER_S,
@@ -23,6 +22,7 @@ from ctdbpy.admin.configuration.rollback import (
 from ctdbpy.admin.ssh import run_script, write_file_script
 from ctdbpy.client import addresses
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import why_not_reload
 from ctdbpy.config.facts import (
@@ -134,32 +134,26 @@ def make_plan(
         raise ClientError("cannot apply it, nothing was changed: " + "\n".join(errors))
     nodes = cluster.nodes()
     reachable = connected(nodes)
-    unreachable = _unreachable_nodes(new_file, nodes, reachable)
+    known = {node.pnn for node in nodes if not node.flags & NodeFlag.DELETED}
+    members = [node.number for node in new_file.nodes if not node.deleted]
+    # New nodes need not run yet.
+    unreachable = tuple(sorted(known.intersection(members) - set(reachable)))
     if unreachable and not skip_unreachable:
         raise ClientError(
             f"cannot apply '{source}': no daemon answers on node {format_pnns(unreachable)}; start it, "
             "reach the host with --via, or leave it out with --skip-unreachable and apply again later"
         )
     _check_deleted(new_file, nodes, reachable, source)
-    members = [node.number for node in new_file.nodes if not node.deleted]
     if problem := why_not_reload(cluster.connection, nodes, members):
         raise ClientError(f"cannot apply '{source}', nothing was changed: {problem}")
     replaces = "" if made_from is None else file_identity(read_cluster(made_from, str(source)))
     if replaces:
         _stored_file_ids(cluster, reachable, replaces)
     changed, quorum = _dry_run(cluster, text, source, reachable)
-    new_nodes = _new_nodes(new_file, nodes)
+    new_nodes = tuple(pnn for pnn in members if pnn not in known)
     warnings = tuple(_quorum_warnings(new_file, quorum, reachable, new_nodes))
     return RolloutPlan(
-        text,
-        source,
-        new_file,
-        tuple(reachable),
-        tuple(unreachable),
-        tuple(new_nodes),
-        changed,
-        replaces,
-        warnings,
+        text, source, new_file, tuple(reachable), unreachable, new_nodes, changed, replaces, warnings
     )
 
 
@@ -271,21 +265,6 @@ def _activate_and_confirm(
 
 
 # -- before anything is changed -------------------------------------------------------------------
-
-
-def _unreachable_nodes(
-    new_file: ClusterFile, nodes: Collection[NodeEntry], reachable: Collection[int]
-) -> list[int]:
-    """Nodes of both the file and the cluster that cannot be asked. New nodes need not run yet."""
-    known = {node.pnn for node in nodes if not node.flags & NodeFlag.DELETED}
-    live = {node.number for node in new_file.nodes if not node.deleted}
-    return sorted((known & live) - set(reachable))
-
-
-def _new_nodes(new_file: ClusterFile, nodes: Collection[NodeEntry]) -> list[int]:
-    """Nodes of the file that are not in the cluster yet."""
-    known = {node.pnn for node in nodes if not node.flags & NodeFlag.DELETED}
-    return [node.number for node in new_file.nodes if not node.deleted and node.number not in known]
 
 
 def _quorum_warnings(

@@ -5,10 +5,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
-from ctdbpy.admin.checks.findings import (
-    format_pnns,
-)
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.wire.link_security import PLAIN, REFUSED, LinkSecurity, LinkStates

@@ -269,7 +269,7 @@ def _check_node_flags(snapshot: Snapshot) -> Iterator[Finding]:
                 why = snapshot.reason(node.pnn, flag).removeprefix(f"{what.removeprefix('is ')}: ")
                 text = f"node {node.pnn} {what}" + (f": {why}" if why else "")
                 repair = _hint(why) or repair.format(pnn=node.pnn)
-                cause = Cause(f"node_{_CAUSE_NAMES.get(flag) or str(flag.name).lower()}")
+                cause = Cause(f"node_{str(flag.name).removeprefix('PERMANENTLY_').lower()}")
                 yield Finding(Level.WARNING, cause, text, repair, node=node.pnn)
                 # Lower flags in the table are consequences of this one.
                 break
@@ -325,8 +325,6 @@ def _check_node_warnings(snapshot: Snapshot) -> Iterator[Finding]:
 
 CAUSES: Final = checks_of(Snapshot, Scope.STATUS)
 
-#: Flags that have another name than their cause.
-_CAUSE_NAMES: Final = {NodeFlag.PERMANENTLY_DISABLED: "disabled"}
 
 #: By flag, most serious first: the node's state, and what to do if the reason gives no better hint.
 _FLAG_TEXTS: Final = {

@@ -121,12 +121,9 @@ class _Bundle:
                 break
         for pnn in self._connected_nodes():
             for query in _NODE_QUERIES:
-                name, node_query = (
-                    query.partition(" NODE")[0].replace(" ", "-"),
-                    query.replace("NODE", str(pnn)),
-                )
+                name = query.partition(" NODE")[0].replace(" ", "-")
                 # Do not wait again for a node that did not answer.
-                if not self._add_query(f"nodes/{pnn}/{name}.json", node_query):
+                if not self._add_query(f"nodes/{pnn}/{name}.json", query.replace("NODE", str(pnn))):
                     break
         paths = Paths.from_environment(os.environ)
         for file in sorted({*_configuration_files(paths), Path("/etc/samba/smb.conf")}):
@@ -179,21 +176,15 @@ class _Bundle:
         return data is not None
 
     def _add_output(self, file: str, argv: list[str]) -> None:
-        result = self._run(argv, argv[0])
-        if result is not None:
+        try:
+            result = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=_TIMEOUT_S)
+        except subprocess.TimeoutExpired:
+            self.missing.append(f"{argv[0]}: no answer in {_TIMEOUT_S:g} s")
+        except OSError as error:
+            self.missing.append(f"{argv[0]}: {error.strerror}")
+        else:
             text = (result.stdout + result.stderr)[-TAIL_BYTES:].decode(errors="replace")
             self._add(file, f"# {shlex.join(argv)}\n{mask_text(text)}")
-
-    def _run(self, argv: list[str], what: str) -> subprocess.CompletedProcess[bytes] | None:
-        try:
-            return subprocess.run(
-                argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=_TIMEOUT_S, check=False
-            )
-        except subprocess.TimeoutExpired:
-            self.missing.append(f"{what}: no answer in {_TIMEOUT_S:g} s")
-        except OSError as error:
-            self.missing.append(f"{what}: {error.strerror}")
-        return None
 
     def _add_file(self, name: str, file: Path, limit: int = TAIL_BYTES) -> None:
         try:

@@ -11,12 +11,12 @@ from typing import Final
 
 import click
 
-from ctdbpy.admin.checks.findings import format_pnns
 from ctdbpy.admin.checks.host import read_cluster_text
 from ctdbpy.admin.commands import configuration
 from ctdbpy.admin.configuration import rollout
 from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S
 from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.config.paths import Paths
