@@ -224,7 +224,6 @@ class CommandRunner:
 
 
 def cache_key(command: object, args: tuple[object, ...], arguments: Mapping[str, object]) -> object:
-    """The cache key of a query."""
     return command, args, tuple(sorted(arguments.items()))
 
 

@@ -18,7 +18,6 @@ _PART: Final = re.compile(r"(\d{1,10})-(\d{1,20})")
 
 
 def format_position(position: Position) -> str:
-    """A position as text."""
     return ".".join(f"{node}-{number}" for node, number in sorted(position.items()))
 
 

@@ -81,7 +81,6 @@ class ExporterServer(ThreadingHTTPServer):
         super().process_request(request, address)
 
     def shutdown_request(self, request: socket.socket | tuple[bytes, socket.socket]) -> None:
-        """Close a connection."""
         self.clear_idle(request)
         super().shutdown_request(request)
 
@@ -98,7 +97,6 @@ class _Handler(BaseHTTPRequestHandler):
     timeout = _REQUEST_TIMEOUT_S
 
     def do_GET(self) -> None:
-        """Answer one request."""
         self.server.clear_idle(self.connection)
         path = self.path.partition("?")[0]
         if path == "/" and self.server.is_loopback:

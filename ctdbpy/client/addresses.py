@@ -11,14 +11,9 @@ from typing import Final
 from ctdbpy.client.connection import Connection, Refused
 from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.errors import ClientError, ProtocolError
+from ctdbpy.wire import srvids
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.srvids import (
-    SRVID_DISABLE_IP_CHECK,
-    SRVID_DISABLE_TAKEOVER_RUNS,
-    SRVID_IPREALLOCATED,
-    SRVID_REBALANCE_NODE,
-)
 from ctdbpy.wire.structures import AddrInfo, PublicIp, PublicIpList, SockAddr
 
 #: Number of tries, and the wait after each. Both as in upstream's tool.
@@ -86,7 +81,7 @@ def move(cluster: Cluster, address: SockAddr, pnn: int) -> None:
     """Move an address to a node. Raises ClientError, for example if the node cannot host the address."""
     connection = cluster.connection
     duration = (2 * int(connection.timeout_s)).to_bytes(4, "little")
-    connection.message(BROADCAST_CONNECTED, SRVID_DISABLE_IP_CHECK, duration)
+    connection.message(BROADCAST_CONNECTED, srvids.SRVID_DISABLE_IP_CHECK, duration)
     hosts = [each.address for each in addresses_of(connection, pnn)]
     if address not in hosts:
         raise ClientError(
@@ -109,7 +104,7 @@ def add(connection: Connection, pnn: int, address: SockAddr, bits: int, iface: s
         connection.ask(Control.ADD_PUBLIC_IP, request, destnode=pnn)
     except Refused as error:
         raise Refused(f"cannot add {address} to node {pnn}: {error.reason}", error.status) from None
-    connection.message(BROADCAST_CONNECTED, SRVID_REBALANCE_NODE, pnn.to_bytes(4, "little"))
+    connection.message(BROADCAST_CONNECTED, srvids.SRVID_REBALANCE_NODE, pnn.to_bytes(4, "little"))
     return True
 
 
@@ -128,8 +123,8 @@ def keep_trying(
             failed(error)
             if not left:
                 raise
-        connection.listen(SRVID_IPREALLOCATED)
-        connection.message_to(SRVID_IPREALLOCATED, timeout_s=TRY_AGAIN_S)
+        connection.listen(srvids.SRVID_IPREALLOCATED)
+        connection.message_to(srvids.SRVID_IPREALLOCATED, timeout_s=TRY_AGAIN_S)
 
 
 def delete(connection: Connection, pnn: int, address: SockAddr) -> bool:
@@ -143,9 +138,9 @@ def delete(connection: Connection, pnn: int, address: SockAddr) -> bool:
 def reload(cluster: Cluster, pnns: Collection[int]) -> None:
     """Make nodes read their public addresses again, then distribute the addresses. Raises ClientError."""
     reachable = connected(cluster.nodes())
-    cluster.hold_up(SRVID_DISABLE_TAKEOVER_RUNS, reachable, 2 * int(cluster.connection.timeout_s))
+    cluster.hold_up(srvids.SRVID_DISABLE_TAKEOVER_RUNS, reachable, 2 * int(cluster.connection.timeout_s))
     try:
         cluster.everywhere(Control.RELOAD_PUBLIC_IPS, None, pnns)
     finally:
-        cluster.hold_up(SRVID_DISABLE_TAKEOVER_RUNS, reachable, 0)
+        cluster.hold_up(srvids.SRVID_DISABLE_TAKEOVER_RUNS, reachable, 0)
     cluster.take_over()

@@ -13,23 +13,9 @@ from typing import Final, TypeVar
 from ctdbpy.client.connection import Connection, Refused, TimeUp, answer_of
 from ctdbpy.client.names import format_pnns, no_such_node, node_names
 from ctdbpy.errors import ClientError
-from ctdbpy.wire.constants import (
-    BROADCAST_CONNECTED,
-    INVALID_GENERATION,
-    UNKNOWN_PNN,
-    NodeFlag,
-    RecoveryMode,
-)
+from ctdbpy.wire import srvids
+from ctdbpy.wire.constants import BROADCAST_CONNECTED, INVALID_GENERATION, UNKNOWN_PNN, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.srvids import (
-    SRVID_DISABLE_RECOVERIES,
-    SRVID_DISABLE_TAKEOVER_RUNS,
-    SRVID_LEADER,
-    SRVID_RECONFIGURE,
-    SRVID_SET_NODE_FLAGS,
-    SRVID_TAKEOVER_RUN,
-    SRVID_TOOL_RANGE,
-)
 from ctdbpy.wire.structures import DisableMessage, NodeEntry, NodeMap, SrvidMessage, VnnMap
 
 #: The retry interval for an unanswered takeover run request.
@@ -67,7 +53,7 @@ class Cluster:
         self.progress = progress
         self._leader: int | None = None
         self._is_subscribed_to_leader = False
-        self._srvid = SRVID_TOOL_RANGE | 1 << 48 | (os.getpid() & 0xFFFF) << 16
+        self._srvid = srvids.SRVID_TOOL_RANGE | 1 << 48 | (os.getpid() & 0xFFFF) << 16
         self._is_subscribed_to_changes = False
 
     # -- queries -------------------------------------------------------------------
@@ -88,7 +74,7 @@ class Cluster:
     def listen_for_leader(self) -> None:
         """Subscribe to the leader's broadcasts. It sends one each second."""
         if not self._is_subscribed_to_leader:
-            self.connection.listen(SRVID_LEADER)
+            self.connection.listen(srvids.SRVID_LEADER)
             self._is_subscribed_to_leader = True
 
     def leader(self, wait_s: float) -> int | None:
@@ -101,7 +87,7 @@ class Cluster:
         while True:
             # Read all messages that have arrived already: the last one is valid.
             left = deadline - time.monotonic() if self._leader is None else 0.0
-            message = self.connection.message_to(SRVID_LEADER, timeout_s=max(0.0, left))
+            message = self.connection.message_to(srvids.SRVID_LEADER, timeout_s=max(0.0, left))
             if message is None:
                 return self._leader
             if len(message.data) >= _U32.size:
@@ -162,7 +148,7 @@ class Cluster:
         deadline = time.monotonic() + self.limit_s
         self.progress("the addresses are distributed")
         while True:
-            self.connection.message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, request)
+            self.connection.message(BROADCAST_CONNECTED, srvids.SRVID_TAKEOVER_RUN, request)
             left = deadline - time.monotonic()
             reply = self.connection.message_to(srvid, timeout_s=min(left, ROUND_S))
             if reply is not None and len(reply.data) == _I32.size:
@@ -179,8 +165,8 @@ class Cluster:
         kind: SRVID_DISABLE_RECOVERIES or SRVID_DISABLE_TAKEOVER_RUNS.
         Raises ClientError if a node refuses or does not answer in time.
         """
-        assert kind in (SRVID_DISABLE_RECOVERIES, SRVID_DISABLE_TAKEOVER_RUNS)
-        what = "recoveries" if kind == SRVID_DISABLE_RECOVERIES else "takeover runs"
+        assert kind in (srvids.SRVID_DISABLE_RECOVERIES, srvids.SRVID_DISABLE_TAKEOVER_RUNS)
+        what = "recoveries" if kind == srvids.SRVID_DISABLE_RECOVERIES else "takeover runs"
         verb = "disable" if seconds else "enable"
         srvid = self.next_srvid()
         self.connection.listen(srvid)
@@ -215,7 +201,7 @@ class Cluster:
                 raise TimeUp(f"cannot {verb} {what}: a recovery is under way and does not end; try again")
             if waiting:
                 self._subscribe_to_changes()
-                self.connection.message_to(SRVID_RECONFIGURE, timeout_s=REFUSED_S)
+                self.connection.message_to(srvids.SRVID_RECONFIGURE, timeout_s=REFUSED_S)
 
     def everywhere(self, opcode: Control, value: object, nodes: Collection[int]) -> dict[int, object]:
         """Send a control to several nodes. Returns the decoded replies by pnn.
@@ -247,7 +233,7 @@ class Cluster:
 
     def _subscribe_to_changes(self) -> None:
         if not self._is_subscribed_to_changes:
-            for srvid in (SRVID_SET_NODE_FLAGS, SRVID_RECONFIGURE):
+            for srvid in (srvids.SRVID_SET_NODE_FLAGS, srvids.SRVID_RECONFIGURE):
                 self.connection.listen(srvid)
             self._is_subscribed_to_changes = True
 
@@ -260,7 +246,9 @@ class Cluster:
             left = deadline - time.monotonic()
             if left <= 0:
                 raise TimeUp(f"cannot wait any longer until {what}: {self.limit_s:g} s are over")
-            self.connection.message_to(SRVID_SET_NODE_FLAGS, SRVID_RECONFIGURE, timeout_s=min(left, LOOK_S))
+            self.connection.message_to(
+                srvids.SRVID_SET_NODE_FLAGS, srvids.SRVID_RECONFIGURE, timeout_s=min(left, LOOK_S)
+            )
         return found
 
 

@@ -10,22 +10,11 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from ctdbpy.admin.backup.creation import (
-    SAMBA_SECRET_DATABASES,
-    DatabasePart,
-    NodePart,
-    write_part,
-)
+from ctdbpy.admin.backup import remapping
+from ctdbpy.admin.backup.creation import SAMBA_SECRET_DATABASES, DatabasePart, NodePart, write_part
 from ctdbpy.admin.backup.extraction import UnpackedBackup, unpack_cluster
 from ctdbpy.admin.backup.installation import scratch_directory
 from ctdbpy.admin.backup.manifest import DatabaseEntry
-from ctdbpy.admin.backup.remapping import (
-    Remapping,
-    files_containing,
-    parse_replacements,
-    plan_remapping,
-    remap_part,
-)
 from ctdbpy.admin.ssh import CHANGE_TIMEOUT_S, query_ctdbctl
 from ctdbpy.client import backups, databases
 from ctdbpy.client.nodes import Cluster
@@ -49,11 +38,11 @@ def unpack(file: Path, paths: Paths, key: bytes) -> Iterator[tuple[UnpackedBacku
 
 def remap(
     unpacked: UnpackedBackup, addresses: Sequence[str], replacements: Sequence[str], paths: Paths
-) -> tuple[Remapping, list[NodePart]]:
+) -> tuple[remapping.Remapping, list[NodePart]]:
     """Adapt each node's files to new node addresses and to OLD=NEW replacements. Raises ClientError."""
-    mapping = plan_remapping(unpacked.parts, addresses, parse_replacements(replacements))
-    parts = [remap_part(unpacked.parts, number, mapping, paths) for number in sorted(mapping.nodes)]
-    if unused := sorted(parse_replacements(replacements).keys() - mapping.words.used):
+    mapping = remapping.plan_remapping(unpacked.parts, addresses, remapping.parse_replacements(replacements))
+    parts = [remapping.remap_part(unpacked.parts, number, mapping, paths) for number in sorted(mapping.nodes)]
+    if unused := sorted(remapping.parse_replacements(replacements).keys() - mapping.words.used):
         raise ClientError(f"cannot replace '{unused[0]}': it is nowhere in the configuration of the backup")
     return mapping, parts
 
@@ -132,14 +121,16 @@ def install_node(
 
 
 def remaining_steps(
-    unpacked: UnpackedBackup, mapping: Remapping, parts: Sequence[NodePart], *, has_key: bool
+    unpacked: UnpackedBackup, mapping: remapping.Remapping, parts: Sequence[NodePart], *, has_key: bool
 ) -> Iterator[str]:
     """The steps that are left to the administrator."""
     yield from (f"the backup lacks {each}" for each in unpacked.manifest.missing)
     for number in mapping.added:
         yield f"node {number} is new, and has the files of the first node: check them"
     for part in unpacked.parts:
-        if part.node.number in mapping.gone and (files := files_containing(part.node.address, parts)):
+        if part.node.number in mapping.gone and (
+            files := remapping.files_containing(part.node.address, parts)
+        ):
             yield f"{part.node.address} is no longer a node, but still stands in {', '.join(files)}"
     names = {each.name for each, _path in unpacked.databases}
     if has_key and "passdb.tdb" in names:

@@ -21,13 +21,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
 
-from ctdbpy.admin.bootstrap.host_facts import (
-    PlannedFiles,
-    collect_report,
-    has_files,
-    problems,
-    unfinished_marker,
-)
+from ctdbpy.admin.bootstrap import host_facts
 from ctdbpy.admin.checks.programs import output_of
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.key_file import MODE
@@ -54,16 +48,18 @@ def handle_request(paths: Paths, request: dict[str, Any]) -> dict[str, Any]:
     try:
         match request["do"]:
             case "look":
-                return asdict(collect_report(paths))
+                return asdict(host_facts.collect_report(paths))
             case "check":
-                expected = PlannedFiles(request["text"], tuple(request["key_ids"]), request["probe"])
-                return {"problems": list(problems(paths, expected))}
+                expected = host_facts.PlannedFiles(
+                    request["text"], tuple(request["key_ids"]), request["probe"]
+                )
+                return {"problems": list(host_facts.problems(paths, expected))}
             case "store":
                 _store(paths, request["text"], request["keys"])
             case "start":
                 _start(paths)
             case "finish":
-                unfinished_marker(paths).unlink(missing_ok=True)
+                host_facts.unfinished_marker(paths).unlink(missing_ok=True)
             case other:
                 raise ClientError(
                     f"cannot do {other!r}: install the same package here as where you run 'cluster init'"
@@ -76,14 +72,14 @@ def handle_request(paths: Paths, request: dict[str, Any]) -> dict[str, Any]:
 
 def _store(paths: Paths, text: str, keys: str) -> None:
     """Write the files. First stop a daemon that an unfinished run started with different files."""
-    expected = PlannedFiles(text, tuple(key.id for key in parse_keys(keys, "the new key")))
-    if has_files(paths, expected):
+    expected = host_facts.PlannedFiles(text, tuple(key.id for key in parse_keys(keys, "the new key")))
+    if host_facts.has_files(paths, expected):
         return
     # A host may have changed since it was checked.
-    if problem := next(problems(paths, expected), ""):
+    if problem := next(host_facts.problems(paths, expected), ""):
         raise ClientError(problem)
     paths.cluster.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
-    replace_file(unfinished_marker(paths), _MARKER_TEXT.encode(), _FILE_MODE)
+    replace_file(host_facts.unfinished_marker(paths), _MARKER_TEXT.encode(), _FILE_MODE)
     _stop(paths)
     # The quorum configuration of the unfinished cluster would otherwise apply to the new one.
     for old in (*paths.state.glob("quorum.*"), *paths.persistent.glob("ctdb.tdb.*")):

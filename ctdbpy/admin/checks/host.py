@@ -12,14 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks.findings import (
-    Finding,
-    Level,
-    error,
-    from_daemon_warning,
-    note,
-    warning,
-)
+from ctdbpy.admin.checks.findings import Finding, Level, error, from_daemon_warning, note, warning
 from ctdbpy.admin.checks.network import firewall_problems, interface_of
 from ctdbpy.admin.checks.o2cb import check_ocfs2
 from ctdbpy.admin.checks.pacemaker import check_fencing_owner, is_stonith_enabled

@@ -8,11 +8,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks.findings import (
-    Finding,
-    error,
-    note,
-)
+from ctdbpy.admin.checks.findings import Finding, error, note
 from ctdbpy.admin.checks.programs import output_of
 from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind
 

@@ -7,10 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from ctdbpy.admin.checks.findings import (
-    Finding,
-    warning,
-)
+from ctdbpy.admin.checks.findings import Finding, warning
 from ctdbpy.admin.checks.registry import Scope, check
 
 #: Kerberos allows five minutes. File times and logs are confusing long before.

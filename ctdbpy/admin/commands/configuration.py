@@ -12,9 +12,7 @@ from ctdbpy.admin.checks.registry import Scope
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import resolve_node
-from ctdbpy.admin.configuration.comparison import (
-    check_nodes,
-)
+from ctdbpy.admin.configuration.comparison import check_nodes
 from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S
 from ctdbpy.admin.configuration.rollout import apply_plan, make_plan
 from ctdbpy.client.connection import Connection

@@ -6,11 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from ctdbpy.admin.checks.findings import (
-    Finding,
-    note,
-    warning,
-)
+from ctdbpy.admin.checks.findings import Finding, note, warning
 from ctdbpy.admin.checks.host import check_host, read_cluster_text
 from ctdbpy.admin.checks.registry import Scope
 from ctdbpy.admin.configuration.comparison import check_nodes

@@ -10,13 +10,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks.findings import (
-    Finding,
-    error,
-    format_nodes,
-    from_daemon_warning,
-    warning,
-)
+from ctdbpy.admin.checks.findings import Finding, error, format_nodes, from_daemon_warning, warning
 from ctdbpy.admin.checks.network import diagnose_port
 from ctdbpy.admin.checks.peers import Clocks, clock_ahead_s
 from ctdbpy.admin.checks.registry import Scope, check, run_checks

@@ -25,19 +25,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import why_not_reload
-from ctdbpy.config.facts import (
-    ADDRESS,
-    FENCE,
-    FILES,
-    HOME,
-    NODE,
-    QUORUM,
-    SERVICE,
-    TUNABLE,
-    changes,
-    file_identity,
-    parse_facts,
-)
+from ctdbpy.config import facts
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS
 from ctdbpy.config.parsing.quantities import format_quantity
 from ctdbpy.config.schema.cluster_file import ClusterFile
@@ -59,12 +47,16 @@ _STORE_COMMAND: Final = "ctdbctl config apply --this-node --yes -"
 _LOG_LEVEL: Final = "[logging] log level"
 _LINK_SECURITY: Final = "[cluster] link security"
 #: Tunables that are only read when a database is opened.
-_READ_AT_OPEN: Final = frozenset({f"{TUNABLE}DatabaseHashSize"})
+_READ_AT_OPEN: Final = frozenset({f"{facts.TUNABLE}DatabaseHashSize"})
 #: Nodes with different values of these cannot form one cluster, or form two.
 NEED_FULL_RESTART: Final = frozenset({"[cluster] cluster lock", "[cluster] port", "[cluster] transport"})
 _UNITS: Final = {
     **{f"[{row.section}] {row.option}": row.unit for row in SETTINGS},
-    **{f"{TUNABLE}{spec.name}": spec.unit for spec in (*TUNABLES, *OWN_TUNABLES) if spec.unit != "algorithm"},
+    **{
+        f"{facts.TUNABLE}{spec.name}": spec.unit
+        for spec in (*TUNABLES, *OWN_TUNABLES)
+        if spec.unit != "algorithm"
+    },
 }
 #: By node: (name, before, after) of every fact that changes.
 _Changes = Mapping[int, list[tuple[str, str | None, str | None]]]
@@ -91,7 +83,7 @@ class RolloutPlan:
     reachable: tuple[int, ...]
     absent: tuple[int, ...]
     fresh: tuple[int, ...]
-    changes: _Changes
+    facts.changes: _Changes
     replaces: str = ""
     warnings: tuple[str, ...] = ()
 
@@ -146,7 +138,7 @@ def make_plan(
     _check_deleted(new_file, nodes, reachable, source)
     if problem := why_not_reload(cluster.connection, nodes, members):
         raise ClientError(f"cannot apply '{source}', nothing was changed: {problem}")
-    replaces = "" if made_from is None else file_identity(read_cluster(made_from, str(source)))
+    replaces = "" if made_from is None else facts.file_identity(read_cluster(made_from, str(source)))
     if replaces:
         _stored_file_ids(cluster, reachable, replaces)
     changed, quorum = _dry_run(cluster, text, source, reachable)
@@ -237,7 +229,7 @@ def _activate_and_confirm(
     """Activate the file if all nodes have stored it, then confirm the change or roll it back."""
     changed = plan.changes if is_stored else {}
     names = {name for each in plan.changes.values() for name, _before, _after in each}
-    needs_confirmation = timeout_s > 0 and not all(map(_needs_restart, names - {FILES, _LOG_LEVEL}))
+    needs_confirmation = timeout_s > 0 and not all(map(_needs_restart, names - {facts.FILES, _LOG_LEVEL}))
     if not (needs_confirmation and change.was_serving):
         failures = change.confirm()
         warnings = (
@@ -289,9 +281,12 @@ def _dry_run(cluster: Cluster, text: str, source: Path, nodes: Collection[int]) 
         problems += [f"node {pnn}: {with_file_name(line, source)}" for line in report.problems.splitlines()]
     if problems:
         raise ClientError("cannot apply it, nothing was changed: " + "\n".join(problems))
-    found = {pnn: parse_facts(report.found) for pnn, report in reports.items()}
-    changed = {pnn: list(changes(parse_facts(report.running), found[pnn])) for pnn, report in reports.items()}
-    return changed, Quorum(found[cluster.connection.pnn][QUORUM])
+    found = {pnn: facts.parse_facts(report.found) for pnn, report in reports.items()}
+    changed = {
+        pnn: list(facts.changes(facts.parse_facts(report.running), found[pnn]))
+        for pnn, report in reports.items()
+    }
+    return changed, Quorum(found[cluster.connection.pnn][facts.QUORUM])
 
 
 def _check_deleted(
@@ -342,7 +337,9 @@ def _stored_file_ids(cluster: Cluster, nodes: Collection[int], expected: str) ->
     reports, _findings = request_reports(
         cluster.connection, ConfigurationRequest(ConfigurationAction.READ), nodes
     )
-    stored_ids = {pnn: parse_facts(report.found).get(FILES, "") for pnn, report in reports.items()}
+    stored_ids = {
+        pnn: facts.parse_facts(report.found).get(facts.FILES, "") for pnn, report in reports.items()
+    }
     if expected and (others := [pnn for pnn in nodes if stored_ids.get(pnn) != expected]):
         raise ClientError(
             f"cannot apply it, nothing was changed: the configuration on node {format_pnns(others)} is "
@@ -384,13 +381,15 @@ def _activate(cluster: Cluster, plan: _Changes, is_in_time: Callable[[], bool] =
     if not is_in_time():
         return failures
     if any(
-        name.startswith((NODE, FENCE)) or name == QUORUM
+        name.startswith((facts.NODE, facts.FENCE)) or name == facts.QUORUM
         for changed in plan.values()
         for name, _b, _a in changed
     ):
         failures += _reload_nodes(cluster, plan)
     moved = [
-        pnn for pnn, changed in plan.items() if any(each[0].startswith((ADDRESS, HOME)) for each in changed)
+        pnn
+        for pnn, changed in plan.items()
+        if any(each[0].startswith((facts.ADDRESS, facts.HOME)) for each in changed)
     ]
     if moved:
         try:
@@ -418,12 +417,12 @@ def _set_values(
 
 
 def _is_lowered(name: str, before: str | None, after: str | None) -> bool:
-    return name.startswith(TUNABLE) and int(after or 0) < int(before or 0)
+    return name.startswith(facts.TUNABLE) and int(after or 0) < int(before or 0)
 
 
 def _set_value(cluster: Cluster, pnn: int, name: str, after: str | None) -> None:
-    if name.startswith(TUNABLE) and after is not None:
-        value = TunableValue(name.removeprefix(TUNABLE), int(after))
+    if name.startswith(facts.TUNABLE) and after is not None:
+        value = TunableValue(name.removeprefix(facts.TUNABLE), int(after))
         cluster.connection.ask(Control.SET_TUNABLE, value, destnode=pnn)
     elif name == _LOG_LEVEL and after is not None:
         level = LOG_LEVELS.get(after)
@@ -463,8 +462,8 @@ def _reload_nodes(cluster: Cluster, plan: _Changes) -> list[str]:
 def _needs_restart(name: str) -> bool:
     if name in _READ_AT_OPEN:
         return True
-    return name not in (_LOG_LEVEL, _LINK_SECURITY, FILES, QUORUM) and not name.startswith(
-        (NODE, ADDRESS, HOME, TUNABLE, SERVICE, FENCE)
+    return name not in (_LOG_LEVEL, _LINK_SECURITY, facts.FILES, facts.QUORUM) and not name.startswith(
+        (facts.NODE, facts.ADDRESS, facts.HOME, facts.TUNABLE, facts.SERVICE, facts.FENCE)
     )
 
 

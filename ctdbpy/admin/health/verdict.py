@@ -12,12 +12,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from ctdbpy.admin.checks.findings import (
-    Cause,
-    Finding,
-    Level,
-    format_nodes,
-)
+from ctdbpy.admin.checks.findings import Cause, Finding, Level, format_nodes
 from ctdbpy.admin.checks.registry import Scope, check, checks_of, run_checks
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.fences import WAITS_FOR_FENCING
@@ -69,7 +64,6 @@ class Snapshot:
     links: Mapping[int, Mapping[int, bool]] = field(default_factory=dict)
 
     def flags(self, pnn: int) -> NodeFlag:
-        """The flags of a node."""
         return next((NodeFlag(node.flags) for node in self.nodes if node.pnn == pnn), NodeFlag(0))
 
     def reason(self, pnn: int, flag: NodeFlag) -> str:

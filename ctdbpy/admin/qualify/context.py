@@ -11,13 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from ctdbpy.admin.qualify.pool import (
-    REPLY_TIMEOUT_S,
-    Agent,
-    ClockOffset,
-    WorkerPool,
-    measure_offset,
-)
+from ctdbpy.admin.qualify.pool import REPLY_TIMEOUT_S, Agent, ClockOffset, WorkerPool, measure_offset
 from ctdbpy.errors import ClientError
 
 #: Settings for smb.conf, by name.
@@ -126,7 +120,6 @@ class Test:
     fixed_s: float = 0.3
 
     def estimate_s(self, pace: Pace) -> float:
-        """The estimated duration."""
         return self.loops * pace.seconds + self.fixed_s
 
 

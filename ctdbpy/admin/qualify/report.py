@@ -127,7 +127,6 @@ class Report:
         return found
 
     def with_outcome(self, outcome: CheckOutcome) -> list[CheckResult]:
-        """The results with this outcome."""
         return [each for each in self.results if each.outcome is outcome]
 
     def as_data(self) -> dict[str, Any]:

@@ -13,14 +13,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from ctdbpy.admin.qualify import table
-from ctdbpy.admin.qualify.context import (
-    CheckFailed,
-    Measurement,
-    NotTested,
-    QualifyOptions,
-    RunContext,
-    Test,
-)
+from ctdbpy.admin.qualify.context import CheckFailed, Measurement, NotTested, QualifyOptions, RunContext, Test
 from ctdbpy.admin.qualify.pool import ActionFailed, ActionTimeout, NodeLost, WorkerNode, WorkerPool
 from ctdbpy.admin.qualify.remedies import file_system_type, remedy
 from ctdbpy.admin.qualify.report import CheckOutcome, CheckResult, Distribution, NodeInfo, Report

@@ -17,14 +17,7 @@ from typing import Any, Final
 
 import grpc
 
-from ctdbpy.admin.remote.channels import (
-    CHANNEL_OPTIONS,
-    auth_metadata,
-    grpc_target,
-    tls_settings,
-    to_api_error,
-    unreachable_error,
-)
+from ctdbpy.admin.remote import channels
 from ctdbpy.admin.remote.clocks import RemoteClock
 from ctdbpy.admin.remote.credentials import Credentials, credentials_for
 from ctdbpy.admin.remote.messages import PACKAGE, message_class, new_message
@@ -94,7 +87,11 @@ class Follower:
                 if not self._closed.is_set():
                     is_silent = error.code() is grpc.StatusCode.CANCELLED
                     yield Notice(
-                        reason=str(unreachable_error([host]) if is_silent else to_api_error(error, host))
+                        reason=str(
+                            channels.unreachable_error([host])
+                            if is_silent
+                            else channels.to_api_error(error, host)
+                        )
                     )
             if self._closed.wait(_RETRY_S):
                 return
@@ -104,9 +101,11 @@ class Follower:
 
     def _connect(self, host: str) -> grpc.Channel:
         if self._credentials is None or host.startswith("unix:"):
-            return grpc.insecure_channel(grpc_target(host), _without_keepalive(CHANNEL_OPTIONS))
-        encrypted, options = tls_settings(self._credentials)
-        return grpc.secure_channel(grpc_target(host), encrypted, _without_keepalive(options))
+            return grpc.insecure_channel(
+                channels.grpc_target(host), _without_keepalive(channels.CHANNEL_OPTIONS)
+            )
+        encrypted, options = channels.tls_settings(self._credentials)
+        return grpc.secure_channel(channels.grpc_target(host), encrypted, _without_keepalive(options))
 
     def _follow(self, channel: grpc.Channel) -> Iterator[Notice]:
         last_good_s = self._waiting_since_s = time.monotonic()
@@ -116,7 +115,7 @@ class Follower:
             f"/{PACKAGE}.Changes/Follow",
             request_serializer=type(self._request).SerializeToString,
             response_deserializer=message_class("Notice").FromString,
-        )(self._request, metadata=auth_metadata(self._credentials))
+        )(self._request, metadata=channels.auth_metadata(self._credentials))
         ended = threading.Event()
         threading.Thread(
             target=self._cancel_if_idle, args=(call, ended), name="follower", daemon=True

@@ -37,11 +37,9 @@ class InotifyTree:
         self._walk_at_s = 0.0
 
     def fileno(self) -> int:
-        """The descriptor, for poll."""
         return self._inotify.fileno()
 
     def close(self) -> None:
-        """Stop watching."""
         self._inotify.close()
 
     def read(self) -> set[int]:

@@ -45,7 +45,6 @@ class TreeWatcher:
         self._inner_mount = ""
 
     def close(self) -> None:
-        """Stop watching."""
         self._close_source()
         self._mounts.close()
 

@@ -17,15 +17,8 @@ from ctdbpy.admin.access.grants import DATABASE
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import DEFINITIONS, Command, Role
 from ctdbpy.admin.commands.table import COMMANDS, is_change, method_name
+from ctdbpy.admin.remote import messages
 from ctdbpy.admin.remote.channels import POSITION_KEY
-from ctdbpy.admin.remote.messages import (
-    PACKAGE,
-    REQUEST_ID,
-    decode_arguments,
-    encode_answer,
-    message_class,
-    request_class,
-)
 from ctdbpy.api.authorization import Authenticator, Caller, require_role
 from ctdbpy.api.changes.streams import ChangeStreams
 from ctdbpy.api.command_runner import CommandRunner, cache_key
@@ -85,7 +78,7 @@ class Methods:
         services["Databases"]["Traverse"] = _stream(self._traverse, "DatabasesTraverseRequest")
         services["Changes"] = {"Follow": _stream(self._follow, "ChangesFollowRequest")}
         return [
-            grpc.method_handlers_generic_handler(f"{PACKAGE}.{service}", methods)
+            grpc.method_handlers_generic_handler(f"{messages.PACKAGE}.{service}", methods)
             for service, methods in services.items()
         ]
 
@@ -97,7 +90,7 @@ class Methods:
 
     def _make_handler(self, service: str, command: Command, role: Role) -> Handler:
         rpc_name = f"{service}.{method_name(command)}"
-        kind = request_class(command)
+        kind = messages.request_class(command)
 
         async def answer(packed: bytes, context: Any) -> bytes:
             try:
@@ -106,13 +99,13 @@ class Methods:
                 if last and last.request == packed and self._runner.is_cached(last.key, last.answer):
                     return last.packed
                 request = _unpack(kind, packed)
-                arguments = decode_arguments(command, request)
+                arguments = messages.decode_arguments(command, request)
                 _reject_api_database(arguments)
                 if is_change(command):
                     return await self._run_change(caller, rpc_name, command, arguments, request)
                 result = await self._runner.run(command, **arguments)
                 if role is not Role.VIEW:
-                    return encode_answer(result).SerializeToString()
+                    return messages.encode_answer(result).SerializeToString()
                 return self._pack(command, packed, cache_key(command, (), arguments), result)
             except Exception as error:
                 if not isinstance(error, CtdbpyError | ValueError):
@@ -145,16 +138,16 @@ class Methods:
                 audit.info("%s: %s", audit_prefix, _one_line(error))
                 raise
             audit.info("%s: %s", audit_prefix, _one_line(getattr(done, "done", "done")))
-            return encode_answer(done).SerializeToString()
+            return messages.encode_answer(done).SerializeToString()
 
-        request_id = getattr(request, REQUEST_ID)
+        request_id = getattr(request, messages.REQUEST_ID)
         content = rpc_name.encode() + request.SerializeToString(deterministic=True)
         return await self._deduplicator.run_once(caller.name, request_id, content, act)
 
     def _pack(self, command: Command, request: bytes, key: object, answer: Answer) -> bytes:
         last = self._last_replies.get(command)
         if last is None or last.answer is not answer:
-            last = _CachedReply(request, key, answer, encode_answer(answer).SerializeToString())
+            last = _CachedReply(request, key, answer, messages.encode_answer(answer).SerializeToString())
             if len(request) <= _CACHED_BYTES_MAX:
                 self._last_replies[command] = last
         return last.packed
@@ -171,7 +164,7 @@ class Methods:
             async for event in history.events(begin):
                 # A caller whose grant has expired or was revoked gets no further event.
                 await self._authorize(context, Role.VIEW, "Events.Watch")
-                yield encode_answer(event).SerializeToString()
+                yield messages.encode_answer(event).SerializeToString()
         except CtdbpyError as error:
             await abort_call(context, error)
 
@@ -201,7 +194,7 @@ class Methods:
 
 def _stream(method: Any, request: str) -> grpc.RpcMethodHandler[Any, Any]:
     return grpc.unary_stream_rpc_method_handler(
-        method, request_deserializer=message_class(request).FromString
+        method, request_deserializer=messages.message_class(request).FromString
     )
 
 

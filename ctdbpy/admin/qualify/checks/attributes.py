@@ -41,7 +41,6 @@ def check_ntacl(context: RunContext) -> Measurement:
 
 
 def check_posix_acls(context: RunContext) -> Measurement:
-    """POSIX ACLs."""
     value = struct.pack("<I", 2) + b"".join(
         struct.pack("<HHI", tag, rights, entry_id & 0xFFFFFFFF) for tag, rights, entry_id in _ACL_ENTRIES
     )

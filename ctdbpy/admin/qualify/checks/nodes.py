@@ -7,9 +7,7 @@ from collections.abc import Iterator, Mapping
 from statistics import median
 from typing import Any, Final
 
-from ctdbpy.admin.checks.findings import (
-    format_nodes,
-)
+from ctdbpy.admin.checks.findings import format_nodes
 from ctdbpy.admin.checks.peers import Clocks, Versions, differing_values
 from ctdbpy.admin.checks.registry import Scope, run_checks
 from ctdbpy.admin.qualify.context import CheckFailed, Measurement, NotTested, RunContext, Test
