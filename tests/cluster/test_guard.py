@@ -85,7 +85,7 @@ class Log:
 
 def guard_of(cluster: Cluster, host: str) -> int:
     """Process id of a node's guard, as the host sees it."""
-    found = cluster.lab.run(host, ["pgrep", "-f", "ctdbpy[.]guard"], timeout_s=10, check=False)
+    found = cluster.lab.run(host, ["pgrep", "-f", "ctdbpy[.]daemon.helpers.guard"], timeout_s=10, check=False)
     return int(found.stdout.split()[0]) if found.returncode == 0 else 0
 
 

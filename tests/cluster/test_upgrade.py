@@ -231,6 +231,7 @@ def test_an_upgrade_node_by_node_and_back_loses_nothing(first_release: Path) -> 
             log = rolling.cluster.log_end(host, lines=100_000)
             assert "link is refused" not in log
             assert "defect" not in log
+            assert "internal error" not in log
 
 
 @pytest.mark.long
@@ -387,6 +388,7 @@ def test_no_commit_is_lost_in_an_upgrade_and_back_while_leaders_of_both_releases
             log = mixed.cluster.log_end(host, lines=100_000)
             assert "link is refused" not in log
             assert "defect" not in log
+            assert "internal error" not in log
             assert "Traceback" not in log
     if mixed.needless_copies:
         pytest.xfail(f"no commit is lost, but status has warned of {mixed.needless_copies}")
