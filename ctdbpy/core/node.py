@@ -10,78 +10,11 @@ from __future__ import annotations
 from collections.abc import Coroutine
 from typing import Any, Final
 
+from ctdbpy.core import effects, inputs
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls import QUIET, TABLE, UNDECODED, messages
 from ctdbpy.core.deadlines import earliest
-from ctdbpy.core.effects import (
-    Disconnect,
-    Effect,
-    Exit,
-    LogLevel,
-    NotifyServiceManager,
-    ReportInternalError,
-    RunNotifyScript,
-)
-from ctdbpy.core.inputs import (
-    AddressDone,
-    AddressesSilenced,
-    ClientBehind,
-    ClientConnected,
-    ClientControlArrived,
-    ClientGone,
-    ClockSet,
-    ConfigurationInspected,
-    ConnectionsEnded,
-    DiskChanged,
-    DiskPeerChanged,
-    DuplicateIpDetected,
-    EngineFaultReported,
-    EventEnded,
-    FenceChecked,
-    Fenced,
-    HeartbeatsBlocked,
-    HeartbeatSigningChanged,
-    HeartbeatsRejected,
-    HistoryStored,
-    HomeNodesRead,
-    Input,
-    InterfacesChanged,
-    JobAnswered,
-    KeepaliveArrived,
-    KeptCopiesListed,
-    KeysChanged,
-    KeysExported,
-    KeysRead,
-    LeaseHeld,
-    LeaseLost,
-    LinkDown,
-    LinkRenewed,
-    LinkSecurityChanged,
-    LinkUp,
-    LockAnswered,
-    LockLost,
-    LockStalled,
-    LockValueWritten,
-    MessageArrived,
-    MtuFaultChanged,
-    NodeControlArrived,
-    NodesRead,
-    Paused,
-    PeerStateChanged,
-    PublicAddressesRead,
-    QuorumConfigStored,
-    ReplyArrived,
-    RevokeRequested,
-    ScriptStatusRead,
-    SessionLost,
-    ShutdownRequested,
-    Started,
-    StorageDisconnected,
-    StoragePrepared,
-    StorageProbed,
-    TimeElapsed,
-    TraverseEnded,
-)
+from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.messaging import notify
 from ctdbpy.core.messaging.requests import ControlReply, ControlRequest, refuse
 from ctdbpy.core.ports import RecordEngine
@@ -95,12 +28,12 @@ from ctdbpy.wire.controls import CONTROLS, Control, decode_request
 #: Inputs that can be dropped if they trigger a bug: other programs send them, or they come again after the
 #: next change. Any other input answers a procedure, which would wait for ever.
 _DROPPABLE: Final = (
-    ClientControlArrived,
-    NodeControlArrived,
-    MessageArrived,
-    KeepaliveArrived,
-    EngineFaultReported,
-    InterfacesChanged,
+    inputs.ClientControlArrived,
+    inputs.NodeControlArrived,
+    inputs.MessageArrived,
+    inputs.KeepaliveArrived,
+    inputs.EngineFaultReported,
+    inputs.InterfacesChanged,
 )
 #: How much of the data that triggered a bug is logged.
 _LOGGED_BYTES: Final = 256
@@ -128,7 +61,7 @@ class Node:
         """When the node needs `TimeElapsed` if no other input comes before. None: no timer is set."""
         return self._deadline_s
 
-    def step(self, now_s: float, event: Input) -> list[Effect]:
+    def step(self, now_s: float, event: inputs.Input) -> list[effects.Effect]:
         """Run the timers that are due, then handle one input. Returns the effects, in order.
 
         Any exception means that the node cannot continue: restart the process.
@@ -153,23 +86,23 @@ class Node:
         else:
             self._reconcile()
             self._deadline_s = self.components.deadline_s
-        effects, state.effects = state.effects, []
+        emitted, state.effects = state.effects, []
         if self._needs_validation:
             # If facts contradict each other, this raises AssertionError, and the process exits.
             self._needs_validation = False
             self.validate()
-        return effects
+        return emitted
 
     def _is_due(self, now_s: float) -> bool:
         return self._deadline_s is not None and now_s >= self._deadline_s
 
     def _report_internal_error(self, what: str, error: Exception) -> None:
         self._needs_validation = True
-        self.state.emit(ReportInternalError(what, error))
+        self.state.emit(effects.ReportInternalError(what, error))
 
     # -- inputs ---------------------------------------------------------------------------------
 
-    def _dispatch(self, event: Input) -> bool:
+    def _dispatch(self, event: inputs.Input) -> bool:
         """Give an input to the component that handles it.
 
         Returns True if no fact changes that other components look at.
@@ -177,140 +110,140 @@ class Node:
         components = self.components
         match event:
             # The most frequent inputs come first.
-            case ReplyArrived(pnn, reply):
+            case inputs.ReplyArrived(pnn, reply):
                 return components.routing.on_reply(pnn, reply)
-            case NodeControlArrived(pnn, control):
+            case inputs.NodeControlArrived(pnn, control):
                 components.routing.on_node_control(pnn, control)
                 return control.opcode in QUIET
-            case TimeElapsed():
+            case inputs.TimeElapsed():
                 pass
-            case JobAnswered():
+            case inputs.JobAnswered():
                 components.jobs.on_answer(event)
-            case ClockSet(wall_offset_s):
+            case inputs.ClockSet(wall_offset_s):
                 components.placement_reasons.set_clock(wall_offset_s - self.state.wall_offset_s)
                 components.flag_reasons.set_clock(wall_offset_s)
-            case ClientConnected(client_id, pid, uid, program):
+            case inputs.ClientConnected(client_id, pid, uid, program):
                 self.state.clients[client_id] = Client(client_id, pid, uid, program)
-            case ClientGone(client_id):
+            case inputs.ClientGone(client_id):
                 self._client_gone(client_id)
-            case ClientControlArrived(client_id, control):
+            case inputs.ClientControlArrived(client_id, control):
                 client = self.state.clients.get(client_id)
                 if client is not None and not components.witness.try_defer(client, control):
                     components.flag_reasons.attribute_to_client(client, control)
                     components.routing.on_client_control(client, control)
                 return control.opcode in QUIET
-            case MessageArrived(pnn, srvid, data):
+            case inputs.MessageArrived(pnn, srvid, data):
                 listener = self.state.listener(srvid)
                 if listener is not None:
                     listener(pnn, data)
-            case LinkUp(pnn):
+            case inputs.LinkUp(pnn):
                 if not components.links.needs_version_check(pnn):
                     self._link_up(pnn)
-            case LinkDown(pnn, reason):
+            case inputs.LinkDown(pnn, reason):
                 self._link_down(pnn, reason)
-            case PeerStateChanged(pnn):
+            case inputs.PeerStateChanged(pnn):
                 reason = components.links.on_peer_state(event)
                 components.lease.notify_change()
                 if reason:
-                    self.state.emit(Disconnect(pnn, reason))
+                    self.state.emit(effects.Disconnect(pnn, reason))
                     self._link_down(pnn, reason)
-            case LinkSecurityChanged(states):
+            case inputs.LinkSecurityChanged(states):
                 components.links.on_security_changed(states)
-            case HeartbeatsBlocked():
+            case inputs.HeartbeatsBlocked():
                 components.links.on_heartbeats_blocked(event)
-            case MtuFaultChanged():
+            case inputs.MtuFaultChanged():
                 components.links.on_mtu_fault(event)
-            case HeartbeatSigningChanged():
+            case inputs.HeartbeatSigningChanged():
                 components.rejected_heartbeats.on_signing_changed(event)
-            case HeartbeatsRejected():
+            case inputs.HeartbeatsRejected():
                 components.rejected_heartbeats.on_rejected(event)
-            case LeaseLost(text):
+            case inputs.LeaseLost(text):
                 components.lease.on_lease_lost(text)
-            case LeaseHeld():
+            case inputs.LeaseHeld():
                 components.lease.on_lease_held()
-            case Paused(seconds):
+            case inputs.Paused(seconds):
                 components.lease.on_paused(seconds)
                 components.cluster_lock.on_paused(seconds)
-            case LockAnswered():
+            case inputs.LockAnswered():
                 components.cluster_lock.on_answer(event)
-            case LockLost(_, reason):
+            case inputs.LockLost(_, reason):
                 components.lease.on_lock_lost(reason)
                 components.cluster_lock.on_lost(event)
-            case LockStalled():
+            case inputs.LockStalled():
                 components.cluster_lock.on_stalled(event)
-            case LockValueWritten():
+            case inputs.LockValueWritten():
                 components.cluster_lock.on_value_written(event)
-            case Fenced():
+            case inputs.Fenced():
                 components.fencing.on_result(event)
-            case FenceChecked():
+            case inputs.FenceChecked():
                 components.fence_monitor.on_checked(event)
-            case StoragePrepared():
+            case inputs.StoragePrepared():
                 components.storage.on_prepared(event)
-            case StorageDisconnected():
+            case inputs.StorageDisconnected():
                 components.storage.on_disconnected(event)
-            case StorageProbed():
+            case inputs.StorageProbed():
                 components.storage.on_probed(event)
-            case DiskChanged():
+            case inputs.DiskChanged():
                 components.shared_disk.on_path_changed(event)
-            case DiskPeerChanged():
+            case inputs.DiskPeerChanged():
                 components.shared_disk.on_peer_changed(event)
-            case KeepaliveArrived(pnn):
+            case inputs.KeepaliveArrived(pnn):
                 if reason := components.links.on_keepalive(event):
                     self._link_down(pnn, reason)
                 elif components.links.admit(pnn):
                     self._link_up(pnn)
                 else:
                     return True
-            case SessionLost():
+            case inputs.SessionLost():
                 components.freezes.session_lost(event)
-            case TraverseEnded(pnn, traverse_id):
+            case inputs.TraverseEnded(pnn, traverse_id):
                 components.traverses.node_ended(pnn, traverse_id)
-            case ClientBehind(client_id, behind):
+            case inputs.ClientBehind(client_id, behind):
                 components.traverses.client_behind(client_id, behind)
-            case RevokeRequested():
+            case inputs.RevokeRequested():
                 components.runner.spawn("revoke", revoke(self.state, components.routing, event))
-            case NodesRead():
+            case inputs.NodesRead():
                 components.links.on_file_read(event)
-            case QuorumConfigStored():
+            case inputs.QuorumConfigStored():
                 components.quorum_store.on_stored(event)
-            case HistoryStored():
+            case inputs.HistoryStored():
                 components.histories.on_written(event)
-            case KeptCopiesListed():
+            case inputs.KeptCopiesListed():
                 components.histories.on_listed(event)
-            case KeysRead():
+            case inputs.KeysRead():
                 components.keys.on_read(event)
-            case KeysExported():
+            case inputs.KeysExported():
                 components.keys.on_exported(event)
-            case KeysChanged():
+            case inputs.KeysChanged():
                 components.keys.on_changed(event)
-            case LinkRenewed():
+            case inputs.LinkRenewed():
                 components.keys.on_link_renewed(event)
-            case HomeNodesRead():
+            case inputs.HomeNodesRead():
                 components.home_nodes.on_file_read(event)
-            case PublicAddressesRead():
+            case inputs.PublicAddressesRead():
                 components.addresses.on_file_read(event)
-            case ConfigurationInspected():
+            case inputs.ConfigurationInspected():
                 components.configuration.on_inspected(event)
-            case ScriptStatusRead():
+            case inputs.ScriptStatusRead():
                 components.events.on_script_status(event)
-            case EngineFaultReported():
+            case inputs.EngineFaultReported():
                 self._on_engine_fault(event)
-            case EventEnded():
+            case inputs.EventEnded():
                 components.events.on_ended(event)
-            case AddressDone():
+            case inputs.AddressDone():
                 components.addresses.operations.on_done(event)
-            case AddressesSilenced(dropped):
+            case inputs.AddressesSilenced(dropped):
                 components.lease.on_addresses_silenced(dropped)
                 components.addresses.silence.begin(self.state.lease.presumed_dead)
-            case ConnectionsEnded(connections):
+            case inputs.ConnectionsEnded(connections):
                 components.connections.add_orphans(connections)
-            case InterfacesChanged():
+            case inputs.InterfacesChanged():
                 components.address_repair.on_host_changed(event)
-            case DuplicateIpDetected():
+            case inputs.DuplicateIpDetected():
                 components.address_repair.on_duplicate_ip(event)
-            case Started():
+            case inputs.Started():
                 self._start()
-            case ShutdownRequested(reason):
+            case inputs.ShutdownRequested(reason):
                 components.shut_down(reason)
         return False
 
@@ -373,7 +306,7 @@ class Node:
         components.storage.begin()
         self._has_joined = True
         state.runstate = RunState.FIRST_RECOVERY
-        state.emit(NotifyServiceManager("first recovery", True))
+        state.emit(effects.NotifyServiceManager("first recovery", True))
 
     async def _run_required_event(self, event: str) -> bool:
         """Run an event that has to succeed. Returns False if the node exits."""
@@ -382,9 +315,9 @@ class Node:
         if state.runstate is RunState.SHUTDOWN:
             return False
         if not result.is_good:
-            state.emit(Exit(1, f"cannot start: {result.text}"))
+            state.emit(effects.Exit(1, f"cannot start: {result.text}"))
             return False
-        state.emit(RunNotifyScript(event))
+        state.emit(effects.RunNotifyScript(event))
         return True
 
     def _client_gone(self, client_id: int) -> None:
@@ -396,7 +329,7 @@ class Node:
         self.components.traverses.client_gone(client)
         self.components.commits.client_gone(client)
 
-    def _on_engine_fault(self, fault: EngineFaultReported) -> None:
+    def _on_engine_fault(self, fault: inputs.EngineFaultReported) -> None:
         state = self.state
         database = state.databases.get(fault.db_id)
         where = f"{database.name!r}" if database else f"database {fault.db_id:#010x}"
@@ -524,12 +457,12 @@ def _describe_requester(request: ControlRequest) -> str:
     return f"client {request.client.pid}" if request.client else f"node {request.pnn}"
 
 
-def _describe_input(event: Input) -> str:
+def _describe_input(event: inputs.Input) -> str:
     """What was sent, in the form that helps to reproduce the bug."""
     match event:
-        case MessageArrived(pnn, srvid, data):
+        case inputs.MessageArrived(pnn, srvid, data):
             return f"node {pnn} sent message {srvid:#x}{_format_data(data)}"
-        case ClientControlArrived(client_id, control):
+        case inputs.ClientControlArrived(client_id, control):
             return f"client {client_id} sent control {control.opcode}{_format_data(control.data)}"
         case _:
             return repr(event)[: 2 * _LOGGED_BYTES]

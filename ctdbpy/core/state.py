@@ -14,15 +14,7 @@ from typing import Final
 
 from ctdbpy.core.effects import Effect, Listen, Log, LogLevel, SendMessage
 from ctdbpy.core.inputs import NodesFileEntry, PeerState, PublicAddressEntry
-from ctdbpy.core.model.facts import (
-    DiskFacts,
-    LeaseFacts,
-    LockFacts,
-    Membership,
-    PeerLiveness,
-    SiteFacts,
-    StorageFacts,
-)
+from ctdbpy.core.model import facts
 from ctdbpy.core.model.node_history import NodeHistory
 from ctdbpy.core.model.policies import policy_for
 from ctdbpy.core.model.roles import Leadership
@@ -239,12 +231,12 @@ class State:
         self.config = config
         self.records = records
         self.effects: list[Effect] = []
-        self.lease = LeaseFacts()
-        self.liveness = PeerLiveness()
-        self.lock = LockFacts()
-        self.disk = DiskFacts()
-        self.membership = Membership()
-        self.sites = SiteFacts()
+        self.lease = facts.LeaseFacts()
+        self.liveness = facts.PeerLiveness()
+        self.lock = facts.LockFacts()
+        self.disk = facts.DiskFacts()
+        self.membership = facts.Membership()
+        self.sites = facts.SiteFacts()
         self.now_s = 0.0
         self.started_s = 0.0
         self.runstate = RunState.INIT
@@ -307,7 +299,7 @@ class State:
         self.wall_offset_s = config.wall_offset_s
         #: There are fence devices. `NodesRead` may change that.
         self.has_fence_devices = config.has_fence_devices
-        self.storage = StorageFacts()
+        self.storage = facts.StorageFacts()
         self.scripts_first = bool(config.scripts_first)
         self.history = NodeHistory(config.pnn, config.first_event)
         self._listeners: dict[int, Callable[[int, bytes], None]] = {}

@@ -15,22 +15,10 @@ from ctdbpy.core.components import Components
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.membership import members
 from ctdbpy.errors import ProtocolError
+from ctdbpy.wire import srvids
 from ctdbpy.wire.codecs import I32, U32, Codec, StructureCodec
 from ctdbpy.wire.constants import BROADCAST_CONNECTED
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.srvids import (
-    SRVID_BANNING,
-    SRVID_DISABLE_IP_CHECK,
-    SRVID_DISABLE_RECOVERIES,
-    SRVID_DISABLE_TAKEOVER_RUNS,
-    SRVID_MEM_DUMP,
-    SRVID_PUSH_NODE_FLAGS,
-    SRVID_REBALANCE_NODE,
-    SRVID_RECOVERY_WANTED,
-    SRVID_RELOAD_NODES,
-    SRVID_REMOTE_LOST,
-    SRVID_TAKEOVER_RUN,
-)
 from ctdbpy.wire.structures import DisableMessage, NodeFlagChange, SrvidMessage
 
 #: The answer if recoveries cannot be disabled now, because one is in progress: -EAGAIN.
@@ -40,7 +28,7 @@ _EAGAIN: Final = -11
 def listen(components: Components) -> None:
     """Start to listen for these messages."""
     components.state.listen(
-        SRVID_RECOVERY_WANTED, lambda pnn, _words: components.monitor.on_recovery_request(pnn)
+        srvids.SRVID_RECOVERY_WANTED, lambda pnn, _words: components.monitor.on_recovery_request(pnn)
     )
     members.listen(components.state)
     components.continuity.begin()
@@ -123,14 +111,14 @@ def _send_reply(components: Components, message: DisableMessage, result: int) ->
 
 
 _HANDLERS: Final[dict[int, tuple[Codec[Any] | None, Callable[[Components, Any], None]]]] = {
-    SRVID_BANNING: (U32, _banning),
-    SRVID_TAKEOVER_RUN: (StructureCodec[Any](SrvidMessage), _takeover_run),
-    SRVID_DISABLE_TAKEOVER_RUNS: (StructureCodec[Any](DisableMessage), _disable_takeover_runs),
-    SRVID_DISABLE_RECOVERIES: (StructureCodec[Any](DisableMessage), _disable_recoveries),
-    SRVID_DISABLE_IP_CHECK: (U32, _disable_ip_check),
-    SRVID_MEM_DUMP: (StructureCodec[Any](SrvidMessage), _memory_dump),
-    SRVID_PUSH_NODE_FLAGS: (StructureCodec[Any](NodeFlagChange), _push_flags),
-    SRVID_RELOAD_NODES: (None, _reload_nodes),
-    SRVID_REBALANCE_NODE: (U32, _rebalance),
-    SRVID_REMOTE_LOST: (U32, _remote_lost),
+    srvids.SRVID_BANNING: (U32, _banning),
+    srvids.SRVID_TAKEOVER_RUN: (StructureCodec[Any](SrvidMessage), _takeover_run),
+    srvids.SRVID_DISABLE_TAKEOVER_RUNS: (StructureCodec[Any](DisableMessage), _disable_takeover_runs),
+    srvids.SRVID_DISABLE_RECOVERIES: (StructureCodec[Any](DisableMessage), _disable_recoveries),
+    srvids.SRVID_DISABLE_IP_CHECK: (U32, _disable_ip_check),
+    srvids.SRVID_MEM_DUMP: (StructureCodec[Any](SrvidMessage), _memory_dump),
+    srvids.SRVID_PUSH_NODE_FLAGS: (StructureCodec[Any](NodeFlagChange), _push_flags),
+    srvids.SRVID_RELOAD_NODES: (None, _reload_nodes),
+    srvids.SRVID_REBALANCE_NODE: (U32, _rebalance),
+    srvids.SRVID_REMOTE_LOST: (U32, _remote_lost),
 }

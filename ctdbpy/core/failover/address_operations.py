@@ -7,15 +7,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
-from ctdbpy.core.effects import (
-    AddAddress,
-    AnnounceAddress,
-    DrainConnections,
-    HoldReplies,
-    RemoveAddress,
-    SilenceAddresses,
-    StopAnnouncing,
-)
+from ctdbpy.core import effects
 from ctdbpy.core.failover.table import AddressEntry
 from ctdbpy.core.inputs import AddressDone, InterfacesChanged
 from ctdbpy.core.procedures import Promise, Runner
@@ -50,14 +42,14 @@ class AddressOperations:
         """Assign the address to the entry's interface, and remove it from any other."""
         operation_id, promise = self._begin(entry.address)
         if not promise.done:
-            self._state.emit(AddAddress(operation_id, entry.address, entry.prefix, entry.interface))
+            self._state.emit(effects.AddAddress(operation_id, entry.address, entry.prefix, entry.interface))
         return promise
 
     def remove(self, entry: AddressEntry) -> Promise[str]:
         """Remove the address from every interface and end its connections."""
         operation_id, promise = self._begin(entry.address)
         if not promise.done:
-            self._state.emit(RemoveAddress(operation_id, entry.address, entry.prefix))
+            self._state.emit(effects.RemoveAddress(operation_id, entry.address, entry.prefix))
         return promise
 
     def hold_replies(self, entry: AddressEntry, ports: tuple[int, ...]) -> Promise[str]:
@@ -67,32 +59,32 @@ class AddressOperations:
         """
         operation_id, promise = self._begin(entry.address)
         if not promise.done:
-            self._state.emit(HoldReplies(operation_id, entry.address, ports))
+            self._state.emit(effects.HoldReplies(operation_id, entry.address, ports))
         return promise
 
     def drain(self, entry: AddressEntry) -> Promise[str]:
         """Wait until the servers have closed their connections, then deliver the held replies."""
         operation_id, promise = self._begin(entry.address)
         if not promise.done:
-            self._state.emit(DrainConnections(operation_id, entry.address))
+            self._state.emit(effects.DrainConnections(operation_id, entry.address))
         return promise
 
     def silence(self) -> Promise[str]:
         """Keep all addresses and their sockets, but let no packet in or out."""
         operation_id, promise = self._begin(_ALL_ADDRESSES)
         if not promise.done:
-            self._state.emit(SilenceAddresses(operation_id))
+            self._state.emit(effects.SilenceAddresses(operation_id))
         return promise
 
     def announce(self, entry: AddressEntry, connections: tuple[Connection, ...]) -> None:
         """Announce on the network that this node has the address, and send tickles for these connections."""
         if self._manages_host:
-            self._state.emit(AnnounceAddress(entry.address, entry.interface, connections))
+            self._state.emit(effects.AnnounceAddress(entry.address, entry.interface, connections))
 
     def stop_announcing(self, entry: AddressEntry) -> None:
         """Send no more announcements and tickles for the address."""
         if self._manages_host:
-            self._state.emit(StopAnnouncing(entry.address))
+            self._state.emit(effects.StopAnnouncing(entry.address))
 
     def on_done(self, done: AddressDone) -> None:
         """Handle the result of an operation."""

@@ -12,20 +12,9 @@ from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.fencing.fencing import Fencing
+from ctdbpy.core.leader import recovery_triggers
 from ctdbpy.core.leader.reachability import Reachability, reconnect_wait_s
-from ctdbpy.core.leader.recovery_triggers import (
-    Action,
-    BanFlapping,
-    ClusterView,
-    FenceNodes,
-    Idle,
-    NodeView,
-    ReclaimRecords,
-    Recover,
-    RetryAfter,
-    StopRemoteNodes,
-    next_action,
-)
+from ctdbpy.core.leader.recovery_triggers import ClusterView, NodeView
 from ctdbpy.core.membership.flap_damping import FlapDamping
 from ctdbpy.core.messaging.requests import ControlReply
 from ctdbpy.core.messaging.routing import ControlRouter
@@ -191,7 +180,10 @@ class ClusterMonitor:
         members, remote = self._node_flags(), self._remote.reason
         next_poll_s = state.now_s + self._interval_s
         if (nodes := await self._collect_views()) is not None:
-            next_poll_s = await self._execute(next_action(self._cluster_view(nodes)), nodes) + state.now_s
+            next_poll_s = (
+                await self._execute(recovery_triggers.next_action(self._cluster_view(nodes)), nodes)
+                + state.now_s
+            )
         self._poll_procedure = None
         # If the members changed during this poll, poll again at once.
         is_same = self._node_flags() == members and self._remote.reason in ("", remote)
@@ -222,22 +214,22 @@ class ClusterMonitor:
             knows_members=state.has_majority or bool(state.membership.trusted_generations),
         )
 
-    async def _execute(self, action: Action, nodes: tuple[NodeView, ...]) -> float:
+    async def _execute(self, action: recovery_triggers.Action, nodes: tuple[NodeView, ...]) -> float:
         """Execute the action. Returns the seconds until the next poll."""
         match action:
-            case Idle():
+            case recovery_triggers.Idle():
                 return self._interval_s
-            case RetryAfter(seconds):
+            case recovery_triggers.RetryAfter(seconds):
                 return seconds
-            case BanFlapping(waits):
+            case recovery_triggers.BanFlapping(waits):
                 await self._flap_damping.ban_nodes(dict(waits))
-            case StopRemoteNodes(reason):
+            case recovery_triggers.StopRemoteNodes(reason):
                 await self._remote.stop(reason)
-            case FenceNodes(pnns):
+            case recovery_triggers.FenceNodes(pnns):
                 await self._fence(pnns)
-            case ReclaimRecords():
+            case recovery_triggers.ReclaimRecords():
                 await self._remote.reclaim()
-            case Recover(reason, lmasters):
+            case recovery_triggers.Recover(reason, lmasters):
                 self._recovering, self._recovery_done = True, Promise()
                 self._state.membership.begin_recovery(self._possibly_serving(nodes))
                 generations = {node.pnn: node.generation for node in nodes if node.is_active}

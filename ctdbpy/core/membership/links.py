@@ -8,15 +8,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from ctdbpy.core import inputs
 from ctdbpy.core.effects import Connect, Disconnect, LogLevel, ReadNodes, SendKeepalive
-from ctdbpy.core.inputs import (
-    HeartbeatsBlocked,
-    KeepaliveArrived,
-    MtuFaultChanged,
-    NodesRead,
-    PeerState,
-    PeerStateChanged,
-)
+from ctdbpy.core.inputs import PeerState
 from ctdbpy.core.membership.flap_damping import FlapDamping
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.model.node_history import FLAGS
@@ -42,7 +36,7 @@ class PeerLinks:
         self._flap_damping = flap_damping
         self._routing = routing
         self._keepalive_s: float | None = None
-        self._reads: PendingRequests[NodesRead] = PendingRequests()
+        self._reads: PendingRequests[inputs.NodesRead] = PendingRequests()
         #: By pnn: number of packets at the last check, and for how many intervals it has not changed.
         self._packet_counts: dict[int, tuple[int, int]] = {}
         #: Nodes that were refused because they run another version.
@@ -119,7 +113,7 @@ class PeerLinks:
         state = self._state
         return state.is_recovering and state.membership.map_is_new and pnn not in state.membership.members
 
-    def on_peer_state(self, event: PeerStateChanged) -> str:
+    def on_peer_state(self, event: inputs.PeerStateChanged) -> str:
         """The guard reports a new state of a node. Returns why the link to it has to be closed, or ""."""
         state = self._state
         node = state.peer(event.pnn)
@@ -140,7 +134,7 @@ class PeerLinks:
             return ""
         return f"it is {event.state.value}: {event.text}"
 
-    def on_heartbeats_blocked(self, event: HeartbeatsBlocked) -> None:
+    def on_heartbeats_blocked(self, event: inputs.HeartbeatsBlocked) -> None:
         """UDP heartbeats of a node are blocked, or arrive again."""
         state = self._state
         port = f"UDP port {event.port}"
@@ -175,7 +169,7 @@ class PeerLinks:
 
     # -- large packets ------------------------------------------------------------------------------
 
-    def on_mtu_fault(self, event: MtuFaultChanged) -> None:
+    def on_mtu_fault(self, event: inputs.MtuFaultChanged) -> None:
         """Large packets between a node and this one are lost, or pass again."""
         state, pnn, faults = self._state, event.pnn, self._state.liveness.mtu_faults
         node = state.peer(pnn)
@@ -238,7 +232,7 @@ class PeerLinks:
         self._send_keepalive(pnn)
         return True
 
-    def on_keepalive(self, keepalive: KeepaliveArrived) -> str:
+    def on_keepalive(self, keepalive: inputs.KeepaliveArrived) -> str:
         """Check a node's version. Returns why its link is refused, or "".
 
         A node of another version might answer in unknown ways. Upstream's daemon exits if the other
@@ -276,17 +270,17 @@ class PeerLinks:
         state = self._state
         state.emit(SendKeepalive(pnn, int(state.now_s - state.started_s)))
 
-    def read_file(self, *, is_reload: bool = True) -> Promise[NodesRead]:
+    def read_file(self, *, is_reload: bool = True) -> Promise[inputs.NodesRead]:
         """Ask for the nodes file to be read; the promise gives what is in it."""
         read_id, promise = self._reads.new()
         self._state.emit(ReadNodes(read_id, is_reload))
         return promise
 
-    def on_file_read(self, read: NodesRead) -> None:
+    def on_file_read(self, read: inputs.NodesRead) -> None:
         """The nodes file was read, or could not be: resolve the promise of `read_file`."""
         self._reads.resolve(read.read_id, read)
 
-    def reload(self, read: NodesRead) -> str:
+    def reload(self, read: inputs.NodesRead) -> str:
         """Use a new nodes file: connect to new nodes, disconnect removed ones. Returns an error, or ""."""
         state, nodes = self._state, read.nodes
         numbers = [node.pnn for node in nodes]
@@ -304,7 +298,7 @@ class PeerLinks:
                 self.link_down(pnn, "it was removed from the nodes file")
                 state.emit(Disconnect(pnn, "it was removed from the nodes file", forget=True))
                 self._refused.discard(pnn)
-                self.on_mtu_fault(MtuFaultChanged(pnn, None))
+                self.on_mtu_fault(inputs.MtuFaultChanged(pnn, None))
         state.rebuild_nodes(nodes, read.quorum or state.configured_rule.quorum)
         state.has_fence_devices = (
             state.has_fence_devices if read.has_fence_devices is None else read.has_fence_devices
