@@ -15,14 +15,13 @@ from ctdbpy.core.components import Components
 from ctdbpy.core.controls import QUIET, TABLE, UNDECODED, messages
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.messaging import notify
-from ctdbpy.core.messaging.requests import ControlReply, ControlRequest, refuse
+from ctdbpy.core.messaging.requests import ControlReply, ControlRequest, HandlerResult, refuse
 from ctdbpy.core.ports import RecordEngine
 from ctdbpy.core.records.revokes import revoke
 from ctdbpy.core.state import Client, FreezeState, NodeConfig, State
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.wire.buffers import Buffer
-from ctdbpy.wire.constants import RecoveryMode, RunState
+from ctdbpy.wire.constants import BROADCAST_CONNECTED, RecoveryMode, RunState
 from ctdbpy.wire.controls import CONTROLS, Control, decode_request
 
 #: Inputs that can be dropped if they trigger a bug: other programs send them, or they come again after the
@@ -324,7 +323,8 @@ class Node:
         client = self.state.clients.pop(client_id, None)
         if client is None:
             return
-        notify.send_all(self.state, client)
+        for srvid, data in client.notifications.items():
+            self.state.send_message(BROADCAST_CONNECTED, srvid, data)
         self.components.connections.client_gone(client)
         self.components.traverses.client_gone(client)
         self.components.commits.client_gone(client)
@@ -391,7 +391,7 @@ class Node:
             name = f"control {control.opcode}"
             self.components.runner.spawn(name, self._serve_later(request, answer))
 
-    def _handle(self, request: ControlRequest) -> ControlReply | Coroutine[Any, Any, ControlReply]:
+    def _handle(self, request: ControlRequest) -> HandlerResult:
         try:
             opcode = Control(request.control.opcode)
         except ValueError:

@@ -159,6 +159,7 @@ class Client:
     pid: int
     uid: int
     program: str = ""
+    #: By srvid: messages that all nodes get when this client disconnects (docs/reference 7.18).
     notifications: dict[int, bytes] = field(default_factory=dict)
     connections: list[Connection] = field(default_factory=list)
     #: By database: how many persistent updates of the old kind this client has open.

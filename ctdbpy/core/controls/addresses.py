@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine
 from typing import Any
 
 from ctdbpy.core.components import Components
@@ -12,7 +12,7 @@ from ctdbpy.core.effects import AnnounceAddress, LogLevel
 from ctdbpy.core.failover.addresses import ADDRESS_REFUSED, IN_RECOVERY
 from ctdbpy.core.failover.table import AddressEntry
 from ctdbpy.core.inputs import PublicAddressEntry
-from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
+from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, HandlerResult, refuse
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import ControlFlag, RunState
 from ctdbpy.wire.controls import Control
@@ -59,11 +59,9 @@ async def _check_health(components: Components, _request: ControlRequest, _value
 
 def _get_public_ip_info(components: Components, _request: ControlRequest, address: SockAddr) -> ControlReply:
     entry = _find(components, address)
-    return (
-        _refuse_unknown(address)
-        if entry is None
-        else ControlReply(data=components.addresses.table.info(entry).pack())
-    )
+    if entry is None:
+        return _refuse_unknown(address)
+    return ControlReply(data=components.addresses.table.info(entry).pack())
 
 
 def _get_ifaces(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
@@ -103,9 +101,7 @@ async def _reload_ips(components: Components, _request: ControlRequest, _value: 
 # -- moving addresses -----------------------------------------------------------------------------------
 
 
-def _takeover(
-    components: Components, request: ControlRequest, args: PublicIp
-) -> ControlReply | Coroutine[Any, Any, ControlReply]:
+def _takeover(components: Components, request: ControlRequest, args: PublicIp) -> HandlerResult:
     state = components.state
     if args.pnn != state.pnn:
         return refuse(f"this is node {state.pnn}, not {args.pnn}")
@@ -134,9 +130,7 @@ async def _take_for_client(components: Components, entry: AddressEntry, requeste
     return error
 
 
-def _release(
-    components: Components, _request: ControlRequest, args: PublicIp
-) -> ControlReply | Coroutine[Any, Any, ControlReply]:
+def _release(components: Components, _request: ControlRequest, args: PublicIp) -> HandlerResult:
     entry = _find(components, args.address)
     if entry is None:
         # This node does not know the address, so it does not have it.
@@ -148,9 +142,7 @@ async def _reply_when_done(work: Coroutine[Any, Any, str]) -> ControlReply:
     return _to_reply(await work)
 
 
-def _start_reallocate(
-    components: Components, _request: ControlRequest, _value: None
-) -> ControlReply | Coroutine[Any, Any, ControlReply]:
+def _start_reallocate(components: Components, _request: ControlRequest, _value: None) -> HandlerResult:
     """Addresses are about to move: run the event `startipreallocate`.
 
     The leader waits for the scripts only if `scripts first` is set.
@@ -207,36 +199,35 @@ def _gratuitous_arp(components: Components, _request: ControlRequest, args: Addr
 # -- connections --------------------------------------------------------------------------------------------
 
 
-def _with_connection(action: Callable[[Components, ControlRequest, Connection], str]) -> Handler:
-    def handle(components: Components, request: ControlRequest, connection: Connection) -> ControlReply:
-        return _to_reply(action(components, request, connection))
-
-    return handle
-
-
-def _tcp_client(components: Components, request: ControlRequest, connection: Connection) -> str:
+def _tcp_client(components: Components, request: ControlRequest, connection: Connection) -> ControlReply:
     assert request.client is not None
-    return components.connections.on_opened(request.client, connection)
+    return _to_reply(components.connections.on_opened(request.client, connection))
 
 
-def _tcp_client_disconnected(components: Components, request: ControlRequest, connection: Connection) -> str:
+def _tcp_client_disconnected(
+    components: Components, request: ControlRequest, connection: Connection
+) -> ControlReply:
     assert request.client is not None
-    return components.connections.on_closed(request.client, connection)
+    return _to_reply(components.connections.on_closed(request.client, connection))
 
 
-def _tcp_client_passed(components: Components, request: ControlRequest, connection: Connection) -> str:
+def _tcp_client_passed(
+    components: Components, request: ControlRequest, connection: Connection
+) -> ControlReply:
     assert request.client is not None
-    return components.connections.on_passed(request.client, connection)
+    return _to_reply(components.connections.on_passed(request.client, connection))
 
 
-def _tcp_add(components: Components, request: ControlRequest, connection: Connection) -> str:
+def _tcp_add(components: Components, request: ControlRequest, connection: Connection) -> ControlReply:
     if request.pnn != components.state.pnn:
-        return components.connections.add_from_peer(connection)
-    return components.connections.add(connection, delayed_update=False)
+        return _to_reply(components.connections.add_from_peer(connection))
+    return _to_reply(components.connections.add(connection, delayed_update=False))
 
 
-def _tcp_add_delayed(components: Components, _request: ControlRequest, connection: Connection) -> str:
-    return components.connections.add(connection, delayed_update=True)
+def _tcp_add_delayed(
+    components: Components, _request: ControlRequest, connection: Connection
+) -> ControlReply:
+    return _to_reply(components.connections.add(connection, delayed_update=True))
 
 
 def _tcp_remove(components: Components, _request: ControlRequest, connection: Connection) -> ControlReply:
@@ -268,11 +259,11 @@ HANDLERS: dict[Control, Handler] = {
     Control.START_IPREALLOCATE: _start_reallocate,
     Control.IPREALLOCATED: _ipreallocated,
     Control.SEND_GRATUITOUS_ARP: _gratuitous_arp,
-    Control.TCP_CLIENT: local_clients_only(_with_connection(_tcp_client)),
-    Control.TCP_CLIENT_DISCONNECTED: local_clients_only(_with_connection(_tcp_client_disconnected)),
-    Control.TCP_CLIENT_PASSED: local_clients_only(_with_connection(_tcp_client_passed)),
-    Control.TCP_ADD: _with_connection(_tcp_add),
-    Control.TCP_ADD_DELAYED_UPDATE: _with_connection(_tcp_add_delayed),
+    Control.TCP_CLIENT: local_clients_only(_tcp_client),
+    Control.TCP_CLIENT_DISCONNECTED: local_clients_only(_tcp_client_disconnected),
+    Control.TCP_CLIENT_PASSED: local_clients_only(_tcp_client_passed),
+    Control.TCP_ADD: _tcp_add,
+    Control.TCP_ADD_DELAYED_UPDATE: _tcp_add_delayed,
     Control.TCP_REMOVE: _tcp_remove,
     Control.GET_TCP_TICKLE_LIST: _get_tickles,
     Control.SET_TCP_TICKLE_LIST: _set_tickles,

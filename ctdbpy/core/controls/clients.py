@@ -3,14 +3,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
-from typing import Any
-
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler, local_clients_only
 from ctdbpy.core.effects import DropClient
-from ctdbpy.core.messaging import notify
-from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
+from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, HandlerResult, refuse
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import EchoData, NotifyData, PidSrvid
 
@@ -54,14 +50,15 @@ def _deregister_srvid(components: Components, request: ControlRequest, _value: N
 
 def _register_notify(_components: Components, request: ControlRequest, args: NotifyData) -> ControlReply:
     assert request.client is not None
-    if notify.register(request.client, args):
-        return OK
-    return refuse(f"a notification for srvid {args.srvid:#x} is already registered")
+    if args.srvid in request.client.notifications:
+        return refuse(f"a notification for srvid {args.srvid:#x} is already registered")
+    request.client.notifications[args.srvid] = args.data
+    return OK
 
 
 def _deregister_notify(_components: Components, request: ControlRequest, srvid: int) -> ControlReply:
     assert request.client is not None
-    if notify.deregister(request.client, srvid):
+    if request.client.notifications.pop(srvid, None) is not None:
         return OK
     return refuse(f"no notification for srvid {srvid:#x} is registered")
 
@@ -80,9 +77,7 @@ def _tunnel_deregister(components: Components, request: ControlRequest, _value: 
     return refuse(f"tunnel {request.control.srvid:#x} is not registered by this client")
 
 
-def _ping(
-    components: Components, request: ControlRequest, _value: None
-) -> ControlReply | Coroutine[Any, Any, ControlReply]:
+def _ping(components: Components, request: ControlRequest, _value: None) -> HandlerResult:
     if request.client is None and components.freezes.has_backlog:
         return _ping_after_pushes(components)
     return ControlReply(len(components.state.clients))

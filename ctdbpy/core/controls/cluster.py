@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler
 from ctdbpy.core.effects import LogLevel, NotifyServiceManager
@@ -202,15 +204,9 @@ def _get_capabilities(components: Components, _request: ControlRequest, _value: 
     return ControlReply(data=U32.pack(components.state.capabilities))
 
 
-def _set_lmaster_role(components: Components, _request: ControlRequest, enabled: int) -> ControlReply:
-    return _set_role(components, Capability.LMASTER, enabled)
-
-
-def _set_leader_role(components: Components, _request: ControlRequest, enabled: int) -> ControlReply:
-    return _set_role(components, Capability.RECMASTER, enabled)
-
-
-def _set_role(components: Components, role: Capability, enabled: int) -> ControlReply:
+def _set_role(
+    role: Capability, components: Components, _request: ControlRequest, enabled: int
+) -> ControlReply:
     state = components.state
     if enabled and state.own.is_remote:
         return refuse(f"only nodes of the main site '{state.sites.main}' can have this role")
@@ -253,8 +249,8 @@ HANDLERS: dict[Control, Handler] = {
     Control.END_RECOVERY: _end_recovery,
     Control.UPTIME: _uptime,
     Control.GET_CAPABILITIES: _get_capabilities,
-    Control.SET_LMASTERROLE: _set_lmaster_role,
-    Control.SET_RECMASTERROLE: _set_leader_role,
+    Control.SET_LMASTERROLE: partial(_set_role, Capability.LMASTER),
+    Control.SET_RECMASTERROLE: partial(_set_role, Capability.RECMASTER),
     Control.GET_RECLOCK_FILE: _get_reclock_file,
     Control.RECD_RECLOCK_LATENCY: _reclock_latency,
     # Upstream's recovery process sends this to show that it is alive. Here the daemon itself does its work.

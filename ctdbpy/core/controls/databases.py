@@ -3,13 +3,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Final
 
 from ctdbpy.core.components import Components
-from ctdbpy.core.controls.handlers import Handler, local_clients_only, no_database, with_database
+from ctdbpy.core.controls.handlers import Handler, attached_database, local_clients_only, with_database
 from ctdbpy.core.effects import JobKind, SetHealth
-from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
+from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, HandlerResult, refuse
 from ctdbpy.core.records.commit_numbers import decode_commit_number, read_commit_number
 from ctdbpy.core.state import Database, FreezeState
 from ctdbpy.errors import ProtocolError
@@ -156,42 +156,29 @@ async def _get_seqnum(components: Components, _request: ControlRequest, database
     number = await read_commit_number(components.state, components.runner, database)
     if number is not None:
         return ControlReply(data=U64.pack(number))
-    if database.db_id not in components.state.databases:
-        return no_database(database.db_id)
+    attached_database(components, database.db_id)  # It may have been detached meanwhile.
     return refuse(f"cannot read {database.name!r}: its sequence number stays locked")
 
 
 # -- persistent databases -------------------------------------------------------------------------
 
 
-def _commit(
-    components: Components, request: ControlRequest, data: bytes
-) -> ControlReply | Coroutine[Any, Any, ControlReply]:
+def _commit(components: Components, request: ControlRequest, data: bytes) -> HandlerResult:
     assert request.client is not None
     db_id = _parse_buffer_header(data)[0]
-    database = components.state.databases.get(db_id)
-    if database is None:
-        return no_database(db_id)
+    database = attached_database(components, db_id)
     return components.commits.commit(request.client, database, data)
 
 
-def _commit_here(
-    components: Components, request: ControlRequest, data: bytes
-) -> ControlReply | Coroutine[Any, Any, ControlReply]:
+def _commit_here(components: Components, request: ControlRequest, data: bytes) -> HandlerResult:
     db_id = _parse_buffer_header(data)[0]
-    database = components.state.databases.get(db_id)
-    if database is None:
-        return no_database(db_id)
+    database = attached_database(components, db_id)
     return components.commits.commit_for_remote_node(request.pnn, database, data)
 
 
-def _update(
-    components: Components, request: ControlRequest, data: bytes
-) -> ControlReply | Coroutine[Any, Any, ControlReply]:
+def _update(components: Components, request: ControlRequest, data: bytes) -> HandlerResult:
     db_id, count = _parse_buffer_header(data)
-    database = components.state.databases.get(db_id)
-    if database is None:
-        return no_database(db_id)
+    database = attached_database(components, db_id)
     return components.commits.update(database, data, request.control.generation, record_count=count)
 
 
@@ -225,9 +212,7 @@ def _cancel_update(_components: Components, request: ControlRequest, database: D
 
 def _push_record(components: Components, request: ControlRequest, pushed: PushRecord) -> ControlReply:
     """Refuse a push that the record engine has not accepted (`engine.pushes`)."""
-    database = components.state.databases.get(pushed.db_id)
-    if database is None:
-        return no_database(pushed.db_id)
+    database = attached_database(components, pushed.db_id)
     if request.control.destnode in BROADCASTS:
         return OK  # Clients of older releases send the copies themselves, also to their own node.
     reason = "the key is empty" if database.is_volatile else "it is not volatile"
@@ -238,30 +223,23 @@ def _push_record(components: Components, request: ControlRequest, pushed: PushRe
 
 
 def _schedule_deletion(components: Components, _request: ControlRequest, args: KeyData) -> ControlReply:
-    if args.db_id not in components.state.databases:
-        return no_database(args.db_id)
-    components.state.records.schedule_deletion(args.db_id, args.header.pack(), args.key)
+    database = attached_database(components, args.db_id)
+    components.state.records.schedule_deletion(database.db_id, args.header.pack(), args.key)
     return OK
 
 
 def _try_delete(components: Components, _request: ControlRequest, buffer: RecBuffer) -> ControlReply:
-    database = components.state.databases.get(buffer.db_id)
-    return no_database(buffer.db_id) if database is None else components.vacuum.try_delete(buffer, database)
+    return components.vacuum.try_delete(buffer, attached_database(components, buffer.db_id))
 
 
 def _vacuum_fetch(components: Components, _request: ControlRequest, buffer: RecBuffer) -> ControlReply:
-    database = components.state.databases.get(buffer.db_id)
-    if database is None:
-        return no_database(buffer.db_id)
+    database = attached_database(components, buffer.db_id)
     components.vacuum.fetch(buffer, database)
     return OK
 
 
-def _vacuum(
-    components: Components, _request: ControlRequest, args: DbVacuum
-) -> ControlReply | Coroutine[Any, Any, ControlReply]:
-    database = components.state.databases.get(args.db_id)
-    return no_database(args.db_id) if database is None else components.vacuum.run(database, full=args.full)
+def _vacuum(components: Components, _request: ControlRequest, args: DbVacuum) -> HandlerResult:
+    return components.vacuum.run(attached_database(components, args.db_id), full=args.full)
 
 
 HANDLERS: dict[Control, Handler] = {

@@ -3,55 +3,52 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
-from typing import Any
+from collections.abc import Callable
+from functools import partial
 
 from ctdbpy.core.components import Components
-from ctdbpy.core.controls.handlers import Handler, no_database, with_database
+from ctdbpy.core.controls.handlers import Handler, attached_database, with_database
 from ctdbpy.core.membership.profiles import EMPTY_COPIES
-from ctdbpy.core.messaging.requests import ControlReply, ControlRequest, refuse
+from ctdbpy.core.messaging.requests import ControlReply, ControlRequest, HandlerResult, refuse
+from ctdbpy.core.records.freezes import Freezes
 from ctdbpy.core.state import Database
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import EMPTY_COPY
 from ctdbpy.wire.structures import PullDbExt, TransDb
 
-_Result = ControlReply | Coroutine[Any, Any, ControlReply]
 
-
-def _database_handler(action: Callable[[Components, Database], _Result]) -> Handler:
-    def handle(components: Components, _request: ControlRequest, database: Database) -> _Result:
-        return components.freezes.run_in_order(database, lambda: action(components, database))
+def _database_handler(action: Callable[[Freezes, Database], HandlerResult]) -> Handler:
+    def handle(components: Components, _request: ControlRequest, database: Database) -> HandlerResult:
+        return components.freezes.run_in_order(database, lambda: action(components.freezes, database))
 
     return with_database(handle)
 
 
-def _transaction_handler(action: Callable[[Components, Database, int], _Result]) -> Handler:
-    def handle(components: Components, request: ControlRequest, value: TransDb) -> _Result:
+def _transaction_handler(action: Callable[[Freezes, Database, int], HandlerResult]) -> Handler:
+    def handle(components: Components, request: ControlRequest, value: TransDb) -> HandlerResult:
         state = components.state
         if state.own.is_remote and state.is_recovering and request.pnn != state.leader:
             # Requests of a former leader may arrive late over a WAN link.
             return refuse(f"node {request.pnn} does not lead this node")
-        database = components.state.databases.get(value.db_id)
-        if database is None:
-            return no_database(value.db_id)
-        return components.freezes.run_in_order(database, lambda: action(components, database, value.tid))
+        database = attached_database(components, value.db_id)
+        return components.freezes.run_in_order(
+            database, lambda: action(components.freezes, database, value.tid)
+        )
 
     return handle
 
 
 def _transfer_handler(
-    action: Callable[[Components, ControlRequest, Database, PullDbExt], _Result],
+    action: Callable[[Components, ControlRequest, Database, PullDbExt], HandlerResult],
 ) -> Handler:
-    def handle(components: Components, request: ControlRequest, args: PullDbExt) -> _Result:
-        database = components.state.databases.get(args.db_id)
-        if database is None:
-            return no_database(args.db_id)
+    def handle(components: Components, request: ControlRequest, args: PullDbExt) -> HandlerResult:
+        database = attached_database(components, args.db_id)
         return components.freezes.run_in_order(database, lambda: action(components, request, database, args))
 
     return handle
 
 
-def _freeze_all(components: Components, _request: ControlRequest, _value: None) -> _Result:
+def _freeze_all(components: Components, _request: ControlRequest, _value: None) -> HandlerResult:
     return components.freezes.freeze_all()
 
 
@@ -73,7 +70,7 @@ async def _freeze(components: Components, request: ControlRequest, database: Dat
     return reply
 
 
-def _thaw(components: Components, _request: ControlRequest, database: Database) -> _Result:
+def _thaw(components: Components, _request: ControlRequest, database: Database) -> HandlerResult:
     generation = components.state.generation
     return components.freezes.run_in_order(database, lambda: _thaw_if_safe(components, database, generation))
 
@@ -106,62 +103,40 @@ async def _thaw_if_safe(components: Components, database: Database, generation: 
     return refuse(f"cannot thaw {database.name!r}: {reason}")
 
 
-def _begin(components: Components, request: ControlRequest, value: TransDb) -> _Result:
+def _begin(components: Components, request: ControlRequest, value: TransDb) -> HandlerResult:
     by_client = request.client is not None or bool(request.control.client_id)
-
-    def begin(components: Components, database: Database, transaction: int) -> _Result:
-        return components.freezes.begin(database, transaction, by_client=by_client)
-
-    return _transaction_handler(begin)(components, request, value)
+    return _transaction_handler(partial(Freezes.begin, by_client=by_client))(components, request, value)
 
 
-def _commit(components: Components, database: Database, transaction: int) -> _Result:
-    return components.freezes.commit(database, transaction)
-
-
-def _keep_empty(components: Components, database: Database, generation: int) -> _Result:
-    return components.freezes.keep_empty(database, generation)
-
-
-def _wipe(components: Components, database: Database, transaction: int) -> _Result:
-    return components.freezes.wipe(database, transaction)
-
-
-def _cancel(components: Components, database: Database) -> _Result:
-    return components.freezes.cancel(database)
-
-
-def _pull(components: Components, request: ControlRequest, database: Database, args: PullDbExt) -> _Result:
+def _pull(
+    components: Components, request: ControlRequest, database: Database, args: PullDbExt
+) -> HandlerResult:
     return components.freezes.pull(database, args.lmaster, request.pnn, args.srvid)
 
 
 def _pull_inactive_copy(
     components: Components, request: ControlRequest, database: Database, args: PullDbExt
-) -> _Result:
+) -> HandlerResult:
     return components.freezes.pull_inactive_copy(database, args.lmaster, request.pnn, args.srvid)
 
 
 def _push_start(
     components: Components, _request: ControlRequest, database: Database, args: PullDbExt
-) -> _Result:
+) -> HandlerResult:
     return components.freezes.push_start(database, args.srvid)
-
-
-def _push_confirm(components: Components, database: Database) -> _Result:
-    return components.freezes.push_confirm(database)
 
 
 HANDLERS: dict[Control, Handler] = {
     Control.FREEZE: _freeze_all,
     Control.DB_FREEZE: with_database(_freeze),
-    Control.KEEP_EMPTY: _transaction_handler(_keep_empty),
+    Control.KEEP_EMPTY: _transaction_handler(Freezes.keep_empty),
     Control.DB_THAW: with_database(_thaw),
     Control.DB_TRANSACTION_START: _begin,
-    Control.DB_TRANSACTION_COMMIT: _transaction_handler(_commit),
-    Control.DB_TRANSACTION_CANCEL: _database_handler(_cancel),
-    Control.WIPE_DATABASE: _transaction_handler(_wipe),
+    Control.DB_TRANSACTION_COMMIT: _transaction_handler(Freezes.commit),
+    Control.DB_TRANSACTION_CANCEL: _database_handler(Freezes.cancel),
+    Control.WIPE_DATABASE: _transaction_handler(Freezes.wipe),
     Control.DB_PULL: _transfer_handler(_pull),
     Control.PULL_LEFT_COPY: _transfer_handler(_pull_inactive_copy),
     Control.DB_PUSH_START: _transfer_handler(_push_start),
-    Control.DB_PUSH_CONFIRM: _database_handler(_push_confirm),
+    Control.DB_PUSH_CONFIRM: _database_handler(Freezes.push_confirm),
 }

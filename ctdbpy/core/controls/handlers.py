@@ -3,20 +3,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from typing import Any
 
 from ctdbpy.core.components import Components
-from ctdbpy.core.messaging.requests import ControlReply, ControlRequest, refuse
+from ctdbpy.core.messaging.requests import ControlRequest, HandlerResult, refuse
 from ctdbpy.core.state import Database
+from ctdbpy.errors import StoreError
 
 #: The last argument is the request's data, decoded by `wire.controls.decode_request`; None if it has no data.
-Handler = Callable[[Components, ControlRequest, Any], ControlReply | Coroutine[Any, Any, ControlReply]]
+Handler = Callable[[Components, ControlRequest, Any], HandlerResult]
 
 
-def no_database(db_id: int) -> ControlReply:
-    """The reply if the database is not attached."""
-    return refuse(f"no database {db_id:#010x} is attached")
+def attached_database(components: Components, db_id: int) -> Database:
+    """The database with this id. Raises StoreError, which refuses the control, if it is not attached."""
+    if db_id not in components.state.databases:
+        raise StoreError(f"no database {db_id:#010x} is attached")
+    return components.state.databases[db_id]
 
 
 def with_database(action: Callable[[Components, ControlRequest, Database], Any]) -> Handler:
@@ -26,8 +29,7 @@ def with_database(action: Callable[[Components, ControlRequest, Database], Any])
     """
 
     def handle(components: Components, request: ControlRequest, db_id: int) -> Any:
-        database = components.state.databases.get(db_id)
-        return no_database(db_id) if database is None else action(components, request, database)
+        return action(components, request, attached_database(components, db_id))
 
     return handle
 

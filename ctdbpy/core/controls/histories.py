@@ -7,7 +7,7 @@ Source: docs/decisions/024.
 from __future__ import annotations
 
 from ctdbpy.core.components import Components
-from ctdbpy.core.controls.handlers import Handler, no_database, with_database
+from ctdbpy.core.controls.handlers import Handler, attached_database, with_database
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.inputs import KeptCopiesListed
 from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
@@ -29,9 +29,7 @@ async def _get_copy(components: Components, _request: ControlRequest, database: 
 
 
 async def _set_history(components: Components, _request: ControlRequest, args: DbHistory) -> ControlReply:
-    database = components.state.databases.get(args.db_id)
-    if database is None:
-        return no_database(args.db_id)
+    database = attached_database(components, args.db_id)
 
     def announce() -> ControlReply:
         if database.is_volatile or database.transaction is None or not args.history.epochs:

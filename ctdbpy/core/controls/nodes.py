@@ -32,30 +32,13 @@ def _modify_flags(components: Components, request: ControlRequest, change: NodeF
     return OK if components.flags.modify(change, request.pnn) else refuse(f"there is no node {change.pnn}")
 
 
-def _stop(components: Components, request: ControlRequest, _value: None) -> ControlReply:
-    components.flags.change_own(
-        NodeFlag.STOPPED, _NO_FLAGS, f"stopped: {components.flag_reasons.pop_attribution(request)}"
-    )
-    return OK
+def _change_flags(verb: str, *, add: NodeFlag = _NO_FLAGS, remove: NodeFlag = _NO_FLAGS) -> Handler:
+    def handle(components: Components, request: ControlRequest, _value: None) -> ControlReply:
+        requester = components.flag_reasons.pop_attribution(request)
+        components.flags.change_own(add, remove, f"{verb}: {requester}")
+        return OK
 
-
-def _continue(components: Components, request: ControlRequest, _value: None) -> ControlReply:
-    components.flags.change_own(
-        _NO_FLAGS, NodeFlag.STOPPED, f"continued: {components.flag_reasons.pop_attribution(request)}"
-    )
-    return OK
-
-
-def _disable(components: Components, request: ControlRequest, _value: None) -> ControlReply:
-    reason = f"disabled: {components.flag_reasons.pop_attribution(request)}"
-    components.flags.change_own(NodeFlag.PERMANENTLY_DISABLED, _NO_FLAGS, reason)
-    return OK
-
-
-def _enable(components: Components, request: ControlRequest, _value: None) -> ControlReply:
-    reason = f"enabled: {components.flag_reasons.pop_attribution(request)}"
-    components.flags.change_own(_NO_FLAGS, NodeFlag.PERMANENTLY_DISABLED, reason)
-    return OK
+    return handle
 
 
 def _set_ban(components: Components, request: ControlRequest, ban: BanState) -> ControlReply:
@@ -99,10 +82,10 @@ async def _get_nodes_file(components: Components, _request: ControlRequest, _val
 HANDLERS: dict[Control, Handler] = {
     Control.GET_NODEMAP: _get_nodemap,
     Control.MODIFY_FLAGS: _modify_flags,
-    Control.STOP_NODE: _stop,
-    Control.CONTINUE_NODE: _continue,
-    Control.DISABLE_NODE: _disable,
-    Control.ENABLE_NODE: _enable,
+    Control.STOP_NODE: _change_flags("stopped", add=NodeFlag.STOPPED),
+    Control.CONTINUE_NODE: _change_flags("continued", remove=NodeFlag.STOPPED),
+    Control.DISABLE_NODE: _change_flags("disabled", add=NodeFlag.PERMANENTLY_DISABLED),
+    Control.ENABLE_NODE: _change_flags("enabled", remove=NodeFlag.PERMANENTLY_DISABLED),
     Control.SET_BAN_STATE: _set_ban,
     Control.GET_BAN_STATE: _get_ban,
     Control.RELOAD_NODES_FILE: _reload,

@@ -4,47 +4,37 @@
 from __future__ import annotations
 
 from ctdbpy.core.components import Components
-from ctdbpy.core.controls.handlers import Handler, local_clients_only, no_database
+from ctdbpy.core.controls.handlers import Handler, attached_database, local_clients_only
 from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import TraverseAll, TraverseAllExt, TraverseStart, TraverseStartExt
 
 
-def _start(components: Components, request: ControlRequest, start: TraverseStart) -> ControlReply:
-    return _begin(components, request, start, False)
-
-
 def _start_ext(components: Components, request: ControlRequest, args: TraverseStartExt) -> ControlReply:
     start = TraverseStart(args.db_id, args.reqid, args.srvid)
-    return _begin(components, request, start, args.with_empty)
+    return _start(components, request, start, args.with_empty)
 
 
-def _begin(
-    components: Components, request: ControlRequest, start: TraverseStart, with_empty: bool
+def _start(
+    components: Components, request: ControlRequest, start: TraverseStart, with_empty: bool = False
 ) -> ControlReply:
     assert request.client is not None
-    database = components.state.databases.get(start.db_id)
-    if database is None:
-        return no_database(start.db_id)
+    database = attached_database(components, start.db_id)
     if database.unhealthy and not components.state.tunables.allow_unhealthy_db_read:
         return refuse(f"{database.name!r} is unhealthy: {database.unhealthy}")
     components.traverses.start(request.client, database, start, with_empty)
     return OK
 
 
-def _traverse_all(components: Components, _request: ControlRequest, args: TraverseAll) -> ControlReply:
-    return _serve(components, args, False)
-
-
-def _traverse_all_ext(components: Components, _request: ControlRequest, args: TraverseAllExt) -> ControlReply:
+def _traverse_all_ext(components: Components, request: ControlRequest, args: TraverseAllExt) -> ControlReply:
     plain = TraverseAll(args.db_id, args.reqid, args.pnn, args.client_reqid, args.srvid)
-    return _serve(components, plain, args.with_empty)
+    return _traverse_all(components, request, plain, args.with_empty)
 
 
-def _serve(components: Components, args: TraverseAll, with_empty: bool) -> ControlReply:
-    database = components.state.databases.get(args.db_id)
-    if database is None:
-        return no_database(args.db_id)
+def _traverse_all(
+    components: Components, _request: ControlRequest, args: TraverseAll, with_empty: bool = False
+) -> ControlReply:
+    database = attached_database(components, args.db_id)
     if components.state.peer(args.pnn) is None:
         return refuse(f"there is no node {args.pnn}")
     if database.unhealthy and not components.state.tunables.allow_unhealthy_db_read:

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Routes controls between clients and nodes, and sends messages for clients that have disconnected."""
+"""Routes controls between clients and nodes."""

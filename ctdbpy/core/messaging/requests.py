@@ -3,8 +3,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Coroutine
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 from ctdbpy.core.state import Client
 from ctdbpy.wire.packets import ReqControl
@@ -27,6 +28,8 @@ class ControlReply:
 
 
 OK: Final = ControlReply()
+#: A reply, or a procedure that returns it later.
+HandlerResult = ControlReply | Coroutine[Any, Any, ControlReply]
 
 
 def refuse(reason: str, status: int = FAILED) -> ControlReply:

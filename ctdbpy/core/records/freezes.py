@@ -17,7 +17,7 @@ from typing import Any, Final
 from ctdbpy.core.effects import HoldJob, JobKind, LogLevel, SetHealth, Unlisten
 from ctdbpy.core.inputs import SessionLost
 from ctdbpy.core.jobs import Job, JobResult, Jobs
-from ctdbpy.core.messaging.requests import OK, ControlReply, refuse
+from ctdbpy.core.messaging.requests import OK, ControlReply, HandlerResult, refuse
 from ctdbpy.core.procedures import Procedure, Promise, Runner
 from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.records.lock_holders import FreezeBlockers
@@ -104,9 +104,7 @@ class Freezes:
                     database.is_invalid = database.is_volatile
                     self._runner.spawn("freeze", self.freeze(database))
 
-    async def run_in_order(
-        self, database: Database, action: Callable[[], ControlReply | Coroutine[Any, Any, ControlReply]]
-    ) -> ControlReply:
+    async def run_in_order(self, database: Database, action: Callable[[], HandlerResult]) -> ControlReply:
         """Run an operation on a database after all that were requested before.
 
         A ctdbpy leader pipelines requests that depend on each other.
