@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
-from ctdbpy.core.effects import Effect, Listen, Log, LogLevel, SendMessage
+from ctdbpy.core.effects import Effect, Listen, Log, LogLevel, SendMessage, Unlisten
 from ctdbpy.core.inputs import NodesFileEntry, PeerState, PublicAddressEntry
 from ctdbpy.core.model import facts
 from ctdbpy.core.model.node_history import NodeHistory
@@ -570,9 +570,10 @@ class State:
         self._listeners[srvid] = handler
         self.effects.append(Listen(srvid))
 
-    def unlisten(self, srvid: int) -> Callable[[int, bytes], None] | None:
-        """Remove the handler for this srvid and return it. The caller emits `Unlisten` if it is needed."""
-        return self._listeners.pop(srvid, None)
+    def unlisten(self, srvid: int) -> None:
+        """Stop receiving messages for this srvid."""
+        self._listeners.pop(srvid, None)
+        self.effects.append(Unlisten(srvid))
 
     def listener(self, srvid: int) -> Callable[[int, bytes], None] | None:
         """The handler of messages for this srvid, None if there is none."""

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.core.deadlines import earliest
-from ctdbpy.core.effects import LogLevel, Unlisten
+from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.health_comparison import HealthComparison
 from ctdbpy.core.failover.placements import PlacementReasons
 from ctdbpy.core.failover.takeover_run import TakeoverRun
@@ -172,7 +172,6 @@ class Takeovers:
             answer.when_done(lambda again=again: again.resolve(True))  # type: ignore[misc]
             await self._runner.with_timeout(again, HAND_OVER_RETRY_S, False)
         state.unlisten(srvid)
-        state.emit(Unlisten(srvid))
         if answer.done and state.config.shutdown_extra_s:
             await self._runner.sleep(state.config.shutdown_extra_s)
 

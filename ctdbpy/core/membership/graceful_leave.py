@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ctdbpy.core.effects import LogLevel, Unlisten
+from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.membership.flags import Flags
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
@@ -62,7 +62,6 @@ class GracefulLeave:
                     return
         finally:
             state.unlisten(SRVID_RECONFIGURE)
-            state.emit(Unlisten(SRVID_RECONFIGURE))
 
     def _has_successors(self) -> bool:
         return any(node.is_active for node in self._state.main_others())

@@ -14,7 +14,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from ctdbpy.core.effects import HoldJob, JobKind, LogLevel, SetHealth, Unlisten
+from ctdbpy.core.effects import HoldJob, JobKind, LogLevel, SetHealth
 from ctdbpy.core.inputs import SessionLost
 from ctdbpy.core.jobs import Job, JobResult, Jobs
 from ctdbpy.core.messaging.requests import OK, ControlReply, HandlerResult, refuse
@@ -325,7 +325,6 @@ class Freezes:
             outcome = await job.ended
         finally:
             state.unlisten(pace)
-            state.emit(Unlisten(pace))
         if not outcome.is_good or len(outcome.data) != _U32.size:
             return refuse(f"cannot pull {database.name!r}: {outcome.error}")
         return ControlReply(data=outcome.data)
@@ -475,7 +474,6 @@ class Freezes:
         push = self._pushes.pop(database.db_id, None)
         if push is not None:
             self._state.unlisten(push.srvid)
-            self._state.emit(Unlisten(push.srvid))
 
     def _update_health(self, database: Database, *, is_filled: bool) -> None:
         """A recovery has replaced the records. The database is healthy if it got any, or a node is healthy.

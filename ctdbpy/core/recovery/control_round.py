@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Final, TypeVar
 
-from ctdbpy.core.effects import Unlisten
 from ctdbpy.core.messaging.requests import ControlReply, refuse
 from ctdbpy.core.messaging.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
@@ -125,15 +124,9 @@ class ControlRound:
 
     def listen(self, handler: Callable[[int, bytes], None]) -> int:
         """Receive messages for a new srvid, and return that."""
-        self._last_srvid += 1
-        srvid = srvid_of_recovery(self._first_srvid + self._last_srvid)
+        srvid = self.new_srvid()
         self.state.listen(srvid, handler)
         return srvid
-
-    def unlisten(self, srvid: int) -> None:
-        """Stop receiving messages for this srvid."""
-        self.state.unlisten(srvid)
-        self.state.emit(Unlisten(srvid))
 
     def new_srvid(self) -> int:
         """A new srvid, on which other nodes will receive messages."""

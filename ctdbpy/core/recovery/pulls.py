@@ -187,7 +187,7 @@ class CopyPull:
     def close(self) -> None:
         """Stop receiving records."""
         self._table.pulls.remove(self)
-        self._controls.unlisten(self._srvid)
+        self._controls.state.unlisten(self._srvid)
 
     def pace(self, command: bytes) -> None:
         """Tell the node to pause or resume sending. ctdbd ignores this."""

@@ -67,7 +67,7 @@ async def fetch(controls: ControlRound, routing: ControlRouter, pnn: int) -> Rem
             if size == before and not answer.done:
                 raise RecoveryError(f"it has sent nothing for {timeout_s:g} s")
     finally:
-        controls.unlisten(srvid)
+        controls.state.unlisten(srvid)
     reply = answer.result()
     if not reply.is_good:
         raise RecoveryError(reply.error or f"status {reply.status}")

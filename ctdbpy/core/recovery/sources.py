@@ -134,7 +134,7 @@ class SourceSelector:
             request = PullDbExt(db_id, LMASTER_ANY, srvid).pack()
             reply = (await controls.call_all([pnn], Control.DB_PULL, request))[pnn]
         finally:
-            controls.unlisten(srvid)
+            controls.state.unlisten(srvid)
         if size > BYTES_MAX:
             return b""
         if count != (expected := decode_reply(U32, reply, "its number of records", pnn)):
