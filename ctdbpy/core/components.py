@@ -41,7 +41,7 @@ from ctdbpy.core.membership.graceful_leave import GracefulLeave
 from ctdbpy.core.membership.lease import NodeLease
 from ctdbpy.core.membership.links import PeerLinks
 from ctdbpy.core.membership.notifications import MembershipNotifier
-from ctdbpy.core.membership.profiles import EARLY_COMMITS, HEALTH_CHECKS, NodeProfiles
+from ctdbpy.core.membership.profiles import NodeProfiles
 from ctdbpy.core.membership.quorum_config import QuorumStore
 from ctdbpy.core.membership.rejected_heartbeats import RejectedHeartbeats
 from ctdbpy.core.messaging.routing import ControlRouter
@@ -129,7 +129,6 @@ class Components:
             self.histories,
             self.remote_commits,
             self.early_serving,
-            lambda pnn: self.profiles.has_feature(pnn, EARLY_COMMITS),
         )
         self.reclaims = RecordReclaimer(state, self.runner, self.jobs)
         self.seqnums = Seqnums(state, self.routing)
@@ -151,7 +150,6 @@ class Components:
             lambda pnn, why: self.bans.add_credits(pnn, self.bans.severe_credits, why),
             self.placement_reasons,
             self.home_nodes.read,
-            lambda pnn: self.profiles.has_feature(pnn, HEALTH_CHECKS),
         )
         self.notifications = MembershipNotifier(state)
         self.statistics_collector = StatisticsCollector(state)

@@ -388,6 +388,11 @@ class State:
         """The node with this number, deleted ones included."""
         return self.nodes[pnn] if pnn < len(self.nodes) else None
 
+    def has_feature(self, pnn: int, feature: str) -> bool:
+        """True if this node knows that node `pnn` has the feature."""
+        profile = self.profiles.get(pnn)
+        return profile is not None and feature in profile.features
+
     def others(self) -> tuple[Peer, ...]:
         """All configured nodes but this one."""
         return self._others

@@ -30,7 +30,6 @@ from ctdbpy.core.membership.flap_damping import FlapDamping
 from ctdbpy.core.membership.graceful_leave import GracefulLeave
 from ctdbpy.core.membership.lease import NodeLease
 from ctdbpy.core.membership.links import PeerLinks
-from ctdbpy.core.membership.profiles import NodeProfiles
 from ctdbpy.core.messaging.requests import OK, ControlReply
 from ctdbpy.core.model.facts import LockFacts, Membership
 from ctdbpy.core.model.policies import Policy
@@ -200,7 +199,7 @@ def calls_wait_for_the_whole_recovery(patch: pytest.MonkeyPatch) -> None:
 
 
 def commits_wait_for_the_whole_recovery(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(NodeProfiles, "has_feature", lambda _self, _pnn, _feature: False)
+    patch.setattr("ctdbpy.core.records.commits.EARLY_COMMITS", "a feature that no node has")
 
 
 def push_leaves_out_a_node(patch: pytest.MonkeyPatch) -> None:

@@ -54,18 +54,12 @@ def _freeze_all(components: Components, _request: ControlRequest, _value: None) 
 
 async def _freeze(components: Components, request: ControlRequest, database: Database) -> ControlReply:
     freezes = components.freezes
-    if request.client is None and not request.control.client_id:
+    by_daemon = request.client is None and not request.control.client_id
+    if by_daemon:
         components.freeze_blockers.freeze_requested(request.control.generation)
     reply = await freezes.run_in_order(database, lambda: freezes.freeze(database))
-    sender = (
-        None if request.control.client_id or request.client else components.state.profiles.get(request.pnn)
-    )
-    if (
-        reply.is_good
-        and freezes.is_empty(database)
-        and sender is not None
-        and EMPTY_COPIES in sender.features
-    ):
+    accepts_empty = by_daemon and components.state.has_feature(request.pnn, EMPTY_COPIES)
+    if reply.is_good and freezes.is_empty(database) and accepts_empty:
         return ControlReply(data=EMPTY_COPY)
     return reply
 

@@ -22,6 +22,7 @@ from typing import Final
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.allocation import AddressState
 from ctdbpy.core.failover.allocation.tables import format_ranges
+from ctdbpy.core.membership.profiles import HEALTH_CHECKS
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Procedure, Promise, Runner
 from ctdbpy.core.state import State
@@ -62,7 +63,7 @@ class _Round:
 class HealthComparison:
     """Compares unhealthy nodes that have addresses with the nodes that could take them.
 
-    supports_check(pnn): True if the node knows CHECK_HEALTH. request_run(): requests a takeover run.
+    request_run(): requests a takeover run.
     """
 
     def __init__(
@@ -70,13 +71,11 @@ class HealthComparison:
         state: State,
         runner: Runner,
         routing: ControlRouter,
-        supports_check: Callable[[int], bool],
         request_run: Callable[[], None],
     ) -> None:
         self._state = state
         self._runner = runner
         self._routing = routing
-        self.supports_check = supports_check
         self._request_run = request_run
         self._round: _Round | None = None
         self._procedure: Procedure[None] | None = None
@@ -158,7 +157,7 @@ class HealthComparison:
         enough: Promise[None] = Promise()
 
         async def poll(pnn: int) -> None:
-            result = await self._check(pnn) if self.supports_check(pnn) else expected[0]
+            result = await self._check(pnn) if self._state.has_feature(pnn, HEALTH_CHECKS) else expected[0]
             is_late = result not in expected
             while result not in expected:
                 await self._runner.sleep(RETRY_S)

@@ -28,6 +28,7 @@ from ctdbpy.core.failover.moves import (
 )
 from ctdbpy.core.failover.placements import PlacementReasons
 from ctdbpy.core.failover.slices import DECODE_COST, REQUEST_COST, SLICE_BUDGET, Slicer
+from ctdbpy.core.membership.profiles import HEALTH_CHECKS
 from ctdbpy.core.messaging.requests import ControlReply
 from ctdbpy.core.messaging.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
@@ -260,7 +261,7 @@ class TakeoverRun:
             return answer
         if not is_unhealthy and len(held) <= sum(ip.pnn == pnn for ip in answer.available):
             return answer
-        if not self._comparison.supports_check(pnn):
+        if not self._state.has_feature(pnn, HEALTH_CHECKS):
             return replace(answer, fallback=held if node.flags or is_unhealthy else ())
         reply = await self._call(pnn, Control.GET_FALLBACK_IPS)
         if reply.error == IN_RECOVERY:

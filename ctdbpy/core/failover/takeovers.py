@@ -65,7 +65,6 @@ class Takeovers:
         blame: Gives ban credits to a node that makes a run fail.
         reasons: Knows the owners of addresses, and records the plan of each run of this node.
         homes: Reads the home nodes of addresses.
-        supports_check: True if a node knows CHECK_HEALTH and GET_FALLBACK_IPS.
     """
 
     def __init__(
@@ -76,14 +75,13 @@ class Takeovers:
         blame: Callable[[int, str], None],
         reasons: PlacementReasons,
         homes: Callable[[], Awaitable[Mapping[str, int]]],
-        supports_check: Callable[[int], bool],
     ) -> None:
         self._state = state
         self._runner = runner
         self._routing = routing
         self._blame = blame
         self._reasons = reasons
-        self._comparison = HealthComparison(state, runner, routing, supports_check, self.schedule)
+        self._comparison = HealthComparison(state, runner, routing, self.schedule)
         self._homes = homes
         self._requests: deque[_Request] = deque()
         self._disabled_since_s = 0.0

@@ -88,11 +88,6 @@ class NodeProfiles:
         """Listen to profiles of other nodes."""
         self._state.listen(SRVID_PROFILES, self._on_profiles)
 
-    def has_feature(self, pnn: int, feature: str) -> bool:
-        """True if this node knows that node `pnn` has the feature."""
-        profile = self._state.profiles.get(pnn)
-        return profile is not None and feature in profile.features
-
     def reconcile(self) -> None:
         """Send the current profile to connected nodes that do not have it yet."""
         state = self._state

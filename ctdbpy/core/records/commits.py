@@ -12,11 +12,11 @@ Source: docs/reference 7.6.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from ctdbpy.core.effects import DropClient, JobKind
 from ctdbpy.core.jobs import JobResult, Jobs
+from ctdbpy.core.membership.profiles import EARLY_COMMITS
 from ctdbpy.core.messaging.requests import OK, ControlReply, refuse
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.ports import RecordLocked
@@ -59,9 +59,7 @@ class Commits:
         histories: Histories,
         remote: RemoteCommits,
         serving: EarlyServing,
-        commits_in_recovery: Callable[[int], bool],
     ) -> None:
-        """commits_in_recovery: whether a node stores commits during a recovery. ctdbd does not."""
         self._state = state
         self._runner = runner
         self._routing = routing
@@ -70,7 +68,6 @@ class Commits:
         self._histories = histories
         self._remote = remote
         self._early_serving = serving
-        self._commits_in_recovery = commits_in_recovery
         #: On a remote node: commits that wait until it is readmitted, or until another commit has ended.
         self._waiters: list[tuple[Database, Promise[None]]] = []
 
@@ -288,7 +285,7 @@ class Commits:
     def _why_not_commit(self, client_id: int, database: Database) -> str:
         if self._state.is_recovering and not (
             self._early_serving.serves(database)
-            and all(map(self._commits_in_recovery, self._state.storing_nodes()))
+            and all(self._state.has_feature(pnn, EARLY_COMMITS) for pnn in self._state.storing_nodes())
         ):
             return _IN_RECOVERY
         if database.is_volatile:

@@ -34,7 +34,7 @@ class PushPolicy:
         # A node that has connected too late for the map would refuse each copy.
         mapped = state.membership.members.union(state.lmasters)
         pnns = tuple(pnn for pnn in nodes if pnn in mapped and pnn != state.pnn)
-        legacy = tuple(pnn for pnn in pnns if not self._has_feature(pnn))
+        legacy = tuple(pnn for pnn in pnns if not state.has_feature(pnn, PERSISTENT_HANDLES))
         if self._targets != (pnns, legacy):
             self._targets = (pnns, legacy)
             state.records.set_push_targets(pnns, legacy)
@@ -49,9 +49,5 @@ class PushPolicy:
         return (
             database.is_persistent
             and database.name.endswith(_BACKUP_SUFFIX)
-            and all(map(self._has_feature, (*state.linked, *state.sites.members)))
+            and all(state.has_feature(pnn, PERSISTENT_HANDLES) for pnn in state.linked | state.sites.members)
         )
-
-    def _has_feature(self, pnn: int) -> bool:
-        profile = self._state.profiles.get(pnn)
-        return profile is not None and PERSISTENT_HANDLES in profile.features

@@ -60,9 +60,7 @@ class Continuity:
             reason = "a recovery went on without this node" if is_later(previous, state.generation) else ""
         state.lease.exclusion_reason = state.lease.exclusion_reason or reason
         self._trusts_lock_value = all(
-            pnn in state.profiles and LOCK_VALUE in state.profiles[pnn].features
-            for pnn in state.connected()
-            if pnn not in state.sites.remote
+            state.has_feature(pnn, LOCK_VALUE) for pnn in state.connected() if pnn not in state.sites.remote
         )
 
     def _last_generation(self, generations: Mapping[int, int]) -> int | None:

@@ -101,9 +101,7 @@ class JointQuorum:
         return [
             pnn
             for pnn in state.connected()
-            if pnn not in state.sites.remote
-            and (profile := state.profiles.get(pnn)) is not None
-            and QUORUM_CONFIGS in profile.features
+            if pnn not in state.sites.remote and state.has_feature(pnn, QUORUM_CONFIGS)
         ]
 
     def _newest(self) -> QuorumConfig:

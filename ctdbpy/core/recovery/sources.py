@@ -39,7 +39,7 @@ _COPY: Final = StructureCodec[Copy](Copy)
 
 def has_histories(state: State, pnn: int) -> bool:
     """False if the node runs ctdbd or an earlier release."""
-    return pnn == state.pnn or (pnn in state.profiles and HISTORIES in state.profiles[pnn].features)
+    return pnn == state.pnn or state.has_feature(pnn, HISTORIES)
 
 
 class SourceSelector:
