@@ -96,7 +96,12 @@ class Components:
         self.flags = Flags(state, self.routing)
         self.graceful_leave = GracefulLeave(state, self.runner, self.routing, self.flags)
         self.health = HealthMonitor(
-            state, self.runner, self.routing, self.events, self.flags.change_own, self._is_releasing
+            state,
+            self.runner,
+            self.routing,
+            self.events,
+            self.flags.change_own,
+            lambda: self.addresses.is_releasing,
         )
         self.profiles = NodeProfiles(state)
         self.keys = ClusterKeys(state, self.runner, self.routing)
@@ -134,7 +139,7 @@ class Components:
         self.seqnums = Seqnums(state, self.routing)
         self.traverses = Traverses(state, self.routing, self.jobs)
         self.vacuum = Vacuum(state, self.runner, self.routing, self.jobs)
-        self.addresses = LocalAddresses(state, self.runner, self.events.run)
+        self.addresses: LocalAddresses = LocalAddresses(state, self.runner, self.events.run)
         self.address_repair = AddressRepair(state, self.runner, self.addresses)
         self.connections = TickleLists(state, self.routing, self.addresses.table)
         self.placement_reasons = PlacementReasons(state)
@@ -235,9 +240,6 @@ class Components:
             self.vacuum,
             self.statistics_collector,
         )
-
-    def _is_releasing(self) -> bool:
-        return self.addresses.is_releasing
 
     async def reload_nodes(self) -> str:
         """Reload the list of nodes from the configuration. Returns an error, or ""."""

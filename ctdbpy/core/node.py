@@ -52,13 +52,8 @@ class Node:
         self._has_joined = False
         #: A bug may have left a change half done, so the facts are checked at the end of the step.
         self._needs_validation = False
-        #: When the first timer is due, as of the last step.
-        self._deadline_s: float | None = None
-
-    @property
-    def deadline_s(self) -> float | None:
-        """When the node needs `TimeElapsed` if no other input comes before. None: no timer is set."""
-        return self._deadline_s
+        #: When the node needs `TimeElapsed` if no other input comes before. None: no timer is set.
+        self.deadline_s: float | None = None
 
     def step(self, now_s: float, event: inputs.Input) -> list[effects.Effect]:
         """Run the timers that are due, then handle one input. Returns the effects, in order.
@@ -81,10 +76,10 @@ class Node:
             self._report_internal_error(_describe_input(event), error)
         has_run = (is_quiet or self._has_started) and self._serve_all()
         if is_quiet and not has_run:
-            self._deadline_s = earliest(self._deadline_s, self.components.routing.deadline_s)
+            self.deadline_s = earliest(self.deadline_s, self.components.routing.deadline_s)
         else:
             self._reconcile()
-            self._deadline_s = self.components.deadline_s
+            self.deadline_s = self.components.deadline_s
         emitted, state.effects = state.effects, []
         if self._needs_validation:
             # If facts contradict each other, this raises AssertionError, and the process exits.
@@ -93,7 +88,7 @@ class Node:
         return emitted
 
     def _is_due(self, now_s: float) -> bool:
-        return self._deadline_s is not None and now_s >= self._deadline_s
+        return self.deadline_s is not None and now_s >= self.deadline_s
 
     def _report_internal_error(self, what: str, error: Exception) -> None:
         self._needs_validation = True

@@ -126,8 +126,3 @@ class Events:
     def on_script_status(self, result: ScriptStatusRead) -> None:
         """Handle the daemon's reply to `script_status`."""
         self._status_requests.resolve(result.request_id, result)
-
-    @property
-    def running(self) -> int:
-        """The number of events that have not ended."""
-        return len(self._running)

@@ -35,7 +35,8 @@ class TickleLists:
         self._state = state
         self._routing = routing
         self._table = table
-        self._update_s: float | None = None
+        #: When changed lists are sent to other nodes.
+        self.deadline_s: float | None = None
         self._change: Promise[None] = Promise()
 
     # -- programs of this node ------------------------------------------------------------------
@@ -220,19 +221,14 @@ class TickleLists:
 
     def reconcile(self) -> None:
         """Schedule the next update if lists have changed."""
-        if self._update_s is None and self._table.unsent_connections:
+        if self.deadline_s is None and self._table.unsent_connections:
             interval_s = max(self._state.tunables.tickle_update_interval, 1)
-            self._update_s = self._state.now_s + interval_s
-
-    @property
-    def deadline_s(self) -> float | None:
-        """When changed lists are sent to other nodes."""
-        return self._update_s
+            self.deadline_s = self._state.now_s + interval_s
 
     def wake(self, now_s: float) -> None:
         """Send the changed lists, if it is time."""
-        if self._update_s is not None and now_s >= self._update_s:
-            self._update_s = None
+        if self.deadline_s is not None and now_s >= self.deadline_s:
+            self.deadline_s = None
             for address in sorted(self._table.unsent_connections):
                 self._send_list(self._table.entries[address])
 

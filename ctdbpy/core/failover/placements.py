@@ -135,11 +135,6 @@ class PlacementReasons:
 
     # -- answers ----------------------------------------------------------------------------------------
 
-    def why(self, address: str) -> str:
-        """Why an address is where it is, "" if no reason is known."""
-        reason = self._reasons.get(address)
-        return reason.text if reason else ""
-
     def owners(self) -> Mapping[str, int]:
         """By address, its owner, if one is known."""
         return {

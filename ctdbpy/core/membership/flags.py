@@ -22,6 +22,7 @@ from ctdbpy.wire.structures import BanState, NodeFlagChange
 #: If no node leads, a node that is banned for flapping ends its ban after this time. By then the others have
 #: normally elected a leader without it.
 LEADERLESS_S: Final = 1.0
+_KNOWN_FLAGS: Final = NodeFlag.INACTIVE | NodeFlag.DISABLED
 
 
 class Flags:
@@ -147,13 +148,3 @@ class Flags:
             )
         else:
             self.ban(0, "the ban is over")
-
-
-_KNOWN_FLAGS = (
-    NodeFlag.DISCONNECTED
-    | NodeFlag.UNHEALTHY
-    | NodeFlag.PERMANENTLY_DISABLED
-    | NodeFlag.BANNED
-    | NodeFlag.DELETED
-    | NodeFlag.STOPPED
-)

@@ -35,7 +35,8 @@ class PeerLinks:
         self._state = state
         self._flap_damping = flap_damping
         self._routing = routing
-        self._keepalive_s: float | None = None
+        #: When the next keepalives are due.
+        self.deadline_s: float | None = None
         self._reads: PendingRequests[inputs.NodesRead] = PendingRequests()
         #: By pnn: number of packets at the last check, and for how many intervals it has not changed.
         self._packet_counts: dict[int, tuple[int, int]] = {}
@@ -310,14 +311,9 @@ class PeerLinks:
         self._arm()
         return ""
 
-    @property
-    def deadline_s(self) -> float | None:
-        """When the next keepalives are due."""
-        return self._keepalive_s
-
     def wake(self, now_s: float) -> None:
         """Send keepalives, and close links on which nothing has arrived for too long."""
-        if self._keepalive_s is None or now_s < self._keepalive_s:
+        if self.deadline_s is None or now_s < self.deadline_s:
             return
         for node in self._state.others():
             if node.is_connected:
@@ -336,4 +332,4 @@ class PeerLinks:
 
     def _arm(self) -> None:
         interval_s = max(self._state.tunables.keepalive_interval, 1)
-        self._keepalive_s = self._state.now_s + interval_s if self._state.others() else None
+        self.deadline_s = self._state.now_s + interval_s if self._state.others() else None

@@ -27,7 +27,8 @@ class QuorumStore:
     def __init__(self, state: State) -> None:
         self._state = state
         self._writes: PendingRequests[str] = PendingRequests()
-        self._retry_s: float | None = None
+        #: When a failed write is repeated.
+        self.deadline_s: float | None = None
 
     def rejection_reason(self, config: QuorumConfig) -> str:
         """Why this node must not accept the quorum config, "" if it may.
@@ -51,7 +52,7 @@ class QuorumStore:
             # Apply it anyway, or the recovery would never end. The missing file matters only if this
             # node restarts before it is written.
             state.log(LogLevel.ERROR, f"cannot write the quorum configuration: {error}; trying again")
-            self._retry_s = state.now_s + RETRY_S
+            self.deadline_s = state.now_s + RETRY_S
         if config != state.quorum_config:
             state.set_quorum_config(config)
             state.log(LogLevel.NOTICE, f"new quorum: to serve, nodes need {config}")
@@ -61,22 +62,17 @@ class QuorumStore:
     def adopt(self, config: QuorumConfig) -> None:
         """Apply a quorum config that is in force already, and write it to disk afterwards."""
         self._state.set_quorum_config(config)
-        self._retry_s = self._state.now_s
+        self.deadline_s = self._state.now_s
 
     def on_stored(self, event: QuorumConfigStored) -> None:
         """A quorum config was written to disk, or could not be."""
         self._writes.resolve(event.request_id, event.error)
 
-    @property
-    def deadline_s(self) -> float | None:
-        """When a failed write is repeated."""
-        return self._retry_s
-
     def wake(self, now_s: float) -> None:
         """Repeat a failed write."""
-        if self._retry_s is not None and now_s >= self._retry_s:
-            self._retry_s = None
-            self._store(self._state.quorum_config).when_done(lambda: None)
+        if self.deadline_s is not None and now_s >= self.deadline_s:
+            self.deadline_s = None
+            self._store(self._state.quorum_config)
 
     def _store(self, config: QuorumConfig) -> Promise[str]:
         request_id, promise = self._writes.new()

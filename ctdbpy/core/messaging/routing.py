@@ -127,27 +127,28 @@ class ControlRouter:
         promise: Promise[ControlReply] = Promise()
         state = self._state
         reqid = self._new_reqid()
-        control = self._build_control(pnn, opcode, data, reqid, srvid, client_id, flags)
         if pnn == state.pnn:
+            control = self._build_control(pnn, opcode, data, reqid, srvid, client_id, flags)
             self._local[reqid] = promise
             self.inbox.append(
                 ControlRequest(control, pnn, state.clients.get(client_id), LocalRequester(reqid))
             )
         else:
-            self._send(pnn, control, reqid, promise.resolve, timeout_s, promise)
+            request = SendControl(pnn, reqid, opcode, srvid, client_id, flags, data)
+            self._send(request, promise.resolve, timeout_s, promise)
         return promise
 
     def send_noreply(
-        self, destnode: int, opcode: Control, data: bytes = b"", *, srvid: int = 0, others_only: bool = False
+        self, destnode: int, opcode: Control, data: bytes = b"", *, others_only: bool = False
     ) -> None:
         """Send a control that needs no answer, to a node or a broadcast address."""
         state = self._state
         for pnn in state.resolve_destination(destnode):
             flags = ControlFlag.NOREPLY
             if pnn != state.pnn:
-                state.emit(SendControl(pnn, 0, opcode, srvid, 0, flags, data))
+                state.emit(SendControl(pnn, 0, opcode, 0, 0, flags, data))
             elif not others_only:
-                control = self._build_control(pnn, opcode, data, 0, srvid, 0, flags)
+                control = self._build_control(pnn, opcode, data, 0, 0, 0, flags)
                 self.inbox.append(ControlRequest(control, pnn, None, None))
 
     def send_reply(self, requester: Requester, reply: ControlReply) -> None:
@@ -192,33 +193,16 @@ class ControlRouter:
         state = self._state
         if pnn == state.pnn:
             self.inbox.append(ControlRequest(control, pnn, client, requester))
-        elif requester is None:
-            peer = state.peer(pnn)
-            if peer is not None and peer.is_connected:
-                state.emit(
-                    SendControl(
-                        pnn,
-                        0,
-                        control.opcode,
-                        control.srvid,
-                        client.client_id,
-                        control.flags,
-                        bytes(control.data),
-                    )
-                )
-        else:
-            reqid = self._new_reqid()
-            forwarded = self._build_control(
-                pnn,
-                control.opcode,
-                bytes(control.data),
-                reqid,
-                control.srvid,
-                client.client_id,
-                control.flags,
-            )
+            return
+        reqid = 0 if requester is None else self._new_reqid()
+        request = SendControl(
+            pnn, reqid, control.opcode, control.srvid, client.client_id, control.flags, bytes(control.data)
+        )
+        if requester is not None:
             on_reply = partial(self._forward_reply, pnn, control.opcode, requester)
-            self._send(pnn, forwarded, reqid, on_reply, None, None)
+            self._send(request, on_reply, None, None)
+        elif pnn in state.linked:
+            state.emit(request)
 
     def _forward_reply(self, pnn: int, opcode: int, requester: Requester, reply: ControlReply) -> None:
         """Give a client the answer of another node.
@@ -235,26 +219,19 @@ class ControlRouter:
 
     def _send(
         self,
-        pnn: int,
-        control: ReqControl,
-        reqid: int,
+        request: SendControl,
         on_reply: Callable[[ControlReply], None],
         timeout_s: float | None,
         promise: Promise[ControlReply] | None,
     ) -> None:
         state = self._state
-        peer = state.peer(pnn)
-        if peer is None or not peer.is_connected:
+        if request.pnn not in state.linked:
             on_reply(refuse(NOT_CONNECTED))
             return
         limit_s = state.tunables.control_timeout if timeout_s is None else timeout_s
-        self._pending[reqid] = _Pending(pnn, control.opcode, on_reply, promise)
-        heapq.heappush(self._deadlines, (state.now_s + limit_s, reqid))
-        state.emit(
-            SendControl(
-                pnn, reqid, control.opcode, control.srvid, control.client_id, control.flags, control.data
-            )
-        )
+        self._pending[request.reqid] = _Pending(request.pnn, request.opcode, on_reply, promise)
+        heapq.heappush(self._deadlines, (state.now_s + limit_s, request.reqid))
+        state.emit(request)
 
     def _build_control(
         self, pnn: int, opcode: int, data: bytes, reqid: int, srvid: int, client_id: int, flags: int

@@ -65,7 +65,8 @@ class Vacuum:
         self._routing = routing
         self._jobs = jobs
         self._due_s: dict[int, float] = {}
-        self._next_due_s: float | None = None
+        #: When the first database is due.
+        self.deadline_s: float | None = None
         self._attaches_seen = 0
         #: Databases that were due, in order. The first one is being vacuumed.
         self._queue: dict[int, None] = {}
@@ -77,11 +78,6 @@ class Vacuum:
         self._fragmented: set[int] = set()
 
     # -- runs -----------------------------------------------------------------------------------
-
-    @property
-    def deadline_s(self) -> float | None:
-        """When the first database is due."""
-        return self._next_due_s
 
     def reconcile(self) -> None:
         """Schedule new databases, forget detached ones, and stop runs that are not allowed any more."""
@@ -103,7 +99,7 @@ class Vacuum:
             self._fast_runs.pop(db_id, None)
             self._fetches.pop(db_id, None)
             self._fragmented.discard(db_id)
-        self._next_due_s = min(self._due_s.values(), default=None)
+        self.deadline_s = min(self._due_s.values(), default=None)
 
     def wake(self, now_s: float) -> None:
         """Start runs for the databases that are due."""
@@ -111,7 +107,7 @@ class Vacuum:
         deadline_s = now_s + self._interval_s * _EARLY_FRACTION
         due = [db_id for db_id, due_s in self._due_s.items() if due_s <= deadline_s]
         self._due_s.update(dict.fromkeys(due, now_s + self._interval_s))
-        self._next_due_s = min(self._due_s.values(), default=None)
+        self.deadline_s = min(self._due_s.values(), default=None)
         if not self._queue:
             self._runner.spawn("vacuum", self._process_queue())
         self._queue.update(dict.fromkeys(due))

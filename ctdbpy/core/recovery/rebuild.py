@@ -19,8 +19,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from types import MappingProxyType
-from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.jobs import Jobs
@@ -47,11 +45,6 @@ ATTACH_CONTROLS = {
     DbFlag.REPLICATED: Control.DB_ATTACH_REPLICATED,
 }
 KIND_FLAGS = DbFlag.PERSISTENT | DbFlag.REPLICATED
-
-_NO_TIMEOUTS: Final[Mapping[int, float]] = MappingProxyType({})
-_NO_GENERATIONS: Final[Mapping[int, Mapping[int, int]]] = MappingProxyType({})
-_NO_REMOTE: Final[Mapping[int, RemoteSnapshot]] = MappingProxyType({})
-_NO_COPIES: Final[Mapping[int, frozenset[int]]] = MappingProxyType({})
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,10 +78,10 @@ class Rebuild(ControlRound):
         histories: Histories,
         nodes: list[int],
         generation: int,
-        generations: Mapping[int, Mapping[int, int]] = _NO_GENERATIONS,
-        timeouts: Mapping[int, float] = _NO_TIMEOUTS,
-        inactive: Mapping[int, frozenset[int]] = _NO_COPIES,
-        remote: Mapping[int, RemoteSnapshot] = _NO_REMOTE,
+        generations: Mapping[int, Mapping[int, int]],
+        timeouts: Mapping[int, float],
+        inactive: Mapping[int, frozenset[int]],
+        remote: Mapping[int, RemoteSnapshot],
     ) -> None:
         super().__init__(state, runner, routing, generation, timeouts)
         self._jobs = jobs

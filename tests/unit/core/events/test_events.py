@@ -40,7 +40,7 @@ def test_each_event_gets_its_own_result(state: State) -> None:
     assert not first.done
     events.on_ended(EventEnded(1, errno.ECANCELED, "gave way"))
     assert first.result().was_cancelled
-    assert events.running == 0
+    assert not events._running
 
 
 @pytest.mark.parametrize("name", [name for name in EVENTS if name not in ("takeip", "releaseip", "updateip")])

@@ -50,8 +50,9 @@ def test_an_address_with_a_home_goes_there_by_the_deterministic_algorithm() -> N
     assert cluster.holders()[ADDRESSES[0]] == [home]
     assert (
         cluster.nodes[turn]
-        .node.components.placement_reasons.why(ADDRESSES[0])
-        .endswith(f"node {home} is its home")
+        .node.components.placement_reasons.report(ADDRESSES[0])
+        .entries[0]
+        .reason.text.endswith(f"node {home} is its home")
     )
     for broken in (HomeNodesRead(0, (), "line 1 is wrong"), None):
         # The home nodes that were read last count.
@@ -509,8 +510,11 @@ def test_the_log_and_the_plan_say_why_addresses_move() -> None:
     lines = [each.text for each in logged if each.level is LogLevel.NOTICE]
     assert any(moved in line and f"node {node} is disabled" in line for line in lines)
     for each in cluster.nodes:
-        assert f"node {node} is disabled" in each.node.components.placement_reasons.why(moved)
-        assert each.node.components.placement_reasons.why("203.0.113.1") == ""
+        assert (
+            f"node {node} is disabled"
+            in each.node.components.placement_reasons.report(moved).entries[0].reason.text
+        )
+        assert each.node.components.placement_reasons.report("203.0.113.1").entries == ()
 
 
 def test_with_failover_disabled_scripts_run_and_nothing_moves() -> None:
