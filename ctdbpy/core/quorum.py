@@ -9,10 +9,11 @@ Source: docs/decisions/011.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from enum import Enum
 from functools import cached_property
+from itertools import groupby
 from typing import Final, Self
 
 #: Feature: the node supports quorum configurations.
@@ -59,7 +60,7 @@ class QuorumRule:
     @property
     def text(self) -> str:
         """The text that is stored and sent, such as `majority 0-2,4`."""
-        return f"{self.quorum.value} {','.join(_ranges(self.members))}"
+        return f"{self.quorum.value} {format_ranges(self.members, ',')}"
 
     @classmethod
     def parse(cls, text: str) -> Self:
@@ -75,7 +76,7 @@ class QuorumRule:
         return cls(Quorum(word), tuple(pnns))
 
     def __str__(self) -> str:
-        nodes = f"node{'s' if len(self.members) > 1 else ''} {', '.join(map(str, self.members))}"
+        nodes = format_nodes(self.members)
         match self.quorum:
             case Quorum.MAJORITY:
                 return f"a majority of {nodes}"
@@ -163,18 +164,23 @@ class QuorumConfig:
         )
 
 
-def _ranges(members: tuple[int, ...]) -> Iterator[str]:
-    first = last = None
-    for pnn in (*members, None):
-        if first is not None and last is not None and pnn != last + 1:
-            yield str(first) if first == last else f"{first}-{last}"
-            first = None
-        first, last = (pnn if first is None else first), pnn
-
-
 def parse_quorum_config(text: str) -> QuorumConfig | None:
     """The quorum config in this text, None if the text is not valid."""
     try:
         return QuorumConfig.parse(text)
     except ValueError:
         return None
+
+
+def format_ranges(numbers: Iterable[int], separator: str = ", ") -> str:
+    """Ascending numbers as text, with consecutive ones as a range: `0-3, 5`."""
+    runs = [
+        [number for _, number in run]
+        for _, run in groupby(enumerate(numbers), key=lambda each: each[1] - each[0])
+    ]
+    return separator.join(str(run[0]) if len(run) == 1 else f"{run[0]}-{run[-1]}" for run in runs)
+
+
+def format_nodes(pnns: Collection[int]) -> str:
+    """`node 1`, or `nodes 1, 2`."""
+    return f"node{'s' if len(pnns) > 1 else ''} {', '.join(map(str, sorted(pnns)))}"

@@ -7,7 +7,7 @@ Source: docs/reference 5.5 (statistics, db_statistics), 7.18.
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import replace
+from dataclasses import fields, replace
 from typing import Any, Final
 
 from ctdbpy.core.state import Database, State
@@ -25,18 +25,8 @@ from ctdbpy.wire.structures import (
 
 HISTORY_LENGTH: Final = 100
 
-_NODE_KINDS: Final = (
-    "req_call",
-    "reply_call",
-    "req_dmaster",
-    "reply_dmaster",
-    "reply_error",
-    "req_message",
-    "req_control",
-    "reply_control",
-    "req_tunnel",
-)
-_CLIENT_KINDS: Final = ("req_call", "req_message", "req_control", "req_tunnel")
+_NODE_KINDS: Final = tuple(each.name for each in fields(NodePackets))
+_CLIENT_KINDS: Final = tuple(each.name for each in fields(ClientPackets))
 #: Cumulative counters. A history interval has their increase, and the last value of all other fields.
 _CUMULATIVE_FIELDS: Final = (
     "client_packets_sent",
@@ -124,7 +114,7 @@ class StatisticsCollector:
             memory_used=memory & _U32,
             max_hop_count=count("max_hop_count"),
             hop_count_bucket=_pad_buckets(buckets.get("hop_count", ())),
-            call_latency=_latency(latencies.get("call")),
+            call_latency=LatencyCounter(*latencies.get("call", ())),
             num_recoveries=state.recoveries - self._recoveries_before,
             start=state.timeval(self._since_s),
             current=state.timeval(state.now_s),
@@ -141,7 +131,7 @@ class StatisticsCollector:
         hot = sorted(records.hot_keys(database.db_id))[-10:]
         return DbStatistics(
             locks=_lock_statistics(counters, latencies, buckets),
-            vacuum=_latency(latencies.get("vacuum")),
+            vacuum=LatencyCounter(*latencies.get("vacuum", ())),
             db_ro_delegations=counters.get("db_ro_delegations", 0) & _U32,
             db_ro_revokes=counters.get("db_ro_revokes", 0) & _U32,
             hop_count_bucket=_pad_buckets(buckets.get("hop_count", ())),
@@ -189,7 +179,7 @@ def _lock_statistics(
         current,
         pending,
         failed,
-        _latency(latencies.get("lock")),
+        LatencyCounter(*latencies.get("lock", ())),
         _pad_buckets(buckets.get("locks", ())),
     )
 
@@ -203,10 +193,6 @@ def _add_sample(before: LatencyCounter, seconds: float) -> LatencyCounter:
     )
 
 
-def _latency(numbers: tuple[int, float, float, float] | None) -> LatencyCounter:
-    return LatencyCounter() if numbers is None else LatencyCounter(*numbers)
-
-
 def _pad_buckets(buckets: tuple[int, ...]) -> tuple[int, ...]:
     return tuple(number & _U32 for number in (*buckets, *(0,) * 16)[:16])
 
@@ -217,21 +203,13 @@ def _difference(before: Statistics, after: Statistics) -> Statistics:
     hops = zip(before.hop_count_bucket, after.hop_count_bucket, strict=True)
     return replace(
         after,
-        **_cumulative_deltas(before, after),
-        node=NodePackets(*(max(_field(after.node, k) - _field(before.node, k), 0) for k in _NODE_KINDS)),
-        client=ClientPackets(
-            *(max(_field(after.client, k) - _field(before.client, k), 0) for k in _CLIENT_KINDS)
-        ),
+        **_increases(before, after, _CUMULATIVE_FIELDS),
+        node=NodePackets(**_increases(before.node, after.node, _NODE_KINDS)),
+        client=ClientPackets(**_increases(before.client, after.client, _CLIENT_KINDS)),
         hop_count_bucket=tuple(max(now - then, 0) for then, now in hops),
         start=before.current,
-        current=after.current,
     )
 
 
-def _cumulative_deltas(before: Statistics, after: Statistics) -> dict[str, Any]:
-    return {name: max(getattr(after, name) - getattr(before, name), 0) for name in _CUMULATIVE_FIELDS}
-
-
-def _field(group: NodePackets | ClientPackets, name: str) -> int:
-    number: int = getattr(group, name)
-    return number
+def _increases(before: object, after: object, names: tuple[str, ...]) -> dict[str, Any]:
+    return {name: max(getattr(after, name) - getattr(before, name), 0) for name in names}

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from ctdbpy.core import effects
@@ -40,41 +40,31 @@ class AddressOperations:
 
     def assign(self, entry: AddressEntry) -> Promise[str]:
         """Assign the address to the entry's interface, and remove it from any other."""
-        operation_id, promise = self._begin(entry.address)
-        if not promise.done:
-            self._state.emit(effects.AddAddress(operation_id, entry.address, entry.prefix, entry.interface))
-        return promise
+        return self._start(
+            entry.address,
+            lambda op_id: effects.AddAddress(op_id, entry.address, entry.prefix, entry.interface),
+        )
 
     def remove(self, entry: AddressEntry) -> Promise[str]:
         """Remove the address from every interface and end its connections."""
-        operation_id, promise = self._begin(entry.address)
-        if not promise.done:
-            self._state.emit(effects.RemoveAddress(operation_id, entry.address, entry.prefix))
-        return promise
+        return self._start(
+            entry.address, lambda op_id: effects.RemoveAddress(op_id, entry.address, entry.prefix)
+        )
 
     def hold_replies(self, entry: AddressEntry, ports: tuple[int, ...]) -> Promise[str]:
         """Let servers finish the requests received on these ports, but hold their replies back.
 
         New connections to these ports are blocked.
         """
-        operation_id, promise = self._begin(entry.address)
-        if not promise.done:
-            self._state.emit(effects.HoldReplies(operation_id, entry.address, ports))
-        return promise
+        return self._start(entry.address, lambda op_id: effects.HoldReplies(op_id, entry.address, ports))
 
     def drain(self, entry: AddressEntry) -> Promise[str]:
         """Wait until the servers have closed their connections, then deliver the held replies."""
-        operation_id, promise = self._begin(entry.address)
-        if not promise.done:
-            self._state.emit(effects.DrainConnections(operation_id, entry.address))
-        return promise
+        return self._start(entry.address, lambda op_id: effects.DrainConnections(op_id, entry.address))
 
     def silence(self) -> Promise[str]:
         """Keep all addresses and their sockets, but let no packet in or out."""
-        operation_id, promise = self._begin(_ALL_ADDRESSES)
-        if not promise.done:
-            self._state.emit(effects.SilenceAddresses(operation_id))
-        return promise
+        return self._start(_ALL_ADDRESSES, lambda op_id: effects.SilenceAddresses(op_id))
 
     def announce(self, entry: AddressEntry, connections: tuple[Connection, ...]) -> None:
         """Announce on the network that this node has the address, and send tickles for these connections."""
@@ -101,18 +91,19 @@ class AddressOperations:
     def _manages_host(self) -> bool:
         return self._state.config.manages_interfaces
 
-    def _begin(self, address: str) -> tuple[int, Promise[str]]:
+    def _start(self, address: str, make_effect: Callable[[int], effects.Effect]) -> Promise[str]:
         promise: Promise[str] = Promise()
         self._last_id += 1
         if not self._manages_host:
             promise.resolve("")
-            return self._last_id, promise
+            return promise
         operation_id = self._last_id
         self._pending[operation_id] = promise
         self._busy[address] += 1
         promise.when_done(lambda: self._end(operation_id, address))
         timeout_s = float(max(self._state.tunables.takeover_timeout, 1))
-        return operation_id, self._runner.with_timeout(
+        self._state.emit(make_effect(operation_id))
+        return self._runner.with_timeout(
             promise, timeout_s, f"the host did not finish within {timeout_s:g} s"
         )
 

@@ -21,10 +21,10 @@ from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.allocation import AddressState
-from ctdbpy.core.failover.allocation.tables import format_ranges
 from ctdbpy.core.membership.profiles import HEALTH_CHECKS
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Procedure, Promise, Runner
+from ctdbpy.core.quorum import format_ranges
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag

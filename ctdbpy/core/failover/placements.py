@@ -13,15 +13,15 @@ Source: docs/protocol.md, "Own controls and messages".
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
-from itertools import islice
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.allocation import AllocationPlan
 from ctdbpy.core.failover.table import ADDRESSES_MAX
+from ctdbpy.core.procedures import batches
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.srvids import SRVID_PLACEMENTS
@@ -96,7 +96,7 @@ class PlacementReasons:
             self._unsent = {}
 
     def _send(self, pnns: AbstractSet[int], reasons: dict[str, Reason], *, is_news: bool) -> None:
-        for batch in _batches(reasons.items()):
+        for batch in batches(reasons.items(), BATCH_SIZE):
             entries = tuple(Placement(SockAddr(address), reason) for address, reason in batch)
             data = Placements(is_news, entries).pack()
             for pnn in sorted(pnns):
@@ -151,9 +151,3 @@ def _owner(reason: Reason) -> int | None:
     if reason.flags:
         return reason.flags - 1
     return None if reason.pnn == NOBODY else reason.pnn
-
-
-def _batches(items: Iterable[tuple[str, Reason]]) -> Iterator[list[tuple[str, Reason]]]:
-    rest = iter(items)
-    while batch := list(islice(rest, BATCH_SIZE)):
-        yield batch

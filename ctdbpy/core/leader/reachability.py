@@ -3,11 +3,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from itertools import combinations
 from typing import Final
 
 from ctdbpy.core.leader.recovery_triggers import NodeView
 from ctdbpy.core.membership.bans import Bans
+from ctdbpy.core.quorum import format_nodes
 from ctdbpy.core.state import ALIVE, State
 from ctdbpy.wire.constants import NodeFlag
 
@@ -85,7 +87,7 @@ class Reachability:
         persistent = [pair for pair, since_s in since.items() if state.now_s - since_s >= UNLISTED_GRACE_S]
         if state.tunables.enable_bans and (unlisted := _unlisted_nodes(active, persistent)):
             for pnn, others in unlisted.items():
-                text = f"it is missing in the nodes file of {_format_nodes(others)}; correct and reload that"
+                text = f"it is missing in the nodes file of {format_nodes(others)}; correct and reload that"
                 self._ban_node(pnn, others, text)
             return RECHECK_S
         overdue = [pair for pair, since_s in since.items() if state.now_s - since_s >= self._grace_s(pair)]
@@ -114,16 +116,14 @@ class Reachability:
 
     def _ban_worst_node(self, broken: list[_Pair]) -> None:
         state = self._state
-        counts: dict[int, int] = {}
-        for pnn in (pnn for pair in broken for pnn in pair if pnn != state.pnn):
-            counts[pnn] = counts.get(pnn, 0) + 1
+        counts = Counter(pnn for pair in broken for pnn in pair if pnn != state.pnn)
         victim = max(counts, key=lambda pnn: (counts[pnn], pnn))
         unreachable = frozenset(pnn for pair in broken if victim in pair for pnn in pair if pnn != victim)
         losses = max(len(self._recent_losses(pair)) for pair in broken if victim in pair)
         grace_s = min(self._grace_s(pair) for pair in broken if victim in pair)
-        text = f"it and {_format_nodes(unreachable)} have not reached each other for {grace_s:g} s"
+        text = f"it and {format_nodes(unreachable)} have not reached each other for {grace_s:g} s"
         if losses >= FLAP_THRESHOLD:
-            peers = _format_nodes(unreachable)
+            peers = format_nodes(unreachable)
             text = f"it and {peers} have lost each other {losses + 1} times in the last minute"
         self._ban_counts[victim] = self._ban_counts.get(victim, 0) + 1 if losses else 1
         self._stable_since_s.pop(victim, None)
@@ -152,7 +152,7 @@ class Reachability:
                 self._stable_since_s.pop(pnn, None)
             elif self._is_stable(pnn):
                 self._forget_ban(pnn)
-                text = f"it and {_format_nodes(unreachable)} reach each other again"
+                text = f"it and {format_nodes(unreachable)} reach each other again"
                 self._bans.ban(pnn, 0, text)
 
     def _forget_ban(self, pnn: int) -> None:
@@ -195,7 +195,3 @@ def _unlisted_nodes(views: tuple[NodeView, ...], broken: list[_Pair]) -> dict[in
             if pnn not in known[peer]:
                 unlisted[pnn] = unlisted.get(pnn, frozenset()) | {peer}
     return unlisted
-
-
-def _format_nodes(pnns: frozenset[int]) -> str:
-    return "node" + ("s " if len(pnns) > 1 else " ") + ", ".join(str(pnn) for pnn in sorted(pnns))

@@ -15,6 +15,7 @@ from ctdbpy.core.membership.flap_damping import FlapDamping
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.model.node_history import FLAGS
 from ctdbpy.core.procedures import PendingRequests, Promise
+from ctdbpy.core.quorum import format_nodes
 from ctdbpy.core.state import ALIVE, DEAD, State
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag
@@ -150,7 +151,7 @@ class PeerLinks:
 
     def _blocked_text(self, port: str, pnns: list[int]) -> str:
         own = self._state.pnn
-        nodes = f"node{'s' if len(pnns) > 1 else ''} {', '.join(map(str, pnns))}"
+        nodes = format_nodes(pnns)
         return (
             f"{port} is blocked between {nodes} and node {own}: heartbeats use the node link, and a busy "
             f"daemon may be declared dead. Open {port} on node {own}; 'ctdbctl config check' there names "
@@ -204,7 +205,7 @@ class PeerLinks:
         faults = [self._state.liveness.mtu_faults[pnn] for pnn in pnns]
         size = min(size for fault in faults for size in (fault.outbound, fault.inbound) if size)
         own = f"node {self._state.pnn}"
-        others = f"node{'s' if len(pnns) > 1 else ''} {', '.join(map(str, pnns))}"
+        others = format_nodes(pnns)
         if not any(fault.inbound for fault in faults):
             direction = f"from {own} to {others}"
         elif not any(fault.outbound for fault in faults):

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from functools import lru_cache
 
-from ctdbpy.core.quorum import Quorum, QuorumRule
+from ctdbpy.core.quorum import QuorumRule, format_ranges
 from ctdbpy.core.state import State
 
 
@@ -34,10 +34,8 @@ class Roster:
     @property
     def text(self) -> str:
         """The text that is stored and sent, such as `81723 7 0-2,4`, or `81723 7 0 1` while node 1 joins."""
-        rules = (
-            QuorumRule(Quorum.NONE, tuple(sorted(each))) for each in (self.members, self.joining) if each
-        )
-        return " ".join([str(self.cluster), str(self.serial), *(each.text.split()[1] for each in rules)])
+        ranges = (format_ranges(sorted(each), ",") for each in (self.members, self.joining) if each)
+        return " ".join([str(self.cluster), str(self.serial), *ranges])
 
 
 def parse_roster(text: str) -> Roster | None:

@@ -9,24 +9,22 @@ Source: docs/reference 7.5.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from ctdbpy.core.effects import JobKind, LogLevel
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.messaging.requests import OK, ControlReply, refuse
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.ports import RecordLocked
-from ctdbpy.core.procedures import Cancelled, Procedure, Runner
+from ctdbpy.core.procedures import Cancelled, Procedure, Runner, batches
 from ctdbpy.core.state import Database, FreezeState, State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import RecordFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import HEADER, RecBuffer, RecData, RecordHeader
-
-_T = TypeVar("_T")
 
 #: Records handled between two pauses: about a millisecond of work.
 BATCH_SIZE: Final = 200
@@ -346,15 +344,3 @@ def iter_records(part: bytes) -> Iterator[RecData]:
     while offset < len(part):
         record, offset = RecData.unpack_at(part, offset)
         yield record
-
-
-def batches(items: Iterable[_T], size: int) -> Iterator[list[_T]]:
-    """Split the items into lists of at most `size`."""
-    batch: list[_T] = []
-    for item in items:
-        batch.append(item)
-        if len(batch) == size:
-            yield batch
-            batch = []
-    if batch:
-        yield batch

@@ -108,6 +108,10 @@ class ControlRound:
             raise failures[0]
         return replies
 
+    async def call(self, pnn: int, opcode: Control, data: bytes) -> ControlReply:
+        """Send a request to one node. Raises RecoveryError."""
+        return (await self.call_all([pnn], opcode, data))[pnn]
+
     async def call_in_order(self, pnn: int, steps: Sequence[Step], *, pipelined: bool) -> list[ControlReply]:
         """Send several requests that depend on each other to one node. Raises RecoveryError.
 

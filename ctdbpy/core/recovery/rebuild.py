@@ -165,7 +165,7 @@ class Rebuild(ControlRound):
         if not missing:
             return
         holder = spec.holders[0]
-        reply = (await self.call_all([holder], Control.GET_DBNAME, U32.pack(spec.db_id)))[holder]
+        reply = await self.call(holder, Control.GET_DBNAME, U32.pack(spec.db_id))
         name = decode_reply(Str0, reply, f"the name of database {spec.db_id:#010x}", holder)
         opcode = ATTACH_CONTROLS[spec.flags & KIND_FLAGS]
         await self.call_all(missing, opcode, Str0.pack(name), flags=ControlFlag.ATTACH_RECOVERY)
@@ -201,9 +201,7 @@ class Rebuild(ControlRound):
             return
         pull = CopyPull(self._slow_controls, table, spec.db_id, pnn)
         try:
-            await pull.complete(
-                (await self._slow_controls.call_all([pnn], Control.DB_PULL, pull.request))[pnn]
-            )
+            await pull.complete(await self._slow_controls.call(pnn, Control.DB_PULL, pull.request))
         finally:
             pull.close()
 

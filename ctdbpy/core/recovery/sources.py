@@ -111,9 +111,7 @@ class SourceSelector:
 
     async def describe(self, pnn: int, db_id: int) -> Copy:
         """The copy of one more node. Raises RecoveryError."""
-        return _decode_copy(
-            pnn, (await self._controls.call_all([pnn], Control.GET_COPY, U32.pack(db_id)))[pnn]
-        )
+        return _decode_copy(pnn, await self._controls.call(pnn, Control.GET_COPY, U32.pack(db_id)))
 
     async def _pull(self, pnn: int, db_id: int) -> bytes:
         """All records of a node as one rec_buffer; b"" if they are too many. Raises RecoveryError."""
@@ -132,7 +130,7 @@ class SourceSelector:
         try:
             # A node sends the records before its answer.
             request = PullDbExt(db_id, LMASTER_ANY, srvid).pack()
-            reply = (await controls.call_all([pnn], Control.DB_PULL, request))[pnn]
+            reply = await controls.call(pnn, Control.DB_PULL, request)
         finally:
             controls.state.unlisten(srvid)
         if size > BYTES_MAX:

@@ -7,7 +7,7 @@ Source: docs/decisions/024.
 from __future__ import annotations
 
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.quorum import QuorumRule
+from ctdbpy.core.quorum import QuorumRule, format_nodes
 from ctdbpy.core.records.rosters import data_statuses, nodes_to_wait_for
 from ctdbpy.core.state import State
 
@@ -29,7 +29,7 @@ class StaleCopies:
             rule = state.quorum_config.rule
             voters = tuple(pnn for pnn in rule.members if pnn in state.configured_rule.voters)
             if absent := nodes_to_wait_for(QuorumRule(rule.quorum, voters), data_statuses(state)):
-                nodes = f"node{'s' if len(absent) > 1 else ''} {', '.join(map(str, absent))}"
+                nodes = format_nodes(absent)
                 reason = (
                     f"the persistent databases may be stale: waiting for {nodes}, which may have newer ones"
                 )

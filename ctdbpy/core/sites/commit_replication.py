@@ -169,7 +169,7 @@ class CommitReplication:
             controls.state.send_message(pnn, srvid, part)
             if sent % WINDOW_BUFFERS == 0:
                 await controls.call_all([pnn], Control.PING, is_count=True)
-        reply = (await controls.call_all([pnn], Control.DB_PUSH_CONFIRM, U32.pack(database.db_id)))[pnn]
+        reply = await controls.call(pnn, Control.DB_PUSH_CONFIRM, U32.pack(database.db_id))
         stored = decode_reply(U32, reply, "its number of records", pnn)
         if stored != count:
             raise RecoveryError(f"it has stored {stored} of {count} records of {database.name!r}", pnn)

@@ -15,8 +15,8 @@ from typing import Final
 
 from ctdbpy.core.effects import Disconnect, JobKind
 from ctdbpy.core.jobs import JobResult, Jobs
-from ctdbpy.core.procedures import Runner
-from ctdbpy.core.records.vacuum import BATCH_SIZE, batches, iter_records
+from ctdbpy.core.procedures import Runner, batches
+from ctdbpy.core.records.vacuum import BATCH_SIZE, iter_records
 from ctdbpy.core.state import Database, State
 from ctdbpy.wire.constants import RecordFlag
 from ctdbpy.wire.sites import ReclaimStep

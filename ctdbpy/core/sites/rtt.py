@@ -8,6 +8,7 @@ of the main site do not measure each other: their timeouts are the same as witho
 from __future__ import annotations
 
 from collections import deque
+from statistics import median_low
 from typing import Final
 
 from ctdbpy.core.membership.flags import Flags
@@ -81,8 +82,7 @@ class RttMonitor:
         elif pnn in sites.leased and extra_s < sites.extra_timeout_s[pnn] - STEP_S:
             until_s = state.now_s + state.heartbeat_timeout_s + sites.extra_timeout_s[pnn]
             sites.inherited_until_s[pnn] = max(sites.inherited_until_s.get(pnn, 0.0), until_s)
-        # This is the median. Importing `statistics` for it would slow down the start of the daemon.
-        sites.rtt_s[pnn] = sorted(samples)[(len(samples) - 1) // 2]
+        sites.rtt_s[pnn] = median_low(samples)
         sites.extra_timeout_s[pnn] = max(round(extra_s / STEP_S), 1) * STEP_S
 
     def _learn_flags(self, pnn: int, nodemap: bytes) -> None:

@@ -9,8 +9,9 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from functools import lru_cache
 from ipaddress import ip_address
-from itertools import groupby
 from typing import Final
+
+from ctdbpy.core.quorum import format_ranges
 
 #: In `Assignment.nodes`: the address is on no node.
 UNASSIGNED: Final = -1
@@ -160,12 +161,3 @@ class Assignment:
             else f"nodes {format_ranges(numbers)} are {reason}"
             for reason, numbers in pnns.items()
         )
-
-
-def format_ranges(numbers: list[int]) -> str:
-    """Ascending numbers as text, with consecutive ones as a range: `0-3, 5`."""
-    runs = [
-        [number for _, number in run]
-        for _, run in groupby(enumerate(numbers), key=lambda each: each[1] - each[0])
-    ]
-    return ", ".join(str(run[0]) if len(run) == 1 else f"{run[0]}-{run[-1]}" for run in runs)
