@@ -32,6 +32,7 @@ class _UnconfirmedChange:
     addresses: tuple[PublicAddressEntry, ...]
 
 
+@dataclass(eq=False, repr=False)
 class CommitConfirm:
     """This node's unconfirmed change. There is at most one at a time.
 
@@ -39,19 +40,13 @@ class CommitConfirm:
     error, or "".
     """
 
-    def __init__(
-        self,
-        state: State,
-        runner: Runner,
-        configuration: ConfigurationDrift,
-        reload_nodes: Callable[[], Awaitable[str]],
-        use_addresses: Callable[[tuple[PublicAddressEntry, ...]], str],
-    ) -> None:
-        self._state = state
-        self._runner = runner
-        self._configuration = configuration
-        self._reload_nodes = reload_nodes
-        self._use_addresses = use_addresses
+    _state: State
+    _runner: Runner
+    _configuration: ConfigurationDrift
+    _reload_nodes: Callable[[], Awaitable[str]]
+    _use_addresses: Callable[[tuple[PublicAddressEntry, ...]], str]
+
+    def __post_init__(self) -> None:
         self._change: _UnconfirmedChange | None = None
         #: When the change is rolled back. None if there is none, or it is being finished.
         self.deadline_s: float | None = None

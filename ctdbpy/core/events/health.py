@@ -10,6 +10,7 @@ Source: docs/reference 7.1, 7.13.
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
+from dataclasses import dataclass
 from typing import Any, Final
 
 from ctdbpy.core.effects import LogLevel, NotifyServiceManager, RunNotifyScript
@@ -41,27 +42,21 @@ DELAYED_S: Final = 1.0
 _HEALTHY_REASON: Final = "no event script reports a problem"
 
 
+@dataclass(eq=False, repr=False)
 class HealthMonitor:
     """Runs `startup` and `monitor`, and sets this node's flag UNHEALTHY.
 
     change_flags(add, remove, reason): sets and clears flags of this node.
     """
 
-    def __init__(
-        self,
-        state: State,
-        runner: Runner,
-        routing: ControlRouter,
-        events: Events,
-        change_flags: Callable[[NodeFlag, NodeFlag, str], bool],
-        is_releasing: Callable[[], bool],
-    ) -> None:
-        self._state = state
-        self._runner = runner
-        self._routing = routing
-        self._events = events
-        self._change_flags = change_flags
-        self._is_releasing = is_releasing
+    _state: State
+    _runner: Runner
+    _routing: ControlRouter
+    _events: Events
+    _change_flags: Callable[[NodeFlag, NodeFlag, str], bool]
+    _is_releasing: Callable[[], bool]
+
+    def __post_init__(self) -> None:
         self._is_busy = False
         self._due_s: float | None = None
         self._interval_s = FIRST_INTERVAL_S

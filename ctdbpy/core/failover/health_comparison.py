@@ -60,23 +60,19 @@ class _Round:
     is_used: bool = False
 
 
+@dataclass(eq=False, repr=False)
 class HealthComparison:
     """Compares unhealthy nodes that have addresses with the nodes that could take them.
 
     request_run(): requests a takeover run.
     """
 
-    def __init__(
-        self,
-        state: State,
-        runner: Runner,
-        routing: ControlRouter,
-        request_run: Callable[[], None],
-    ) -> None:
-        self._state = state
-        self._runner = runner
-        self._routing = routing
-        self._request_run = request_run
+    _state: State
+    _runner: Runner
+    _routing: ControlRouter
+    _request_run: Callable[[], None]
+
+    def __post_init__(self) -> None:
         self._round: _Round | None = None
         self._procedure: Procedure[None] | None = None
         #: By pnn: when the node became unhealthy, if no node has recovered and no comparison has begun since.

@@ -54,6 +54,7 @@ class _Decision:
     plan: AllocationPlan
 
 
+@dataclass(eq=False, repr=False)
 class TakeoverRun:
     """One takeover run and its results.
 
@@ -69,37 +70,25 @@ class TakeoverRun:
         verify_only: Move addresses only if one is unserved, or is on several nodes.
     """
 
-    def __init__(
-        self,
-        state: State,
-        runner: Runner,
-        routing: ControlRouter,
-        may_continue: Callable[[], bool],
-        consume_requests: Callable[[], frozenset[int]],
-        has_new_requests: Callable[[], bool],
-        reasons: PlacementReasons,
-        comparison: HealthComparison,
-        homes: Callable[[], Awaitable[Mapping[str, int]]],
-        *,
-        verify_only: bool = False,
-    ) -> None:
-        self._state = state
-        self._runner = runner
-        self._routing = routing
-        self._may_continue = may_continue
-        self._consume_requests = consume_requests
-        self._has_new_requests = has_new_requests
-        self._reasons = reasons
-        self._comparison = comparison
-        self._homes = homes
-        self._verify_only = verify_only
-        self._deadline_s = state.now_s + 3 * max(state.tunables.takeover_timeout, 1)
+    _state: State
+    _runner: Runner
+    _routing: ControlRouter
+    _may_continue: Callable[[], bool]
+    _consume_requests: Callable[[], frozenset[int]]
+    _has_new_requests: Callable[[], bool]
+    _reasons: PlacementReasons
+    _comparison: HealthComparison
+    _homes: Callable[[], Awaitable[Mapping[str, int]]]
+    _verify_only: bool
+
+    def __post_init__(self) -> None:
+        self._deadline_s = self._state.now_s + 3 * max(self._state.tunables.takeover_timeout, 1)
         self._notifications: list[tuple[int, Control, Promise[ControlReply]]] = []
         #: The first error of each node that failed.
         self.failures: dict[int, str] = {}
         #: Nodes that refused individual addresses, or whose scripts failed for them. They get no ban credits.
         self._partly_failed: set[int] = set()
-        self._slicer = Slicer(runner)
+        self._slicer = Slicer(self._runner)
         self.was_stopped = False
         #: A node did not say which addresses it has, so none may move.
         self.survey_failed = False

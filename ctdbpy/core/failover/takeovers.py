@@ -56,6 +56,7 @@ class _Request:
     at_s: float
 
 
+@dataclass(eq=False, repr=False)
 class Takeovers:
     """Decides when this node, as leader, makes a takeover run, and answers the requests for runs.
 
@@ -67,22 +68,15 @@ class Takeovers:
         homes: Reads the home nodes of addresses.
     """
 
-    def __init__(
-        self,
-        state: State,
-        runner: Runner,
-        routing: ControlRouter,
-        blame: Callable[[int, str], None],
-        reasons: PlacementReasons,
-        homes: Callable[[], Awaitable[Mapping[str, int]]],
-    ) -> None:
-        self._state = state
-        self._runner = runner
-        self._routing = routing
-        self._blame = blame
-        self._reasons = reasons
-        self._comparison = HealthComparison(state, runner, routing, self.schedule)
-        self._homes = homes
+    _state: State
+    _runner: Runner
+    _routing: ControlRouter
+    _blame: Callable[[int, str], None]
+    _reasons: PlacementReasons
+    _homes: Callable[[], Awaitable[Mapping[str, int]]]
+
+    def __post_init__(self) -> None:
+        self._comparison = HealthComparison(self._state, self._runner, self._routing, self.schedule)
         self._requests: deque[_Request] = deque()
         self._disabled_since_s = 0.0
         self._disabled_until_s: float | None = None
@@ -300,7 +294,7 @@ class Takeovers:
             self._reasons,
             self._comparison,
             self._homes,
-            verify_only=verify_only,
+            verify_only,
         )
         try:
             if state.config.moves_addresses:

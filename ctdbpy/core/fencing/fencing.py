@@ -15,7 +15,7 @@ Source: docs/decisions/010.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from ctdbpy.core.effects import Fence, LogLevel, StopFence
@@ -54,22 +54,17 @@ def is_unclean(state: State, pnn: int) -> bool:
     return state.liveness.peers.get(pnn) not in _HARMLESS
 
 
+@dataclass(eq=False, repr=False)
 class Fencing:
     """Decides which nodes are lost, and has them fenced."""
 
-    def __init__(
-        self,
-        state: State,
-        runner: Runner,
-        watchdogs: Watchdogs,
-        isolation: IndirectIsolation,
-        monitor: FenceDeviceMonitor,
-    ) -> None:
-        self._state = state
-        self._runner = runner
-        self._watchdogs = watchdogs
-        self._isolation = isolation
-        self._monitor = monitor
+    _state: State
+    _runner: Runner
+    _watchdogs: Watchdogs
+    _isolation: IndirectIsolation
+    _monitor: FenceDeviceMonitor
+
+    def __post_init__(self) -> None:
         #: By pnn: the loss for which devices have failed, and by attempt the last error of each.
         self._errors: dict[int, tuple[_LossId, dict[int, str]]] = {}
         #: The nodes whose fencing is reported as a warning.

@@ -14,6 +14,7 @@ Source: docs/decisions/029.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.core.effects import DisconnectStorage, LogLevel, ProbeStorage, ReleaseNode
@@ -39,16 +40,16 @@ UNVERIFIED_MOUNTS: Final = (
 )
 
 
+@dataclass(eq=False, repr=False)
 class StorageRelease:
     """Keeps `state.storage`."""
 
-    def __init__(
-        self, state: State, runner: Runner, routing: ControlRouter, isolation: IndirectIsolation
-    ) -> None:
-        self._state = state
-        self._runner = runner
-        self._routing = routing
-        self._isolation = isolation
+    _state: State
+    _runner: Runner
+    _routing: ControlRouter
+    _isolation: IndirectIsolation
+
+    def __post_init__(self) -> None:
         #: By pnn: until when the announcement of that node's release counts.
         self._announced_until_s: dict[int, float] = {}
         self._disconnects: PendingRequests[str] = PendingRequests()

@@ -8,6 +8,7 @@ Source: docs/reference 7.9.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
@@ -43,27 +44,21 @@ PAUSE_DETECTION_S: Final = 0.1
 _POLL_CONTROLS = (Control.GET_NODEMAP, Control.GET_RECMODE, Control.GETVNNMAP, Control.GET_CAPABILITIES)
 
 
+@dataclass(eq=False, repr=False)
 class ClusterMonitor:
     """Polls all nodes and starts recoveries, while this node leads."""
 
-    def __init__(
-        self,
-        state: State,
-        runner: Runner,
-        routing: ControlRouter,
-        recovery: Recovery,
-        remote: RemoteNodes,
-        flap_damping: FlapDamping,
-        reachability: Reachability,
-        fencing: Fencing,
-        joint_quorum: JointQuorum,
-    ) -> None:
-        self._state = state
-        self._runner = runner
-        self._routing = routing
-        self._recovery = recovery
-        self._remote = remote
-        self._flap_damping = flap_damping
+    _state: State
+    _runner: Runner
+    _routing: ControlRouter
+    _recovery: Recovery
+    _remote: RemoteNodes
+    _flap_damping: FlapDamping
+    _reachability: Reachability
+    _fencing: Fencing
+    _joint_quorum: JointQuorum
+
+    def __post_init__(self) -> None:
         self._poll_procedure: Procedure[None] | None = None
         self._term: Term | None = None
         self._last_inputs: object = None
@@ -74,9 +69,6 @@ class ClusterMonitor:
         self._recovery_done: Promise[None] = Promise()
         #: This node's last request for a recovery: to which leader, why, and in which generation.
         self._last_request: tuple[int, str, int] = (NOBODY, "", INVALID_GENERATION)
-        self._reachability = reachability
-        self._fencing = fencing
-        self._joint_quorum = joint_quorum
 
     # -- disabling recoveries ---------------------------------------------------------------------
 

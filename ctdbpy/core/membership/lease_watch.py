@@ -8,6 +8,7 @@ noticed the loss itself. So after a loss this also polls the lease that the guar
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.core.inputs import LeaseHeld, LeaseLost
@@ -16,21 +17,18 @@ from ctdbpy.core.inputs import LeaseHeld, LeaseLost
 POLL_S: Final = 0.05
 
 
+@dataclass(eq=False, repr=False)
 class LeaseWatch:
     """Combines what the engine and the guard know of the lease.
 
     has_lease: reads the lease as the engine does. call_later: schedules a callback in the daemon's loop.
     """
 
-    def __init__(
-        self,
-        has_lease: Callable[[], bool],
-        call_later: Callable[[float, Callable[[], None]], None],
-        notify: Callable[[LeaseHeld | LeaseLost], None],
-    ) -> None:
-        self._has_lease = has_lease
-        self._call_later = call_later
-        self._notify = notify
+    _has_lease: Callable[[], bool]
+    _call_later: Callable[[float, Callable[[], None]], None]
+    _notify: Callable[[LeaseHeld | LeaseLost], None]
+
+    def __post_init__(self) -> None:
         #: The core waits to be told of a lease.
         self._core_lost = False
         #: The current guard has not reported a lease, or has reported its loss.

@@ -12,6 +12,7 @@ Source: docs/reference 7.6.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.core.effects import DropClient, JobKind
@@ -46,28 +47,20 @@ _IN_RECOVERY: Final = "recovery is active"
 _TIMED_OUT: Final = JobResult(status=-1, error="the worker took longer than ControlTimeout")
 
 
+@dataclass(eq=False, repr=False)
 class Commits:
     """Commits of local clients, at most one for each database, and updates of this node's copies."""
 
-    def __init__(
-        self,
-        state: State,
-        runner: Runner,
-        routing: ControlRouter,
-        jobs: Jobs,
-        pushes: PushPolicy,
-        histories: Histories,
-        remote: RemoteCommits,
-        serving: EarlyServing,
-    ) -> None:
-        self._state = state
-        self._runner = runner
-        self._routing = routing
-        self._jobs = jobs
-        self._push_policy = pushes
-        self._histories = histories
-        self._remote = remote
-        self._early_serving = serving
+    _state: State
+    _runner: Runner
+    _routing: ControlRouter
+    _jobs: Jobs
+    _push_policy: PushPolicy
+    _histories: Histories
+    _remote: RemoteCommits
+    _early_serving: EarlyServing
+
+    def __post_init__(self) -> None:
         #: On a remote node: commits that wait until it is readmitted, or until another commit has ended.
         self._waiters: list[tuple[Database, Promise[None]]] = []
 

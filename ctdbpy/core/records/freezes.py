@@ -54,17 +54,17 @@ class _Push:
     waiting: list[Promise[JobResult]] = field(default_factory=list)
 
 
+@dataclass(eq=False, repr=False)
 class Freezes:
     """Freezes databases, and works on them while they are frozen."""
 
-    def __init__(
-        self, state: State, runner: Runner, jobs: Jobs, holders: FreezeBlockers, histories: Histories
-    ) -> None:
-        self._state = state
-        self._runner = runner
-        self._jobs = jobs
-        self._holders = holders
-        self._histories = histories
+    _state: State
+    _runner: Runner
+    _jobs: Jobs
+    _holders: FreezeBlockers
+    _histories: Histories
+
+    def __post_init__(self) -> None:
         #: By database: the freeze or thaw in progress.
         self._transitions: dict[int, Procedure[ControlReply]] = {}
         self._pushes: dict[int, _Push] = {}

@@ -12,6 +12,7 @@ Source: docs/decisions/020.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
+from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from ctdbpy.core.messaging.requests import ControlReply, refuse
@@ -28,21 +29,17 @@ _POLL_S: Final = 0.05
 T = TypeVar("T")
 
 
+@dataclass(eq=False, repr=False)
 class RemoteCommits:
     """On the main site: announces commits. On a remote node: stores them in order, and waits for them."""
 
-    def __init__(
-        self,
-        state: State,
-        runner: Runner,
-        serving: EarlyServing,
-        on_stored: Callable[[Database, bytes], None],
-    ) -> None:
-        self._state = state
-        self._runner = runner
-        self._serving = serving
-        #: Called with each commit that this node of the main site has stored, in their order.
-        self._on_stored = on_stored
+    _state: State
+    _runner: Runner
+    _serving: EarlyServing
+    #: Called with each commit that this node of the main site has stored, in their order.
+    _on_stored: Callable[[Database, bytes], None]
+
+    def __post_init__(self) -> None:
         #: By database: resolved when the last action that was queued with `run_in_order` has ended.
         self._queue_tails: dict[int, Promise[None]] = {}
         #: By database: its generation when a commit may have been stored into the wrong copy.

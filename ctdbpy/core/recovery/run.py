@@ -7,6 +7,7 @@ Source: docs/reference 7.10.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, Protocol
 
@@ -53,40 +54,26 @@ class RemoteCopies(Protocol):
     def on_recovered(self, current: Mapping[int, Mapping[int, int]]) -> None: ...
 
 
+@dataclass(eq=False, repr=False)
 class Recovery:
     """Runs the recoveries of this leader, one at a time."""
 
-    def __init__(
-        self,
-        state: State,
-        runner: Runner,
-        routing: ControlRouter,
-        jobs: Jobs,
-        bans: Bans,
-        flap_damping: FlapDamping,
-        fencing: Fencing,
-        joint_quorum: JointQuorum,
-        step_down: StepDown,
-        remote: RemoteCopies,
-        histories: Histories,
-        stale: StaleCopies,
-        continuity: Continuity,
-        storage: StorageRelease,
-    ) -> None:
-        self._state = state
-        self._runner = runner
-        self._routing = routing
-        self._jobs = jobs
-        self._bans = bans
-        self._flap_damping = flap_damping
-        self._fencing = fencing
-        self._joint_quorum = joint_quorum
-        self.step_down = step_down
-        self._remote = remote
-        self._histories = histories
-        self.stale = stale
-        self._continuity = continuity
-        self.storage = storage
+    _state: State
+    _runner: Runner
+    _routing: ControlRouter
+    _jobs: Jobs
+    _bans: Bans
+    _flap_damping: FlapDamping
+    _fencing: Fencing
+    _joint_quorum: JointQuorum
+    step_down: StepDown
+    _remote: RemoteCopies
+    _histories: Histories
+    stale: StaleCopies
+    _continuity: Continuity
+    storage: StorageRelease
+
+    def __post_init__(self) -> None:
         #: Nodes that have asked for another recovery since this one sent its map.
         self._requesters: set[int] = set()
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import struct
 from collections import deque
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.core.effects import JobKind, LogLevel
@@ -38,25 +39,19 @@ _PULL: Final = struct.Struct("=II")
 _TIMED_OUT: Final = JobResult(status=-1, error="the worker did not answer in time")
 
 
+@dataclass(eq=False, repr=False)
 class CommitReplication:
     """The commits for one remote node in one generation. They are kept until `send` is called."""
 
-    def __init__(
-        self,
-        controls: ControlRound,
-        routing: ControlRouter,
-        jobs: Jobs,
-        commits: RemoteCommits,
-        histories: Histories,
-        pnn: int,
-    ) -> None:
-        self._controls = controls
-        self._routing = routing
-        self._jobs = jobs
-        self._commits = commits
-        self._histories = histories
-        self._pnn = pnn
-        self._generation = controls.state.generation
+    _controls: ControlRound
+    _routing: ControlRouter
+    _jobs: Jobs
+    _commits: RemoteCommits
+    _histories: Histories
+    _pnn: int
+
+    def __post_init__(self) -> None:
+        self._generation = self._controls.state.generation
         self._unsent: list[tuple[Database, bytes]] = []
         self._sent: deque[tuple[Database, int, Promise[ControlReply]]] = deque()
         self._may_send = False

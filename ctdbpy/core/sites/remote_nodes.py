@@ -67,26 +67,19 @@ class _Remote:
     replication: CommitReplication | None = None
 
 
+@dataclass(eq=False, repr=False)
 class RemoteNodes:
     """Stops remote nodes before recoveries, and admits them afterwards."""
 
-    def __init__(
-        self,
-        state: State,
-        runner: Runner,
-        routing: ControlRouter,
-        jobs: Jobs,
-        commits: RemoteCommits,
-        histories: Histories,
-        on_admitted: Callable[[], None],
-    ) -> None:
-        self._state = state
-        self._runner = runner
-        self._routing = routing
-        self._jobs = jobs
-        self._commits = commits
-        self._histories = histories
-        self._on_admitted = on_admitted
+    _state: State
+    _runner: Runner
+    _routing: ControlRouter
+    _jobs: Jobs
+    _commits: RemoteCommits
+    _histories: Histories
+    _on_admitted: Callable[[], None]
+
+    def __post_init__(self) -> None:
         self._nodes: dict[int, _Remote] = {}
         #: The generation into which nodes are admitted. Invalid until this leader's next recovery is done.
         self._generation = INVALID_GENERATION
