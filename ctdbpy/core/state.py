@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The facts that all parts of a node's core share, and the ways to change them.
 
-The parts never call each other. One changes a fact here. Another sees the change when its timer
+One component changes a fact here. Another sees the change when its timer
 runs, or when `Components.reconcile` calls it at the end of the step.
 """
 

@@ -67,7 +67,7 @@ def _get_placements(components: Components, _request: ControlRequest, address: S
 async def _get_connections(
     components: Components, _request: ControlRequest, known_count: int
 ) -> ControlReply:
-    """List the served connections as soon as their number differs from `known`, or after _CONNECTIONS_WAIT_S.
+    """List the served connections once their number is not `known_count`, or after _CONNECTIONS_WAIT_S.
 
     A drain uses this to wait until clients have left, and asks again after each answer. The wait is far
     shorter than any control timeout.
@@ -82,7 +82,7 @@ async def _get_connections(
 
 
 async def _get_events(components: Components, _request: ControlRequest, args: EventsWanted) -> ControlReply:
-    """List this node's own events after `wanted.after`, as soon as there is one."""
+    """List this node's own events after `args.after`, as soon as there is one."""
     state, own = components.state, components.state.history.own
     deadline_s = state.now_s + min(args.wait_ms / 1000, _EVENTS_WAIT_S)
     while not (events := own.after(args.after)).entries and state.now_s < deadline_s:

@@ -87,7 +87,7 @@ class Transfer:
     """The requests for one address: some nodes release it, then one takes it.
 
     Attributes:
-        order: The address and its next node, as all its RELEASE_IP and TAKEOVER_IP controls carry them.
+        request: The address and its next node, as all its RELEASE_IP and TAKEOVER_IP controls carry them.
         holders: Nodes that have the address. All must release it before another node takes it.
         others: Nodes that are only told which node has the address. Nothing waits for their answers.
         is_urgent: The address is not on its next node, or on other nodes as well.

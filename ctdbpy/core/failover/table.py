@@ -38,7 +38,7 @@ class InterfaceState:
     """An interface that some public address may use.
 
     Attributes:
-        is_linked: The host reports a link.
+        has_link: The host reports a link.
         is_marked_up: False if an event script or an administrator has marked it down (SET_IFACE_LINK_STATE).
     """
 

@@ -55,7 +55,7 @@ class _FlapHistory:
     breaks_s: deque[float] = field(default_factory=lambda: deque(maxlen=_BREAKS_MAX))
     #: How often in a row it left soon after its return, or made the recovery fail that readmitted it.
     flaps: int = 0
-    #: When `times` last grew.
+    #: When `flaps` last grew.
     counted_s: float = float("-inf")
     #: Since when it has taken part, None if it does not.
     joined_s: float | None = None

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The parts of `core.state.AgentState`: facts, roles, policies, and the history of nodes."""
+"""The parts of `core.state.State`: facts, roles, policies, and the history of nodes."""

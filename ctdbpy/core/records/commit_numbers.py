@@ -37,7 +37,7 @@ def number_after(buffer: bytes) -> int | None:
 
 
 def is_number_taken(state: State, database: Database, buffer: bytes) -> bool:
-    """True if this node's copy has the number of this commit, but from another transaction. Raises Busy."""
+    """True if this node's copy has this commit's number from another transaction. Raises RecordLocked."""
     sent = dict(deque(_iter_records(buffer), maxlen=_COMPARED_MAX))
     stored = state.records.fetch(database.db_id, SEQNUM_KEY)
     if not stored or decode_commit_number(stored) != number_after(buffer):

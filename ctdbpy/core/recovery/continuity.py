@@ -23,7 +23,7 @@ from ctdbpy.wire.structures import VnnMap
 
 
 class Continuity:
-    """Sends and receives these announcements, and sets `state.lease.left_out`."""
+    """Sends and receives these announcements, and sets `state.lease.exclusion_reason`."""
 
     def __init__(self, state: State, lock: ClusterLock) -> None:
         self._state = state

@@ -69,7 +69,7 @@ class CommitReplication:
             self._flush()
 
     async def send(self) -> None:
-        """Send all commits, now and later. Ends only by raising Failed."""
+        """Send all commits, now and later. Ends only by raising RecoveryError."""
         while not self._has_overflowed:
             self._may_send = True
             self._flush()
@@ -82,7 +82,7 @@ class CommitReplication:
         raise RecoveryError(f"it is more than {BACKLOG_BYTES_MAX >> 20} MiB of commits behind")
 
     async def resync(self, database: Database, number: int | None = None) -> None:
-        """Give the node the leader's copy, and leave that frozen. Raises Failed.
+        """Give the node the leader's copy, and leave that frozen. Raises RecoveryError.
 
         number: The node's last commit. If the leader has no later one, the node keeps its copy.
         """

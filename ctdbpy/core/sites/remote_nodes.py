@@ -346,7 +346,7 @@ class RemoteNodes:
         await controls.call_all([pnn], Control.DB_TRANSACTION_COMMIT, transaction)
 
     async def _admit(self, controls: ControlRound, pnn: int, node: _Remote) -> None:
-        """Tell all members about the new one, then let it serve. Raises Failed."""
+        """Tell all members about the new one, then let it serve. Raises RecoveryError."""
         state, generation = self._state, self._generation
         members, before = sorted(state.record_holders()), sorted(state.sites.members)
         node.may_own_records = False
@@ -385,7 +385,7 @@ class RemoteNodes:
                 node.replication.add(database, buffer)
 
     async def _attach_locally(self, controls: ControlRound, copies: Collection[RemoteCopy]) -> None:
-        """Attach the databases that only the remote node has. Raises Failed."""
+        """Attach the databases that only the remote node has. Raises RecoveryError."""
         for copy in copies:
             known = self._state.databases.get(copy.db_id)
             if known is None:

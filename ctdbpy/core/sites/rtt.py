@@ -33,7 +33,7 @@ WARMUP_SAMPLES: Final = 5
 
 
 class RttMonitor:
-    """Keeps `rtt_s` and `extra_s` of `state.sites`."""
+    """Keeps `rtt_s` and `extra_timeout_s` of `state.sites`."""
 
     def __init__(self, state: State, runner: Runner, routing: ControlRouter, flags: Flags) -> None:
         self._state = state
