@@ -27,6 +27,10 @@ FIELDS_MAX: Final = 64
 PROFILES_MAX: Final = 1024
 #: Feature: the node pushes records as Samba 4.25 expects, and deletes the records of closed handles.
 PERSISTENT_HANDLES: Final = "persistent-handles"
+#: Feature: during a recovery, the node stores commits to the databases that are rebuilt already.
+EARLY_COMMITS: Final = "early-commits"
+#: Feature: the node answers CHECK_HEALTH and GET_FALLBACK_IPS.
+HEALTH_CHECKS: Final = "health-checks"
 
 #: The field `lock` if no cluster lock is configured. Else `holds`, `seen` or `free` makes its text.
 NO_LOCK: Final = "none"

@@ -21,7 +21,6 @@ from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.allocation import AddressState
-from ctdbpy.core.membership.profiles import HEALTH_CHECKS
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Procedure, Promise, Runner
 from ctdbpy.core.quorum import format_ranges
@@ -30,6 +29,7 @@ from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import CheckResult
+from ctdbpy.wire.profiles import HEALTH_CHECKS
 
 #: A node counts as "just failed" for this time after its flag has changed.
 JUST_FAILED_S: Final = 1.0

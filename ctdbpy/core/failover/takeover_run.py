@@ -28,7 +28,6 @@ from ctdbpy.core.failover.moves import (
 )
 from ctdbpy.core.failover.placements import PlacementReasons
 from ctdbpy.core.failover.slices import DECODE_COST, REQUEST_COST, SLICE_BUDGET, Slicer
-from ctdbpy.core.membership.profiles import HEALTH_CHECKS
 from ctdbpy.core.messaging.requests import ControlReply
 from ctdbpy.core.messaging.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
@@ -36,6 +35,7 @@ from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.profiles import HEALTH_CHECKS
 from ctdbpy.wire.structures import PublicIpList
 
 #: The node's history keeps the reasons for at most this many moved addresses of a run; the log has all.

@@ -16,19 +16,15 @@ from ctdbpy.core.quorum import QUORUM_CONFIGS
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import Capability
-from ctdbpy.wire.profiles import PERSISTENT_HANDLES, Profile, Profiles
+from ctdbpy.wire.profiles import EARLY_COMMITS, HEALTH_CHECKS, PERSISTENT_HANDLES, Profile, Profiles
 from ctdbpy.wire.srvids import SRVID_PROFILES
 
 #: Feature: as leader, the node wants the reply to a freeze to say whether the copy is empty.
 EMPTY_COPIES: Final = "empty-copies"
-#: Feature: during a recovery, the node stores commits to the databases that are rebuilt already.
-EARLY_COMMITS: Final = "early-commits"
 #: Feature: the node keeps the histories of its databases.
 HISTORIES: Final = "histories"
 #: Feature: as holder of a lock file that is the quorum, the node writes the generation into it.
 LOCK_VALUE: Final = "lock-value"
-#: Feature: the node answers CHECK_HEALTH and GET_FALLBACK_IPS.
-HEALTH_CHECKS: Final = "health-checks"
 #: What this release can do and older ones cannot, one word each.
 FEATURES: Final = (
     QUORUM_CONFIGS,

@@ -17,7 +17,6 @@ from typing import Final
 
 from ctdbpy.core.effects import DropClient, JobKind
 from ctdbpy.core.jobs import JobResult, Jobs
-from ctdbpy.core.membership.profiles import EARLY_COMMITS
 from ctdbpy.core.messaging.requests import OK, ControlReply, refuse
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.ports import RecordLocked
@@ -29,6 +28,7 @@ from ctdbpy.core.records.remote_commits import RemoteCommits
 from ctdbpy.core.records.serving import EarlyServing
 from ctdbpy.core.state import Client, Database, State
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.profiles import EARLY_COMMITS
 from ctdbpy.wire.records import RecBuffer
 
 #: Status of the answer to TRANS3_COMMIT if a recovery has interrupted it.
