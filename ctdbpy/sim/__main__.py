@@ -7,7 +7,7 @@ import argparse
 import gc
 import sys
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
+from dataclasses import fields, replace
 from functools import partial
 from multiprocessing import get_context
 from pathlib import Path
@@ -79,27 +79,11 @@ def main() -> int:
     gc.set_threshold(GC_THRESHOLD)
     if options.scenario:
         return _play(options.scenario, update=options.update)
-    only = tuple(name for name in options.only.split(",") if name)
-    specs = runs.make_specs(
-        options.seed,
-        options.runs,
-        nodes=options.nodes,
-        faults=options.faults,
-        only=only,
-        addresses=options.addresses,
-        fencing=options.fencing,
-        resizing=options.resizing,
-        odd_locks=options.odd_locks,
-        bad=options.bad,
-        watchdogs=options.watchdogs,
-        disks=options.disks,
-        remote=options.remote,
-        everyday=options.everyday,
-        nesting=options.nesting,
-    )
+    options.only = tuple(name for name in options.only.split(",") if name)
+    chosen = {each.name: getattr(options, each.name) for each in fields(runs.RunSpec) if each.name != "seed"}
+    specs = runs.make_specs(options.seed, options.runs, **chosen)
     if options.mixed:
-        specs = [runs.mixed_spec(each.seed, each.faults) for each in specs]
-    specs = [replace(each, pushes=options.pushes) for each in specs]
+        specs = [replace(runs.mixed_spec(each.seed, each.faults), pushes=each.pushes) for each in specs]
     if options.trace:
         return _report(_print_results(map(partial(runs.run_spec, with_trace=True), specs), len(specs)))
     return _report(_print_results(_run_all(specs, options.jobs), len(specs)))

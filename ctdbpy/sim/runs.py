@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 from ctdbpy.sim.cluster import SimCluster
 
@@ -36,7 +36,7 @@ class RunSpec:
     seed: int
     nodes: int
     faults: int = FAULTS
-    only: tuple[str, ...] = ()
+    only: Collection[str] = ()
     addresses: int = 0
     fencing: bool = False
     resizing: bool = False
@@ -103,36 +103,18 @@ def make_specs(
     runs: int,
     *,
     nodes: int | None,
-    faults: int = FAULTS,
-    only: Collection[str] = (),
-    addresses: int = 0,
     fencing: bool | None = None,
-    resizing: bool = False,
     odd_locks: bool | None = None,
-    bad: str = "",
-    watchdogs: bool = False,
-    disks: bool = False,
-    remote: int = 0,
-    everyday: bool = False,
-    nesting: bool = False,
+    **options: Any,
 ) -> list[RunSpec]:
-    """The parameters of runs with consecutive seeds. The seed decides those that are None."""
+    """Specs with consecutive seeds. The seed decides what is None. `options`: other fields of `RunSpec`."""
     return [
         RunSpec(
             seed,
             nodes or size_of(seed),
-            faults,
-            tuple(only),
-            addresses,
-            has_fencing(seed) if fencing is None else fencing,
-            resizing,
-            has_odd_locks(seed) and not resizing if odd_locks is None else odd_locks,
-            bad,
-            watchdogs,
-            disks,
-            remote,
-            everyday,
-            nesting,
+            fencing=has_fencing(seed) if fencing is None else fencing,
+            odd_locks=has_odd_locks(seed) and not options.get("resizing") if odd_locks is None else odd_locks,
+            **options,
         )
         for seed in range(first, first + runs)
     ]
@@ -165,30 +147,10 @@ def run_spec(spec: RunSpec, *, with_trace: bool = False) -> RunResult:
 
     Any exception counts as a failure, with its traceback: it may be a bug in the simulator.
     """
-    cluster = SimCluster(
-        spec.seed,
-        nodes=spec.nodes,
-        only=spec.only,
-        addresses=spec.addresses,
-        fencing=spec.fencing,
-        watchdogs=spec.watchdogs,
-        disks=spec.disks,
-        resizing=spec.resizing,
-        odd_locks=spec.odd_locks,
-        long_timeouts=bool(spec.bad),
-        remote=spec.remote,
-        everyday=spec.everyday,
-        nesting=spec.nesting,
-        pushes=spec.pushes,
-    )
+    cluster = _make_cluster(spec)
     failure = ""
     try:
-        cluster.boot()
-        if spec.bad:
-            cluster.run_with_bad_node(spec.bad)
-        else:
-            cluster.inject_faults(spec.faults)
-        cluster.heal_and_verify()
+        _run_phases(cluster, spec)
     except AssertionError as error:
         failure = str(error) or traceback.format_exc(limit=-4)
     except Exception:
@@ -197,46 +159,24 @@ def run_spec(spec: RunSpec, *, with_trace: bool = False) -> RunResult:
     return RunResult(spec, cluster.changes, failure, trace, cluster.world.digest if with_trace else "")
 
 
-def run(
-    seed: int,
-    *,
-    nodes: int = 3,
-    faults: int = 12,
-    only: Collection[str] = (),
-    addresses: int = 0,
-    fencing: bool = False,
-    watchdogs: bool = False,
-    disks: bool = False,
-    resizing: bool = False,
-    odd_locks: bool = False,
-    bad: str = "",
-    remote: int = 0,
-    nesting: bool = False,
-    pushes: bool = False,
-) -> SimCluster:
-    """Do one whole run, with `only` these faults, or with one `bad` node.
-
-    Raises `Violation` if a check fails.
-    """
-    cluster = SimCluster(
-        seed,
-        nodes=nodes,
-        only=only,
-        addresses=addresses,
-        fencing=fencing,
-        watchdogs=watchdogs,
-        disks=disks,
-        resizing=resizing,
-        odd_locks=odd_locks,
-        long_timeouts=bool(bad),
-        remote=remote,
-        nesting=nesting,
-        pushes=pushes,
-    )
-    cluster.boot()
-    if bad:
-        cluster.run_with_bad_node(bad)
-    else:
-        cluster.inject_faults(faults)
-    cluster.heal_and_verify()
+def run(seed: int, *, nodes: int = 3, **options: Any) -> SimCluster:
+    """Do one whole run. `options`: other fields of `RunSpec`. Raises `Violation` if a check fails."""
+    spec = RunSpec(seed, nodes, **options)
+    cluster = _make_cluster(spec)
+    _run_phases(cluster, spec)
     return cluster
+
+
+def _make_cluster(spec: RunSpec) -> SimCluster:
+    options = asdict(spec)
+    del options["faults"], options["bad"]
+    return SimCluster(**options, long_timeouts=bool(spec.bad))
+
+
+def _run_phases(cluster: SimCluster, spec: RunSpec) -> None:
+    cluster.boot()
+    if spec.bad:
+        cluster.run_with_bad_node(spec.bad)
+    else:
+        cluster.inject_faults(spec.faults)
+    cluster.heal_and_verify()
