@@ -31,7 +31,7 @@ from typing import Final
 from ctdbpy.sim.cluster import SimCluster
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.world import START_S
-from ctdbpy.wire.constants import NodeFlag, RunState
+from ctdbpy.wire.constants import NodeFlag
 
 STORY: Final = "story:"
 #: How often clients are started on nodes that serve and have none.
@@ -212,10 +212,7 @@ class _Interpreter:
 
     def do_stop(self, target: str) -> None:
         """stop NODE: `ctdb stop`"""
-        node = self._node(target)
-        self._cluster.kill_clients(node)
-        self._cluster.faults.set_stopped(node, True)
-        self._cluster.node_gone(node)
+        self._cluster.faults.stop_node(self._node(target))
 
     def do_continue(self, target: str) -> None:
         """continue NODE: `ctdb continue`"""
@@ -285,13 +282,13 @@ class _Interpreter:
 
     def expect_serving(self, *target: str) -> str:
         """expect serving NODE...: these and no others"""
-        serving = [f"n{node.pnn}" for node in self._cluster.nodes if _serves(node)]
+        serving = [f"n{node.pnn}" for node in self._cluster.nodes if node.is_serving]
         return "" if serving == list(target) else f"{' '.join(serving) or 'no nodes'} serve"
 
     def expect_still(self, target: str) -> str:
         """expect still NODE: it is up and does not serve"""
         node = self._node(target)
-        return "" if node.is_up and not _serves(node) else "it serves"
+        return "" if node.is_up and not node.is_serving else "it serves"
 
     def expect_banned(self, *target: str) -> str:
         """expect banned NODE... | nobody"""
@@ -306,14 +303,6 @@ class _Interpreter:
     def expect_rest(self) -> str:
         """expect rest: all nodes agree, and nothing is in progress"""
         return "; ".join(self._cluster.convergence_blockers())
-
-
-def _serves(node: SimNode) -> bool:
-    if not node.is_up or node.is_blocked:
-        return False
-    state = node.node.state
-    is_good = state.runstate is RunState.RUNNING and state.own.is_active and not state.lease.suspended
-    return is_good and not state.is_recovering
 
 
 def _extract_story(trace: list[str]) -> list[str]:

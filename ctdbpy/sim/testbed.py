@@ -211,7 +211,7 @@ class Testbed:
     def send_control(self, node: SimNode, opcode: Control, data: bytes = b"") -> None:
         """Send a node a control that needs no reply."""
         control = packets.ReqControl(0, node.pnn, node.pnn, 0, opcode, 0, 0, ControlFlag.NOREPLY, data)
-        node.later(0.0, lambda: node.step(inputs.NodeControlArrived(node.pnn, control)))
+        node.post(inputs.NodeControlArrived(node.pnn, control))
 
     def kill(self, node: SimNode, *, silently: bool = False) -> None:
         """Kill a node's daemon, or with `silently` cut its power.
@@ -228,7 +228,7 @@ class Testbed:
     def shut_down(self, node: SimNode) -> None:
         """Shut a node down gracefully, as the service manager does."""
         self.world.log(f"n{node.pnn} is shut down")
-        node.later(0.0, lambda: node.step(inputs.ShutdownRequested("told to")))
+        node.post(inputs.ShutdownRequested("told to"))
 
     def request_recovery(self, node: SimNode) -> None:
         """`ctdb recover`."""
@@ -280,10 +280,7 @@ class Testbed:
         for node in self.nodes:
             if node.pnn >= BUSY_NODES_MAX and node.pnn not in self.network.remote:
                 continue
-            if not node.is_up or node.is_blocked:
-                continue
-            state = node.node.state
-            if state.runstate is not RunState.RUNNING or not state.own.is_active or state.lease.suspended:
+            if not node.accepts_clients:
                 continue
             running = [client for client in self._clients if client.node is node and client.is_alive]
             if self._is_nesting and not any(isinstance(client, NestingClient) for client in running):

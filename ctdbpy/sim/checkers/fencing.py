@@ -42,9 +42,7 @@ class FencedFirst(Checker):
     def on_new_generation(self, generation: Generation) -> None:
         nodes = self.history.nodes
         still_running = {
-            pnn
-            for pnn, incarnation in self._served.items()
-            if nodes[pnn].is_up and nodes[pnn].incarnation == incarnation
+            pnn for pnn, incarnation in self._served.items() if nodes[pnn].is_running(incarnation)
         }
         # A node that leaves during a recovery whose map still names it does not count as left behind.
         included = generation.members | generation.mapped | generation.fetched

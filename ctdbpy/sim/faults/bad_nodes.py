@@ -49,10 +49,7 @@ class BadNode:
 
     def _next_round(self) -> None:
         if not self._is_over:
-            self._later(self._round(), self._next_round)
-
-    def _later(self, seconds: float, callback: Callable[[], None]) -> None:
-        self._cluster.world.later(seconds, callback)
+            self._cluster.world.later(self._round(), self._next_round)
 
     def _draw_times(self) -> tuple[float, float]:
         down_s = self._random.uniform(*DOWN_S)
@@ -61,7 +58,7 @@ class BadNode:
     def _flaps(self) -> float:
         down_s, next_s = self._draw_times()
         self._cluster.network.split([self.node.pnn])
-        self._later(down_s, self._cluster.network.heal)
+        self._cluster.world.later(down_s, self._cluster.network.heal)
         return next_s
 
     def _loses_packets(self) -> float:
@@ -75,7 +72,7 @@ class BadNode:
         self._cluster.network.mtus.limit_port(self.node.pnn, 100)
         if self._random.random() < 0.3:
             self.node.crash()
-            self._boot()
+            self.node.boot_if_down()
         return FOREVER_S
 
     def _pauses(self) -> float:
@@ -87,12 +84,12 @@ class BadNode:
         down_s, next_s = self._draw_times()
         if self.node.is_up:
             self.node.crash()
-        self._later(down_s, self._boot)
+        self._cluster.world.later(down_s, self.node.boot_if_down)
         return next_s
 
     def _full_disk(self) -> float:
         self.node.crash()
-        self._boot()
+        self.node.boot_if_down()
         self.node.workers.fill_disk()
         return FOREVER_S
 
@@ -102,10 +99,6 @@ class BadNode:
 
     def _hung_disk(self) -> float:
         self.node.crash()
-        self._boot()
+        self.node.boot_if_down()
         self.node.workers.hang()
         return FOREVER_S
-
-    def _boot(self) -> None:
-        if not self.node.is_up:
-            self.node.boot()

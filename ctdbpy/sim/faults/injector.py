@@ -197,6 +197,13 @@ class FaultInjector:
     def _others_run(self) -> bool:
         return sum(each.is_up for each in self._cluster.history.present) > 1
 
+    def stop_node(self, node: SimNode) -> None:
+        """Run `ctdb stop`. The node's volatile records count as lost, like those of a dead one."""
+        # In production its clients leave when its public addresses do.
+        self._cluster.kill_clients(node)
+        self.set_stopped(node, True)
+        self._cluster.node_gone(node)
+
     def set_stopped(self, node: SimNode, stopped: bool) -> None:
         """Run `ctdb stop` or `ctdb continue` for a node."""
         self._world.log(f"n{node.pnn} is {'stopped' if stopped else 'continued'}")
@@ -213,11 +220,7 @@ class FaultInjector:
     def _restart(self, node: SimNode) -> None:
         self._cluster.kill(node)
         if not node.is_up:
-            incarnation = node.incarnation
-            delay_s = self._world.random.uniform(0.005, 0.3)
-            self._world.later(
-                delay_s, lambda: node.boot() if node.incarnation == incarnation and not node.is_up else None
-            )
+            node.boot_later(self._world.random.uniform(0.005, 0.3))
 
     def _upgrade(self, node: SimNode) -> None:
         """Restart one node with another version. The others have to continue without it."""
@@ -265,18 +268,12 @@ class FaultInjector:
         active = [each for each in self._cluster.nodes if each.is_up and each.node.state.own.is_active]
         has_successor = any(each is not node and not each.is_remote for each in active)
         if has_successor and node in active and not node.is_blocked:
-            # The volatile records of a stopped node count as lost, like those of a dead one. In production
-            # its clients leave when its public addresses do.
-            self._cluster.kill_clients(node)
-            self.set_stopped(node, True)
-            self._cluster.node_gone(node)
+            self.stop_node(node)
 
     def _stop_and_pause(self, node: SimNode) -> None:
         self._stop(node)
-        delay_s, seconds = (
-            self._world.random.uniform(0.0, STOPS_WITHIN_S),
-            self._world.random.uniform(0.3, 6.0),
-        )
+        delay_s = self._world.random.uniform(0.0, STOPS_WITHIN_S)
+        seconds = self._world.random.uniform(0.3, 6.0)
         node.host_later(delay_s, lambda: node.pause(seconds))
 
     def _disk_full(self, node: SimNode) -> None:
@@ -321,7 +318,7 @@ class FaultInjector:
                 self._world.later(POLL_S, lambda: poll(times - 1))
 
         def pause() -> None:
-            if node.is_up and node.incarnation == incarnation:
+            if node.is_running(incarnation):
                 node.pause(random.uniform(2.0, 6.0))
 
         self._isolate(node)
@@ -382,7 +379,7 @@ class FaultInjector:
         numbers = [each.pnn for each in self._cluster.nodes]
         hosts = numbers if random.random() < 0.4 else [node.pnn]
         inbound, outbound = random.choice(((True, False), (False, True), (True, True)))
-        paths = {(one, other) for one in numbers for other in numbers if one != other}
+        paths = permutations(numbers, 2)
         self._network.block(
             (one, other)
             for one, other in paths
@@ -467,7 +464,7 @@ class FaultInjector:
         incarnation = victim.incarnation
 
         def pause() -> None:
-            if victim.is_up and victim.incarnation == incarnation:
+            if victim.is_running(incarnation):
                 victim.pause(seconds)
 
         self._cluster.when_recovering(lambda: self._world.later(delay_s, pause))

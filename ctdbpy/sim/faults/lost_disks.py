@@ -86,7 +86,7 @@ class LostDisks:
                 node.power_off()
                 self._world.run(random.uniform(*NEXT_OFF_S) * is_gradual)
         for node in nodes:
-            self._world.later(random.uniform(*BOOT_S), partial(_boot, node, node.incarnation))
+            node.boot_later(random.uniform(*BOOT_S))
         self._world.run(random.uniform(*BOOT_S))
 
     def accept_stale(self, _node: SimNode) -> None:
@@ -127,9 +127,4 @@ class LostDisks:
         if not node.is_up:
             self._world.log(f"n{node.pnn} gets {what}")
             self.replace_disk(node, disk(), misleads=misleads)
-            self._world.later(self._world.random.uniform(*BOOT_S), partial(_boot, node, node.incarnation))
-
-
-def _boot(node: SimNode, incarnation: int) -> None:
-    if node.incarnation == incarnation and not node.is_up:
-        node.boot()
+            node.boot_later(self._world.random.uniform(*BOOT_S))

@@ -110,7 +110,7 @@ class Administrator:
         self._world.log(f"node {number} is added")
         self._file.append(f"10.0.0.{number + 1}")
         node = self._cluster.new_node(list(self._file))
-        self._world.later(self._world.random.uniform(0.0, 2.0), lambda: None if node.is_up else node.boot())
+        self._world.later(self._world.random.uniform(0.0, 2.0), node.boot_if_down)
         self._distribute_file()
 
     def _shrink(self) -> None:
@@ -122,13 +122,11 @@ class Administrator:
         self._cluster.kill_clients(node)
         self._cluster.shut_down(node)
         self._file[node.pnn] = ""
-        delay_s, incarnation = self._world.random.uniform(0.3, 1.0), node.incarnation
+        delay_s = self._world.random.uniform(0.3, 1.0)
         if node.has_fencing:
             # A deleted node is not fenced any more. If it hangs, the administrator powers it off first.
             self._removal_ends_s = self._world.now_s + delay_s
-            self._world.later(
-                delay_s, lambda: node.power_off() if node.is_up and node.incarnation == incarnation else None
-            )
+            node.after(delay_s, node.power_off)
         self._distribute_file(delay_s)
         if self._world.random.random() < STRAY_BOOT_PROBABILITY:
             self._world.later(self._world.random.uniform(0.5, 3.0), lambda: self._boot_removed_node(node))
@@ -138,13 +136,8 @@ class Administrator:
         if not node.is_up:
             self._world.log(f"n{node.pnn} starts although it was removed")
             node.boot()
-            incarnation = node.incarnation
-
-            def end() -> None:
-                if node.is_up and node.incarnation == incarnation:
-                    node.crash("is shut down for good")
-
-            self._world.later(self._world.random.uniform(*STRAY_UPTIME_S), end)
+            uptime_s = self._world.random.uniform(*STRAY_UPTIME_S)
+            node.after(uptime_s, lambda: node.crash("is shut down for good"))
 
     def _distribute_file(self, delay_s: float = 0.0) -> None:
         random = self._world.random
@@ -161,9 +154,7 @@ class Administrator:
         if restarts:
             self._cluster.kill(node)
             if not node.is_up:
-                self._world.later(
-                    self._world.random.uniform(*DOWN_S), lambda: None if node.is_up else node.boot()
-                )
+                self._world.later(self._world.random.uniform(*DOWN_S), node.boot_if_down)
                 return
         self._reload(node)
 

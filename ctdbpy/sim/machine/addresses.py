@@ -125,7 +125,7 @@ class SimAddresses:
                 self._silent = None
         if not isinstance(operation, effects.ResumeAddresses):
             done = inputs.AddressDone(operation.operation_id, error)
-            self._node.later(0.0, lambda: self._node.step(done))
+            self._node.post(done)
         self.check_lease()
         self._changed()
 
@@ -144,7 +144,7 @@ class SimAddresses:
         self._is_notify_scheduled = False
         addresses = tuple(inputs.HostAddress(*each, INTERFACE) for each in sorted(self.assigned.items()))
         event = inputs.InterfacesChanged((inputs.LinkState(INTERFACE, True),), addresses)
-        self._node.later(0.0, lambda: self._node.step(event))
+        self._node.post(event)
 
     # -- the lease --------------------------------------------------------------------------------------
 
@@ -169,7 +169,7 @@ class SimAddresses:
         if left_s <= 0:
             self._silent = set(self._held)
             self._world.log(f"n{self._node.pnn} silences its addresses: its lease on them is over")
-            self._node.later(0.0, lambda: self._node.step(inputs.AddressesSilenced()))
+            self._node.post(inputs.AddressesSilenced())
             self._node.on_addresses()
             return
         wake_s = self._world.now_s + left_s

@@ -9,12 +9,14 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 
 from ctdbpy.core import inputs
 from ctdbpy.core.node import Node
 from ctdbpy.core.state import Quorum
 from ctdbpy.sim.machine.records import LocalDisk, MemoryRecords
 from ctdbpy.sim.world import World
+from ctdbpy.wire.constants import RunState
 
 #: How long one turn of a slow daemon takes.
 SLOW_TURN_S = (0.01, 0.05)
@@ -104,6 +106,18 @@ class Machine(ABC):
         return self.is_paused or self.is_stalled
 
     @property
+    def accepts_clients(self) -> bool:
+        """True if the daemon runs, is active, and is not suspended. It may be in a recovery."""
+        if not self.is_up or self.is_blocked:
+            return False
+        state = self.node.state
+        return state.runstate is RunState.RUNNING and state.own.is_active and not state.lease.suspended
+
+    @property
+    def is_serving(self) -> bool:
+        return self.accepts_clients and not self.node.state.is_recovering
+
+    @property
     def runtime_s(self) -> float:
         """The virtual time without the time in which this node was paused or stalled."""
         now_s = self.world.now_s
@@ -117,7 +131,7 @@ class Machine(ABC):
         self._begin_block()
         self.is_paused = True
         self.on_addresses()
-        self._after(seconds, self._resume)
+        self.after(seconds, self._resume)
 
     def stall(self, seconds: float) -> None:
         """Stall the daemon. Its guard, its child processes and its clients continue."""
@@ -126,7 +140,7 @@ class Machine(ABC):
         self.world.log(f"n{self.pnn} stalls for {seconds:.3f} s")
         self._begin_block()
         self.is_stalled = True
-        self._after(seconds, self._end_stall)
+        self.after(seconds, self._end_stall)
 
     def slow_down(self, seconds: float) -> None:
         """For a while, the daemon's turns and its workers' jobs take long."""
@@ -171,74 +185,68 @@ class Machine(ABC):
 
     # -- time -----------------------------------------------------------------------------
 
-    def _after(self, seconds: float, callback: Callable[[], None]) -> None:
+    def is_running(self, incarnation: int) -> bool:
+        """True if the daemon of this boot has not exited."""
+        return self.is_up and self.incarnation == incarnation
+
+    def boot_if_down(self) -> None:
+        if not self.is_up:
+            self.boot()
+
+    def boot_later(self, seconds: float) -> None:
+        """Boot after this time, unless the machine has booted meanwhile."""
+        incarnation = self.incarnation
+        self.world.later(seconds, lambda: self.boot_if_down() if self.incarnation == incarnation else None)
+
+    def after(self, seconds: float, callback: Callable[[], None]) -> None:
         """Call `callback` after this time, even if the machine is paused. Not if the daemon has exited."""
         incarnation = self.incarnation
-
-        def fire() -> None:
-            if self.incarnation == incarnation and self.is_up:
-                callback()
-
-        self.world.later(seconds, fire)
+        self.world.later(seconds, lambda: callback() if self.is_running(incarnation) else None)
 
     def host_later(self, seconds: float, callback: Callable[[], None]) -> None:
-        """Call `callback` on this machine after this time. A pause defers the call.
-
-        If the daemon has exited since, the call is dropped.
-        """
-        incarnation = self.incarnation
-
-        def fire() -> None:
-            if self.incarnation != incarnation or not self.is_up:
-                return
-            if self.is_paused:
-                self._machine_backlog.append(callback)
-            else:
-                callback()
-
-        self.world.later(seconds, fire)
+        """As `after`, but on this machine: a pause defers the call."""
+        self.after(seconds, partial(self._run_on_host, callback))
 
     def later(self, seconds: float, callback: Callable[[], None]) -> None:
-        """Call `callback` in this node's daemon, as `host_later`.
-
-        If the daemon is stalled then, call it afterwards.
-        """
+        """As `host_later`, but in this node's daemon: a stall defers the call, too."""
         incarnation = self.incarnation
 
         def fire() -> None:
-            if self.incarnation != incarnation or not self.is_up:
+            if not self.is_running(incarnation):
                 return
             if self.is_paused:
                 self._machine_backlog.append(fire)
             elif self.is_stalled:
                 self._daemon_backlog.append(callback)
-            elif self.world.now_s < self._slow_until_s:
+            elif self.is_slow:
                 if not self._daemon_backlog:
-                    turn_s = self.world.random.uniform(*SLOW_TURN_S)
-                    self.world.later(turn_s, self._slow_turn(incarnation))
+                    self.after(self.world.random.uniform(*SLOW_TURN_S), self._slow_turn)
                 self._daemon_backlog.append(callback)
             else:
                 callback()
 
         self.world.later(seconds, fire)
 
-    def _slow_turn(self, incarnation: int) -> Callable[[], None]:
-        def turn() -> None:
-            if self.incarnation != incarnation or not self.is_up or self.is_stalled:
-                return
-            if self.is_paused:
-                self._machine_backlog.append(self._run_backlog)
-            else:
-                self._run_backlog()
+    def post(self, event: inputs.Input) -> None:
+        """Give the core an input in the daemon's next turn."""
+        self.later(0.0, lambda: self.step(event))
 
-        return turn
+    def _run_on_host(self, callback: Callable[[], None]) -> None:
+        if self.is_paused:
+            self._machine_backlog.append(callback)
+        else:
+            callback()
+
+    def _slow_turn(self) -> None:
+        if not self.is_stalled:
+            self._run_on_host(self._run_backlog)
 
     def jump_clock(self, seconds: float) -> None:
         """Set the wall clock ahead or back, as ntpd or an administrator does."""
         self.world.log(f"the clock of n{self.pnn} jumps by {seconds:.0f} s")
         # The kernel's clock does not go back further than to 1970.
         offset_s = max(self.node.state.wall_offset_s + seconds, 1.0 - self.world.now_s)
-        self.later(0.0, lambda: self.step(inputs.ClockSet(offset_s)))
+        self.post(inputs.ClockSet(offset_s))
 
     def add_boot_time(self, offset_s: float) -> None:
         """Let the time of all boots have passed for this node (`BOOT_S`). This is no jump of its clock."""

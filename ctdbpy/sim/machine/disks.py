@@ -187,7 +187,7 @@ class SimDiskHeartbeat:
         node = self._node
         match event:
             case PeerChanged(pnn, state):
-                node.later(0.0, lambda: node.step(inputs.DiskPeerChanged(pnn, state)))
+                node.post(inputs.DiskPeerChanged(pnn, state))
             case SelfFenceConfirmed(number):
                 if (callback := self._on_confirmed.pop(number, None)) is not None:
                     node.later(0.0, callback)

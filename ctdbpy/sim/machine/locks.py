@@ -241,7 +241,7 @@ class SimClusterLock:
         if self._hangs or hold.node.pnn in self._cut_off:
             self._hung.append(lambda: self._decide(hold))
             return
-        if hold.node.incarnation != hold.incarnation or not hold.node.is_up:
+        if not hold.node.is_running(hold.incarnation):
             return
         disk = ""
         if (name := self._wrong_locks.get(hold.node.pnn)) is not None:
@@ -261,9 +261,8 @@ class SimClusterLock:
         self._notify(hold, inputs.LockAnswered(hold.attempt, outcome, outcome.value, disk, value))
 
     def _notify(self, hold: _Attempt, event: inputs.Input) -> None:
-        node = hold.node
-        if node.incarnation == hold.incarnation and node.is_up:
-            node.later(0.0, lambda: self._deliver(hold, event))
+        if hold.node.is_running(hold.incarnation):
+            hold.node.later(0.0, lambda: self._deliver(hold, event))
 
     def _deliver(self, hold: _Attempt, event: inputs.Input) -> None:
         if isinstance(event, inputs.LockLost) and self._unaware_holder is hold:

@@ -445,11 +445,7 @@ class Network:
         connection, peer = self._connection(source, target), self.nodes[target]
 
         def arrive() -> None:
-            if (
-                connection is not None
-                and connection.in_open
-                and connection.target_incarnation == peer.incarnation
-            ):
+            if connection is not None and self._is_open(connection, target):
                 peer.records.feed_link(connection.in_id, data)
                 peer.pump()
 

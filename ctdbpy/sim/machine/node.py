@@ -8,6 +8,7 @@ again with what its disk holds.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from math import inf
 from random import Random
 
@@ -235,11 +236,7 @@ class SimNode(Machine):
 
     def receive_datagram(self, source: int, data: bytes) -> None:
         """A datagram has arrived at this machine."""
-        if self.is_paused:
-            guard = self.guard
-            self._machine_backlog.append(lambda: guard.receive(source, data))
-        else:
-            self.guard.receive(source, data)
+        self._run_on_host(partial(self.guard.receive, source, data))
 
     # -- the pump --------------------------------------------------------------------------
 

@@ -127,7 +127,7 @@ class SimNodeHost:
         if effect.name == "monitor" and self._node.check_service is not None:
             self._node.check_service(self._node, effect.event_id)
         else:
-            self._answer(inputs.EventEnded(effect.event_id, 0))
+            self._node.post(inputs.EventEnded(effect.event_id, 0))
 
     def stop_event(self, event_id: int) -> None:
         """A simulated event runs to its end anyway."""
@@ -167,32 +167,32 @@ class SimNodeHost:
         node = self._node
         match effect:
             case effects.ReadNodes(read_id):
-                self._answer(inputs.NodesRead(read_id, node.nodes_file(), "", node.configured_quorum))
+                self._node.post(inputs.NodesRead(read_id, node.nodes_file(), "", node.configured_quorum))
             case effects.ReadPublicAddresses(read_id):
-                self._answer(inputs.PublicAddressesRead(read_id, node.public_addresses))
+                self._node.post(inputs.PublicAddressesRead(read_id, node.public_addresses))
             case effects.ReadHomeNodes(read_id):
-                self._answer(inputs.HomeNodesRead(read_id, ()))
+                self._node.post(inputs.HomeNodesRead(read_id, ()))
 
     def inspect_configuration(self, effect: effects.InspectConfiguration) -> None:
         """Every configuration is right."""
-        self._answer(inputs.ConfigurationInspected(effect.request_id, ConfigurationReport(0).pack()))
+        self._node.post(inputs.ConfigurationInspected(effect.request_id, ConfigurationReport(0).pack()))
 
     def get_script_status(self, request_id: int, event: str) -> None:
         """There are no scripts."""
-        self._answer(inputs.ScriptStatusRead(request_id, None))
+        self._node.post(inputs.ScriptStatusRead(request_id, None))
 
     def export_keys(self, effect: effects.ExportKeys) -> None:
         """Simulated links are not encrypted, so no node gets keys by them."""
-        self._answer(inputs.KeysExported(effect.request_id, error="the link is not secure"))
+        self._node.post(inputs.KeysExported(effect.request_id, error="the link is not secure"))
 
     def change_keys(self, effect: effects.ChangeKeys) -> None:
         """Use the keys with these ids."""
-        self._answer(inputs.KeysRead(effect.ids))
-        self._answer(inputs.KeysChanged(effect.change_id))
+        self._node.post(inputs.KeysRead(effect.ids))
+        self._node.post(inputs.KeysChanged(effect.change_id))
 
     def renew_link(self, effect: effects.RenewLink) -> None:
         """Simulated links have no key."""
-        self._answer(inputs.LinkRenewed(effect.renew_id, "the link is not secure"))
+        self._node.post(inputs.LinkRenewed(effect.renew_id, "the link is not secure"))
 
     def store_quorum_config(self, request_id: int, text: str) -> None:
         """Write what the nodes have agreed on; it is on the disk a moment later."""
@@ -200,7 +200,7 @@ class SimNodeHost:
 
         def write() -> None:
             node.quorum_config = text
-            self._answer(inputs.QuorumConfigStored(request_id))
+            self._node.post(inputs.QuorumConfigStored(request_id))
 
         node.host_later(node.disk_random.uniform(*WRITE_S), write)
         node.on_quorum_config(node)
@@ -213,13 +213,10 @@ class SimNodeHost:
             error = "no space left on device" if node.workers.is_disk_full else ""
             if not error:
                 node.local_disk.history = effect.text
-            self._answer(inputs.HistoryStored(effect.request_id, error))
+            self._node.post(inputs.HistoryStored(effect.request_id, error))
 
         node.host_later(node.disk_random.uniform(*WRITE_S), write)
 
     def list_kept_copies(self, effect: effects.ListKeptCopies) -> None:
         """No simulated administrator dismisses a kept copy."""
-        self._answer(inputs.KeptCopiesListed(effect.list_id, tuple(self._node.local_disk.kept)))
-
-    def _answer(self, answer: inputs.Input) -> None:
-        self._node.later(0.0, lambda: self._node.step(answer))
+        self._node.post(inputs.KeptCopiesListed(effect.list_id, tuple(self._node.local_disk.kept)))

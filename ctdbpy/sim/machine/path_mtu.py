@@ -152,6 +152,4 @@ class PathMtus:
         path, node = self._path(local, peer), self._network.nodes[local]
         if fault != path.fault:
             path.fault = fault
-            node.later(
-                0.0, lambda: node.step(inputs.MtuFaultChanged(peer, fault if fault != MtuFault() else None))
-            )
+            node.post(inputs.MtuFaultChanged(peer, fault if fault != MtuFault() else None))

@@ -160,7 +160,7 @@ class PowerSwitch:
         if command.request and node.disk is not None:
             node.disk.cancel(command.request)
         is_last = command.attempt % self.devices == self.devices - 1
-        node.later(0.0, lambda: node.step(inputs.Fenced(pnn, error, is_last=is_last)))
+        node.post(inputs.Fenced(pnn, error, is_last=is_last))
         if error and self._random.random() < CONFIRM_PROBABILITY:
             node.later(self._random.uniform(*CONFIRM_S), lambda: self._confirm(node, command.target))
 
@@ -187,13 +187,6 @@ class PowerSwitch:
             self.power_offs += 1
             self._world.log(f"n{target.pnn} is switched off")
             target.cut_power()
-            self._boot_later(target)
+            is_early = self._random.random() < EARLY_PROBABILITY
+            target.boot_later(self._random.uniform(*(EARLY_BOOT_S if is_early else BOOT_S)))
         self._finish(command, "the switch did not say what it did" if outcome == "lies" else "")
-
-    def _boot_later(self, target: SimNode) -> None:
-        incarnation = target.incarnation
-        early = self._random.random() < EARLY_PROBABILITY
-        delay_s = self._random.uniform(*(EARLY_BOOT_S if early else BOOT_S))
-        self._world.later(
-            delay_s, lambda: target.boot() if target.incarnation == incarnation and not target.is_up else None
-        )

@@ -104,7 +104,7 @@ class ServiceFaults:
             if pnn not in self._failing:
                 self._failing.add(pnn)
                 self.failed_s[pnn] = self._world.now_s
-        node.later(0.0, lambda: node.step(ended))
+        node.post(ended)
 
     def _end_shared_fault(self) -> None:
         self._world.log("the shared fault ends")

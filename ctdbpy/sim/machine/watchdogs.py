@@ -49,11 +49,4 @@ class SimWatchdog:
         self.resets += 1
         self._world.log(f"n{self._node.pnn} is reset by its watchdog")
         self._node.cut_power()
-        incarnation = self._node.incarnation
-        delay_s = self._random.uniform(*BOOT_S)
-        self._world.later(
-            delay_s,
-            lambda: (
-                self._node.boot() if self._node.incarnation == incarnation and not self._node.is_up else None
-            ),
-        )
+        self._node.boot_later(self._random.uniform(*BOOT_S))

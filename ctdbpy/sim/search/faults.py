@@ -108,7 +108,7 @@ def _is_running(_cluster: SimCluster, node: SimNode) -> bool:
 
 def _restart(cluster: SimCluster, node: SimNode) -> None:
     node.crash()
-    cluster.world.later(RESTART_S, lambda: None if node.is_up else node.boot())
+    cluster.world.later(RESTART_S, node.boot_if_down)
 
 
 def _boot_unmounted(cluster: SimCluster, node: SimNode) -> None:
@@ -116,12 +116,6 @@ def _boot_unmounted(cluster: SimCluster, node: SimNode) -> None:
     _restart(cluster, node)
     cluster.network.split([node.pnn])
     cluster.lock.unmount(node)
-
-
-def _stop(cluster: SimCluster, node: SimNode) -> None:
-    cluster.kill_clients(node)
-    cluster.faults.set_stopped(node, True)
-    cluster.node_gone(node)
 
 
 def _can_stop(cluster: SimCluster, node: SimNode) -> bool:
@@ -134,7 +128,7 @@ _NODE_FAULTS: Final = {
     "power": Fault(FaultTarget.NODE, lambda _, node: node.power_off()),
     "restart": Fault(FaultTarget.NODE, _restart, _is_running),
     "pause": Fault(FaultTarget.NODE, lambda _, node: node.pause(PAUSE_S), _is_running),
-    "stop": Fault(FaultTarget.NODE, _stop, _can_stop),
+    "stop": Fault(FaultTarget.NODE, lambda cluster, node: cluster.faults.stop_node(node), _can_stop),
 }
 _LINK_FAULTS: Final = {
     "isolate": Fault(

@@ -16,7 +16,6 @@ from ctdbpy.sim.search.timing import Timing
 from ctdbpy.sim.testbed import DATABASE, LOSSLESS_FAULTS
 from ctdbpy.sim.workloads.clients import CounterClient, own_key
 from ctdbpy.sim.workloads.transactions import PERSISTENT, Transactor
-from ctdbpy.wire.constants import RunState
 
 #: A path continues for this time after its last move. Then everything is repaired.
 HOLD_S: Final = 2.0
@@ -210,7 +209,7 @@ class Path(SimCluster):
         # The holder of the lock may serve alone, but not because it loses large packets.
         by_majority = self.quorum is Quorum.MAJORITY or (self.network.mtus.limits and len(self.nodes) > 2)
         needed = len(self.nodes) // 2 + 1 if by_majority else 1
-        if sum(map(_serves, self.nodes)) >= needed:
+        if sum(node.is_serving for node in self.nodes) >= needed:
             self._served_s = self.world.now_s
         if not self._is_healed:
             self.start_clients()
@@ -220,7 +219,7 @@ class Path(SimCluster):
         """Start two clients on every node that serves: one for its own record, one for transactions."""
         self._clients[:] = [client for client in self._clients if client.is_alive]
         running = {(client.node, type(client)) for client in self._clients}
-        for node in filter(_serves, self.nodes):
+        for node in (each for each in self.nodes if each.is_serving):
             if (node, _Writer) not in running:
                 own = [own_key(node)]
                 self._clients.append(
@@ -230,14 +229,6 @@ class Path(SimCluster):
                 committer = _Committer(self.world, node, PERSISTENT, self._transaction_lock, self._on_commit)
                 committer.path = self
                 self._clients.append(committer)
-
-
-def _serves(node: SimNode) -> bool:
-    if not node.is_up or node.is_blocked:
-        return False
-    state = node.node.state
-    is_running = state.runstate is RunState.RUNNING and state.own.is_active
-    return is_running and not state.lease.suspended and not state.is_recovering
 
 
 class _Writer(CounterClient):

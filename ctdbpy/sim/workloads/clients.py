@@ -60,12 +60,8 @@ class SimClient(ABC):
     @property
     def is_alive(self) -> bool:
         """True while its node runs and its connection to the daemon is open."""
-        return (
-            not self.is_dead
-            and self.node.is_up
-            and self.node.incarnation == self._incarnation
-            and self._client_id in self.node.on_client
-        )
+        is_connected = self._client_id in self.node.on_client
+        return not self.is_dead and self.node.is_running(self._incarnation) and is_connected
 
     @property
     def is_locked_out(self) -> bool:
