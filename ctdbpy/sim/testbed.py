@@ -284,23 +284,17 @@ class Testbed:
                 continue
             running = [client for client in self._clients if client.node is node and client.is_alive]
             if self._is_nesting and not any(isinstance(client, NestingClient) for client in running):
-                self._clients.append(
-                    NestingClient(self.world, node, DATABASE, self.keys, self._on_record_change)
-                )
+                self._clients.append(NestingClient(node, DATABASE, self.keys, self._on_record_change))
             if self._is_pushing and not any(isinstance(client, Pusher) for client in running):
-                self._clients.append(Pusher(self.world, node, self.nodes, self.no_lost_pushes))
+                self._clients.append(Pusher(node, self.nodes, self.no_lost_pushes))
             if running:
                 continue
             # One client has its own record, as smbd has for each session. It never waits for another node.
             own = [own_key(node)]
-            self._clients.append(
-                CounterClient(self.world, node, DATABASE, own, self._on_record_change, OWN_THINK_S)
-            )
+            self._clients.append(CounterClient(node, DATABASE, own, self._on_record_change, OWN_THINK_S))
             for _ in range(self._clients_per_node - 1):
-                self._clients.append(
-                    CounterClient(self.world, node, DATABASE, self.keys, self._on_record_change)
-                )
-            common = (self.world, node, PERSISTENT, self._transaction_lock, self._on_commit)
+                self._clients.append(CounterClient(node, DATABASE, self.keys, self._on_record_change))
+            common = (node, PERSISTENT, self._transaction_lock, self._on_commit)
             if self.network.remote:
                 self._clients.append(LockingTransactor(*common, self._on_transaction_start))
             elif node.pnn < TRANSACTORS_MAX:
@@ -315,7 +309,7 @@ class Testbed:
                 checker.on_wipe()
 
         if node.node.state.runstate is RunState.RUNNING and not node.node.state.is_recovering:
-            self._clients.append(kind(self.world, node, self._transaction_lock, self._on_commit, on_wipe))
+            self._clients.append(kind(node, self._transaction_lock, self._on_commit, on_wipe))
 
     def kill_clients(self, node: SimNode) -> None:
         """Kill the clients of a node."""

@@ -22,9 +22,7 @@ class Committer(Transactor):
         self.committed = []
         turn = TransactionLock(lambda _node: False)
         turn.lineage = cluster.lineage
-        super().__init__(
-            node.world, node, PERSISTENT, turn, lambda _node, value: self.committed.append(value)
-        )
+        super().__init__(node, PERSISTENT, turn, lambda _node, value: self.committed.append(value))
         self.is_stopped = True
 
     def commit(self):
@@ -98,7 +96,7 @@ def test_a_client_does_not_take_the_commit_of_a_dead_client_for_its_own(cluster)
 
 class LockUser(SimClient):
     def __init__(self, node, pid):
-        super().__init__(node.world, node, LOCKS, Control.DB_ATTACH, pid)
+        super().__init__(node, LOCKS, Control.DB_ATTACH, pid)
 
     def on_reply(self, packet):
         assert packet.status == 0

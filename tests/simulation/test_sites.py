@@ -92,7 +92,7 @@ def test_both_sites_share_a_record_read_only_until_the_line_is_cut(owner: int, r
     def write(pnn: int) -> list[int]:
         counters: list[int] = []
         client = CounterClient(
-            cluster.world, cluster.nodes[pnn], DATABASE, [b"shared"], lambda *told: counters.append(told[-1])
+            cluster.nodes[pnn], DATABASE, [b"shared"], lambda *told: counters.append(told[-1])
         )
         assert cluster.world.run_until(lambda: bool(counters), 3.0)
         client.is_dead = True
@@ -105,7 +105,7 @@ def test_both_sites_share_a_record_read_only_until_the_line_is_cut(owner: int, r
     for node in cluster.nodes:
         cluster.send_control(node, Control.SET_DB_READONLY, U32.pack(db_id))
     last = write(owner)[-1]
-    Reader(cluster.world, cluster.nodes[reader], DATABASE, Control.DB_ATTACH)
+    Reader(cluster.nodes[reader], DATABASE, Control.DB_ATTACH)
     assert cluster.world.run_until(has_copy, 1.0)
     cluster.network.cut_wan()
     assert write(1)[0] == last + 1
@@ -118,7 +118,7 @@ class Asker(SimClient):
     """Sends single requests, and waits for each answer."""
 
     def __init__(self, cluster: SimCluster, pnn: int, name: str = DATABASE, pid: int = 0) -> None:
-        super().__init__(cluster.world, cluster.nodes[pnn], name, Control.DB_ATTACH, pid)
+        super().__init__(cluster.nodes[pnn], name, Control.DB_ATTACH, pid)
         self._wait()
 
     def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:

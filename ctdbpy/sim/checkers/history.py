@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from ctdbpy.sim.machine.node import SimNode
-from ctdbpy.sim.workloads.clients import COUNTER
+from ctdbpy.sim.workloads.clients import number_in
 from ctdbpy.wire.records import RecordHeader
 
 
@@ -141,8 +141,4 @@ class RunHistory:
 
 def counters_in(content: Mapping[bytes, bytes]) -> dict[bytes, int]:
     """The counters in the records of a database, by key."""
-    return {
-        key: COUNTER.unpack_from(record, RecordHeader.SIZE)[0]
-        for key, record in content.items()
-        if len(record) > RecordHeader.SIZE
-    }
+    return {key: number_in(record) for key, record in content.items() if len(record) > RecordHeader.SIZE}

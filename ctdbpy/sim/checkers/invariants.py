@@ -20,7 +20,7 @@ from ctdbpy.sim.checkers.history import Generation, RecordChange, RunHistory
 from ctdbpy.sim.machine.locks import SimClusterLock
 from ctdbpy.sim.machine.network import Network
 from ctdbpy.sim.machine.node import SimNode
-from ctdbpy.sim.workloads.clients import COUNTER, SimClient
+from ctdbpy.sim.workloads.clients import COUNTER, SimClient, number_in
 from ctdbpy.sim.workloads.transactions import TXN_KEY
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode, RunState, flag_names
 from ctdbpy.wire.records import RecordHeader
@@ -212,7 +212,7 @@ class NoLostWrites(Checker):
     def check_final_state(self) -> None:
         for (db_id, key), least in self.lower_bounds.items():
             counters = [
-                COUNTER.unpack_from(record, RecordHeader.SIZE)[0]
+                number_in(record)
                 for node in self.history.present
                 # If all nodes have been restarted, no client may have attached the database again yet.
                 if db_id in node.node.state.databases
@@ -242,10 +242,7 @@ class NoLostWrites(Checker):
         for order, node in found:
             if order == latest:
                 for key in {key for each, key in self.lower_bounds if each == db_id}:
-                    record = node.workers.committed(db_id, key)
-                    if record is not None and len(record) > RecordHeader.SIZE:
-                        counter = COUNTER.unpack_from(record, RecordHeader.SIZE)[0]
-                        best[key] = max(best.get(key, 0), counter)
+                    best[key] = max(best.get(key, 0), number_in(node.workers.committed(db_id, key)))
         return best
 
 

@@ -6,8 +6,7 @@ from __future__ import annotations
 from ctdbpy.sim.checkers.history import Generation, RecordChange, RunHistory
 from ctdbpy.sim.checkers.invariants import Checker, DurableTransactions, persistent_value
 from ctdbpy.sim.machine.node import SimNode
-from ctdbpy.sim.workloads.clients import COUNTER, own_key
-from ctdbpy.wire.records import RecordHeader
+from ctdbpy.sim.workloads.clients import number_in, own_key
 
 
 class MonotonicReads(Checker):
@@ -64,8 +63,7 @@ class LostChangesStayLost(Checker):
         mains = [
             each for each in self.history.main if each.is_up and self._db_id in each.node.state.databases
         ]
-        records = [each.workers.committed(self._db_id, key) or b"" for each in mains]
-        counters = [COUNTER.unpack(value)[0] for each in records if (value := each[RecordHeader.SIZE :])]
+        counters = [number_in(each.workers.committed(self._db_id, key)) for each in mains]
         self._reclaimed[key] = max(counters, default=0)
 
     def on_node_gone(self, node: SimNode) -> None:

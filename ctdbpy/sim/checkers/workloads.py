@@ -10,7 +10,8 @@ from typing import Final
 from ctdbpy.sim.checkers.history import Generation, RunHistory
 from ctdbpy.sim.checkers.invariants import Checker
 from ctdbpy.sim.machine.node import SimNode
-from ctdbpy.sim.workloads.pushes import HANDLES, number_in
+from ctdbpy.sim.workloads.clients import number_in
+from ctdbpy.sim.workloads.pushes import HANDLES
 from ctdbpy.sim.world import World
 from ctdbpy.wire.records import db_id_of
 

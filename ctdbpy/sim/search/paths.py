@@ -222,11 +222,9 @@ class Path(SimCluster):
         for node in (each for each in self.nodes if each.is_serving):
             if (node, _Writer) not in running:
                 own = [own_key(node)]
-                self._clients.append(
-                    _Writer(self.world, node, DATABASE, own, self._on_record_change, (0.0, 0.0))
-                )
+                self._clients.append(_Writer(node, DATABASE, own, self._on_record_change, (0.0, 0.0)))
             if (node, _Committer) not in running:
-                committer = _Committer(self.world, node, PERSISTENT, self._transaction_lock, self._on_commit)
+                committer = _Committer(node, PERSISTENT, self._transaction_lock, self._on_commit)
                 committer.path = self
                 self._clients.append(committer)
 

@@ -16,7 +16,6 @@ from typing import Final
 
 from ctdbpy.core import inputs
 from ctdbpy.sim.machine.node import SimNode
-from ctdbpy.sim.world import World
 from ctdbpy.wire import packets
 from ctdbpy.wire.codecs import Str0
 from ctdbpy.wire.constants import CURRENT_NODE, CallFlag, CallId, RecordFlag
@@ -29,6 +28,7 @@ OWN_THINK_S: Final = (0.01, 0.05)
 FROZEN_RETRY_S: Final = 0.002
 COUNTER: Final = struct.Struct("=Q")
 
+Reply = packets.ReplyControl | packets.ReplyCall
 #: Called when a client has changed a record, with: node, db_id, key, header, counter.
 OnChange = Callable[[SimNode, int, bytes, RecordHeader, int], None]
 
@@ -38,11 +38,17 @@ def own_key(node: SimNode) -> bytes:
     return f"own-{node.pnn}".encode()
 
 
+def number_in(record: bytes | None) -> int:
+    """The number in a record, 0 if it is missing or empty."""
+    value = (record or b"")[RecordHeader.SIZE :]
+    return COUNTER.unpack(value)[0] if value else 0
+
+
 class SimClient(ABC):
     """A local client that is connected to its node's daemon and has one database attached."""
 
-    def __init__(self, world: World, node: SimNode, name: str, attach: Control, pid: int = 0) -> None:
-        self.world = world
+    def __init__(self, node: SimNode, name: str, attach: Control, pid: int = 0) -> None:
+        self.world = node.world
         self.node = node
         self.db_id = db_id_of(name)
         self.reqid = 0
@@ -77,6 +83,12 @@ class SimClient(ABC):
         self.reqid += 1
         self.send(packets.ReqControl(0, CURRENT_NODE, 0, self.reqid, opcode, srvid, 0, 0, data))
 
+    def request_record(self, db_id: int, key: bytes) -> None:
+        """Ask the daemon to migrate a record to this node."""
+        self.reqid += 1
+        flags = CallFlag.IMMEDIATE_MIGRATION
+        self.send(packets.ReqCall(0, 0, 0, self.reqid, flags, db_id, CallId.NULL, 0, key, b""))
+
     def send(self, packet: packets.Packet) -> None:
         """Write a packet to the daemon's socket. The daemon reads it when it can."""
         self.waiting_since_s = self.world.now_s
@@ -100,17 +112,12 @@ class SimClient(ABC):
             self.later(self.world.random.expovariate(20000), partial(self._handle_packet, packet))
 
     def _handle_packet(self, packet: packets.Packet) -> None:
-        if not self.is_alive:
-            return
-        match packet:
-            case packets.ReplyControl() | packets.ReplyCall() if packet.reqid == self.reqid:
-                self.waiting_since_s = None
-                self.on_reply(packet)
-            case _:
-                pass
+        if self.is_alive and isinstance(packet, Reply) and packet.reqid == self.reqid:
+            self.waiting_since_s = None
+            self.on_reply(packet)
 
     @abstractmethod
-    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: Reply) -> None:
         """Called with the answer to the last request."""
 
 
@@ -119,7 +126,6 @@ class CounterClient(SimClient):
 
     def __init__(
         self,
-        world: World,
         node: SimNode,
         name: str,
         keys: list[bytes],
@@ -130,9 +136,9 @@ class CounterClient(SimClient):
         self._think_s = think_s
         self._key = b""
         self._on_change = on_change
-        super().__init__(world, node, name, Control.DB_ATTACH)
+        super().__init__(node, name, Control.DB_ATTACH)
 
-    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: Reply) -> None:
         """The database is attached, or the record has arrived (and may have moved on already)."""
         if isinstance(packet, packets.ReplyCall):
             self._attempt()
@@ -159,12 +165,9 @@ class CounterClient(SimClient):
         if record is not None and len(record) >= RecordHeader.SIZE:
             header = RecordHeader.unpack(record)
             if header.dmaster == self.node.pnn and not header.flags & RecordFlag.RO_HAVE_DELEGATIONS:
-                value = record[RecordHeader.SIZE :]
-                counter = (COUNTER.unpack(value)[0] if value else 0) + 1
+                counter = number_in(record) + 1
                 tdb.store(self._key, record[: RecordHeader.SIZE] + COUNTER.pack(counter))
                 self._on_change(self.node, self.db_id, self._key, header, counter)
                 self._schedule_next()
                 return
-        self.reqid += 1
-        flags = CallFlag.IMMEDIATE_MIGRATION
-        self.send(packets.ReqCall(0, 0, 0, self.reqid, flags, self.db_id, CallId.NULL, 0, self._key, b""))
+        self.request_record(self.db_id, self._key)

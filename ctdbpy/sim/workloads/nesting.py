@@ -11,10 +11,8 @@ from collections.abc import Callable
 from typing import Final
 
 from ctdbpy.sim.machine.node import SimNode
-from ctdbpy.sim.workloads.clients import FROZEN_RETRY_S, CounterClient, OnChange, SimClient
-from ctdbpy.sim.workloads.transactions import TransactionLock, Transactor
-from ctdbpy.sim.world import World
-from ctdbpy.wire import packets
+from ctdbpy.sim.workloads.clients import FROZEN_RETRY_S, CounterClient, OnChange, Reply, SimClient
+from ctdbpy.sim.workloads.transactions import OnTransaction, TransactionLock, Transactor
 from ctdbpy.wire.controls import Control
 
 #: The database in which these clients hold a record.
@@ -31,14 +29,14 @@ COMMIT_RETRY_S: Final = 0.02
 class ChainLock(SimClient):
     """A client's handle of `OUTER_DATABASE`, with which it locks a record of its own."""
 
-    def __init__(self, world: World, node: SimNode, pid: int, on_kill: Callable[[], None]) -> None:
+    def __init__(self, node: SimNode, pid: int, on_kill: Callable[[], None]) -> None:
         self.is_held = False
         self._pid = pid
         self._on_kill = on_kill
         self._is_attached = False
-        super().__init__(world, node, OUTER_DATABASE, Control.DB_ATTACH, pid)
+        super().__init__(node, OUTER_DATABASE, Control.DB_ATTACH, pid)
 
-    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: Reply) -> None:
         """The database is attached."""
         self._is_attached = packet.status == 0
         if not self._is_attached:
@@ -78,11 +76,9 @@ class ChainLock(SimClient):
 class NestingClient(CounterClient):
     """Holds a record of `OUTER_DATABASE` during each of its changes."""
 
-    def __init__(
-        self, world: World, node: SimNode, name: str, keys: list[bytes], on_change: OnChange
-    ) -> None:
-        self.lock = ChainLock(world, node, CLIENT_PID, self.terminate)
-        super().__init__(world, node, name, keys, on_change)
+    def __init__(self, node: SimNode, name: str, keys: list[bytes], on_change: OnChange) -> None:
+        self.lock = ChainLock(node, CLIENT_PID, self.terminate)
+        super().__init__(node, name, keys, on_change)
 
     def terminate(self) -> None:
         """The process ends."""
@@ -104,17 +100,12 @@ class NestingTransactor(Transactor):
     """Holds a record of `OUTER_DATABASE` until its transaction is committed."""
 
     def __init__(
-        self,
-        world: World,
-        node: SimNode,
-        name: str,
-        transaction_lock: TransactionLock,
-        on_commit: Callable[[SimNode, int], None],
+        self, node: SimNode, name: str, transaction_lock: TransactionLock, on_commit: OnTransaction
     ) -> None:
-        self.lock = ChainLock(world, node, TRANSACTOR_PID, self.terminate)
-        super().__init__(world, node, name, transaction_lock, on_commit)
+        self.lock = ChainLock(node, TRANSACTOR_PID, self.terminate)
+        super().__init__(node, name, transaction_lock, on_commit)
 
-    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: Reply) -> None:
         """Repeat a commit that has failed, without releasing the record."""
         if self.lock.is_held and packet.status != 0:
             self._transaction_lock.release(self)

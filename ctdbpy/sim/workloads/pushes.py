@@ -12,10 +12,9 @@ from dataclasses import replace
 from typing import Final, Protocol
 
 from ctdbpy.sim.machine.node import SimNode
-from ctdbpy.sim.workloads.clients import COUNTER, FROZEN_RETRY_S, THINK_S, SimClient
-from ctdbpy.sim.world import World
+from ctdbpy.sim.workloads.clients import COUNTER, FROZEN_RETRY_S, THINK_S, Reply, SimClient, number_in
 from ctdbpy.wire import packets
-from ctdbpy.wire.constants import CallFlag, CallId, RecordFlag
+from ctdbpy.wire.constants import RecordFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.databases import KeyData, PushRecord
 from ctdbpy.wire.records import RecordHeader
@@ -44,15 +43,15 @@ class PushObserver(Protocol):
 class Pusher(SimClient):
     """Pushes ever higher numbers in its node's record."""
 
-    def __init__(self, world: World, node: SimNode, nodes: list[SimNode], checker: PushObserver) -> None:
+    def __init__(self, node: SimNode, nodes: list[SimNode], checker: PushObserver) -> None:
         self._nodes = nodes
         self._checker = checker
         self._key = b""
         self._pushed: PushRecord | None = None
         self._stored_s = 0.0
-        super().__init__(world, node, HANDLES, Control.DB_ATTACH)
+        super().__init__(node, HANDLES, Control.DB_ATTACH)
 
-    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: Reply) -> None:
         """Go on, or retry a push that has met a recovery."""
         pushed, self._pushed = self._pushed, None
         if isinstance(packet, packets.ReplyCall):
@@ -83,9 +82,7 @@ class Pusher(SimClient):
             return
         record = self.node.records.tdb(self.db_id).fetch(self._key)
         if not record or (header := RecordHeader.unpack(record)).dmaster != self.node.pnn:
-            self.reqid += 1
-            flags = CallFlag.IMMEDIATE_MIGRATION
-            self.send(packets.ReqCall(0, 0, 0, self.reqid, flags, self.db_id, CallId.NULL, 0, self._key, b""))
+            self.request_record(self.db_id, self._key)
             return
         self._checker.on_read(self.node, self._key, number_in(record))
         if self._key != _key_of(self.node):
@@ -116,9 +113,3 @@ class Pusher(SimClient):
 
 def _key_of(node: SimNode) -> bytes:
     return f"handle-{node.pnn}".encode()
-
-
-def number_in(record: bytes | None) -> int:
-    """The pushed number in a record, 0 if it is missing or empty."""
-    value = (record or b"")[RecordHeader.SIZE :]
-    return COUNTER.unpack(value)[0] if value else 0

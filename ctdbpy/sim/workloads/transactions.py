@@ -8,12 +8,11 @@ from typing import Final
 
 from ctdbpy.core.records.commits import COMMIT_ENDED_BY_RECOVERY
 from ctdbpy.sim.machine.node import SimNode
-from ctdbpy.sim.workloads.clients import COUNTER, FROZEN_RETRY_S, SimClient
+from ctdbpy.sim.workloads.clients import COUNTER, FROZEN_RETRY_S, Reply, SimClient
 from ctdbpy.sim.workloads.lineage import LAST_KEY, Lineage
-from ctdbpy.sim.world import World
 from ctdbpy.wire import packets
 from ctdbpy.wire.codecs import U32, Str0
-from ctdbpy.wire.constants import CallFlag, CallId, RecoveryMode
+from ctdbpy.wire.constants import RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import SEQNUM_KEY, RecBuffer, RecData, RecordHeader, db_id_of
 from ctdbpy.wire.sites import transaction_lock_key
@@ -30,6 +29,9 @@ LOCKS: Final = "locks.tdb"
 LOCK_RETRY_S: Final = 0.02
 #: How long a client takes to find out that a holder of the lock at another site has ended.
 REMOTE_EXIT_DETECTION_S: Final = 1.0
+
+#: Called with a node and the number of a transaction.
+OnTransaction = Callable[[SimNode, int], None]
 
 
 class TransactionLock:
@@ -78,20 +80,15 @@ class Transactor(SimClient):
     think_s = THINK_S
 
     def __init__(
-        self,
-        world: World,
-        node: SimNode,
-        name: str,
-        transaction_lock: TransactionLock,
-        on_commit: Callable[[SimNode, int], None],
+        self, node: SimNode, name: str, transaction_lock: TransactionLock, on_commit: OnTransaction
     ) -> None:
         self._transaction_lock = transaction_lock
         self._on_commit = on_commit
         self._value = self._number = self._seqnum = 0
         self._is_attached = False
-        super().__init__(world, node, name, Control.DB_ATTACH_PERSISTENT)
+        super().__init__(node, name, Control.DB_ATTACH_PERSISTENT)
 
-    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: Reply) -> None:
         """The database is attached, or the commit has succeeded or failed.
 
         Then continue with the next one.
@@ -170,21 +167,20 @@ class LockingTransactor(Transactor):
 
     def __init__(
         self,
-        world: World,
         node: SimNode,
         name: str,
         transaction_lock: TransactionLock,
-        on_commit: Callable[[SimNode, int], None],
-        on_begin: Callable[[SimNode, int], None],
+        on_commit: OnTransaction,
+        on_begin: OnTransaction,
     ) -> None:
         self._on_begin = on_begin
         self._locks_id = db_id_of(LOCKS)
         self._lock_key = transaction_lock_key(db_id_of(name))
         self._step: Callable[[], None] = self._lock
         self._has_locks = False
-        super().__init__(world, node, name, transaction_lock, on_commit)
+        super().__init__(node, name, transaction_lock, on_commit)
 
-    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: Reply) -> None:
         """The lock's record has arrived, its database is attached, or as `Transactor`."""
         if isinstance(packet, packets.ReplyCall):
             self._step()
@@ -244,11 +240,7 @@ class LockingTransactor(Transactor):
         is_there = record is not None and len(record) >= RecordHeader.SIZE
         if record and is_there and RecordHeader.unpack(record).dmaster == self.node.pnn:
             return True
-        self.reqid += 1
-        flags = CallFlag.IMMEDIATE_MIGRATION
-        self.send(
-            packets.ReqCall(0, 0, 0, self.reqid, flags, self._locks_id, CallId.NULL, 0, self._lock_key, b"")
-        )
+        self.request_record(self._locks_id, self._lock_key)
         return False
 
     def _write_lock(self, value: int) -> None:
@@ -269,10 +261,9 @@ class Restorer(Transactor):
 
     def __init__(
         self,
-        world: World,
         node: SimNode,
         transaction_lock: TransactionLock,
-        on_commit: Callable[[SimNode, int], None],
+        on_commit: OnTransaction,
         on_wipe: Callable[[], None],
         *,
         is_wipe: bool,
@@ -281,9 +272,9 @@ class Restorer(Transactor):
         self._on_wipe = on_wipe
         #: What is still to be sent: node, and a control or None for a message, and its data.
         self._steps: list[tuple[int, Control | None, bytes]] | None = None
-        super().__init__(world, node, PERSISTENT, transaction_lock, on_commit)
+        super().__init__(node, PERSISTENT, transaction_lock, on_commit)
 
-    def on_reply(self, packet: packets.ReplyControl | packets.ReplyCall) -> None:
+    def on_reply(self, packet: Reply) -> None:
         """Send the next control. After a failure, ask for a recovery, as the tools do."""
         if self._steps is None:
             super().on_reply(packet)
