@@ -117,7 +117,8 @@ class SimCluster(Testbed):
         Raises `Violation` if that takes too long.
         """
         if not self.world.run_until(lambda: not self._convergence.convergence_blockers(), limit_s):
-            self._convergence.raise_timeout()
+            blockers = "; ".join(self.convergence_blockers())
+            raise self._convergence.fail(f"the cluster does not converge: {blockers}")
 
 
 def _is_shutting_down(node: SimNode) -> bool:

@@ -5,23 +5,20 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
-from typing import Final
+from typing import Concatenate, Final, ParamSpec
 
 from ctdbpy.core import inputs
 from ctdbpy.core.state import Quorum
+from ctdbpy.sim.checkers import database_histories, invariants
 from ctdbpy.sim.checkers.connections import NoHealthyClientCutOff
-from ctdbpy.sim.checkers.database_histories import history_checkers
-from ctdbpy.sim.checkers.fencing import fencing_checkers
-from ctdbpy.sim.checkers.history import Generation, RecordChange, ReplacedCopy, RunHistory, counters_in
-from ctdbpy.sim.checkers.invariants import (
-    Checker,
-    ClientsAnswered,
-    Converges,
-    DurableTransactions,
-    NoLostWrites,
-    OthersKeepServing,
-    default_checkers,
+from ctdbpy.sim.checkers.fencing import (
+    DiskOutageKeepsAddresses,
+    FencedFirst,
+    FencingNeedsQuorum,
+    NoLateFence,
 )
+from ctdbpy.sim.checkers.history import Generation, RecordChange, ReplacedCopy, RunHistory, counters_in
+from ctdbpy.sim.checkers.invariants import Checker
 from ctdbpy.sim.checkers.sites import FreshTransactions, LostChangesStayLost, MonotonicReads
 from ctdbpy.sim.checkers.workloads import NoDeadlock, NoLostPushes
 from ctdbpy.sim.machine.addresses import INTERFACE
@@ -70,6 +67,8 @@ LOSSLESS_FAULTS: Final = frozenset({"stop", "recover", "slow", "leave", "revive"
 TRANSACTORS_MAX: Final = 3
 #: Maximum number of nodes on which clients work at all.
 BUSY_NODES_MAX: Final = 4
+
+_P = ParamSpec("_P")
 
 
 class Testbed:
@@ -148,38 +147,55 @@ class Testbed:
         self.services = ServiceFaults(self.world, self.nodes, self.send_control)
         self.disk = SimSharedDisk(self.world) if disks else None
         self.switch = PowerSwitch(self.world, self.nodes, disks=disks) if fencing else None
-        for pnn in range(nodes):
-            self.nodes.append(self._new_node(pnn, list(self._addresses) if resizing else self._addresses))
         self.history = RunHistory(self.nodes, is_lossless=bool(only) and LOSSLESS_FAULTS.issuperset(only))
         self._transaction_lock = TransactionLock(self.history.is_excluded)
         self.lineage = self._transaction_lock.lineage
-        self._convergence = Converges(self.history)
-        self._availability = OthersKeepServing(self.history)
+        self._convergence = invariants.Converges(self.history)
+        self._availability = invariants.OthersKeepServing(self.history)
         self.no_lost_pushes = NoLostPushes(self.history)
         self._no_deadlock = NoDeadlock(self.history, self.world)
+        self._no_lost_writes = invariants.NoLostWrites(self.history)
+        durable = invariants.DurableTransactions(self.history)
         self.checkers: tuple[Checker, ...] = (
-            *default_checkers(self.history, self.lock, self.network),
-            *fencing_checkers(self.history, self.lock, self.disk),
-            *history_checkers(self.history, self.lineage),
+            invariants.OneDmaster(self.history),
+            self._no_lost_writes,
+            invariants.RsnRises(self.history),
+            invariants.OneLeader(self.history),
+            invariants.MinorityStops(self.history),
+            durable,
+            invariants.OneHost(self.history),
+            invariants.NoStaleSessions(self.history),
+            invariants.NoFalseExitReports(self.history),
+            invariants.MajorityOnly(self.history, self.network),
+            invariants.LeaderHoldsLock(self.history, self.lock),
+            FencedFirst(self.history),
+            FencingNeedsQuorum(self.history, self.lock),
+            NoLateFence(self.history),
+            DiskOutageKeepsAddresses(self.history, self.disk),
+            database_histories.NothingVanishes(self.history, self.lineage),
+            database_histories.StaleNodesWait(self.history, self.lineage),
+            database_histories.MembersKeepTheirCopy(self.history),
+            database_histories.NoNeedlessCopies(self.history),
             self._convergence,
             self._availability,
             self._no_deadlock,
             self.no_lost_pushes,
-            ClientsAnswered(self.history, self._clients),
+            invariants.ClientsAnswered(self.history, self._clients),
             NoHealthyClientCutOff(self.history, self.services, {each.address for each in self._public}),
         )
         if remote:
-            durable = next(each for each in self.checkers if isinstance(each, DurableTransactions))
             self.checkers += (
                 MonotonicReads(self.history, durable),
                 FreshTransactions(self.history, durable),
                 LostChangesStayLost(self.history),
             )
-        # There are many changes, so only the checkers that use them are called.
-        self._change_listeners = [each.on_change for each in self.checkers if _overrides(each, "on_change")]
+        self._on_change = self._broadcast(Checker.on_change)
+        self._on_commit = self._broadcast(Checker.on_commit)
+        for _ in range(nodes):
+            self.new_node(list(self._addresses) if resizing else self._addresses)
         if self.switch is not None:
-            self.switch.on_begin = self._on_fence_start
-            self.switch.on_switch = self._on_power_off
+            self.switch.on_begin = self._broadcast(Checker.on_fence_start)
+            self.switch.on_switch = self._broadcast(Checker.on_power_off)
             self.switch.on_confirm = self.confirm_off
         #: Called when a node is about to store a new quorum config.
         self.on_quorum_config: Callable[[SimNode], None] = lambda _node: None
@@ -188,7 +204,7 @@ class Testbed:
     @property
     def changes(self) -> int:
         """Number of changes that clients have made."""
-        return next(each.changes for each in self.checkers if isinstance(each, NoLostWrites))
+        return self._no_lost_writes.changes
 
     def convergence_blockers(self) -> list[str]:
         """What keeps the cluster from converging, as texts."""
@@ -242,11 +258,7 @@ class Testbed:
 
     def new_node(self, addresses: list[str]) -> SimNode:
         """Make the machine for the last line of this nodes file. It is not started."""
-        node = self._new_node(len(self.nodes), addresses)
-        self.nodes.append(node)
-        return node
-
-    def _new_node(self, pnn: int, addresses: list[str]) -> SimNode:
+        pnn = len(self.nodes)
         node = SimNode(
             self.world,
             self.network,
@@ -261,16 +273,17 @@ class Testbed:
             self._watchdog_s,
             self.disk,
         )
-        node.on_disk = partial(self._on_disk_check, node)
-        node.on_addresses = partial(self._on_addresses_changed, node)
-        node.on_removal = self._on_address_removal
+        node.on_disk = partial(self._broadcast(Checker.on_disk_check), node)
+        node.on_addresses = partial(self._broadcast(Checker.on_addresses_changed), node)
+        node.on_removal = self._broadcast(Checker.on_address_removal)
         node.check_service = self.services.check
-        node.on_exit_report = partial(self._on_exit_report, node)
+        node.on_exit_report = lambda other: self._broadcast(Checker.on_exit_report)(node, self.nodes[other])
         node.on_boot = self._on_boot
         node.on_end = self.node_gone
         node.on_recovered = self._on_recovered
         node.on_quorum_config = lambda node: self.on_quorum_config(node)
         self.network.nodes[pnn] = node
+        self.nodes.append(node)
         return node
 
     # -- clients ---------------------------------------------------------------------------
@@ -296,18 +309,16 @@ class Testbed:
                 self._clients.append(CounterClient(node, DATABASE, self.keys, self._on_record_change))
             common = (node, PERSISTENT, self._transaction_lock, self._on_commit)
             if self.network.remote:
-                self._clients.append(LockingTransactor(*common, self._on_transaction_start))
+                self._clients.append(
+                    LockingTransactor(*common, self._broadcast(Checker.on_transaction_start))
+                )
             elif node.pnn < TRANSACTORS_MAX:
                 self._clients.append(NestingTransactor(*common) if self._is_nesting else Transactor(*common))
         self._clients[:] = [client for client in self._clients if client.is_alive]
 
     def start_restorer(self, kind: Callable[..., SimClient], node: SimNode) -> None:
         """Start a `Restorer` on a node, if that serves."""
-
-        def on_wipe() -> None:
-            for checker in self.checkers:
-                checker.on_wipe()
-
+        on_wipe = self._broadcast(Checker.on_wipe)
         if node.node.state.runstate is RunState.RUNNING and not node.node.state.is_recovering:
             self._clients.append(kind(node, self._transaction_lock, self._on_commit, on_wipe))
 
@@ -318,6 +329,17 @@ class Testbed:
                 client.terminate()
 
     # -- calls to checkers ------------------------------------------------------------------
+
+    def _broadcast(self, hook: Callable[Concatenate[Checker, _P], None]) -> Callable[_P, None]:
+        """Return a function that calls this method of `Checker` on each checker that overrides it."""
+        name = hook.__name__
+        listeners = [getattr(each, name) for each in self.checkers if getattr(type(each), name) is not hook]
+
+        def call(*args: _P.args, **kwargs: _P.kwargs) -> None:
+            for listener in listeners:
+                listener(*args, **kwargs)
+
+        return call
 
     def when_recovering(self, callback: Callable[[], None]) -> None:
         """Call `callback` once, as soon as the next recovery has begun."""
@@ -335,30 +357,6 @@ class Testbed:
             return
         for checker in self.checkers:
             checker.on_node_gone(node)
-
-    def _on_fence_start(self, node: SimNode, target: SimNode) -> None:
-        for checker in self.checkers:
-            checker.on_fence_start(node, target)
-
-    def _on_power_off(self, node: SimNode, target: SimNode) -> None:
-        for checker in self.checkers:
-            checker.on_power_off(node, target)
-
-    def _on_disk_check(self, node: SimNode) -> None:
-        for checker in self.checkers:
-            checker.on_disk_check(node)
-
-    def _on_exit_report(self, node: SimNode, pnn: int) -> None:
-        for checker in self.checkers:
-            checker.on_exit_report(node, self.nodes[pnn])
-
-    def _on_addresses_changed(self, node: SimNode) -> None:
-        for checker in self.checkers:
-            checker.on_addresses_changed(node)
-
-    def _on_address_removal(self, node: SimNode, address: str) -> None:
-        for checker in self.checkers:
-            checker.on_address_removal(node, address)
 
     def _on_boot(self, node: SimNode) -> None:
         """A node boots: have it report its generations, and the contents that recoveries replace."""
@@ -504,18 +502,4 @@ class Testbed:
             newest.joined.add(node.pnn)
             for checker in self.checkers:
                 checker.on_joined(node)
-        change = RecordChange(node, db_id, key, header, counter)
-        for listener in self._change_listeners:
-            listener(change)
-
-    def _on_transaction_start(self, node: SimNode, value: int) -> None:
-        for checker in self.checkers:
-            checker.on_transaction_start(node, value)
-
-    def _on_commit(self, node: SimNode, value: int) -> None:
-        for checker in self.checkers:
-            checker.on_commit(node, value)
-
-
-def _overrides(checker: Checker, method: str) -> bool:
-    return getattr(type(checker), method) is not getattr(Checker, method)
+        self._on_change(RecordChange(node, db_id, key, header, counter))

@@ -120,16 +120,6 @@ class NoNeedlessCopies(Checker):
                 raise self.fail(f"n{node.pnn} has kept {list(node.local_disk.kept)}")
 
 
-def history_checkers(history: RunHistory, lineage: Lineage) -> tuple[Checker, ...]:
-    """The checkers of this module."""
-    return (
-        NothingVanishes(history, lineage),
-        StaleNodesWait(history, lineage),
-        MembersKeepTheirCopy(history),
-        NoNeedlessCopies(history),
-    )
-
-
 def _copies(nodes: Iterable[SimNode]) -> list[Mapping[bytes, bytes]]:
     return [
         node.local_disk.databases[PERSISTENT] for node in nodes if PERSISTENT in node.local_disk.databases

@@ -139,15 +139,3 @@ class DiskOutageKeepsAddresses(Checker):
 def _cannot_write(node: SimNode) -> bool:
     databases = node.node.state.databases
     return not node.host.in_use and all(node.workers.is_locked(db_id) for db_id in databases)
-
-
-def fencing_checkers(
-    history: RunHistory, lock: SimClusterLock, disk: SimSharedDisk | None
-) -> tuple[Checker, ...]:
-    """The checkers of fencing, for one run."""
-    return (
-        FencedFirst(history),
-        FencingNeedsQuorum(history, lock),
-        NoLateFence(history),
-        DiskOutageKeepsAddresses(history, disk),
-    )

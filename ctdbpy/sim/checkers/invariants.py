@@ -508,10 +508,6 @@ class Converges(Checker):
             blockers.append(f"generations {sorted(generations)}, leaders {sorted(leaders)}")
         return blockers
 
-    def raise_timeout(self) -> None:
-        """Raise a `Violation`: the cluster has had enough time to converge."""
-        raise self.fail("the cluster does not converge: " + "; ".join(self.convergence_blockers()))
-
 
 class ClientsAnswered(Checker):
     """Every request of a client is answered, at the latest when everything is repaired."""
@@ -635,23 +631,3 @@ def persistent_value(node: SimNode) -> int:
     """The number of the last transaction in a node's persistent database."""
     data = persistent_content(node).get(TXN_KEY, b"")
     return int(COUNTER.unpack(data)[0]) if len(data) == COUNTER.size else 0
-
-
-def default_checkers(history: RunHistory, lock: SimClusterLock, network: Network) -> tuple[Checker, ...]:
-    """Most checkers for one run. `Testbed` adds those for fencing, and those that it calls itself."""
-    plain = (
-        OneDmaster,
-        NoLostWrites,
-        RsnRises,
-        OneLeader,
-        MinorityStops,
-        DurableTransactions,
-        OneHost,
-        NoStaleSessions,
-        NoFalseExitReports,
-    )
-    return (
-        *(each(history) for each in plain),
-        MajorityOnly(history, network),
-        LeaderHoldsLock(history, lock),
-    )
