@@ -323,7 +323,6 @@ class Testbed:
             self._clients.append(kind(node, self._transaction_lock, self._on_commit, on_wipe))
 
     def kill_clients(self, node: SimNode) -> None:
-        """Kill the clients of a node."""
         for client in self._clients:
             if client.node is node:
                 client.terminate()

@@ -97,9 +97,9 @@ class NoLateFence(Checker):
 
     def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
-        #: By (pnn of the node that fences, pnn of its target): `ran_s` of the former when its command began.
+        #: By (pnn of the node that fences, pnn of its target): `runtime_s` of the former when its command began.
         self._began: dict[tuple[int, int], float] = {}
-        #: By pnn of a leader, for its last recovery: its incarnation, its `ran_s` then, and the incarnations
+        #: By pnn of a leader, for its last recovery: its incarnation, its `runtime_s` then, and the incarnations
         #: of all members.
         self._done: dict[int, tuple[int, float, dict[int, int]]] = {}
 

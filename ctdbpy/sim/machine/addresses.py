@@ -25,7 +25,7 @@ DROP_S: Final = (0.001, 0.01)
 #: The daemon is told of changes on the host after this time.
 NOTIFY_DELAY_S: Final = 0.01
 
-_Operation = (
+AddressOperation = (
     effects.AddAddress
     | effects.RemoveAddress
     | effects.HoldReplies
@@ -94,13 +94,13 @@ class SimAddresses:
         self._held = set()
         self.assigned.clear()
 
-    def submit(self, operation: _Operation) -> None:
+    def submit(self, operation: AddressOperation) -> None:
         """Execute an operation a moment later, after those that were asked for before."""
         now_s = self._world.now_s
         self._busy_until_s = max(self._busy_until_s, now_s) + self._random.uniform(*OPERATION_S)
         self._node.host_later(self._busy_until_s - now_s, partial(self._execute, operation))
 
-    def _execute(self, operation: _Operation) -> None:
+    def _execute(self, operation: AddressOperation) -> None:
         error = ""
         match operation:
             case effects.AddAddress(_, address, prefix):

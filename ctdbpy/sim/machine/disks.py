@@ -13,15 +13,7 @@ from random import Random
 from typing import Final
 
 from ctdbpy.core import inputs
-from ctdbpy.core.fencing.disk_heartbeat import (
-    READ_INTERVAL_S,
-    DiskHeartbeatProtocol,
-    Event,
-    KillDaemon,
-    PeerChanged,
-    SelfFenceConfirmed,
-    path_state,
-)
+from ctdbpy.core.fencing import disk_heartbeat
 from ctdbpy.sim.machine.base import Machine
 from ctdbpy.sim.machine.guards import SimGuard
 from ctdbpy.sim.world import World
@@ -92,7 +84,7 @@ class SimDiskHeartbeat:
         self._guard = guard
         self._disk = disk
         self._incarnation = node.incarnation
-        self._protocol = DiskHeartbeatProtocol(node.pnn, disk.random.randrange(1 << 64))
+        self._protocol = disk_heartbeat.DiskHeartbeatProtocol(node.pnn, disk.random.randrange(1 << 64))
         self._on_confirmed: dict[int, Callable[[], None]] = {}
         self._number = 0
         #: When the current read or write began; None if there is none.
@@ -181,17 +173,17 @@ class SimDiskHeartbeat:
     def _on_written(self) -> None:
         self._io_started_s = None
         self._has_worked = True
-        self._later(READ_INTERVAL_S, self._start_read)
+        self._later(disk_heartbeat.READ_INTERVAL_S, self._start_read)
 
-    def _handle_event(self, event: Event) -> None:
+    def _handle_event(self, event: disk_heartbeat.Event) -> None:
         node = self._node
         match event:
-            case PeerChanged(pnn, state):
+            case disk_heartbeat.PeerChanged(pnn, state):
                 node.post(inputs.DiskPeerChanged(pnn, state))
-            case SelfFenceConfirmed(number):
+            case disk_heartbeat.SelfFenceConfirmed(number):
                 if (callback := self._on_confirmed.pop(number, None)) is not None:
                     node.later(0.0, callback)
-            case KillDaemon():
+            case disk_heartbeat.KillDaemon():
                 if node.is_up:
                     node.crash("is ended by its disk heartbeat")
             case _:
@@ -202,7 +194,7 @@ class SimDiskHeartbeat:
         """The daemon checks for a timeout, even if the disk hangs."""
         node = self._node
         silent_s = 0.0 if self._io_started_s is None else self._world.now_s - self._io_started_s
-        state = path_state(silent_s * TIME_SCALE, THRESHOLD)
+        state = disk_heartbeat.path_state(silent_s * TIME_SCALE, THRESHOLD)
         if state is not self._state and (self._has_worked or state is not inputs.DiskState.WORKS):
             self._state = state
             text = "" if state is inputs.DiskState.WORKS else "the shared disk does not answer"

@@ -97,7 +97,6 @@ class SimGuard:
             self._tick()
 
     def set_peers(self, pnns: tuple[int, ...]) -> None:
-        """Set the numbers of the other nodes."""
         if not self._is_dead:
             self._protocol.set_peers(pnns)
             self._arm()
@@ -215,7 +214,6 @@ class SimGuard:
         self._arm()
 
     def may_feed(self) -> bool:
-        """True if this guard feeds the watchdog."""
         return self._protocol.may_feed(self._now_us)
 
     def _arm(self) -> None:

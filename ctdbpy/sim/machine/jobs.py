@@ -14,23 +14,6 @@ from ctdbpy.errors import StoreError
 from ctdbpy.sim.machine.base import Machine
 from ctdbpy.store.workers import jobs
 from ctdbpy.store.workers.job_runner import JobRunner
-from ctdbpy.store.workers.jobs import (
-    Digest,
-    Gather,
-    HandlesUpdate,
-    JobDatabase,
-    KeepCopy,
-    Merge,
-    PullRecords,
-    PushRecords,
-    SimpleTask,
-    Spread,
-    Task,
-    TaskKind,
-    Traverse,
-    Update,
-    VacuumScan,
-)
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S, LockHolder, LockHolders
 from ctdbpy.wire.records import RecBuffer
@@ -62,7 +45,7 @@ class MemoryWorkers:
         self._stopped: set[int] = set()
         #: By database: when its last job so far begins. Jobs on one database run in the order given.
         self._busy_until_s: dict[int, float] = {}
-        self._is_disk_full = False
+        self.is_disk_full = False
         self._hangs = False
         self._hung: list[StartJob] = []
         #: By job: the answers that are kept back.
@@ -78,23 +61,19 @@ class MemoryWorkers:
 
     def fill_disk(self) -> None:
         """From now on jobs that write fail: no space is left."""
-        self._is_disk_full = True
+        self.is_disk_full = True
 
     def hang(self) -> None:
         """From now on jobs that need the disk do not end."""
         self._hangs = True
 
     @property
-    def is_disk_full(self) -> bool:
-        return self._is_disk_full
-
-    @property
     def is_healthy(self) -> bool:
-        return not self._is_disk_full and not self._hangs
+        return not self.is_disk_full and not self._hangs
 
     def heal(self) -> None:
         """The disk works again, and jobs that hung continue."""
-        self._is_disk_full = self._hangs = False
+        self.is_disk_full = self._hangs = False
         hung, self._hung = self._hung, []
         for job in hung:
             self._run(job)
@@ -179,7 +158,7 @@ class MemoryWorkers:
             # A freeze only takes locks, which needs no disk.
             self._hung.append(job)
             return
-        if self._is_disk_full and job.kind in _WRITES:
+        if self.is_disk_full and job.kind in _WRITES:
             self._reply(job, True, errno.ENOSPC, b"", "no space left on device")
             return
         if job.db_id not in self._node.node.state.databases:
@@ -214,17 +193,17 @@ class MemoryWorkers:
                 yield session.mark_frozen()
             case JobKind.THAW:
                 if session.in_transaction:
-                    list(_drain(session, SimpleTask(TaskKind.CANCEL)))
+                    list(_drain(session, jobs.SimpleTask(jobs.TaskKind.CANCEL)))
                 session.is_frozen = False
                 yield b""
             case JobKind.FETCH:
                 yield self._records.tdb(job.db_id).fetch(job.data) or b""
             case JobKind.KEEP:
-                yield self._save_kept_copy(job.db_id, KeepCopy.unpack(job.data)).encode()
+                yield self._save_kept_copy(job.db_id, jobs.KeepCopy.unpack(job.data)).encode()
             case _:
                 yield from self._perform(session, job)
 
-    def _save_kept_copy(self, db_id: int, task: KeepCopy) -> str:
+    def _save_kept_copy(self, db_id: int, task: jobs.KeepCopy) -> str:
         kept = self._node.local_disk.kept
         name = f"{task.stem}.{len(kept)}"
         if task.buffer:
@@ -255,40 +234,40 @@ class MemoryWorkers:
         if session is None or session.tdb is not tdb:
             flags = self._records.flags(db_id)
             is_volatile = not flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED)
-            session = JobRunner(tdb, JobDatabase(self._records.path(db_id), 0, db_id, is_volatile))
+            session = JobRunner(tdb, jobs.JobDatabase(self._records.path(db_id), 0, db_id, is_volatile))
             self._sessions[db_id] = session
         return session
 
-    def _task(self, job: StartJob) -> Task:
+    def _task(self, job: StartJob) -> jobs.Task:
         lmasters, pnn = self._records.lmasters, self._node.pnn
         match job.kind:
             case JobKind.UPDATE:
-                return Update(job.data, pnn, lmasters)
+                return jobs.Update(job.data, pnn, lmasters)
             case JobKind.HANDLES_UPDATE:
-                return HandlesUpdate(job.data, pnn, lmasters)
+                return jobs.HandlesUpdate(job.data, pnn, lmasters)
             case JobKind.PUSH:
-                return PushRecords(job.data, pnn, lmasters)
+                return jobs.PushRecords(job.data, pnn, lmasters)
             case JobKind.TRAVERSE:
                 reqid, owner, with_empty = _TRAVERSE.unpack(job.data)
-                return Traverse(reqid, owner, bool(with_empty))
+                return jobs.Traverse(reqid, owner, bool(with_empty))
             case JobKind.PULL:
                 lmaster, limit = _PULL.unpack(job.data)
-                return PullRecords(lmaster, lmasters, limit)
+                return jobs.PullRecords(lmaster, lmasters, limit)
             case JobKind.GATHER:
-                return Gather(pnn, bool(job.data[0]))
+                return jobs.Gather(pnn, bool(job.data[0]))
             case JobKind.MERGE:
-                return Merge(job.data, job.pnn)
+                return jobs.Merge(job.data, job.pnn)
             case JobKind.SPREAD:
-                return Spread(pnn, lmasters, _U32.unpack(job.data)[0])
+                return jobs.Spread(pnn, lmasters, _U32.unpack(job.data)[0])
             case JobKind.DIGEST:
-                return Digest(job.data)
+                return jobs.Digest(job.data)
             case JobKind.VACUUM_SCAN:
-                return VacuumScan(pnn)
+                return jobs.VacuumScan(pnn)
             case _:
-                return SimpleTask(TaskKind[job.kind.name])
+                return jobs.SimpleTask(jobs.TaskKind[job.kind.name])
 
 
-def _drain(session: JobRunner, task: Task) -> list[bytes]:
+def _drain(session: JobRunner, task: jobs.Task) -> list[bytes]:
     """All parts of a task's answer. The last one ends the task."""
     work = session.perform(task)
     parts = []

@@ -127,7 +127,6 @@ class Network:
         return "" if not self.remote else "branch" if pnn in self.remote else "home"
 
     def cut_wan(self) -> None:
-        """Cut the WAN link between the two sites."""
         self.split(self.remote)
 
     def reject_wan(self, pnn: int) -> None:

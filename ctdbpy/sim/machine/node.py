@@ -337,11 +337,10 @@ class SimNode(Machine):
 
     def _handle_packet(self, kind: int, number: int, packet: packets.Packet) -> None:
         match packet:
+            case packets.ReqControl() if kind == upcalls.CLIENT_CONTROL:
+                self._pending.append(inputs.ClientControlArrived(number, packet))
             case packets.ReqControl():
-                if kind == upcalls.CLIENT_CONTROL:
-                    self._pending.append(inputs.ClientControlArrived(number, packet))
-                else:
-                    self._pending.append(inputs.NodeControlArrived(number, packet))
+                self._pending.append(inputs.NodeControlArrived(number, packet))
             case packets.ReplyControl():
                 self._pending.append(inputs.ReplyArrived(number, packet))
             case packets.ReqKeepalive():

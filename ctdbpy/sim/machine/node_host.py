@@ -6,6 +6,7 @@ from __future__ import annotations
 from typing import Final
 
 from ctdbpy.core import effects, inputs
+from ctdbpy.sim.machine.addresses import AddressOperation
 from ctdbpy.sim.machine.locks import SimClusterLock
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.machine.power import PowerSwitch
@@ -52,7 +53,6 @@ class SimNodeHost:
         self._node.network.request_link(self._node.pnn, pnn)
 
     def disconnect(self, effect: effects.Disconnect) -> None:
-        """End the link to a node."""
         node = self._node
         if effect.forget:
             node.guard.set_peers(node.peers)
@@ -62,35 +62,28 @@ class SimNodeHost:
             node.network.drop(node.pnn, effect.pnn, effect.reason, forget=effect.forget)
 
     def update_guard(self, effect: effects.UpdateGuard) -> None:
-        """Tell the guard and the disk heartbeat what has changed."""
         self._node.guard.update(effect)
         if self._node.disk is not None:
             self._node.disk.update(quiesced=effect.quiesced)
 
     def acquire_lock(self, effect: effects.AcquireLock) -> None:
-        """Try to acquire the cluster lock."""
         self._lock.acquire(self._node, effect.attempt, probe_only=effect.probe_only)
 
     def write_lock_value(self, effect: effects.WriteLockValue) -> None:
-        """Store a generation in the cluster lock."""
         self._lock.write(self._node, effect.attempt, effect.generation)
 
     def release_lock(self, attempt: int) -> None:
-        """Release the cluster lock, or stop trying for it."""
         self._lock.release(self._node, attempt)
 
     def fence(self, effect: effects.Fence) -> None:
-        """Have the power switch turn a node off."""
         assert self._switch is not None
         self._switch.fence(self._node, effect)
 
     def stop_fence(self, pnn: int) -> None:
-        """Cancel the fencing of a node."""
         assert self._switch is not None
         self._switch.stop(self._node, pnn)
 
     def check_fence(self, effect: effects.CheckFence) -> None:
-        """Ask the power switch whether a node is on."""
         assert self._switch is not None
         self._switch.check(self._node, effect)
 
@@ -106,15 +99,12 @@ class SimNodeHost:
     # -- databases ------------------------------------------------------------------------------
 
     def start_job(self, job: effects.StartJob) -> None:
-        """Give a job to the workers."""
         self._node.workers.start(job, self._node.world.now_s)
 
     def stop_job(self, job_id: int) -> None:
-        """Drop what is still to come from a job."""
         self._node.workers.stop(job_id)
 
     def hold_job(self, job_id: int, *, held: bool) -> None:
-        """Pause a job's answers, or let them come again."""
         self._node.workers.hold(job_id, held=held)
 
     def set_health(self, name: str, reason: str) -> None:
@@ -139,23 +129,13 @@ class SimNodeHost:
         """Add or remove an address. Announcements and connections of clients are not simulated."""
         if isinstance(effect, effects.RemoveAddress):
             self._node.on_removal(self._node, effect.address)
-        match effect:
-            case effects.AddAddress() | effects.RemoveAddress():
-                self._node.host.submit(effect)
-            case effects.HoldReplies() | effects.DrainConnections():
-                self._node.host.submit(effect)
-            case effects.SilenceAddresses() | effects.ResumeAddresses():
-                self._node.host.submit(effect)
-            case effects.AnnounceAddress() | effects.StopAnnouncing():
-                pass
-            case effects.SendTickles() | effects.PauseProcesses():
-                pass
+        if isinstance(effect, AddressOperation):
+            self._node.host.submit(effect)
 
     def notify_service_manager(self, text: str, *, ready: bool) -> None:
         """No service manager runs."""
 
     def exit(self, effect: effects.Exit) -> None:
-        """Stop the daemon."""
         self._node.later(0.0, lambda: self._node.crash(f"exits: {effect.reason}"))
 
     # -- files ----------------------------------------------------------------------------------
@@ -186,7 +166,6 @@ class SimNodeHost:
         self._node.post(inputs.KeysExported(effect.request_id, error="the link is not secure"))
 
     def change_keys(self, effect: effects.ChangeKeys) -> None:
-        """Use the keys with these ids."""
         self._node.post(inputs.KeysRead(effect.ids))
         self._node.post(inputs.KeysChanged(effect.change_id))
 

@@ -53,12 +53,10 @@ class MemoryRecords(Engine):
         self.on_tunables: Callable[[], None] = lambda: None
 
     def set_tunables(self, values: tuple[tuple[str, int], ...]) -> None:
-        """Use these values from now on."""
         super().set_tunables(values)
         self.on_tunables()
 
     def shut_out(self, pnns: tuple[int, ...]) -> None:
-        """These nodes give and get no record any more."""
         before, self._shut = self._shut, set(pnns)
         super().shut_out(pnns)
         self.on_shut_out(self._shut - before)
@@ -85,18 +83,15 @@ class MemoryRecords(Engine):
         return True
 
     def set_map(self, generation: int, lmasters: tuple[int, ...]) -> None:
-        """Use this vnnmap from now on."""
         self.lmasters = lmasters
         super().set_map(generation, lmasters)
         self.on_generation(generation, lmasters)
 
     def set_db_generation(self, db_id: int, generation: int) -> None:
-        """The database belongs to this generation from now on."""
         super().set_db_generation(db_id, generation)
         self.on_db_generation(db_id, generation)
 
     def flags(self, db_id: int) -> DbFlag:
-        """The flags of an attached database."""
         return self._flags[db_id]
 
     def attach(self, db_id: int, name: str, flags: int) -> None:
@@ -119,7 +114,6 @@ class MemoryRecords(Engine):
         return f"memory/{self._names[db_id]}"
 
     def set_db_flags(self, db_id: int, flags: int) -> None:
-        """Set a database's flags, to make it sticky or read-only."""
         new_flags = DbFlag(flags)
         tracking = None
         if new_flags & DbFlag.READONLY and not self._flags[db_id] & DbFlag.READONLY:
@@ -135,5 +129,4 @@ class MemoryRecords(Engine):
         return record
 
     def counters(self) -> dict[str, int]:
-        """The engine's counters, by their names in upstream's statistics."""
         return self.counters_by_name()

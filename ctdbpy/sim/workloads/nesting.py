@@ -81,7 +81,6 @@ class NestingClient(CounterClient):
         super().__init__(node, name, keys, on_change)
 
     def terminate(self) -> None:
-        """The process ends."""
         self.lock.terminate()
         super().terminate()
 
@@ -115,7 +114,6 @@ class NestingTransactor(Transactor):
             super().on_reply(packet)
 
     def terminate(self) -> None:
-        """The process ends."""
         self.lock.terminate()
         super().terminate()
 

@@ -68,7 +68,6 @@ class TransactionLock:
         return self._holder is client
 
     def release(self, client: Transactor) -> None:
-        """Release the lock."""
         if self._holder is client:
             self._holder = None
 
