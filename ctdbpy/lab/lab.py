@@ -24,6 +24,7 @@ from typing import IO, Any
 from ctdbpy.errors import LabError
 from ctdbpy.lab.namespaces import kernel, state_dirs
 from ctdbpy.lab.namespaces.state_dirs import ClusterMount, Layout, StateDir
+from ctdbpy.lab.waiting import read_to_end
 
 _BUILD_TIMEOUT_S = 60.0
 _SEND_NETWORK = (
@@ -190,7 +191,11 @@ class Lab:
         self._supervisor = supervisor
         self._state_dir = state_dir
         try:
-            report = _read_to_end(ready_read, timeout_s=_BUILD_TIMEOUT_S)
+            report = read_to_end(ready_read, timeout_s=_BUILD_TIMEOUT_S)
+            if report is None:
+                raise LabError(
+                    f"cannot wait longer for the lab: its supervisor was silent for {_BUILD_TIMEOUT_S:g} s"
+                )
             if report != "ok":
                 raise LabError(f"cannot build lab '{self.name}': {report or 'its supervisor has exited'}")
         except BaseException:
@@ -455,18 +460,6 @@ def _program_environment() -> dict[str, str]:
     package = str(Path(__file__).resolve().parents[2])
     inherited = os.environ.get("PYTHONPATH")
     return {**os.environ, "PYTHONPATH": f"{package}:{inherited}" if inherited else package}
-
-
-def _read_to_end(descriptor: int, *, timeout_s: float) -> str:
-    deadline_s = time.monotonic() + timeout_s
-    report = b""
-    with os.fdopen(descriptor, "rb", buffering=0) as pipe:
-        while select.select([pipe], [], [], max(0.0, deadline_s - time.monotonic()))[0]:
-            part = pipe.read(4096)
-            if not part:
-                return report.decode(errors="replace")
-            report += part
-    raise LabError(f"cannot wait longer for the lab: its supervisor was silent for {timeout_s:g} s")
 
 
 def _text(stream: IO[bytes]) -> str:

@@ -237,23 +237,16 @@ class Cluster:
         if self.flavour == "debian":
             # Its event daemon looks for the parent every two seconds, and no new one starts before it has
             # ended.
+            pgrep = ["pgrep", "-x", "ctdb-eventd"]
             wait_until(
                 f"the event daemon of '{host}' is gone",
-                lambda: (
-                    self.lab.run(
-                        host, ["pgrep", "-x", "ctdb-eventd"], timeout_s=_TOOL_TIMEOUT_S, check=False
-                    ).returncode
-                ),
+                lambda: self.lab.run(host, pgrep, timeout_s=_TOOL_TIMEOUT_S, check=False).returncode,
                 timeout_s=_STOP_TIMEOUT_S,
             )
 
     def wait_gone(self, host: str, pid: int) -> None:
         """Wait until the daemon with this process id is gone."""
-        wait_until(
-            f"the daemon of '{host}' is gone",
-            lambda: not _is_running(self.lab, host, pid),
-            timeout_s=_STOP_TIMEOUT_S,
-        )
+        _wait_for_exit(self.lab, host, pid, f"the daemon of '{host}'")
 
     # --- queries ----------------------------------------------------------------------------------
 
@@ -407,11 +400,7 @@ class Samba:
         """Stop smbd with all its children and wait until it is gone."""
         pid = self.pid(host)
         self.lab.run(host, ["kill", "-TERM", str(pid)], timeout_s=_TOOL_TIMEOUT_S)
-        wait_until(
-            f"smbd on '{host}' is gone",
-            lambda: not _is_running(self.lab, host, pid),
-            timeout_s=_STOP_TIMEOUT_S,
-        )
+        _wait_for_exit(self.lab, host, pid, f"smbd on '{host}'")
 
     def pid(self, host: str) -> int:
         """Return the process id of smbd's parent process, as the host sees it."""
@@ -456,6 +445,10 @@ def _is_realtime_allowed() -> bool:
     """
     probe = "import os; os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))"
     return subprocess.run([sys.executable, "-c", probe], capture_output=True, check=False).returncode == 0
+
+
+def _wait_for_exit(lab: Lab, host: str, pid: int, name: str) -> None:
+    wait_until(f"{name} is gone", lambda: not _is_running(lab, host, pid), timeout_s=_STOP_TIMEOUT_S)
 
 
 def _is_running(lab: Lab, host: str, pid: int) -> bool:

@@ -1,8 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Polls for an external condition, with a timeout."""
+"""Waits for an external condition or for the end of a pipe, with a timeout."""
 
 from __future__ import annotations
 
+import os
+import select
 import time
 from collections.abc import Callable
 from typing import TypeVar
@@ -26,3 +28,16 @@ def wait_until(claim: str, probe: Callable[[], _T], *, timeout_s: float, pause_s
             )
         # A probe that starts a program would otherwise take the CPU from what it waits for.
         time.sleep(max(pause_s, min(time.monotonic() - began_s, 10 * pause_s)))
+
+
+def read_to_end(descriptor: int, *, timeout_s: float) -> str | None:
+    """Read a pipe until its writer closes it, and close it. Returns None after the timeout."""
+    deadline_s = time.monotonic() + timeout_s
+    report = b""
+    with os.fdopen(descriptor, "rb", buffering=0) as pipe:
+        while select.select([pipe], [], [], max(0.0, deadline_s - time.monotonic()))[0]:
+            part = pipe.read(4096)
+            if not part:
+                return report.decode(errors="replace")
+            report += part
+    return None

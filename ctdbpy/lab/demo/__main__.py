@@ -33,7 +33,6 @@ def main() -> int:
             file=sys.stderr,
         )
         return 1
-    passed = False
     try:
         demo = (
             StackDemoCluster(stack_spec, name, stays_up=args.keep)
@@ -47,7 +46,6 @@ def main() -> int:
             else:
                 result = steps.run(demo, screen, args.mailboxes)
             screen.step("Results")
-            passed = result.passed
         except (LabError, KeyboardInterrupt) as error:
             screen.log(f"cannot go on: {error if isinstance(error, LabError) else 'interrupted'}")
             for host in demo.lab.nodes if isinstance(error, LabError) else ():
@@ -60,7 +58,6 @@ def main() -> int:
         if not args.keep:
             leftover = state_dirs.find(name)
             result.add("left behind", f"'{leftover.root}'" if leftover else "nothing", leftover is None)
-            passed = result.passed
         screen.table(result.rows)
         if args.keep:
             screen.step("The cluster is still up. Try:")
@@ -68,7 +65,7 @@ def main() -> int:
     except LabError as error:
         print(f"demo: {error}", file=sys.stderr)
         return 1
-    return 0 if passed else 1
+    return 0 if result.passed else 1
 
 
 def _parser() -> argparse.ArgumentParser:

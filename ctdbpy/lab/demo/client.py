@@ -12,7 +12,6 @@ Each prints lines of JSON, and ends when its work is done. `write` and `hold` en
 from __future__ import annotations
 
 import argparse
-import hashlib
 import itertools
 import json
 import select
@@ -48,7 +47,7 @@ class _Reporter:
 
 
 def copy(share: RetryingShare, source: Path, number: int) -> None:
-    """Copy a store file by file. Each file is read back, and its checksum compared."""
+    """Copy a store file by file. Each file is read back and compared."""
     reporter = _Reporter(share)
     done = 0
     for mailbox in voicemail.mailboxes(number):
@@ -57,7 +56,7 @@ def copy(share: RetryingShare, source: Path, number: int) -> None:
         for path, _ in voicemail.files(mailbox):
             content = (source / path).read_bytes()
             share.write(path, content)
-            if _checksum(share.read(path)) != _checksum(content):
+            if share.read(path) != content:
                 raise SystemExit(f"'{path}' is not what was written")
             done += 1
             reporter.report(files=done)
@@ -65,14 +64,14 @@ def copy(share: RetryingShare, source: Path, number: int) -> None:
 
 
 def verify(share: RetryingShare, number: int) -> None:
-    """Read a store back and compare every checksum."""
+    """Read a store back and compare every file."""
     reporter = _Reporter(share)
     done = 0
     errors: list[str] = []
     for mailbox in voicemail.mailboxes(number):
         for path, content in voicemail.files(mailbox):
             try:
-                if _checksum(share.read(path)) != _checksum(content):
+                if share.read(path) != content:
                     errors.append(f"{path}: another checksum")
             except ShareError as refusal:
                 errors.append(f"{path}: {refusal}")
@@ -121,10 +120,6 @@ def hold(share: RetryingShare, path: str) -> None:
     sys.stdin.read()
     release()
     reporter.report(done=True, force=True)
-
-
-def _checksum(content: bytes) -> str:
-    return hashlib.sha256(content).hexdigest()
 
 
 def main() -> None:

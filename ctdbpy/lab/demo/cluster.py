@@ -209,7 +209,7 @@ class LocalDemoCluster(DemoCluster):
 
     def repair(self, host: str) -> None:
         """Repair everything that has happened to a node, and wait until the cluster works as before."""
-        power = next(row["power"] for row in self.lab.status() if row["name"] == host)
+        power = self.lab.power(host)
         if power == "off":
             self.lab.power_on(host)
         elif power == "frozen":

@@ -16,7 +16,7 @@ from typing import Final
 from ctdbpy.lab.demo import voicemail
 from ctdbpy.lab.demo.cluster import ADDRESSES, OUTAGE_MAX_S, LocalDemoCluster
 from ctdbpy.lab.demo.faults import ADMIN_ACTIONS, FAULTS, ROLLING_RESTART
-from ctdbpy.lab.demo.programs import ClientProcess
+from ctdbpy.lab.demo.programs import ClientProcess, acknowledged_messages
 from ctdbpy.lab.demo.screen import Screen
 from ctdbpy.lab.demo.steps import DemoResult
 
@@ -138,12 +138,7 @@ def _check_waits(result: DemoResult, waits: list[_Wait]) -> None:
 def _check_messages(
     demo: LocalDemoCluster, screen: Screen, result: DemoResult, writers: list[ClientProcess]
 ) -> None:
-    acknowledged = [
-        voicemail.Message(*line["message"])
-        for writer in writers
-        for line in writer.lines
-        if "message" in line
-    ]
+    acknowledged = acknowledged_messages(writers)
     errors = voicemail.check_messages(demo.store, acknowledged)
     for line in errors[:20]:
         screen.log(line)

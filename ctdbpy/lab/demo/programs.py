@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import IO, Any, Final
 
 from ctdbpy.errors import LabError
+from ctdbpy.lab.demo.voicemail import Message
 from ctdbpy.lab.lab import HostProcess, Lab
 
 _READ_BYTES: Final = 1 << 16
@@ -70,11 +71,14 @@ class ClientProcess:
 
     def finish(self) -> None:
         """Ask the process to exit after its current operation."""
-        if not self._stdin.closed:
-            self._stdin.close()
+        self._stdin.close()
 
     def close(self) -> None:
         """Kill the process."""
         self.finish()
         self._stdout.close()
         self._process.close()
+
+
+def acknowledged_messages(writers: Sequence[ClientProcess]) -> list[Message]:
+    return [Message(*line["message"]) for writer in writers for line in writer.lines if "message" in line]

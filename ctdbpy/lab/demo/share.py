@@ -66,17 +66,15 @@ class RetryingShare:
         self._answered_ns = time.monotonic_ns()
         #: The longest time without an answer since this was set to 0, in microseconds.
         self.longest_us = 0
-        self.reconnects = 0
 
-    # -- idempotent operations ------------------------------------------------------ ---------------
+    # -- idempotent operations ------------------------------------------------------------------
 
     def make_directory(self, path: str) -> None:
         """Create a directory, unless it exists already."""
 
         def operation(smb: smb3.SMB3) -> None:
-            self._close(
-                smb, self._open(smb, path, smb3structs.FILE_OPEN_IF, options=smb3structs.FILE_DIRECTORY_FILE)
-            )
+            file = self._open(smb, path, smb3structs.FILE_OPEN_IF, options=smb3structs.FILE_DIRECTORY_FILE)
+            smb.close(self._tree, file)
 
         self._with_retries(operation)
 
@@ -87,7 +85,7 @@ class RetryingShare:
             file = self._open(smb, path, smb3structs.FILE_OVERWRITE_IF)
             smb.writeFile(self._tree, file, data)
             smb.flush(self._tree, file)
-            self._close(smb, file)
+            smb.close(self._tree, file)
 
         self._with_retries(operation)
 
@@ -97,7 +95,7 @@ class RetryingShare:
         def operation(smb: smb3.SMB3) -> bytes:
             file = self._open(smb, path, smb3structs.FILE_OPEN)
             content = self._read_all(smb, file)
-            self._close(smb, file)
+            smb.close(self._tree, file)
             return content
 
         return self._with_retries(operation)
@@ -118,7 +116,7 @@ class RetryingShare:
                     smb.writeFile(self._tree, file, content)
                     smb.flush(self._tree, file)
             finally:
-                self._close(smb, file)
+                smb.close(self._tree, file)
             return found in (b"", content)
 
         until_s = time.monotonic() + _RETRY_TIMEOUT_S
@@ -133,16 +131,8 @@ class RetryingShare:
 
     def hold(self, path: str) -> Callable[[], None]:
         """Open a file exclusively, until the returned function is called. Raises ShareError."""
-
-        def operation(smb: smb3.SMB3) -> bytes:
-            return self._open(smb, path, smb3structs.FILE_OPEN_IF, sharing=0)
-
-        file = self._with_retries(operation)
-
-        def release() -> None:
-            self._with_retries(lambda smb: self._close(smb, file))
-
-        return release
+        file = self._with_retries(lambda smb: self._open(smb, path, smb3structs.FILE_OPEN_IF, sharing=0))
+        return lambda: self._with_retries(lambda smb: smb.close(self._tree, file))
 
     def close(self) -> None:
         """Drop the connection."""
@@ -171,7 +161,6 @@ class RetryingShare:
                 self._record_response()
                 return answer
             self.close()
-            self.reconnects += 1
             if time.monotonic() > until_s:
                 raise LabError(
                     f"cannot reach '{self.address}' for {_RETRY_TIMEOUT_S:g} s: "
@@ -213,7 +202,8 @@ class RetryingShare:
         )
         if options & smb3structs.FILE_DIRECTORY_FILE:
             access = smb3structs.FILE_READ_ATTRIBUTES
-        file: bytes = smb.create(self._tree, _windows_path(path), access, sharing, options, disposition, 0)
+        windows_path = path.replace("/", "\\")
+        file: bytes = smb.create(self._tree, windows_path, access, sharing, options, disposition, 0)
         return file
 
     def _read_all(self, smb: smb3.SMB3, file: bytes) -> bytes:
@@ -228,13 +218,6 @@ class RetryingShare:
             if not part:
                 return content
             content += part
-
-    def _close(self, smb: smb3.SMB3, file: bytes) -> None:
-        smb.close(self._tree, file)
-
-
-def _windows_path(path: str) -> str:
-    return path.replace("/", "\\")
 
 
 def _connect_with_timeout(

@@ -15,7 +15,7 @@ from ctdbpy.lab.clients.handles import HandleClient
 from ctdbpy.lab.demo import voicemail
 from ctdbpy.lab.demo.client import SHARE
 from ctdbpy.lab.demo.cluster import ADDRESSES, DemoCluster
-from ctdbpy.lab.demo.programs import ClientProcess
+from ctdbpy.lab.demo.programs import ClientProcess, acknowledged_messages
 from ctdbpy.lab.demo.screen import Screen
 from ctdbpy.lab.waiting import wait_until
 
@@ -158,12 +158,7 @@ def _copy_through_a_power_cut(
         ("clients of the other nodes had to wait", others_s),
     ):
         result.add(label, f"{wait_s:.2f} s", None if demo.wait_max_s is None else wait_s <= demo.wait_max_s)
-    messages = [
-        voicemail.Message(*line["message"])
-        for writer in writers
-        for line in writer.lines
-        if "message" in line
-    ]
+    messages = acknowledged_messages(writers)
     collisions = sum(writer.lines[-2].get("taken", 0) for writer in writers if len(writer.lines) > 1)
     errors = voicemail.check_messages(demo.share_contents(successor), messages)
     for line in errors[:10]:
@@ -245,12 +240,5 @@ def _wrote_since(program: ClientProcess, since_ns: int) -> bool:
 
 def next_commands(name: str) -> str:
     """Return commands to try on a cluster that was kept."""
-    lab = f"./dev lab {{}} --name {name}"
-    return "\n".join(
-        (
-            f"   {lab.format('sh')} n0 ctdbctl status",
-            f"   {lab.format('sh')} n0 ctdbctl why",
-            f"   {lab.format('power-off')} n1",
-            f"   {lab.format('down')}",
-        )
-    )
+    commands = ("sh {} n0 ctdbctl status", "sh {} n0 ctdbctl why", "power-off {} n1", "down {}")
+    return "\n".join("   ./dev lab " + each.format(f"--name {name}") for each in commands)

@@ -8,6 +8,7 @@ it.
 from __future__ import annotations
 
 import hashlib
+import struct
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -148,15 +149,9 @@ def _check_inbox(inbox: Path, mailbox: str, messages: dict[int, Message]) -> lis
 def _sound(seed: str) -> bytes:
     """Return a WAV file of 8 kHz with noise that only this seed gives."""
     noise = hashlib.shake_128(seed.encode()).digest(_WAV_BYTES)
-    size = len(noise)
-    header = b"RIFF" + (36 + size).to_bytes(4, "little") + b"WAVEfmt "
-    layout = (
-        (16).to_bytes(4, "little")
-        + b"\x01\x00\x01\x00"
-        + (8000).to_bytes(4, "little") * 2
-        + b"\x01\x00\x08\x00"
-    )
-    return header + layout + b"data" + size.to_bytes(4, "little") + noise
+    header = struct.pack("<4sI4s", b"RIFF", 36 + len(noise), b"WAVE")
+    pcm_format = struct.pack("<4sIHHIIHH", b"fmt ", 16, 1, 1, 8000, 8000, 1, 8)
+    return header + pcm_format + struct.pack("<4sI", b"data", len(noise)) + noise
 
 
 def _short_checksum(content: bytes) -> str:

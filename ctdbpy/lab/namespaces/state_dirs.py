@@ -208,10 +208,7 @@ def create(name: str, *, on_disk: bool = False) -> StateDir:
 
 def find(name: str) -> StateDir | None:
     """Return the lab with this name, even if it is a leftover; None if there is none."""
-    for state_dir in list_all():
-        if state_dir.name == name:
-            return state_dir
-    return None
+    return next((each for each in list_all() if each.name == name), None)
 
 
 def list_all() -> Iterator[StateDir]:

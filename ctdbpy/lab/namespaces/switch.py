@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import json
 import os
-import select
 import selectors
 import shutil
 import signal
@@ -29,7 +28,7 @@ from ctdbpy.lab import power
 from ctdbpy.lab.namespaces import disks, kernel
 from ctdbpy.lab.namespaces.state_dirs import HostKind, Layout, StateDir
 from ctdbpy.lab.namespaces.wan_emulator import WanLink, WanProfile
-from ctdbpy.lab.waiting import wait_until
+from ctdbpy.lab.waiting import read_to_end, wait_until
 
 SIDES = ("private", "public")
 _CABLE = {"private": "priv", "public": "pub"}
@@ -514,19 +513,8 @@ def _spawn_in_namespaces(argv: list[str], pass_fds: tuple[int, ...]) -> int:
 
 def _read_report(descriptor: int) -> str:
     """Read the report of a starting process until that closes its end."""
-    report = b""
-    deadline_s = time.monotonic() + _BOOT_TIMEOUT_S
-    try:
-        while True:
-            left_s = deadline_s - time.monotonic()
-            if left_s <= 0 or not select.select([descriptor], [], [], left_s)[0]:
-                return f"no report within {_BOOT_TIMEOUT_S:g} s"
-            part = os.read(descriptor, 4096)
-            if not part:
-                return report.decode(errors="replace")
-            report += part
-    finally:
-        os.close(descriptor)
+    report = read_to_end(descriptor, timeout_s=_BOOT_TIMEOUT_S)
+    return f"no report within {_BOOT_TIMEOUT_S:g} s" if report is None else report
 
 
 def _processes(init: int) -> list[tuple[int, str]]:
