@@ -97,10 +97,10 @@ class NoLateFence(Checker):
 
     def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
-        #: By (pnn of the node that fences, pnn of its target): `runtime_s` of the former when its command began.
+        #: By (pnn of the node that fences, pnn of its target): the former's `runtime_s` at the start.
         self._began: dict[tuple[int, int], float] = {}
-        #: By pnn of a leader, for its last recovery: its incarnation, its `runtime_s` then, and the incarnations
-        #: of all members.
+        #: By pnn of a leader, for its last recovery: its incarnation, its `runtime_s` then, and the
+        #: incarnations of all members.
         self._done: dict[int, tuple[int, float, dict[int, int]]] = {}
 
     def on_recovered(self, generation: Generation) -> None:
