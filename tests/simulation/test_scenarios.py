@@ -28,7 +28,7 @@ def test_there_are_scenarios_of_every_kind() -> None:
 
 
 def test_an_unknown_word_in_a_scenario_is_refused() -> None:
-    with pytest.raises(ValueError, match="deed_explode"):
+    with pytest.raises(ValueError, match="do_explode"):
         scenarios.play("at 0 explode all\nend 1\n")
     with pytest.raises(ValueError, match="line 2"):
         scenarios.play("nodes 3\nboot all\nend 1\n")
