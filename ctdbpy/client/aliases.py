@@ -39,7 +39,7 @@ MOVED_MODULES: Final = {
     "commands.table": "ctdbpy.admin.commands.table",
     "commands.targets": "ctdbpy.admin.commands.targets",
     "configurations": "ctdbpy.admin.configuration.compat",
-    "drain": "ctdbpy.admin.drain",
+    "drain": "ctdbpy.admin.maintenance.drain",
     "grants": "ctdbpy.admin.access.grants",
     "link_security": "ctdbpy.admin.health.link_security",
     "page_links": "ctdbpy.admin.access.login_links",
@@ -56,7 +56,7 @@ MOVED_MODULES: Final = {
     "rollback": "ctdbpy.admin.configuration.rollback",
     "sight": "ctdbpy.admin.health.snapshot",
     "verdict": "ctdbpy.admin.health.verdict",
-    "witness": "ctdbpy.admin.witness",
+    "witness": "ctdbpy.admin.maintenance.witness",
 }
 
 #: By old module and old name: the name in the moved module, or `MODULE:NAME` if it is in another module.

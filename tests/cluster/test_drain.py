@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.admin.drain import Progress, Step, drain, resume
+from ctdbpy.admin.maintenance.drain import Progress, Step, drain, resume
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import ClientError
 from ctdbpy.lab import HostProcess, Lab, wait_until

@@ -21,7 +21,7 @@ from typing import Any, Final
 from ctdbpy.admin.bootstrap.plan import SOURCE, HostReport, InitAnswers, NewNode, cluster_file, strip_location
 from ctdbpy.admin.checks.peers import Clocks, Versions, clock_ahead_s
 from ctdbpy.admin.checks.registry import Scope, run_checks
-from ctdbpy.admin.cluster_keys import generate_key
+from ctdbpy.admin.configuration.cluster_keys import generate_key
 from ctdbpy.admin.health.link_security import query_security_notes
 from ctdbpy.admin.ssh import memory_file, query_ctdbctl
 from ctdbpy.client.connection import TimeUp

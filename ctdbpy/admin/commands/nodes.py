@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
-from ctdbpy.admin import drain as draining
 from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.states import NodeState, node_states
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, nodes_of, reasons_of, resolve_node
+from ctdbpy.admin.maintenance import drain as draining
 from ctdbpy.client.addresses import all_addresses
 from ctdbpy.client.connection import Connection, NoDaemon, Refused, TimeUp
 from ctdbpy.client.nodes import Cluster, active

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import click
 
-from ctdbpy.admin import shares
+from ctdbpy.admin.shares import continuous as shares
 from ctdbpy.cli.ctdbctl.framework.commands import Group, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
 

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable
 
 import click
 
-from ctdbpy.admin import cluster_keys
+from ctdbpy.admin.configuration import cluster_keys
 from ctdbpy.cli.ctdbctl.cluster.group import cluster
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, watch_option, yes_option

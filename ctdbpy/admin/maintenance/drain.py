@@ -22,7 +22,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import count
 from typing import Final
 
-from ctdbpy.admin import witness
+from ctdbpy.admin.maintenance import witness
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
