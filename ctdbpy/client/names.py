@@ -46,5 +46,5 @@ def no_such_node(asked: object, present: Iterable[int], names: Mapping[int, str]
     return ClientError(f"there is no node {asked}; this cluster has node{plural} {', '.join(known)}")
 
 
-def format_pnns(pnns: Collection[int]) -> str:
+def format_pnns(pnns: Iterable[int]) -> str:
     return ", ".join(map(str, sorted(pnns)))

@@ -103,9 +103,7 @@ def read_databases(
         if database.is_volatile or (is_secret and not secrets):
             continue
         progress(f"'{database.name}' is copied")
-        file = stack.enter_context(
-            memory_file() if is_secret else tempfile.TemporaryFile(dir=scratch, prefix=".cluster-")
-        )
+        file = stack.enter_context(_anonymous_file(scratch, in_memory=is_secret))
         try:
             with databases.open_file(connection, database) as tdb:
                 written = write_backup_to(
@@ -119,6 +117,12 @@ def read_databases(
         file.flush()
         parts.append(DatabasePart(database.name, database.flags, written.records, file))
     return parts, missing
+
+
+def _anonymous_file(scratch: Path, *, in_memory: bool) -> IO[bytes]:
+    if in_memory:
+        return memory_file()
+    return tempfile.TemporaryFile(dir=scratch, prefix=".cluster-")
 
 
 # -- the whole cluster ----------------------------------------------------------------------------

@@ -83,7 +83,7 @@ class RolloutPlan:
     reachable: tuple[int, ...]
     absent: tuple[int, ...]
     fresh: tuple[int, ...]
-    facts.changes: _Changes
+    changes: _Changes
     replaces: str = ""
     warnings: tuple[str, ...] = ()
 
