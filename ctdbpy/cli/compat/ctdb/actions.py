@@ -152,7 +152,7 @@ def _same_nodes(configured: tuple[ConfiguredNode, ...], nodemap: NodeMap) -> boo
 def _check_changes(tool: Tool, configured: tuple[ConfiguredNode, ...]) -> bool:
     """Print what the nodes file changes. Returns whether there is a change.
 
-    Raises Failed for changes that are not allowed.
+    Raises CommandFailed for changes that are not allowed.
     """
     is_changed = False
     has_error = False

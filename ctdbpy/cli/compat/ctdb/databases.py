@@ -74,10 +74,10 @@ def do_attach(tool: Tool, name: str, kind: str = "") -> None:
     databases.open_file(tool.connection, tool.database(name)).close()
 
 
-def do_detach(tool: Tool, *names: str) -> int:
+def do_detach(tool: Tool, first: str, *others: str) -> int:
     _check_detachable(tool)
     code = 0
-    for name in names:
+    for name in (first, *others):
         try:
             database = tool.database(name)
         except CommandFailed as failed:

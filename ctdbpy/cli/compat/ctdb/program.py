@@ -7,13 +7,13 @@ Source: reference tables of docs/coming-from-ctdb.md; checked against Debian's p
 from __future__ import annotations
 
 import importlib
+import inspect
 import os
 import signal
 import sys
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -35,7 +35,7 @@ from ctdbpy.wire.constants import NodeFlag
 
 MAXRUNTIME_S: Final = 120
 
-#: Options with a value: the field of Options, and whether it is a number.
+#: Options with a value: the field of ToolOptions, and whether it is a number.
 _VALUE_OPTIONS: Final = {
     "debug": ("debug", False),
     "timelimit": ("timelimit_s", True),
@@ -89,8 +89,6 @@ def main(argv: Sequence[str]) -> int:
     except _HelpRequested as request:
         print_help(brief=str(request) == "usage")
         code = 0
-    except BadUsage:
-        code = 1
     except CommandFailed as failed:
         if failed.text:
             warn(failed.text)
@@ -103,7 +101,7 @@ def main(argv: Sequence[str]) -> int:
 
 
 def parse(argv: Sequence[str]) -> tuple[ToolOptions, list[str]]:
-    """Split the command line into options and positional arguments. Raises Failed."""
+    """Split the command line into options and positional arguments. Raises CommandFailed."""
     values: dict[str, Any] = {}
     words: list[str] = []
     remaining = list(argv)
@@ -119,7 +117,7 @@ def parse(argv: Sequence[str]) -> tuple[ToolOptions, list[str]]:
             _parse_short(values, word, remaining)
         else:
             words.append(word)
-    return replace(ToolOptions(), **values), words
+    return ToolOptions(**values), words
 
 
 def _parse_short(values: dict[str, Any], word: str, remaining: list[str]) -> None:
@@ -205,12 +203,13 @@ def _run_command(options: ToolOptions, command: CommandSpec, arguments: list[str
 
 
 def _dispatch(command: CommandSpec, tool: Tool, arguments: list[str]) -> int:
-    min_args, max_args = command.arg_range
+    function = getattr(importlib.import_module(f"ctdbpy.cli.compat.ctdb.{command.module}"), command.function)
     try:
-        if not min_args <= len(arguments) <= max_args:
-            raise BadUsage
-        module = importlib.import_module(f"ctdbpy.cli.compat.ctdb.{command.module}")
-        code: int | None = getattr(module, command.function)(tool, *arguments)
+        try:
+            inspect.signature(function).bind(tool, *arguments)
+        except TypeError:
+            raise BadUsage from None
+        code: int | None = function(tool, *arguments)
     except BadUsage:
         print_usage(command)
         return 1

@@ -103,7 +103,7 @@ def _for_each(
 
 def _connections(endpoints: tuple[str, ...]) -> list[Connection]:
     """The connection between the two ends. Without arguments, those from standard input, one on a line."""
-    if len(endpoints) == 1:
+    if len(endpoints) not in (0, 2):
         raise BadUsage
     return [_parse_connection(*endpoints)] if endpoints else list(_read_stdin())
 
