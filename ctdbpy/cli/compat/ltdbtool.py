@@ -11,7 +11,8 @@ import os
 import struct
 import sys
 from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
+from dataclasses import dataclass
+from typing import Final
 
 from ctdbpy.cli.compat.ctdb.records import quote_bytes
 from ctdbpy.errors import StoreError
@@ -50,7 +51,8 @@ _NATIVE_SIZE: Final = _SIZES["64" if struct.calcsize("P") == 8 else "32"]
 _NEW_HEADER: Final = _HEADER.pack(0, 0xFFFFFFFF, 0, 0)
 
 
-class _Options(NamedTuple):
+@dataclass(slots=True)
+class _Options:
     input_header_size: int = _NATIVE_SIZE
     output_header_size: int = _NATIVE_SIZE
     with_empty: bool = False
@@ -86,23 +88,12 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def _parse_options(flags_found: list[tuple[str, str]]) -> _Options:
     """Raises KeyError and ValueError for sizes that are not valid."""
-    options = _Options()
+    options = _Options(with_empty=("-e", "") in flags_found, with_headers=("-p", "") in flags_found)
     for name, value in flags_found:
-        match name:
-            case "-s":
-                options = options._replace(input_header_size=_SIZES[value])
-            case "-S":
-                options = options._replace(input_header_size=int(value))
-            case "-o":
-                options = options._replace(output_header_size=_SIZES[value])
-            case "-O":
-                options = options._replace(output_header_size=int(value))
-            case "-e":
-                options = options._replace(with_empty=True)
-            case "-p":
-                options = options._replace(with_headers=True)
-            case _:
-                pass  # -h, which main handles
+        if name in ("-s", "-S"):
+            options.input_header_size = _SIZES[value] if name == "-s" else int(value)
+        elif name in ("-o", "-O"):
+            options.output_header_size = _SIZES[value] if name == "-o" else int(value)
     return options
 
 

@@ -35,6 +35,7 @@ Usage: onnode [OPTION] ... <NODES> <COMMAND> ...
     NODES    all, any, ok (healthy), con (connected), a number, a range such as 1-3, or a list with commas
 """
 _DELETED: Final = ""
+_KEYWORDS: Final = ("all", "any", "ok", "healthy", "con", "connected")
 
 
 class _Failed(Exception):
@@ -117,7 +118,7 @@ def _select(options: _Options) -> list[str]:
         if word == "all":
             selected += [node for node in nodes if node != _DELETED]
         elif word == "any":
-            selected.append(_first_responding(options, nodes))
+            selected.append(_first_responding(nodes))
         elif word in ("ok", "healthy", "con", "connected"):
             selected += [
                 _node_address(nodes, pnn) for pnn in _pnns_by_status(healthy_only=word in ("ok", "healthy"))
@@ -136,13 +137,7 @@ def _expand_nodespec(options: _Options) -> list[str]:
         first, dash, last = part.partition("-")
         if dash and first.isdecimal() and last.isdecimal():
             words += [str(number) for number in range(int(first), int(last) + 1)]
-        elif dash and not options.has("n"):
-            raise _Failed(f"Invalid <nodespec>\n\n{_USAGE.rstrip()}")
-        elif (
-            part in ("all", "any", "ok", "healthy", "con", "connected")
-            or part.isdecimal()
-            or options.has("n")
-        ):
+        elif part in _KEYWORDS or part.isdecimal() or options.has("n"):
             words.append(part)
         else:
             raise _Failed(f"Invalid <nodespec>\n\n{_USAGE.rstrip()}")
@@ -174,7 +169,7 @@ def _pnns_by_status(*, healthy_only: bool) -> list[int]:
     return found
 
 
-def _first_responding(options: _Options, nodes: list[str]) -> str:
+def _first_responding(nodes: list[str]) -> str:
     """The first node whose daemon answers."""
     runs = [_start(_ssh_argv(), node, "ctdb pnn", merged=True) for node in nodes if node != _DELETED]
     output = [run.communicate()[0].decode(errors="replace") for run in runs]

@@ -47,7 +47,7 @@ def do_ip(tool: Tool, which: str | None = None) -> None:
 
 
 def do_ipinfo(tool: Tool, text: str) -> int:
-    address = _parse_address(text)
+    address = parse_ip(text)
     try:
         info: PublicIpInfo = tool.ask(Control.GET_PUBLIC_IP_INFO, address)
     except Refused as error:
@@ -100,11 +100,11 @@ def do_setifacelink(tool: Tool, name: str, state: str) -> None:
 
 def do_gratarp(tool: Tool, text: str, iface: str) -> None:
     with tool.on_error(f"Unable to send gratuitous arp from node {tool.cmd_pnn}"):
-        tool.ask(Control.SEND_GRATUITOUS_ARP, AddrInfo(_parse_address(text), 0, iface))
+        tool.ask(Control.SEND_GRATUITOUS_ARP, AddrInfo(parse_ip(text), 0, iface))
 
 
 def do_moveip(tool: Tool, text: str, pnn_text: str) -> None:
-    address = _parse_address(text)
+    address = parse_ip(text)
     pnn = parse_number(pnn_text) if pnn_text.lstrip("+").isdigit() else None
     if pnn is None or pnn >= UNKNOWN_PNN:
         raise CommandFailed(1, f"Invalid PNN {pnn_text}")
@@ -117,10 +117,8 @@ def do_moveip(tool: Tool, text: str, pnn_text: str) -> None:
 
 
 def do_addip(tool: Tool, text: str, iface: str) -> None:
-    try:
+    with tool.on_error(f"Invalid IP/Mask {text}"):
         address, bits = addresses.parse_network(text)
-    except ClientError:
-        raise CommandFailed(1, f"Invalid IP/Mask {text}") from None
     _require_address_list(tool)
     with tool.on_error(f"Failed to add public IP to node {tool.cmd_pnn}. Giving up"):
         if not addresses.add(tool.connection, tool.cmd_pnn, address, bits, iface):
@@ -128,7 +126,7 @@ def do_addip(tool: Tool, text: str, iface: str) -> None:
 
 
 def do_delip(tool: Tool, text: str) -> None:
-    address = _parse_address(text)
+    address = parse_ip(text)
     _require_address_list(tool)
     with tool.on_error(f"Failed to delete public IP from node {tool.cmd_pnn}"):
         if not addresses.delete(tool.connection, tool.cmd_pnn, address):
@@ -157,7 +155,7 @@ def _ifaces(tool: Tool, ip: PublicIp, pnn: int) -> tuple[str, str, str]:
     return active_iface, available, ",".join(iface.name for iface in info.ifaces)
 
 
-def _parse_address(text: str) -> SockAddr:
+def parse_ip(text: str) -> SockAddr:
     try:
         return addresses.parse_address(text)
     except ClientError:

@@ -6,8 +6,7 @@ from __future__ import annotations
 import errno
 import time
 
-from ctdbpy.cli.compat.ctdb.databases import open_file
-from ctdbpy.cli.compat.ctdb.records import print_record
+from ctdbpy.cli.compat.ctdb.records import open_database, print_record
 from ctdbpy.cli.compat.ctdb.tool import CommandFailed, Tool
 from ctdbpy.client import backups, databases
 from ctdbpy.client.backups import Backup, NoBackup
@@ -16,7 +15,7 @@ from ctdbpy.errors import CtdbpyError
 
 def do_backupdb(tool: Tool, name: str, path: str) -> None:
     database = tool.database(name)
-    with open_file(tool, database) as tdb:
+    with open_database(tool, database) as tdb:
         try:
             backups.write_backup(path, database.name, database.flags, database.db_id, tdb)
         except OSError as error:
@@ -54,7 +53,7 @@ def do_dumpdbbackup(_tool: Tool, path: str) -> None:
 
 def do_wipedb(tool: Tool, name: str) -> None:
     database = tool.database(name)
-    open_file(tool, database).close()
+    open_database(tool, database).close()
     databases.replace_records(tool.all_nodes, database)
     print(f"Database {database.name} wiped")
 

@@ -3,14 +3,12 @@
 
 from __future__ import annotations
 
-from ctdbpy.cli.compat.ctdb.records import print_record
+from ctdbpy.cli.compat.ctdb.records import open_database, print_record
 from ctdbpy.cli.compat.ctdb.tool import BadUsage, CommandFailed, Tool, exit_code_for, warn
 from ctdbpy.client import databases
 from ctdbpy.client.connection import Refused, TimeUp
-from ctdbpy.client.databases import Database
 from ctdbpy.client.nodes import connected
 from ctdbpy.errors import ClientError
-from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
 
@@ -103,7 +101,7 @@ def do_setdbsticky(tool: Tool, name: str) -> None:
 
 def do_catdb(tool: Tool, name: str) -> int:
     database = tool.database(name)
-    open_file(tool, database).close()
+    open_database(tool, database).close()
     count, code = 0, 0
     try:
         for record in tool.connection.traverse(database.db_id):
@@ -120,17 +118,11 @@ def do_catdb(tool: Tool, name: str) -> int:
 def do_cattdb(tool: Tool, name: str) -> None:
     database = tool.database(name)
     count = 0
-    with open_file(tool, database) as tdb:
+    with open_database(tool, database) as tdb:
         for record in databases.read_all(database, tdb):
             print_record(record.key, record.header, record.value)
             count += 1
     print(f"Dumped {count} record(s)")
-
-
-def open_file(tool: Tool, database: Database) -> Tdb:
-    """Open this node's file of a database."""
-    with tool.on_error(f"Failed to attach to DB {database.name}"):
-        return databases.open_file(tool.connection, database)
 
 
 def _set_mode(tool: Tool, name: str, opcode: Control, mode: str) -> None:

@@ -20,7 +20,8 @@ from ctdbpy.cli.ctdbctl.ip.service_programs import program_path
 from ctdbpy.client import event_socket
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
-from ctdbpy.wire.events import RUN_ALL, EventStatus, RunRequest, ScriptStatus, StatusRequest
+from ctdbpy.host.scripts import enable_script, list_scripts
+from ctdbpy.wire.events import RUN_ALL, RunRequest, ScriptStatus, StatusRequest
 
 _ERRNO_EXIT_BASE: Final = 64
 _NO_STATUS: Final = 255
@@ -122,17 +123,13 @@ def _status(paths: Paths, component: str, event: str) -> int:
         unknown = f"Unknown error ({reply.result}) for event {event} in {component}"
         print(messages.get(reply.result, unknown))
         return abs(reply.result)
-    return _print_status(reply.status)
-
-
-def _print_status(status: EventStatus) -> int:
-    for script in status.scripts:
+    for script in reply.status.scripts:
         print(_script_line(script))
         if script.result not in (0, -errno.ENOEXEC):
             print(f"  OUTPUT: {script.output or ''}")
         elif script.output:
             print(_output_lines(script.output))
-    return abs(status.summary)
+    return abs(reply.status.summary)
 
 
 def _output_lines(output: str) -> str:
@@ -160,9 +157,6 @@ def _script_line(script: ScriptStatus) -> str:
 
 
 def _list(paths: Paths, component: str) -> int:
-    # Imported here because it imports asyncio, which takes a while.
-    from ctdbpy.host.scripts import Script, list_scripts
-
     package_dir = paths.data / "events" / component
     if not package_dir.exists():
         return errno.ENOENT
@@ -176,13 +170,12 @@ def _list(paths: Paths, component: str) -> int:
     except OSError as error:
         return error.errno or 1
 
-    def is_link_to(link: Script, script: Script) -> bool:
-        return link.path.is_symlink() and os.readlink(link.path) == str(script.path)
-
     custom = {link.name: link for link in enabled}
     for script in packaged:
         link = custom.get(script.name)
-        is_enabled = link is not None and is_link_to(link, script)
+        is_enabled = (
+            link is not None and link.path.is_symlink() and os.readlink(link.path) == str(script.path)
+        )
         if is_enabled:
             del custom[script.name]
         print(f"{'*' if is_enabled else ' '} {script.name}")
@@ -209,7 +202,7 @@ def _enable(paths: Paths, component: str, name: str) -> int:
         return 0
     if stat.S_ISLNK(mode):
         return 0
-    return _make_executable(paths, component, name, script, mode, is_enabled=True)
+    return _make_executable(paths, component, name, mode, is_enabled=True)
 
 
 def _disable(paths: Paths, component: str, name: str) -> int:
@@ -218,7 +211,7 @@ def _disable(paths: Paths, component: str, name: str) -> int:
     if mode is None:
         return 0
     if not stat.S_ISLNK(mode):
-        return _make_executable(paths, component, name, script, mode, is_enabled=False)
+        return _make_executable(paths, component, name, mode, is_enabled=False)
     try:
         script.unlink()
     except OSError:
@@ -227,13 +220,9 @@ def _disable(paths: Paths, component: str, name: str) -> int:
     return 0
 
 
-def _make_executable(
-    paths: Paths, component: str, name: str, script: Path, mode: int, *, is_enabled: bool
-) -> int:
-    from ctdbpy.host.scripts import enable_script
-
+def _make_executable(paths: Paths, component: str, name: str, mode: int, *, is_enabled: bool) -> int:
     if not stat.S_ISREG(mode):
-        print(f"Script {script} is not a file or a link")
+        print(f"Script {_script_path(paths.etc, component, name)} is not a file or a link")
         return errno.EINVAL
     try:
         enable_script(paths.etc / "events" / component, name, is_enabled=is_enabled)

@@ -55,10 +55,7 @@ def do_pstore(tool: Tool, name: str, key_text: str, value_text: str) -> None:
 
 
 def do_pdelete(tool: Tool, name: str, key_text: str) -> None:
-    database = _transactional_database(tool, name)
-    key = _parse(key_text, "key")
-    with _begin_transaction(tool, database) as transaction:
-        transaction.store(key, b"")
+    do_pstore(tool, name, key_text, "")
 
 
 def do_ptrans(tool: Tool, name: str, path: str | None = None) -> None:
@@ -86,7 +83,7 @@ def _transactional_database(tool: Tool, name: str) -> Database:
 
 def _begin_transaction(tool: Tool, database: Database, *, readonly: bool = False) -> Transaction:
     with tool.on_error(f"Failed to start transaction on db {database.name}"):
-        return Transaction(tool.connection, database, readonly=readonly, limit_s=10 * 365 * 86400.0)
+        return Transaction(tool.connection, database, readonly=readonly, limit_s=tool.NO_TIMEOUT_S)
 
 
 def _read_pairs(file: IO[bytes]) -> Iterator[tuple[bytes, bytes]]:
@@ -119,7 +116,7 @@ def do_readkey(tool: Tool, name: str, key_text: str, mode: str = "") -> None:
     if mode not in ("", "readonly"):
         raise BadUsage
     database = _volatile_database(tool, name)
-    with _open_database(tool, database) as tdb:
+    with open_database(tool, database) as tdb:
         key = _parse(key_text, "key")
         with (
             tool.on_error(f"Failed to read record for key {key_text}"),
@@ -132,7 +129,7 @@ def do_readkey(tool: Tool, name: str, key_text: str, mode: str = "") -> None:
 
 def do_writekey(tool: Tool, name: str, key_text: str, value_text: str) -> None:
     database = _volatile_database(tool, name)
-    with _open_database(tool, database) as tdb:
+    with open_database(tool, database) as tdb:
         key, value = _parse(key_text, "key"), _parse(value_text, "value")
         with (
             tool.on_error(f"Failed to store record for key {key_text}"),
@@ -143,7 +140,7 @@ def do_writekey(tool: Tool, name: str, key_text: str, value_text: str) -> None:
 
 def do_deletekey(tool: Tool, name: str, key_text: str) -> None:
     database = _volatile_database(tool, name)
-    with _open_database(tool, database) as tdb:
+    with open_database(tool, database) as tdb:
         key = _parse(key_text, "key")
         with (
             tool.on_error(f"Failed to delete record for key {key_text}"),
@@ -154,7 +151,7 @@ def do_deletekey(tool: Tool, name: str, key_text: str) -> None:
 
 def do_pushrecord(tool: Tool, name: str, key_text: str, value_text: str) -> None:
     database = _volatile_database(tool, name)
-    with _open_database(tool, database) as tdb:
+    with open_database(tool, database) as tdb:
         store_and_push(tool.connection, tdb, database, _parse(key_text, "key"), _parse(value_text, "value"))
 
 
@@ -165,7 +162,8 @@ def _volatile_database(tool: Tool, name: str) -> Database:
     return database
 
 
-def _open_database(tool: Tool, database: Database) -> Tdb:
+def open_database(tool: Tool, database: Database) -> Tdb:
+    """Open this node's file of a database."""
     with tool.on_error(f"Failed to attach to DB {database.name}"):
         return open_file(tool.connection, database)
 

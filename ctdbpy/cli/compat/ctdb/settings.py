@@ -14,11 +14,9 @@ from ctdbpy.wire.structures import TunableValue, VarList
 _OBSOLETE = 1
 
 
-def do_getvar(tool: Tool, name: str) -> int:
-    if not _is_known(tool, name):
-        return 1
+def do_getvar(tool: Tool, name: str) -> None:
+    _require_tunable(tool, name)
     _print(tool, name)
-    return 0
 
 
 def do_listvars(tool: Tool) -> None:
@@ -28,8 +26,7 @@ def do_listvars(tool: Tool) -> None:
 
 
 def do_setvar(tool: Tool, name: str, text: str) -> int:
-    if not _is_known(tool, name):
-        return 1
+    _require_tunable(tool, name)
     value = parse_number(text)
     if value is None:
         return errno.EINVAL
@@ -73,13 +70,12 @@ def _on_or_off(text: str) -> int:
     return int(text == "on")
 
 
-def _is_known(tool: Tool, name: str) -> bool:
+def _require_tunable(tool: Tool, name: str) -> None:
     with tool.on_error(f"Failed to get list of variables from node {tool.cmd_pnn}"):
         found: VarList = tool.ask(Control.LIST_TUNABLES)
-    if name.lower() in (each.lower() for each in found.names):
-        return True
-    print(f"No such tunable {name}")
-    return False
+    if name.lower() not in (each.lower() for each in found.names):
+        print(f"No such tunable {name}")
+        raise CommandFailed(1)
 
 
 def _print(tool: Tool, name: str) -> None:

@@ -8,18 +8,18 @@ import socket
 import sys
 from collections.abc import Iterator
 
+from ctdbpy.cli.compat.ctdb.addresses import parse_ip
 from ctdbpy.cli.compat.ctdb.tool import BadUsage, CommandFailed, Tool, leading_number, warn
-from ctdbpy.client.addresses import parse_address, parse_endpoint
+from ctdbpy.client.addresses import parse_endpoint
 from ctdbpy.errors import ClientError, HostError
+from ctdbpy.host.ip.announcements import pack_address
+from ctdbpy.host.ip.connections import RawSender
+from ctdbpy.host.ip.raw_packets import tickle
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import Connection, SockAddr, TickleList
 
 
 def do_tickle(_tool: Tool, *endpoints: str) -> None:
-    from ctdbpy.host.ip.announcements import pack_address
-    from ctdbpy.host.ip.connections import RawSender
-    from ctdbpy.host.ip.raw_packets import tickle
-
     connections = _connections(endpoints)
     failed = 0
     try:
@@ -44,10 +44,7 @@ def do_tickle(_tool: Tool, *endpoints: str) -> None:
 def do_gettickles(tool: Tool, text: str, port_text: str = "0") -> None:
     if not port_text.isdecimal():
         raise CommandFailed(errno.EINVAL)
-    try:
-        address = parse_address(text)
-    except ClientError:
-        raise CommandFailed(1, f"Invalid IP address {text}") from None
+    address = parse_ip(text)
     with tool.on_error("Failed to get list of connections"):
         reply: TickleList = tool.ask(
             Control.GET_TCP_TICKLE_LIST, SockAddr(address.host, int(port_text) & 0xFFFF)
@@ -93,12 +90,8 @@ def _for_each(
         except ClientError:
             failed += 1
     if failed:
-        raise CommandFailed(
-            1,
-            f"Failed to {single_verb} connection"
-            if endpoints
-            else f"Failed to {batch_verb} {failed} tickles",
-        )
+        action = f"{single_verb} connection" if endpoints else f"{batch_verb} {failed} tickles"
+        raise CommandFailed(1, f"Failed to {action}")
 
 
 def _connections(endpoints: tuple[str, ...]) -> list[Connection]:

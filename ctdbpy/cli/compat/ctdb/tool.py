@@ -4,10 +4,12 @@
 from __future__ import annotations
 
 import errno
+import re
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Any, Final
 
 from ctdbpy.client.connection import Connection, Refused, TimeUp
@@ -20,8 +22,6 @@ from ctdbpy.wire.structures import NodeEntry, NodeMap
 
 #: Shown for nodes that a daemon which has just started knows nothing about. No daemon sets this flag.
 UNKNOWN: Final = 0x40
-
-_NO_TIMEOUT_S: Final = 10 * 365 * 86400.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,12 +54,12 @@ class BadUsage(Exception):
 class Tool:
     """One run of the program; `cmd_pnn` is the node that the command is about."""
 
+    #: For steps that need no timeout of their own, because --maxruntime limits the whole command.
+    NO_TIMEOUT_S: Final = 10 * 365 * 86400.0
+
     def __init__(self, options: ToolOptions, connection: Connection | None) -> None:
         self.options = options
         self._connection = connection
-        self._nodes: tuple[NodeEntry, ...] | None = None
-        # No timeout here: --maxruntime limits the whole command.
-        self.cluster = Cluster(self.connection, limit_s=_NO_TIMEOUT_S) if connection is not None else None
         self.pnn = connection.pnn if connection is not None else -1
         self.cmd_pnn = self.pnn if options.node == -1 else options.node
 
@@ -68,10 +68,9 @@ class Tool:
         assert self._connection is not None, "a command without a daemon asked it something"
         return self._connection
 
-    @property
+    @cached_property
     def all_nodes(self) -> Cluster:
-        assert self.cluster is not None
-        return self.cluster
+        return Cluster(self.connection, limit_s=self.NO_TIMEOUT_S)
 
     # -- controls ------------------------------------------------------------------------
 
@@ -91,14 +90,9 @@ class Tool:
         """Send a control to `cmd_pnn`. Returns the status of its reply."""
         return self.connection.control(opcode, value, destnode=self.cmd_pnn).status
 
-    @property
+    @cached_property
     def nodes(self) -> tuple[NodeEntry, ...]:
         """The nodes as this node's daemon knows them. If this node is banned, as another node knows them."""
-        if self._nodes is None:
-            self._nodes = self._find_nodes()
-        return self._nodes
-
-    def _find_nodes(self) -> tuple[NodeEntry, ...]:
         pnn = self.pnn
         while True:
             with self.on_error(f"Failed to get nodemap from node {pnn}", code=1):
@@ -106,17 +100,10 @@ class Tool:
             nodes = found.nodes
             if not nodes[pnn].flags & NodeFlag.BANNED:
                 return nodes
-            others = [(pnn + step) % len(nodes) for step in range(1, len(nodes))]
-            unreachable = NodeFlag.DELETED | NodeFlag.DISCONNECTED
-            for other in others:
-                if other == self.pnn:
-                    break
-                if not nodes[other].flags & unreachable:
-                    pnn = other
-                    break
-            else:
-                other = self.pnn
-            if other == self.pnn:
+            pnn = (pnn + 1) % len(nodes)
+            while pnn != self.pnn and nodes[pnn].flags & (NodeFlag.DELETED | NodeFlag.DISCONNECTED):
+                pnn = (pnn + 1) % len(nodes)
+            if pnn == self.pnn:
                 raise CommandFailed(1, "Warning: All nodes are banned.")
 
     def find_node(self, pnn: int) -> NodeEntry:
@@ -215,13 +202,8 @@ def parse_number(text: str) -> int | None:
 
 def leading_number(text: str) -> int:
     """The decimal number at the beginning of a text, as atoi reads it. 0 if there is none."""
-    digits = text.strip()
-    sign = -1 if digits[:1] == "-" else 1
-    digits = digits[1:] if digits[:1] in ("+", "-") else digits
-    end = 0
-    while end < len(digits) and digits[end].isascii() and digits[end].isdigit():
-        end += 1
-    return sign * int(digits[:end] or 0)
+    found = re.match(r"[+-]?[0-9]+", text.strip())
+    return int(found[0]) if found else 0
 
 
 def warn(text: str) -> None:
