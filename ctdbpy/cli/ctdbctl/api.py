@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from ctdbpy.admin.access import grants
 from ctdbpy.admin.commands.definition import Role
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, prints_result, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
@@ -40,8 +41,6 @@ def grant(session: Session, name: str, role: str, days: int, token: bool, output
     Copy the file to the program or laptop that will use the API. To renew credentials before they expire,
     grant the role again, and replace the file.
     """
-    from ctdbpy.admin.access import grants
-
     with session.cluster() as cluster:
         new_grant, credentials = grants.grant(cluster, name, Role[role.upper()], days, with_token=token)
     comment = f"API of a ctdbpy cluster: {name}, role {role}, until {new_grant.ends_at}"
@@ -66,8 +65,6 @@ def grant(session: Session, name: str, role: str, days: int, token: bool, output
 @prints_result
 def list_(session: Session) -> Answer:
     """Show all grants, and when they expire."""
-    from ctdbpy.admin.access import grants
-
     with session.cluster() as cluster:
         found = grants.find_grants(cluster)
     rows = [
@@ -91,8 +88,6 @@ def list_(session: Session) -> Answer:
 @click.pass_obj
 def revoke(session: Session, name: str) -> None:
     """Revoke all grants of NAME. This takes effect on all nodes within two seconds."""
-    from ctdbpy.admin.access import grants
-
     session.confirm(f"{name} can no longer use the API")
     with session.cluster() as cluster:
         count = grants.revoke(cluster, name)

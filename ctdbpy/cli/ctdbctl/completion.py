@@ -4,14 +4,11 @@
 from __future__ import annotations
 
 import click
-
-from ctdbpy.errors import ClientError
-
-_SHELLS = ("bash", "zsh", "fish")
+from click.shell_completion import get_completion_class
 
 
 @click.command()
-@click.argument("shell", type=click.Choice(_SHELLS))
+@click.argument("shell", type=click.Choice(("bash", "zsh", "fish")))
 def completion(shell: str) -> None:
     """Print the lines that make SHELL complete ctdbctl's commands and options.
 
@@ -20,11 +17,8 @@ def completion(shell: str) -> None:
     zsh:  eval "$(ctdbctl completion zsh)"
     fish: ctdbctl completion fish | source
     """
-    from click.shell_completion import get_completion_class
-
-    from ctdbpy.cli.ctdbctl.program import ctdbctl
-
     kind = get_completion_class(shell)
-    if kind is None:
-        raise ClientError(f"cannot complete for '{shell}': it is unknown; there are {', '.join(_SHELLS)}")
-    click.echo(kind(ctdbctl, {}, "ctdbctl", "_CTDBCTL_COMPLETE").source())
+    assert kind is not None, "click knows all of these shells"
+    click.echo(
+        kind(click.get_current_context().find_root().command, {}, "ctdbctl", "_CTDBCTL_COMPLETE").source()
+    )

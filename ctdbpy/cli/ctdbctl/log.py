@@ -14,6 +14,7 @@ from ctdbpy.admin.commands import configuration
 from ctdbpy.cli.ctdbctl.framework.commands import LegacyNOption, group, node_option, prints_result
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, ConfigError
 
@@ -36,8 +37,6 @@ log = group("The daemon's log.")
 @click.pass_obj
 def show(session: Session, lines: int, follow: bool) -> int:
     """Show the log of this node's daemon."""
-    from ctdbpy.config.configuration import load
-
     location = load(Paths.from_environment(os.environ)).settings.log_location
     argv = _reader_argv(location, lines, follow)
     sys.stdout.flush()
@@ -52,8 +51,6 @@ def show(session: Session, lines: int, follow: bool) -> int:
 
 def tail_log(count: int) -> list[str]:
     """The last lines of this node's log; none if it cannot be read."""
-    from ctdbpy.config.configuration import load
-
     try:
         location = load(Paths.from_environment(os.environ)).settings.log_location
         result = subprocess.run(

@@ -19,6 +19,7 @@ from ctdbpy.cli.ctdbctl.framework.completers import complete_why
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.framework.tables import format_findings, format_local_time
+from ctdbpy.cli.ctdbctl.framework.watch import follow
 from ctdbpy.cli.ctdbctl.log import tail_log
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.text import escape_bytes
@@ -111,7 +112,6 @@ def events(session: Session, node: int | None, last: int | None, number: int | N
     session.show(reasons.EventList(shown), _format_events)
     if not watch:
         return
-    from ctdbpy.cli.ctdbctl.framework.watch import follow
 
     def poll() -> tuple[Event, ...]:
         return session.run(reasons.events, node=node).events

@@ -9,6 +9,9 @@ from typing import Any, Final
 
 import click
 
+from ctdbpy.admin.backup import cluster_backup, extraction
+from ctdbpy.admin.backup.encryption import read_key
+from ctdbpy.admin.backup.extraction import read_manifest
 from ctdbpy.admin.backup.manifest import Manifest
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, wait_option
@@ -38,8 +41,6 @@ def secrets_option(function: Any) -> Any:
 
 
 def _read_key(_context: click.Context, _param: click.Parameter, value: str | None) -> bytes:
-    from ctdbpy.admin.backup.encryption import read_key
-
     return read_key(Path(value)) if value is not None else b""
 
 
@@ -62,8 +63,6 @@ def create(session: Session, target: Path, keep: int | None, if_leader: bool, ke
     database cannot be read, the backup is made without it. The exit code is 3 then, and the file's name in a
     DIRECTORY ends with .partial.tar.gz.
     """
-    from ctdbpy.admin.backup import cluster_backup
-
     cluster_backup.check_target(target, keep)
     with session.cluster() as cluster:
         if if_leader and cluster.leader(session.timeout_s) != cluster.connection.pnn:
@@ -88,8 +87,6 @@ def create(session: Session, target: Path, keep: int | None, if_leader: bool, ke
 @click.pass_obj
 def show(session: Session, file: Path) -> None:
     """Show the content of a backup: nodes, databases and files, and what is missing."""
-    from ctdbpy.admin.backup.extraction import read_manifest
-
     manifest = read_manifest(file)
     session.show(_manifest_fields(manifest), _format_manifest, verbatim=True)
 
@@ -100,8 +97,6 @@ def show(session: Session, file: Path) -> None:
 @click.pass_obj
 def verify(session: Session, file: Path, key: bytes) -> None:
     """Verify all checksums of a backup. With --secrets, also check the secrets."""
-    from ctdbpy.admin.backup import extraction
-
     manifest = extraction.verify(file, key)
     caveat = "; its secrets were not checked" if manifest.sealed is not None and not key else ""
     session.done(f"{file} is sound: it has {_summary(manifest)}{caveat}", file=str(file))

@@ -17,6 +17,7 @@ from ctdbpy.cli.ctdbctl.framework.commands import (
 from ctdbpy.cli.ctdbctl.framework.derived import derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.node.counters import flatten_counters
 from ctdbpy.wire.records import db_id_of
 
 db = group(
@@ -34,8 +35,6 @@ db = group(
 @prints_result
 def statistics(session: Session, database: str, node: int | None) -> Answer:
     """Show a node's counters for a database, and its hot records."""
-    from ctdbpy.cli.ctdbctl.node.counters import flatten_counters
-
     found = session.run(commands.statistics, database=database, node=node)
     return {
         **flatten_counters(found),

@@ -28,6 +28,7 @@ from ctdbpy.admin.commands.answers import Answer as Typed
 from ctdbpy.cli.ctdbctl.framework.completers import complete_databases, complete_nodes
 from ctdbpy.cli.ctdbctl.framework.remote import require_api_support
 from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.framework.watch import repeat
 from ctdbpy.client.connection import NoDaemon
 from ctdbpy.wire.constants import UNKNOWN_PNN
 
@@ -274,8 +275,6 @@ def watch_option(function: _F) -> _F:
     def wrapper(*args: Any, watch: bool, **kwargs: Any) -> Any:
         if not watch:
             return function(*args, **kwargs)
-        from ctdbpy.cli.ctdbctl.framework.watch import repeat
-
         return repeat(click.get_current_context().obj, lambda: function(*args, **kwargs))
 
     option = click.option(

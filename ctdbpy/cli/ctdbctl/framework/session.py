@@ -19,12 +19,12 @@ from ctdbpy.cli.ctdbctl.framework import fields, tables
 from ctdbpy.cli.ctdbctl.framework.remote import local_only_error
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import find_node, no_such_node, node_names
+from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.text import format_json, printable_lines, with_node_names
 
 if TYPE_CHECKING:
     from ctdbpy.admin.remote.blocking import Client
-    from ctdbpy.client.nodes import Cluster
 
 _P = ParamSpec("_P")
 _A = TypeVar("_A", bound=Answer)
@@ -97,8 +97,6 @@ class Session:
     @contextmanager
     def cluster(self) -> Iterator[Cluster]:
         """The cluster, through a connection to this node's daemon. Shows progress."""
-        from ctdbpy.client.nodes import Cluster
-
         with self.connect() as connection:
             try:
                 yield Cluster(connection, limit_s=CHANGE_TIMEOUT_S, progress=self.progress)

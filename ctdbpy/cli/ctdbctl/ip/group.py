@@ -21,9 +21,15 @@ from ctdbpy.cli.ctdbctl.framework.completers import complete_addresses, complete
 from ctdbpy.cli.ctdbctl.framework.derived import confirm, derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.ip.service_programs import run_program
 from ctdbpy.client import addresses
 from ctdbpy.client.addresses import parse_endpoint
 from ctdbpy.errors import ClientError, HostError
+from ctdbpy.host.ip import connections
+from ctdbpy.host.ip.announcements import pack_address
+from ctdbpy.host.ip.connections import RawSender
+from ctdbpy.host.ip.netlink import Netlink
+from ctdbpy.host.ip.raw_packets import tickle
 from ctdbpy.wire.structures import Connection
 
 ip = group(
@@ -81,8 +87,6 @@ def delete(session: Session, address: str, node: int | None) -> None:
 @click.option("--lvs", is_flag=True, help="Ask about LVS, not about the NAT gateway.")
 def gateway(what: str, lvs: bool) -> int:
     """Show which node is the NAT gateway of this node's group, or with --lvs the LVS director."""
-    from ctdbpy.cli.ctdbctl.ip.service_programs import run_program
-
     return run_program("ctdb_lvs" if lvs else "ctdb_natgw", what)
 
 
@@ -118,10 +122,6 @@ def connection_delete(session: Session, ends: tuple[str, ...], node: int | None)
 @click.pass_obj
 def wake(session: Session, ends: tuple[str, ...]) -> None:
     """Send a tickle ACK for a connection. Without arguments, read them from stdin."""
-    from ctdbpy.host.ip.announcements import pack_address
-    from ctdbpy.host.ip.connections import RawSender
-    from ctdbpy.host.ip.raw_packets import tickle
-
     pairs = _read_connections(ends)
     try:
         sender = RawSender()
@@ -144,10 +144,6 @@ def wake(session: Session, ends: tuple[str, ...]) -> None:
 @click.pass_obj
 def kill(session: Session, ends: tuple[str, ...]) -> None:
     """Kill clients' connections to addresses of this host. Without arguments, read them from stdin."""
-    from ctdbpy.host.ip import connections
-    from ctdbpy.host.ip.announcements import pack_address
-    from ctdbpy.host.ip.netlink import Netlink
-
     pairs = _read_connections(ends)
     session.confirm(f"{len(pairs)} connections of clients will end")
     requested = {

@@ -22,6 +22,7 @@ from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.node.group import node as nodes
 from ctdbpy.client.connection import NoDaemon
 from ctdbpy.client.names import no_such_node
+from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.nodes import ConfiguredNode, load_nodes
 from ctdbpy.errors import ClientError, ConfigError
@@ -172,8 +173,6 @@ def _parse_node_list(text: str, names: Mapping[int, str]) -> list[int]:
 
 
 def _configured_nodes() -> tuple[ConfiguredNode, ...]:
-    from ctdbpy.config.configuration import load
-
     paths = Paths.from_environment(os.environ)
     try:
         return load(paths).nodes

@@ -15,18 +15,24 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from types import FrameType
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
+from ctdbpy.admin.qualify import run, saved_reports, table
+from ctdbpy.admin.qualify.context import PACES, QualifyOptions
+from ctdbpy.admin.qualify.html_report import render_html
+from ctdbpy.admin.qualify.pool import WorkerPool
+from ctdbpy.admin.qualify.report import Report
+from ctdbpy.admin.qualify.report import compare as compare_reports
+from ctdbpy.admin.qualify.worker import main as run_worker
+from ctdbpy.admin.ssh import extract_error, ssh_argv
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, CtlCommand, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.node.hosts import select_hosts
+from ctdbpy.cli.ctdbctl.qualify.text_report import format_changes, format_report
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.errors import ClientError
-
-if TYPE_CHECKING:
-    from ctdbpy.admin.qualify.context import QualifyOptions
-    from ctdbpy.admin.qualify.report import Report
 
 #: Exit codes by verdict.
 _EXIT_CODES: Final = {"qualified": 0, "not qualified": 3, "not tested": 4}
@@ -94,13 +100,7 @@ def qualify(
     Exit codes: 0 qualified, 3 not qualified, 4 something that the cluster needs was not tested.
     """
     if worker:
-        from ctdbpy.admin.qualify.worker import main
-
-        return main()
-    from ctdbpy.admin.qualify import saved_reports
-    from ctdbpy.admin.qualify.context import PACES, QualifyOptions
-    from ctdbpy.cli.ctdbctl.qualify.text_report import format_report
-
+        return run_worker()
     session.wait = progress or None
     if last or (compare and path is None):
         report = saved_reports.newest(path)
@@ -145,12 +145,6 @@ def _validate_spare_address(address: str) -> str:
 
 
 def _run_tests(session: Session, options: QualifyOptions, which: str, nodes_file: str | None) -> Report:
-    # Imported here because these modules import half of the program.
-    from ctdbpy.admin.qualify import run, table
-    from ctdbpy.admin.qualify.pool import WorkerPool
-    from ctdbpy.admin.ssh import extract_error, ssh_argv
-    from ctdbpy.cli.ctdbctl.node.hosts import select_hosts
-
     if not options.path.startswith("/"):
         raise click.UsageError(
             f"'{options.path}' is not a full path, and nodes have different working directories"
@@ -207,8 +201,6 @@ def _interrupt_on_signals() -> Iterator[None]:
 
 
 def _write_html(file: Path, report: Report) -> None:
-    from ctdbpy.admin.qualify.html_report import render_html
-
     try:
         file.write_text(render_html(report), encoding="utf-8")
     except OSError as error:
@@ -216,12 +208,8 @@ def _write_html(file: Path, report: Report) -> None:
 
 
 def _show_changes(session: Session, report: Report) -> None:
-    from ctdbpy.admin.qualify import saved_reports
-    from ctdbpy.admin.qualify.report import compare
-    from ctdbpy.cli.ctdbctl.qualify.text_report import format_changes
-
     before = saved_reports.previous(report)
-    changes = compare(before, report)
+    changes = compare_reports(before, report)
     answer = {
         "verdict": report.verdict.value,
         "verdict_before": before.verdict.value,

@@ -9,7 +9,9 @@ from __future__ import annotations
 import os
 import select
 import sys
+import termios
 import time
+import tty
 from collections import deque
 from datetime import datetime
 from typing import Any, Final
@@ -22,6 +24,7 @@ from ctdbpy.cli.ctdbctl.framework import fields
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
+from ctdbpy.cli.ctdbctl.top.screen import KEY_HELP, render
 from ctdbpy.errors import ClientError
 
 _EVENTS_MAX: Final = 6
@@ -56,8 +59,6 @@ def top(session: Session, interval: float, count: int | None) -> None:
 
 
 def _print(session: Session, interval: float, count: int) -> None:
-    from ctdbpy.cli.ctdbctl.top.screen import render
-
     # Rates need two snapshots.
     snapshots = deque([snapshot(session)], _SNAPSHOTS_MAX)
     width, is_coloured = terminal_width(), terminal_width() is not None and "NO_COLOR" not in os.environ
@@ -78,8 +79,6 @@ def _watch(session: Session, interval: float) -> None:
     from rich.console import Console
     from rich.live import Live
     from rich.text import Text
-
-    from ctdbpy.cli.ctdbctl.top.screen import KEY_HELP, render
 
     snapshots: deque[Answer] = deque(maxlen=_SNAPSHOTS_MAX)
     only: int | None = None
@@ -119,17 +118,12 @@ class _Keyboard:
     def __enter__(self) -> _Keyboard:
         self._saved: list[Any] | None = None
         if sys.stdin.isatty():
-            import termios
-            import tty
-
             self._saved = termios.tcgetattr(sys.stdin)
             tty.setcbreak(sys.stdin)
         return self
 
     def __exit__(self, *_error: object) -> None:
         if self._saved is not None:
-            import termios
-
             termios.tcsetattr(sys.stdin, termios.TCSADRAIN, self._saved)
 
     def wait(self, seconds: float) -> str:
