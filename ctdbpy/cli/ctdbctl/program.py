@@ -25,66 +25,29 @@ EXIT_FAILED: Final = 1
 
 _WRITE_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 
-#: Commands and groups: module, attribute and help text. The text is here so that --help need not import the
-#: modules.
+#: Commands and groups, as for `LazyGroup`. The help texts are here so that --help need not import modules.
 _COMMANDS: Final = {
-    "status": ("ctdbpy.cli.ctdbctl.status", "status", "Show the cluster at a glance."),
-    "why": ("ctdbpy.cli.ctdbctl.why", "why", "Explain the state of a node, or the placement of an address."),
-    "events": ("ctdbpy.cli.ctdbctl.why", "events", "Show what happened to nodes."),
-    "top": ("ctdbpy.cli.ctdbctl.top.command", "top", "Show live cluster activity."),
-    "page": ("ctdbpy.cli.ctdbctl.page", "page", "Print a login link for the web UI."),
-    "node": (
-        "ctdbpy.cli.ctdbctl.node.group",
-        "node",
-        "Nodes: states, draining, roles, counters, running commands.",
-    ),
-    "ip": ("ctdbpy.cli.ctdbctl.ip.group", "ip", "Public addresses, their interfaces and connections."),
-    "share": ("ctdbpy.cli.ctdbctl.share", "share", "SMB shares."),
-    "db": ("ctdbpy.cli.ctdbctl.db.group", "db", "Databases, their records, backups and modes."),
-    "script": (
-        "ctdbpy.cli.ctdbctl.script",
-        "event",
-        "Event scripts: show their results, run and enable them.",
-    ),
-    "tunable": (
-        "ctdbpy.cli.ctdbctl.tunable",
-        "tunable",
-        "Settings that can be changed while the daemon runs.",
-    ),
-    "cluster": (
-        "ctdbpy.cli.ctdbctl.cluster.group",
-        "cluster",
-        "A new cluster; leader, recovery, lmasters, cluster lock, cluster key.",
-    ),
-    "fence": ("ctdbpy.cli.ctdbctl.fence", "fence", "Fence devices, which power off lost nodes."),
-    "o2cb": (
-        "ctdbpy.cli.ctdbctl.o2cb.group",
-        "o2cb",
-        "OCFS2's own cluster stack: settings, nodes, heartbeats.",
-    ),
-    "config": (
-        "ctdbpy.cli.ctdbctl.config.group",
-        "config",
-        "Show, check, change, import and apply the configuration.",
-    ),
-    "qualify": (
-        "ctdbpy.cli.ctdbctl.qualify.command",
-        "qualify",
-        "Test whether file system, nodes and network are fit for a cluster.",
-    ),
-    "backup": (
-        "ctdbpy.cli.ctdbctl.backup.group",
-        "backup",
-        "Back up the whole cluster into one file, or restore it.",
-    ),
-    "api": ("ctdbpy.cli.ctdbctl.api", "api", "Who may use the cluster's API over the network."),
-    "log": ("ctdbpy.cli.ctdbctl.log", "log", "The daemon's log."),
-    "support-bundle": (
-        "ctdbpy.cli.ctdbctl.support_bundle",
-        "support_bundle",
-        "Collect diagnostic data in one file.",
-    ),
-    "completion": ("ctdbpy.cli.ctdbctl.completion", "completion", "Print a shell completion script."),
+    "status": ("status", "Show the cluster at a glance."),
+    "why": ("why", "Explain the state of a node, or the placement of an address."),
+    "events": ("why", "Show what happened to nodes."),
+    "top": ("top.command", "Show live cluster activity."),
+    "page": ("page", "Print a login link for the web UI."),
+    "node": ("node.group", "Nodes: states, draining, roles, counters, running commands."),
+    "ip": ("ip.group", "Public addresses, their interfaces and connections."),
+    "share": ("share", "SMB shares."),
+    "db": ("db.group", "Databases, their records, backups and modes."),
+    "script": ("script", "Event scripts: show their results, run and enable them."),
+    "tunable": ("tunable", "Settings that can be changed while the daemon runs."),
+    "cluster": ("cluster.group", "A new cluster; leader, recovery, lmasters, cluster lock, cluster key."),
+    "fence": ("fence", "Fence devices, which power off lost nodes."),
+    "o2cb": ("o2cb.group", "OCFS2's own cluster stack: settings, nodes, heartbeats."),
+    "config": ("config.group", "Show, check, change, import and apply the configuration."),
+    "qualify": ("qualify.command", "Test whether file system, nodes and network are fit for a cluster."),
+    "backup": ("backup.group", "Back up the whole cluster into one file, or restore it."),
+    "api": ("api", "Who may use the cluster's API over the network."),
+    "log": ("log", "The daemon's log."),
+    "support-bundle": ("support_bundle", "Collect diagnostic data in one file."),
+    "completion": ("completion", "Print a shell completion script."),
 }
 
 

@@ -17,14 +17,14 @@ from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, terminal_wi
 from ctdbpy.core.events.events import EVENTS
 from ctdbpy.errors import CtdbpyError
 
-event = group("Event scripts: show their results, run and enable them.")
+script = group("Event scripts: show their results, run and enable them.")
 
 
 def _complete_events(_context: click.Context, _param: click.Parameter, prefix: str) -> list[str]:
     return [each for each in EVENTS if each.startswith(prefix)]
 
 
-@event.command("status")
+@script.command("status")
 @supports_api
 @click.argument("name", default="monitor", metavar="[EVENT]", shell_complete=_complete_events)
 @watch_option
@@ -53,7 +53,7 @@ def _format_status(answer: Answer) -> str:
     return tables.format_table(shown, terminal_width(), colourize) + "".join(outputs)
 
 
-@event.command("run")
+@script.command("run")
 @supports_api
 @click.argument("name", metavar="EVENT", shell_complete=_complete_events)
 @click.argument("arguments", nargs=-1)
@@ -77,7 +77,7 @@ def _complete_scripts(_context: click.Context, _param: click.Parameter, prefix: 
     return []
 
 
-@event.command("list")
+@script.command("list")
 @prints_result
 def list_(_session: Session) -> Answer:
     """Show all event scripts, and which of them are enabled."""
@@ -85,7 +85,7 @@ def list_(_session: Session) -> Answer:
     return {"scripts": [dict(zip(columns, row, strict=True)) for row in event_scripts.list_all()]}
 
 
-@event.command("enable")
+@script.command("enable")
 @click.argument("script", shell_complete=_complete_scripts)
 @click.pass_obj
 def enable(session: Session, script: str) -> None:
@@ -98,7 +98,7 @@ def enable(session: Session, script: str) -> None:
     session.done(f"{script} is enabled")
 
 
-@event.command("disable")
+@script.command("disable")
 @click.argument("script", shell_complete=_complete_scripts)
 @click.pass_obj
 def disable(session: Session, script: str) -> None:

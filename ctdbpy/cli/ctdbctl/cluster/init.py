@@ -6,18 +6,13 @@ from __future__ import annotations
 import json
 import os
 import sys
-from typing import Final
+from typing import Any, Final
 
 import click
 
 from ctdbpy.admin.bootstrap import setup as bootstrap
 from ctdbpy.admin.bootstrap.host_facts import collect_report
 from ctdbpy.admin.bootstrap.host_steps import handle_request
-from ctdbpy.admin.bootstrap.setup import (
-    UNCHANGED_PREFIX,
-    ClusterSetup,
-    names_of,
-)
 from ctdbpy.admin.checks.pause_tolerance import PROPOSED_TOLERANCE_S
 from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.admin.commands.cluster import verdict_of
@@ -97,18 +92,7 @@ _UNHEALTHY_HINT: Final = (
 @yes_option
 @wait_option
 @click.pass_obj
-def init(
-    session: Session,
-    nodes: tuple[str, ...],
-    addresses: tuple[str, ...],
-    interfaces: tuple[str, ...],
-    lock: str | None,
-    quorum: str | None,
-    pause_tolerance: str | None,
-    storage_driver: str | None,
-    key: str | None,
-    dry_run: bool,
-) -> int:
+def init(session: Session, /, dry_run: bool, **presets: Any) -> int:
     """Create a cluster: ask for its settings, check the hosts, configure and start them.
 
     Run it on one of the hosts, as root. Root must be able to log in on the others by ssh without a password,
@@ -123,8 +107,8 @@ def init(
         raise ClientError("cannot make a cluster: run this as root")
     own = collect_report(paths)
     if own.taken:
-        raise ClientError(f"{UNCHANGED_PREFIX}this host cannot be in a new cluster: {own.taken}")
-    options = InitOptions(nodes, addresses, interfaces, lock, quorum, key, pause_tolerance, storage_driver)
+        raise ClientError(f"{bootstrap.UNCHANGED_PREFIX}this host cannot be in a new cluster: {own.taken}")
+    options = InitOptions(**presets)
     questions = Questions(session, own, options)
     setup = bootstrap.load_unfinished_setup(paths) if own.is_unfinished and options == InitOptions() else None
     try:
@@ -147,7 +131,8 @@ def init(
         return 0
     if not session.assume_yes:
         click.echo(_format_files(_describe_files(setup, paths)), err=True)
-    session.confirm(f"these files are written on {names_of(setup.file.nodes)}, and ctdbpyd is started there")
+    names = bootstrap.names_of(setup.file.nodes)
+    session.confirm(f"these files are written on {names}, and ctdbpyd is started there")
     bootstrap.install(setup, session.progress)
     return _wait_and_report(session, setup)
 
@@ -159,7 +144,7 @@ def new_host() -> None:
     click.echo(json.dumps(handle_request(Paths.from_environment(os.environ), request)))
 
 
-def _describe_files(setup: ClusterSetup, paths: Paths) -> Answer:
+def _describe_files(setup: bootstrap.ClusterSetup, paths: Paths) -> Answer:
     return {
         "nodes": [node.name or node.address for node in setup.file.nodes],
         "cluster_file": {"path": str(paths.cluster), "text": setup.text},
@@ -177,7 +162,7 @@ def _format_files(answer: Answer) -> str:
     )
 
 
-def _wait_and_report(session: Session, setup: ClusterSetup) -> int:
+def _wait_and_report(session: Session, setup: bootstrap.ClusterSetup) -> int:
     """Wait until the cluster is healthy, and show the verdict. Returns the exit code."""
     with session.cluster() as running:
         is_healthy = bootstrap.finish(setup, running, wait=session.wait is not False)

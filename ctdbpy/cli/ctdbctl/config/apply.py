@@ -31,7 +31,7 @@ class ApplyOptions:
 
     dry_run: bool
     skip_unreachable: bool
-    via: str | None
+    via: str | None = None
     this_node: bool = False
     rollback_after_s: int = ROLLBACK_AFTER_S
 

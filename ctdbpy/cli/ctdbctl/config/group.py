@@ -6,6 +6,7 @@ from __future__ import annotations
 import os
 import sys
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -31,6 +32,7 @@ _DIRECTORY = click.Path(exists=True, file_okay=False, path_type=Path)
 _FILE = click.Path(path_type=Path)
 _rollback_option = click.option(
     "--rollback-after",
+    "rollback_after_s",
     type=click.IntRange(0, ROLLBACK_AFTER_S_MAX),
     default=ROLLBACK_AFTER_S,
     metavar="SECONDS",
@@ -163,15 +165,7 @@ def import_(session: Session, directory: Path | None, nodes: tuple[str, ...], ou
 @click.option("--this-node", is_flag=True, help="Store FILE on this node only; - is standard input.")
 @_rollback_option
 @click.pass_obj
-def apply(
-    session: Session,
-    file: Path | None,
-    dry_run: bool,
-    skip_unreachable: bool,
-    via: str | None,
-    this_node: bool,
-    rollback_after: int,
-) -> int:
+def apply(session: Session, /, file: Path | None, **options: Any) -> int:
     """Copy FILE to every node as its cluster file, and apply the changes that need no restart.
 
     The default for FILE is this node's own cluster file. All nodes check it first. If one of them finds an
@@ -184,8 +178,7 @@ def apply(
     A node accepts programs that run as root, and variables that name such a program, from its own
     administrator only. If FILE changes them, it is copied by ssh, or with --via.
     """
-    options = ApplyOptions(dry_run, skip_unreachable, via, this_node, rollback_after)
-    return apply_file(session, _paths(), file, options)
+    return apply_file(session, _paths(), file, ApplyOptions(**options))
 
 
 def _complete_names(_context: click.Context, _param: click.Parameter, prefix: str) -> list[str]:
@@ -204,14 +197,7 @@ def _complete_names(_context: click.Context, _param: click.Parameter, prefix: st
 @_rollback_option
 @click.pass_obj
 def set_(
-    session: Session,
-    name: str,
-    value: str,
-    node: int | None,
-    script: str | None,
-    dry_run: bool,
-    skip_unreachable: bool,
-    rollback_after: int,
+    session: Session, /, name: str, value: str, node: int | None, script: str | None, **options: Any
 ) -> int:
     """Change one value in the cluster file, and apply the file on every node.
 
@@ -221,10 +207,7 @@ def set_(
     paths = _paths()
     before = read_cluster_text(paths.cluster)
     text = with_setting(before, str(paths.cluster), name, value, node=node, script=script)
-    options = ApplyOptions(
-        dry_run=dry_run, skip_unreachable=skip_unreachable, via=None, rollback_after_s=rollback_after
-    )
-    return apply_text(session, paths, text, paths.cluster, options, made_from=before)
+    return apply_text(session, paths, text, paths.cluster, ApplyOptions(**options), made_from=before)
 
 
 def _paths() -> Paths:

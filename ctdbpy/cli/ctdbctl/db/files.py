@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 import click
 
 from ctdbpy.cli.ctdbctl.db.group import db
-from ctdbpy.cli.ctdbctl.db.records import format_record, parse_bytes, record_fields, show_records
+from ctdbpy.cli.ctdbctl.db.records import format_record, nul_option, parse_bytes, record_fields, show_records
 from ctdbpy.cli.ctdbctl.framework.commands import database_argument, wait_option, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.client import backups, databases
@@ -93,7 +93,7 @@ def show_backup(session: Session, file: str) -> None:
 @click.option(
     "-o", "--output", metavar="FILE", help="Write the header and the value to this file, as raw bytes."
 )
-@click.option("--nul", is_flag=True, help="The key ends with a NUL.")
+@nul_option
 @click.pass_obj
 def file_get(session: Session, file: str, key: str, output: str | None, nul: bool) -> None:
     """Show a record of a TDB file, without asking the daemon."""
@@ -118,7 +118,7 @@ def file_get(session: Session, file: str, key: str, output: str | None, nul: boo
 @click.argument("value")
 @click.option("--rsn", type=click.IntRange(0, 2**64 - 1), default=0, show_default=True)
 @click.option("--dmaster", type=click.IntRange(0, 2**32 - 1), default=0, show_default=True)
-@click.option("--nul", is_flag=True, help="The key ends with a NUL.")
+@nul_option
 @yes_option
 @click.pass_obj
 def file_put(session: Session, file: str, key: str, value: str, rsn: int, dmaster: int, nul: bool) -> None:

@@ -8,8 +8,8 @@ Samba's programs end with one.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final, TypeVar
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
 
 import click
 
@@ -26,12 +26,9 @@ from ctdbpy.wire.constants import RecordFlag
 from ctdbpy.wire.records import RecordHeader
 from ctdbpy.wire.text import escape_bytes
 
-_F = TypeVar("_F", bound=Callable[..., Any])
+nul_option = click.option("--nul", is_flag=True, help="The key ends with a NUL.")
+
 _OTHER_QUOTES: Final = "'`\u00b4\u2018\u2019\u201a\u201b\u201c\u201d\u201e\u201f\u2033\u00ab\u00bb"
-
-
-def _nul_option(function: _F) -> _F:
-    return click.option("--nul", is_flag=True, help="The key ends with a NUL.")(function)
 
 
 @db.command("cat")
@@ -87,7 +84,7 @@ def keys(session: Session, database: str) -> None:
 @database_argument
 @click.argument("key")
 @click.option("--copy", is_flag=True, help="Read a read-only copy. The record stays on its node.")
-@_nul_option
+@nul_option
 @click.pass_obj
 def get(session: Session, database: str, key: str, copy: bool, nul: bool) -> None:
     """Show a record. A record of a volatile database moves to this node."""
@@ -102,7 +99,7 @@ def get(session: Session, database: str, key: str, copy: bool, nul: bool) -> Non
 @database_argument
 @click.argument("key")
 @click.argument("value")
-@_nul_option
+@nul_option
 @click.pass_obj
 def put(session: Session, database: str, key: str, value: str, nul: bool) -> None:
     """Store a record. In a persistent or replicated database, one transaction stores it on every node.
@@ -117,7 +114,7 @@ def put(session: Session, database: str, key: str, value: str, nul: bool) -> Non
 @supports_api
 @database_argument
 @click.argument("key")
-@_nul_option
+@nul_option
 @yes_option
 @click.pass_obj
 def delete(session: Session, database: str, key: str, nul: bool) -> None:
@@ -175,7 +172,7 @@ def _syntax_hint(parts: list[str]) -> str:
 @database_argument
 @click.argument("key")
 @click.argument("value")
-@_nul_option
+@nul_option
 @click.pass_obj
 def push(session: Session, database: str, key: str, value: str, nul: bool) -> None:
     """Store a record of a volatile database on this node, and copies of it on all active nodes."""

@@ -153,21 +153,16 @@ class Group(click.Group):
             if not members:
                 continue
             found = [(name, self.get_command(ctx, name)) for name in members]
+            visible = [(name, each) for name, each in found if each is not None and not each.hidden]
             with formatter.section(title):
                 # Show whole first sentences. By default click cuts them to fit on the line.
-                formatter.write_dl(
-                    [
-                        (name, each.get_short_help_str(limit=200))
-                        for name, each in found
-                        if each is not None and not each.hidden
-                    ]
-                )
+                formatter.write_dl([(name, each.get_short_help_str(limit=200)) for name, each in visible])
 
 
 class LazyGroup(Group):
-    """A group whose members are imported when they are needed: name -> (module, attribute, help)."""
+    """A group whose members are imported when they are needed: name -> (module in `ctdbctl`, help)."""
 
-    def __init__(self, *args: Any, rows: Mapping[str, tuple[str, str, str]], **kwargs: Any) -> None:
+    def __init__(self, *args: Any, rows: Mapping[str, tuple[str, str]], **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self._entries = rows
 
@@ -175,15 +170,16 @@ class LazyGroup(Group):
         return list(self._entries)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        row = self._entries.get(self._aliases.get(cmd_name, cmd_name))
-        if row is None:
+        name = self._aliases.get(cmd_name, cmd_name)
+        if name not in self._entries:
             return None
-        command: click.Command = getattr(importlib.import_module(row[0]), row[1])
+        module = importlib.import_module(f"ctdbpy.cli.ctdbctl.{self._entries[name][0]}")
+        command: click.Command = getattr(module, name.replace("-", "_"))
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Commands"):
-            formatter.write_dl([(name, row[2]) for name, row in self._entries.items()])
+            formatter.write_dl([(name, text) for name, (_module, text) in self._entries.items()])
 
 
 def group(
@@ -208,51 +204,39 @@ def prints_result(function: Callable[Concatenate[Session, _P], Answer | Typed]) 
 
 
 def _session_setter(field: str) -> Callable[[click.Context, click.Parameter, Any], None]:
-    def callback(context: click.Context, _param: click.Parameter, value: Any) -> None:
+    def callback(context: click.Context, param: click.Parameter, value: Any) -> None:
         # The option may come before or after the command. Its absence in one place must not reset it.
-        if value is not None and value is not False:
-            setattr(context.find_object(Session), field, value)
+        is_absent = value is None or (value is False and not param.secondary_opts)
+        if not is_absent and (session := context.find_object(Session)) is not None:
+            setattr(session, field, value)
 
     return callback
 
 
-def yes_option(function: _F) -> _F:
-    """Add the option --yes, for a command that calls Session.confirm."""
-    option = click.option(
-        "-y",
-        "--yes",
-        is_flag=True,
-        expose_value=False,
-        callback=_session_setter("assume_yes"),
-        help="Do not ask for confirmation.",
-    )
-    return option(function)
+#: The option --yes, for a command that calls Session.confirm.
+yes_option = click.option(
+    "-y",
+    "--yes",
+    is_flag=True,
+    expose_value=False,
+    callback=_session_setter("assume_yes"),
+    help="Do not ask for confirmation.",
+)
+
+#: The options --wait and --no-wait, for a command that takes a while.
+wait_option = click.option(
+    "--wait/--no-wait",
+    default=None,
+    expose_value=False,
+    callback=_session_setter("wait"),
+    help="The command waits by default. --wait also prints its progress; --no-wait returns at once.",
+)
 
 
-def wait_option(function: _F) -> _F:
-    """Add the options --wait and --no-wait, for a command that takes a while."""
-    option = click.option(
-        "--wait/--no-wait",
-        default=None,
-        expose_value=False,
-        callback=_set_wait,
-        help="The command waits by default. --wait also prints its progress; --no-wait returns at once.",
-    )
-    return option(function)
-
-
-def _set_wait(context: click.Context, _param: click.Parameter, value: bool | None) -> None:
-    session = context.find_object(Session)
-    if session is not None and value is not None:
-        session.wait = value
-
-
-def node_option(function: _F) -> _F:
-    """Add the option --node, for a command about this node or another one."""
-    option = click.option(
-        "-n", "--node", type=NODE, metavar="NODE", help="The node (number or name). Default: this node."
-    )
-    return option(function)
+#: The option --node, for a command about this node or another one.
+node_option = click.option(
+    "-n", "--node", type=NODE, metavar="NODE", help="The node (number or name). Default: this node."
+)
 
 
 def node_argument(function: _F) -> _F:
@@ -283,6 +267,5 @@ def watch_option(function: _F) -> _F:
     return cast(_F, option(wrapper))
 
 
-def database_argument(function: _F) -> _F:
-    """Add the argument DB: the name of a database, or its number with 0x."""
-    return click.argument("database", metavar="DB", shell_complete=complete_databases)(function)
+#: The argument DB: the name of a database, or its number with 0x.
+database_argument = click.argument("database", metavar="DB", shell_complete=complete_databases)

@@ -29,6 +29,10 @@ from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.structures import NodeEntry
 
+_nodes_file_option = click.option(
+    "-f", "--nodes-file", metavar="FILE", help="Use the nodes of this file, not those of the cluster."
+)
+
 
 @nodes.command("exec", context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
 @click.argument("which", metavar="NODES", shell_complete=complete_nodes)
@@ -44,9 +48,7 @@ from ctdbpy.wire.structures import NodeEntry
     type=click.FloatRange(0, min_open=True),
     help="Wait no longer than this for each node's command.",
 )
-@click.option(
-    "-f", "--nodes-file", metavar="FILE", help="Use the nodes of this file, not those of the cluster."
-)
+@_nodes_file_option
 @click.pass_obj
 def exec_(
     session: Session,
@@ -89,9 +91,7 @@ def exec_(
 @nodes.command("push")
 @click.argument("which", metavar="NODES", shell_complete=complete_nodes)
 @click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, dir_okay=False))
-@click.option(
-    "-f", "--nodes-file", metavar="FILE", help="Use the nodes of this file, not those of the cluster."
-)
+@_nodes_file_option
 @yes_option
 @click.pass_obj
 def push(session: Session, which: str, files: tuple[str, ...], nodes_file: str | None) -> None:

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import click
 
@@ -19,14 +19,8 @@ from ctdbpy.admin.checks.o2cb import devices, link_note, own_node, panic_notes, 
 from ctdbpy.cli.ctdbctl.framework.commands import group
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.framework.tables import format_table
-from ctdbpy.cli.ctdbctl.o2cb.questions import (
-    Parser,
-    ask_all,
-    parse_boot,
-    parse_cluster,
-    parse_number,
-    parse_stack,
-)
+from ctdbpy.cli.ctdbctl.o2cb import questions
+from ctdbpy.cli.ctdbctl.o2cb.questions import ask_all, parse_number
 from ctdbpy.config.configuration import load
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.parsing.files import read_text
@@ -45,6 +39,7 @@ from ctdbpy.services.storage.ocfs2.heartbeats import (
     watch,
 )
 
+_F = TypeVar("_F", bound=Callable[..., Any])
 _HOSTS: Final = Path("/etc/hosts")
 _MODE: Final = 0o644
 
@@ -54,8 +49,10 @@ o2cb = group(
 )
 
 
-def _validator(parse: Parser) -> Any:
-    """A click callback that validates an option with the parser of its prompt."""
+def _setting_option(
+    flag: str, variable: str, parse: questions.Parser, metavar: str, text: str
+) -> Callable[[_F], _F]:
+    """An option for a variable of the settings file. It is validated by the parser of its prompt."""
 
     def check(_context: click.Context, _param: click.Parameter, value: str | None) -> str | None:
         try:
@@ -63,33 +60,26 @@ def _validator(parse: Parser) -> Any:
         except ConfigError as error:
             raise click.BadParameter(str(error)) from None
 
-    return check
+    return click.option(flag, variable.lower(), callback=check, metavar=metavar, help=text)
 
 
 _THRESHOLD, _IDLE, _KEEPALIVE, _RECONNECT = files.NUMERIC_SETTINGS
 
 
 @o2cb.command("configure")
-@click.option(
-    "--boot", callback=_validator(parse_boot), metavar="y|n", help="Bring the cluster online at boot."
-)
-@click.option(
-    "--stack", callback=_validator(parse_stack), metavar="NAME", help="The cluster stack: o2cb or pcmk."
-)
-@click.option("--cluster", callback=_validator(parse_cluster), metavar="NAME", help="The cluster, or 'none'.")
-@click.option(
+@_setting_option("--boot", files.ENABLED, questions.parse_boot, "y|n", "Bring the cluster online at boot.")
+@_setting_option("--stack", files.STACK, questions.parse_stack, "NAME", "The cluster stack: o2cb or pcmk.")
+@_setting_option("--cluster", files.CLUSTER, questions.parse_cluster, "NAME", "The cluster, or 'none'.")
+@_setting_option(
     "--threshold",
-    callback=_validator(parse_number(_THRESHOLD)),
-    metavar="NUMBER",
-    help="The heartbeat dead threshold: a host resets itself after (NUMBER - 1) * 2 s without its disk.",
+    _THRESHOLD.variable,
+    parse_number(_THRESHOLD),
+    "NUMBER",
+    "The heartbeat dead threshold: a host resets itself after (NUMBER - 1) * 2 s without its disk.",
 )
-@click.option("--idle-timeout", callback=_validator(parse_number(_IDLE)), metavar="MS", help=_IDLE.meaning)
-@click.option(
-    "--keepalive-delay", callback=_validator(parse_number(_KEEPALIVE)), metavar="MS", help=_KEEPALIVE.meaning
-)
-@click.option(
-    "--reconnect-delay", callback=_validator(parse_number(_RECONNECT)), metavar="MS", help=_RECONNECT.meaning
-)
+@_setting_option("--idle-timeout", _IDLE.variable, parse_number(_IDLE), "MS", _IDLE.meaning)
+@_setting_option("--keepalive-delay", _KEEPALIVE.variable, parse_number(_KEEPALIVE), "MS", _KEEPALIVE.meaning)
+@_setting_option("--reconnect-delay", _RECONNECT.variable, parse_number(_RECONNECT), "MS", _RECONNECT.meaning)
 @click.option(
     "--node",
     "nodes",
@@ -98,17 +88,7 @@ _THRESHOLD, _IDLE, _KEEPALIVE, _RECONNECT = files.NUMERIC_SETTINGS
     help="A node of the cluster, by its host name. Give this for every node, in the order of their numbers.",
 )
 @click.pass_obj
-def configure(
-    session: Session,
-    boot: str | None,
-    stack: str | None,
-    cluster: str | None,
-    threshold: str | None,
-    idle_timeout: str | None,
-    keepalive_delay: str | None,
-    reconnect_delay: str | None,
-    nodes: tuple[str, ...],
-) -> None:
+def configure(session: Session, /, nodes: tuple[str, ...], **options: str | None) -> None:
     """Ask for the settings of OCFS2's cluster stack, and write them.
 
     With an option, nothing is asked, and all other settings stay. If /etc/ocfs2/cluster.conf does not know
@@ -117,11 +97,8 @@ def configure(
     """
     path = files.settings_file()
     settings = files.read_settings(path)
-    numbers = (threshold, idle_timeout, keepalive_delay, reconnect_delay)
-    options = {files.ENABLED: boot, files.STACK: stack, files.CLUSTER: cluster}
-    options |= {each.variable: value for each, value in zip(files.NUMERIC_SETTINGS, numbers, strict=True)}
     disks = shared_disks()
-    chosen = {name: value for name, value in options.items() if value is not None}
+    chosen = {name.upper(): value for name, value in options.items() if value is not None}
     if chosen or nodes:
         new = settings | chosen
     else:
