@@ -88,7 +88,7 @@ def ctdbctl_page() -> str:
         "[OPTIONS] COMMAND [ARGUMENTS]",
         ".SH DESCRIPTION",
         ".B ctdbctl",
-        *_paragraphs(_DESCRIPTION),
+        *_paragraphs(_DESCRIPTION, ".PP"),
         ".SH OPTIONS",
         *_options(ctdbctl),
         ".SH COMMANDS",
@@ -120,7 +120,7 @@ def ctdb_page() -> str:
         "[OPTIONS] COMMAND [ARGUMENTS]",
         ".SH DESCRIPTION",
         ".B ctdb",
-        *_paragraphs(_CTDB_DESCRIPTION),
+        *_paragraphs(_CTDB_DESCRIPTION, ".PP"),
         ".SH OPTIONS",
         *_entries((name.strip(), f"{words.capitalize()}.") for name, words in OPTION_LINES),
         ".SH COMMANDS",
@@ -138,7 +138,6 @@ def ctdb_page() -> str:
 
 def _commands(group: click.Group, words: tuple[str, ...]) -> Iterator[str]:
     context = click.Context(group, info_name=" ".join(words))
-    single: list[tuple[str, click.Command]] = []
     groups: list[tuple[str, click.Group]] = []
     for name in group.list_commands(context):
         command = group.get_command(context, name)
@@ -148,12 +147,10 @@ def _commands(group: click.Group, words: tuple[str, ...]) -> Iterator[str]:
         if isinstance(command, click.Group):
             groups.append((name, command))
         else:
-            single.append((name, command))
-    for name, command in single:
-        yield from _command(command, (*words, name))
+            yield from _command(command, (*words, name))
     for name, each in groups:
         yield f".SS {name}"
-        yield from _help_paragraphs(each.help or "")
+        yield from _paragraphs(each.help or "")
         yield from _commands(each, (*words, name))
 
 
@@ -166,10 +163,8 @@ def _command(command: click.Command, words: tuple[str, ...]) -> Iterator[str]:
         for piece in param.get_usage_pieces(context)
     ]
     yield ".TP"
-    yield f".B {_escape_troff(' '.join(words))}" + (
-        f" {_escape_troff(' '.join(arguments))}" if arguments else ""
-    )
-    yield from _help_paragraphs(command.help or "")
+    yield f".B {_escape_troff(' '.join((*words, *arguments)))}"
+    yield from _paragraphs(command.help or "")
     # DESCRIPTION explains the options that all commands have.
     named = [(name, text) for name, text in _option_help(command) if name not in _COMMON_OPTIONS]
     if named:
@@ -198,25 +193,18 @@ def _entries(entries: Iterable[tuple[str, str]]) -> Iterator[str]:
         yield _escape_troff(text)
 
 
-def _help_paragraphs(text: str) -> Iterator[str]:
+def _paragraphs(text: str, separator: str = ".IP") -> Iterator[str]:
     """The paragraphs of a docstring; one that begins with \\b keeps its lines."""
     paragraphs = inspect.cleandoc(text).split("\n\n")
     for number, paragraph in enumerate(paragraphs):
         if number:
-            yield ".IP"
+            yield separator
         if paragraph.startswith("\b"):
             yield ".nf"
             yield from (_escape_troff(line) for line in paragraph.splitlines()[1:])
             yield ".fi"
         else:
             yield _escape_troff(" ".join(paragraph.split()))
-
-
-def _paragraphs(text: str) -> Iterator[str]:
-    for number, paragraph in enumerate(text.strip().split("\n\n")):
-        if number:
-            yield ".PP"
-        yield _escape_troff(" ".join(paragraph.split()))
 
 
 def _parse_definitions(text: str) -> Iterator[tuple[str, str]]:

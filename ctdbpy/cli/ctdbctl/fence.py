@@ -3,15 +3,12 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ctdbpy.admin.commands import fences
-from ctdbpy.cli.ctdbctl.framework.commands import group
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, group
 from ctdbpy.cli.ctdbctl.framework.derived import derive
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.framework.tables import format_local_time
 
-_Answer = dict[str, Any]
 _EXIT_CODE_HELP = "Exits with 1 if a device does not work."
 
 fence = group("Fence devices, which power off lost nodes.")
@@ -22,7 +19,7 @@ def _show(session: Session, report: fences.FenceReport) -> int:
     return int(any(device.error for device in report.devices))
 
 
-def _format_status(answer: _Answer) -> str:
+def _format_status(answer: Answer) -> str:
     lines = []
     for device in answer["devices"]:
         asked_by = ", ".join(map(str, device["asked_by"]))
@@ -43,7 +40,7 @@ def _format_status(answer: _Answer) -> str:
     return "".join(f"{line}\n" for line in lines or ["no fence device is configured, or none was asked yet"])
 
 
-def _format_history(answer: _Answer) -> str:
+def _format_history(answer: Answer) -> str:
     lines = [
         f"{format_local_time(each['at'])} node {each['node']}: {each['text']} [node {each['told_by']} says]"
         for each in answer["fences"]

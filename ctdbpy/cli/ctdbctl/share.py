@@ -6,13 +6,10 @@ from __future__ import annotations
 import click
 
 from ctdbpy.admin.shares import continuous as shares
-from ctdbpy.cli.ctdbctl.framework.commands import Group, yes_option
+from ctdbpy.cli.ctdbctl.framework.commands import group, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
 
-
-@click.group(cls=Group)
-def share() -> None:
-    """SMB shares."""
+share = group("SMB shares.")
 
 
 @share.command("continuous")

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import partial
 from ipaddress import ip_address
-from typing import Any, Final
+from typing import Final
 
 import click
 
@@ -14,7 +14,7 @@ from ctdbpy.admin.commands import databases, reasons
 from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.admin.commands.reasons import Event
 from ctdbpy.cli.ctdbctl.db.records import parse_bytes
-from ctdbpy.cli.ctdbctl.framework.commands import NODE, CtlCommand
+from ctdbpy.cli.ctdbctl.framework.commands import NODE, Answer, CtlCommand
 from ctdbpy.cli.ctdbctl.framework.completers import complete_why
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
@@ -26,7 +26,6 @@ from ctdbpy.wire.text import escape_bytes
 
 LOG_LINES_SHOWN: Final = 5
 
-_Answer = dict[str, Any]
 
 #: Topics of `why` other than a node or an address.
 _TOPICS: Final = ("recovery", "record")
@@ -107,25 +106,23 @@ def _explain_nodes(session: Session, node: int | None) -> None:
 @click.pass_obj
 def events(session: Session, node: int | None, last: int | None, number: int | None, watch: bool) -> None:
     """Show the events of NODE (or of all nodes) that this node's daemon knows, the newest last."""
-    result = session.run(reasons.events, node=node).events
-    shown = result[-(last or number or len(result)) :]
-    session.show(reasons.EventList(shown), _format_events)
-    if not watch:
-        return
 
     def poll() -> tuple[Event, ...]:
         return session.run(reasons.events, node=node).events
 
-    def show_new(new: Iterable[Event]) -> None:
+    def show(new: Iterable[Event]) -> None:
         session.show(reasons.EventList(tuple(new)), _format_events)
 
-    follow(session, poll, show_new, result)
+    known = poll()
+    show(known[-(last or number or len(known)) :])
+    if watch:
+        follow(session, poll, show, known)
 
 
 # -- as text --------------------------------------------------------------------------------------
 
 
-def _format_nodes(session: Session, answer: _Answer) -> str:
+def _format_nodes(session: Session, answer: Answer) -> str:
     lines = format_findings(answer["verdict"]["findings"]).splitlines()
     for node in answer["nodes"]:
         own = " (this node)" if node["this_node"] else ""
@@ -152,8 +149,7 @@ def _format_nodes(session: Session, answer: _Answer) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _format_address(answer: _Answer) -> str:
-    """The answer as text."""
+def _format_address(answer: Answer) -> str:
     where = "nowhere"
     if answer["pnn"] is not None:
         here = " (this node)" if answer["this_node"] else ""
@@ -176,7 +172,7 @@ def _format_address(answer: _Answer) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _format_recoveries(answer: _Answer) -> str:
+def _format_recoveries(answer: Answer) -> str:
     lines = [
         f"{format_local_time(each['time'])} recovery led by node {each['led_by']}: {each['reason']}"
         for each in answer["recoveries"]
@@ -192,7 +188,7 @@ def _format_recoveries(answer: _Answer) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _format_record(session: Session, answer: _Answer) -> str:
+def _format_record(session: Session, answer: Answer) -> str:
     lines = [f"record {answer['key']} of {answer['database']}"]
     if answer["dmaster"] is not None:
         flags = f", {' '.join(answer['flags'])}" if answer["flags"] else ""
@@ -205,11 +201,11 @@ def _format_record(session: Session, answer: _Answer) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _format_events(answer: _Answer) -> str:
+def _format_events(answer: Answer) -> str:
     return "".join(f"{line}\n" for line in _event_lines(answer["events"], with_node=True))
 
 
-def _event_lines(result: Iterable[_Answer], *, with_node: bool) -> Iterable[str]:
+def _event_lines(result: Iterable[Answer], *, with_node: bool) -> Iterable[str]:
     for event in result:
         node = f"node {event['pnn']} " if with_node else ""
         reporter = "" if event["told_by"] == event["pnn"] else f" [node {event['told_by']} says]"

@@ -17,18 +17,8 @@ from typing import Final
 
 import click
 
-from ctdbpy.admin.bootstrap.plan import (
-    HostReport,
-    InitAnswers,
-    NewNode,
-    matching_interfaces,
-    missing_mounts,
-    neighbours,
-    parse_node,
-    private_addresses,
-    propose_interface,
-    propose_lock,
-)
+from ctdbpy.admin.bootstrap import plan
+from ctdbpy.admin.bootstrap.plan import HostReport, InitAnswers, NewNode
 from ctdbpy.admin.checks.network import interface_of
 from ctdbpy.admin.checks.pause_tolerance import PROPOSED_TOLERANCE_S, pause_causes
 from ctdbpy.cli.ctdbctl.framework.session import Session
@@ -80,15 +70,15 @@ class Questions:
                     "cannot make a cluster without nodes: give --node NAME=ADDRESS for each of them, also "
                     "for this host"
                 )
-            proposals = private_addresses(self._local_report)
+            proposals = plan.private_addresses(self._local_report)
             local = self._ask("Private address of this host, for the links between nodes", *proposals[:1])
             hosts = _HOSTS.read_text(errors="replace") if _HOSTS.exists() else ""
             others = self._ask(
                 "The other nodes: private addresses or names, separated by spaces",
-                " ".join(neighbours(hosts, self._local_report, local)) or NONE,
+                " ".join(plan.neighbours(hosts, self._local_report, local)) or NONE,
             )
             words = [local, *(word for word in others.replace(",", " ").split() if word != NONE)]
-        nodes = [parse_node(word, _resolve(word)) for word in words]
+        nodes = [plan.parse_node(word, _resolve(word)) for word in words]
         for node in nodes:
             self._options += ["--node", f"{node.name}={node.address}" if node.name else node.address]
         return nodes
@@ -102,18 +92,20 @@ class Questions:
         if (
             addresses
             and not interfaces
-            and not all(matching_interfaces(each, addresses[0]) for each in reports)
+            and not all(plan.matching_interfaces(each, addresses[0]) for each in reports)
         ):
-            proposed = propose_interface(reports, {node.address for node in nodes})
+            proposed = plan.propose_interface(reports, {node.address for node in nodes})
             interfaces = tuple(self._ask("Interface for the public addresses", proposed).split())
         for interface in interfaces:
             self._options += ["--interface", interface]
         lock = self._preset.lock
         if lock is None and len(nodes) > 1:
             names = [node.name or report.name for node, report in zip(nodes, reports, strict=True)]
-            for text in missing_mounts(dict(zip(names, reports, strict=True))):
+            for text in plan.missing_mounts(dict(zip(names, reports, strict=True))):
                 click.echo(f"note: {text}", err=True)
-            lock = self._ask("Cluster lock: a file on the cluster file system", propose_lock(reports) or NONE)
+            lock = self._ask(
+                "Cluster lock: a file on the cluster file system", plan.propose_lock(reports) or NONE
+            )
         if lock is not None:
             self._options += ["--lock", lock]
         if self._preset.quorum:

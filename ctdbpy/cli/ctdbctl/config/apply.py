@@ -104,8 +104,7 @@ def _apply_by_api(session: Session, text: str, source: Path, options: ApplyOptio
 def _show_changes(
     session: Session, changes: Sequence[str], warnings: Sequence[str], options: ApplyOptions
 ) -> None:
-    show = click.echo if not session.as_json else _to_stderr
-    show("".join(f"{line}\n" for line in changes) or "every node has this configuration already\n", nl=False)
+    click.echo("\n".join(changes) or "every node has this configuration already", err=session.as_json)
     _warn(warnings)
     if options.dry_run and session.as_json:
         session.show({"changes": changes, "warnings": warnings})
@@ -113,7 +112,7 @@ def _show_changes(
 
 def _warn(warnings: Sequence[str]) -> None:
     for text in warnings:
-        _to_stderr(f"warning: {text}")
+        click.echo(f"warning: {text}", err=True)
 
 
 def _report(
@@ -128,7 +127,7 @@ def _report(
     text = _ROLLED_BACK if rolled_back else _format_result(stored, new_nodes, restarts)
     session.show({**answer, "rolled_back": rolled_back}, lambda _answer: text)
     for failure in failures:
-        _to_stderr(f"ctdbctl: {failure}")
+        click.echo(f"ctdbctl: {failure}", err=True)
     return 1 if failures else 0
 
 
@@ -143,7 +142,3 @@ def _format_result(
             "stop all nodes before you start the first one again: all must change these settings together"
         )
     return "".join(f"{line}\n" for line in lines)
-
-
-def _to_stderr(text: str, *, nl: bool = True) -> None:
-    click.echo(text, err=True, nl=nl)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import click
@@ -22,20 +23,11 @@ from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import IfaceList, NodeMap, PublicIpList
 
-#: The type of a parameter's `shell_complete`.
-Completer = Callable[[click.Context, click.Parameter, str], list[str]]
 
-
-def _completer(find: Callable[[Connection], Iterable[str]]) -> Completer:
-    """A completer that offers what `find` gets from this node's daemon."""
-
-    def complete(_context: click.Context, _param: click.Parameter, prefix: str) -> list[str]:
-        return _matches(find, prefix)
-
-    return complete
-
-
-def _matches(find: Callable[[Connection], Iterable[str]], prefix: str) -> list[str]:
+def _complete(
+    find: Callable[[Connection], Iterable[str]], _context: click.Context, _param: click.Parameter, prefix: str
+) -> list[str]:
+    """Offer what `find` gets from this node's daemon."""
     with (
         suppress(CtdbpyError),
         Connection(Paths.from_environment(os.environ).socket, timeout_s=SHORT_TIMEOUT_S) as connection,
@@ -66,16 +58,16 @@ def _find_databases(connection: Connection) -> list[str]:
     return sorted(each.name for each in list_databases(connection, connection.pnn))
 
 
-complete_nodes: Final = _completer(_find_nodes)
-complete_addresses: Final = _completer(_find_addresses)
-complete_interfaces: Final = _completer(_find_interfaces)
-complete_databases: Final = _completer(_find_databases)
+complete_nodes: Final = partial(_complete, _find_nodes)
+complete_addresses: Final = partial(_complete, _find_addresses)
+complete_interfaces: Final = partial(_complete, _find_interfaces)
+complete_databases: Final = partial(_complete, _find_databases)
 
 
 def complete_why(context: click.Context, param: click.Parameter, prefix: str) -> list[str]:
     """Arguments of `why`: nodes, addresses, `recovery`, and `record` with a database."""
     words = context.params.get(param.name or "") or ()
     if isinstance(words, tuple) and words[:1] == ("record",):
-        return _matches(_find_databases, prefix) if len(words) == 1 else []
-    found = [*_matches(_find_nodes, prefix), *_matches(_find_addresses, prefix)]
+        return complete_databases(context, param, prefix) if len(words) == 1 else []
+    found = [*complete_nodes(context, param, prefix), *complete_addresses(context, param, prefix)]
     return found + [each for each in ("record", "recovery") if each.startswith(prefix)]

@@ -14,21 +14,11 @@ from typing import Any, Final, TypeVar, get_args, get_origin
 
 import click
 
+from ctdbpy.admin.commands import definition
 from ctdbpy.admin.commands.answers import Answer
-from ctdbpy.admin.commands.definition import (
-    DEFINITIONS,
-    REQUIRED,
-    Command,
-    Parameter,
-    description_of,
-    parameters_of,
-)
+from ctdbpy.admin.commands.definition import DEFINITIONS, REQUIRED, Command, Parameter
+from ctdbpy.cli.ctdbctl.framework import completers
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, node_argument, wait_option, watch_option, yes_option
-from ctdbpy.cli.ctdbctl.framework.completers import (
-    complete_addresses,
-    complete_databases,
-    complete_interfaces,
-)
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 
@@ -38,9 +28,9 @@ _A = TypeVar("_A", bound=Answer)
 _CONVENTIONS: Final[Mapping[str, Mapping[str, Any]]] = {
     "node": {"type": NODE, "metavar": "NODE"},
     "nodes": {"type": NODE, "metavar": "[NODE]..."},
-    "database": {"metavar": "DB", "shell_complete": complete_databases},
-    "address": {"shell_complete": complete_addresses},
-    "interface": {"shell_complete": complete_interfaces},
+    "database": {"metavar": "DB", "shell_complete": completers.complete_databases},
+    "address": {"shell_complete": completers.complete_addresses},
+    "interface": {"shell_complete": completers.complete_interfaces},
 }
 
 
@@ -67,7 +57,7 @@ def derive(
         wait: Whether to add --wait/--no-wait. By default, only if the function has a parameter `wait`.
         epilog: A last paragraph for the help.
     """
-    parameters = {each.name: each for each in parameters_of(function)}
+    parameters = {each.name: each for each in definition.parameters_of(function)}
     has_wait = parameters.pop("wait", None) is not None
     overrides = overrides or {}
     assert {*positional, *overrides} <= parameters.keys(), f"unknown parameter of {function.__name__}"
@@ -96,7 +86,7 @@ def derive(
         for each in command.params
         if isinstance(each, click.Argument) and (text := parameters[str(each.name)].help)
     ]
-    command.help = "\n\n".join([description_of(function), *notes, epilog]).strip()
+    command.help = "\n\n".join([definition.description_of(function), *notes, epilog]).strip()
     return command
 
 

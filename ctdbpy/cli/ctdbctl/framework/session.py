@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TextIO, TypeVar
 
 import click
 
@@ -200,7 +200,7 @@ class Session:
         """
         condition = self.format_message(condition)
         if sys.stderr.isatty():
-            width = terminal_width(sys.stderr.fileno()) or 80
+            width = terminal_width(sys.stderr) or 80
             sys.stderr.write(f"\r\x1b[K{f'waiting until {condition}'[: width - 1]}")
             sys.stderr.flush()
             self.has_progress_line = True
@@ -215,16 +215,12 @@ class Session:
             self.has_progress_line = False
 
 
-def terminal_width(descriptor: int | None = None) -> int | None:
-    """The width of the terminal in characters; None if the output does not go to a terminal."""
-    stream = sys.stdout.fileno if descriptor is None else None
+def terminal_width(stream: TextIO | None = None) -> int | None:
+    """The terminal's width in characters; None if the stream, by default stdout, is not a terminal."""
     try:
-        number = stream() if stream is not None else descriptor
-        if number is None or not os.isatty(number):
-            return None
+        return shutil.get_terminal_size().columns if os.isatty((stream or sys.stdout).fileno()) else None
     except (OSError, ValueError):
         return None
-    return shutil.get_terminal_size().columns
 
 
 def colourize(column: str, text: str) -> str:

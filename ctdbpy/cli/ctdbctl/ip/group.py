@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import sys
+from contextlib import closing
 
 import click
 
@@ -151,16 +152,13 @@ def kill(session: Session, ends: tuple[str, ...]) -> None:
         for each in pairs
     }
     try:
-        netlink = Netlink(connections.FAMILY)
-        try:
+        with closing(Netlink(connections.FAMILY)) as netlink:
             sockets = [
                 each
                 for each in connections.list_sockets(netlink, {address for address, *_ in requested})
                 if (each.address, each.port, each.client, each.client_port) in requested
             ]
             failure = connections.destroy(netlink, sockets)
-        finally:
-            netlink.close()
     except OSError as error:
         failure = error
     if failure is not None:

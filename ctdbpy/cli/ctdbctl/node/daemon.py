@@ -130,7 +130,7 @@ def _processes(pid: int) -> list[Answer]:
     import psutil
 
     rows = []
-    try:
+    with suppress(psutil.Error):
         daemon = psutil.Process(pid)
         for each in (daemon, *daemon.children(recursive=True)):
             with suppress(psutil.Error):
@@ -138,8 +138,6 @@ def _processes(pid: int) -> list[Answer]:
                 name = words[0] if words else each.name()
                 pss = each.memory_full_info().pss
                 rows.append({"process": name, "pid": each.pid, "megabytes": round(pss / 1_000_000, 1)})
-    except psutil.Error:
-        pass
     return rows
 
 

@@ -11,10 +11,9 @@ import ipaddress
 import signal
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from types import FrameType
 from typing import Final
 
 import click
@@ -110,14 +109,9 @@ def qualify(
         raise click.UsageError("--nfs measures a failover, and needs --cut-off NODE")
     else:
         only = tuple(each.strip() for each in tests.split(",") if each.strip())
+        _validate_spare_address(spare_address)
         options = QualifyOptions(
-            path,
-            PACES[pace or "quick"],
-            only,
-            cut_off,
-            cut_off_time,
-            _validate_spare_address(spare_address),
-            nfs_export=nfs,
+            path, PACES[pace or "quick"], only, cut_off, cut_off_time, spare_address, nfs_export=nfs
         )
         report = _run_tests(session, options, nodes, nodes_file)
     if html is not None:
@@ -129,19 +123,14 @@ def qualify(
     return _EXIT_CODES[report.verdict]
 
 
-def _validate_spare_address(address: str) -> str:
-    """Check an address with its prefix length. Raises BadParameter."""
-    if address:
-        try:
-            is_valid = "/" in address and ipaddress.ip_interface(address).version == 4
-        except ValueError:
-            is_valid = False
-        if not is_valid:
-            raise click.BadParameter(
-                f"{address!r} is not an IPv4 address with its prefix length, such as 192.0.2.9/24",
-                param_hint="--spare-address",
-            )
-    return address
+def _validate_spare_address(address: str) -> None:
+    with suppress(ValueError):
+        if not address or ("/" in address and ipaddress.ip_interface(address).version == 4):
+            return
+    raise click.BadParameter(
+        f"{address!r} is not an IPv4 address with its prefix length, such as 192.0.2.9/24",
+        param_hint="--spare-address",
+    )
 
 
 def _run_tests(session: Session, options: QualifyOptions, which: str, nodes_file: str | None) -> Report:
@@ -164,35 +153,26 @@ def _run_tests(session: Session, options: QualifyOptions, which: str, nodes_file
         session.confirm(
             f"node {options.cut_off} will lose all its network connections for {options.cut_off_s:g} s"
         )
+
+    def show_progress(title: str, done: int, count: int, left_s: float) -> None:
+        session.progress(f"all tests are done, {left_s:.0f} s left; {done + 1} of {count}: {title}")
+
     with _interrupt_on_signals():
         pool = WorkerPool()
         session.progress(f"workers run on {len(commands)} nodes")
         try:
             missing = {pnn: extract_error(why, commands[pnn][0]) for pnn, why in pool.start(commands).items()}
-            return run.run(pool, replace(options, names=session.names), missing, _Progress(session))
+            return run.run(pool, replace(options, names=session.names), missing, show_progress)
         finally:
             pool.close()
             session.clear_progress()
 
 
-class _Progress:
-    """Shows which test runs, and the remaining time."""
-
-    def __init__(self, session: Session) -> None:
-        self._session = session
-
-    def __call__(self, title: str, done: int, count: int, left_s: float) -> None:
-        self._session.progress(f"all tests are done, {left_s:.0f} s left; {done + 1} of {count}: {title}")
-
-
 @contextmanager
 def _interrupt_on_signals() -> Iterator[None]:
     """Treat SIGTERM and SIGHUP like Ctrl-C: the tests clean up, and there is a report."""
-
-    def interrupt(_number: int, _frame: FrameType | None) -> None:
-        raise KeyboardInterrupt
-
-    before = {number: signal.signal(number, interrupt) for number in (signal.SIGTERM, signal.SIGHUP)}
+    numbers = (signal.SIGTERM, signal.SIGHUP)
+    before = {number: signal.signal(number, signal.default_int_handler) for number in numbers}
     try:
         yield
     finally:
