@@ -40,6 +40,7 @@ from ctdbpy.config.services.iscsi_targets import IscsiConfig, Target
 from ctdbpy.daemon.loop.tasks import Tasks
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.ip import netlink
+from ctdbpy.host.ip.announcements import format_address, pack_address
 from ctdbpy.host.ip.connections import FAMILY as SOCKET_FAMILY
 from ctdbpy.host.ip.connections import list_sockets
 from ctdbpy.host.ip.netlink import Netlink
@@ -47,10 +48,11 @@ from ctdbpy.host.process.children import Children
 from ctdbpy.services.iscsi.portal import Phase, Portal
 from ctdbpy.services.iscsi.stgt import PORT
 from ctdbpy.services.iscsi.supervisor_client import FAILURES_MAX
+from ctdbpy.services.runtime.connections import to_connection
 from ctdbpy.wire import controls, packets
 from ctdbpy.wire.constants import CURRENT_NODE, HEADER_SIZE, ControlFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import Connection, SockAddr
+from ctdbpy.wire.structures import Connection
 
 #: The kernel does not report new connections, so the supervisor polls at this interval. It polls faster for
 #: FAST_POLL_PERIOD_S after an address has arrived or an initiator has connected: the address may soon move
@@ -136,7 +138,7 @@ class Supervisor:
 
     def _reconcile(self) -> None:
         """Read which addresses are on this node, and have their portals serve them."""
-        found = (_format_address(each.address) for each in netlink.addresses(self._route))
+        found = (format_address(each.address) for each in netlink.addresses(self._route))
         self._local_addresses = frozenset(found)
         self._released &= self._local_addresses
         for address, portal in self._portals.items():
@@ -283,7 +285,7 @@ class _DaemonProtocol(asyncio.Protocol):
         self._send(Control.CHECK_HEALTH, None)
 
     def _send(self, control: Control, connection: Connection | None, reqid: int = 0) -> None:
-        assert self._transport is not None, "callers check is_behind first"
+        assert self._transport is not None, "callers check is_backlogged first"
         flags = 0 if reqid else ControlFlag.NOREPLY
         data = controls.encode_request(control, connection)
         packet = packets.ReqControl(0, CURRENT_NODE, 0, reqid, control, 0, 0, flags, data)
@@ -313,23 +315,8 @@ class _DaemonProtocol(asyncio.Protocol):
 
 
 def _connections(sockets: Netlink, addresses: set[str]) -> set[Connection]:
-    packed = [socket.inet_pton(_family(address), address) for address in addresses]
-    return {
-        Connection(
-            SockAddr(_format_address(each.client), each.client_port),
-            SockAddr(_format_address(each.address), each.port),
-        )
-        for each in list_sockets(sockets, packed, port=PORT)
-        if each.is_established
-    }
-
-
-def _family(address: str) -> socket.AddressFamily:
-    return socket.AF_INET6 if ":" in address else socket.AF_INET
-
-
-def _format_address(address: bytes) -> str:
-    return socket.inet_ntop(socket.AF_INET if len(address) == 4 else socket.AF_INET6, address)
+    found = list_sockets(sockets, [pack_address(address) for address in addresses], port=PORT)
+    return {to_connection(each) for each in found if each.is_established}
 
 
 def _crash(name: str, error: BaseException | None) -> None:

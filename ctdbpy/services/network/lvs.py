@@ -109,7 +109,7 @@ def _update(event: ScriptEvent, options: LvsOptions, state_file: Path) -> None:
         if is_director
         else []
     )
-    before = state.read(state_file)
+    before = state.read_dict(state_file)
     current = {"director": is_director, "servers": servers}
     if before == current:
         if is_director:
@@ -117,7 +117,7 @@ def _update(event: ScriptEvent, options: LvsOptions, state_file: Path) -> None:
         return
     # Forget the old state first. If a step below fails, the next event starts from scratch.
     state.delete(state_file)
-    was_director = isinstance(before, dict) and before.get("director") is True
+    was_director = before.get("director") is True
     if is_director and was_director:
         _change_servers(options, set(before["servers"]), set(servers))
     elif is_director:

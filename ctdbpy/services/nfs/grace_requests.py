@@ -13,7 +13,6 @@ A role is LOCK_NODE, or without 61.nlm-forward a public address.
 
 from __future__ import annotations
 
-import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -36,13 +35,8 @@ def path(event: ScriptEvent, name: str) -> Path:
 
 def start(event: ScriptEvent) -> None:
     """Start the process, unless it runs already or the daemon does not. Raises ServiceError."""
-    if configured.paths(event).socket.exists():
-        try:
-            with checks.locked(path(event, "process"), blocking=False):
-                pass
-        except BlockingIOError:
-            return
-        commands.spawn_detached([sys.executable, "-P", "-m", "ctdbpy.services", "statd", "reclaim"])
+    if configured.paths(event).socket.exists() and not checks.is_locked(path(event, "process")):
+        commands.spawn_event("statd", "reclaim")
 
 
 def monitor(event: ScriptEvent) -> None:

@@ -18,7 +18,7 @@ from ctdbpy.config.services.nfs_checks import NfsCheck, list_check_files, read_c
 from ctdbpy.errors import CheckError, ConfigError, ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
-from ctdbpy.services.nfs.servers.base import ServerProfile
+from ctdbpy.services.nfs.servers.base import LOCALHOST, ServerProfile
 from ctdbpy.services.runtime import commands, state
 from ctdbpy.services.runtime.checks import report_long_wait, tolerate_check_errors
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -33,7 +33,6 @@ _PROGRAMS: Final = {
 }
 _RPC_TIMEOUT_S: Final = 5.0
 _COMMAND_TIMEOUT_S: Final = 10.0
-_LOCALHOST: Final = "127.0.0.1"
 #: These services use the exported file systems, so they are silent while those stall.
 _ON_STORAGE: Final = ("nfs", "mountd", "nlockmgr", "rquotad")
 _DEFAULT_PROFILE: Final = ServerProfile()
@@ -85,8 +84,8 @@ def run(
     file systems answer, and False if it cannot tell. Raises ServiceError if a service has failed often enough
     to make the node unhealthy.
     """
-    counts = _read(directory / _FAILURES)
-    statistics = _read(directory / _STATISTICS)
+    counts = state.read_dict(directory / _FAILURES)
+    statistics = state.read_dict(directory / _STATISTICS)
     checks = [check for check in checks if _is_offered(check, profile)]
 
     def run_all() -> list[_Result]:
@@ -180,12 +179,8 @@ def _run_check(
     except ServiceError as error:
         reason, is_silent = str(error), isinstance(error, oncrpc.RpcTimeoutError)
     current = _statistics(event, check)
-    return _Result(
-        reason,
-        is_silent,
-        is_silent and bool(current) and before.get(check.service, current) != current,
-        current,
-    )
+    is_busy = is_silent and bool(current) and before.get(check.service, current) != current
+    return _Result(reason, is_silent, is_busy, current)
 
 
 def _ping_service(event: ScriptEvent, check: NfsCheck, profile: ServerProfile) -> None:
@@ -199,7 +194,7 @@ def _ping_service(event: ScriptEvent, check: NfsCheck, profile: ServerProfile) -
     for family in check.families:
         is_ipv6 = family.endswith("6")
         option, default = (
-            ("CTDB_RPCINFO_LOCALHOST6", "::1") if is_ipv6 else ("CTDB_RPCINFO_LOCALHOST", _LOCALHOST)
+            ("CTDB_RPCINFO_LOCALHOST6", "::1") if is_ipv6 else ("CTDB_RPCINFO_LOCALHOST", LOCALHOST)
         )
         address = event.option(option, (is_nfs_server and profile.address) or default)
         transport = "tcp" if is_nfs_server and not profile.serves_udp else family.removesuffix("6")
@@ -260,8 +255,3 @@ def _shell(event: ScriptEvent, line: str, *, check: bool = True) -> str:
         environ={"CTDB_BASE": str(event.base)},
         title=f"sh -c {line}",
     ).output
-
-
-def _read(file: Path) -> dict[str, Any]:
-    found = state.read(file)
-    return found if isinstance(found, dict) else {}

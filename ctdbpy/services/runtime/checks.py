@@ -15,7 +15,7 @@ import fcntl
 import os
 import signal
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -86,3 +86,10 @@ def locked(path: Path, *, blocking: bool = True) -> Iterator[int]:
         yield file
     finally:
         os.close(file)
+
+
+def is_locked(path: Path) -> bool:
+    """Whether another process is inside `locked` for this file."""
+    with suppress(BlockingIOError), locked(path, blocking=False):
+        return False
+    return True

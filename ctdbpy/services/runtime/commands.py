@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -96,6 +97,11 @@ def spawn_detached(argv: Sequence[str], *, pass_fds: Sequence[int] = ()) -> int:
         raise CheckError(f"cannot run '{argv[0]}': {error.strerror}") from None
     process.returncode = 0  # marks it as exited: Popen would warn at exit that it still runs
     return process.pid
+
+
+def spawn_event(service: str, event: str, *arguments: str) -> None:
+    """Have a detached process handle an event of a service."""
+    spawn_detached([sys.executable, "-P", "-m", "ctdbpy.services", service, event, *arguments])
 
 
 def _kill(process: subprocess.Popen[bytes]) -> None:

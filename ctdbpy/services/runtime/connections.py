@@ -8,11 +8,12 @@ services are looked up here.
 
 from __future__ import annotations
 
-import socket
+from contextlib import closing
 
 from ctdbpy.client.connection import Connection as Daemon
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.host.ip import connections
+from ctdbpy.host.ip.announcements import format_address, pack_address
 from ctdbpy.host.ip.connections import RawSender, TcpSocket
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.services.runtime import addresses, configured
@@ -25,7 +26,7 @@ def kill(address: str) -> None:
     """Reset all connections to an address of this host, at both ends. Raises ServiceError."""
     diag = Netlink(connections.FAMILY)
     try:
-        sockets = connections.list_sockets(diag, [_pack_address(address)])
+        sockets = connections.list_sockets(diag, [pack_address(address)])
         if not sockets:
             return
         if connections.can_destroy(diag):
@@ -33,11 +34,8 @@ def kill(address: str) -> None:
             if failure is not None:
                 raise failure
             return
-        sender = RawSender()
-        try:
+        with closing(RawSender()) as sender:
             connections.reset(sender, sockets)
-        finally:
-            sender.close()
     except OSError as error:
         raise ServiceError(f"cannot end the connections to '{address}': {error.strerror}") from None
     finally:
@@ -77,28 +75,21 @@ def clients(address: str, port: int) -> set[str]:
 def _established(hosted: list[str], port: int) -> set[Connection]:
     diag = Netlink(connections.FAMILY)
     try:
-        sockets = connections.list_sockets(diag, [_pack_address(address) for address in hosted])
+        sockets = connections.list_sockets(diag, [pack_address(address) for address in hosted])
     except OSError as error:
         raise ServiceError(f"cannot list {_describe(port)}: {error.strerror}") from None
     finally:
         diag.close()
-    return {_to_connection(each) for each in sockets if each.is_established and port in (0, each.port)}
+    return {to_connection(each) for each in sockets if each.is_established and port in (0, each.port)}
 
 
 def _describe(port: int) -> str:
     return f"the connections at port {port}" if port else "the connections of public addresses"
 
 
-def _to_connection(each: TcpSocket) -> Connection:
+def to_connection(each: TcpSocket) -> Connection:
+    """A socket as the daemon's tickle list has it: from the client to the server."""
     return Connection(
-        SockAddr(_format_address(each.client), each.client_port),
-        SockAddr(_format_address(each.address), each.port),
+        SockAddr(format_address(each.client), each.client_port),
+        SockAddr(format_address(each.address), each.port),
     )
-
-
-def _pack_address(address: str) -> bytes:
-    return socket.inet_pton(socket.AF_INET6 if ":" in address else socket.AF_INET, address)
-
-
-def _format_address(address: bytes) -> str:
-    return socket.inet_ntop(socket.AF_INET if len(address) == 4 else socket.AF_INET6, address)

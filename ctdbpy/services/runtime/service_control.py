@@ -173,9 +173,12 @@ def has_crashed(event: ScriptEvent, daemon: Daemon) -> bool:
     return unit["Result"] in ("oom-kill", "watchdog") or (unit["Result"] != "success" and not was_stopping)
 
 
-def start_ticks(pid: int) -> int:
-    """When a process started, in clock ticks since the boot. Raises OSError."""
-    return int(_stat_fields(pid)[19])
+def identify(pid: int) -> str:
+    """A process's id and start time, which together are unique. Empty if there is no such process."""
+    try:
+        return f"{pid} {_stat_fields(pid)[19]}"
+    except OSError:
+        return ""
 
 
 def has_unit(daemon: Daemon) -> bool:

@@ -24,6 +24,12 @@ def read(path: Path) -> Any:
         return None
 
 
+def read_dict(path: Path) -> dict[str, Any]:
+    """The dictionary in a file; empty if there is none."""
+    found = read(path)
+    return found if isinstance(found, dict) else {}
+
+
 def write(path: Path, value: object) -> None:
     """Write a value to a file. Raises CheckError."""
     temporary = path.with_name(f"{path.name}.{os.getpid()}")

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Final
 from ctdbpy.errors import CheckError, ClientError, ServiceError
 from ctdbpy.services.runtime import addresses, checks, commands, configured, service_control, state
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.service_control import Daemon
+from ctdbpy.services.runtime.service_control import Daemon, identify
 
 if TYPE_CHECKING:
     from ctdbpy.client.connection import Connection
@@ -57,7 +57,7 @@ class SupervisedService:
 class _Supervision:
     """The stored state of a service that has run, and that no script has stopped since.
 
-    process, watcher: as from `_identify`. failure: why it does not run after a crash.
+    process, watcher: as from `identify`. failure: why it does not run after a crash.
     is_abandoned: it has used up its restarts.
     """
 
@@ -144,7 +144,7 @@ def _reconcile(event: ScriptEvent, service: SupervisedService, path: Path) -> st
         pid = service_control.reported_pid(event, service.daemon)
     if pid is None:
         return record.failure if record else ""
-    _ensure_watcher(event, service, _Supervision(_identify(pid)))
+    _ensure_watcher(event, service, _Supervision(identify(pid)))
     if record is not None:
         service.on_new_process()
     return ""
@@ -224,25 +224,17 @@ def _ensure_watcher(event: ScriptEvent, service: SupervisedService, record: _Sup
         pid = commands.spawn_detached([sys.executable, "-I", "-S", *map(str, args)], pass_fds=[pidfd])
     finally:
         os.close(pidfd)
-    state.write(path, asdict(replace(record, watcher=_identify(pid))))
-
-
-def _identify(pid: int) -> str:
-    """A process's id and start time, which together are unique. Empty if there is no such process."""
-    try:
-        return f"{pid} {service_control.start_ticks(pid)}"
-    except OSError:
-        return ""
+    state.write(path, asdict(replace(record, watcher=identify(pid))))
 
 
 def _open_pidfd(process: str) -> int | None:
-    """A pidfd of a process from `_identify`, or None if it is gone."""
+    """A pidfd of a process from `identify`, or None if it is gone."""
     pid = int(process.partition(" ")[0] or 0)
-    if not process or _identify(pid) != process:
+    if not process or identify(pid) != process:
         return None
     with suppress(ProcessLookupError):
         pidfd = os.pidfd_open(pid)
-        if _identify(pid) == process:
+        if identify(pid) == process:
             return pidfd
         os.close(pidfd)
     return None

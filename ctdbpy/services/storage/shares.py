@@ -14,7 +14,6 @@ import errno
 import os
 import select
 import socket
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -218,8 +217,7 @@ def _probe(directory: str) -> tuple[str, str, bool, bool]:
     """Runs in the child. Raises OSError if the file system is broken.
 
     Returns the directory with symlinks resolved, or its nearest parent that answers; why the directory is
-    missing, or
-    ""; whether the file system is read-only; and whether that parent looks like a bare mount point.
+    missing, or ""; whether the file system is read-only; whether that parent looks like a bare mount point.
     """
     nearest, missing_reason = os.path.realpath(directory), ""
     while True:
@@ -263,7 +261,7 @@ def _find_unmounted(event: ScriptEvent, file_server: FileServer) -> tuple[str, b
         # Only a local disk is certain to answer.
         path = os.path.realpath(share.directory) if mount.is_local else os.path.normpath(share.directory)
         for mount_point, source in lost.items():
-            if _is_within(path, mount_point) and _is_within(mount_point, mount.mount_point):
+            if Path(path).is_relative_to(mount_point) and Path(mount_point).is_relative_to(mount.mount_point):
                 reason = (
                     f"'{mount_point}' is not mounted, "
                     f"which {file_server.directory_label} '{path}' needs (see '{source}')"
@@ -277,7 +275,7 @@ def _find_unmounted(event: ScriptEvent, file_server: FileServer) -> tuple[str, b
 def _lost_mounts(event: ScriptEvent, file_server: FileServer) -> Iterator[tuple[str, Path]]:
     """The expected mount points that are not mounted, each with the file that expects it."""
     table = mounts.read_mounts()
-    for mount_point, was_local in _load_mounts(event, file_server).items():
+    for mount_point, was_local in state.read_dict(_mounts_file(event, file_server)).items():
         if table and (mount_point not in table or (table[mount_point].is_local and not was_local)):
             yield mount_point, _mounts_file(event, file_server)
     fstab = Path(event.option("CTDB_SYS_ETCDIR", "/etc"), "fstab")
@@ -289,23 +287,12 @@ def _lost_mounts(event: ScriptEvent, file_server: FileServer) -> Iterator[tuple[
 
 def _save_mounts(event: ScriptEvent, file_server: FileServer, mount_points: dict[str, bool]) -> None:
     """Save the mount points of shares, each with `Mount.is_local`, and start the mount watcher."""
-    known = _load_mounts(event, file_server)
+    known = state.read_dict(_mounts_file(event, file_server))
     if not mount_points.items() <= known.items():
         state.write(_mounts_file(event, file_server), known | mount_points)
-    if mount_points and configured.paths(event).socket.exists():
-        try:
-            with checks.locked(_state_dir(event, file_server) / WATCH_EVENT, blocking=False):
-                pass
-        except BlockingIOError:
-            return  # It runs already.
-        commands.spawn_detached(
-            [sys.executable, "-P", "-m", "ctdbpy.services", file_server.service, WATCH_EVENT]
-        )
-
-
-def _load_mounts(event: ScriptEvent, file_server: FileServer) -> dict[str, bool]:
-    known = state.read(_mounts_file(event, file_server))
-    return known if isinstance(known, dict) else {}
+    watcher_lock = _state_dir(event, file_server) / WATCH_EVENT
+    if mount_points and configured.paths(event).socket.exists() and not checks.is_locked(watcher_lock):
+        commands.spawn_event(file_server.service, WATCH_EVENT)
 
 
 def _mounts_file(event: ScriptEvent, file_server: FileServer) -> Path:
@@ -314,7 +301,3 @@ def _mounts_file(event: ScriptEvent, file_server: FileServer) -> Path:
 
 def _state_dir(event: ScriptEvent, file_server: FileServer) -> Path:
     return event.state_dir(f"shares/{file_server.service}")
-
-
-def _is_within(path: str, directory: str) -> bool:
-    return Path(path).is_relative_to(directory)

@@ -10,7 +10,6 @@ from __future__ import annotations
 import fcntl
 import os
 import shutil
-import sys
 import tarfile
 import time
 from dataclasses import dataclass
@@ -44,7 +43,7 @@ def run(event: ScriptEvent) -> None:
         event.warnings.append(f"WARNING: {failure}")
     if time.time() - at_s >= _CHECK_INTERVAL_S:
         state.write(_state_file(event), {"at_s": time.time(), "trouble": failure})
-        commands.spawn_detached([sys.executable, "-P", "-m", "ctdbpy.services", "backup", "look"])
+        commands.spawn_event("backup", "look")
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,7 +16,6 @@ import fcntl
 import os
 import select
 import shutil
-import sys
 import threading
 import time
 from pathlib import Path
@@ -51,7 +50,7 @@ def start(event: ScriptEvent) -> None:
     lock = _lock(event)
     if lock is not None:
         os.close(lock)
-        commands.spawn_detached([sys.executable, "-P", "-m", "ctdbpy.services", "statd", "watch"])
+        commands.spawn_event("statd", "watch")
 
 
 def run(event: ScriptEvent) -> None:

@@ -6,7 +6,6 @@ from __future__ import annotations
 import ipaddress
 import os
 import socket
-import sys
 import time
 from collections.abc import Iterable
 from pathlib import Path
@@ -87,9 +86,9 @@ def expire_absent_nodes(event: ScriptEvent, shared: SharedState) -> None:
     absent = {pnn for pnn, clients in shared.v4_clients().items() if clients}
     absent -= {member.pnn for member in shared.members() if member.is_active}
     file = event.state_dir("60.nfs") / "nodes-away"
-    before = state.read(file)
+    before = state.read_dict(file)
     now_s = time.time()
-    since = {str(pnn): before.get(str(pnn), now_s) if isinstance(before, dict) else now_s for pnn in absent}
+    since = {str(pnn): before.get(str(pnn), now_s) for pnn in absent}
     for pnn in absent:
         if now_s - since[str(pnn)] > RECORD_EXPIRY_S:
             shared.record_v4_clients(pnn, [])
@@ -161,9 +160,7 @@ def notify(event: ScriptEvent, clients: Iterable[str], sources: list[str], epoch
         event.warnings.append(f"notified clients to reclaim their locks: {answered}")
     if unanswered:
         words = [f"{each.client}@{each.source}@{each.name}" for each in unanswered]
-        commands.spawn_detached(
-            [sys.executable, "-P", "-m", "ctdbpy.services", "statd", "notify", str(epoch), *words]
-        )
+        commands.spawn_event("statd", "notify", str(epoch), *words)
 
 
 # -- private -----------------------------------------------------------------------------------

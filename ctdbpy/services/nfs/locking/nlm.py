@@ -33,7 +33,7 @@ from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
 from ctdbpy.services.nfs.servers.base import LOCALHOST, NfsServer
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.nfs.shared_state import RECORD_EXPIRY_S, LockNode, NfsNode, SharedState
-from ctdbpy.services.runtime import addresses, checks
+from ctdbpy.services.runtime import addresses, checks, state
 from ctdbpy.services.runtime.event import ScriptEvent
 
 _CLAIM_TIMEOUT_S: Final = 3.0
@@ -297,11 +297,7 @@ class _LocalNode:
         self._event.warnings.append(message)
 
     def _read(self, name: str) -> dict[str, Any]:
-        try:
-            found = json.loads((self._state / name).read_text(encoding="utf-8"))
-        except (OSError, ValueError):
-            return {}
-        return found if isinstance(found, dict) else {}
+        return state.read_dict(self._state / name)
 
     def _write(self, name: str, value: dict[str, Any]) -> None:
         temporary = self._state / f"{name}.new"

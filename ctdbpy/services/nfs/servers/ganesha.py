@@ -263,13 +263,7 @@ class Ganesha(NfsServer):
 
     def incarnation(self) -> str:
         pid = service_control.main_process(self._daemon)
-        if pid is None:
-            return ""
-        try:
-            stat = Path(f"/proc/{pid}/stat").read_text(encoding="ascii", errors="replace")
-        except OSError:
-            return ""
-        return f"{pid} {stat.rpartition(')')[2].split()[19]}"
+        return "" if pid is None else service_control.identify(pid)
 
     def exports(self) -> list[Share]:
         return self.configuration().exports()

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from typing import Final
 
@@ -34,9 +33,7 @@ def supervised(event: ScriptEvent, server: Ganesha, file_server: FileServer) -> 
 
     def on_new_process() -> None:
         # In a process of its own, because the events that it causes cancel a `monitor` event.
-        commands.spawn_detached(
-            [sys.executable, "-P", "-m", "ctdbpy.services", file_server.service, RECLAIM_EVENT]
-        )
+        commands.spawn_event(file_server.service, RECLAIM_EVENT)
 
     return SupervisedService(file_server.script, server.daemon, start, check_ready, on_new_process)
 
