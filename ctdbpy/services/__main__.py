@@ -49,17 +49,13 @@ def main(argv: Sequence[str] | None = None) -> int:
         failure = error
     except OSError as error:
         failure = ServiceError(f"cannot handle event '{event}' for '{name}': {error}")
-    # The prefix repeats TROUBLE in host/scripts.py. Importing it would load asyncio in every event.
-    status_lines = (
-        f"TROUBLE: {' '.join(each.split())}" for each in dict.fromkeys(script_event.status_warnings)
-    )
-    for line in (
-        *script_event.output,
-        *script_event.warnings,
-        *status_lines,
-        *([failure] if failure else []),
-    ):
+    for line in (*script_event.output, *script_event.warnings):
         print(line)
+    for warning in dict.fromkeys(script_event.status_warnings):
+        # The prefix repeats TROUBLE in host/scripts.py. Importing it would load asyncio in every event.
+        print(f"TROUBLE: {' '.join(warning.split())}")
+    if failure:
+        print(failure)
     return 1 if failure else 0
 
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import shlex
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import configured
+from ctdbpy.services.runtime import configured, connections
 from ctdbpy.services.runtime.event import ScriptEvent
 
 
@@ -26,13 +26,8 @@ def run(event: ScriptEvent) -> None:
         case "setting", (section, option):
             event.output.append(_setting(event, section, option))
         case "kill-connections", (address,):
-            # Imported here, because only two of the functions need it.
-            from ctdbpy.services.runtime import connections
-
             connections.kill(address)
         case "update-tickles", arguments if all(map(str.isdecimal, arguments)) and len(arguments) < 2:
-            from ctdbpy.services.runtime import connections
-
             connections.update_tickles(event, *map(int, arguments))
         case _:
             raise ServiceError(

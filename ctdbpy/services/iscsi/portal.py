@@ -11,6 +11,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -75,7 +76,7 @@ class Portal:
         self._failures = 0
         self._serving_since_s = 0.0
         self.lock_file = directory / f"{address}.note"
-        self._socket = directory / address
+        self._environ = {**os.environ, stgt.SOCKET_VARIABLE: str(directory / address)}
         self._children = children
         self._log = log
         self._child: Child | None = None
@@ -240,10 +241,9 @@ class Portal:
         read_fd, write_fd = os.pipe()
         argv = (sys.executable, "-I", "-S", launch.__file__, json.dumps({**request, "report": write_fd}))
         try:
-            environ = {**os.environ, stgt.SOCKET_VARIABLE: str(self._socket)}
             child = children.spawn(
                 argv,
-                environ=environ,
+                environ=self._environ,
                 death_signal=death_signal,
                 collect_output=True,
                 pass_fds=(write_fd, *fds),
@@ -309,8 +309,7 @@ class Portal:
 
         The text leaves out the command's values, because a password may be among them.
         """
-        environ = {**os.environ, stgt.SOCKET_VARIABLE: str(self._socket)}
-        result = await self._children.run(argv, timeout_s=TGTADM_TIMEOUT_S, environ=environ)
+        result = await self._children.run(argv, timeout_s=TGTADM_TIMEOUT_S, environ=self._environ)
         if result.is_success:
             return ""
         output = result.output.decode(errors="replace").strip().splitlines()
@@ -331,12 +330,10 @@ class Portal:
 
     async def _back_off(self, timeout_s: float) -> None:
         """Wait for this time, or until the portal is disabled."""
-        try:
+        with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 while self.is_enabled:
                     await self._wait_for_change()
-        except TimeoutError:
-            pass
 
     async def _wait_for_change(self) -> None:
         self._changed.clear()

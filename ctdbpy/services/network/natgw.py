@@ -10,7 +10,7 @@ Besides events this answers `leader`, `list` and `status` for `ctdb natgw`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from pathlib import Path
@@ -234,13 +234,10 @@ def _handle_query(event: ScriptEvent) -> None:
         event.output.append("\t".join([member.address, *([",".join(marks)] if marks else [])]))
 
 
-def _parse_option(event: ScriptEvent, option: str, parse: object, rule: str) -> str:
+def _parse_option(event: ScriptEvent, option: str, parse: Callable[[str], object], rule: str) -> str:
     value = event.option(option)
-    if not value:
-        return ""
-    assert callable(parse)
     try:
-        return str(parse(value))
+        return str(parse(value)) if value else ""
     except ValueError:
         raise event.option_error(option, f"it must be {rule}") from None
 

@@ -9,7 +9,6 @@ script, and it may delete them.
 from __future__ import annotations
 
 import fcntl
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -19,7 +18,7 @@ from typing import Final
 
 from ctdbpy.config.services.lists import AUTO, Route, read_routes
 from ctdbpy.errors import ServiceError
-from ctdbpy.host.files.atomic import rename_durably
+from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.services.network import iproute
 from ctdbpy.services.network.iproute import ip, query_ip, try_ip
 from ctdbpy.services.runtime import configured, ctdb_tool
@@ -67,7 +66,7 @@ def run(event: ScriptEvent) -> None:
             _reconcile(event, options, force=True)
         case "shutdown":
             _remove_all(options)
-            _remove_table_names(event, options)
+            _remove_table_names(event)
         case _:
             pass  # other events are ignored
 
@@ -187,13 +186,13 @@ def _ensure_table(event: ScriptEvent, options: RoutingOptions, address: str) -> 
     return name
 
 
-def _remove_table_names(event: ScriptEvent, options: RoutingOptions) -> None:
+def _remove_table_names(event: ScriptEvent) -> None:
     with _lock_rt_tables(event) as path:
         lines = path.read_text(encoding="utf-8", errors="surrogateescape").splitlines()
-        _replace(path, "".join(f"{line}\n" for line in lines if not _is_ours(line, options)))
+        _replace(path, "".join(f"{line}\n" for line in lines if not _is_ours(line)))
 
 
-def _is_ours(line: str, options: RoutingOptions) -> bool:
+def _is_ours(line: str) -> bool:
     words = line.split()
     return len(words) == 2 and words[1].startswith(PREFIX)
 
@@ -216,7 +215,4 @@ def _lock_rt_tables(event: ScriptEvent) -> Iterator[Path]:
 
 
 def _replace(path: Path, text: str) -> None:
-    new = path.with_name(f"{path.name}.{os.getpid()}.ctdb")
-    new.write_text(text, encoding="utf-8", errors="surrogateescape")
-    new.chmod(0o644)
-    rename_durably(new, path)
+    replace_file(path, text.encode(errors="surrogateescape"), 0o644)

@@ -135,10 +135,8 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
         shares.enforce_mounts(event, file_server)
     check_exports()
     # If the configuration cannot be read, only check that the server answers some version of NFS.
-    profile, enabled_checks = (
-        ServerProfile(),
-        [check for check in rpc_checks.DEFAULTS if check.program == "nfs"],
-    )
+    profile = ServerProfile()
+    enabled_checks = [check for check in rpc_checks.DEFAULTS if check.program == "nfs"]
     with tolerate_check_errors(event):
         profile = server.profile()
         enabled_checks = [check for check in rpc_checks.load_checks(event) if _can_check(server, check)]

@@ -16,7 +16,6 @@ import json
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass
-from types import TracebackType
 from typing import Final, Self
 
 from ctdbpy.client.connection import Connection
@@ -99,9 +98,7 @@ class SharedState:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_error: object) -> None:
         self._connection.close()
 
     # -- the cluster -------------------------------------------------------------------------

@@ -43,10 +43,8 @@ def hosted(event: ScriptEvent, net: Path = _PROC_NET) -> list[str]:
 
 def local(net: Path = _PROC_NET) -> set[str]:
     """Every address of this host, as text."""
-    found = set()
     # A local address is "|-- 192.0.2.1", with "/32 host LOCAL" in the next line.
-    pairs = re.findall(r"\|-- (\S+)\n\s+/32 host LOCAL", _read(net / "fib_trie"))
-    found.update(pairs)
+    found = set(re.findall(r"\|-- (\S+)\n\s+/32 host LOCAL", _read(net / "fib_trie")))
     for line in _read(net / "if_inet6").splitlines():
         found.add(str(ipaddress.IPv6Address(bytes.fromhex(line.split()[0]))))
     return found

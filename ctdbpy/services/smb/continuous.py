@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import dcerpcd, smbd
@@ -115,8 +116,6 @@ def _missing_settings(configuration: SambaConfiguration, required: _Sections) ->
 
 
 def _nfs_conflict(event: ScriptEvent, configuration: SambaConfiguration, share: str) -> str:
-    from ctdbpy.services.nfs.servers.selection import configured_server
-
     if not _is_enabled(event, "60.nfs"):
         return ""
     single_share = SambaConfiguration({name: configuration.sections[name] for name in ("global", share)})

@@ -182,7 +182,7 @@ class ReclaimCoordinator:
             grace_requests.end_hold(event, "storage")
         if grace_requests.path(event, "due").exists():
             if is_forwarding(event):
-                nlm.notify_clients(event)
+                nlm.LocalNode(event).notify_clients()
             else:
                 lock_clients.notify_after_move(event, self._server)
         self._check_v4_arrivals()
@@ -226,7 +226,7 @@ class ReclaimCoordinator:
             if not Cluster(daemon).node(daemon.pnn).flags & NodeFlag.INACTIVE:
                 return
         if LOCK_NODE in wanted:
-            nlm.resign(self._event)
+            nlm.LocalNode(self._event).resign()
         else:
             self._server.drop_locks(list(self._server.monitored_clients()))
             grace_requests.set_wanted_roles(self._event, {})

@@ -121,7 +121,7 @@ def release_ip(event: ScriptEvent, server: NfsServer, address: str) -> None:
         if released and server.releases_by_address and is_forwarding(event):
             from ctdbpy.services.nfs.locking import nlm
 
-            nlm.end_epoch(event)
+            nlm.LocalNode(event).end_epoch()
         if released:
             _hold_for_v4_clients(event, server, address, released, _recorded_v4_clients(event)[0])
     except ServiceError as error:

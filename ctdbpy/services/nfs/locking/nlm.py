@@ -43,7 +43,7 @@ _PORT_TIMEOUT_S: Final = 2.0
 
 def run(event: ScriptEvent) -> None:
     """Handle one event of 61.nlm-forward. Raises ServiceError and ClientError."""
-    node = _LocalNode(event)
+    node = LocalNode(event)
     match event.name:
         case "init" | "shutdown":
             node.clear_role()
@@ -68,22 +68,7 @@ def run(event: ScriptEvent) -> None:
             pass  # other events are ignored
 
 
-def notify_clients(event: ScriptEvent) -> None:
-    """Send the notifications that an event has deferred, if clients can reclaim their locks now."""
-    _LocalNode(event).notify_clients()
-
-
-def resign(event: ScriptEvent) -> None:
-    """Stop being the lock node, and release all locks. Needs no database."""
-    _LocalNode(event).resign()
-
-
-def end_epoch(event: ScriptEvent) -> None:
-    """If this is the lock node, have its next event begin an epoch, because its server has dropped locks."""
-    _LocalNode(event).end_epoch()
-
-
-class _LocalNode:
+class LocalNode:
     """This node's role in lock forwarding, with the state that earlier events have saved."""
 
     def __init__(self, event: ScriptEvent) -> None:
@@ -100,13 +85,13 @@ class _LocalNode:
         grace_requests.set_wanted_roles(self._event, {})
 
     def resign(self) -> None:
-        """Drop all lock traffic, and release the locks of the clients that the status monitor watches."""
+        """Drop all lock traffic, and release the locks of monitored clients. Needs no database."""
         with checks.locked(self._state / "role.lock"):
             self.block_traffic()
             self._resign(list(self._server.monitored_clients()))
 
     def end_epoch(self) -> None:
-        """Treat the server as restarted."""
+        """If this is the lock node, have its next event begin an epoch: its server has dropped locks."""
         if serving := self._read("serving"):
             self._write("serving", serving | {"life": None})
 

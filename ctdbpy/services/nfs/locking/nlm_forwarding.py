@@ -149,10 +149,11 @@ def rules(routing: LockRouting) -> list[Command]:
 
 def _forward_filter_rules(routing: LockRouting) -> list[Command]:
     """Forward lock traffic to the nodes, and no other new connections: `ip_forward` would let them pass."""
+    to_node = _match(_field("ip", "daddr"), {"set": sorted(routing.nodes.values())})
     return [
         _chain("forward", type="filter", hook="forward", prio=0),
         _rule("forward", _match(_CONNECTION_STATUS, "dnat", op="in"), {"accept": None}),
-        _rule("forward", _match(_CONNECTION_STATE, "new", op="in"), *_match_nodes(routing), {"drop": None}),
+        _rule("forward", _match(_CONNECTION_STATE, "new", op="in"), to_node, {"drop": None}),
     ]
 
 
@@ -183,13 +184,8 @@ def _lock_node_rules(routing: LockRouting, own: str) -> list[Command]:
             ),
         ]
     for pnn in forwarders:
-        table.append(
-            _rule(
-                "answers",
-                _match(_CONNECTION_MARK, _mark(pnn)),
-                _mangle({"meta": {"key": "mark"}}, _mark(pnn)),
-            )
-        )
+        mark_packet = _mangle({"meta": {"key": "mark"}}, _mark(pnn))
+        table.append(_rule("answers", _match(_CONNECTION_MARK, _mark(pnn)), mark_packet))
     return table
 
 
@@ -332,10 +328,6 @@ def _client_set(name: str) -> Command:
 
 def _add_source_to_set(clients: str) -> Command:
     return {"set": {"op": "update", "elem": _field("ip", "saddr"), "set": f"@{clients}"}}
-
-
-def _match_nodes(routing: LockRouting) -> tuple[Command]:
-    return (_match(_field("ip", "daddr"), {"set": sorted(routing.nodes.values())}),)
 
 
 def _match_destination(address: str, ports: Sequence[int]) -> tuple[Command, Command, Command]:

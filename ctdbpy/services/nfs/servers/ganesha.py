@@ -13,16 +13,8 @@ from typing import TYPE_CHECKING, Final
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService, opaque, uint
-from ctdbpy.services.nfs.servers.base import (
-    COMMAND_TIMEOUT_S,
-    DEFAULT_GRACE_S,
-    DEFAULT_LEASE_S,
-    LOCALHOST,
-    NLM_SM_NOTIFY,
-    NfsServer,
-    ServerProfile,
-    read_optional,
-)
+from ctdbpy.services.nfs.servers import base
+from ctdbpy.services.nfs.servers.base import LOCALHOST, NLM_SM_NOTIFY, NfsServer, ServerProfile
 from ctdbpy.services.nfs.servers.ganesha_configuration import (
     TAKEOVER_ADDRESS,
     GaneshaConfiguration,
@@ -67,30 +59,25 @@ class Ganesha(NfsServer):
         # would have the same epoch, and each would mistake the other's clients for its own.
         epoch = str(random.randrange(1, 1 << 31))
         command = ("ganesha.nfsd", "-f", str(self._config), "-L", log, "-p", str(pid_file), "-E", epoch)
-        self._daemon = Daemon(("nfs-ganesha", "ganesha"), command, "ganesha.nfsd", pid_file)
+        self.daemon = Daemon(("nfs-ganesha", "ganesha"), command, "ganesha.nfsd", pid_file)
         self._log = Path(log)
-
-    @property
-    def daemon(self) -> Daemon:
-        """Its program and unit."""
-        return self._daemon
 
     def start_nfs(self) -> None:
         self._log.parent.mkdir(parents=True, exist_ok=True)
-        service_control.start(self.event, self._daemon)
+        service_control.start(self.event, self.daemon)
 
     def stop_nfs(self) -> None:
-        service_control.stop(self.event, self._daemon)
+        service_control.stop(self.event, self.daemon)
 
     @property
     def grace_s(self) -> float:
         value = self.configuration().value("Grace_Period")
-        return float(value) if value.isdigit() else DEFAULT_GRACE_S
+        return float(value) if value.isdigit() else base.DEFAULT_GRACE_S
 
     @property
     def lease_s(self) -> float:
         value = self.configuration().value("Lease_Lifetime")
-        return float(value) if value.isdigit() else DEFAULT_LEASE_S
+        return float(value) if value.isdigit() else base.DEFAULT_LEASE_S
 
     def sentinels(self, role: str) -> list[Sentinel]:
         from ctdbpy.net.rpc.nfs3 import Nfs3Client
@@ -139,7 +126,7 @@ class Ganesha(NfsServer):
         this looks for the name of that function in the server's library.
         """
         with suppress(OSError):
-            maps = read_optional(Path(f"/proc/{service_control.main_process(self._daemon)}/maps"))
+            maps = base.read_optional(Path(f"/proc/{service_control.main_process(self.daemon)}/maps"))
             if library := re.search(r"/\S*libganesha_nfsd\S*", maps):
                 return b"fs_check_reclaim_complete" in Path(library[0]).read_bytes()
         return False
@@ -214,7 +201,7 @@ class Ganesha(NfsServer):
     def _major_version(self) -> int:
         """The first number of its release; 0 if it is unknown."""
         try:
-            result = commands.run([self._daemon.command[0], "-v"], timeout_s=COMMAND_TIMEOUT_S)
+            result = commands.run([self.daemon.command[0], "-v"], timeout_s=base.COMMAND_TIMEOUT_S)
         except ServiceError:
             return 0  # The start of the server reports the reason.
         found = re.search(r"Release = V(\d+)", result.output + result.stderr)
@@ -242,7 +229,7 @@ class Ganesha(NfsServer):
             raise ServiceError(f"cannot begin a grace period: NFS-Ganesha says '{' '.join(reply.split())}'")
 
     def check_grace(self) -> None:
-        if not service_control.is_running(self.event, self._daemon):
+        if not service_control.is_running(self.event, self.daemon):
             return  # The checks of its RPC services report that, and count the failures.
         argv = ["dbus-send", "--system", "--print-reply=literal", "--dest=org.freedesktop.DBus"]
         argv += ["/org/freedesktop/DBus", "org.freedesktop.DBus.NameHasOwner", f"string:{_BUS_NAME}"]
@@ -259,10 +246,10 @@ class Ganesha(NfsServer):
                 oncrpc.call(LOCALHOST, lock_manager, NLM_SM_NOTIFY, restarted, timeout_s=_RPC_TIMEOUT_S)
         except ServiceError:
             # A server that does not answer must not keep the locks.
-            service_control.stop(self.event, self._daemon)
+            service_control.stop(self.event, self.daemon)
 
     def incarnation(self) -> str:
-        pid = service_control.main_process(self._daemon)
+        pid = service_control.main_process(self.daemon)
         return "" if pid is None else service_control.identify(pid)
 
     def exports(self) -> list[Share]:

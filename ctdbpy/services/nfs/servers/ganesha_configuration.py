@@ -270,20 +270,10 @@ def _from_hexadecimal(text: str) -> str:
 def _clients(recovery_dir: Path) -> set[str]:
     found: set[str] = set()
     for top in _directories(recovery_dir):
-        if re.fullmatch(r"node-?\d+", top):
-            found |= {os.path.relpath(each, top) for each in _leaves(recovery_dir, top)}
-        else:
-            found |= _leaves(recovery_dir, top)
-    return found
-
-
-def _leaves(root: Path, top: str) -> set[str]:
-    """The directories below `top` that have no subdirectories."""
-    found = set()
-    for directory, directories, _files in os.walk(root / top):
-        if not directories:
-            found.add(os.path.relpath(directory, root))
-    return found - {top} if re.fullmatch(r"node-?\d+", top) else found
+        root = recovery_dir / top if re.fullmatch(r"node-?\d+", top) else recovery_dir
+        leaves = (path for path, subdirectories, _ in os.walk(recovery_dir / top) if not subdirectories)
+        found.update(os.path.relpath(leaf, root) for leaf in leaves)
+    return found - {"."}  # That is the directory of a server without clients.
 
 
 def _directories(directory: Path) -> list[str]:

@@ -12,12 +12,7 @@ from typing import Final
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.nfs.servers.base import (
-    COMMAND_TIMEOUT_S,
-    NfsServer,
-    ServerProfile,
-    read_optional,
-)
+from ctdbpy.services.nfs.servers.base import COMMAND_TIMEOUT_S, NfsServer, ServerProfile, read_optional
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon

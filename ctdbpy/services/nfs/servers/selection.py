@@ -6,9 +6,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.services.nfs.servers.base import (
-    NfsServer,
-)
+from ctdbpy.services.nfs.servers.base import NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.runtime.event import ScriptEvent

@@ -223,7 +223,7 @@ def _read(device: str, block_bytes: int, first: int, count: int) -> bytes:
     A child process does it, because a read may hang in the kernel forever and cannot be killed.
     """
     argv = ["dd", f"if={device}", f"bs={block_bytes}", f"skip={first}", f"count={count}", "status=none"]
-    if stat.S_ISBLK(_mode(device)):
+    if stat.S_ISBLK(_stat(device).st_mode):
         argv.append("iflag=direct,fullblock")
     reader = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
     try:
@@ -240,17 +240,16 @@ def _read(device: str, block_bytes: int, first: int, count: int) -> bytes:
     return data
 
 
-def _mode(device: str) -> int:
+def _stat(device: str) -> os.stat_result:
     try:
-        return os.stat(device).st_mode
+        return os.stat(device)
     except OSError as error:
         raise HostError(f"cannot read '{device}': {error.strerror}") from None
 
 
 def _sector_bytes(device: str) -> int:
     """Heartbeats have the size of the device's sectors."""
-    status = os.stat(device) if _mode(device) else None
-    assert status is not None
+    status = _stat(device)
     if not stat.S_ISBLK(status.st_mode):
         return _SECTOR_BYTES
     directory = Path(f"/sys/dev/block/{os.major(status.st_rdev)}:{os.minor(status.st_rdev)}").resolve()
