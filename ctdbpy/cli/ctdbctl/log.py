@@ -41,12 +41,18 @@ def show(session: Session, lines: int, follow: bool) -> int:
     argv = _reader_argv(location, lines, follow)
     sys.stdout.flush()
     try:
-        result = subprocess.run(argv, stdout=subprocess.PIPE if session.as_json else None, check=False)
+        reader = subprocess.Popen(argv, stdout=subprocess.PIPE if session.as_json else None)
     except OSError as error:
         raise ClientError(f"cannot read the log: '{argv[0]}': {error.strerror}") from error
-    if session.as_json:
-        session.show({"location": location, "lines": result.stdout.decode(errors="replace").splitlines()})
-    return result.returncode
+    session.is_compact = follow
+    with reader:
+        try:
+            if reader.stdout is not None:
+                for data in reader.stdout if follow else [reader.stdout.read()]:
+                    session.show({"location": location, "lines": data.decode(errors="replace").splitlines()})
+            return reader.wait()
+        finally:
+            reader.kill()
 
 
 def tail_log(count: int) -> list[str]:

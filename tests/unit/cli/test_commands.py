@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -40,8 +41,8 @@ def test_every_command_has_a_help_text() -> None:
 
 
 def test_every_command_that_answers_takes_json() -> None:
-    # These start another program, or print text for a shell to evaluate.
-    others = {("completion",), ("ip", "gateway")}
+    # This prints text for a shell to evaluate.
+    others = {("completion",)}
     without = {
         words
         for words, command in commands()
@@ -351,3 +352,30 @@ def test_a_label_in_place_of_an_interface_gets_a_note(run: Run) -> None:
     assert (
         "'lo:1' is a label, not an interface; lo is used" in run("ip", "add", "192.0.2.9/24", "lo:1").stderr
     )
+
+
+def test_ip_gateway_prints_json(run: Run, tmp_path: Path) -> None:
+    helper = tmp_path / "helper"
+    helper.write_text("#!/bin/sh\necho 0 192.0.2.1\nexit 2\n")
+    helper.chmod(0o755)
+    assert run("ip", "gateway", "leader", CTDB_NATGW_HELPER=str(helper)).stdout == "0 192.0.2.1\n"
+    result = run("ip", "gateway", "leader", "--json", CTDB_NATGW_HELPER=str(helper))
+    assert (result.returncode, json.loads(result.stdout)) == (2, {"lines": ["0 192.0.2.1"], "exit_code": 2})
+
+
+def test_a_followed_log_prints_each_line_as_json_at_once(run: Run, tmp_path: Path) -> None:
+    log = tmp_path / "daemon.log"
+    log.write_text("old\n")
+    (tmp_path / "ctdb.conf").write_text(f"[logging]\nlocation = file:{log}\n")
+    (tmp_path / "nodes").write_text("127.0.0.1\n")
+    environ = {"CTDB_BASE": str(tmp_path), "CTDB_TEST_MODE": "yes"}
+    argv = [sys.executable, "-m", "ctdbpy.cli", "log", "show", "--follow", "--json"]
+    with subprocess.Popen(argv, env=os.environ | environ, stdout=subprocess.PIPE, process_group=0) as process:
+        try:
+            assert json.loads(process.stdout.readline())["lines"] == ["old"]
+            with log.open("a") as file:
+                file.write("new\n")
+            assert json.loads(process.stdout.readline())["lines"] == ["new"]
+        finally:
+            os.killpg(process.pid, signal.SIGTERM)
+    assert json.loads(run("log", "show", "--json", **environ).stdout)["lines"] == ["old", "new"]

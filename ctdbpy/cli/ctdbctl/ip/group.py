@@ -86,9 +86,15 @@ def delete(session: Session, address: str, node: int | None) -> None:
 @ip.command("gateway")
 @click.argument("what", type=click.Choice(("leader", "list", "status")))
 @click.option("--lvs", is_flag=True, help="Ask about LVS, not about the NAT gateway.")
-def gateway(what: str, lvs: bool) -> int:
+@click.pass_obj
+def gateway(session: Session, what: str, lvs: bool) -> int:
     """Show which node is the NAT gateway of this node's group, or with --lvs the LVS director."""
-    return run_program("ctdb_lvs" if lvs else "ctdb_natgw", what)
+    capture = session.as_json or bool(session.only)
+    result = run_program("ctdb_lvs" if lvs else "ctdb_natgw", what, capture=capture)
+    if capture:
+        lines = result.stdout.decode(errors="replace").splitlines()
+        session.show({"lines": lines, "exit_code": result.returncode})
+    return result.returncode
 
 
 _PAIR = "[CLIENT:PORT ADDRESS:PORT]"

@@ -22,15 +22,15 @@ def program_path(program: str) -> str:
     return os.environ.get(_VARIABLES[program]) or f"{directory}/{program}"
 
 
-def run_program(program: str, *arguments: str) -> int:
-    """Run the program, and return its exit code. Raises ClientError."""
+def run_program(program: str, *arguments: str, capture: bool) -> subprocess.CompletedProcess[bytes]:
+    """Run the program. capture: return its output, and do not print it. Raises ClientError."""
     path = program_path(program)
     try:
-        code = subprocess.run([path, *arguments], check=False).returncode
+        result = subprocess.run([path, *arguments], stdout=subprocess.PIPE if capture else None, check=False)
     except OSError as error:
         raise ClientError(
             f"cannot run '{path}': {error.strerror}; is the package installed completely?"
         ) from error
-    if code < 0:
-        raise ClientError(f"cannot run '{path}': signal {-code} killed it")
-    return code
+    if result.returncode < 0:
+        raise ClientError(f"cannot run '{path}': signal {-result.returncode} killed it")
+    return result
