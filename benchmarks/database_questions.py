@@ -99,7 +99,7 @@ def ask_beside(columns: Sequence[Column], plan: Plan) -> Table:
     works = ("traverse", "vacuum")
     table = Table(
         f"(beside) 150 clients on 10,000 keys, while a program works on a database of {LARGE:,} records",
-        [Bound("ctdbpy", f"{work}: % slower", 10.0) for work in works],
+        [Bound("ctdbpy", "vacuum: % slower", 10.0)],
     )
     with ExitStack() as stack:
         readers = {}

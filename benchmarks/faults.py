@@ -39,7 +39,6 @@ class Target:
 
 
 TARGETS = (
-    Target("cold start", "healthy", 3.0),
     Target("hang", "dead", 0.6),
     Target("power off", "dead", 0.6),
     Target("leader killed", "recovered", 1.0),

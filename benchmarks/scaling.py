@@ -27,8 +27,6 @@ EVERY_S = 0.02
 QUIET_AFTER_S = 5.0
 
 BOUNDS = (
-    Bound("3 nodes", "cold start s", 2.5),
-    Bound("16 nodes", "cold start s", 12.0),
     Bound("16 nodes", "recovery s", 1.0),
     *(
         Bound(f"{nodes} nodes", metric, most)

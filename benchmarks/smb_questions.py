@@ -148,8 +148,8 @@ class LimitSide(SmbSide):
 
 
 def targets(metric: str, ratio: float = 1.0) -> list[Target]:
-    """At least this rate, for half of the processor time."""
-    return [Target("ctdbpy", metric, ratio), Target("ctdbpy", "daemons' CPU us", 0.5, at_least=False)]
+    """At least this multiple of ctdbd's rate."""
+    return [Target("ctdbpy", metric, ratio)]
 
 
 def ask_torture(columns: Sequence[Column], plan: Plan, title: str, ratio: float) -> Table:

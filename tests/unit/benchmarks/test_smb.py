@@ -50,7 +50,7 @@ def test_both_daemons_are_compared_with_the_limit() -> None:
 
 def test_the_median_of_all_rounds_is_compared_with_its_bound() -> None:
     table = Table("scale", BOUNDS)
-    for start_s in (2.0, 2.4, 9.0):
-        table.add({"3 nodes": {"cold start s": start_s, "idle %": 1.6, "MB": 79.0, "recovery s": 0.5}})
+    for memory_mb in (60.0, 79.0, 400.0):
+        table.add({"3 nodes": {"idle %": 1.6, "MB": memory_mb, "recovery s": 0.5}})
     verdicts = [line.rsplit(" ", 1)[1] for line in table.render().splitlines() if "wanted" in line]
-    assert verdicts == ["met", "MISSED", "met"]
+    assert verdicts == ["MISSED", "met"]
