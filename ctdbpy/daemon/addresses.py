@@ -182,12 +182,12 @@ class AddressHelper:
                 self._on_input(inputs.ConnectionsEnded(parse_connections(rest)))
             case "silenced":
                 self._on_input(inputs.AddressesSilenced(rest))
-            case "snapshot":
+            case "seen":
                 self._on_input(parse_snapshot(rest))
             case "duplicate":
                 address, _, hardware_address = rest.partition(" ")
                 self._on_input(inputs.DuplicateIpDetected(address, hardware_address))
-            case "log":
+            case "said":
                 log.warning("addresses: %s", rest)
             case _:
                 log.warning("the address helper sent an unknown line: %r", line)
@@ -260,7 +260,7 @@ class FakeAddresses:
 
 
 def parse_snapshot(text: str) -> inputs.InterfacesChanged:
-    """Decode the helper's line `snapshot`: the host's interfaces and addresses."""
+    """Decode the helper's line `seen`: the host's interfaces and addresses."""
     links: list[LinkState] = []
     addresses: list[HostAddress] = []
     for word in text.split():

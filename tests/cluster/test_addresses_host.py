@@ -98,9 +98,9 @@ class Holder(Talk):
 
     def see(self) -> InterfacesChanged:
         """The next state that it reports."""
-        while not (line := self.hear()).startswith("snapshot "):
+        while not (line := self.hear()).startswith("seen "):
             assert not line.startswith("done "), line
-        self.seen = parse_snapshot(line.removeprefix("snapshot "))
+        self.seen = parse_snapshot(line.removeprefix("seen "))
         return self.seen
 
     def do(self, verb: str, *words: str) -> str:
@@ -117,8 +117,8 @@ class Holder(Talk):
     def done(self, deed: int) -> str:
         """Wait until it has finished. Returns the error, "" if there was none."""
         while not (line := self.hear()).startswith("done "):
-            if line.startswith("snapshot "):
-                self.seen = parse_snapshot(line.removeprefix("snapshot "))
+            if line.startswith("seen "):
+                self.seen = parse_snapshot(line.removeprefix("seen "))
         _verb, number, *error = line.split(" ", 2)
         assert int(number) == deed
         return "".join(error)
@@ -405,13 +405,13 @@ def test_a_container_without_raw_sockets_has_addresses_and_one_warning(stage: St
     assert holder.do("put", IPV4, "24", "pub0") == ""
     stage.run("c0", f"ping -c1 -W1 {IPV4}")
     holder.say(f"announce {IPV4} pub0")
-    while not (line := holder.hear()).startswith("log "):
+    while not (line := holder.hear()).startswith("said "):
         pass
     assert "cannot announce public addresses" in line
     assert "CAP_NET_RAW" in line
     holder.say(f"announce {IPV4} pub0", f"tickle {IPV4} 445 10.78.0.101 40000", f"remove 9 {IPV4}")
     while (line := holder.hear()) != "done 9":
-        assert not line.startswith("log "), "one warning is enough"
+        assert not line.startswith("said "), "one warning is enough"
 
 
 def test_an_address_on_infiniband_is_announced() -> None:

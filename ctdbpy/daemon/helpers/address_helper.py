@@ -29,13 +29,13 @@ lease GRACE_US|-                                        none: hold addresses onl
 priority                                                none: take a real-time priority, lock memory
 
 Lines that this process sends by itself:
-snapshot NAME=UP… ADDRESS/PREFIX/NAME…   interfaces and addresses, at the start and soon after each change
+seen NAME=UP… ADDRESS/PREFIX/NAME…       interfaces and addresses, at the start and soon after each change
 ended [SERVER PORT CLIENT PORT]…         connections that were killed with their address, before its `done`
 duplicate ADDRESS MAC                    another host answers ARP for an address that is held here
 duplicate ADDRESS                        that conflict is resolved
 silenced                                 the lease has expired, and all addresses are silent
 silenced TEXT                            the silent addresses were removed, for this reason
-log TEXT                                 a warning for the daemon's log
+said TEXT                                a warning for the daemon's log
 """
 
 from __future__ import annotations
@@ -463,11 +463,11 @@ class AddressServer:
         text = " ".join(words)
         if text != self._last_report:
             self._last_report = text
-            self._send(f"snapshot {text}")
+            self._send(f"seen {text}")
 
     def _log(self, text: str) -> None:
         if text and len(self._unsent) < UNSENT_BYTES_MAX:
-            self._send(f"log {text}")
+            self._send(f"said {text}")
 
     def _send(self, line: str) -> None:
         self._unsent += os.fsencode(f"{line}\n")
@@ -503,7 +503,7 @@ def main() -> None:
         try:
             helper = AddressServer(connection)
         except HostError as error:
-            connection.sendall(os.fsencode(f"log {error}\n"))
+            connection.sendall(os.fsencode(f"said {error}\n"))
             os._exit(1)
         helper.serve()
         os._exit(0)

@@ -56,7 +56,13 @@ class Stand:
         self.control, theirs = socket.socketpair()
         with theirs:
             self.process = subprocess.Popen(
-                [sys.executable, "-P", "-m", "ctdbpy.daemon.helpers.guard", "0"],
+                [
+                    sys.executable,
+                    "-P",
+                    "-m",
+                    "ctdbpy.daemon.helpers.guard" if carries else "ctdbpy.guard",
+                    "0",
+                ],
                 stdin=theirs.fileno(),
                 stderr=subprocess.PIPE,
                 env={**os.environ, "PYTHONPATH": str(Path(ctdbpy.__file__).parent.parent)},
