@@ -62,5 +62,8 @@ def test_modules_are_named_for_what_they_hold() -> None:
     _offending(
         f"{path}: a name that says nothing"
         for path in tree.sources()
-        if path.parts[0] in {"ctdbpy", "tests"} and not _EMPTY_NAMES.isdisjoint(path.with_suffix("").parts)
+        if path.parts[0] in {"ctdbpy", "tests"}
+        and not _EMPTY_NAMES.isdisjoint(path.with_suffix("").parts)
+        # The daemon's helper processes are a subject, and CTDB calls them so.
+        and not ("/daemon/helpers/" in str(path) and path.stem not in _EMPTY_NAMES)
     )
