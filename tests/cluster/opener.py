@@ -26,7 +26,7 @@ _offsets = itertools.count()
 
 
 def _open(connection):
-    return connection.ask(smb.create("common", smb.READ_AND_WRITE, smb.OPEN_IF, leased=True))
+    return connection.call(smb.create("common", smb.READ_AND_WRITE, smb.OPEN_IF, leased=True))
 
 
 def _work(share, address):

@@ -167,14 +167,14 @@ def outcomes():
     with nas() as stack, client_of(stack, "n0") as holder, client_of(stack, "n1") as insider:
         shared, replayed, linux = (holder.open(name) for name in ("shared", "replayed", "linux"))
         holder.lock(shared)
-        holder.connection.ask(smb.lock(replayed.file_id, 0, 1, smb.LOCK_NOW, sequence=0x11))
+        holder.connection.call(smb.lock(replayed.file_id, 0, 1, smb.LOCK_NOW, sequence=0x11))
         inside = insider.open("shared")
         stack.lab.power_off("n0")
         reclaim(holder, [replayed])
         replay = smb.lock(replayed.file_id, 0, 1, smb.LOCK_NOW, sequence=0x11)
         return {
             "theft": _status(lambda: insider.lock(inside)),
-            "replay": _status(lambda: holder.connection.ask(replay, is_replay=True)),
+            "replay": _status(lambda: holder.connection.call(replay, is_replay=True)),
             "linux": _status(lambda: holder.reclaim(linux, {b"QFid": b""})),
         }
 
