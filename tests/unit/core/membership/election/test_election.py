@@ -283,7 +283,8 @@ def test_a_new_leader_sends_a_term_above_those_of_its_voters_before_it_announces
     sent = [each for each in leading_in_term(8).effects if isinstance(each, SendMessage)]
     first = next(at for at, each in enumerate(sent) if (each.srvid, each.data) == (SRVID_LEADER, U32.pack(0)))
     (*_, profiles) = (each for each in sent[:first] if each.srvid == SRVID_PROFILES)
-    assert Term.parse(Profiles.unpack(profiles.data).entries[0].get("term")).number == 8
+    term = Term.parse(Profiles.unpack(profiles.data).entries[0].get("term"))
+    assert term is not None and term.number == 8
 
 
 def test_a_leader_follows_one_of_a_later_term_and_tells_its_followers():
