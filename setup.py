@@ -12,6 +12,8 @@ from pathlib import Path
 from Cython.Build import cythonize
 from setuptools import Extension, setup
 
+GENERATED = Path("build/cython")
+
 # Two compilers at a time: that halves the wait, and leaves a small machine usable.
 PARALLEL = max(1, min(2, os.cpu_count() or 1))
 
@@ -45,8 +47,11 @@ def compiled() -> list[Extension]:
     found = extensions()
     if not found:
         return []
+    # Cython copies headers next to the generated code. The old copy of a header that has moved would hide it.
+    for copy in GENERATED.rglob("*.hpp"):
+        copy.unlink()
     modules: list[Extension] = cythonize(
-        found, build_dir="build/cython", nthreads=PARALLEL, compiler_directives=DIRECTIVES
+        found, build_dir=str(GENERATED), nthreads=PARALLEL, compiler_directives=DIRECTIVES
     )
     return modules
 
