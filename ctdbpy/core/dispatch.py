@@ -79,6 +79,8 @@ class HostPort(Protocol):
 
     def get_script_status(self, request_id: int, event: str) -> None: ...
 
+    def run_action(self, effect: effects.RunAction) -> None: ...
+
     def set_log_level(self, level: int) -> None: ...
 
     def update_guard(self, effect: effects.UpdateGuard) -> None: ...
@@ -169,6 +171,8 @@ def execute_effect(effect: effects.Effect, engine: EnginePort, host: HostPort) -
             host.inspect_configuration(effect)
         case effects.GetScriptStatus(request_id, event):
             host.get_script_status(request_id, event)
+        case effects.RunAction():
+            host.run_action(effect)
         case effects.SetLogLevel(level):
             host.set_log_level(level)
         case effects.UpdateGuard():

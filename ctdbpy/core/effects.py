@@ -343,6 +343,19 @@ class InspectConfiguration:
 
 
 @dataclass(frozen=True, slots=True)
+class RunAction:
+    """Run a node action. `inputs.ActionFinished` answers.
+
+    request: JSON, which may contain a password.
+    is_trusted: a client on this host asks, or a node over a secure link.
+    """
+
+    request_id: int
+    request: bytes = field(repr=False)
+    is_trusted: bool
+
+
+@dataclass(frozen=True, slots=True)
 class GetScriptStatus:
     """Get the script results of an event's last run. `inputs.ScriptStatusRead` answers."""
 
@@ -667,6 +680,7 @@ Effect = (
     | ReadHomeNodes
     | InspectConfiguration
     | GetScriptStatus
+    | RunAction
     | SetLogLevel
     | SendKeepalive
     | UpdateGuard

@@ -307,6 +307,15 @@ class ConfigurationInspected:
 
 
 @dataclass(frozen=True, slots=True)
+class ActionFinished:
+    """The result of `effects.RunAction` as JSON, or its error."""
+
+    request_id: int
+    result: bytes = b""
+    error: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class ScriptStatusRead:
     """How an event's scripts ended (`effects.GetScriptStatus`).
 
@@ -717,6 +726,7 @@ Input = (
     | HomeNodesRead
     | ConfigurationInspected
     | ScriptStatusRead
+    | ActionFinished
     | EngineFaultReported
     | PeerStateChanged
     | HeartbeatsBlocked

@@ -218,6 +218,8 @@ class Node:
                 components.addresses.on_file_read(event)
             case inputs.ConfigurationInspected():
                 components.configuration.on_inspected(event)
+            case inputs.ActionFinished():
+                components.events.on_action_finished(event)
             case inputs.ScriptStatusRead():
                 components.events.on_script_status(event)
             case inputs.EngineFaultReported():

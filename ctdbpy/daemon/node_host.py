@@ -21,6 +21,7 @@ from ctdbpy.core.effects import LogLevel
 from ctdbpy.daemon.addresses import AddressBackend
 from ctdbpy.daemon.cluster_lock import ClusterLocks
 from ctdbpy.daemon.databases.worker_pool import WorkerPool
+from ctdbpy.daemon.events.actions import ActionRunner
 from ctdbpy.daemon.events.event_socket import event_status
 from ctdbpy.daemon.events.runner import COMPONENT, EventOutcome, EventRequest, EventRun, EventRunner
 from ctdbpy.daemon.fencing.disk_heartbeat import DiskHeartbeat
@@ -63,6 +64,7 @@ class NodeHost:
     quorum_file: QuorumFile
     history: HistoryFile
     events: EventRunner
+    actions: ActionRunner
     notifier: Notifier
     files: ConfigurationFiles
     keys: KeyFile
@@ -271,6 +273,13 @@ class NodeHost:
             None if isinstance(last, int) else event_status(last, output_max=REPORTED_OUTPUT_BYTES_MAX).pack()
         )
         self.step(inputs.ScriptStatusRead(request_id, status))
+
+    def run_action(self, effect: effects.RunAction) -> None:
+        """Run a node action."""
+        self.spawn(f"action {effect.request_id}", self._run_action(effect))
+
+    async def _run_action(self, effect: effects.RunAction) -> None:
+        self.step(await self.actions.run(effect))
 
     async def _read_nodes(self, read_id: int, *, is_reload: bool) -> None:
         try:

@@ -41,6 +41,7 @@ from ctdbpy.daemon.databases.lock_waiters import LockWaiters
 from ctdbpy.daemon.databases.long_waits import LockWaitMonitor
 from ctdbpy.daemon.databases.records import FileLayout, LocalRecords
 from ctdbpy.daemon.databases.worker_pool import WorkerPool
+from ctdbpy.daemon.events.actions import ActionRunner
 from ctdbpy.daemon.events.event_socket import EventSocket
 from ctdbpy.daemon.events.runner import DEBUG_TIMEOUT_S, EventRunner, script_environment
 from ctdbpy.daemon.fencing.devices import FenceDevices
@@ -439,6 +440,7 @@ class _Daemon:
             quorum_file=quorum_file,
             history=history,
             events=events,
+            actions=ActionRunner(children, events.environ),
             notifier=notifier,
             files=ConfigurationFiles(
                 self.base,

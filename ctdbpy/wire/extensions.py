@@ -202,6 +202,11 @@ class ServedConnections(Fields):
 
 #: Longest text about a configuration in one packet, in bytes of UTF-8.
 CONFIGURATION_TEXT_MAX: Final = 1 << 22
+#: Limits of RUN_ACTION. The timeout is below the default ControlTimeout, which applies between nodes.
+ACTION_BYTES_MAX: Final = 4 << 20
+ACTION_TIMEOUT_S: Final = 50.0
+#: The status of RUN_ACTION if the action has failed. Nodes that do not know the control answer -1.
+ACTION_FAILED: Final = -2
 
 
 #: Name of a cluster file that was sent to a node, in messages that name a line of it.

@@ -204,6 +204,7 @@ class Control(IntEnum):
     DISMISS_KEPT_COPIES = OWN_CONTROLS + 68
     CHECK_HEALTH = OWN_CONTROLS + 96
     GET_FALLBACK_IPS = OWN_CONTROLS + 97
+    RUN_ACTION = OWN_CONTROLS + 98
 
     @property
     def is_own(self) -> bool:

@@ -12,7 +12,7 @@ from ctdbpy.core.quorum import parse_quorum_config
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.extensions import CONNECTIONS_NAMED_MAX
+from ctdbpy.wire.extensions import ACTION_BYTES_MAX, ACTION_FAILED, CONNECTIONS_NAMED_MAX
 from ctdbpy.wire.structures import (
     ConfigurationAction,
     ConfigurationRequest,
@@ -153,6 +153,14 @@ async def _get_scripts(components: Components, _request: ControlRequest, event: 
     return refuse(f"event {event!r} has never run here") if status is None else ControlReply(data=status)
 
 
+async def _run_action(components: Components, request: ControlRequest, _text: str) -> ControlReply:
+    data = bytes(request.control.data)
+    if len(data) > ACTION_BYTES_MAX:
+        return refuse(f"the request has more than {ACTION_BYTES_MAX} bytes", ACTION_FAILED)
+    finished = await components.events.run_action(data, is_trusted=_is_trusted(components, request))
+    return refuse(finished.error, ACTION_FAILED) if finished.error else ControlReply(data=finished.result)
+
+
 def _confirm_fenced(components: Components, request: ControlRequest, pnn: int) -> ControlReply:
     if components.state.peer(pnn) is None:
         return refuse(f"there is no node {pnn}")
@@ -253,6 +261,7 @@ HANDLERS: dict[Control, Handler] = {
     Control.RENEW_LINK: _renew_link,
     Control.GET_EVENTS: _get_events,
     Control.GET_SCRIPTS: _get_scripts,
+    Control.RUN_ACTION: _run_action,
     Control.GET_FENCES: _get_fences,
     Control.CHECK_FENCE: _check_fence,
     Control.GET_SILENCES: _get_silences,

@@ -10,8 +10,8 @@ import errno
 from dataclasses import dataclass
 from typing import Final
 
-from ctdbpy.core.effects import GetScriptStatus, LogLevel, RunEvent, StopEvent
-from ctdbpy.core.inputs import EventEnded, ScriptStatusRead
+from ctdbpy.core.effects import GetScriptStatus, LogLevel, RunAction, RunEvent, StopEvent
+from ctdbpy.core.inputs import ActionFinished, EventEnded, ScriptStatusRead
 from ctdbpy.core.procedures import PendingRequests, Promise
 from ctdbpy.core.state import State
 
@@ -79,6 +79,7 @@ class Events:
         self._last_id = 0
         self._running: dict[int, tuple[str, Promise[EventResult]]] = {}
         self._status_requests: PendingRequests[ScriptStatusRead] = PendingRequests()
+        self._actions: PendingRequests[ActionFinished] = PendingRequests()
 
     def run(self, name: str, *args: str) -> Promise[EventResult]:
         """Run an event with these arguments.
@@ -126,3 +127,13 @@ class Events:
     def on_script_status(self, result: ScriptStatusRead) -> None:
         """Handle the daemon's reply to `script_status`."""
         self._status_requests.resolve(result.request_id, result)
+
+    def run_action(self, request: bytes, *, is_trusted: bool) -> Promise[ActionFinished]:
+        """Run a node action. Unlike events, actions run concurrently, and in any state of the node."""
+        request_id, promise = self._actions.new()
+        self._state.emit(RunAction(request_id, request, is_trusted))
+        return promise
+
+    def on_action_finished(self, result: ActionFinished) -> None:
+        """Handle the daemon's reply to `run_action`."""
+        self._actions.resolve(result.request_id, result)

@@ -124,7 +124,7 @@ class EventRunner:
     ) -> None:
         self._directory = directory
         self._children = children
-        self._environ = environ
+        self.environ = environ
         self._debug_script = debug_script
         self._notify_script = notify_script
         self._log_script = log_script
@@ -213,7 +213,7 @@ class EventRunner:
     async def _notify(self, event: str, variables: Mapping[str, str]) -> None:
         try:
             async with self._notify_lock:
-                argv, environ = [str(self._notify_script), event], {**self._environ, **variables}
+                argv, environ = [str(self._notify_script), event], {**self.environ, **variables}
                 exit_ = await self._children.run(argv, timeout_s=NOTIFY_TIMEOUT_S, environ=environ)
         except HostError as error:
             self._log_error(str(error))
@@ -252,7 +252,7 @@ class EventRunner:
     async def _execute(self, component: _Component, run: EventRun) -> None:
         request = run.request
         options = self._options if request.component == COMPONENT else {}
-        scripts_run = ScriptsRun(self._children, self._environ, options)
+        scripts_run = ScriptsRun(self._children, self.environ, options)
         try:
             # In a thread, because the directory may be on a slow disk.
             scripts = await asyncio.to_thread(list_scripts, self._directory / request.component)
@@ -328,7 +328,7 @@ class EventRunner:
             log.error("%s; the script is left out of all events until its 'startup' succeeds", result)
 
     async def _run_single(self, script: Script, event: str, timeout_s: float) -> ScriptResult:
-        single = ScriptsRun(self._children, self._environ, self._options)
+        single = ScriptsRun(self._children, self.environ, self._options)
         await single.run([script], (event,), timeout_s=timeout_s)
         for child in single.hung:
             self._spawn(f"end hung event {event}", self._terminate_hung(event, child))
@@ -365,7 +365,7 @@ class EventRunner:
     async def run_and_log(self, label: str, argv: list[str], timeout_s: float) -> None:
         """Run a program with the scripts' environment and log its output."""
         try:
-            exit_ = await self._children.run(argv, timeout_s=timeout_s, environ=self._environ)
+            exit_ = await self._children.run(argv, timeout_s=timeout_s, environ=self.environ)
         except HostError as error:
             self._log_error(str(error))
             return

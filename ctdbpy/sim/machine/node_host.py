@@ -161,6 +161,10 @@ class SimNodeHost:
         """There are no scripts."""
         self._node.post(inputs.ScriptStatusRead(request_id, None))
 
+    def run_action(self, effect: effects.RunAction) -> None:
+        """There are no services."""
+        self._answer(inputs.ActionFinished(effect.request_id, error="a simulated node has no actions"))
+
     def export_keys(self, effect: effects.ExportKeys) -> None:
         """Simulated links are not encrypted, so no node gets keys by them."""
         self._node.post(inputs.KeysExported(effect.request_id, error="the link is not secure"))

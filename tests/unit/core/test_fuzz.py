@@ -49,7 +49,13 @@ DB_IDS = tuple(db_id_of(name) for name in NAMES)
 #: Answered only once recovery is over, or when a worker dies: these may have no reply.
 SLOW = {Control.DB_ATTACH, Control.DB_ATTACH_PERSISTENT, Control.DB_ATTACH_REPLICATED, Control.TRANS3_COMMIT}
 #: Answered when other processes of the host have answered, which are not here.
-ASKING = {Control.GET_SCRIPTS, Control.CHECK_FENCE, Control.CONFIGURE, Control.TRY_CONFIGURATION}
+ASKING = {
+    Control.RUN_ACTION,
+    Control.GET_SCRIPTS,
+    Control.CHECK_FENCE,
+    Control.CONFIGURE,
+    Control.TRY_CONFIGURATION,
+}
 #: Seconds for which a control may wait for news before it is answered.
 WAITS_S: dict[int, float] = {Control.GET_EVENTS: 10.0}
 #: GET_EVENTS for an event that never comes.

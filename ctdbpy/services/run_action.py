@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`python -m ctdbpy.services.run_action trusted|untrusted`: run one node action for the daemon.
+
+Stdin has `{"action": NAME, "arguments": {...}}`. The last line of stdout is the result as JSON or, with exit
+status 1, the error.
+"""
+
+from __future__ import annotations
+
+import importlib
+import inspect
+import json
+import os
+import subprocess
+import sys
+from typing import Any, Final
+
+from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.services.runtime.actions import REGISTRY
+from ctdbpy.services.runtime.event import ScriptEvent
+
+#: The first word of an action's name, and the module that defines such actions.
+SUBJECTS: Final = {
+    "space": "ctdbpy.services.storage.space",
+}
+
+_PRINT_OPTIONS: Final = """
+if [ -r "$CTDB_BASE/functions" ]; then . "$CTDB_BASE/functions"; load_script_options legacy "$1"; fi >&2
+exec env -0
+"""
+
+
+def main() -> int:
+    try:
+        print(json.dumps(_run(sys.stdin.buffer.read(), is_trusted=sys.argv[1:] == ["trusted"])))
+    except (CtdbpyError, OSError) as error:
+        print(" ".join(str(error).split()))
+        return 1
+    return 0
+
+
+def _run(request: bytes, *, is_trusted: bool) -> Any:
+    try:
+        fields = json.loads(request)
+        name, arguments = str(fields["action"]), dict(fields["arguments"])
+    except (ValueError, KeyError, TypeError, RecursionError):
+        raise ServiceError("cannot run an action: the request is malformed") from None
+    if module := SUBJECTS.get(name.partition(".")[0]):
+        importlib.import_module(module)
+    if (action := REGISTRY.get(name)) is None:
+        raise ServiceError(f"cannot run {name!r}: this node's release does not have it")
+    if action.needs_trust and not is_trusted:
+        raise ServiceError(f"cannot run {name!r} over a link without TLS; see 'ctdbctl cluster key --help'")
+    try:
+        inspect.signature(action.function).bind(None, **arguments)
+    except TypeError as error:
+        raise ServiceError(f"cannot run {name!r} with this node's release: {error}") from None
+    _load_options(action.script)
+    return action.function(ScriptEvent.from_environment(name, (), os.environ), **arguments)
+
+
+def _load_options(script: str) -> None:
+    """Add a script's options to the environment. Their files are shell scripts."""
+    result = subprocess.run(["/bin/sh", "-c", _PRINT_OPTIONS, "sh", script], capture_output=True)
+    if result.returncode:
+        raise ServiceError(f"cannot load the options of {script}: {result.stderr.decode(errors='replace')}")
+    for entry in result.stdout.split(b"\0")[:-1]:
+        variable, _, value = entry.partition(b"=")
+        os.environb[variable] = value
+
+
+if __name__ == "__main__":
+    sys.exit(main())
