@@ -19,6 +19,7 @@ from typing import Final
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.process.children import Child, ChildExit, Children
+from ctdbpy.wire.script_reports import TROUBLE_PREFIX
 
 SUFFIX: Final = ".script"
 #: The event protocol reports a whole directory in one packet, which may have 16 MiB.
@@ -26,9 +27,6 @@ SCRIPTS_MAX: Final = 200
 
 #: A reason quotes at most this many characters of a script's output.
 QUOTED_CHARACTERS_MAX: Final = 200
-
-#: If a successful `monitor` script prints a line with this prefix, `ctdbctl status` shows it as a warning.
-TROUBLE_PREFIX: Final = "TROUBLE: "
 
 #: Used instead of a script's name, it stands for all scripts.
 EVERY_SCRIPT: Final = "all"

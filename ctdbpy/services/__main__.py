@@ -18,6 +18,7 @@ from typing import Final
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.runtime import checks
 from ctdbpy.services.runtime.event import SERVICES, ScriptEvent
+from ctdbpy.wire.script_reports import CLIENTS_CANNOT_WORK, TROUBLE_PREFIX
 
 #: The `monitor` of these services is a health check. The others also configure the node there, so any error
 #: fails the event.
@@ -51,9 +52,9 @@ def main(argv: Sequence[str] | None = None) -> int:
         failure = ServiceError(f"cannot handle event '{event}' for '{name}': {error}")
     for line in (*script_event.output, *script_event.warnings):
         print(line)
-    for warning in dict.fromkeys(script_event.status_warnings):
-        # The prefix repeats TROUBLE in host/scripts.py. Importing it would load asyncio in every event.
-        print(f"TROUBLE: {' '.join(warning.split())}")
+    errors = [CLIENTS_CANNOT_WORK + error for error in script_event.status_errors]
+    for warning in dict.fromkeys((*errors, *script_event.status_warnings)):
+        print(f"{TROUBLE_PREFIX}{' '.join(warning.split())}")
     if failure:
         print(failure)
     return 1 if failure else 0

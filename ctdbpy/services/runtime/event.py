@@ -44,6 +44,8 @@ class ScriptEvent:
     state: the services' own directory. `00.ctdb` empties it when the daemon starts, except `lasting`.
     warnings: lines for the log that do not make the event fail.
     status_warnings: like `warnings`, but `ctdbctl status` also shows those of a `monitor` event.
+    status_errors: like `status_warnings`, for faults that keep clients from working. The verdict is ERROR,
+    but the node stays healthy and keeps its addresses.
     output: lines for callers other than the daemon, such as the `ctdb` tool.
     print_now: prints a line at once, because the event may be killed before it finishes.
     """
@@ -55,6 +57,7 @@ class ScriptEvent:
     environ: Mapping[str, str] = field(repr=False)
     warnings: list[str] = field(default_factory=list)
     status_warnings: list[str] = field(default_factory=list)
+    status_errors: list[str] = field(default_factory=list)
     output: list[str] = field(default_factory=list)
     print_now: Callable[[str], None] = field(default=lambda _line: None, repr=False)
 
