@@ -7,6 +7,8 @@
     ├── StoreError         a TDB file that cannot be opened, read or written
     ├── HostError          the machine refused: socket, process, address, privilege
     ├── ClientError        the daemon refused a request, or cannot be reached
+    │   ├── InvalidArgument  an argument is wrong, whatever the state of the cluster
+    │   └── NotFound       the node, address or other object that a request names does not exist
     ├── ServiceError       a service is unhealthy, or an event script cannot do what an event asks
     │   └── CheckError     the script's own options, files or tools are at fault, not the service
     └── LabError           the cluster of namespaces could not be built or driven
@@ -46,6 +48,14 @@ class HostError(CtdbpyError):
 
 class ClientError(CtdbpyError):
     """A daemon refused a request or cannot be reached."""
+
+
+class InvalidArgument(ClientError):
+    """An argument is wrong, whatever the state of the cluster."""
+
+
+class NotFound(ClientError):
+    """The node, address or other object that a request names does not exist."""
 
 
 class ServiceError(CtdbpyError):

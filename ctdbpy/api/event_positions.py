@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import InvalidArgument
 
 Position = Mapping[int, int]
 
@@ -25,5 +25,5 @@ def parse_position(text: str) -> Position:
     """Parse a position; "" is before all events. Raises ClientError."""
     parts = [_PART.fullmatch(part) for part in text.split(".")] if text else []
     if None in parts:
-        raise ClientError(f"cannot go on after '{text[:100]}': it is not the position of an event")
+        raise InvalidArgument(f"cannot go on after '{text[:100]}': it is not the position of an event")
     return {int(part[1]): int(part[2]) for part in parts if part is not None}

@@ -10,7 +10,7 @@ from typing import Final
 
 from ctdbpy.client.connection import Connection, Refused
 from ctdbpy.client.nodes import Cluster, active, connected
-from ctdbpy.errors import ClientError, ProtocolError
+from ctdbpy.errors import ClientError, InvalidArgument, ProtocolError
 from ctdbpy.wire import srvids
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
@@ -26,7 +26,7 @@ def parse_address(text: str) -> SockAddr:
     try:
         return SockAddr.of(str(ipaddress.ip_address(text)))
     except (ValueError, ProtocolError):
-        raise ClientError(f"cannot use '{text}': it is not an address") from None
+        raise InvalidArgument(f"cannot use '{text}': it is not an address") from None
 
 
 def parse_endpoint(text: str) -> SockAddr:
@@ -35,7 +35,7 @@ def parse_endpoint(text: str) -> SockAddr:
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
     if not port.isdecimal() or int(port) > 65535:
-        raise ClientError(f"cannot use '{text}': it is not an address and a port")
+        raise InvalidArgument(f"cannot use '{text}': it is not an address and a port")
     return replace(parse_address(host), port=int(port))
 
 
@@ -44,7 +44,9 @@ def parse_network(text: str) -> tuple[SockAddr, int]:
     host, slash, bits = text.partition("/")
     address = parse_address(host)
     if not slash or not bits.isdecimal() or int(bits) > (128 if address.is_ipv6 else 32):
-        raise ClientError(f"cannot use '{text}': write an address and its prefix length, as in 192.0.2.1/24")
+        raise InvalidArgument(
+            f"cannot use '{text}': write an address and its prefix length, as in 192.0.2.1/24"
+        )
     return address, int(bits)
 
 

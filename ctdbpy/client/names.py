@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from ctdbpy.client.connection import Connection
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, NotFound
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import NodeMap, Profiles
@@ -43,7 +43,7 @@ def no_such_node(asked: object, present: Iterable[int], names: Mapping[int, str]
     """The error for a node that does not exist. Its text lists the existing nodes."""
     known = [f"{pnn} ({names[pnn]})" if names.get(pnn) else str(pnn) for pnn in sorted(present)]
     plural = "" if len(known) == 1 else "s"
-    return ClientError(f"there is no node {asked}; this cluster has node{plural} {', '.join(known)}")
+    return NotFound(f"there is no node {asked}; this cluster has node{plural} {', '.join(known)}")
 
 
 def format_pnns(pnns: Iterable[int]) -> str:

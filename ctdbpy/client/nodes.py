@@ -43,11 +43,18 @@ class Cluster:
     """Requests that concern more than one node, over one connection.
 
     `limit_s` limits each wait for a change in the cluster, such as the end of a recovery.
+    `requester` is the name of the API's caller, and "" for a local program.
     """
 
     def __init__(
-        self, connection: Connection, *, limit_s: float = 120.0, progress: Progress = silent
+        self,
+        connection: Connection,
+        *,
+        limit_s: float = 120.0,
+        progress: Progress = silent,
+        requester: str = "",
     ) -> None:
+        self.requester = requester
         self.connection = connection
         self.limit_s = limit_s
         self.progress = progress

@@ -159,6 +159,8 @@ class Client:
     pid: int
     uid: int
     program: str = ""
+    #: On whose behalf it acts, such as a caller of the API.
+    requester: str = ""
     #: By srvid: messages that all nodes get when this client disconnects (docs/reference 7.18).
     notifications: dict[int, bytes] = field(default_factory=dict)
     connections: list[Connection] = field(default_factory=list)

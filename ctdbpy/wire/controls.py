@@ -323,6 +323,7 @@ _SPECS: Final = (
     _live(Control.CHECK_HEALTH, Nothing, U32, "ours; runs the event `monitor` now; answers late"),
     _live(Control.GET_FALLBACK_IPS, Nothing, PublicIpList, "ours; what it serves if no other node can"),
     _live(Control.RUN_ACTION, Text, Text, "ours; JSON; answers late"),
+    _live(Control.SET_REQUESTER, Text, Nothing, "ours"),
     _obsolete(Control.GET_NODEMAPv4),
     _obsolete(Control.SET_DMASTER),
     _obsolete(Control.PULL_DB),

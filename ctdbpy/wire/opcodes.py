@@ -205,6 +205,7 @@ class Control(IntEnum):
     CHECK_HEALTH = OWN_CONTROLS + 96
     GET_FALLBACK_IPS = OWN_CONTROLS + 97
     RUN_ACTION = OWN_CONTROLS + 98
+    SET_REQUESTER = OWN_CONTROLS + 112
 
     @property
     def is_own(self) -> bool:

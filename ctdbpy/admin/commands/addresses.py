@@ -12,7 +12,7 @@ from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, resolve_node
 from ctdbpy.client import addresses
 from ctdbpy.client.connection import Refused
 from ctdbpy.client.nodes import Cluster, active
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import AddrInfo, Connection, IfaceList, PublicIpInfo, SockAddr, TickleList
@@ -144,7 +144,7 @@ def info(cluster: Cluster, *, address: str, node: int | None = None) -> AddressI
     try:
         reply: PublicIpInfo = cluster.connection.ask(Control.GET_PUBLIC_IP_INFO, ip, destnode=pnn)
     except Refused:
-        raise ClientError(f"cannot find {address}: node {pnn} does not know it") from None
+        raise NotFound(f"cannot find {address}: node {pnn} does not know it") from None
     interfaces = (
         AddressInterface(
             each.name, "up" if each.link_state else "down", each.references, index == reply.active_idx
@@ -191,9 +191,7 @@ def move(cluster: Cluster, *, address: str, node: int) -> Done:
     pnn = resolve_node(cluster.connection, node)
     ip = addresses.parse_address(address)
     if all(each.address != ip for each in addresses.addresses_of(cluster.connection, pnn)):
-        raise ClientError(
-            f"cannot move {ip} to node {pnn}: it is not among the public addresses of that node"
-        )
+        raise NotFound(f"cannot move {ip} to node {pnn}: it is not among the public addresses of that node")
     try:
         addresses.keep_trying(
             cluster.connection,
@@ -232,7 +230,7 @@ def delete(cluster: Cluster, *, address: str, node: int | None = None, wait: boo
     ip = addresses.parse_address(address)
     pnn = resolve_node(cluster.connection, node)
     if not addresses.delete(cluster.connection, pnn, ip):
-        raise ClientError(f"cannot delete {ip}: node {pnn} does not know it")
+        raise NotFound(f"cannot delete {ip}: node {pnn} does not know it")
     if wait:
         cluster.take_over()
     return Done(f"{ip} is deleted from node {pnn}", pnn)
@@ -260,7 +258,7 @@ def distribute(cluster: Cluster) -> Done:
 def link_state(cluster: Cluster, *, interface: str, state: str, node: int | None = None) -> Done:
     """Mark an interface as `up` or `down`, until an event script reports its state."""
     if state not in ("up", "down"):
-        raise ClientError(f"cannot mark interface '{interface}' as '{state}': there are up and down")
+        raise InvalidArgument(f"cannot mark interface '{interface}' as '{state}': there are up and down")
     pnn = resolve_node(cluster.connection, node)
     reply: IfaceList = cluster.connection.ask(Control.GET_IFACES, destnode=pnn)
     for each in reply.ifaces:
@@ -269,7 +267,7 @@ def link_state(cluster: Cluster, *, interface: str, state: str, node: int | None
             cluster.connection.ask(Control.SET_IFACE_LINK_STATE, updated, destnode=pnn)
             return Done(f"interface {interface} of node {pnn} counts as {state}", pnn)
     known = ", ".join(each.name for each in reply.ifaces) or "none"
-    raise ClientError(f"cannot find interface '{interface}' on node {pnn}: there are {known}")
+    raise NotFound(f"cannot find interface '{interface}' on node {pnn}: there are {known}")
 
 
 @command("Addresses", Role.ADMINISTER)
@@ -307,7 +305,7 @@ def _update_tickle_list(
     for each in entries:
         client, address = addresses.parse_address(each.client), addresses.parse_address(each.address)
         if address not in public:
-            raise ClientError(f"cannot use {address.host}: it is not a public address of node {pnn}")
+            raise NotFound(f"cannot use {address.host}: it is not a public address of node {pnn}")
         pairs.append(Connection(replace(client, port=each.client_port), replace(address, port=each.port)))
     for pair in pairs:
         cluster.connection.ask(opcode, pair, destnode=pnn)

@@ -21,7 +21,7 @@ from ctdbpy.config.facts import parse_facts
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS, parse_log_level
 from ctdbpy.config.parsing.quantities import format_quantity, parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import GIVEN_FILE
 from ctdbpy.wire.structures import (
@@ -251,15 +251,17 @@ def set_tunable(cluster: Cluster, *, tunable: str, value: str, node: int | None 
     try:
         parsed = parse_quantity(value, unit)
     except InvalidValue as error:
-        raise ClientError(f"cannot set '{name}' to '{value}': {error}") from None
+        raise InvalidArgument(f"cannot set '{name}' to '{value}': {error}") from None
     if parsed > _TUNABLE_MAX:
-        raise ClientError(f"cannot set '{name}' to '{value}': the most is {_TUNABLE_MAX}")
+        raise InvalidArgument(f"cannot set '{name}' to '{value}': the most is {_TUNABLE_MAX}")
     reply = connection.control(Control.SET_TUNABLE, TunableValue(name, parsed), destnode=pnn)
     if reply.status == _STATUS_OBSOLETE:
-        raise ClientError(f"cannot set '{name}': it is obsolete and has no effect")
+        raise InvalidArgument(f"cannot set '{name}': it is obsolete and has no effect")
     if reply.status != 0:
         reason = reply.error or f"status {reply.status}"
-        raise ClientError(f"cannot set '{name}' to {parsed}: {reason.removeprefix(f'cannot set {name!r}: ')}")
+        raise InvalidArgument(
+            f"cannot set '{name}' to {parsed}: {reason.removeprefix(f'cannot set {name!r}: ')}"
+        )
     text = f"{name} is {format_quantity(parsed, unit)} on node {pnn}"
     spec = find_tunable(name)
     if spec is not None and spec.is_idle:
@@ -287,7 +289,7 @@ def resolve_tunable(connection: Connection, name: str, node: int) -> str:
             return each
     similar = [each for each in names if name.lower() in each.lower()]
     hint = f"; there are {', '.join(similar[:5])}" if similar else "; see `ctdbctl tunable list`"
-    raise ClientError(f"there is no tunable '{name}'{hint}")
+    raise NotFound(f"there is no tunable '{name}'{hint}")
 
 
 # -- the log ------------------------------------------------------------------------------------------
@@ -308,6 +310,6 @@ def set_log_level(cluster: Cluster, *, level: str, node: int | None = None) -> D
     pnn = resolve_node(cluster.connection, node)
     parsed = parse_log_level(level)
     if parsed is None:
-        raise ClientError(f"cannot set log level '{level}': there are {', '.join(LOG_LEVELS)}")
+        raise InvalidArgument(f"cannot set log level '{level}': there are {', '.join(LOG_LEVELS)}")
     cluster.connection.ask(Control.SET_DEBUG, parsed, destnode=pnn)
     return Done(f"node {pnn} logs {level.upper()}", pnn)

@@ -22,7 +22,7 @@ from ctdbpy.client.databases import Database
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.records import locked, push_record
 from ctdbpy.client.transactions import Transaction
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag, NodeFlag, RecordFlag, RecoveryMode, flag_names
 from ctdbpy.wire.controls import Control
@@ -343,7 +343,9 @@ def _exclusive_tdb_access() -> Iterator[None]:
 def attach(cluster: Cluster, *, database: str, kind: str = "volatile") -> Stored:
     """Attach a database on every node, creating it if it does not exist."""
     if kind not in KINDS:
-        raise ClientError(f"cannot attach '{database}': there is no kind '{kind}', only {', '.join(KINDS)}")
+        raise InvalidArgument(
+            f"cannot attach '{database}': there is no kind '{kind}', only {', '.join(KINDS)}"
+        )
     databases.attach(cluster.connection, database, KINDS[kind])
     return Stored(f"{database} is attached")
 
@@ -369,7 +371,7 @@ def mode(cluster: Cluster, *, database: str, mode: str, node: int | None = None)
         mode: `readonly` or `sticky`.
     """
     if mode not in _MODES:
-        raise ClientError(f"cannot set mode '{mode}': there are {', '.join(_MODES)}")
+        raise InvalidArgument(f"cannot set mode '{mode}': there are {', '.join(_MODES)}")
     db = databases.find_database(cluster.connection, database)
     if not db.is_volatile:
         raise ClientError(f"cannot make '{db.name}' {mode}: it is {db.kind}; only volatile ones can be")

@@ -17,7 +17,7 @@ from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import profiles_of
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, NotFound
 from ctdbpy.wire.constants import CONTROL_TIMED_OUT, UNKNOWN_PNN
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime
@@ -96,7 +96,7 @@ def test(cluster: Cluster, *, node: int) -> FenceReport:
     """Query the fence devices of a node now, from every other node. No node is fenced."""
     connection = cluster.connection
     if node not in [each.pnn for each in nodes_of(connection)]:
-        raise ClientError(f"cannot test the fence devices of node {node}: there is no such node")
+        raise NotFound(f"cannot test the fence devices of node {node}: there is no such node")
     testers = [each for each in connected(cluster.nodes()) if each != node]
     if not testers:
         raise ClientError(f"cannot test the fence devices of node {node}: no other node is connected")

@@ -18,7 +18,7 @@ from ctdbpy.client.addresses import all_addresses
 from ctdbpy.client.connection import Connection, NoDaemon, Refused, TimeUp
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.wire.constants import Capability, NodeFlag, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import BanState, Uptime
@@ -128,7 +128,7 @@ def roles(cluster: Cluster, *, node: int | None = None) -> Roles:
 def set_role(cluster: Cluster, *, role: str, allowed: bool, node: int | None = None) -> Done:
     """Allow a node to be `leader` or `lmaster`, or forbid it, until its daemon restarts."""
     if role not in _ROLES:
-        raise ClientError(f"cannot set role '{role}': there are {' and '.join(_ROLES)}")
+        raise InvalidArgument(f"cannot set role '{role}': there are {' and '.join(_ROLES)}")
     target_pnn = resolve_node(cluster.connection, node)
     cluster.connection.ask(_ROLES[role], int(allowed), destnode=target_pnn)
     return Done(f"node {target_pnn} may {'' if allowed else 'not '}be {role}", target_pnn)
@@ -208,7 +208,7 @@ def continue_(cluster: Cluster, *, node: int | None = None, wait: bool = True) -
 def ban(cluster: Cluster, *, seconds: int, node: int | None = None, wait: bool = True) -> Done:
     """Keep a node out of the cluster for some time."""
     if seconds < 1:
-        raise ClientError(f"cannot ban a node for {seconds} s: the least is 1 s")
+        raise InvalidArgument(f"cannot ban a node for {seconds} s: the least is 1 s")
     texts = {"text": "is banned", "already": "is banned already"}
     return _change_flag(cluster, node, NodeFlag.BANNED, _ban_sender(seconds), to=True, wait=wait, **texts)
 

@@ -19,7 +19,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_sites
 from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.client.quorum import profiles_of
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, NotFound
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode, flag_names
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.structures import (
@@ -328,7 +328,7 @@ def why_address(cluster: Cluster, *, address: str) -> AddressReason:
     if address not in ips:
         names = ", ".join(sorted(ips)[:NAMES_MAX]) or "none"
         more = f" and {len(ips) - NAMES_MAX} more" if len(ips) > NAMES_MAX else ""
-        raise ClientError(f"cannot ask about {address}: it is no public address; there are {names}{more}")
+        raise NotFound(f"cannot ask about {address}: it is no public address; there are {names}{more}")
     answer = _address_reason(connection, ips[address])
     if answer.node is None:
         view = collect(connection)

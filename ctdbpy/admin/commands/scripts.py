@@ -16,7 +16,7 @@ from ctdbpy.client import event_socket
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.paths import Paths
 from ctdbpy.core.events.events import EVENTS
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.wire.events import EventStatus, RunRequest, ScriptStatus, StatusRequest
 
 COMPONENT: Final = "legacy"
@@ -108,7 +108,7 @@ def run(
         limit_s: The timeout; 0 disables it.
     """
     if not 0 <= limit_s <= _TIMEOUT_MAX_S:
-        raise ClientError(
+        raise InvalidArgument(
             f"cannot run scripts for {limit_s} s: give 0 for no limit, or up to {_TIMEOUT_MAX_S}"
         )
     socket = event_paths().event_socket
@@ -135,7 +135,7 @@ def run(
 def require_event(name: str) -> None:
     """Raise ClientError if there is no such event."""
     if name not in EVENTS:
-        raise ClientError(f"there is no event '{name}'; there are {', '.join(EVENTS)}")
+        raise NotFound(f"there is no event '{name}'; there are {', '.join(EVENTS)}")
 
 
 def event_paths() -> Paths:

@@ -13,16 +13,18 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from google.protobuf.message import Message
 
 from ctdbpy.admin.commands.answers import Answer
-from ctdbpy.admin.commands.definition import Command, parameters_of
+from ctdbpy.admin.commands.definition import REQUIRED, Command, parameters_of
 from ctdbpy.admin.commands.table import COMMANDS, method_name
 from ctdbpy.admin.remote.schema import SCHEMA
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.wire.text import valid_utf8
 
 A = TypeVar("A", bound=Answer)
 
 PACKAGE: Final = "ctdbpy.api.v1"
 REQUEST_ID: Final = "request_id"
+#: Released clients omit `node` from these requests if it is 0.
+_IMPLICIT_NODE_ZERO: Final = ("AddressesMoveRequest", "FencesTestRequest", "NodesConfirmOffRequest")
 
 
 def _load() -> descriptor_pool.DescriptorPool:
@@ -85,6 +87,8 @@ def encode_request(command: Command, facts: Mapping[str, object], request_id: st
         _fill(message, facts)
     except ValueError as error:
         raise ClientError(f"cannot send this to the API: {error}") from None
+    if lacks_node(command, message):
+        raise InvalidArgument("cannot send this to the API: 'node' is missing")
     if request_id:
         setattr(message, REQUEST_ID, request_id)
     return message
@@ -141,11 +145,26 @@ def _fill(message: Message, values: Mapping[str, object]) -> None:
 
 def decode_arguments(command: Command, request: Message) -> dict[str, Any]:
     """Extract the arguments that are set in a request. The others keep their defaults."""
-    return {
+    arguments = {
         name: _decode_value(kind, getattr(request, name))
         for name, kind in _field_types(command).items()
         if _is_set(request, name)
     }
+    if lacks_node(command, request):
+        if request.DESCRIPTOR.name not in _IMPLICIT_NODE_ZERO:
+            raise InvalidArgument("cannot use the request: 'node' is missing")
+        arguments["node"] = 0
+    return arguments
+
+
+def lacks_node(command: Command, request: Message) -> bool:
+    """True if the command has no default for `node`, and the request does not set it."""
+    return _needs_node(command) and not _is_set(request, "node")
+
+
+@cache
+def _needs_node(command: Command) -> bool:
+    return any(each.name == "node" and each.default is REQUIRED for each in parameters_of(command))
 
 
 def decode_answer(kind: type[A], message: Message) -> A:

@@ -16,7 +16,7 @@ from ctdbpy.api.event_stream import EventsLost
 from ctdbpy.api.idempotency import OutcomeUnknown, RequestIdReused
 from ctdbpy.client.connection import NoDaemon, Refused, TimeUp
 from ctdbpy.client.databases import Unknown
-from ctdbpy.errors import ClientError, CtdbpyError
+from ctdbpy.errors import ClientError, CtdbpyError, InvalidArgument, NotFound
 from ctdbpy.wire.text import valid_utf8
 
 Code = grpc.StatusCode
@@ -44,6 +44,9 @@ _ERROR_TABLE: Final[tuple[tuple[type[Exception], grpc.StatusCode, str, str], ...
     (NoDaemon, Code.UNAVAILABLE, "no_daemon", "start ctdbpyd on this node, or ask another one"),
     (TimeUp, Code.DEADLINE_EXCEEDED, "time_up", "see 'ctdbctl why', and ask again"),
     (Unknown, Code.NOT_FOUND, "not_found", "see 'ctdbctl db list'"),
+    # Released clients expect the problem code "cannot" for these two.
+    (NotFound, Code.NOT_FOUND, "cannot", "check the name or number"),
+    (InvalidArgument, Code.INVALID_ARGUMENT, "cannot", "see the comments in ctdbpy/api/v1"),
     (Refused, Code.FAILED_PRECONDITION, "refused", "see 'ctdbctl why' and the log of the node"),
     (ValueError, Code.INVALID_ARGUMENT, "wrong_request", "see the comments in ctdbpy/api/v1"),
     (CtdbpyError, Code.FAILED_PRECONDITION, "cannot", "see 'ctdbctl why'"),

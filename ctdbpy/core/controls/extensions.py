@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from ctdbpy.core.components import Components
-from ctdbpy.core.controls.handlers import Handler
+from ctdbpy.core.controls.handlers import Handler, local_clients_only
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.inputs import PublicAddressEntry
 from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
@@ -24,6 +24,7 @@ from ctdbpy.wire.structures import (
     ServedConnections,
     SockAddr,
     TrialRequest,
+    reason_text,
 )
 
 #: GET_CONNECTIONS is answered after this time, even if the number of connections has not changed.
@@ -55,6 +56,12 @@ def _get_reasons(components: Components, _request: ControlRequest, pnn: int) -> 
     if pnn != UNKNOWN_PNN and components.state.peer(pnn) is None:
         return refuse(f"there is no node {pnn}")
     return ControlReply(data=components.flag_reasons.report(pnn).pack())
+
+
+def _set_requester(_components: Components, request: ControlRequest, text: str) -> ControlReply:
+    assert request.client is not None
+    request.client.requester = reason_text(text)
+    return OK
 
 
 def _get_placements(components: Components, _request: ControlRequest, address: SockAddr) -> ControlReply:
@@ -244,6 +251,7 @@ async def _renew_link(components: Components, _request: ControlRequest, pnn: int
 HANDLERS: dict[Control, Handler] = {
     Control.GET_DB_GENERATIONS: _get_db_generations,
     Control.GET_REASONS: _get_reasons,
+    Control.SET_REQUESTER: local_clients_only(_set_requester),
     Control.GET_PLACEMENTS: _get_placements,
     Control.GET_CONNECTIONS: _get_connections,
     Control.GET_LEADER: _get_leader,

@@ -280,7 +280,7 @@ def _is_suspended(status: tuple[Reason, ...]) -> bool:
 
 def _describe_client(client: Client) -> str:
     more = f", {client.program}" if client.program else ""
-    return f"process {client.pid} (uid {client.uid}{more})"
+    return client.requester or f"process {client.pid} (uid {client.uid}{more})"
 
 
 def _sanitize(reason: Reason) -> Reason:

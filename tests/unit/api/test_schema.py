@@ -8,6 +8,7 @@ import inspect
 import re
 import runpy
 import shutil
+import subprocess
 from dataclasses import fields
 from pathlib import Path
 from types import SimpleNamespace
@@ -108,6 +109,10 @@ def test_the_released_api_is_a_subset_of_this_one():
     digits = Path(__file__).with_name("released_schema.txt").read_text().partition("\n")[2]
     released = descriptor_pb2.FileDescriptorSet.FromString(gzip.decompress(bytes.fromhex(digits))).file
     assert len(released) == 13
+    # These have gained presence, which keeps their encoding. test_guards.py calls them as old clients do.
+    for message in (each for old in released for each in old.message_type):
+        if message.name in ("AddressesMoveRequest", "FencesTestRequest", "NodesConfirmOffRequest"):
+            next(field for field in message.field if field.name == "node").proto3_optional = True
     for old in released:
         new = descriptor_pb2.FileDescriptorProto.FromString(POOL.FindFileByName(old.name).serialized_pb)
         assert new.package == old.package
@@ -143,3 +148,10 @@ def test_a_new_parameter_before_an_old_one_gets_a_new_number(generator):
 def test_an_incompatible_change_is_refused(generator, locked_fields, error):
     with pytest.raises(SystemExit, match=error):
         proto_of_ban(generator, locked_fields)
+
+
+def test_the_protos_generate_for_go(tmp_path):
+    protos = [path.relative_to(tree.ROOT) for path in V1.glob("*.proto")]
+    subprocess.run(["protoc", f"--go_out={tmp_path}", *protos], cwd=tree.ROOT, check=True)
+    for path in protos:
+        assert "package ctdbpyv1" in (tmp_path / path.with_suffix(".pb.go")).read_text()

@@ -125,6 +125,7 @@ def test_our_own_numbers_are_far_from_upstreams() -> None:
         "CHECK_HEALTH": 0x43540060,
         "GET_FALLBACK_IPS": 0x43540061,
         "RUN_ACTION": 0x43540062,
+        "SET_REQUESTER": 0x43540070,
     }
 
 
@@ -184,7 +185,7 @@ def test_sizes_are_checked_only_where_upstream_checks_them() -> None:
         *("SET_TUNABLE", "GET_TUNABLE", "SET_TCP_TICKLE_LIST", "UPDATE_RECORD", "SEND_GRATUITOUS_ARP"),
         *("TRY_DELETE_RECORDS", "ADD_PUBLIC_IP", "DEL_PUBLIC_IP", "REGISTER_NOTIFY", "TRANS3_COMMIT"),
         *("SCHEDULE_FOR_DELETION", "VACUUM_FETCH", "ECHO_DATA", "PUSH_RECORD", "PUSH_RECORD_STORE"),
-        *("RUN_ACTION", "GET_SCRIPTS", "SET_HISTORY", "DISMISS_KEPT_COPIES"),
+        *("RUN_ACTION", "SET_REQUESTER", "GET_SCRIPTS", "SET_HISTORY", "DISMISS_KEPT_COPIES"),
     }
     for name in ("GETVNNMAP", "SHUTDOWN", "REGISTER_SRVID"):
         assert decode_request(Control[name], b"anything") is None

@@ -15,7 +15,7 @@ from ctdbpy.admin.backup.extraction import read_manifest
 from ctdbpy.admin.backup.manifest import Manifest
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, wait_option
-from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, terminal_width
+from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, print_note, terminal_width
 from ctdbpy.client.databases import Database
 from ctdbpy.wire.constants import DbFlag
 
@@ -78,7 +78,7 @@ def create(session: Session, target: Path, keep: int | None, if_leader: bool, ke
         removed=[str(each) for each in old],
     )
     for each in manifest.missing:
-        click.echo(f"ctdbctl: the backup lacks {each}", err=True)
+        print_note(f"ctdbctl: the backup lacks {each}")
     return EXIT_PARTIAL if manifest.missing else 0
 
 

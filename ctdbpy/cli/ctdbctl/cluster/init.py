@@ -22,7 +22,7 @@ from ctdbpy.admin.health.verdict import evaluate
 from ctdbpy.cli.ctdbctl.cluster.group import cluster
 from ctdbpy.cli.ctdbctl.cluster.questions import InitOptions, Questions
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, LegacyNOption, wait_option, yes_option
-from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.cli.ctdbctl.framework.tables import format_findings
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, ConfigError
@@ -130,7 +130,7 @@ def init(session: Session, /, dry_run: bool, **presets: Any) -> int:
         session.show(_describe_files(setup, paths), _format_files, verbatim=True)
         return 0
     if not session.assume_yes:
-        click.echo(_format_files(_describe_files(setup, paths)), err=True)
+        print_note(_format_files(_describe_files(setup, paths)))
     names = bootstrap.names_of(setup.file.nodes)
     session.confirm(f"these files are written on {names}, and ctdbpyd is started there")
     bootstrap.install(setup, session.progress)

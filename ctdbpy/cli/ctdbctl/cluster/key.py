@@ -11,7 +11,7 @@ from ctdbpy.admin.configuration import cluster_keys
 from ctdbpy.cli.ctdbctl.cluster.group import cluster
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, watch_option, yes_option
-from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
+from ctdbpy.cli.ctdbctl.framework.session import Session, print_note, terminal_width
 from ctdbpy.client.cluster_keys import NodeKeys, keys_of, unsigned_at
 from ctdbpy.client.connection import NoDaemon
 from ctdbpy.errors import ClientError
@@ -68,7 +68,7 @@ def push(session: Session, via: str | None) -> int:
         {"key": keys[0].id, "copied": copied, "failed": failed}, lambda shown: f"{_format_push(shown)}\n"
     )
     for error in failed:
-        click.echo(f"ctdbctl: {session.format_message(error)}", err=True)
+        print_note(f"ctdbctl: {session.format_message(error)}")
     return int(bool(failed))
 
 

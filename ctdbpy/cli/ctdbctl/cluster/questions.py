@@ -21,7 +21,7 @@ from ctdbpy.admin.bootstrap import plan
 from ctdbpy.admin.bootstrap.plan import HostReport, InitAnswers, NewNode
 from ctdbpy.admin.checks.network import interface_of
 from ctdbpy.admin.checks.pause_tolerance import PROPOSED_TOLERANCE_S, pause_causes
-from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.config.legacy.tunables_file import normalize_tunable, parse_tunable
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.config.schema.storage import detect_driver, failover_delay_note
@@ -102,7 +102,7 @@ class Questions:
         if lock is None and len(nodes) > 1:
             names = [node.name or report.name for node, report in zip(nodes, reports, strict=True)]
             for text in plan.missing_mounts(dict(zip(names, reports, strict=True))):
-                click.echo(f"note: {text}", err=True)
+                print_note(f"note: {text}")
             lock = self._ask(
                 "Cluster lock: a file on the cluster file system", plan.propose_lock(reports) or NONE
             )
@@ -118,7 +118,7 @@ class Questions:
         """The setting `storage driver`. It evicts nodes and needs a key, so it is never a default."""
         driver = self._preset.storage_driver
         if driver is None and len(nodes) > 1 and (proposal := detect_driver()):
-            click.echo(f"note: {failover_delay_note(None, '')}", err=True)
+            print_note(f"note: {failover_delay_note(None, '')}")
             driver = self._ask("Storage driver", proposal) if self._can_ask else None
         if driver:
             self._options += ["--storage-driver", driver]
@@ -133,7 +133,7 @@ class Questions:
                 return None
             causes = pause_causes(next(filter(None, (interface_of(node.address) for node in nodes)), ""))
             for cause in causes:
-                click.echo(f"note: {cause}", err=True)
+                print_note(f"note: {cause}")
             is_explicit = bool(causes)
             text = self._ask(
                 "Seconds that a host may be paused or cut off without a failover; a dead host's clients wait "

@@ -15,7 +15,7 @@ from ctdbpy.admin.checks.host import read_cluster_text
 from ctdbpy.admin.commands import configuration
 from ctdbpy.admin.configuration import rollout
 from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S
-from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.files import decode_text
@@ -112,7 +112,7 @@ def _show_changes(
 
 def _warn(warnings: Sequence[str]) -> None:
     for text in warnings:
-        click.echo(f"warning: {text}", err=True)
+        print_note(f"warning: {text}")
 
 
 def _report(
@@ -127,7 +127,7 @@ def _report(
     text = _ROLLED_BACK if rolled_back else _format_result(stored, new_nodes, restarts)
     session.show({**answer, "rolled_back": rolled_back}, lambda _answer: text)
     for failure in failures:
-        click.echo(f"ctdbctl: {failure}", err=True)
+        print_note(f"ctdbctl: {failure}")
     return 1 if failures else 0
 
 

@@ -18,7 +18,7 @@ from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S, ROLLBACK_AFTER
 from ctdbpy.cli.ctdbctl.config.apply import ApplyOptions, apply_file, apply_text
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, LegacyNOption, group, yes_option
 from ctdbpy.cli.ctdbctl.framework.remote import local_only_error, supports_api
-from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.config.configuration import load
 from ctdbpy.config.facts import facts_of, format_facts
 from ctdbpy.config.importer import export_file, import_nodes
@@ -94,7 +94,7 @@ def check(session: Session, file: Path | None, local: bool) -> int:
         rows = [each.as_data() for each in findings if each.level is not Level.OK]
         notes = [str(each) for each in findings if each.level is Level.OK]
         for note in () if session.as_json else notes:
-            click.echo(f"note: {note}", err=True)
+            print_note(f"note: {note}")
         answer = {"findings": rows, **({"notes": notes} if notes or not local else {})}
         session.show(answer, lambda _answer: _format_findings(rows))
     return int(any(each["level"] == "error" for each in rows))
@@ -140,14 +140,14 @@ def import_(session: Session, directory: Path | None, nodes: tuple[str, ...], ou
         except OSError as error:
             raise ConfigError(f"cannot write '{output}': {error.strerror}") from error
     for note in () if session.as_json else imported.notes:
-        click.echo(f"note: {note}", err=True)
+        print_note(f"note: {note}")
     facts = {"text": text, "file": None if output is None else str(output), "notes": list(imported.notes)}
     session.show(facts, lambda _facts: text if output is None else "", verbatim=True)
     if not imported.skipped:
         return 0
     if not session.as_json:
         lines = "a line was" if len(imported.skipped) == 1 else f"{len(imported.skipped)} lines were"
-        click.echo(f"{lines} left out, see the notes; check the cluster file before you use it", err=True)
+        print_note(f"{lines} left out, see the notes; check the cluster file before you use it")
     return 1
 
 

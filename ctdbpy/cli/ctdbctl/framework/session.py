@@ -215,6 +215,11 @@ class Session:
             self.has_progress_line = False
 
 
+def print_note(text: str) -> None:
+    """Print a note or warning on stderr, with control characters escaped."""
+    click.echo(printable_lines(text), err=True)
+
+
 def terminal_width(stream: TextIO | None = None) -> int | None:
     """The terminal's width in characters; None if the stream, by default stdout, is not a terminal."""
     try:

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 
 import click
 
-from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
+from ctdbpy.cli.ctdbctl.framework.session import Session, print_note, terminal_width
 from ctdbpy.errors import ClientError
 
 INTERVAL_S: Final = 1.0
@@ -59,7 +59,7 @@ def follow(
     def on_error(text: str) -> None:
         if text not in errors:
             errors.append(text)
-            click.echo(f"ctdbctl: {text}", err=True)
+            print_note(f"ctdbctl: {text}")
 
     _poll_loop(session, poll_new, on_error)
 
@@ -101,7 +101,7 @@ class _Display:
         """Print once why there is no answer."""
         if text != self._shown:
             self._shown = text
-            click.echo(f"ctdbctl: {text}", err=True)
+            print_note(f"ctdbctl: {text}")
 
 
 def _without_times(answer: object) -> object:

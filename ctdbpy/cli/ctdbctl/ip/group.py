@@ -21,7 +21,7 @@ from ctdbpy.cli.ctdbctl.framework.commands import (
 from ctdbpy.cli.ctdbctl.framework.completers import complete_addresses, complete_interfaces
 from ctdbpy.cli.ctdbctl.framework.derived import confirm, derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
-from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.cli.ctdbctl.ip.service_programs import run_program
 from ctdbpy.client import addresses
 from ctdbpy.client.addresses import parse_endpoint
@@ -64,7 +64,7 @@ def add(session: Session, network: str, interface: str, node: int | None) -> Non
     wait = session.wait is not False
     device, colon, _label = interface.partition(":")
     if device and colon:
-        click.echo(f"note: '{interface}' is a label, not an interface; {device} is used", err=True)
+        print_note(f"note: '{interface}' is a label, not an interface; {device} is used")
         interface = device
     session.show_result(session.run(commands.add, network=network, interface=interface, node=node, wait=wait))
 

@@ -17,7 +17,7 @@ import click
 from ctdbpy.admin.checks.multipath import shared_disks
 from ctdbpy.admin.checks.o2cb import devices, link_note, own_node, panic_notes, port_notes, threshold_notes
 from ctdbpy.cli.ctdbctl.framework.commands import group
-from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.cli.ctdbctl.framework.tables import format_table
 from ctdbpy.cli.ctdbctl.o2cb import questions
 from ctdbpy.cli.ctdbctl.o2cb.questions import ask_all, parse_number
@@ -121,7 +121,7 @@ def configure(session: Session, /, nodes: tuple[str, ...], **options: str | None
     notes += _advice(new, known.get(new[files.CLUSTER]))
     notes += threshold_notes(files.effective_value(new, _THRESHOLD), disks)
     for note in () if session.as_json else notes:
-        click.echo(f"note: {note}", err=True)
+        print_note(f"note: {note}")
     answer = {"file": str(path), "settings": new, "notes": notes}
     session.show(answer, lambda _answer: "Writing O2CB configuration: OK\n")
 

@@ -15,6 +15,7 @@ from typing import Final
 
 import click
 
+from ctdbpy.cli.ctdbctl.framework.session import print_note
 from ctdbpy.config.services import o2cb
 from ctdbpy.config.services.o2cb import NumericSetting
 from ctdbpy.errors import ConfigError
@@ -82,7 +83,7 @@ def ask_all(
                 new[name] = parse(line)
                 return
             except ConfigError as error:
-                click.echo(str(error), err=True)
+                print_note(str(error))
 
     ask(
         o2cb.ENABLED,
@@ -97,6 +98,6 @@ def ask_all(
         current = new[number.variable] or str(number.default)
         if number.variable == o2cb.THRESHOLD:
             for note in advice(o2cb.effective_value(new, number)):
-                click.echo(f"note: {note}", err=True)
+                print_note(f"note: {note}")
         ask(number.variable, f"Specify {number.title} (>={number.minimum})", current, parse_number(number))
     return new
