@@ -23,14 +23,24 @@ MEMBER_OPTIONS: Final = {
     "idmap config * : range": "1000000-19999999",
 }
 
-_ADMIN_PASSWORD: Final = "Lab-Admin-1"
-_KRB5_CONF: Final = f"""\
+ADMIN_PASSWORD: Final = "Lab-Admin-1"
+KRB5_CONF: Final = f"""\
 [libdefaults]
     default_realm = {REALM}
     dns_lookup_kdc = true
     dns_canonicalize_hostname = false
     rdns = false
 """
+
+
+def provision_script(address: str, user: str, password: str) -> str:
+    """Return the shell commands that make the host at `address` the controller of a domain with one user."""
+    return f"""
+        samba-tool domain provision --server-role=dc --realm={REALM} --domain={WORKGROUP} \\
+            --adminpass={ADMIN_PASSWORD} --host-ip={address} --option='prefork children=1' \\
+            --option='interfaces=lo {address}' --option='bind interfaces only=yes' --option='dns forwarder='
+        samba-tool user add {shlex.join([user, password])}
+        """
 
 
 class Domain:
@@ -44,28 +54,19 @@ class Domain:
         address = self._lab.address(CONTROLLER)
         for host in (*self._lab.nodes, *self._lab.clients, CONTROLLER):
             self._use_controller(host, address)
-        self._lab.shell(
-            CONTROLLER,
-            f"""
-            samba-tool domain provision --server-role=dc --realm={REALM} --domain={WORKGROUP} \\
-                --adminpass={_ADMIN_PASSWORD} --host-ip={address} --option='prefork children=1' \\
-                --option='interfaces=lo pub0' --option='bind interfaces only=yes' --option='dns forwarder='
-            samba-tool user add {shlex.join([user, password])}
-            mkdir -p /run/samba
-            samba --daemon
-            """,
-        )
-        self._lab.wait_for(CONTROLLER, f"smbclient -L {address} -U Administrator%{_ADMIN_PASSWORD}")
+        self._lab.shell(CONTROLLER, provision_script(address, user, password))
+        self._lab.shell(CONTROLLER, "mkdir -p /run/samba; samba --daemon")
+        self._lab.wait_for(CONTROLLER, f"smbclient -L {address} -U Administrator%{ADMIN_PASSWORD}")
 
     def join(self, host: str, name: str, addresses: Sequence[str]) -> None:
         """Join the cluster through one node whose daemon runs, and register its name for these addresses."""
-        self._lab.wait_for(host, f"net ads join --no-dns-updates -U Administrator%{_ADMIN_PASSWORD}")
+        self._lab.wait_for(host, f"net ads join --no-dns-updates -U Administrator%{ADMIN_PASSWORD}")
         self._lab.wait_for(host, f"net ads dns register -P {name}.{REALM.lower()} {' '.join(addresses)}")
 
     def _use_controller(self, host: str, address: str) -> None:
         etc = self._lab.path(host, "/etc")
         (etc / "resolv.conf").write_text(f"search {REALM.lower()}\nnameserver {address}\n", encoding="ascii")
-        (etc / "krb5.conf").write_text(_KRB5_CONF, encoding="ascii")
+        (etc / "krb5.conf").write_text(KRB5_CONF, encoding="ascii")
         text = (etc / "nsswitch.conf").read_text(encoding="ascii").replace("hosts: files", "hosts: files dns")
         if host in self._lab.nodes:
             text = re.sub(r"^(passwd|group):.*", r"\1: files winbind", text, flags=re.MULTILINE)

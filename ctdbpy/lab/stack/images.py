@@ -94,6 +94,11 @@ def prepare(samba: str, flavour: str, packages: Sequence[str] = ()) -> Path:
     return root
 
 
+def package(samba: str) -> Path:
+    """Return this tree's Debian package for the release of Debian that has this Samba."""
+    return _build_product(RELEASES[samba].suite)
+
+
 def version(root: Path, package: str) -> str:
     """Return upstream's version of a package that is installed in a root directory, such as "4.25.4"."""
     query = ["dpkg-query", f"--admindir={root}/var/lib/dpkg", "-Wf", "${source:Upstream-Version}", package]

@@ -1,0 +1,322 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Freshly installed Debian hosts, booted with systemd-nspawn, for tests that need systemd, dpkg or ssh.
+
+    with BootedLab(image("4.22"), nodes=3, domain=True) as lab:
+        lab.nodes[0].shell("ctdbctl cluster init …")
+
+Each host writes to its own overlay of the image. eth0 is the private network, and eth1 the public one. The
+networks reach nothing else. All hosts live in the namespaces of one supervisor, which removes everything when
+its standard input closes, so also when the test is killed.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import subprocess
+import uuid
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from types import TracebackType
+from typing import Final, Self
+
+import psutil
+
+from ctdbpy.errors import LabError
+from ctdbpy.lab.namespaces import state_dirs
+from ctdbpy.lab.namespaces.state_dirs import Layout, Ownership, ProcessIdentity
+from ctdbpy.lab.services import PASSWORD, USER
+from ctdbpy.lab.stack import domain, images
+from ctdbpy.lab.waiting import wait_until
+
+#: One list for all tests, because each new package makes new images.
+PACKAGES: Final = (
+    *("systemd", "dbus", "openssh-server", "krb5-user", "bind9-host", "bind9-dnsutils"),
+    *domain.PACKAGES,
+)
+#: Free for a cluster's public addresses, with /24 on eth1.
+ADDRESSES: Final = ("192.0.2.11", "192.0.2.12", "192.0.2.13")
+
+_TIMEOUT_S: Final = 180.0
+_PROVISION_TIMEOUT_S: Final = 600.0
+_ENVIRONMENT: Final = (
+    "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+    *("LANG=C.UTF-8", "HOME=/root", "DEBIAN_FRONTEND=noninteractive"),
+)
+#: Other units are disabled: an image also has the servers that other labs have asked for.
+_NODE_UNITS: Final = ("ssh", "smbd", "nmbd", "winbind", "ctdb")
+#: Its arguments are the lab's directory and its cgroups. When `cat` exits, the kernel kills all hosts.
+_SUPERVISOR: Final = """
+trap : HUP INT TERM
+unshare --net --mount --pid --fork --kill-child --mount-proc cat
+directory=$1
+shift
+for group; do find "$group" -depth -type d -delete; done
+rm -rf --one-file-system "$directory"
+"""
+
+
+def image(samba: str, flavour: str = "ctdbpy") -> Path:
+    """Return a bootable root directory. The arguments are those of `images.prepare`."""
+    return images.prepare(samba, flavour, PACKAGES)
+
+
+class Host:
+    """One host. Scripts run with `sh -e` as root, in /root. Methods raise `LabError` after their timeout."""
+
+    def __init__(self, name: str, number: int, cleanup: ExitStack) -> None:
+        self.name = name
+        self.private = f"10.0.0.{number}"
+        self.public = f"192.0.2.{number}"
+        #: A process in the host's namespaces.
+        self.pid = 0
+        self._cleanup = cleanup
+
+    def argv(self, *argv: str) -> list[str]:
+        """Return the command that runs a program of the host."""
+        enter = ["nsenter", f"--target={self.pid}", "--all"]
+        return [*enter, "env", "-i", "--chdir=/root", *_ENVIRONMENT, *argv]
+
+    def network_argv(self, *argv: str) -> list[str]:
+        """Return the command that runs a program of this machine in the host's network."""
+        return ["setpriv", "--pdeathsig", "KILL", "nsenter", f"--target={self.pid}", "--net", *argv]
+
+    def run(
+        self, script: str, *, stdin: str = "", timeout_s: float = _TIMEOUT_S
+    ) -> subprocess.CompletedProcess[str]:
+        """Run a script that may fail."""
+        argv = self.argv("sh", "-ec", script)
+        try:
+            return subprocess.run(
+                argv, input=stdin, capture_output=True, errors="replace", timeout=timeout_s, check=False
+            )
+        except subprocess.TimeoutExpired as error:
+            output = ((error.stdout or b"") + (error.stderr or b"")).decode(errors="replace")
+            raise LabError(f"cannot run '{script}' on {self.name} in {timeout_s:g} s:\n{output}") from None
+
+    def shell(self, script: str, *, stdin: str = "", timeout_s: float = _TIMEOUT_S) -> str:
+        """Run a script that has to succeed, and return its standard output."""
+        done = self.run(script, stdin=stdin, timeout_s=timeout_s)
+        if done.returncode:
+            output = done.stdout + done.stderr
+            raise LabError(f"cannot run '{script}' on {self.name}: exit code {done.returncode}\n{output}")
+        return done.stdout
+
+    def wait_for(self, script: str, *, timeout_s: float = _TIMEOUT_S) -> None:
+        """Repeat a script until it succeeds."""
+        try:
+            wait_until(script, lambda: not self.run(script).returncode, timeout_s=timeout_s, pause_s=0.5)
+        except LabError:
+            self.shell(script)  # Its error has the output.
+
+    def spawn(self, script: str) -> subprocess.Popen[str]:
+        """Start a script, with one pipe for its input and one for all its output. It ends with the lab."""
+        argv, pipe = self.argv("sh", "-ec", script), subprocess.PIPE
+        return self._cleanup.enter_context(
+            subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, errors="replace")
+        )
+
+    def path(self, name: str) -> Path:
+        """Return the path at which this process finds a file of the host."""
+        path = Path(f"/proc/{self.pid}/root")
+        for part in Path(name).relative_to("/").parts:
+            path /= part
+            if path.is_symlink() and path.readlink().is_absolute():
+                raise LabError(f"cannot reach '{name}' on {self.name}: the link '{part}' leaves the host")
+        return path
+
+
+class BootedLab:
+    """Nodes n0, n1 …, which share /clusterfs, and a client. They are up inside a `with` block.
+
+    domain: `controller` serves the domain of `lab.stack.domain`, and is the name server of all hosts.
+    ssh: root can log in from each node on each node.
+    """
+
+    def __init__(self, image: Path, nodes: int = 3, *, domain: bool = False, ssh: bool = True) -> None:
+        self._image = image
+        self._has_domain = domain
+        self._has_ssh = ssh
+        self._name = f"booted-{uuid.uuid4().hex[:8]}"
+        self._cgroups = [each / self._name for each in _own_cgroups()]
+        self._cleanup = ExitStack()
+        self._switch = Host("switch", 0, self._cleanup)
+        self.nodes = [Host(f"n{number}", number + 1, self._cleanup) for number in range(nodes)]
+        self.controller = Host("dc", 50, self._cleanup)
+        self.client = Host("client", 100, self._cleanup)
+
+    def __enter__(self) -> Self:
+        state_dir = state_dirs.create(self._name)
+        self._directory = state_dir.root
+        argv = ["sh", "-c", _SUPERVISOR, "sh", *map(str, (self._directory, *self._cgroups))]
+        self._supervisor = subprocess.Popen(argv, stdin=subprocess.PIPE, start_new_session=True)
+        try:
+            state_dir.write_layout(Layout(0, 0, image=str(self._image)))
+            state_dir.write_ownership(
+                Ownership(ProcessIdentity.of(self._supervisor.pid), ProcessIdentity.of(os.getpid()))
+            )
+            self._start()
+        except BaseException as error:
+            self.__exit__(type(error), error, error.__traceback__)
+            raise
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        try:
+            if isinstance(error, Exception):
+                error.add_note(self.logs())
+        finally:
+            self._supervisor.communicate(timeout=_TIMEOUT_S)
+            self._cleanup.close()
+
+    def on_nodes(self, script: str, *, timeout_s: float = _TIMEOUT_S) -> list[str]:
+        """Run a script on all nodes at once, and return their outputs."""
+        with ThreadPoolExecutor(len(self.nodes)) as pool:
+            return list(pool.map(lambda node: node.shell(script, timeout_s=timeout_s), self.nodes))
+
+    def logs(self, lines: int = 40) -> str:
+        """Return the end of each host's journal and daemon log."""
+        script = f"journalctl --no-pager -n {lines}; tail -n {lines} /var/log/ctdb/log.ctdb"
+        hosts = [host for host in (*self.nodes, self.controller) if host.pid]
+        return "\n".join(f"The logs of {host.name} end:\n{host.run(script).stdout}" for host in hosts)
+
+    def _start(self) -> None:
+        self._switch.pid = _wait_for_descendant(self._supervisor, "cat")
+        self._switch.shell(
+            """
+            mount -t tmpfs tmpfs /run
+            ip link add net-eth0 up type bridge
+            ip link add net-eth1 up type bridge
+            """
+        )
+        for host in (*([self.controller] if self._has_domain else ()), *self.nodes, self.client):
+            self._install(host)
+            self._boot(host)
+        if self._has_domain:
+            self._create_domain()
+        for node in self.nodes:
+            node.wait_for("systemctl is-active multi-user.target")
+        if self._has_ssh:
+            self._allow_ssh()
+
+    def _install(self, host: Host) -> None:
+        """Make the host's root directory and its network interfaces."""
+        dns_name = domain.REALM.lower()
+        hosts = ["127.0.0.1 localhost", *(f"{node.private} {node.name}" for node in self.nodes)]
+        files = {"hostname": f"{host.name}\n", "machine-id": f"{uuid.uuid4().hex}\n", "resolv.conf": ""}
+        if self._has_domain:
+            files["resolv.conf"] = f"search {dns_name}\nnameserver {self.controller.public}\n"
+        if host in self.nodes:
+            interfaces = {"eth0": host.private, "eth1": host.public}
+            enabled = " ".join(f"! -name {unit}.service" for unit in _NODE_UNITS)
+        else:
+            interfaces, enabled = {"eth1": host.public}, ""
+            hosts.append(f"{host.public} {host.name}.{dns_name} {host.name}")
+            files["krb5.conf"] = domain.KRB5_CONF
+        files["hosts"] = "\n".join(hosts) + "\n"
+        script = f"""
+            cd {shlex.quote(str(self._directory))}
+            mkdir -m 755 {host.name} {host.name}/upper {host.name}/work {host.name}/root
+            cd {host.name}
+            mount -t overlay -o lowerdir={shlex.quote(str(self._image))},upperdir=upper,workdir=work none root
+            rm -f root/usr/sbin/policy-rc.d
+            find root/etc/systemd/system -path '*.wants/*' {enabled} -delete
+            ln -s /dev/null root/etc/systemd/system/console-getty.service
+            ip netns add {host.name}
+            ip -n {host.name} link set lo up
+            """
+        for name, text in files.items():
+            script += f"rm -f root/etc/{name}; printf %s {shlex.quote(text)} >root/etc/{name}\n"
+        for name, address in interfaces.items():
+            script += f"""
+                ip link add {host.name}-{name} up master net-{name} type veth peer {name} netns {host.name}
+                ip -n {host.name} address add {address}/24 broadcast + dev {name}
+                ip -n {host.name} link set {name} addrgenmode none
+                ip -n {host.name} link set {name} up
+                """
+        self._switch.shell(script)
+
+    def _boot(self, host: Host) -> None:
+        argv = ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--console=pipe"]
+        argv += ["--resolv-conf=off", "--link-journal=no", "--capability=CAP_NET_ADMIN,CAP_IPC_LOCK"]
+        argv += [f"--machine={host.name}", f"--directory={self._directory}/{host.name}/root"]
+        argv += [f"--network-namespace-path=/run/netns/{host.name}"]
+        if host in self.nodes:
+            argv += [f"--bind={self._directory}/cluster:/clusterfs"]
+        argv += ["--as-pid2", "sleep", "infinity"] if host is self.client else ["--boot"]
+        # In one cgroup, each host's systemd would wait for the others' processes when it stops a unit.
+        script = f"""
+            for group in {shlex.join(str(each / host.name) for each in self._cgroups)}; do
+                mkdir -p "$group"
+                echo 0 >"$group/cgroup.procs"
+            done
+            exec {shlex.join(argv)}
+            """
+        console = self._directory / host.name / "console"
+        with console.open("wb") as log:
+            container = subprocess.Popen(
+                self._switch.argv("sh", "-ec", script), stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )
+        self._cleanup.enter_context(container)
+        try:
+            host.pid = _wait_for_descendant(container, "sleep" if host is self.client else "systemd")
+        except LabError as error:
+            raise LabError(f"cannot boot {host.name}: {console.read_text('utf-8', 'replace')}") from error
+
+    def _create_domain(self) -> None:
+        controller = self.controller
+        controller.wait_for("systemctl is-active multi-user.target")
+        controller.shell(
+            f"""
+            rm /etc/samba/smb.conf
+            {domain.provision_script(controller.public, USER, PASSWORD)}
+            sed -i '/dns forwarder/d' /etc/samba/smb.conf
+            systemctl start samba-ad-dc
+            """,
+            timeout_s=_PROVISION_TIMEOUT_S,
+        )
+        self.client.wait_for(f"host -t srv _ldap._tcp.{domain.REALM}")
+        self.client.wait_for(f"smbclient -L {controller.public} -U Administrator%{domain.ADMIN_PASSWORD}")
+
+    def _allow_ssh(self) -> None:
+        keys = self.on_nodes(
+            """
+            mkdir -p -m 700 .ssh
+            ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519
+            echo "* $(cat /etc/ssh/ssh_host_ed25519_key.pub)" >.ssh/known_hosts
+            cat .ssh/id_ed25519.pub
+            """
+        )
+        for node in self.nodes:
+            node.shell("cat >.ssh/authorized_keys", stdin="".join(keys))
+
+
+def _wait_for_descendant(process: subprocess.Popen[bytes], name: str) -> int:
+    """Return the pid of the first descendant that runs this program."""
+
+    def find() -> int:
+        if process.poll() is not None:
+            raise LabError(f"cannot start '{name}' in new namespaces: exit code {process.returncode}")
+        with suppress(psutil.NoSuchProcess):
+            for child in psutil.Process(process.pid).children(recursive=True):
+                if child.name() == name:
+                    return int(child.pid)
+        return 0
+
+    return wait_until(f"'{name}' runs", find, timeout_s=_TIMEOUT_S)
+
+
+def _own_cgroups() -> Iterator[Path]:
+    """Yield the cgroups of this process, in the hierarchies in which systemd keeps its units."""
+    lines = (line.split(":", 2) for line in Path("/proc/self/cgroup").read_text("utf-8").splitlines())
+    own = {controllers: path for _number, controllers, path in lines}
+    for line in Path("/proc/self/mounts").read_text("utf-8").splitlines():
+        _source, place, kind, options, *_rest = line.split()
+        if kind == "cgroup2":
+            yield Path(place + own[""])
+        elif kind == "cgroup" and "name=systemd" in options.split(","):
+            yield Path(place + own["name=systemd"])
