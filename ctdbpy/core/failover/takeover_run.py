@@ -193,7 +193,10 @@ class TakeoverRun:
         nodes = self._state.connected()
         replies = [(pnn, self._call(pnn, Control.IPREALLOCATED)) for pnn in nodes]
         for pnn, promise in replies:
-            self._check_reply(pnn, Control.IPREALLOCATED, await promise)
+            reply = await promise
+            # A node that shuts down has released its addresses, and may exit before it answers.
+            if pnn not in self._state.leaving:
+                self._check_reply(pnn, Control.IPREALLOCATED, reply)
 
     def _rules(
         self, rebalance: frozenset[int], homes: Mapping[str, int], flags: dict[int, NodeFlag]

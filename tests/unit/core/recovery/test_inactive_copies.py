@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.core.effects import Exit, Log
-from ctdbpy.core.inputs import ShutdownRequested
+from ctdbpy.core.inputs import MessageArrived, ShutdownRequested
 from ctdbpy.core.membership.graceful_leave import TIMEOUT_S
 from ctdbpy.core.messaging.requests import ControlReply
 from ctdbpy.core.procedures import Promise
@@ -14,7 +14,8 @@ from ctdbpy.core.recovery.inactive_copies import copies_to_merge
 from ctdbpy.wire.constants import INVALID_GENERATION, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader
-from ctdbpy.wire.structures import BanState
+from ctdbpy.wire.srvids import SRVID_TAKEOVER_RUN
+from ctdbpy.wire.structures import BanState, SrvidMessage
 from tests.unit.core.clusters import Cluster
 from tests.unit.core.fakes import Harness, of_kind
 from tests.unit.core.test_clusters import VOLATILE, agree, attach, stored
@@ -162,6 +163,34 @@ def test_a_node_that_shuts_down_stays_until_a_slow_recovery_has_its_last_changes
     cluster.advance(3)
     agree(cluster, 1, 2)
     assert stored(cluster, 1, VOLATILE)[b"k"].endswith(b"only here")
+
+
+@pytest.mark.parametrize("is_clean", [True, False])
+def test_a_node_that_exits_during_a_takeover_run_is_an_error_only_after_a_crash(is_clean):
+    cluster = running()
+    leaving, leader = cluster.nodes[0], cluster.nodes[2]
+    leader.effects.clear()
+    if is_clean:
+        leaving.hold_events = True
+        cluster.give(0, ShutdownRequested("a test"))
+    # The node no longer answers at the end of a run, and then its links close.
+    deliver = cluster._to
+
+    def drop_last_step(source, target, happened):
+        if (
+            target != 0
+            or getattr(getattr(happened, "control", None), "opcode", None) != Control.IPREALLOCATED
+        ):
+            deliver(source, target, happened)
+
+    cluster._to = drop_last_step
+    cluster.give(2, MessageArrived(1, SRVID_TAKEOVER_RUN, SrvidMessage(1, 0).pack()))
+    cluster.advance(0.2)
+    cluster.kill(0)
+    cluster.advance(3)
+    lines = [line.text for line in of_kind(leader.effects, Log)]
+    assert any("takeover run failed" in line for line in lines) is not is_clean
+    assert not any("may be lost" in line for line in lines)
 
 
 def test_a_shutdown_ends_although_the_others_do_not_recover():
