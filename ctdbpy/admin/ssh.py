@@ -172,6 +172,12 @@ def _shell_argv(address: str, line: str, *options: str) -> list[str]:
     return [*program, *options, address, line]
 
 
+def script_argv(address: str, script: str) -> list[str]:
+    """The command that runs a shell script on a host, and never asks for a password."""
+    argv = ["sh", "-ec", script]
+    return argv if is_local_address(address) else [*ssh_argv(), address, shlex.join(argv)]
+
+
 def _ssh_program() -> list[str]:
     program = shlex.split(os.environ.get("ONNODE_SSH") or "ssh")
     return [*program, *_KEEPALIVE_OPTIONS] if program == ["ssh"] else program

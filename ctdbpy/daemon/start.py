@@ -85,8 +85,10 @@ from ctdbpy.net.links.listener import listen_on_node_address
 from ctdbpy.net.links.node_links import NodeLinks
 from ctdbpy.net.links.tcp_info import unanswered
 from ctdbpy.store.databases import HealthDatabase, persistent_files, unusable_files
+from ctdbpy.store.maintenance import read_maintenance
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, Capability, RunState
+from ctdbpy.wire.maintenance import DATABASE as MAINTENANCE_DATABASE
 from ctdbpy.wire.srvids import SRVID_HEARTBEAT, SRVID_LINK_KEYS, SRVID_PROBE_PATH
 from ctdbpy.wire.timeouts import LOCK_KEPT_S, pause_allowance_s, watchdog_timeout_s
 
@@ -526,6 +528,15 @@ class _Daemon:
         runner.set_options(script_options(self.configuration.script_options or ()))
         return runner
 
+    def _is_in_maintenance(self) -> bool:
+        """True if this node was drained with a reason, and has not been resumed."""
+        path = self.configuration.paths.persistent / f"{MAINTENANCE_DATABASE}.{self.pnn}"
+        record = read_maintenance(path, self.configuration.nodes[self.pnn].address)
+        if record is None or not record.reason:
+            return False
+        log.warning("this node stays stopped until 'ctdbctl node resume': %r", record.text)
+        return True
+
     def _node_config(
         self, health: HealthDatabase, quorum_config: QuorumConfig | None, now_s: float
     ) -> NodeConfig:
@@ -541,7 +552,7 @@ class _Daemon:
             nodes=to_core_nodes(configuration.nodes),
             tunables=configuration.tunables,
             capabilities=capabilities,
-            stopped=settings.start_as_stopped,
+            stopped=settings.start_as_stopped or self._is_in_maintenance(),
             disabled=settings.start_as_disabled,
             cluster_lock=settings.lock or "",
             quorum=Quorum(configuration.quorum.value),

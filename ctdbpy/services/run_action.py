@@ -21,6 +21,7 @@ from ctdbpy.services.runtime.event import ScriptEvent
 
 #: The first word of an action's name, and the module that defines such actions.
 SUBJECTS: Final = {
+    "maintenance": "ctdbpy.services.system.maintenance",
     "space": "ctdbpy.services.storage.space",
 }
 

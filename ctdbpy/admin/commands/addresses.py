@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
+from ctdbpy.admin.commands.confirmation import warned
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, resolve_node
 from ctdbpy.client import addresses
@@ -224,16 +225,17 @@ def add(
     return Done(f"{address} is added to node {pnn}", pnn)
 
 
-@command("Addresses", Role.ADMINISTER, confirm="{address} can no longer be on {node}")
+@command("Addresses", Role.ADMINISTER, confirm="{address} can no longer be on {node}", impact="disable")
 def delete(cluster: Cluster, *, address: str, node: int | None = None, wait: bool = True) -> Done:
     """Delete an address from a node until its daemon restarts, and redistribute the addresses."""
     ip = addresses.parse_address(address)
     pnn = resolve_node(cluster.connection, node)
-    if not addresses.delete(cluster.connection, pnn, ip):
-        raise NotFound(f"cannot delete {ip}: node {pnn} does not know it")
-    if wait:
-        cluster.take_over()
-    return Done(f"{ip} is deleted from node {pnn}", pnn)
+    with warned(cluster, delete, pnn, ip.host) as warning:
+        if not addresses.delete(cluster.connection, pnn, ip):
+            raise NotFound(f"cannot delete {ip}: node {pnn} does not know it")
+        if wait:
+            cluster.take_over()
+    return Done(f"{ip} is deleted from node {pnn}", pnn, warning=warning)
 
 
 @command("Addresses", Role.ADMINISTER)

@@ -27,12 +27,17 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class Done(Answer):
-    """The result of a change. `done` describes it in a sentence; the other fields identify its target."""
+    """The result of a change. `done` describes it in a sentence; the other fields identify its target.
+
+    Attributes:
+        warning: Set if the change ends a service, or loses the majority.
+    """
 
     done: str
     node: int | None = None
     name: str | None = None
     address: str | None = None
+    warning: str | None = None
 
 
 def to_json_data(value: Any) -> Any:

@@ -52,6 +52,7 @@ class Definition:
     is_change: bool
     confirmation: str | None
     secrets: tuple[str, ...]
+    impact: str
 
 
 #: The commands of the modules that have been imported so far. `table` imports all of them.
@@ -63,6 +64,7 @@ def command(
     role: Role,
     *,
     confirm: str | None = None,
+    impact: str = "",
     read_only: bool = False,
     secrets: tuple[str, ...] = (),
     method: str = "",
@@ -73,6 +75,7 @@ def command(
         service: Its gRPC service.
         role: The role that a remote caller needs.
         confirm: The consequence that a user has to confirm, as a format string over the arguments.
+        impact: The action of `ok_to_stop` that it amounts to. Its question then warns if service would end.
         read_only: It changes nothing although it needs more than VIEW. So it is not audited, has no request
             id, and may be retried on another node.
         secrets: Arguments to keep out of the audit log.
@@ -83,7 +86,7 @@ def command(
         assert all(name in function.__annotations__ for name in secrets), f"no such arguments: {secrets}"
         name = method or function.__name__.title().replace("_", "")
         is_change = role is not Role.VIEW and not read_only
-        DEFINITIONS[function] = Definition(service, name, role, is_change, confirm, secrets)
+        DEFINITIONS[function] = Definition(service, name, role, is_change, confirm, secrets, impact)
         return function
 
     return register

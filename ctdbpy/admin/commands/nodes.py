@@ -5,15 +5,17 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
-from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.confirmation import warned
+from ctdbpy.admin.commands.definition import Command, Role, command
 from ctdbpy.admin.commands.states import NodeState, node_states
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, nodes_of, reasons_of, resolve_node
 from ctdbpy.admin.maintenance import drain as draining
+from ctdbpy.admin.maintenance import impact, records
 from ctdbpy.client.addresses import all_addresses
 from ctdbpy.client.connection import Connection, NoDaemon, Refused, TimeUp
 from ctdbpy.client.nodes import Cluster, active
@@ -21,6 +23,7 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.wire.constants import Capability, NodeFlag, RunState
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.maintenance import TEXT_MAX
 from ctdbpy.wire.structures import BanState, Uptime
 
 #: How long to wait for a broadcast of the leader. It sends one each second.
@@ -130,8 +133,16 @@ def set_role(cluster: Cluster, *, role: str, allowed: bool, node: int | None = N
     if role not in _ROLES:
         raise InvalidArgument(f"cannot set role '{role}': there are {' and '.join(_ROLES)}")
     target_pnn = resolve_node(cluster.connection, node)
+    warning = None
+    if role == "leader" and not allowed:
+        now = impact.collect(cluster.connection)
+        kept = now.nodes[target_pnn].capabilities & ~Capability.RECMASTER
+        then = replace(
+            now, nodes={**now.nodes, target_pnn: replace(now.nodes[target_pnn], capabilities=kept)}
+        )
+        warning = dict(impact.dangers(now, then)).get("role")
     cluster.connection.ask(_ROLES[role], int(allowed), destnode=target_pnn)
-    return Done(f"node {target_pnn} may {'' if allowed else 'not '}be {role}", target_pnn)
+    return Done(f"node {target_pnn} may {'' if allowed else 'not '}be {role}", target_pnn, warning=warning)
 
 
 # -- changes of the state -----------------------------------------------------------------------------
@@ -139,6 +150,7 @@ def set_role(cluster: Cluster, *, role: str, allowed: bool, node: int | None = N
 
 def _change_flag(
     cluster: Cluster,
+    caller: Command,
     pnn: int | None,
     flag: NodeFlag,
     send: Callable[[Connection, int], object],
@@ -156,11 +168,19 @@ def _change_flag(
     target_pnn = resolve_node(connection, pnn)
     if bool(cluster.node(target_pnn).flags & flag) is to:
         return Done(f"node {target_pnn} {already}", target_pnn)
-    send(connection, target_pnn)
-    if wait:
-        cluster.wait_for_flags(target_pnn, flag, are_set=to)
-        cluster.take_over()
-    return Done(f"node {target_pnn} {text}", target_pnn)
+    with warned(cluster, caller, target_pnn) as warning:
+        send(connection, target_pnn)
+        if wait:
+            cluster.wait_for_flags(target_pnn, flag, are_set=to)
+            # Without an active node there is no leader that could answer.
+            if active(cluster.nodes()):
+                cluster.take_over()
+    if not to:
+        try:
+            records.end(connection, target_pnn)
+        except ClientError as error:
+            warning = f"{error}; run 'ctdbctl node resume {target_pnn}'"
+    return Done(f"node {target_pnn} {text}", target_pnn, warning=warning)
 
 
 def _control_sender(opcode: Control) -> Callable[[Connection, int], object]:
@@ -171,12 +191,19 @@ def _ban_sender(seconds: int) -> Callable[[Connection, int], object]:
     return lambda connection, pnn: connection.ask(Control.SET_BAN_STATE, BanState(pnn, seconds), destnode=pnn)
 
 
-@command("Nodes", Role.OPERATE, confirm="{node} will serve no public addresses; they move to other nodes")
+@command(
+    "Nodes",
+    Role.OPERATE,
+    confirm="{node} will serve no public addresses; they move to other nodes",
+    impact="disable",
+)
 def disable(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
     """Move all public addresses away from a node. It stays in the cluster."""
     send = _control_sender(Control.DISABLE_NODE)
     texts = {"text": "is disabled", "already": "is disabled already"}
-    return _change_flag(cluster, node, NodeFlag.PERMANENTLY_DISABLED, send, to=True, wait=wait, **texts)
+    return _change_flag(
+        cluster, disable, node, NodeFlag.PERMANENTLY_DISABLED, send, to=True, wait=wait, **texts
+    )
 
 
 @command("Nodes", Role.OPERATE)
@@ -184,15 +211,22 @@ def enable(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> D
     """Let a node serve public addresses again."""
     send = _control_sender(Control.ENABLE_NODE)
     texts = {"text": "is enabled", "already": "was not disabled"}
-    return _change_flag(cluster, node, NodeFlag.PERMANENTLY_DISABLED, send, to=False, wait=wait, **texts)
+    return _change_flag(
+        cluster, enable, node, NodeFlag.PERMANENTLY_DISABLED, send, to=False, wait=wait, **texts
+    )
 
 
-@command("Nodes", Role.OPERATE, confirm="{node} will leave the cluster: its clients lose their connections")
+@command(
+    "Nodes",
+    Role.OPERATE,
+    confirm="{node} will leave the cluster: its clients lose their connections",
+    impact="stop",
+)
 def stop(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
     """Take a node out of the cluster at once. `drain` lets its clients leave first."""
     texts = {"text": "is stopped", "already": "is stopped already"}
     return _change_flag(
-        cluster, node, NodeFlag.STOPPED, _control_sender(Control.STOP_NODE), to=True, wait=wait, **texts
+        cluster, stop, node, NodeFlag.STOPPED, _control_sender(Control.STOP_NODE), to=True, wait=wait, **texts
     )
 
 
@@ -201,29 +235,34 @@ def continue_(cluster: Cluster, *, node: int | None = None, wait: bool = True) -
     """Take a stopped node back into the cluster."""
     send = _control_sender(Control.CONTINUE_NODE)
     texts = {"text": "takes part again", "already": "takes part already"}
-    return _change_flag(cluster, node, NodeFlag.STOPPED, send, to=False, wait=wait, **texts)
+    return _change_flag(cluster, continue_, node, NodeFlag.STOPPED, send, to=False, wait=wait, **texts)
 
 
-@command("Nodes", Role.OPERATE, confirm="{node} will be kept out of the cluster for {seconds} s")
+@command(
+    "Nodes", Role.OPERATE, confirm="{node} will be kept out of the cluster for {seconds} s", impact="stop"
+)
 def ban(cluster: Cluster, *, seconds: int, node: int | None = None, wait: bool = True) -> Done:
     """Keep a node out of the cluster for some time."""
     if seconds < 1:
         raise InvalidArgument(f"cannot ban a node for {seconds} s: the least is 1 s")
     texts = {"text": "is banned", "already": "is banned already"}
-    return _change_flag(cluster, node, NodeFlag.BANNED, _ban_sender(seconds), to=True, wait=wait, **texts)
+    return _change_flag(
+        cluster, ban, node, NodeFlag.BANNED, _ban_sender(seconds), to=True, wait=wait, **texts
+    )
 
 
 @command("Nodes", Role.OPERATE)
 def unban(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
     """Lift a ban."""
     texts = {"text": "is no longer banned", "already": "was not banned"}
-    return _change_flag(cluster, node, NodeFlag.BANNED, _ban_sender(0), to=False, wait=wait, **texts)
+    return _change_flag(cluster, unban, node, NodeFlag.BANNED, _ban_sender(0), to=False, wait=wait, **texts)
 
 
 @command(
     "Nodes",
     Role.OPERATE,
     confirm="{node} will be taken out of service: its addresses and clients go elsewhere",
+    impact="stop",
 )
 def drain(
     cluster: Cluster,
@@ -231,37 +270,62 @@ def drain(
     node: int | None = None,
     clients_limit_s: float = draining.CLIENTS_TIMEOUT_S,
     force: bool = False,
+    reason: str = "",
+    by: str = "",
 ) -> Done:
     """Take a node out of service gracefully: move its addresses, let its clients leave, then stop it.
 
     Args:
         clients_limit_s: How long to wait for clients to leave.
         force: Continue even if clients remain, or if no other node can serve an address.
+        reason: Why, for the status. With a reason the node stays out, also after a restart, until `resume`.
+        by: Who is responsible. Default: your user, or your grant.
     """
+    reason, by = reason.strip(), by.strip()
+    if not all(text.isprintable() and len(text) <= TEXT_MAX for text in (reason, by)):
+        raise InvalidArgument(
+            f"cannot drain: give reason and name as one line of up to {TEXT_MAX} characters"
+        )
     target_pnn = resolve_node(cluster.connection, node)
-    draining.drain(
-        cluster.connection,
-        target_pnn,
-        clients_limit_s=clients_limit_s,
-        force=force,
-        on_progress=lambda progress: cluster.progress(f"it is drained: {progress.text}"),
-    )
-    return Done(f"node {target_pnn} is out of service", target_pnn)
+    with warned(cluster, drain, target_pnn) as warning:
+        draining.drain(
+            cluster.connection,
+            target_pnn,
+            clients_limit_s=clients_limit_s,
+            force=force,
+            reason=reason,
+            by=by or cluster.requester,
+            on_progress=lambda progress: cluster.progress(f"it is drained: {progress.text}"),
+        )
+    return Done(f"node {target_pnn} is out of service", target_pnn, warning=warning)
 
 
 @command("Nodes", Role.OPERATE)
-def resume(cluster: Cluster, *, node: int | None = None) -> Done:
-    """Take a node back into service, if it was drained, stopped, disabled or banned."""
+def resume(
+    cluster: Cluster,
+    *,
+    node: int | None = None,
+    health_limit_s: float = draining.HEALTH_TIMEOUT_S,
+    wait: bool = True,
+) -> Done:
+    """Take a node back into service, if it was drained, stopped, disabled or banned.
+
+    Args:
+        health_limit_s: Fail if the node is not healthy within this time.
+        wait: Wait until the node is healthy and has its addresses.
+    """
+    health_limit_s = health_limit_s if wait and health_limit_s > 0 else 0.0
     target_pnn = resolve_node(cluster.connection, node)
     draining.resume(
         cluster.connection,
         target_pnn,
+        health_limit_s=health_limit_s,
         on_progress=lambda progress: cluster.progress(f"it is back: {progress.text}"),
     )
     return Done(f"node {target_pnn} is in service", target_pnn)
 
 
-@command("Nodes", Role.ADMINISTER, confirm="the daemon of {node} will shut down")
+@command("Nodes", Role.ADMINISTER, confirm="the daemon of {node} will shut down", impact="shutdown")
 def shutdown(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
     """Shut down a node's daemon. Its public addresses and records go to the other nodes.
 
@@ -270,10 +334,11 @@ def shutdown(cluster: Cluster, *, node: int | None = None, wait: bool = True) ->
     """
     connection = cluster.connection
     target_pnn = resolve_node(connection, node)
-    connection.tell(Control.SHUTDOWN, destnode=target_pnn)
-    if target_pnn == connection.pnn and wait:
-        _wait_for_exit(connection)
-    return Done(f"the daemon of node {target_pnn} ends", target_pnn)
+    with warned(cluster, shutdown, target_pnn) as warning:
+        connection.tell(Control.SHUTDOWN, destnode=target_pnn)
+        if target_pnn == connection.pnn and wait:
+            _wait_for_exit(connection)
+    return Done(f"the daemon of node {target_pnn} ends", target_pnn, warning=warning)
 
 
 def _wait_for_exit(connection: Connection) -> None:

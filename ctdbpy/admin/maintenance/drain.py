@@ -22,16 +22,20 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import count
 from typing import Final
 
-from ctdbpy.admin.maintenance import witness
-from ctdbpy.client.connection import Connection
-from ctdbpy.client.nodes import Cluster
+from ctdbpy.admin.maintenance import records, witness
+from ctdbpy.client.connection import Connection, TimeUp, answer_of
+from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.extensions import CheckResult
+from ctdbpy.wire.profiles import HEALTH_CHECKS
 from ctdbpy.wire.srvids import SRVID_TAKEOVER_RUN, SRVID_TOOL_RANGE
 from ctdbpy.wire.structures import (
     BanState,
     NodeEntry,
+    NodeMap,
     PublicIp,
     PublicIpList,
     ServedConnections,
@@ -43,6 +47,8 @@ CLIENTS_TIMEOUT_S: Final = 60.0
 #: Timeout for moving the addresses, and for stopping the node. Both take less than a second unless the
 #: cluster is busy.
 STEP_TIMEOUT_S: Final = 30.0
+#: How long a resumed node has to start its services and pass a health check, by default.
+HEALTH_TIMEOUT_S: Final = 90.0
 #: Interval for repeating a request. A daemon loses requests that it forwards before it has links to others.
 _RETRY_S: Final = 3.0
 #: A client that has moved ends its registration. Samba ends it 5 s after the notice in any case.
@@ -83,6 +89,8 @@ def drain(
     *,
     clients_limit_s: float = CLIENTS_TIMEOUT_S,
     force: bool = False,
+    reason: str = "",
+    by: str = "",
     on_progress: _OnProgress = lambda _progress: None,
 ) -> None:
     """Move all addresses away from a node, wait for its clients to leave, and stop it.
@@ -90,20 +98,27 @@ def drain(
     Args:
         force: Continue even if no other node can serve some address, if clients stay beyond the limit, or
             if records that they changed would be lost.
+        reason: Recorded for all nodes, with the name `by`. With a reason, the node restarts as stopped.
 
     Raises:
         ClientError: The node cannot be drained; the text says why. If the first check fails, nothing has
             changed. After a later failure the node stays disabled; it still serves its connected clients.
     """
-    Drain(connection, pnn, on_progress).run(clients_limit_s, force=force)
+    Drain(connection, pnn, on_progress).run(clients_limit_s, force=force, reason=reason, by=by)
 
 
-def resume(connection: Connection, pnn: int, *, on_progress: _OnProgress = lambda _progress: None) -> None:
+def resume(
+    connection: Connection,
+    pnn: int,
+    *,
+    health_limit_s: float = HEALTH_TIMEOUT_S,
+    on_progress: _OnProgress = lambda _progress: None,
+) -> None:
     """Undo a drain, finished or not, or a ban: the node takes part again and serves addresses.
 
-    Raises ClientError.
+    Raises ClientError, also if the node is not healthy within `health_limit_s`. With 0, that is not checked.
     """
-    Drain(connection, pnn, on_progress).undo()
+    Drain(connection, pnn, on_progress).undo(health_limit_s)
 
 
 class Drain:
@@ -117,14 +132,19 @@ class Drain:
 
     # -- drain ----------------------------------------------------------------------------------------
 
-    def run(self, clients_limit_s: float, *, force: bool) -> None:
+    def run(self, clients_limit_s: float, *, force: bool, reason: str = "", by: str = "") -> None:
         """Drain the node: all steps in order."""
         node = self._node()
         if node.flags & NodeFlag.INACTIVE:
+            if reason:
+                self._record(reason, by, force=force)
+                # A ban would end by itself.
+                self._send_control(Control.STOP_NODE)
             self._report(Step.DONE, f"node {self._pnn} is out of service already")
             return
         self._check_takeover_possible(force=force)
         self._move_witness_clients()
+        self._record(reason, by, force=force)
         was_disabled = bool(node.flags & NodeFlag.PERMANENTLY_DISABLED)
         if not was_disabled:
             self._send_control(Control.DISABLE_NODE)
@@ -134,12 +154,22 @@ class Drain:
         self._report(Step.STOPPING, f"node {self._pnn} is being stopped")
         self._replicate_records(force=force)
         self._send_control(Control.STOP_NODE)
-        self._wait_flags(NodeFlag.STOPPED, NodeFlag.STOPPED)
+        self._cluster.wait_for_flags(self._pnn, NodeFlag.STOPPED, are_set=True)
         if not was_disabled:
             # `ctdb continue` does not enable the node, so do that now. It stays stopped.
             self._send_control(Control.ENABLE_NODE)
-        self._reallocate()
+        if active(self._cluster.nodes()):
+            self._reallocate()
         self._report(Step.DONE, f"node {self._pnn} is stopped, out of service")
+
+    def _record(self, reason: str, by: str, *, force: bool) -> None:
+        """Record the maintenance. A drain without a reason also works where no node can do that."""
+        try:
+            records.begin(self._connection, self._pnn, reason, by)
+        except ClientError as error:
+            if reason and not force:
+                raise ClientError(f"{error}; drain it without --reason") from error
+            self._report(Step.CHECKED, f"alerts may fire: {error}")
 
     def _check_takeover_possible(self, *, force: bool) -> None:
         """Check that other nodes can serve every address of this node."""
@@ -252,9 +282,9 @@ class Drain:
 
     # -- resume ---------------------------------------------------------------------------------------
 
-    def undo(self) -> None:
+    def undo(self, health_limit_s: float = HEALTH_TIMEOUT_S) -> None:
         """Unban, continue and enable the node, then let it serve addresses."""
-        node = self._node()
+        node = self._own_view()
         if node.flags & NodeFlag.BANNED:
             self._connection.ask(Control.SET_BAN_STATE, BanState(self._pnn, 0), destnode=self._pnn)
         if node.flags & NodeFlag.STOPPED:
@@ -263,9 +293,39 @@ class Drain:
             self._send_control(Control.ENABLE_NODE)
         out = NodeFlag.BANNED | NodeFlag.STOPPED | NodeFlag.PERMANENTLY_DISABLED
         self._wait_flags(out, NodeFlag(0))
-        self._report(Step.STOPPING, f"node {self._pnn} is in service again")
+        self._report(Step.STOPPING, f"node {self._pnn} takes part again")
         self._reallocate()
+        records.end(self._connection, self._pnn)
+        if health_limit_s:
+            self._wait_healthy(health_limit_s)
+            self._reallocate()
         self._report(Step.DONE, f"node {self._pnn} serves {len(self._addresses())} addresses")
+
+    def _wait_healthy(self, limit_s: float) -> None:
+        self._report(Step.STOPPING, f"node {self._pnn} starts and checks its services")
+        try:
+            Cluster(self._connection, limit_s=limit_s).until(
+                "it is healthy", lambda: self._is_healthy(limit_s) or None
+            )
+        except TimeUp:
+            report = self._connection.try_ask(Control.GET_REASONS, self._pnn, destnode=self._pnn)
+            reasons = [each.text for each in report.standing.entries if each.flags] if report else []
+            raise ClientError(
+                f"node {self._pnn} is resumed, but not healthy after {limit_s:g} s: "
+                f"{'; '.join(reasons) or 'no health check has ended'}; see 'ctdbctl why {self._pnn}'"
+            ) from None
+
+    def _is_healthy(self, limit_s: float) -> bool:
+        if self._node().flags or self._own_view().flags:
+            return False
+        # A stopped node runs no checks, so its flags are from before the maintenance.
+        replies = self._connection.controls(Control.CHECK_HEALTH, nodes=[self._pnn], timeout_s=limit_s)
+        if (reply := replies.get(self._pnn)) is None:
+            return False
+        if reply.status != 0:
+            profile = profiles_of(self._connection).get(self._pnn)
+            return not self._node().flags and (profile is None or HEALTH_CHECKS not in profile.features)
+        return answer_of(Control.CHECK_HEALTH, reply) in (CheckResult.GOOD, CheckResult.DELAYED)
 
     # -- controls ---------------------------------------------------------------------------------------
 
@@ -276,6 +336,11 @@ class Drain:
                     raise ClientError(f"cannot reach node {self._pnn}: it is disconnected")
                 return node
         raise ClientError(f"there is no node {self._pnn}")
+
+    def _own_view(self) -> NodeEntry:
+        """The node as it sees itself. Just after its restart, the others still have its earlier flags."""
+        nodemap: NodeMap = self._connection.ask(Control.GET_NODEMAP, destnode=self._node().pnn)
+        return nodemap.nodes[self._pnn]
 
     def _send_control(self, opcode: Control) -> None:
         self._connection.ask(opcode, destnode=self._pnn)

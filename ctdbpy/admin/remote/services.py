@@ -8,6 +8,7 @@ from typing import Generic
 from ctdbpy.admin.commands import addresses as _addresses
 from ctdbpy.admin.commands import cluster as _cluster
 from ctdbpy.admin.commands import configuration as _configuration
+from ctdbpy.admin.commands import confirmation as _confirmation
 from ctdbpy.admin.commands import counters as _counters
 from ctdbpy.admin.commands import daemons as _daemons
 from ctdbpy.admin.commands import databases as _databases
@@ -68,6 +69,7 @@ class ConfigurationService(Service[C]):
 class NodesService(Service[C]):
     """Nodes: show their states, take them out of service, and bring them back."""
 
+    ok_to_stop = Method(_confirmation.ok_to_stop)
     statistics = Method(_counters.statistics)
     statistics_reset = Method(_counters.statistics_reset)
     history = Method(_counters.history)

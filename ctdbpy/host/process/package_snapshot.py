@@ -33,10 +33,11 @@ class PackageSnapshot:
         _import_from(root)
 
     @classmethod
-    def create(cls, directories: Iterable[Path]) -> PackageSnapshot:
+    def create(cls, directories: Iterable[Path], *, is_whole: bool = False) -> PackageSnapshot:
         """Copy the package into the first directory that can hold it, and use the copy from now on.
 
         No other daemon may use these directories, because copies left there by killed daemons are removed.
+        `is_whole` includes the parts that the daemon does not need.
         Raises HostError with the reason for each directory.
         """
         choices = list(dict.fromkeys(directories))
@@ -52,7 +53,7 @@ class PackageSnapshot:
                     continue
                 root.mkdir(mode=0o700)
                 # This preserves modification times, which Python compares with those in .pyc files.
-                shutil.copytree(ctdbpy.__path__[0], root / "ctdbpy", ignore=_not_needed)
+                shutil.copytree(ctdbpy.__path__[0], root / "ctdbpy", ignore=None if is_whole else _not_needed)
             except OSError as error:
                 shutil.rmtree(root, ignore_errors=True)
                 # A shutil.Error has (source, target, reason) for each file that has failed.

@@ -22,6 +22,7 @@ SERVICES: Final[dict[str, str]] = {
     "functions": "ctdbpy.services.functions",
     "iscsi": "ctdbpy.services.iscsi.events",
     "lvs": "ctdbpy.services.network.lvs",
+    "maintenance": "ctdbpy.services.system.maintenance",
     "multipath": "ctdbpy.services.storage.multipath",
     "natgw": "ctdbpy.services.network.natgw",
     "netbios": "ctdbpy.services.smb.nmbd",

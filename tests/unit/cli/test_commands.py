@@ -82,12 +82,16 @@ def test_commands_that_interrupt_service_need_a_yes(run: Run, daemon: Daemon) ->
     refused = run("node", "stop", socket=daemon.socket)
     assert (refused.returncode, refused.stdout) == (1, "")
     assert refused.stderr == (
-        "ctdbctl: cannot go on without a confirmation: this node will leave the cluster: "
-        "its clients lose their connections; add --yes\n"
+        "ctdbctl: cannot go on without a confirmation: this node will leave the cluster. "
+        "WARNING: all service ends: no active node is left; add --yes\n"
     )
     assert run("node", "status", socket=daemon.socket).returncode == 0
     done = run("node", "stop", "--yes", "--no-wait", "--json", socket=daemon.socket)
-    assert json.loads(done.stdout) == {"done": "node 0 is stopped", "node": 0}
+    assert json.loads(done.stdout) == {
+        "done": "node 0 is stopped",
+        "node": 0,
+        "warning": "all service ends: no active node is left",
+    }
     assert run("node", "status", socket=daemon.socket).returncode == 32
     back = run("node", "continue", "--wait", socket=daemon.socket)
     assert (back.returncode, back.stdout) == (0, "node 0 takes part again\n")

@@ -6,12 +6,14 @@ from __future__ import annotations
 import errno
 from contextlib import suppress
 
+from ctdbpy.admin.maintenance import records
 from ctdbpy.cli.compat.ctdb.nodes import nodes_file
 from ctdbpy.cli.compat.ctdb.tool import CommandFailed, Tool, parse_number, warn
 from ctdbpy.client.connection import NoDaemon, TimeUp
 from ctdbpy.client.nodes import connected
 from ctdbpy.client.quorum import why_not_reload
 from ctdbpy.config.schema.nodes import ConfiguredNode
+from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_DISABLE_RECOVERIES
@@ -98,6 +100,10 @@ def _clear_flag(
         warn(f"Node {tool.cmd_pnn} is not {state}")
         return
     _change_flag(tool, opcode, flag, verb, value, are_set=False)
+    try:
+        records.end(tool.all_nodes.connection, tool.cmd_pnn)
+    except ClientError as error:
+        warn(str(error))
 
 
 def _change_flag(

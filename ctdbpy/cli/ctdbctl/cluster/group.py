@@ -15,6 +15,7 @@ cluster = group(
     "ctdbpy.cli.ctdbctl.cluster.init",
     "ctdbpy.cli.ctdbctl.cluster.key",
     "ctdbpy.cli.ctdbctl.cluster.sites",
+    "ctdbpy.cli.ctdbctl.cluster.upgrade",
     aliases={"lock": "lock-status"},
 )
 

@@ -10,12 +10,14 @@ A parameter without a default becomes an argument, any other an option: `clients
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from typing import Any, Final, TypeVar, get_args, get_origin
 
 import click
 
 from ctdbpy.admin.commands import definition
 from ctdbpy.admin.commands.answers import Answer
+from ctdbpy.admin.commands.confirmation import build_question, ok_to_stop
 from ctdbpy.admin.commands.definition import DEFINITIONS, REQUIRED, Command, Parameter
 from ctdbpy.cli.ctdbctl.framework import completers
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, node_argument, wait_option, watch_option, yes_option
@@ -92,9 +94,10 @@ def derive(
 
 def confirm(session: Session, function: Command, /, **arguments: object) -> None:
     """Ask for the command's confirmation, if it has one."""
-    if text := DEFINITIONS[function].confirmation:
-        pnn = arguments.get("node")
-        session.confirm(text.format_map({**arguments, "node": "this node" if pnn is None else f"node {pnn}"}))
+    if not DEFINITIONS[function].confirmation or session.assume_yes:
+        return
+    question = build_question(partial(session.run, ok_to_stop), function, arguments)
+    session.confirm(str(question.text))
 
 
 def _show(session: Session, answer: Answer) -> None:

@@ -179,6 +179,8 @@ class Session:
         """Print the result of a command that changed something."""
         extra = {name: value for name, value in to_json_data(result).items() if value is not None}
         self.done(extra.pop("done"), **extra)
+        if extra.get("warning") and not self.as_json:
+            print_note(f"WARNING: {with_node_names(extra['warning'], self.names)}")
 
     def confirm(self, consequence: str) -> None:
         """Ask the user whether to continue, unless --yes is given.

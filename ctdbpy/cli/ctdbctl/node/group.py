@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import click
 
-from ctdbpy.admin.commands import nodes
+from ctdbpy.admin.commands import confirmation, nodes
 from ctdbpy.cli.ctdbctl.framework.commands import (
     NODE,
     group,
@@ -89,6 +89,18 @@ def _show_nodes(session: Session, result: nodes.NodeList) -> None:
     session.show(result, lambda answer: format_nodes(answer["nodes"]))
 
 
+def _show_stop_check(session: Session, result: confirmation.StopCheck) -> int:
+    session.show(result, lambda answer: f"{answer['text']}\n")
+    return int(not result.is_ok)
+
+
+derive(
+    node,
+    confirmation.ok_to_stop,
+    positional=["nodes"],
+    show=_show_stop_check,
+    epilog="The exit code is 0 only if it is ok.",
+)
 derive(node, nodes.list_, watch=True, show=_show_nodes)
 derive(
     node,

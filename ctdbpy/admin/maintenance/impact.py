@@ -1,0 +1,177 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Predicts what clients lose if nodes are disabled, stopped or shut down.
+
+`collect` asks the nodes, `after` applies the action to their answers, and `dangers` compares the two states.
+A node that does not answer is not counted on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import Final
+
+from ctdbpy.admin.checks.findings import format_nodes
+from ctdbpy.client.connection import Connection, answer_of
+from ctdbpy.client.names import node_sites, node_texts
+from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.client.quorum import profiles_of
+from ctdbpy.core.quorum import QuorumConfig, parse_quorum_config
+from ctdbpy.wire.constants import UNKNOWN_PNN, Capability, ControlFlag, NodeFlag
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.profiles import Profile, is_free
+from ctdbpy.wire.structures import ReasonReport
+
+#: The flag that each action leaves. A stopped or banned node still counts for the majority.
+ACTIONS: Final = {
+    "disable": NodeFlag.PERMANENTLY_DISABLED,
+    "stop": NodeFlag.STOPPED,
+    "shutdown": NodeFlag.DISCONNECTED,
+}
+#: Part of a node's warning if its last check of the lock has failed.
+_LOCK_FAILS: Final = "cannot take cluster lock"
+_TIMEOUT_S: Final = 2.0
+_ADDRESSES_SHOWN: Final = 5
+
+
+@dataclass(frozen=True, slots=True)
+class NodeFacts:
+    """What a node can do. `held` are the public addresses that it has, `available` those it could serve."""
+
+    flags: int = 0
+    capabilities: int = Capability.DEFAULT
+    held: frozenset[str] = frozenset()
+    available: frozenset[str] = frozenset()
+    remote_site: str = ""
+    lock_fault: str = ""
+    data_status: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterFacts:
+    """The nodes by pnn, as the asked node sees them."""
+
+    nodes: Mapping[int, NodeFacts]
+    quorum: QuorumConfig | None
+    has_leader: bool = True
+
+
+def collect(connection: Connection) -> ClusterFacts:
+    """Raises ClientError."""
+    entries = [each for each in Cluster(connection).nodes() if not each.flags & NodeFlag.DELETED]
+    profiles, sites, remote = (
+        profiles_of(connection),
+        node_sites(connection),
+        node_texts(connection, "remote"),
+    )
+    roles = connection.ask_each(Control.GET_CAPABILITIES, nodes=connected(entries), timeout_s=_TIMEOUT_S)
+    known = connection.ask_each(Control.GET_PUBLIC_IPS, nodes=roles, timeout_s=_TIMEOUT_S)
+    quorum = parse_quorum_config(profiles.get(connection.pnn, Profile(0)).get("agreement"))
+    report = connection.try_ask(Control.GET_REASONS, UNKNOWN_PNN) or ReasonReport()
+    leader = connection.try_ask(Control.GET_LEADER)
+    is_pinned = leader in known and connection.ask(Control.GET_TUNABLE, "NoIPTakeover", destnode=leader)
+    nodes = {}
+    for entry in entries:
+        pnn, site = entry.pnn, sites[entry.pnn] if entry.pnn in remote else ""
+        if pnn not in known:
+            nodes[pnn] = NodeFacts(NodeFlag.DISCONNECTED, remote_site=site)
+            continue
+        profile = profiles.get(pnn, Profile(pnn))
+        nodes[pnn] = NodeFacts(
+            flags=entry.flags,
+            capabilities=roles[pnn],
+            held=frozenset(ip.address.host for ip in known[pnn].ips if ip.pnn == pnn),
+            available=frozenset() if is_pinned else _available(connection, pnn),
+            remote_site=site,
+            lock_fault="" if pnn == leader else _lock_fault(profile, report),
+            data_status=profile.get("holding"),
+        )
+    return ClusterFacts(nodes, quorum, leader != UNKNOWN_PNN)
+
+
+def _available(connection: Connection, pnn: int) -> frozenset[str]:
+    flags = ControlFlag.PUBLIC_IP_ONLY_AVAILABLE
+    reply = connection.control(Control.GET_PUBLIC_IPS, destnode=pnn, flags=flags)
+    return frozenset(ip.address.host for ip in answer_of(Control.GET_PUBLIC_IPS, reply).ips)
+
+
+def _lock_fault(profile: Profile, report: ReasonReport) -> str:
+    """Why a node could not take the cluster lock, "" if nothing speaks against it."""
+    if profile.lock_doubt or is_free(profile.lock):
+        return profile.lock_doubt or "its cluster lock is not the leader's"
+    texts = (each.text for each in report.standing.entries if each.pnn == profile.pnn)
+    return next((text for text in texts if _LOCK_FAILS in text), "")
+
+
+def after(facts: ClusterFacts, pnns: Collection[int], action: str, address: str = "") -> ClusterFacts:
+    """The cluster after one of ACTIONS on these nodes or, with an `address`, after they give that up."""
+    nodes = dict(facts.nodes)
+    for pnn in pnns:
+        node = nodes[pnn]
+        if address:
+            nodes[pnn] = replace(node, held=node.held - {address}, available=node.available - {address})
+        else:
+            nodes[pnn] = replace(node, flags=node.flags | ACTIONS[action], held=frozenset())
+    return replace(facts, nodes=nodes)
+
+
+def dangers(now: ClusterFacts, then: ClusterFacts) -> list[tuple[str, str]]:
+    """What clients lose by the change, as (cause, text). An outage hides the lesser losses."""
+    if outage := next(_outages(then), None):
+        cause, why = outage
+        sites = sorted({each.remote_site for each in then.nodes.values()} - {""})
+        where = f", also at site {', '.join(map(repr, sites))}" if sites else ""
+        return [(cause, f"{'all service ends' if now.has_leader else 'no node can serve'}{where}: {why}")]
+    if not now.has_leader:
+        return [("no_leader", "the effect is unknown: the asked node has no leader; retry, or ask another")]
+    return list(_losses(now, then))
+
+
+def _outages(then: ClusterFacts) -> Iterator[tuple[str, str]]:
+    """Reasons for which no node can serve."""
+    # Imported here because it loads much of the core, which most commands do not need.
+    from ctdbpy.core.records.rosters import nodes_to_wait_for, parse_data_status
+
+    main = {pnn: each for pnn, each in then.nodes.items() if not each.remote_site}
+    up = {pnn: each for pnn, each in main.items() if not each.flags & NodeFlag.DISCONNECTED}
+    members = {pnn: each for pnn, each in up.items() if not each.flags & NodeFlag.INACTIVE}
+    for rule in then.quorum.rules if then.quorum else ():
+        if not rule.is_met_by(up):
+            left = f"{len(rule.voters & up.keys())} of {len(rule.voters)} nodes left"
+            yield "majority", f"the majority is lost ({left}, {rule.votes_needed} needed)"
+    statuses = {pnn: parse_data_status(each.data_status) for pnn, each in up.items()}
+    if then.quorum and (absent := nodes_to_wait_for(then.quorum.rule, statuses)):
+        text = f"the databases of {format_nodes(up)} may be stale, so the cluster waits for"
+        yield "stale_databases", f"{text} {format_nodes(absent)}"
+    if not members:
+        yield "no_node", f"no active node is left{' at the main site' if main != then.nodes else ''}"
+    faults = {
+        pnn: each.lock_fault for pnn, each in members.items() if each.capabilities & Capability.RECMASTER
+    }
+    if not faults:
+        yield "role", "no remaining node may be leader"
+    elif all(faults.values()):
+        pnn = min(faults)
+        yield "lock", f"no remaining node can take the cluster lock (node {pnn}: {faults[pnn]})"
+
+
+def _losses(now: ClusterFacts, then: ClusterFacts) -> Iterator[tuple[str, str]]:
+    """What is lost although the cluster goes on."""
+    healthy = [each for each in then.nodes.values() if not each.flags]
+    lost_sites = {each.remote_site for each in now.nodes.values() if not each.flags}
+    lost_sites -= {each.remote_site for each in healthy}
+    if all(each.flags & ~NodeFlag.UNHEALTHY for each in then.nodes.values()):
+        yield "no_node", "all service ends: no node is left that may serve clients"
+        return
+    if lost_sites and not healthy:
+        yield "no_node", "only unhealthy nodes are left to serve clients"
+        return
+    for site in sorted(lost_sites):
+        yield "site", f"no healthy node is left at {f'site {site!r}' if site else 'the main site'}"
+    stranded = {address for each in now.nodes.values() for address in each.held}
+    stranded -= {address for each in then.nodes.values() for address in each.held}
+    stranded -= {address for each in healthy for address in each.available}
+    if stranded:
+        more = f" and {len(stranded) - _ADDRESSES_SHOWN} more" if len(stranded) > _ADDRESSES_SHOWN else ""
+        shown = ", ".join(sorted(stranded)[:_ADDRESSES_SHOWN])
+        yield "addresses", f"service ends at {shown}{more}: no other healthy node can take over"

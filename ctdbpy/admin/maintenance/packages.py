@@ -1,0 +1,199 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The Debian package of an upgrade, and the steps that install it on a host.
+
+The steps are shell commands, because a host's own `ctdbctl` may be of any release, and is being replaced.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import select
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.admin import ssh
+from ctdbpy.errors import ClientError
+
+_STAGE: Final = "/var/cache/ctdbpy-upgrade"
+_APT_LOG: Final = "/var/log/ctdb/upgrade.log"
+#: Exists from just before a node's drain until its last check. It tells our drain from an administrator's.
+MARKER: Final = "/var/lib/ctdb/upgrade-unfinished"
+_LOCK: Final = "/run/ctdbpy-upgrade.lock"
+_TIMEOUT_S: Final = 900.0
+#: PYTHONPATH is set if this program runs from an unpacked package. The installed one must not get it.
+_PREAMBLE: Final = "unset PYTHONPATH; export LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive; umask 022; cd /\n"
+#: NEEDRESTART_SUSPEND keeps needrestart from restarting the daemon before the configuration is checked.
+_APT: Final = (
+    "env NEEDRESTART_SUSPEND=1 apt-get -q -y --reinstall --allow-downgrades --no-remove "
+    "--no-install-recommends -o DPkg::Lock::Timeout=120 -o Dpkg::Options::=--force-confold "
+    f"install {_STAGE}/ctdbpy.deb"
+)
+_INSPECT: Final = f"""
+command -v systemctl >/dev/null || {{ echo 'it has no systemd' >&2; exit 1; }}
+package=$(dpkg-query -W -f '${{Version}} ${{db:Status-Status}}' ctdbpy)
+files=/var/lib/dpkg/info/ctdbpy.md5sums
+echo "$package" $(sha256sum <$files | cut -c-64) $(stat -c %.3Z $files) \\
+    $(systemctl is-active ctdbpyd) $(test -e {MARKER} && echo yes || echo no)
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Package:
+    """A package file. `build` is a digest of its files: it tells two builds of one version apart."""
+
+    data: bytes
+    version: str
+    build: str
+
+    @classmethod
+    def read(cls, path: Path) -> Package:
+        """Raises ClientError if the file is no package of ctdbpy."""
+        name, _, version = _dpkg_deb("--show", path).decode(errors="replace").strip().partition("\t")
+        if name != "ctdbpy":
+            raise ClientError(f"cannot upgrade to '{path}': it is the package '{name}', not ctdbpy")
+        return cls(
+            path.read_bytes(), version, hashlib.sha256(_dpkg_deb("--info", path, "md5sums")).hexdigest()
+        )
+
+    @property
+    def release(self) -> str:
+        """The version that its daemon reports."""
+        return self.version.rpartition("-")[0]
+
+    def is_older_than(self, version: str) -> bool:
+        return subprocess.run(["dpkg", "--compare-versions", self.version, "lt", version]).returncode == 0
+
+
+def _dpkg_deb(option: str, path: Path, *arguments: str) -> bytes:
+    try:
+        result = subprocess.run(["dpkg-deb", option, path.absolute(), *arguments], capture_output=True)
+    except OSError as error:
+        raise ClientError(f"cannot run 'dpkg-deb': {error.strerror}") from None
+    if result.returncode:
+        why = " ".join(result.stderr.decode(errors="replace").split()).removeprefix("dpkg-deb: error: ")
+        raise ClientError(f"cannot read the package: {why}")
+    return result.stdout
+
+
+@dataclass(frozen=True, slots=True)
+class Installation:
+    """What a host has installed. `build` is "" if dpkg did not finish. `installed_s` is by its clock."""
+
+    version: str
+    build: str
+    installed_s: float
+    is_unit_active: bool
+    is_unfinished: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Host:
+    """The host of a node. All methods raise ClientError, and are safe to repeat."""
+
+    pnn: int
+    address: str
+
+    @contextmanager
+    def locked(self) -> Iterator[None]:
+        """Exclude other upgrades. The lock ends with this process, and the staged package is then removed."""
+        script = (
+            f"exec 9>{_LOCK}; flock -w 5 9 || {{ echo 'another upgrade is running' >&2; exit 1; }}; "
+            f"echo locked; cat >/dev/null; rm -rf {_STAGE}"
+        )
+        pipe = subprocess.PIPE
+        try:
+            process = subprocess.Popen(
+                ssh.script_argv(self.address, script), stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0
+            )
+        except OSError as error:
+            raise ClientError(f"cannot run '{error.filename}': {error.strerror}") from None
+        try:
+            assert process.stdout and process.stderr
+            line = None
+            while line != b"locked\n":  # The login may print other lines first.
+                if not select.select([process.stdout], [], [], ssh.QUERY_TIMEOUT_S)[0]:
+                    raise ClientError(f"cannot log in on node {self.pnn}: it does not answer")
+                if not (line := process.stdout.readline()):
+                    why = ssh.extract_error(process.stderr.read().decode(errors="replace"), self.address)
+                    raise ClientError(f"cannot begin on node {self.pnn}: {why}")
+            yield
+        finally:
+            try:
+                process.communicate(timeout=ssh.QUERY_TIMEOUT_S)
+            except subprocess.TimeoutExpired:
+                process.kill()
+
+    def inspect(self) -> Installation:
+        line = self._run("find the installed package", _INSPECT).strip().rpartition("\n")[2]
+        try:
+            version, status, build, installed_s, unit, marker = line.split()
+            build = build if status == "installed" else ""
+            return Installation(version, build, float(installed_s), unit == "active", marker == "yes")
+        except ValueError:
+            raise ClientError(
+                f"cannot upgrade node {self.pnn}: the package ctdbpy is not installed"
+            ) from None
+
+    def stage(self, package: Package) -> None:
+        """Copy the package. Check that apt can install it, and that it accepts the configuration."""
+        script = f"rm -rf {_STAGE}; mkdir {_STAGE}; cd {_STAGE}; cat >ctdbpy.deb; dpkg-deb -x ctdbpy.deb root"
+        self._run("unpack the package", script, package.data)
+        self._run("install the package", f"{_APT} --simulate >&2")
+        # The new release may not run before apt has installed its libraries. `restart` checks again.
+        self._check_configuration(
+            f"PYTHONPATH={_STAGE}/root/usr/lib/python3/dist-packages {_STAGE}/root/usr/bin/ctdbctl"
+        )
+
+    def download(self) -> None:
+        self._run("download what the package depends on", f"{_APT} --download-only >&2")
+
+    def mark_unfinished(self) -> None:
+        self._run("begin the upgrade", f"touch {MARKER}; sync {MARKER}")
+
+    def install(self) -> None:
+        # With its own session and log, dpkg finishes even after Ctrl-C or the loss of the ssh connection.
+        script = f"setsid -fw {_APT} </dev/null >{_APT_LOG} 2>&1 || {{ cat {_APT_LOG} >&2; exit 1; }}"
+        self._run(f"install the package (see {_APT_LOG})", script)
+
+    def restart(self) -> None:
+        if not self._check_configuration("/usr/bin/ctdbctl"):
+            raise ClientError(f"cannot run the new 'ctdbctl config check --local' on node {self.pnn}")
+        self._run("restart ctdbpyd", "systemctl reset-failed ctdbpyd || true; systemctl restart ctdbpyd")
+
+    def finish(self) -> None:
+        self._run(
+            "restart the API and the exporter",
+            f"systemctl try-restart ctdbpy-api ctdbpy-exporter; rm -f {MARKER}",
+        )
+
+    def _check_configuration(self, program: str) -> bool:
+        """Raise the first error that this `ctdbctl` finds. Returns False if it does not run."""
+        output = self._run("check the configuration", f"{program} --json config check --local || true")
+        try:
+            findings = json.loads(output[output.index("{") :])["findings"]
+        except (ValueError, KeyError):
+            return False
+        for each in findings:
+            if each["level"] == "error":
+                raise ClientError(f"the new release finds an error on node {self.pnn}: {each['text']}")
+        return True
+
+    def _run(self, what: str, script: str, stdin: bytes = b"") -> str:
+        argv = ssh.script_argv(self.address, _PREAMBLE + script)
+        try:
+            result = subprocess.run(argv, input=stdin, capture_output=True, timeout=_TIMEOUT_S)
+        except subprocess.TimeoutExpired:
+            raise ClientError(f"cannot {what} on node {self.pnn}: no end within {_TIMEOUT_S:g} s") from None
+        if result.returncode:
+            text = result.stderr.decode(errors="replace")
+            apt_errors = [
+                line.strip() for line in text.splitlines() if line[:2] == "E:" or "Depends:" in line
+            ]
+            why = "; ".join(apt_errors[:3]) or ssh.extract_error(text, self.address)
+            raise ClientError(f"cannot {what} on node {self.pnn}: {why or f'status {result.returncode}'}")
+        return result.stdout.decode(errors="replace")

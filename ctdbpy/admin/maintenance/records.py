@@ -1,0 +1,72 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Begins and ends the planned maintenance of a node. `ctdbpy.client.maintenance` reads the records."""
+
+from __future__ import annotations
+
+import os
+import pwd
+from collections.abc import Callable
+
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.maintenance import OUT_OF_SERVICE, find_record
+from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.errors import ClientError
+from ctdbpy.wire.constants import UNKNOWN_PNN
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.maintenance import DATABASE
+from ctdbpy.wire.records import db_id_of
+
+
+def begin(connection: Connection, pnn: int, reason: str, by: str) -> None:
+    """Record why a node leaves service. `by` defaults to the user of this process. Raises ClientError."""
+    # Imported here because they load libtdb, which most commands do not need.
+    from ctdbpy.admin.node_actions import run_on_node
+    from ctdbpy.services.system import maintenance
+
+    by = by or _user_name()
+    _on_active_node(
+        connection,
+        f"record the maintenance of node {pnn}",
+        lambda writer: run_on_node(connection, writer, maintenance.begin, node=pnn, reason=reason, by=by),
+    )
+
+
+def end(connection: Connection, pnn: int) -> None:
+    """Delete a node's record, unless the node is still stopped or disabled. Raises ClientError."""
+    if not any(each.db_id == db_id_of(DATABASE) for each in connection.ask(Control.GET_DBMAP).entries):
+        return
+    node = connection.ask(Control.GET_NODEMAP, destnode=pnn).nodes[pnn]
+    if node.flags & OUT_OF_SERVICE:
+        return
+    from ctdbpy.admin.node_actions import run_on_node
+    from ctdbpy.services.system import maintenance
+
+    try:
+        # Also if this node's copy has no record: the copy may be stale.
+        _on_active_node(
+            connection,
+            f"end the maintenance of node {pnn}",
+            lambda writer: run_on_node(connection, writer, maintenance.end, node=pnn),
+        )
+    except ClientError:
+        if find_record(connection, node):
+            raise
+
+
+def _on_active_node(connection: Connection, what: str, write: Callable[[int], None]) -> None:
+    """Try the active nodes in turn, because some may run an older release."""
+    failures = []
+    if connection.try_ask(Control.GET_LEADER) != UNKNOWN_PNN:
+        for pnn in sorted(active(Cluster(connection).nodes()), key=lambda each: each != connection.pnn):
+            try:
+                return write(pnn)
+            except ClientError as error:
+                failures.append(str(error))
+    raise ClientError(f"cannot {what}: {failures[0] if failures else 'no node leads'}")
+
+
+def _user_name() -> str:
+    try:
+        return os.environ.get("SUDO_USER") or pwd.getpwuid(os.getuid()).pw_name
+    except KeyError:
+        return f"uid {os.getuid()}"

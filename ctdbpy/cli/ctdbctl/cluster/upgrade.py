@@ -1,0 +1,77 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl cluster upgrade`: install a package on one node after the other."""
+
+from __future__ import annotations
+
+import os
+from contextlib import ExitStack
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import click
+
+from ctdbpy.cli.ctdbctl.cluster.group import cluster
+from ctdbpy.cli.ctdbctl.framework.commands import yes_option
+from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
+from ctdbpy.errors import ClientError
+from ctdbpy.host.process.package_snapshot import PackageSnapshot
+
+
+@cluster.command("upgrade")
+@click.argument("file", metavar="PACKAGE", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.option("--dry-run", is_flag=True, help="Check all nodes and show the order, but change nothing.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Go on even if a service ends while a node is out, or if clients do not leave.",
+)
+@yes_option
+@click.pass_obj
+def upgrade(session: Session, file: Path, dry_run: bool, force: bool) -> None:
+    """Install a Debian package of ctdbpy on one node after the other, while the cluster serves.
+
+    Run it on a node, as root. Root must be able to log in on the others by ssh without a password. All nodes
+    are checked first. Then each is drained, upgraded, restarted, resumed and checked. The command stops at
+    the first doubt. Repeat it to go on: it skips the nodes that run the package.
+    """
+    # Imported here because they load libtdb, which the other commands of this group do not need.
+    from ctdbpy.admin.maintenance.packages import Package
+    from ctdbpy.admin.maintenance.upgrade import RollingUpgrade
+
+    package = Package.read(file)
+    if os.geteuid() != 0:
+        raise ClientError("cannot upgrade the cluster: run this as root")
+    rolling = RollingUpgrade(
+        session.connect, package, lambda text: print_note(session.format_message(text)), force=force
+    )
+    with ExitStack() as stack:
+        try:
+            plans = rolling.prepare(stack)
+        except ClientError as error:
+            raise ClientError(f"nothing was changed: {error}") from None
+        pending = [each.host.pnn for each in plans if not each.is_done]
+        order = ", ".join(f"node {pnn}" for pnn in pending)
+        if not pending:
+            text = f"all nodes run {package.version} already"
+        elif dry_run:
+            text = f"all checks passed; {package.version} would be installed in this order: {order}"
+        else:
+            warnings = "".join(f". WARNING: {each}" for each in rolling.warnings)
+            session.confirm(
+                f"these nodes will be drained and get {package.version} in turn: {order}{warnings}"
+            )
+            _import_from_copy(stack)
+            rolling.run(plans)
+            text = f"all nodes run {package.version}"
+    for warning in () if session.as_json else rolling.warnings:
+        print_note(session.format_message(f"WARNING: {warning}"))
+    session.done(text, version=package.version, nodes=pending, warnings=rolling.warnings)
+
+
+def _import_from_copy(stack: ExitStack) -> None:
+    """The upgrade replaces the files from which this process imports. Some directories may be `noexec`."""
+    directories = [
+        Path(stack.enter_context(TemporaryDirectory(prefix="ctdbpy-", dir=parent)))
+        for parent in ("/run", "/var/tmp", "/var/lib/ctdb")
+    ]
+    stack.callback(PackageSnapshot.create(directories, is_whole=True).remove)

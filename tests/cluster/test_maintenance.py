@@ -1,0 +1,127 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Planned maintenance through `ctdbctl`: its record, the warnings, and a `resume` that waits."""
+
+from __future__ import annotations
+
+import json
+import sys
+
+import pytest
+
+from ctdbpy.client.connection import Connection
+from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.services import Cluster
+from ctdbpy.store.maintenance import read_maintenance
+from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.maintenance import DATABASE
+
+ADDRESSES = ["10.78.0.200", "10.78.0.201", "10.78.0.202"]
+SCRIPT = '#!/bin/sh\nif [ "$1" = monitor ] && [ -e /tmp/broken ]; then echo smbd is down; exit 1; fi\n'
+
+
+class Site:
+    def __init__(self, lab):
+        self.lab = lab
+        public = [f"{each}/24" for each in ADDRESSES]
+        self.cluster = Cluster(lab, "ctdbpy", public_addresses=public, scripts=["00.ctdb"], patient=True)
+        self.cluster.configure()
+        for host in lab.nodes:
+            script = lab.path(host, "/etc/ctdb/events/legacy/50.test.script")
+            script.write_text(SCRIPT)
+            script.chmod(0o755)
+            self.cluster.start(host)
+        self.cluster.wait_healthy()
+
+    def run(self, host, words, *more, code=0):
+        argv = [sys.executable, "-P", "-m", "ctdbpy.cli", *words.split(), *more]
+        result = self.lab.run(host, argv, timeout_s=180, check=False)
+        assert result.returncode == code, result.stdout + result.stderr
+        return result.stdout + result.stderr
+
+    def view(self, host, pnn):
+        """A node's flags and the text of its record, as a host sees them."""
+        with Connection(self.lab.path(host, "/run/ctdb/ctdbd.socket")) as connection:
+            node = connection.ask(Control.GET_NODEMAP).nodes[pnn]
+            path = self.lab.path(host, f"/var/lib/ctdb/persistent/{DATABASE}.{connection.pnn}")
+            record = read_maintenance(path, node.address.host)
+            return node.flags, record and record.text
+
+    def start(self, pnn):
+        wait_until("it is gone", lambda: self.view("n0", pnn)[0] & NodeFlag.DISCONNECTED, timeout_s=90)
+        self.cluster.start(f"n{pnn}")
+        wait_until("it is back", lambda: not self.view("n0", pnn)[0] & NodeFlag.DISCONNECTED, timeout_s=90)
+
+
+@pytest.fixture
+def site():
+    with Lab(nodes=3, clients=0) as lab:
+        yield Site(lab)
+
+
+def test_maintenance_lasts_through_a_crash_until_resume_has_seen_the_node_healthy(site):
+    text = "planned maintenance by anna: new disk"
+    assert "WARNING" not in site.run("n1", "node drain --yes --by anna --reason", "new disk")
+    assert [site.view(host, 1)[1] for host in site.lab.nodes] == [text] * 3
+    site.cluster.kill("n1")
+    site.start(1)
+    assert site.view("n1", 1) == (NodeFlag.STOPPED | NodeFlag.UNHEALTHY, text)
+    site.run("n1", "node resume")
+    assert [site.view(host, 1) for host in site.lab.nodes] == [(0, None)] * 3
+    assert "10.78.0.20" in site.lab.shell("n1", "ip -4 address show dev pub0")
+
+
+@pytest.mark.long
+def test_maintenance_ends_however_the_node_returns(site):
+    assert "one line" in site.run("n0", "node drain 1 --yes --reason", "a\nb", code=1)
+    site.run("n0", "node drain 1 --yes")
+    site.cluster.stop("n1")
+    assert site.view("n0", 1)[1]
+    site.start(1)
+    site.cluster.wait_healthy()
+    assert site.view("n0", 1) == (0, None)
+
+    site.run("n0", "node drain 1 --yes --reason fan")
+    site.run("n1", "node drain 2 --yes --reason fan")
+    assert site.view("n0", 2)[1].endswith("fan")
+    site.run("n1", "node continue 2")
+    site.lab.run("n1", [sys.executable, "-P", "-m", "ctdbpy.cli.compat.ctdb", "continue"], timeout_s=120)
+    assert [site.view("n0", pnn) for pnn in (1, 2)] == [(0, None)] * 2
+
+
+@pytest.mark.long
+def test_resume_fails_with_the_reason_if_a_service_broke_during_the_maintenance(site):
+    site.run("n0", "node drain 1 --yes")
+    site.lab.path("n1", "/tmp/broken").touch()
+    assert "smbd is down" in site.run("n0", "node resume 1 --health-limit 10", code=1)
+    site.run("n0", "node resume 1 --no-wait")
+
+
+@pytest.mark.long
+def test_commands_that_end_service_say_so(site):
+    assert site.run("n0", "node ok-to-stop 1") == "ok to shut down node 1\n"
+    assert "majority is lost" in site.run("n0", "node ok-to-stop 1 2", code=1)
+    site.cluster.stop("n2")
+    assert "WARNING" not in site.run("n0", "node drain 1 --yes --reason fan")
+    for host in ("n0", "n1"):
+        log = site.cluster.log_end(host, lines=10_000)
+        assert "takeover run failed" not in log
+
+    # The drained node still counts for the majority, also after it has started as stopped.
+    site.cluster.stop("n1")
+    site.start(1)
+    site.run("n0", "ip distribute")
+    question = site.run("n0", "node disable", code=1)
+    assert "WARNING: all service ends" in question
+    assert "other nodes" not in question
+    assert f"WARNING: service ends at {ADDRESSES[0]}" in site.run("n0", "ip delete --yes", ADDRESSES[0])
+    assert "WARNING: all service ends" in site.run("n0", "node drain --yes --force --reason power")
+    site.run("n0", "node resume")
+    assert site.view("n0", 0) == (0, None)
+    assert "majority is lost" in site.run("n0", "node shutdown 1", code=1)
+    assert "majority is lost" in json.loads(site.run("n0", "node shutdown 1 --yes --json"))["warning"]
+    wait_until(
+        "the warning comes true",
+        lambda: "ERROR" in site.lab.shell("n0", f"{sys.executable} -P -m ctdbpy.cli status --check || true"),
+        timeout_s=60,
+    )
