@@ -58,7 +58,7 @@ def measure(stack: Stack, fault: Fault) -> Result:
     files = {
         f"{address}-{number}": address for address in stack.addresses for number in range(CLIENTS_PER_ADDRESS)
     }
-    with closing(_Clients(stack, files)) as clients:
+    with closing(Clients(stack, files)) as clients:
         if not clients.wait_calm(_WARM_UP_S):
             raise LabError(
                 f"cannot begin with '{fault.key}': the clients cannot write: {clients.finish()[-1]}"
@@ -97,7 +97,7 @@ def sum_up(records: Sequence[Record], stored: Mapping[str, bytes], began_s: floa
     )
 
 
-class _Clients:
+class Clients:
     """The program `writer` on the client host. A thread reads its reports, so that it never waits for us."""
 
     def __init__(self, stack: Stack, files: Mapping[str, str]) -> None:
@@ -109,6 +109,11 @@ class _Clients:
         self._disturbed_s = 0.0
         self._reader = threading.Thread(target=self._read, daemon=True)
         self._reader.start()
+
+    @property
+    def waiting_s(self) -> float:
+        """The longest time that any client has now gone without an acknowledged write."""
+        return time.monotonic() - min(self._written_s.values())
 
     def work_for(self, seconds: float) -> None:
         """Let the clients work. Raises `LabError` if their program ends."""

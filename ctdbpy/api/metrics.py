@@ -107,7 +107,8 @@ def is_ready(socket: str, timeout_s: float) -> bool:
 
 def _verdict(connection: Connection) -> Iterator[Metric]:
     """The verdict of `ctdbctl status`, from what this node alone knows."""
-    verdict = evaluate(collect(connection, patience_s=0.0))
+    snapshot = collect(connection, patience_s=0.0)
+    verdict = evaluate(snapshot)
     yield GaugeMetricFamily(
         "ctdbpy_health",
         "0: the cluster serves, 1: an administrator has to look (WARNING), 2: ERROR.",
@@ -127,10 +128,27 @@ def _verdict(connection: Connection) -> Iterator[Metric]:
     counted = Counter(
         (each.cause.value, each.level.name, "" if each.node is None else str(each.node), each.address or "")
         for each in verdict.findings
+        if each.level is not Level.OK
     )
     for labels, number in counted.items():
         problems.add_metric(list(labels), number)
     yield problems
+    yield GaugeMetricFamily(
+        "ctdbpy_cut_off",
+        "1 if this node speaks only for itself: nodes that it cannot reach may serve.",
+        int(verdict.is_cut_off),
+    )
+    maintenance = GaugeMetricFamily(
+        "ctdbpy_node_maintenance", "Whether a node is out of service as planned.", labels=["node"]
+    )
+    for pnn in verdict.services:
+        maintenance.add_metric([str(pnn)], int(pnn in snapshot.maintenance))
+    yield maintenance
+    own = GaugeMetricFamily(
+        "ctdbpy_this_node", "Always 1. The label has this node's number.", labels=["node"]
+    )
+    own.add_metric([str(connection.pnn)], 1)
+    yield own
 
 
 def _nodes(connection: Connection) -> Iterator[Metric]:

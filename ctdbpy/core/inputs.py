@@ -616,7 +616,7 @@ class EventEnded:
 
     status: 0 if none failed, ENOEXEC if one failed, ETIMEDOUT if they took too long, ECANCELED if the event
     was preempted or was stopped, another errno if the event could not run.
-    text: What failed, and in which script. With status 0: enabled scripts that were excluded, if any.
+    text: What failed, and in which script. With status 0: the warnings of the scripts, one a line.
     is_empty: No script is enabled, so none has run.
     has_nfs: A script for NFS has run.
     """
@@ -626,6 +626,13 @@ class EventEnded:
     text: str = ""
     is_empty: bool = False
     has_nfs: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class MonitorDelayed:
+    """A script of the running `monitor` event hangs. `text` names it, and what it waits for."""
+
+    text: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -748,6 +755,7 @@ Input = (
     | DiskChanged
     | DiskPeerChanged
     | EventEnded
+    | MonitorDelayed
     | AddressDone
     | AddressesSilenced
     | ConnectionsEnded

@@ -226,6 +226,8 @@ class Node:
                 self._on_engine_fault(event)
             case inputs.EventEnded():
                 components.events.on_ended(event)
+            case inputs.MonitorDelayed():
+                components.health.reports.on_hang(event.text)
             case inputs.AddressDone():
                 components.addresses.operations.on_done(event)
             case inputs.AddressesSilenced(dropped):

@@ -203,7 +203,13 @@ class NodeHost:
                 )
             )
 
-        run = self.events.run(EventRequest(effect.name, effect.args, effect.timeout_s), on_done)
+        def on_hang(text: str) -> None:
+            self.step(inputs.MonitorDelayed(text))
+
+        request = EventRequest(
+            effect.name, effect.args, effect.timeout_s, on_hang=on_hang if effect.name == "monitor" else None
+        )
+        run = self.events.run(request, on_done)
         if run.outcome is None:
             self._event_runs[effect.event_id] = run
 

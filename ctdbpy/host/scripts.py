@@ -19,7 +19,7 @@ from typing import Final
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.process.children import Child, ChildExit, Children
-from ctdbpy.wire.script_reports import TROUBLE_PREFIX
+from ctdbpy.wire.script_reports import HANGS, TROUBLE_PREFIX, WAITING_FOR
 
 SUFFIX: Final = ".script"
 #: The event protocol reports a whole directory in one packet, which may have 16 MiB.
@@ -78,7 +78,7 @@ class ScriptResult:
         """The lines that the script has marked with TROUBLE, each with the script's name."""
         lines = self.output.decode(errors="replace").splitlines()
         marked = (line.removeprefix(TROUBLE_PREFIX) for line in lines if line.startswith(TROUBLE_PREFIX))
-        return [f"{self.name}: {output_tail(line)}" for line in marked]
+        return [f"{self.name}: {' '.join(line.split())}" for line in marked]
 
     def __str__(self) -> str:
         tail = output_tail(self.output.decode(errors="replace"))
@@ -156,6 +156,18 @@ class ScriptsRun:
         self._options = options or {}
         self.results: list[ScriptResult] = []
         self.hung: list[Child] = []
+        #: The script that was started last: its name, its process, and when.
+        self._current: tuple[str, Child, float] | None = None
+
+    def describe_hang(self, after_s: float) -> str:
+        """Which script has been running for `after_s`, and what it waits for. "" if none has."""
+        if self._current is None:
+            return ""
+        name, child, began_s = self._current
+        if not child.is_running or time.monotonic() - began_s < after_s:
+            return ""
+        last_line = child.output.decode(errors="replace").strip().rpartition("\n")[2]
+        return f"{name}: {HANGS}" + (f", {last_line}" if last_line.startswith(WAITING_FOR) else "")
 
     async def run(
         self,
@@ -198,6 +210,7 @@ class ScriptsRun:
             )
         except HostError as error:
             return _spawn_error_result(script.path, error), b""
+        self._current = (script.name, child, time.monotonic())
         try:
             async with asyncio.timeout_at(deadline_s):
                 exit_ = await child.wait()

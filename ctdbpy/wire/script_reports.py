@@ -13,3 +13,6 @@ from typing import Final
 TROUBLE_PREFIX: Final = "TROUBLE: "
 CLIENTS_CANNOT_WORK: Final = "clients cannot work: "
 REPAIR: Final = "; repair: "
+#: The daemon reports this of a script that takes long, followed by what the script says that it waits for.
+HANGS: Final = "its check hangs"
+WAITING_FOR: Final = "waiting for "

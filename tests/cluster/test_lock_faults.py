@@ -162,7 +162,7 @@ def test_a_node_that_boots_without_private_link_and_mount_waits_for_both() -> No
         site.cluster.start(odd)
         site.commits.start(odd)
         site.wait_logged(odd, "lies on a disk of this host")
-        said = site.wait_verdict(odd, r"^ERROR: no node serves, as far as .* lies on a disk of this host")
+        said = site.wait_verdict(odd, r"^ERROR: node . does not serve, .* lies on a disk of this host")
         assert "mount the cluster file system on that node" in said
         assert "mount the cluster file system" in site.control(odd, "why")
         site.commits.wait_for_commits(good)
@@ -188,7 +188,7 @@ def test_a_leader_with_all_cables_cut_gives_the_lock_to_the_other_node() -> None
         site.wait_serves_alone(other)
         assert site.cluster.leader(other) == other
         site.wait_verdict(other, rf"^WARNING: node {old[1:]} cannot be reached")
-        said = site.wait_verdict(old, r"^ERROR: no node serves, as far as .* neither other nodes nor clients")
+        said = site.wait_verdict(old, r"^ERROR: node . does not serve, .* neither other nodes nor clients")
         assert "cables" in said
         assert "neither other nodes nor clients" in site.control(old, "why")
         site.lab.mend(old)

@@ -19,7 +19,7 @@ class Level(IntEnum):
 
 
 class Cause(StrEnum):
-    """The subject of a finding, as one word for programs. Each has an alert in etc/prometheus."""
+    """The subject of a finding, as one word for programs. Each problem has an alert in etc/prometheus."""
 
     NO_SERVICE = "no_service"
     ADDRESS_UNSERVED = "address_unserved"
@@ -32,6 +32,12 @@ class Cause(StrEnum):
     NODE_UNHEALTHY = "node_unhealthy"
     DATABASE_DAMAGED = "database_damaged"
     TROUBLE = "trouble"
+    #: Clients cannot work although the nodes serve, as event scripts report.
+    STORAGE = "storage"
+    DOMAIN = "domain"
+    SCRIPT = "script"
+    #: Not a problem: a node is out of service as planned.
+    MAINTENANCE = "maintenance"
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +50,10 @@ class Finding:
     repair: str = ""
     node: int | None = None
     address: str | None = None
+    #: When it began, in microseconds since 1970, if that is known.
+    since_us: int | None = None
+    #: All nodes that report it.
+    reporters: tuple[int, ...] = ()
 
     def __str__(self) -> str:
         return f"{self.text}; {self.repair}" if self.repair else self.text

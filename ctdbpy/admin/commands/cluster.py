@@ -4,11 +4,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
 from ctdbpy.admin.checks.peers import differing_values
-from ctdbpy.admin.commands.answers import Answer, pnn_or_none
+from ctdbpy.admin.commands.answers import Answer, format_timestamp, pnn_or_none
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.states import NodeState, node_states
 from ctdbpy.admin.commands.targets import require_active, resolve_node
@@ -32,8 +32,9 @@ class Finding(Answer):
     """A problem, its fix, and the affected node or address.
 
     Attributes:
-        level: `WARNING` needs attention. `ERROR` means that clients cannot work.
+        level: `WARNING` needs attention. `ERROR` means that clients cannot work. `OK` is a note.
         cause: A machine-readable code (`admin.health.verdict.Cause`).
+        since_at: When it began, if that is known.
     """
 
     level: str
@@ -43,6 +44,7 @@ class Finding(Answer):
     node: int | None = None
     name: str | None = None
     address: str | None = None
+    since_at: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,11 +54,13 @@ class Verdict(Answer):
     Attributes:
         level: `OK`, `WARNING` or `ERROR`.
         text: A one-line summary.
+        is_cut_off: The queried node speaks only for itself: nodes that it cannot reach may serve.
     """
 
     level: str
     text: str
     findings: tuple[Finding, ...] = ()
+    is_cut_off: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,10 +173,11 @@ def verdict_of(found: verdict.HealthVerdict) -> Verdict:
             each.repair or None,
             each.node,
             address=each.address,
+            since_at=None if each.since_us is None else format_timestamp(each.since_us),
         )
         for each in found.findings
     )
-    return Verdict(found.level.name, found.text, tuple(findings))
+    return Verdict(found.level.name, found.text, tuple(findings), found.is_cut_off)
 
 
 @command("Cluster", Role.VIEW)
@@ -183,12 +188,13 @@ def status(cluster: Cluster, *, settle_s: float = snapshot.SETTLE_S) -> ClusterS
     profiles = profiles_of(connection)
     leader = view.leader if view.leader is not None else leader_of(connection)
     nodes = node_states(connection, view.nodes, view.reasons, leader, profiles, view.addresses)
+    health = verdict.evaluate(view)
     links = link_states(profiles.get(connection.pnn))
     others = [each.node for each in nodes if not each.this_node and each.link not in (None, REFUSED)]
     vnnmap: VnnMap = connection.ask(Control.GETVNNMAP)
     storage_costs = {each.get("storage_cost") for each in profiles.values()} - {""}
     return ClusterStatus(
-        verdict=verdict_of(verdict.evaluate(view)),
+        verdict=verdict_of(health),
         this_node=connection.pnn,
         run_state=RunState(connection.ask(Control.GET_RUNSTATE)).name,
         leader=leader,
@@ -196,7 +202,7 @@ def status(cluster: Cluster, *, settle_s: float = snapshot.SETTLE_S) -> ClusterS
         generation=_generation(vnnmap),
         lmasters=tuple(vnnmap.map),
         quorum=_quorum(quorum_of(profiles, connection.pnn)),
-        nodes=nodes,
+        nodes=tuple(replace(each, service=health.services[each.node]) for each in nodes),
         unserved_addresses=tuple(address for address, pnn in view.addresses.items() if pnn is None),
         notes=(
             *mixed_release_notes(nodes),

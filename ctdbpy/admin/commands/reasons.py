@@ -14,6 +14,7 @@ from ctdbpy.admin.commands.states import ban_seconds_left, link_to
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, nodes_of, unknown_node_error
 from ctdbpy.admin.health import verdict
 from ctdbpy.admin.health.snapshot import collect
+from ctdbpy.admin.health.wording import reword
 from ctdbpy.client.addresses import all_addresses
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_sites
@@ -122,7 +123,11 @@ def why(cluster: Cluster, *, node: int | None = None) -> Explanation:
     nodes = _select_nodes(connection, node)
     report = _fetch_reasons(connection, node)
     health = verdict.evaluate(collect(connection))
-    findings = tuple(each for each in health.findings if node in (None, each.node) or each.node is None)
+    findings = tuple(
+        each
+        for each in health.findings
+        if node in (None, each.node) or each.node is None or each is health.outage
+    )
     ban_left_s = ban_seconds_left(connection, nodes, report.standing.entries)
     profiles = profiles_of(connection)
     sites = node_sites(connection)
@@ -162,12 +167,14 @@ def events(cluster: Cluster, *, node: int | None = None, last: int | None = None
 def event_of(event: Reason) -> Event:
     """Convert a daemon's event to an answer."""
     state = flag_names(NodeFlag(event.flags))
-    return Event(format_timestamp(event.wall_us), event.pnn, event.source, event.kind, state, event.text)
+    return Event(
+        format_timestamp(event.wall_us), event.pnn, event.source, event.kind, state, reword(event.text)
+    )
 
 
 def _to_state_reason(reason: Reason) -> StateReason:
     what = _KINDS.get(reason.kind) or flag_names(NodeFlag(reason.flags))
-    return StateReason(what, format_timestamp(reason.wall_us), reason.source, reason.text)
+    return StateReason(what, format_timestamp(reason.wall_us), reason.source, reword(reason.text))
 
 
 def _select_nodes(connection: Connection, pnn: int | None) -> list[NodeEntry]:
@@ -242,7 +249,7 @@ def why_recovery(cluster: Cluster) -> Recoveries:
         mode != RecoveryMode.NORMAL,
         tuple(sorted(replies)),
         tuple(
-            RecoveryReason(format_timestamp(each.wall_us), each.pnn, each.text)
+            RecoveryReason(format_timestamp(each.wall_us), each.pnn, reword(each.text))
             for each in _newest_events(reports, "recovery")
         ),
         tuple(
@@ -364,4 +371,4 @@ def _fetch_decision(connection: Connection, address: str) -> Decision | None:
     if placements is None or not placements.entries:
         return None
     why = placements.entries[0].reason
-    return Decision(pnn_or_none(why.pnn), format_timestamp(why.wall_us), why.source, why.text)
+    return Decision(pnn_or_none(why.pnn), format_timestamp(why.wall_us), why.source, reword(why.text))

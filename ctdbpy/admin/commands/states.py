@@ -12,7 +12,9 @@ from ctdbpy.admin.commands.answers import Answer, format_timestamp
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S
 from ctdbpy.admin.health.link_security import link_of
 from ctdbpy.admin.health.verdict import SUSPENDED, TROUBLE
+from ctdbpy.admin.health.wording import reword
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.maintenance import maintenance_of
 from ctdbpy.client.names import node_sites
 from ctdbpy.wire.constants import NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
@@ -32,6 +34,8 @@ class NodeState(Answer):
         addresses: The public addresses that it serves.
         link: The queried node's link to it: `secure`, `plain` or `refused`.
         site: Its site, in a multi-site cluster.
+        service: In a status, the verdict on this node: `OK`, `WARNING`, `ERROR`, `MAINTENANCE` or `UNKNOWN`.
+        maintenance: Who has taken it out of service as planned, and why.
     """
 
     OLD: ClassVar[Mapping[str, str]] = {"node": "pnn"}
@@ -50,6 +54,8 @@ class NodeState(Answer):
     addresses: tuple[str, ...] = ()
     link: str | None = None
     site: str | None = None
+    service: str | None = None
+    maintenance: str | None = None
 
 
 def node_states(
@@ -64,6 +70,7 @@ def node_states(
     partial = _partially_online(connection, nodes)
     left = ban_seconds_left(connection, nodes, standing)
     sites = node_sites(connection)
+    planned = maintenance_of(connection, nodes)
     states = []
     for node in nodes:
         # The current state began with the most recent flag change.
@@ -80,10 +87,11 @@ def node_states(
                 is_leader=node.pnn == leader,
                 seconds=None if newest is None else round(time.time() - newest.wall_us / 1_000_000, 3),
                 since_at=None if newest is None else format_timestamp(newest.wall_us),
-                reason=None if newest is None else newest.text,
+                reason=None if newest is None else reword(newest.text),
                 taken_back_s=left.get(node.pnn),
                 profile=dict(profiles[node.pnn].fields) if node.pnn in profiles else None,
                 link=link_to(connection, profiles, node.pnn),
+                maintenance=planned[node.pnn].text if node.pnn in planned else None,
                 site=sites.get(node.pnn),
                 addresses=tuple(address for address, pnn in served.items() if pnn == node.pnn),
             )

@@ -11,7 +11,6 @@ import time
 from collections.abc import Collection
 from typing import Final
 
-from ctdbpy.admin.checks.findings import Cause, Level
 from ctdbpy.admin.health import snapshot
 from ctdbpy.admin.health.verdict import SUSPENDED, Snapshot, evaluate, why_unserved
 from ctdbpy.client.connection import TimeUp
@@ -57,7 +56,7 @@ class UnconfirmedChange:
     @property
     def was_serving(self) -> bool:
         """Whether the cluster served before the change. If not, the change may be a repair."""
-        return evaluate(self._before).level is not Level.ERROR
+        return evaluate(self._before).outage is None
 
     @property
     def left_s(self) -> float:
@@ -126,12 +125,10 @@ class UnconfirmedChange:
 def find_regression(before: Snapshot, now: Snapshot) -> str:
     """What the cluster served before and does not now, "" if nothing. What was deleted does not count."""
     verdict = evaluate(now)
-    if verdict.level is Level.ERROR:
-        return verdict.findings[0].text
+    if verdict.outage is not None:
+        return verdict.outage.text
     for pnn in sorted(_serving_nodes(before) & {node.pnn for node in now.nodes} - _serving_nodes(now)):
-        reasons = (
-            each.text for each in verdict.findings if each.node == pnn and each.cause is not Cause.TROUBLE
-        )
+        reasons = (each.text for each in verdict.findings if each.node == pnn and not each.reporters)
         return next(reasons, f"node {pnn} does not serve")
     for address, holder in now.addresses.items():
         if holder is None and before.addresses.get(address) is not None:

@@ -5,13 +5,18 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection
+from contextlib import closing, suppress
+from ipaddress import ip_address
 from typing import Final
 
 from ctdbpy.admin.health.verdict import SUSPENDED, Snapshot
 from ctdbpy.client.addresses import addresses_of
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.maintenance import maintenance_of
 from ctdbpy.client.nodes import active, connected
 from ctdbpy.config.facts import parse_facts
+from ctdbpy.errors import HostError
+from ctdbpy.host.ip import netlink
 from ctdbpy.wire.constants import UNKNOWN_PNN, DbFlag, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_IPREALLOCATED, SRVID_RECONFIGURE
@@ -67,13 +72,16 @@ def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
     all_serve = not any(node.flags & (NodeFlag.DISCONNECTED | NodeFlag.BANNED) for node in nodes) and not any(
         each.kind == SUSPENDED for each in report.standing.entries
     )
+    is_suspended = any(
+        (each.pnn, each.kind) == (connection.pnn, SUSPENDED) for each in report.standing.entries
+    )
     return Snapshot(
         pnn=connection.pnn,
         nodes=nodes,
         reasons=report.standing.entries,
         events=report.events.entries,
         leader=None if leader == UNKNOWN_PNN else leader,
-        is_recovering=_is_recovering(connection, nodes, leader),
+        is_recovering=_is_recovering(connection, nodes, leader, is_suspended),
         addresses=addresses,
         interfaces={
             address: _interfaces(connection, address, pnns, peer_timeout_s or connection.timeout_s)
@@ -81,7 +89,20 @@ def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
         },
         damaged=_damaged_databases(connection),
         links=_links(connection, nodes, peer_timeout_s) if peer_timeout_s and not all_serve else {},
+        maintenance=maintenance_of(connection, nodes),
+        dead_interface="" if all_serve else _dead_interface(nodes, connection.pnn),
     )
+
+
+def _dead_interface(nodes: Collection[NodeEntry], pnn: int) -> str:
+    """The private interface of this host if it has no link. "" also if a sandbox forbids netlink."""
+    own = {ip_address(node.address.host).packed for node in nodes if node.pnn == pnn}
+    with suppress(HostError, OSError), closing(netlink.Netlink()) as kernel:
+        indexes = {each.index for each in netlink.addresses(kernel) if each.address in own}
+        for link in netlink.links(kernel).values():
+            if link.index in indexes and not link.is_up:
+                return link.name
+    return ""
 
 
 def _links(
@@ -118,13 +139,15 @@ def _is_takeover_pending(snapshot: Snapshot) -> bool:
     )
 
 
-def _is_recovering(connection: Connection, nodes: Collection[NodeEntry], leader: int | None) -> bool:
+def _is_recovering(
+    connection: Connection, nodes: Collection[NodeEntry], leader: int | None, is_suspended: bool
+) -> bool:
     """True if the cluster is in a recovery.
 
-    An inactive node stays in recovery mode, so if this node is inactive, the leader is asked instead.
+    An inactive or suspended node stays in recovery mode while the others serve, so it asks the leader.
     """
     active_pnns = active(nodes)
-    if connection.pnn in active_pnns or leader is None or leader not in active_pnns:
+    if (connection.pnn in active_pnns and not is_suspended) or leader is None or leader not in active_pnns:
         return connection.control(Control.GET_RECMODE).status != RecoveryMode.NORMAL
     replies = connection.controls(Control.GET_RECMODE, nodes=[leader], timeout_s=SETTLE_S)
     return leader not in replies or replies[leader].status != RecoveryMode.NORMAL

@@ -9,14 +9,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from ctdbpy.admin.checks.findings import Cause, Finding, Level, format_nodes
 from ctdbpy.admin.checks.registry import Scope, check, checks_of, run_checks
+from ctdbpy.admin.health.wording import reword
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.fences import WAITS_FOR_FENCING
+from ctdbpy.wire.maintenance import Maintenance
 from ctdbpy.wire.mtu import WRONG_MTU
+from ctdbpy.wire.script_reports import CLIENTS_CANNOT_WORK, HANGS, REPAIR, WAITING_FOR
 from ctdbpy.wire.structures import Iface, NodeEntry, Reason
 
 #: Kinds of reasons that do not belong to a node flag.
@@ -38,6 +41,15 @@ _FENCING: Final = WAITS_FOR_FENCING.format(pnn=r"(\d+)")
 _NO_LINK: Final = "none of its public addresses has a link"
 #: Part of a remote node's text if it reaches no node of the main site.
 CUT_OFF: Final = "cut off from the main site"
+#: Matches a node's text if it is on the losing side of a partition.
+_OUTNUMBERED: Final = (
+    rf"{CUT_OFF}|nodes (is|are) up, \d+ (is|are) needed|cannot be reached holds the cluster lock"
+)
+_KEPT_COPIES: Final = "replaced copies are kept"
+#: Matches the beginning of an event script's report.
+_SCRIPT: Final = r"\d\d\.[^:]*: "
+#: Matches the report of a check that waits for something that clients need, too.
+_CLIENTS_WAIT: Final = rf"{HANGS}, {WAITING_FOR}(the (share|export|iSCSI) directory|smbd|the NFS server)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +62,8 @@ class Snapshot:
     interfaces: By address without a node, then by pnn: the interfaces that may carry it.
     damaged: By name, what is wrong with persistent databases of this node (`pnn`).
     links: By pnn, for nodes that were asked: by pnn of each other node, whether it is connected.
+    maintenance: By pnn, for nodes that are out of service as planned.
+    dead_interface: The interface of this node's private address, if it has no link.
     """
 
     pnn: int
@@ -62,6 +76,8 @@ class Snapshot:
     interfaces: Mapping[str, Mapping[int, tuple[Iface, ...]]] = field(default_factory=dict)
     damaged: Mapping[str, str] = field(default_factory=dict)
     links: Mapping[int, Mapping[int, bool]] = field(default_factory=dict)
+    maintenance: Mapping[int, Maintenance] = field(default_factory=dict)
+    dead_interface: str = ""
 
     def flags(self, pnn: int) -> NodeFlag:
         return next((NodeFlag(node.flags) for node in self.nodes if node.pnn == pnn), NodeFlag(0))
@@ -77,6 +93,11 @@ class Snapshot:
             "",
         )
 
+    def since_us(self, pnn: int, kind: str, flag: int = 0) -> int | None:
+        """When a node's oldest reason of this kind began. With `flag`, only its reason counts."""
+        reasons = (each for each in self.reasons if (each.pnn, each.kind) == (pnn, kind))
+        return min((each.wall_us for each in reasons if flag in (0, each.flags)), default=None)
+
     def said(self, pnn: int, kind: str) -> list[str]:
         """A node's own reports of this kind that do not belong to a flag."""
         return [each.text for each in self.reasons if (each.pnn, each.kind) == (pnn, kind)]
@@ -84,10 +105,23 @@ class Snapshot:
 
 @dataclass(frozen=True, slots=True)
 class HealthVerdict:
-    """The findings, worst first. `text` is the result in one line."""
+    """The findings, worst first. `text` is the result in one line.
+
+    is_cut_off: The asked node does not serve, and cannot know whether the nodes beyond its reach do.
+    services: By pnn, the verdict on each node: a level's name, `MAINTENANCE` or `UNKNOWN`.
+    """
 
     findings: tuple[Finding, ...]
     summary: str
+    is_cut_off: bool = False
+    services: Mapping[int, str] = field(default_factory=dict)
+
+    @property
+    def outage(self) -> Finding | None:
+        """The first error of the cluster itself. What scripts report, such as a full share, is left out."""
+        return next(
+            (each for each in self.findings if each.level is Level.ERROR and not each.reporters), None
+        )
 
     @property
     def level(self) -> Level:
@@ -95,19 +129,45 @@ class HealthVerdict:
 
     @property
     def text(self) -> str:
-        return f"{self.level.name}: {self.findings[0].text if self.findings else self.summary}"
+        return f"{self.level.name}: {self.findings[0].text if self.level else self.summary}"
 
 
 def evaluate(sight: Snapshot) -> HealthVerdict:
     """Look for all known problems. The worst come first, and causes before their consequences."""
     findings = sorted(run_checks(sight, Scope.STATUS), key=lambda finding: -finding.level)
-    return HealthVerdict(tuple(findings), _summary(sight))
+    is_cut_off = any(each.cause is Cause.NO_SERVICE and each.node is not None for each in findings)
+    return HealthVerdict(
+        tuple(replace(each, text=reword(each.text)) for each in findings),
+        _summary(sight),
+        is_cut_off,
+        {node.pnn: _service(sight, node, findings, is_cut_off) for node in sight.nodes},
+    )
+
+
+def _service(snapshot: Snapshot, node: NodeEntry, findings: list[Finding], is_cut_off: bool) -> str:
+    """The verdict on one node. ERROR: it cannot serve clients, although it should."""
+    if node.pnn in snapshot.maintenance:
+        return "MAINTENANCE"
+    is_suspended = bool(snapshot.said(node.pnn, SUSPENDED))
+    if is_cut_off and node.pnn != snapshot.pnn and not is_suspended:
+        return "UNKNOWN"
+    if is_suspended or node.flags & (NodeFlag.DISCONNECTED | NodeFlag.BANNED | NodeFlag.UNHEALTHY):
+        return Level.ERROR.name
+    levels = (
+        each.level
+        for each in findings
+        if each.cause is Cause.NO_SERVICE or node.pnn in (each.node, *each.reporters)
+    )
+    return max(levels, default=Level.OK).name
 
 
 def _summary(snapshot: Snapshot) -> str:
-    text = f"{_format_count(len(snapshot.nodes), 'node')} {'serves' if len(snapshot.nodes) == 1 else 'serve'}"
+    serving = len(snapshot.nodes) - len(snapshot.maintenance)
+    text = f"{_format_count(serving, 'node')} {'serves' if serving == 1 else 'serve'}"
     if snapshot.addresses:
         text += f", and {_format_count(len(snapshot.addresses), 'public address')}"
+    if snapshot.maintenance:
+        text += f"; {format_nodes(sorted(snapshot.maintenance))} in maintenance"
     return text
 
 
@@ -162,11 +222,45 @@ def _check_outage(snapshot: Snapshot) -> Iterator[Finding]:
     why = (suspended.get(snapshot.pnn) or reasons)[0]
     if active and (mtu_report := _wrong_mtu(snapshot, snapshot.pnn)) and snapshot.leader is None:
         why = mtu_report
-    where = " here" if CUT_OFF in why else ""
-    if not where and any(map(_is_disconnected, snapshot.nodes)):
-        # Nodes that this one cannot reach may serve without it.
-        where = f", as far as node {snapshot.pnn} can see"
-    yield Finding(Level.ERROR, Cause.NO_SERVICE, f"no node serves{where}: {why}", _repair(snapshot, why))
+    yield _outage_finding(snapshot, why)
+
+
+def _outage_finding(snapshot: Snapshot, why: str) -> Finding:
+    """A node that is cut off speaks only for itself, so its finding has its number."""
+    pnn, since_us = snapshot.pnn, snapshot.since_us(snapshot.pnn, SUSPENDED)
+    unreached = [node.pnn for node in snapshot.nodes if _is_disconnected(node)]
+    repair = _repair(snapshot, why)
+    if not (unreached and _is_cut_off(snapshot, why)):
+        where = f", as far as node {pnn} can see" if unreached else ""
+        return Finding(
+            Level.ERROR, Cause.NO_SERVICE, f"no node serves{where}: {why}", repair, since_us=since_us
+        )
+    if snapshot.dead_interface:
+        why = f"its private interface {snapshot.dead_interface} has no link; {why}"
+        repair = f"check the cable and the switch port of {snapshot.dead_interface} on node {pnn}"
+    others = f"{format_nodes(unreached)} {'does' if len(unreached) == 1 else 'do'}"
+    what = (
+        "no node serves here"
+        if CUT_OFF in why
+        else f"node {pnn} does not serve, and cannot tell whether {others}"
+    )
+    return Finding(Level.ERROR, Cause.NO_SERVICE, f"{what}: {why}", repair, node=pnn, since_us=since_us)
+
+
+def _is_cut_off(snapshot: Snapshot, why: str) -> bool:
+    """True if the nodes that the asked one does not reach may serve without it."""
+    reached = [node.pnn for node in snapshot.nodes if not _is_disconnected(node)]
+    if re.search(_OUTNUMBERED, why):
+        return True
+    if snapshot.leader in reached:
+        return False
+    serving = [
+        pnn
+        for pnn in reached
+        if not (snapshot.flags(pnn) & NodeFlag.INACTIVE or snapshot.said(pnn, SUSPENDED))
+    ]
+    # If only the link to the leader is down, a third node still serves.
+    return 2 * len(reached) <= len(snapshot.nodes) or (bool(serving) and snapshot.pnn not in serving)
 
 
 def _wrong_mtu(snapshot: Snapshot, pnn: int) -> str:
@@ -250,13 +344,18 @@ def _check_suspended(snapshot: Snapshot) -> Iterator[Finding]:
     if len(suspended) < len(active) and not snapshot.is_recovering:
         for pnn, why in suspended:
             text = f"node {pnn} is suspended: {why}"
-            yield Finding(Level.WARNING, Cause.NODE_SUSPENDED, text, _repair(snapshot, why), node=pnn)
+            repair, since_us = _repair(snapshot, why), snapshot.since_us(pnn, SUSPENDED)
+            yield Finding(Level.WARNING, Cause.NODE_SUSPENDED, text, repair, node=pnn, since_us=since_us)
 
 
 @check(Snapshot, Scope.STATUS)
 def _check_node_flags(snapshot: Snapshot) -> Iterator[Finding]:
     """Nodes that are disconnected, banned, stopped, disabled or unhealthy."""
     for node in snapshot.nodes:
+        if planned := snapshot.maintenance.get(node.pnn):
+            text = f"node {node.pnn} is in {planned.text}"
+            yield Finding(Level.OK, Cause.MAINTENANCE, text, node=node.pnn, since_us=planned.wall_us)
+            continue
         for flag, (what, repair) in _FLAG_TEXTS.items():
             if node.flags & flag:
                 # Many reasons begin with the flag's own text. Do not repeat it.
@@ -264,7 +363,8 @@ def _check_node_flags(snapshot: Snapshot) -> Iterator[Finding]:
                 text = f"node {node.pnn} {what}" + (f": {why}" if why else "")
                 repair = _hint(why) or repair.format(pnn=node.pnn)
                 cause = Cause(f"node_{str(flag.name).removeprefix('PERMANENTLY_').lower()}")
-                yield Finding(Level.WARNING, cause, text, repair, node=node.pnn)
+                since_us = snapshot.since_us(node.pnn, "flags", flag)
+                yield Finding(Level.WARNING, cause, text, repair, node=node.pnn, since_us=since_us)
                 # Lower flags in the table are consequences of this one.
                 break
 
@@ -277,7 +377,7 @@ def _check_links(snapshot: Snapshot) -> Iterator[Finding]:
         (min(pnn, other), max(pnn, other))
         for pnn, links in snapshot.links.items()
         for other, is_up in links.items()
-        if not is_up and other in addresses
+        if not is_up and other in addresses and not snapshot.maintenance.keys() & {pnn, other}
     }
     for one, other in sorted(down):
         if common_peers := [
@@ -303,18 +403,43 @@ def _check_databases(snapshot: Snapshot) -> Iterator[Finding]:
 @check(Snapshot, Scope.STATUS)
 def _check_node_warnings(snapshot: Snapshot) -> Iterator[Finding]:
     """Problems that nodes report although they serve. The same report of several nodes is one finding."""
-    by_text: dict[str, list[int]] = {}
+    by_text: dict[str, list[Reason]] = {}
     outage = "".join(each.text for each in _check_outage(snapshot))
-    for node in snapshot.nodes:
-        for text in snapshot.said(node.pnn, TROUBLE):
-            # `_check_outage` reports the wait for newer databases, and for fencing.
-            if STALE not in text and not (re.match(_FENCING, text) and text in outage):
-                by_text.setdefault(text, []).append(node.pnn)
-    for text, pnns in by_text.items():
-        only_node = pnns[0] if len(pnns) == 1 else None
+    for each in snapshot.reasons:
+        if each.kind != TROUBLE or not _is_relevant(snapshot, each):
+            continue
+        # `_check_outage` reports the wait for newer databases, and for fencing.
+        if STALE not in each.text and not (re.match(_FENCING, each.text) and each.text in outage):
+            by_text.setdefault(each.text, []).append(each)
+    for report, reasons in by_text.items():
+        pnns = tuple(sorted({each.pnn for each in reasons}))
+        text, _, repair = report.partition(REPAIR)
+        level, cause = Level.WARNING, Cause.TROUBLE
+        is_error = re.match(rf"{_SCRIPT}({CLIENTS_CANNOT_WORK}|{_CLIENTS_WAIT})", text)
+        if is_error and any(not snapshot.flags(pnn) or pnn in snapshot.addresses.values() for pnn in pnns):
+            level, cause = Level.ERROR, _script_cause(text)
         yield Finding(
-            Level.WARNING, Cause.TROUBLE, f"{format_nodes(pnns)}: {text}", _hint(text), node=only_node
+            level,
+            cause,
+            f"{format_nodes(pnns)}: {re.sub(f'^{_SCRIPT}{CLIENTS_CANNOT_WORK}', '', text)}",
+            repair or _hint(text),
+            node=pnns[0] if len(pnns) == 1 else None,
+            since_us=min(each.wall_us for each in reasons),
+            reporters=pnns,
         )
+
+
+def _is_relevant(snapshot: Snapshot, report: Reason) -> bool:
+    """Work on a node causes warnings there. An inactive node runs no checks, so their reports are old."""
+    if report.pnn in snapshot.maintenance:
+        return _KEPT_COPIES in report.text
+    return not (snapshot.flags(report.pnn) & NodeFlag.INACTIVE and re.match(_SCRIPT, report.text))
+
+
+def _script_cause(report: str) -> Cause:
+    if report.startswith(("46.update-keytabs", "49.winbind")):
+        return Cause.DOMAIN
+    return Cause.STORAGE if re.search("directory|file system", report) else Cause.SCRIPT
 
 
 CAUSES: Final = checks_of(Snapshot, Scope.STATUS)
@@ -355,7 +480,7 @@ _HINTS: Final = (
         "start ctdbpyd there; to continue without its last changes, run 'ctdbctl db accept-stale'",
     ),
     (
-        r"replaced copies are kept",
+        _KEPT_COPIES,
         "'ctdbctl db kept' lists the files; restore or repeat what is missing, then run 'ctdbctl db dismiss'",
     ),
     (
@@ -369,6 +494,16 @@ _HINTS: Final = (
     (
         r"what nodes need to serve",
         "make nodes and quorum the same in all files, start or delete the node, then 'ctdbctl node reload'",
+    ),
+    (r"could not be fenced|a fence device of", "repair the device; 'ctdbctl fence status' shows its state"),
+    (
+        rf"{WAITING_FOR}the .*directory",
+        "the file system does not answer: check its servers and their network",
+    ),
+    (HANGS, "see the log of that node, which gets the script's stack when the event times out"),
+    (
+        r"file system is read-only",
+        "see the kernel's log for the reason, repair it, and mount it writable again",
     ),
     (r"reaches neither other nodes nor clients", "check the cables, NICs and switches of that node"),
     (
@@ -396,7 +531,11 @@ _HINTS: Final = (
         "correct the interface in the public addresses, then 'ctdbctl ip reload'",
     ),
     (r"link broke|flap", "check the cable, NIC, switch port and duplex setting of its private network"),
-    (r"[Nn]o space left|disk is full|is used to \d+ %", "free some space on that file system"),
+    (
+        r"[Nn]o space left|disk is full|is used to \d+ %|file system .*is (at \d|(nearly )?full)",
+        "free some space on that file system",
+    ),
+    (r"has crashed; restarts", "see the log of that service; this warning ends by itself"),
     (r"has just started", "wait for its first 'monitor' event; if that takes long, see its log"),
     (r"another machine", "take the address off that machine, or out of the public addresses"),
 )
@@ -415,7 +554,8 @@ def _repair(snapshot: Snapshot, why: str) -> str:
     disconnected = [node.pnn for node in snapshot.nodes if _is_disconnected(node)]
     repair = _hint(why)
     if disconnected and repair == _HINTS[0][1]:
-        return f"start ctdbpyd on {format_nodes(disconnected)}, or repair the network"
+        others = format_nodes(disconnected)
+        return f"check the private network of node {snapshot.pnn}; if it works, start ctdbpyd on {others}"
     return repair or "see 'ctdbctl why' and the log of the leader"
 
 

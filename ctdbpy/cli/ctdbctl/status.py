@@ -6,7 +6,7 @@ It does not wait for other nodes. For an unresponsive node it shows the last kno
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 import click
 
@@ -22,6 +22,9 @@ from ctdbpy.cli.ctdbctl.framework.tables import format_findings
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.link_security import PLAIN
+
+#: For each node. `ctdbctl ip list` shows all.
+_ADDRESSES_SHOWN: Final = 4
 
 
 @click.command(cls=CtlCommand)
@@ -43,7 +46,9 @@ def status(session: Session, check: bool) -> int:
     try:
         verdict = session.run(cluster.judge)
     except ClientError as error:
-        repair = "start ctdbpyd on this node"
+        repair = (
+            "ask another node, or run this command on a node" if session.api else "start ctdbpyd on this node"
+        )
         finding = cluster.Finding(Level.ERROR.name, Cause.NO_SERVICE.value, str(error), repair)
         verdict = cluster.Verdict(Level.ERROR.name, f"{Level.ERROR.name}: {error}", (finding,))
     session.show({"verdict": to_json_data(verdict)}, _format_verdict)
@@ -52,11 +57,12 @@ def status(session: Session, check: bool) -> int:
 
 def _format_verdict(answer: Answer) -> str:
     verdict = answer["verdict"]
-    return format_findings(verdict["findings"]) or f"{verdict['text']}\n"
+    summary = f"{verdict['text']}\n" if verdict["level"] == Level.OK.name else ""
+    return summary + format_findings(verdict["findings"])
 
 
 def _reason(row: dict[str, Any]) -> str | None:
-    seconds, reason = row["taken_back_s"], row["reason"]
+    seconds, reason = row["taken_back_s"], row.get("maintenance") or row["reason"]
     return reason if seconds is None else f"taken back in {seconds} s; {reason}"
 
 
@@ -81,6 +87,18 @@ def format_nodes(rows: list[dict[str, Any]]) -> str:
     return tables.format_table(shown, terminal_width(), colourize)
 
 
+def _format_addresses(answer: Answer) -> str:
+    """Which node serves which public addresses. A node that is cut off does not know that."""
+    served = {f"node {row['pnn']}": row["addresses"] for row in answer["nodes"]}
+    served["no node"] = answer["unserved_addresses"]
+    lines = ""
+    for holder, addresses in served.items():
+        more = f" and {len(addresses) - _ADDRESSES_SHOWN} more" if addresses[_ADDRESSES_SHOWN:] else ""
+        if addresses:
+            lines += f"{holder} has {', '.join(addresses[:_ADDRESSES_SHOWN])}{more}\n"
+    return f"\n{lines}" if lines and not answer["verdict"]["is_cut_off"] else ""
+
+
 def _format_status(answer: Answer) -> str:
     fields = {
         "leader": "none is known" if answer["leader"] is None else f"node {answer['leader']}",
@@ -95,5 +113,6 @@ def _format_status(answer: Answer) -> str:
     if answer["run_state"] != RunState.RUNNING.name:
         fields = {"run_state": answer["run_state"], **fields}
     nodes = f"{format_nodes(answer['nodes'])}* this node\n"
+    nodes += _format_addresses(answer)
     notes = "".join(f"\n{note}\n" for note in answer["notes"])
     return f"{_format_verdict(answer)}\n{nodes}\n{tables.format_fields(fields, colourize)}{notes}"

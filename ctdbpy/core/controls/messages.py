@@ -27,9 +27,7 @@ _EAGAIN: Final = -11
 
 def listen(components: Components) -> None:
     """Start to listen for these messages."""
-    components.state.listen(
-        srvids.SRVID_RECOVERY_WANTED, lambda pnn, _words: components.monitor.on_recovery_request(pnn)
-    )
+    components.state.listen(srvids.SRVID_RECOVERY_WANTED, components.monitor.on_recovery_request)
     members.listen(components.state)
     components.continuity.begin()
     for srvid, (codec, handler) in _HANDLERS.items():

@@ -51,7 +51,7 @@ EVENTS: Final = {
 class EventResult:
     """How an event ended, as in `inputs.EventEnded`. `text` explains a failure.
 
-    After a success, `text` names enabled scripts that were skipped, if any. is_empty: no script is enabled.
+    After a success, `text` has the scripts' warnings, one a line. is_empty: no script is enabled.
     """
 
     status: int

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from ctdbpy.core.effects import LogLevel, NotifyServiceManager, RunNotifyScript
 from ctdbpy.core.events.events import EventResult, Events
+from ctdbpy.core.events.script_reports import ScriptReports
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import State
@@ -57,6 +58,7 @@ class HealthMonitor:
     _is_releasing: Callable[[], bool]
 
     def __post_init__(self) -> None:
+        self.reports = ScriptReports(self._state)
         self._is_busy = False
         self._due_s: float | None = None
         self._interval_s = FIRST_INTERVAL_S
@@ -199,6 +201,7 @@ class HealthMonitor:
             state.log(LogLevel.NOTICE, f"{result.text} (checking again, because of PauseTolerance)")
             self._due_s = state.now_s + CANCELLED_RETRY_S
             return
+        self.reports.on_result(result)
         if self._update_health(result):
             self._interval_s = CHANGED_INTERVAL_S
             # Upstream's leader moves addresses at this request. Ours also reacts to the changed flag.
@@ -244,7 +247,6 @@ class HealthMonitor:
             return self._mark_unhealthy(state.storage.fault or result.text)
         if state.disk.lost:
             return self._mark_unhealthy(state.disk.lost)
-        state.set_warning("event scripts", result.text)
         return self._mark_healthy("no event script is enabled" if result.is_empty else _HEALTHY_REASON)
 
     def _mark_healthy(self, reason: str) -> bool:

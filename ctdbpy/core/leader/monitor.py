@@ -8,7 +8,7 @@ Source: docs/reference 7.9.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
@@ -32,7 +32,7 @@ from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, Capability, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_RECOVERY_WANTED
-from ctdbpy.wire.structures import NodeFlagChange, NodeMap, VnnMap
+from ctdbpy.wire.structures import NodeFlagChange, NodeMap, VnnMap, reason_text
 
 #: A request to disable recoveries waits this long for the one in progress. Upstream's tools want an answer
 #: within 10 s.
@@ -65,6 +65,8 @@ class ClusterMonitor:
         self._disabled_until_s: float | None = None
         self._next_poll_at_s: float | None = None
         self._recovering = False
+        #: By pnn: why other nodes have asked for the next recovery.
+        self._peer_reasons: dict[int, str] = {}
         #: Done when the recovery in progress has ended.
         self._recovery_done: Promise[None] = Promise()
         #: This node's last request for a recovery: to which leader, why, and in which generation.
@@ -144,12 +146,13 @@ class ClusterMonitor:
                 leader.pnn, SRVID_RECOVERY_WANTED, state.recovery_reason.encode()[:REASON_BYTES_MAX]
             )
 
-    def on_recovery_request(self, pnn: int) -> None:
+    def on_recovery_request(self, pnn: int, reason: bytes) -> None:
         """A node asks for a recovery. Poll now: the poll finds it in recovery mode, and starts one."""
         self._remote.on_recovery_request(pnn)
         self._recovery.on_request(pnn)
         if self._state.is_leader and not self._recovering:
             self._last_inputs = None
+            self._peer_reasons[pnn] = reason_text(reason[:REASON_BYTES_MAX].decode(errors="replace"))
         self._state.log(LogLevel.INFO, f"node {pnn} asks for a recovery")
 
     @property
@@ -186,7 +189,9 @@ class ClusterMonitor:
         flapping = self._flap_damping.required_waits([node.pnn for node in nodes if node.is_active])
         return ClusterView(
             leader=state.pnn,
-            nodes=nodes,
+            nodes=tuple(
+                replace(node, recovery_reason=self._peer_reasons.get(node.pnn, "")) for node in nodes
+            ),
             active=frozenset(state.main_active()),
             members=frozenset(state.membership.admitted),
             flapping=tuple(flapping.items()),
@@ -249,6 +254,7 @@ class ClusterMonitor:
         return max(self._state.tunables.recover_interval, 1)
 
     def _finish_recovery(self) -> None:
+        self._peer_reasons.clear()
         self._recovering = False
         self._recovery_done.resolve(None)
 

@@ -32,6 +32,8 @@ class NodeView:
     nodes: tuple[tuple[int, str], ...]
     #: Nodes that it is linked to, itself included.
     connected: frozenset[int]
+    #: Why it has asked for a recovery, "" if that is not known.
+    recovery_reason: str = ""
 
     @property
     def is_active(self) -> bool:
@@ -184,7 +186,8 @@ def reason_to_recover(
     for view in active:
         if view.recmode is RecoveryMode.ACTIVE:
             joins = bool(members) and view.pnn not in members
-            return f"node {view.pnn} joins" if joins else f"node {view.pnn} is in recovery mode"
+            why = f": {view.recovery_reason}" if view.recovery_reason else ""
+            return f"node {view.pnn} joins" if joins else f"node {view.pnn} asks for a recovery{why}"
     if not recoveries_enabled:
         return ""
     own = next((view for view in views if view.pnn == leader), None)
@@ -192,8 +195,25 @@ def reason_to_recover(
         return ""
     expected = lmasters_of(views, leader)
     if tuple(sorted(own.lmasters)) != expected:
-        return f"the map has lmasters {list(own.lmasters)}, it should have {list(expected)}"
+        return _describe_change(views, own.lmasters, expected)
     for view in active:
         if (view.generation, view.lmasters) != (own.generation, own.lmasters):
             return f"node {view.pnn} has another map (generation {view.generation})"
     return ""
+
+
+def _describe_change(views: tuple[NodeView, ...], old: tuple[int, ...], new: tuple[int, ...]) -> str:
+    """What has happened to the nodes by which two lists of lmasters differ."""
+    flags = {view.pnn: view.flags for view in views}
+
+    def describe(pnn: int) -> str:
+        if pnn in new:
+            return "joins the lmasters"
+        if pnn not in flags:
+            return "cannot be reached"
+        if flags[pnn] & NodeFlag.BANNED:
+            return "was banned"
+        return "was drained or stopped" if flags[pnn] & NodeFlag.STOPPED else "leaves the lmasters"
+
+    changes = ", ".join(f"node {pnn} {describe(pnn)}" for pnn in sorted(set(old) ^ set(new)))
+    return changes or "the map names an lmaster twice"

@@ -39,6 +39,8 @@ RESULTS_MAX: Final = 100
 WAITING_MAX: Final = 1000
 #: The script to skip in each event. The daemon has already done its work, so the script would fail.
 SKIPPED_SCRIPTS: Final = dict.fromkeys(interface_script.SKIPPED_EVENTS, interface_script.NAME)
+#: A `monitor` script that runs for this long is reported. After 10 s, ours print what they wait for.
+HANG_AFTER_S: Final = 12.0
 STACKS_TIMEOUT_S: Final = 5.0
 DEBUG_TIMEOUT_S: Final = 60.0
 NOTIFY_TIMEOUT_S: Final = 60.0
@@ -51,7 +53,7 @@ class EventRequest:
     """An event to run.
 
     continue_on_error: run the next script even if one fails. queue_if_busy: a monitor event waits for the
-    running event instead of being refused.
+    running event instead of being refused. on_hang: called each second while a script hangs, with a report.
     """
 
     event: str
@@ -60,6 +62,7 @@ class EventRequest:
     continue_on_error: bool = False
     component: str = COMPONENT
     queue_if_busy: bool = False
+    on_hang: Callable[[str], None] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,8 +71,8 @@ class EventOutcome:
 
     status: 0, ENOEXEC (a script failed), ETIMEDOUT, ECANCELED, or the errno that kept all scripts from
     running. ENOENT means that this component has no directory of scripts. text: the reason; with status 0,
-    the scripts' warnings, and which scripts were skipped. is_empty: no script is enabled. has_nfs: a script
-    for NFS has run.
+    the scripts' warnings, and which scripts were skipped, one a line. is_empty: no script is enabled.
+    has_nfs: a script for NFS has run.
     """
 
     status: int
@@ -253,6 +256,11 @@ class EventRunner:
         request = run.request
         options = self._options if request.component == COMPONENT else {}
         scripts_run = ScriptsRun(self._children, self.environ, options)
+        watch = (
+            self._spawn("watch for hung scripts", _report_hangs(request, scripts_run))
+            if request.on_hang
+            else None
+        )
         try:
             # In a thread, because the directory may be on a slow disk.
             scripts = await asyncio.to_thread(list_scripts, self._directory / request.component)
@@ -282,9 +290,11 @@ class EventRunner:
                     component.starts.warnings,
                     *(t for result in scripts_run.results for t in result.warnings),
                 ]
-                outcome = EventOutcome(0, "; ".join(filter(None, warnings)), not ran)
+                outcome = EventOutcome(0, "\n".join(filter(None, warnings)), not ran)
             outcome = replace(outcome, has_nfs=any("nfs" in name for name in ran))
         finally:
+            if watch is not None:
+                watch.cancel()
             for child in scripts_run.hung:
                 self._spawn(f"end hung event {request.event}", self._terminate_hung(request.event, child))
             for result in scripts_run.results:
@@ -419,6 +429,14 @@ class _Component:
         self.results[event] = last
         if len(self.results) > RESULTS_MAX:
             del self.results[next(iter(self.results))]
+
+
+async def _report_hangs(request: EventRequest, scripts_run: ScriptsRun) -> None:
+    assert request.on_hang is not None
+    while True:
+        await asyncio.sleep(1)
+        if text := scripts_run.describe_hang(min(HANG_AFTER_S, request.timeout_s / 2)):
+            request.on_hang(text)
 
 
 def _outcome(request: EventRequest, summary: int, results: list[ScriptResult]) -> EventOutcome:

@@ -286,8 +286,10 @@ class NodeLinks:
                 self._limited_log.log(f"cannot use the connection to node {peer.pnn}: {error}")
             except OSError as error:
                 reason = explain_errno(error.errno or errno.EIO, self._port)
-                if reason not in peer.logged_errors:
-                    peer.logged_errors.add(reason)
+                # A host that is off causes these two errors in turns.
+                kind = "host down" if error.errno in (errno.ETIMEDOUT, errno.EHOSTUNREACH) else reason
+                if kind not in peer.logged_errors:
+                    peer.logged_errors.add(kind)
                     where = f"node {peer.pnn} at {peer.address} port {self._port}"
                     self._log(f"cannot connect to {where}: {reason}")
 

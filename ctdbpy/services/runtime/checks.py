@@ -21,6 +21,7 @@ from typing import Final
 
 from ctdbpy.errors import CheckError, CtdbpyError
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.wire.script_reports import WAITING_FOR
 
 #: Seconds after which a check reports what it is waiting for. All scripts of an event together have 30 s.
 REPORT_WAIT_AFTER_S: Final = 10
@@ -61,7 +62,7 @@ def report_long_wait(
         check_alive()
         if not is_reported:
             is_reported = True
-            event.print_now(f"waiting for {describe()}")
+            event.print_now(WAITING_FOR + describe())
         signal.setitimer(signal.ITIMER_REAL, _WATCH_INTERVAL_S)
 
     old_handler = signal.signal(signal.SIGALRM, wake)

@@ -80,7 +80,9 @@ def monitor(event: ScriptEvent, service: SupervisedService, check: Callable[[], 
             check_error = _error_of(check)
     if count := len(_recent_restarts(event, service)):
         name = service.daemon.process
-        event.warnings.append(f"{name} has crashed; restarts in the last {_WINDOW_S // 60} minutes: {count}")
+        event.status_warnings.append(
+            f"{name} has crashed; restarts in the last {_WINDOW_S // 60} minutes: {count}"
+        )
     if check_error or failure:
         raise ServiceError("; ".join(filter(None, (check_error, failure))))
 

@@ -1,13 +1,15 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Usage of file systems, memory and CPUs, each with a threshold for warnings and one for failure.
 
-A warning is logged once when usage passes the limit, and once when it is back below. A failure is logged at
-each `monitor` event.
+A warning is logged once when usage passes the limit, and once when it is back below. Meanwhile it is part of
+the verdict. A failure is logged at each `monitor` event.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -28,6 +30,8 @@ _WARN_MEMORY: Final = "80"
 #: Total timeout for the file systems without an UNHEALTHY threshold: they must not delay other scripts.
 _HUNG_TIMEOUT_S: Final = 5.0
 _TOP_PROCESSES: Final = 5
+#: With less free space than this, a database cannot grow.
+_FULL_BYTES: Final = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +55,9 @@ def run(event: ScriptEvent) -> None:
     """Handle an event. Raises ServiceError if the node should become unhealthy."""
     if event.name != "monitor":
         return
+    # First, because the other checks write to that disk.
+    with checks.tolerate_check_errors(event):
+        _check_database_space(event)
     state_dir = event.state_dir("system")
     state_file = state_dir / "warned.json"
     saved = state.read(state_file)
@@ -65,6 +72,9 @@ def run(event: ScriptEvent) -> None:
             if usage.resource == "memory" and usage.resource not in before:
                 errors.append(f"the biggest processes are {_largest_processes()}")
         elif _is_over(usage.percent, usage.limits.warn):
+            # Caches of storage servers often fill the memory, so its default limit is only for the log.
+            if usage.resource != "memory" or event.option(MEMORY):
+                event.status_warnings.append(f"{usage.resource} is at {usage.limits.warn} % or more")
             if usage.resource not in before:
                 event.warnings.append(
                     f"WARNING: {usage.resource} is at {usage.percent} % "
@@ -122,8 +132,26 @@ def _file_systems(event: ScriptEvent) -> Iterator[tuple[str, Limits]]:
             ) from None
         yield directory, Limits(*limits)
     if not words:
-        for path in configured.paths(event).databases:
-            yield str(path), Limits(_WARN_FILE_SYSTEM, None)
+        for directory in _database_directories(event):
+            yield directory, Limits(_WARN_FILE_SYSTEM, None)
+
+
+def _database_directories(event: ScriptEvent) -> list[str]:
+    """One directory for each file system that has databases. These are local, so they do not hang."""
+    by_device: dict[object, str] = {}
+    for path in configured.paths(event).databases:
+        by_device.setdefault(path.stat().st_dev if path.exists() else path, str(path))
+    return list(by_device.values())
+
+
+def _check_database_space(event: ScriptEvent) -> None:
+    for directory in _database_directories(event):
+        with suppress(FileNotFoundError):
+            status = os.statvfs(directory)
+            if status.f_blocks and status.f_bfree * status.f_frsize < _FULL_BYTES:
+                event.status_errors.append(
+                    f"the databases in '{directory}' cannot grow: their file system is full"
+                )
 
 
 def _file_system_usage(

@@ -180,9 +180,8 @@ def test_every_cause_that_status_names_has_an_alert() -> None:
         encoding="utf-8"
     )
     alerts = [line.partition("expr:")[2] for line in rules.splitlines() if "expr:" in line]
-    alerted = {cause for expr in alerts for cause in re.findall(r'ctdbpy_problem\{cause="(\w+)"\}', expr)}
-    if any("ctdbpy_node_flag) == 1" in expr for expr in alerts):
+    selected = re.findall(r'ctdbpy[_:]problem\{cause=~?"([\w|]+)"\}', " ".join(alerts))
+    alerted = set("|".join(selected).split("|"))
+    if any("ctdbpy_node_flag" in expr for expr in alerts):
         alerted |= {f"node_{flag}" for flag in FLAG_NAMES.values()}
-    if any("ctdbpy_public_address_owner) == -1" in expr for expr in alerts):
-        alerted.add("address_unserved")
-    assert alerted == {cause.value for cause in Cause}
+    assert alerted == set(Cause) - {Cause.MAINTENANCE}

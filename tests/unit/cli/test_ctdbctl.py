@@ -211,11 +211,11 @@ def test_the_last_node_of_three_says_how_many_are_needed(run: Run, make: Cluster
         daemon.wait_log("own flags UNHEALTHY -> OK")
     for daemon in others:
         daemon.end(signal.SIGKILL)
-    cause, repair = "1 of 3 nodes is up, 2 are needed", "repair: start ctdbpyd on nodes 1, 2"
+    cause, repair = "1 of 3 nodes is up, 2 are needed", "if it works, start ctdbpyd on nodes 1, 2"
 
     def is_explained() -> bool:
         said = run("why", socket=last.socket).stdout
-        return said.startswith("ERROR: no node serves") and cause in said and repair in said
+        return said.startswith("ERROR: node 0 does not serve") and cause in said and repair in said
 
     wait_until(is_explained, "why names the missing majority")
 

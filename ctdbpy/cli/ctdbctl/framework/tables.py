@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Any, Final
 
 from ctdbpy.wire.text import printable
@@ -106,11 +106,18 @@ def format_duration(seconds: float) -> str:
 
 
 def format_findings(findings: Sequence[Mapping[str, Any]]) -> str:
-    """Each finding (a problem of the cluster) with its repair below it."""
+    """Each finding (a problem of the cluster) with its age, and its repair below it."""
     return "".join(
-        f"{each['level']}: {each['text']}\n" + (f"    repair: {each['repair']}\n" if each["repair"] else "")
+        f"{each['level']}: {each['text']}{_format_age(each.get('since_at'))}\n"
+        + (f"    repair: {each['repair']}\n" if each["repair"] else "")
         for each in findings
     )
+
+
+def _format_age(since_at: str | None) -> str:
+    if since_at is None or since_at.startswith("@"):
+        return ""
+    return f" (for {format_duration((datetime.now(UTC) - datetime.fromisoformat(since_at)).total_seconds())})"
 
 
 def format_local_time(timestamp: str) -> str:

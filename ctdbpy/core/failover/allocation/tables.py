@@ -144,8 +144,14 @@ class Assignment:
         if pnn == address.pnn:
             return f"stays on node {pnn}" + (f": {choice}" if choice else "")
         if not cause:
-            cause = "no node had it" if address.pnn is None else f"moves from node {address.pnn}"
+            cause = self._why_unheld(address) if address.pnn is None else f"moves from node {address.pnn}"
         return f"{cause}; {choice}"
+
+    def _why_unheld(self, address: AddressState) -> str:
+        owner = self.rules.owners.get(address.ip, UNASSIGNED)
+        if owner in self.rules.unavailable_reasons:
+            return f"it belongs to node {owner}, which is {self.rules.unavailable_reasons[owner]}"
+        return "no node had it"
 
     def _why_unassigned(self, address: AddressState) -> str:
         if address.available_on:

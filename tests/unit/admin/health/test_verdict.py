@@ -8,8 +8,10 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.admin.checks.findings import Level
+from ctdbpy.admin.configuration.rollback import find_regression
 from ctdbpy.admin.health.verdict import SUSPENDED, TROUBLE, Snapshot, evaluate
 from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.maintenance import Maintenance
 from ctdbpy.wire.structures import Iface, NodeEntry, Reason, SockAddr
 
 ONE, TWO = "192.0.2.11", "192.0.2.12"
@@ -30,6 +32,7 @@ def said(pnn: int, text: str, flag: int = 0, kind: str = "flags") -> Reason:
     return Reason(1, pnn, pnn, flag, kind, text)
 
 
+ALONE = "node 0 does not serve, and cannot tell whether nodes 1, 2 do"
 GONE = NodeFlag.DISCONNECTED
 LOST = "wrong MTU: packets of 9000 bytes between node 0 and nodes 1, 2 are lost, but small ones arrive"
 CAUSES = {
@@ -39,7 +42,7 @@ CAUSES = {
             reasons=(said(0, MINORITY, kind=SUSPENDED), said(0, LOST, kind=TROUBLE)),
             leader=None,
         ),
-        f"ERROR: no node serves, as far as node 0 can see: {LOST}",
+        f"ERROR: {ALONE}: {LOST}",
         "set one MTU on the private interfaces of these nodes, and no smaller one on their switch ports",
     ),
     "a database is damaged": (
@@ -50,8 +53,8 @@ CAUSES = {
     "all is well": (sight(), "OK: 3 nodes serve, and 2 public addresses", ""),
     "the majority is missing": (
         sight(NodeFlag(0), GONE, GONE, reasons=(said(0, MINORITY, kind=SUSPENDED),), is_recovering=True),
-        f"ERROR: no node serves, as far as node 0 can see: {MINORITY}",
-        "start ctdbpyd on nodes 1, 2, or repair the network",
+        f"ERROR: {ALONE}: {MINORITY}",
+        "check the private network of node 0; if it works, start ctdbpyd on nodes 1, 2",
     ),
     "recoveries fail": (
         sight(
@@ -75,8 +78,8 @@ CAUSES = {
     ),
     "too few nodes have started": (
         sight(NodeFlag(0), GONE, GONE, leader=None, is_recovering=True),
-        "ERROR: no node serves, as far as node 0 can see: 1 of 3 nodes is up, and no node leads",
-        "start ctdbpyd on nodes 1, 2, or repair the network",
+        f"ERROR: {ALONE}: 1 of 3 nodes is up, and no node leads",
+        "check the private network of node 0; if it works, start ctdbpyd on nodes 1, 2",
     ),
     "no node leads": (
         sight(is_recovering=True, leader=None),
@@ -195,7 +198,7 @@ CAUSES = {
             leader=None,
             is_recovering=True,
         ),
-        "ERROR: no node serves, as far as node 0 can see: 1 of 3 nodes is up, and no node leads",
+        f"ERROR: {ALONE}: 1 of 3 nodes is up, and no node leads",
         "start ctdbpyd on nodes 1, 2",
     ),
     "lock helpers hang": (
@@ -217,7 +220,7 @@ def test_the_worst_cause_and_its_repair_come_first(name: str) -> None:
 def test_consequences_of_an_outage_come_after_it() -> None:
     found = evaluate(CAUSES["the majority is missing"][0]).findings
     assert [(each.level, each.node) for each in found] == [
-        (Level.ERROR, None),
+        (Level.ERROR, 0),
         (Level.WARNING, 1),
         (Level.WARNING, 2),
     ]
@@ -235,3 +238,66 @@ def test_a_link_is_named_only_if_a_third_node_reaches_both_ends() -> None:
     assert "between 10.0.0.1 and 10.0.0.3" in cut.repair
     dead = evaluate(sight(NodeFlag(0), NodeFlag(0), GONE, links={0: own, 1: {0: True, 2: False}}))
     assert len(dead.findings) == 1
+
+
+FULL = "50.samba: clients cannot work: cannot write to the share directory '/a': its file system is full"
+
+
+@pytest.mark.parametrize(
+    ("report", "level", "cause", "repair"),
+    [
+        (FULL, "ERROR", "storage", "free some space"),
+        ("49.winbind: clients cannot work: no trust; repair: join again", "ERROR", "domain", "join again"),
+        (
+            "50.samba: its check hangs, waiting for the share directory '/a'",
+            "ERROR",
+            "storage",
+            "its servers",
+        ),
+        ("50.samba: its check hangs, waiting for smbd's answer", "ERROR", "script", "stack"),
+        ("60.own: its check hangs", "WARNING", "trouble", "stack"),
+        ("50.samba: cannot reach '/clients cannot work: '", "WARNING", "trouble", ""),
+        ("node 2 could not be fenced if it were lost: pdu: timeout", "WARNING", "trouble", "fence status"),
+        (
+            "changes may be missing from databases; replaced copies are kept: a",
+            "WARNING",
+            "trouble",
+            "db kept",
+        ),
+    ],
+)
+def test_the_same_report_of_two_nodes_is_one_finding(report, level, cause, repair):
+    verdict = evaluate(sight(reasons=tuple(said(pnn, report, kind=TROUBLE) for pnn in (0, 1))))
+    (found,) = verdict.findings
+    assert (found.level.name, found.cause, found.since_us) == (level, cause, 1)
+    assert repair in found.repair
+    assert verdict.services == {0: level, 1: level, 2: "OK"}
+
+
+@pytest.mark.parametrize("flag", [NodeFlag.STOPPED, NodeFlag.PERMANENTLY_DISABLED])
+def test_a_full_share_on_a_node_without_clients_is_no_error(flag):
+    seen = sight(NodeFlag(0), NodeFlag(0), flag, reasons=(said(2, FULL, kind=TROUBLE),))
+    assert evaluate(seen).level is Level.WARNING
+
+
+def test_a_full_share_rolls_no_configuration_back():
+    assert not find_regression(sight(), sight(reasons=(said(0, FULL, kind=TROUBLE),)))
+
+
+def test_a_node_that_is_cut_off_speaks_only_for_itself():
+    verdict = evaluate(replace(CAUSES["the majority is missing"][0], dead_interface="eth0"))
+    assert verdict.is_cut_off
+    assert verdict.services == {0: "ERROR", 1: "UNKNOWN", 2: "UNKNOWN"}
+    assert verdict.findings[0].repair == "check the cable and the switch port of eth0 on node 0"
+    assert evaluate(sight(NodeFlag.BANNED, GONE, is_recovering=True)).is_cut_off
+    assert not evaluate(sight(NodeFlag(0), NodeFlag(0), GONE, is_recovering=True)).is_cut_off
+
+
+@pytest.mark.parametrize("flag", [NodeFlag.STOPPED, GONE])
+def test_planned_maintenance_is_ok_until_clients_lose_something(flag):
+    planned = Maintenance(reason="new disk", by="anna", wall_us=5)
+    seen = sight(NodeFlag(0), NodeFlag(0), flag, maintenance={2: planned})
+    verdict = evaluate(seen)
+    assert verdict.text == "OK: 2 nodes serve, and 2 public addresses; node 2 in maintenance"
+    assert [each.text for each in verdict.findings] == ["node 2 is in planned maintenance by anna: new disk"]
+    assert evaluate(replace(seen, addresses={ONE: None})).level is Level.ERROR

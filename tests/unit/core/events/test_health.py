@@ -16,7 +16,7 @@ from ctdbpy.core.effects import (
     SendMessage,
     StopEvent,
 )
-from ctdbpy.core.inputs import EventEnded, ShutdownRequested
+from ctdbpy.core.inputs import EventEnded, MonitorDelayed, ShutdownRequested
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control
@@ -285,3 +285,27 @@ def test_a_node_that_starts_can_be_stopped_without_waiting_for_its_scripts(event
     assert names(harness)[-1] == "shutdown"
     harness.give(EventEnded(harness.events[-1].event_id, 0))
     assert of_kind(harness.effects, Exit) == [Exit(0, "signal SIGTERM")]
+
+
+def warnings_after(harness: Harness, result: tuple[int, str]) -> list[str]:
+    harness.verdicts["monitor"] = result
+    harness.advance(16)
+    return [each.text for each in harness.node.state.history.warnings]
+
+
+def test_many_warnings_of_scripts_do_not_hide_an_error() -> None:
+    harness = Harness()
+    lines = [*(f"05.a: warning {number}" for number in range(9)), "50.b: clients cannot work: full"]
+    found = warnings_after(harness, (0, "\n".join(lines)))
+    assert found[0] == lines[-1] and "more problems" in found[-1]
+    assert not harness.node.state.own.flags
+    assert warnings_after(harness, (0, "")) == []
+
+
+def test_a_script_that_hangs_is_a_warning_until_a_check_ends() -> None:
+    harness = Harness()
+    assert warnings_after(harness, SLOW) == [SLOW[1]]
+    harness.give(MonitorDelayed(detailed := "50.b: its check hangs, waiting for smbd"))
+    harness.give(MonitorDelayed("50.b: its check hangs"))
+    assert warnings_after(harness, SLOW) == [detailed]
+    assert warnings_after(harness, (0, "")) == []

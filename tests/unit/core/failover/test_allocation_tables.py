@@ -155,6 +155,10 @@ def test_an_algorithm_number_that_upstream_does_not_know_means_lcp2(value: int, 
     ("start", "reason"),
     [
         (_table("1:1 2:0", 2), "stays on node 1"),
+        (
+            _table("1:-", 2, down={1: "disconnected"}, owners={"10.0.0.1": 1}),
+            "it belongs to node 1, which is disconnected; only node 0 can serve it",
+        ),
         (_table("1:- 2:0", 2), "no node had it; node 1 has the fewest similar addresses (cost 0)"),
         (
             _table("1:2 2:0 3:1 4:1", 3, down={2: "disabled"}),

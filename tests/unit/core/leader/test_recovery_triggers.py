@@ -43,11 +43,12 @@ def test_a_consistent_cluster_needs_nothing() -> None:
 @pytest.mark.parametrize(
     ("changes", "words"),
     [
-        ({"recmode": RecoveryMode.ACTIVE}, "recovery mode"),
+        ({"recmode": RecoveryMode.ACTIVE}, "node 1 asks for a recovery"),
+        ({"recmode": RecoveryMode.ACTIVE, "recovery_reason": "disk full"}, "asks for a recovery: disk full"),
         ({"generation": 8}, "another map"),
         ({"lmasters": (1,)}, "another map"),
         ({"capabilities": Capability.RECMASTER}, "lmasters"),
-        ({"flags": NodeFlag.STOPPED}, "lmasters"),
+        ({"flags": NodeFlag.STOPPED}, "node 1 was drained or stopped"),
     ],
 )
 def test_a_difference_on_another_node_is_a_reason(changes: dict[str, Any], words: str) -> None:

@@ -140,7 +140,7 @@ def test_troubles_of_scripts_are_the_text_of_a_successful_monitor_event(tmp_path
     script(tmp_path, "20.b.script", "echo TROUBLE: two")
 
     async def body(place: Place) -> None:
-        assert await place.run("monitor") == EventOutcome(0, "10.a: one; 20.b: two")
+        assert await place.run("monitor") == EventOutcome(0, "10.a: one\n20.b: two")
 
     at(tmp_path, body)
 

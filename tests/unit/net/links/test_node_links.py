@@ -83,6 +83,23 @@ def test_a_refused_connection_is_logged_once_with_node_address_errno_and_likely_
     network.run(scenario)
 
 
+def test_a_node_that_is_off_is_logged_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    network = Network(2)
+    errors = [errno.ETIMEDOUT, errno.EHOSTUNREACH, errno.ETIMEDOUT]
+
+    async def fail(_peer: object) -> None:
+        raise OSError(errors.pop() if errors else errno.ETIMEDOUT, "")
+
+    async def scenario() -> None:
+        first = network.node(0)
+        monkeypatch.setattr(first.links, "_try_connect", fail)
+        while errors:
+            await first.stays(lambda: not first.is_up, RETRY_FIRST_S)
+        assert len(first.logged) == 1
+
+    network.run(scenario)
+
+
 def test_a_node_that_dies_is_noticed_and_reconnected_at_once() -> None:
     network = Network(2)
 

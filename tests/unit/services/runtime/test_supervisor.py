@@ -49,7 +49,7 @@ def service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Service
     service.monitor()
     yield service
     service_control.stop(service.event, service.daemon)
-    assert not service.event.status_warnings
+    assert all("has crashed; restarts" in each for each in service.event.status_warnings)
 
 
 def test_a_check_that_meets_the_crash_is_repeated(service: Service) -> None:

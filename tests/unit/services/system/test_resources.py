@@ -73,7 +73,7 @@ def test_the_biggest_processes_are_listed_once(stand: Stand) -> None:
     ]
 
 
-def test_a_warning_and_its_end_are_reported_once(stand: Stand) -> None:
+def test_a_warning_and_its_end_are_logged_once_and_it_stays_in_the_verdict(stand: Stand) -> None:
     told = [
         stand.run("05.system", "monitor", **quiet(**{FILE_SYSTEMS: f"{stand.directory}:{limit}"}))
         for limit in ("0", "0", "100", "100")
@@ -82,9 +82,12 @@ def test_a_warning_and_its_end_are_reported_once(stand: Stand) -> None:
     name = re.escape(f"file system '{stand.directory}'")
     used = psutil.disk_usage(str(stand.directory)).percent
     if used < 99:
-        assert re.match(rf"WARNING: {name} is at \d+ % \(warning from 0 % on\)\n$", told[0].said)
+        standing = f"TROUBLE: file system '{stand.directory}' is at 0 % or more\n"
+        assert re.match(
+            rf"WARNING: {name} is at \d+ % \(warning from 0 % on\)\n{re.escape(standing)}$", told[0].said
+        )
         assert re.match(rf"NOTICE: {name} is back at \d+ %\n$", told[2].said)
-        assert [told[1].said, told[3].said] == ["", ""]
+        assert [told[1].said, told[3].said] == [standing, ""]
 
 
 def test_all_exceeded_limits_are_reported_at_once(stand: Stand) -> None:

@@ -273,5 +273,5 @@ def test_a_node_that_waits_for_the_lock_of_a_lost_leader_says_so():
     cluster.advance(5)
     assert cluster.ask(0, Control.GET_LEADER)[1] == U32.pack(UNKNOWN_PNN)
     first = verdict(cluster, 0).findings[0]
-    assert "as far as node 0 can see: a node that cannot be reached holds the cluster lock" in first.text
+    assert "whether node 1 does: a node that cannot be reached holds the cluster lock" in first.text
     assert first.repair.startswith("repair the private network")
