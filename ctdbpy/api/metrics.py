@@ -19,6 +19,7 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from ctdbpy.admin.checks.findings import Level
+from ctdbpy.admin.commands.counters import IMPOSSIBLE_COUNT
 from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.admin.health.link_security import link_of, link_states
 from ctdbpy.admin.health.snapshot import collect
@@ -226,11 +227,13 @@ def _links(connection: Connection, nodes: list[int]) -> Iterator[Metric]:
 def _statistics(connection: Connection) -> Iterator[Metric]:
     stats: Statistics = connection.ask(Control.STATISTICS)
     gauges = {
-        "clients": (stats.num_clients, "Programs connected to this node's daemon."),
+        "clients": (stats.num_clients, "Local processes that use the daemon; see also ctdbpy_smb_clients."),
         "pending_calls": (stats.pending_calls, "Calls that wait for a record."),
         "waiting_locks": (stats.locks.num_pending, "Requests that wait for a lock."),
         "max_hops": (stats.max_hop_count, "The most hops a call has made."),
     }
+    if (served := connection.try_ask(Control.GET_CONNECTIONS, IMPOSSIBLE_COUNT)) is not None:
+        gauges["smb_clients"] = (served.count, "SMB connections to this node's public addresses.")
     for name, (value, help_text) in gauges.items():
         yield GaugeMetricFamily(f"ctdbpy_{name}", help_text, value)
     counters = {

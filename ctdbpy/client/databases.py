@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import errno
 import os
+import threading
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -25,6 +26,9 @@ from ctdbpy.wire.srvids import SRVID_TOOL_RANGE
 REPLICATED = DbFlag.PERSISTENT | DbFlag.REPLICATED
 
 _SRVID_PUSH = SRVID_TOOL_RANGE | 2 << 48
+
+#: libtdb can open a file only once per process, so threads have to serialize their access.
+TDB_LOCK = threading.Lock()
 
 
 class Unknown(ClientError):

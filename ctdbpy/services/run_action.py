@@ -22,6 +22,7 @@ from ctdbpy.services.runtime.event import ScriptEvent
 #: The first word of an action's name, and the module that defines such actions.
 SUBJECTS: Final = {
     "maintenance": "ctdbpy.services.system.maintenance",
+    "clients": "ctdbpy.services.clients.actions",
     "space": "ctdbpy.services.storage.space",
 }
 

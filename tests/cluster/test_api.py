@@ -28,6 +28,7 @@ REFLECTION = "grpc.reflection.v1alpha"
 SAMPLES: dict[str, Any] = {
     "node": 1,
     "address": ADDRESS,
+    "client": "10.78.0.99",
     "network": "10.78.0.209/24",
     "interface": "pub0",
     "database": "kept.tdb",
@@ -50,6 +51,8 @@ LAST = ["Databases.Put", "Databases.Get", "Databases.Traverse", "Databases.Wipe"
 FIRST = ["Databases.Attach"]
 #: The cluster refuses these, and says why: the node runs, and the database is a persistent one.
 REFUSED = {
+    "Clients.PlanClose": "has it open",
+    "Clients.Close": "has it open",
     "Nodes.ConfirmOff": "it runs",
     "Databases.Detach": "clients may attach",
     "Databases.Vacuum": "it is persistent",

@@ -18,6 +18,8 @@ from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import AddrInfo, Connection, IfaceList, PublicIpInfo, SockAddr, TickleList
 
+_TEMPORARY = "until its daemon restarts; to keep this, change the configuration too"
+
 
 @dataclass(frozen=True, slots=True)
 class Address(Answer):
@@ -222,7 +224,7 @@ def add(
         return Done(f"node {pnn} has {address} already", pnn)
     if wait:
         cluster.take_over()
-    return Done(f"{address} is added to node {pnn}", pnn)
+    return Done(f"{address} is added to node {pnn} {_TEMPORARY}", pnn)
 
 
 @command("Addresses", Role.ADMINISTER, confirm="{address} can no longer be on {node}", impact="disable")
@@ -235,7 +237,7 @@ def delete(cluster: Cluster, *, address: str, node: int | None = None, wait: boo
             raise NotFound(f"cannot delete {ip}: node {pnn} does not know it")
         if wait:
             cluster.take_over()
-    return Done(f"{ip} is deleted from node {pnn}", pnn, warning=warning)
+    return Done(f"{ip} is deleted from node {pnn} {_TEMPORARY}", pnn, warning=warning)
 
 
 @command("Addresses", Role.ADMINISTER)

@@ -266,6 +266,8 @@ def set_tunable(cluster: Cluster, *, tunable: str, value: str, node: int | None 
     spec = find_tunable(name)
     if spec is not None and spec.is_idle:
         text += f"; it has {spec.meaning}"
+    else:
+        text += " until its daemon restarts; to keep it, use 'ctdbctl config set' or ctdb.tunables"
     return TunableSet(text, name, parsed, pnn)
 
 

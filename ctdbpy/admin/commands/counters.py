@@ -4,8 +4,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
-from dataclasses import dataclass, fields, is_dataclass
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, fields, is_dataclass, replace
 from typing import Any, Final
 
 from ctdbpy.admin.commands.answers import Answer, Done, format_timestamp
@@ -19,6 +19,8 @@ from ctdbpy.wire.statistics import DbStatistics, HotKey, LatencyCounter, Statist
 from ctdbpy.wire.structures import StatisticsList
 
 _HOT_MAX: Final = 8
+#: GET_CONNECTIONS waits while the count equals its argument.
+IMPOSSIBLE_COUNT: Final = 0xFFFFFFFF
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +29,9 @@ class Counters(Answer):
 
     Attributes:
         migrations: Records that migrated to the node.
-        clients: A current value, as are `pending_calls` and `waiting_locks`.
+        clients: Local processes that use the daemon now.
+        smb_clients: SMB connections to the node's public addresses now.
+        pending_calls: A current value, as is `waiting_locks`.
         call_seconds_max: The longest wait for a record.
     """
 
@@ -43,6 +47,7 @@ class Counters(Answer):
     call_seconds_max: float
     call_seconds_total: float
     name: str | None = None
+    smb_clients: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,12 +56,16 @@ class HotRecord(Answer):
 
     Attributes:
         key: The key in hexadecimal.
-        hops: The highest number of migrations within one second.
+        hops: The highest number of migrations within one second, since the counters were reset.
+        path: The file of a record in locking.tdb or brlock.tdb, while it is open.
+        rsn: Grows with each migration. A record is hot now only if this differs between two answers.
     """
 
     database: str
     key: str
     hops: int
+    path: str | None = None
+    rsn: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,15 +176,17 @@ def flatten_counters(structure: Any, prefix: str = "") -> Iterator[Counter]:
 def activity(cluster: Cluster) -> Activity:
     """Show the load of the nodes, and the records that migrate most often."""
     stats_by_node = poll_connected(cluster, Control.STATISTICS)
+    served = poll_connected(cluster, Control.GET_CONNECTIONS, IMPOSSIBLE_COUNT)
+    smb_clients = {pnn: each.count for pnn, each in served.items()}
     return Activity(
         at=format_timestamp(time.time_ns() // 1000),
         monotonic_s=time.monotonic(),
-        nodes=tuple(_counters(pnn, found) for pnn, found in stats_by_node.items()),
-        hot_records=hot_records(cluster.connection),
+        nodes=tuple(_counters(pnn, found, smb_clients.get(pnn)) for pnn, found in stats_by_node.items()),
+        hot_records=with_paths(cluster.connection, hot_records(cluster.connection)),
     )
 
 
-def _counters(pnn: int, stats: Statistics) -> Counters:
+def _counters(pnn: int, stats: Statistics, smb_clients: int | None) -> Counters:
     return Counters(
         node=pnn,
         total_calls=stats.total_calls,
@@ -184,6 +195,7 @@ def _counters(pnn: int, stats: Statistics) -> Counters:
         node_packets_recv=stats.node_packets_recv,
         client_packets_recv=stats.client_packets_recv,
         clients=stats.num_clients,
+        smb_clients=smb_clients,
         pending_calls=stats.pending_calls,
         waiting_locks=stats.locks.num_pending,
         call_seconds_max=stats.call_latency.max,
@@ -202,6 +214,25 @@ def hot_records(connection: Connection) -> tuple[HotRecord, ...]:
             stats: DbStatistics = connection.ask(Control.GET_DB_STATISTICS, database.db_id)
             records += to_hot_records(database.name, stats.hot_keys)
     return tuple(sorted(records, key=lambda each: -each.hops)[:_HOT_MAX])
+
+
+def with_paths(
+    connection: Connection, records: Sequence[HotRecord], pnn: int | None = None
+) -> tuple[HotRecord, ...]:
+    """Add `path` to a node's hot records, and for this node `rsn`. Starts a process only for another node."""
+    # Imported here because they load libtdb.
+    from ctdbpy.admin.node_actions import run_on_nodes
+    from ctdbpy.services.clients import actions, hot_files
+
+    keys = [each.key for each in records if each.database in hot_files.FILE_DATABASES]
+    if pnn is None or pnn == connection.pnn:
+        paths = hot_files.read_paths(connection, keys)
+        records = [
+            replace(each, rsn=hot_files.read_rsn(connection, each.database, each.key)) for each in records
+        ]
+    else:
+        paths = run_on_nodes(connection, [pnn], actions.read_paths, keys=keys)[0].get(pnn, {}) if keys else {}
+    return tuple(replace(each, path=paths.get(each.key)) for each in records)
 
 
 def to_hot_records(database: str, keys: tuple[HotKey, ...]) -> list[HotRecord]:

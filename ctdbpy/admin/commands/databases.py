@@ -6,14 +6,13 @@ Keys and values are bytes here and in the API. The JSON of `ctdbctl` has them as
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer
-from ctdbpy.admin.commands.counters import Counted, HotRecord, flatten_counters, to_hot_records
+from ctdbpy.admin.commands.counters import Counted, HotRecord, flatten_counters, to_hot_records, with_paths
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.client import databases
@@ -43,9 +42,6 @@ _MODES: Final = {
     "sticky": (Control.SET_DB_STICKY, "a node keeps its hot records for a while"),
 }
 MODES: Final = tuple(_MODES)
-
-#: libtdb can open a file only once per process, so threads have to serialize their access.
-_tdb_lock = threading.Lock()
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,7 +149,8 @@ def statistics(cluster: Cluster, *, database: str, node: int | None = None) -> C
     db = databases.find_database(cluster.connection, database)
     pnn = resolve_node(cluster.connection, node)
     stats: DbStatistics = cluster.connection.ask(Control.GET_DB_STATISTICS, db.db_id, destnode=pnn)
-    return Counted(pnn, tuple(flatten_counters(stats)), tuple(to_hot_records(db.name, stats.hot_keys)))
+    hot_records = with_paths(cluster.connection, to_hot_records(db.name, stats.hot_keys), pnn)
+    return Counted(pnn, tuple(flatten_counters(stats)), hot_records)
 
 
 # -- records ------------------------------------------------------------------------------------------
@@ -191,6 +188,7 @@ class RecordReason(Answer):
         lmaster: The node that tracks the record's dmaster.
         hops: The highest number of migrations to the queried node within one second.
         because: Possible causes of delay.
+        path: As in `HotRecord`.
     """
 
     database: str
@@ -206,6 +204,7 @@ class RecordReason(Answer):
     because: tuple[str, ...] = ()
     dmaster_name: str | None = None
     lmaster_name: str | None = None
+    path: str | None = None
 
 
 @command("Databases", Role.VIEW)
@@ -229,6 +228,7 @@ def why(cluster: Cluster, *, database: str, key: bytes) -> RecordReason:
         hops=next((hot.count for hot in stats.hot_keys if hot.key == key), 0),
         lock_waits_now=stats.locks.num_pending,
         lock_wait_max_s=stats.locks.latency.max,
+        path=with_paths(connection, [HotRecord(db.name, key.hex(), 0)])[0].path,
     )
     mode = connection.control(Control.GET_RECMODE).status
     return replace(record, because=_explain_delays(record, db.is_volatile, mode != RecoveryMode.NORMAL))
@@ -328,12 +328,12 @@ def _open_tdb(connection: Connection, database: Database) -> Iterator[Tdb]:
 
 @contextmanager
 def _exclusive_tdb_access() -> Iterator[None]:
-    if not _tdb_lock.acquire(timeout=30):
+    if not databases.TDB_LOCK.acquire(timeout=30):
         raise TimeUp("cannot open the database: another request of this program uses it for too long")
     try:
         yield
     finally:
-        _tdb_lock.release()
+        databases.TDB_LOCK.release()
 
 
 # -- whole databases ----------------------------------------------------------------------------------

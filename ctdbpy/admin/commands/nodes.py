@@ -59,7 +59,7 @@ def list_(cluster: Cluster) -> NodeList:
 
 @dataclass(frozen=True, slots=True)
 class Ping(Answer):
-    """How long a node's daemon took to answer, and how many clients it has."""
+    """How long a node's daemon took to answer, and how many local processes (`clients`) use it."""
 
     node: int
     seconds: float

@@ -12,11 +12,13 @@ from typing import ClassVar, Final
 
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.client import event_socket
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.paths import Paths
 from ctdbpy.core.events.events import EVENTS
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.events import EventStatus, RunRequest, ScriptStatus, StatusRequest
 
 COMPONENT: Final = "legacy"
@@ -55,8 +57,14 @@ class EventRun(Answer):
 
 
 @command("Scripts", Role.VIEW)
-def status(cluster: Cluster, *, event: str = "monitor") -> EventRun:
-    """Show the results of the last run of an event's scripts on this node."""
+def status(cluster: Cluster, *, event: str = "monitor", node: int | None = None) -> EventRun:
+    """Show the results of the last run of an event's scripts on a node."""
+    if (pnn := resolve_node(cluster.connection, node)) != cluster.connection.pnn:
+        remote = cluster.connection.control(Control.GET_SCRIPTS, event, destnode=pnn)
+        if remote.status != 0:
+            reason = remote.error or "it runs an older release"
+            raise ClientError(f"cannot show event '{event}' of node {pnn}: {reason}")
+        return EventRun(event, to_script_runs(decode_reply(Control.GET_SCRIPTS, remote.data)))
     request = StatusRequest(COMPONENT, event)
     reply = event_socket.ask(event_paths().event_socket, request, timeout_s=cluster.connection.timeout_s)
     if reply.result == errno.EINVAL:

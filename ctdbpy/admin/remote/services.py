@@ -6,6 +6,7 @@ from __future__ import annotations
 from typing import Generic
 
 from ctdbpy.admin.commands import addresses as _addresses
+from ctdbpy.admin.commands import clients as _clients
 from ctdbpy.admin.commands import cluster as _cluster
 from ctdbpy.admin.commands import configuration as _configuration
 from ctdbpy.admin.commands import confirmation as _confirmation
@@ -35,6 +36,17 @@ class AddressesService(Service[C]):
     announce = Method(_addresses.announce)
     connection_add = Method(_addresses.connection_add)
     connection_delete = Method(_addresses.connection_delete)
+
+
+class ClientsService(Service[C]):
+    """Who is connected, who has a file open, and closing it by force."""
+
+    list = Method(_clients.list_)
+    files = Method(_clients.files)
+    why_file = Method(_clients.why_file)
+    why_client = Method(_clients.why_client)
+    plan_close = Method(_clients.plan_close)
+    close = Method(_clients.close)
 
 
 class ClusterService(Service[C]):
@@ -136,6 +148,7 @@ class Services(Generic[C]):
 
     def __init__(self, client: C) -> None:
         self.addresses: AddressesService[C] = AddressesService(client)
+        self.clients: ClientsService[C] = ClientsService(client)
         self.cluster: ClusterService[C] = ClusterService(client)
         self.configuration: ConfigurationService[C] = ConfigurationService(client)
         self.nodes: NodesService[C] = NodesService(client)

@@ -28,7 +28,10 @@ _WRITE_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 #: Commands and groups, as for `LazyGroup`. The help texts are here so that --help need not import modules.
 _COMMANDS: Final = {
     "status": ("status", "Show the cluster at a glance."),
-    "why": ("why", "Explain the state of a node, or the placement of an address."),
+    "why": ("why", "Explain the state of a node, an address, a file or a client."),
+    "clients": ("clients", "Show who is connected to which node."),
+    "files": ("clients", "Show the files that are open or locked."),
+    "close": ("clients", "Close an open file by force."),
     "events": ("why", "Show what happened to nodes."),
     "top": ("top.command", "Show live cluster activity."),
     "page": ("page", "Print a login link for the web UI."),
@@ -38,7 +41,7 @@ _COMMANDS: Final = {
     "db": ("db.group", "Databases, their records, backups and modes."),
     "script": ("script", "Event scripts: show their results, run and enable them."),
     "tunable": ("tunable", "Settings that can be changed while the daemon runs."),
-    "cluster": ("cluster.group", "A new cluster; leader, recovery, lmasters, cluster lock, cluster key."),
+    "cluster": ("cluster.group", "Create and upgrade a cluster; its key, lock and sites."),
     "fence": ("fence", "Fence devices, which power off lost nodes."),
     "o2cb": ("o2cb.group", "OCFS2's own cluster stack: settings, nodes, heartbeats."),
     "config": ("config.group", "Show, check, change, import and apply the configuration."),
@@ -48,12 +51,22 @@ _COMMANDS: Final = {
     "log": ("log", "The daemon's log."),
     "support-bundle": ("support_bundle", "Collect diagnostic data in one file."),
     "completion": ("completion", "Print a shell completion script."),
+    "help": ("about", "Show the help of a command; with --all, list every command."),
+    "version": ("about", "Show the version of this program."),
+}
+_SECTIONS: Final = {
+    "See what is going on": ("status", "why", "clients", "files", "events", "top", "page"),
+    "Run the file service": ("share", "export", "domain", "close", "node", "ip"),
+    "Set up and maintain": ("cluster", "migrate", "config", "script", "fence", "backup", "api", "qualify"),
+    "Troubleshoot": ("log", "db", "support-bundle", "help", "version"),
 }
 
 
 @click.group(
     cls=LazyGroup,
     rows=_COMMANDS,
+    sections=_SECTIONS,
+    plumbing=("tunable", "o2cb", "completion"),
     aliases={"event": "script"},
     context_settings={"help_option_names": ["-h", "--help"]},
     epilog="Exit codes: 0 success, 1 failure, 2 wrong usage.",

@@ -11,7 +11,14 @@ import click
 from ctdbpy.admin import event_scripts
 from ctdbpy.admin.commands import scripts
 from ctdbpy.cli.ctdbctl.framework import tables
-from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, prints_result, watch_option, yes_option
+from ctdbpy.cli.ctdbctl.framework.commands import (
+    Answer,
+    group,
+    node_option,
+    prints_result,
+    watch_option,
+    yes_option,
+)
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, terminal_width
 from ctdbpy.core.events.events import EVENTS
@@ -27,11 +34,12 @@ def _complete_events(_context: click.Context, _param: click.Parameter, prefix: s
 @script.command("status")
 @supports_api
 @click.argument("name", default="monitor", metavar="[EVENT]", shell_complete=_complete_events)
+@node_option
 @watch_option
 @click.pass_obj
-def status(session: Session, name: str) -> int:
+def status(session: Session, name: str, node: int | None) -> int:
     """Show the results of an event's scripts when it last ran. The exit code is 1 if one failed."""
-    result = session.run(scripts.status, event=name)
+    result = session.run(scripts.status, event=name, node=node)
     session.show(result, _format_status, verbatim=True)
     return int(any(each.status not in ("OK", "DISABLED") for each in result.scripts))
 

@@ -3,16 +3,19 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
+from dataclasses import dataclass
 from functools import partial
 from ipaddress import ip_address
 from typing import Final
 
 import click
 
-from ctdbpy.admin.commands import databases, reasons
+from ctdbpy.admin.commands import clients, databases, reasons
 from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.admin.commands.reasons import Event
+from ctdbpy.cli.ctdbctl.clients import show as show_clients
 from ctdbpy.cli.ctdbctl.db.records import parse_bytes
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, Answer, CtlCommand
 from ctdbpy.cli.ctdbctl.framework.completers import complete_why
@@ -28,24 +31,38 @@ LOG_LINES_SHOWN: Final = 5
 
 
 #: Topics of `why` other than a node or an address.
-_TOPICS: Final = ("recovery", "record")
+_TOPICS: Final = ("recovery", "record", "file", "client")
+
+
+@dataclass(frozen=True, slots=True)
+class _OtherName:
+    """A word that may name a file or a user. error: why it is not a node, if it looks like one."""
+
+    word: str
+    error: ClientError | None = None
 
 
 def _parse_subject(
     context: click.Context, param: click.Parameter, words: tuple[str, ...]
-) -> int | str | tuple[str, ...] | None:
+) -> int | str | tuple[str, ...] | _OtherName | None:
     """Parse the arguments: the number of a node, an address, or a topic with its arguments."""
     if not words or words[0] in _TOPICS:
         return words or None
     if len(words) > 1:
         raise click.BadParameter(
             f"{' '.join(words)!r} is neither one node nor one address; there are also 'recovery' and "
-            "'record DATABASE KEY'"
+            "'record DATABASE KEY'. Quote a file name that has spaces"
         )
     try:
         return str(ip_address(words[0]))
     except ValueError:
+        pass
+    if re.search(r"[^A-Za-z0-9.-]|^\.", words[0]):
+        return _OtherName(words[0])
+    try:
         return NODE.convert(words[0], param, context)
+    except ClientError as error:
+        return _OtherName(words[0], error)
 
 
 @click.command(cls=CtlCommand)
@@ -54,15 +71,18 @@ def _parse_subject(
     "about",
     nargs=-1,
     callback=_parse_subject,
-    metavar="[NODE | ADDRESS | recovery | record DATABASE KEY]",
+    metavar="[NODE | ADDRESS | FILE | CLIENT | recovery | record DATABASE KEY]",
     shell_complete=complete_why,
 )
 @click.pass_obj
-def why(session: Session, about: int | str | tuple[str, ...] | None) -> None:
+def why(session: Session, about: int | str | tuple[str, ...] | _OtherName | None) -> None:
     """Explain why NODE (or every node) is in its current state, or why ADDRESS is where it is.
 
     With NODE, also show its last events and, for this node, the last lines of its log. `why recovery`
     explains why recoveries have run, and `why record` what the users of a record wait for.
+
+    With FILE, show who has it open or locked. With CLIENT, an IP address or a user, show its connections and
+    open files. If a name could be several of these, use `why file NAME` or `why client NAME`.
     """
     match about:
         case ("recovery",):
@@ -74,15 +94,50 @@ def why(session: Session, about: int | str | tuple[str, ...] | None) -> None:
                 partial(_format_record, session),
                 verbatim=True,
             )
+        case ("file", path):
+            show_clients(session, session.run(clients.why_file, path=path))
+        case ("client", client):
+            show_clients(session, session.run(clients.why_client, client=client))
+        case _OtherName():
+            _explain_name(session, about)
         case tuple():
             raise ClientError(
                 f"cannot explain '{' '.join(about)}': give a node's number, an address, "
-                "'recovery', or 'record DATABASE KEY'"
+                "'file NAME', 'client NAME', 'recovery', or 'record DATABASE KEY'"
             )
         case str():
-            session.show(session.run(reasons.why_address, address=about), _format_address)
+            _explain_address(session, about)
         case int() | None:
             _explain_nodes(session, about)
+
+
+def _explain_address(session: Session, address: str) -> None:
+    try:
+        result = session.run(reasons.why_address, address=address)
+    except ClientError as error:
+        if "no public address" not in str(error):
+            raise
+        client = session.run(clients.why_client, client=address)
+        if not client.clients:
+            notes = client.warnings or ("no client is connected from it",)
+            raise ClientError("; ".join([str(error), *notes])) from None
+        show_clients(session, client)
+    else:
+        session.show(result, _format_address)
+
+
+def _explain_name(session: Session, name: _OtherName) -> None:
+    try:
+        file = session.run(clients.why_file, path=name.word)
+    except ClientError as error:
+        raise ClientError(f"{name.error}; {error}" if name.error else str(error)) from None
+    # A user's home directory is open under the user's name, so the user comes first.
+    if "/" not in name.word and (client := session.run(clients.why_client, client=name.word)).clients:
+        show_clients(session, client)
+    elif file.files or name.error is None:
+        show_clients(session, file)
+    else:
+        raise ClientError(f"{name.error}; no open file or SMB user has that name either")
 
 
 def _explain_nodes(session: Session, node: int | None) -> None:
@@ -198,6 +253,8 @@ def _format_record(session: Session, answer: Answer) -> str:
     lines.append(f"    longest wait for a lock of this database: {answer['lock_wait_max_s']:.3f} s")
     lines += [f"    {each}" for each in answer["because"]]
     lines[1:] = map(session.format_message, lines[1:])
+    if answer["path"]:
+        lines.insert(1, f"    its file: {answer['path']}")
     return "".join(f"{line}\n" for line in lines)
 
 

@@ -94,6 +94,7 @@ def test_a_daemon_is_scraped(daemon: Daemon, serve: Serve) -> None:
     assert value(metrics, "ctdbpy_recovery_mode") == 0
     assert value(metrics, "ctdbpy_node_flag", node="0", flag="banned") == 0
     assert value(metrics, "ctdbpy_clients") == 2
+    assert value(metrics, "ctdbpy_smb_clients") == 0
     assert value(metrics, "ctdbpy_recoveries_total") >= 1
     assert value(metrics, "ctdbpy_packets_total", peer="client", way="received") > 0
     assert value(metrics, "ctdbpy_vacuum_runs_total", database="some.tdb") >= 0

@@ -41,8 +41,8 @@ def test_every_command_has_a_help_text() -> None:
 
 
 def test_every_command_that_answers_takes_json() -> None:
-    # This prints text for a shell to evaluate.
-    others = {("completion",)}
+    # These print text for a shell to evaluate, or the same as --help.
+    others = {("completion",), ("help",)}
     without = {
         words
         for words, command in commands()

@@ -15,7 +15,8 @@ COUNTERS = {
     "client_packets_recv": 800,
     "num_recoveries": 2,
     "migrations": 40,
-    "clients": 7,
+    "clients": 30,
+    "smb_clients": 7,
     "pending_calls": 1,
     "waiting_locks": 0,
     "call_seconds_max": 0.25,
@@ -42,7 +43,7 @@ def look(**changes: Any) -> dict[str, Any]:
         "nodes": [node(0), node(1)],
         "monotonic_s": 100.0,
         "wall_s": 0.0,
-        "hot_records": [{"database": "locking.tdb", "key": "00ff", "hops": 33}],
+        "hot_records": [{"database": "locking.tdb", "key": "00ff", "hops": 33, "path": None, "rsn": 5}],
         "scripts": [{"script": "50.samba", "result": 0, "seconds": 0.2}],
         "events": [{"wall_s": 0.0, "pnn": 1, "kind": "flags", "state": "OK", "text": "it is well"}],
     } | changes
@@ -56,6 +57,7 @@ def cells(text: str, first: str) -> list[str]:
 def test_rates_are_calculated_from_two_samples() -> None:
     before, now = look(), look(monotonic_s=102.0)
     now["nodes"][0]["counters"] |= {"total_calls": 1500, "migrations": 60, "node_packets_recv": 504}
+    now["hot_records"][0]["rsn"] = 9
     text = render([before, now], 200)
     assert "node 1 leads, normal, 2 of 2 nodes are healthy" in text.splitlines()[0]
     assert cells(text, "0*")[4:] == ["1", "7", "250", "10", "█", "2", "1", "0", "2"]
@@ -74,12 +76,24 @@ def test_unknown_rates_are_not_shown_as_numbers() -> None:
     assert "-" in cells(render([look()], 200), "0*")[6]
 
 
+def test_a_hot_record_is_shown_by_its_file_and_only_while_it_migrates() -> None:
+    def hot(rsn: int, path: str | None = None) -> dict[str, Any]:
+        key = (bytes(8) + b"\x2a" + bytes(15)).hex()
+        return look(
+            hot_records=[{"database": "locking.tdb", "key": key, "hops": 9, "path": path, "rsn": rsn}]
+        )
+
+    assert "inode 42\n" in render([hot(1), hot(2)], 80)
+    assert "/deep/plan.xlsx\n" in render([hot(1, "/deep" * 40 + "/plan.xlsx"), hot(2)], 80)
+    assert "no records are hot" in render([hot(1), hot(2), hot(2)], 80)
+
+
 def test_every_line_fits() -> None:
     now = copy.deepcopy(look())
     now["events"][0]["text"] = "x" * 500
     now["hot_records"][0]["key"] = "ab" * 300
     for width in (60, 80, 130):
-        assert all(len(line) <= width for line in render([now, now], width).splitlines())
+        assert all(len(line) <= width for line in render([look(), now], width).splitlines())
 
 
 def test_states_are_coloured_if_colours_are_wanted() -> None:

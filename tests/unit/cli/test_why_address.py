@@ -110,5 +110,6 @@ def test_an_address_that_is_not_public_is_an_error(run: Run, daemon: Daemon) -> 
     done = run("why", "198.51.100.1", socket=daemon.socket)
     assert (done.returncode, done.stdout) == (1, "")
     assert done.stderr == (
-        "ctdbctl: cannot ask about 198.51.100.1: it is no public address; there are none\n"
+        "ctdbctl: cannot ask about 198.51.100.1: it is no public address; there are none; "
+        "no client is connected from it\n"
     )

@@ -11,11 +11,12 @@ from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 
 cluster = group(
-    "A new cluster; leader, recovery, lmasters, cluster lock, cluster key, sites.",
+    "Create and upgrade a cluster; its key, lock and sites.",
     "ctdbpy.cli.ctdbctl.cluster.init",
     "ctdbpy.cli.ctdbctl.cluster.key",
     "ctdbpy.cli.ctdbctl.cluster.sites",
     "ctdbpy.cli.ctdbctl.cluster.upgrade",
+    plumbing=("leader", "lmasters", "mode", "recover"),
     aliases={"lock": "lock-status"},
 )
 

@@ -17,6 +17,7 @@ from ctdbpy.cli.ctdbctl.framework.commands import (
 from ctdbpy.cli.ctdbctl.framework.derived import derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.framework.tables import file_label, format_table
 from ctdbpy.cli.ctdbctl.node.counters import flatten_counters
 from ctdbpy.wire.records import db_id_of
 
@@ -25,6 +26,15 @@ db = group(
     "ctdbpy.cli.ctdbctl.db.records",
     "ctdbpy.cli.ctdbctl.db.files",
     "ctdbpy.cli.ctdbctl.db.copies",
+    sections={
+        "Show": ("list", "status", "hot", "statistics"),
+        "Records": ("cat", "keys", "get", "put", "delete"),
+        "Copies that differ": ("kept", "dismiss", "accept-stale"),
+    },
+    plumbing=(
+        *("backup", "restore", "show-backup", "attach", "detach", "load", "push", "file-get", "file-put"),
+        *("freeze", "thaw", "seqnum", "vacuum"),
+    ),
 )
 
 
@@ -38,7 +48,9 @@ def statistics(session: Session, database: str, node: int | None) -> Answer:
     found = session.run(commands.statistics, database=database, node=node)
     return {
         **flatten_counters(found),
-        "hot_records": [{"hops": each.hops, "key": each.key} for each in found.hot_records],
+        "hot_records": [
+            {"hops": each.hops, "key": each.key, "path": each.path} for each in found.hot_records
+        ],
     }
 
 
@@ -46,11 +58,18 @@ def statistics(session: Session, database: str, node: int | None) -> Answer:
 @supports_api
 @database_argument
 @node_option
-@prints_result
-def hot(session: Session, database: str, node: int | None) -> Answer:
-    """Show the records of a database that migrate most often."""
-    found = session.run(commands.hot, database=database, node=node).hot_records
-    return {"hot_records": [{"hops": each.hops, "key": each.key} for each in found]}
+@click.pass_obj
+def hot(session: Session, database: str, node: int | None) -> None:
+    """Show the files or records that have migrated most often within one second."""
+    found = session.run(commands.hot, database=database, node=node)
+    session.show(found, _format_hot_records, verbatim=True)
+
+
+def _format_hot_records(answer: Answer) -> str:
+    rows = [
+        {"hops": row["hops"], "key": row["key"], "file": file_label(row)} for row in answer["hot_records"]
+    ]
+    return format_table(rows) or "no records are hot\n"
 
 
 @db.command("attach")

@@ -37,6 +37,10 @@ Answer = dict[str, Any]
 _P = ParamSpec("_P")
 _F = TypeVar("_F", bound=Callable[..., Any])
 
+#: A key of `Context.meta`: the help lists all commands.
+SHOW_PLUMBING: Final = "ctdbctl.show_plumbing"
+_PLUMBING: Final = "For scripts and special cases"
+
 #: Names of nodes in cluster.yaml: letters, digits, dots and hyphens, at least one of them a letter.
 _NODE_NAME: Final = re.compile(r"(?=.*[A-Za-z])[A-Za-z0-9][A-Za-z0-9.-]*")
 
@@ -111,6 +115,7 @@ class Group(click.Group):
 
     modules: Modules that add commands to the group when they are imported.
     sections: The sections at the top of the help: title -> names of commands.
+    plumbing: Commands that only `help --all` and the manual page list.
     aliases: Old name -> current name. Old names still work.
     """
 
@@ -121,19 +126,18 @@ class Group(click.Group):
         *args: Any,
         modules: Sequence[str] = (),
         sections: Mapping[str, Sequence[str]] | None = None,
+        plumbing: Sequence[str] = (),
         aliases: Mapping[str, str] | None = None,
         **kwargs: Any,
     ) -> None:
         super().__init__(*args, **kwargs)
         self._modules = modules
         self._sections = sections or {}
+        self._plumbing = plumbing
         self._aliases = aliases or {}
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        for module in self._modules:
-            importlib.import_module(module)
-        first = [name for names in self._sections.values() for name in names]
-        return [*first, *(name for name in super().list_commands(ctx) if name not in first)]
+        return [name for names in self._all_sections().values() for name in names]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         cmd_name = self._aliases.get(cmd_name, cmd_name)
@@ -145,18 +149,65 @@ class Group(click.Group):
             command = super().get_command(ctx, cmd_name)
         return command
 
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        word = args[0]
+        if not ctx.resilient_parsing and not word.startswith("-") and self.get_command(ctx, word) is None:
+            proposals = " or ".join(f"'{each}'" for each in self._proposals(ctx, word.lower())[:3])
+            ctx.fail(f"No such command {word!r}." + (f" Did you mean {proposals}?" if proposals else ""))
+        return super().resolve_command(ctx, args)
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the commands above the options."""
+        self.format_commands(ctx, formatter)
+        click.Command.format_options(self, ctx, formatter)
+
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        names = self.list_commands(ctx)
-        sections = {**self._sections}
-        sections["Other commands" if sections else "Commands"] = names[sum(map(len, sections.values())) :]
-        for title, members in sections.items():
-            if not members:
-                continue
-            found = [(name, self.get_command(ctx, name)) for name in members]
-            visible = [(name, each) for name, each in found if each is not None and not each.hidden]
-            with formatter.section(title):
-                # Show whole first sentences. By default click cuts them to fit on the line.
-                formatter.write_dl([(name, each.get_short_help_str(limit=200)) for name, each in visible])
+        for title, names in self._all_sections().items():
+            rows = [(name, text) for name in names if (text := self._summary(name))]
+            if rows and title == _PLUMBING and not ctx.meta.get(SHOW_PLUMBING):
+                program, *words = ctx.command_path.split()
+                formatter.write_paragraph()
+                formatter.write_text(f"{title}: see '{' '.join([program, 'help --all', *words])}'.")
+            elif rows:
+                with formatter.section(title):
+                    formatter.write_dl(rows)
+
+    def _all_sections(self) -> dict[str, list[str]]:
+        names = self._names()
+        placed = set(self._plumbing).union(*self._sections.values())
+        others = [name for name in names if name not in placed]
+        title = "Other commands" if self._sections else "Commands"
+        sections = {**self._sections, title: others, _PLUMBING: self._plumbing}
+        return {title: [name for name in members if name in names] for title, members in sections.items()}
+
+    def _names(self) -> list[str]:
+        for module in self._modules:
+            importlib.import_module(module)
+        return sorted(self.commands)
+
+    def _summary(self, name: str) -> str:
+        """A command's whole first sentence. Empty for one that only other hosts' ctdbctl runs."""
+        command = self.commands[name]
+        return "" if command.hidden else command.get_short_help_str(limit=200)
+
+    def _proposals(self, ctx: click.Context, word: str) -> list[str]:
+        """Commands with this very name at the top or one level down; otherwise similar ones of this group."""
+        import difflib
+
+        root = ctx.find_root()
+        if word == "help":
+            return [f"{ctx.command_path} --help"]
+        if isinstance(root.command, Group) and word in root.command._names():
+            return [f"{root.command_path} {word}"]
+        names = [name for name in self.list_commands(ctx) if self._summary(name)]
+        nested = [
+            f"{name} {word}"
+            for name in names
+            if isinstance(member := self.get_command(ctx, name), Group) and word in member._names()
+        ]
+        return [f"{ctx.command_path} {each}" for each in nested or difflib.get_close_matches(word, names, 1)]
 
 
 class LazyGroup(Group):
@@ -166,9 +217,6 @@ class LazyGroup(Group):
         super().__init__(*args, **kwargs)
         self._entries = rows
 
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(self._entries)
-
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         name = self._aliases.get(cmd_name, cmd_name)
         if name not in self._entries:
@@ -177,19 +225,22 @@ class LazyGroup(Group):
         command: click.Command = getattr(module, name.replace("-", "_"))
         return command
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, text) for name, (_module, text) in self._entries.items()])
+    def _names(self) -> list[str]:
+        return list(self._entries)
+
+    def _summary(self, name: str) -> str:
+        return self._entries[name][1]
 
 
 def group(
     text: str,
     *modules: str,
     sections: Mapping[str, Sequence[str]] | None = None,
+    plumbing: Sequence[str] = (),
     aliases: Mapping[str, str] | None = None,
 ) -> Group:
     """A group with this help text. The other parameters are those of `Group`."""
-    return Group(help=text, modules=modules, sections=sections, aliases=aliases)
+    return Group(help=text, modules=modules, sections=sections, plumbing=plumbing, aliases=aliases)
 
 
 def prints_result(function: Callable[Concatenate[Session, _P], Answer | Typed]) -> Callable[_P, None]:

@@ -70,4 +70,4 @@ def complete_why(context: click.Context, param: click.Parameter, prefix: str) ->
     if isinstance(words, tuple) and words[:1] == ("record",):
         return complete_databases(context, param, prefix) if len(words) == 1 else []
     found = [*complete_nodes(context, param, prefix), *complete_addresses(context, param, prefix)]
-    return found + [each for each in ("record", "recovery") if each.startswith(prefix)]
+    return found + [each for each in ("client", "file", "record", "recovery") if each.startswith(prefix)]

@@ -91,6 +91,14 @@ def format_cell(value: object) -> str:
             return printable(str(value))
 
 
+def file_label(hot_record: Mapping[str, Any]) -> str | None:
+    """The path of a hot record's file, or its inode if it is closed. None for other records."""
+    key = bytes.fromhex(hot_record["key"])
+    if hot_record["database"] not in ("locking.tdb", "brlock.tdb") or len(key) != 24:
+        return None
+    return hot_record.get("path") or f"inode {int.from_bytes(key[8:16], 'little')}"
+
+
 def format_duration(seconds: float) -> str:
     """Format a duration in its two largest units."""
     whole = max(0, int(seconds))

@@ -35,6 +35,15 @@ from ctdbpy.wire.structures import Connection
 
 ip = group(
     "Public addresses, their interfaces and connections.",
+    sections={
+        "Show": ("list", "interfaces", "gateway"),
+        "Move": ("move", "distribute", "reload"),
+        "Change until the daemon restarts ('config apply' lasts)": ("add", "delete"),
+    },
+    plumbing=(
+        *("info", "connections", "connection-add", "connection-delete"),
+        *("kill", "wake", "announce", "link-state"),
+    ),
     aliases={"link": "link-state"},
 )
 

@@ -28,12 +28,14 @@ node = group(
     "ctdbpy.cli.ctdbctl.node.daemon",
     "ctdbpy.cli.ctdbctl.node.hosts",
     sections={
-        "Take a node out of service and back": ("drain", "resume"),
-        "Show states and counters": ("list", "status", "uptime", "statistics", "history"),
-        "Special cases (resume undoes disable, stop and ban, too)": (
-            *("disable", "enable", "stop", "continue", "ban", "unban", "shutdown", "confirm-off"),
-        ),
+        "Take a node out of service and back": ("ok-to-stop", "drain", "resume"),
+        "Show states and counters": ("list", "uptime", "statistics"),
+        "Special cases": ("disable", "shutdown", "confirm-off"),
     },
+    plumbing=(
+        *("enable", "stop", "continue", "ban", "unban", "status", "history", "statistics-reset", "file"),
+        *("memory", "pid", "ping", "pnn", "port-free", "process", "runstate"),
+    ),
     aliases={"roles": "role"},
 )
 

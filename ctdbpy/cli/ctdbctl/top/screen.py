@@ -11,7 +11,13 @@ from typing import Any, Final
 
 import click
 
-from ctdbpy.cli.ctdbctl.framework.tables import Colourizer, format_duration, format_table, no_colour
+from ctdbpy.cli.ctdbctl.framework.tables import (
+    Colourizer,
+    file_label,
+    format_duration,
+    format_table,
+    no_colour,
+)
 
 #: The help line at the bottom, on a terminal.
 KEY_HELP: Final = "q ends   space stops and starts   0-9 one node   a all nodes"
@@ -22,6 +28,7 @@ _BARS: Final = "▁▂▃▄▅▆▇█"
 _BARS_MAX: Final = 30
 #: At most this many addresses of a node are listed. Addresses that no node serves are always listed.
 _ADDRESSES_MAX: Final = 8
+_HOT_RECORDS_MAX: Final = 4
 #: Columns that the table of nodes drops if the terminal is too narrow, in this order.
 _OPTIONAL_COLUMNS: Final = (
     "locks",
@@ -29,7 +36,7 @@ _OPTIONAL_COLUMNS: Final = (
     "packets/s",
     "since",
     "recoveries",
-    "clients",
+    "smb clients",
     "address",
     "calls, moves",
 )
@@ -53,7 +60,7 @@ def render(
         _format_header(now, width, colourize),
         _format_addresses(now, rows, width, colourize),
         _format_nodes([_node_row(snapshots, row) for row in rows], width, colourize),
-        format_table(now["hot_records"], width) or "no records are hot\n",
+        _format_hot_records(snapshots, width) or "no records are hot\n",
         format_table([_script_row(row) for row in now["scripts"]], width, colourize),
         "".join(f"{_truncate(_format_event(event), width)}\n" for event in events),
     ]
@@ -121,7 +128,7 @@ def _node_row(snapshots: Sequence[Snapshot], row: Snapshot) -> Snapshot:
         "state": row["state"],
         "since": None if row["seconds"] is None else format_duration(row["seconds"]),
         "ips": len(row["addresses"]),
-        "clients": counters.get("clients"),
+        "smb clients": counters.get("smb_clients"),
         "calls/s": _rate(before, now, row["pnn"], "total_calls"),
         "migr/s": _rate(before, now, row["pnn"], "migrations"),
         "calls, moves": _sparkline(snapshots, row["pnn"]),
@@ -158,6 +165,31 @@ def _rate(before: Snapshot | None, now: Snapshot, pnn: int, counter: str) -> int
 
 def _counters(snapshot: Snapshot, pnn: int) -> Snapshot | None:
     return next((each["counters"] for each in snapshot["nodes"] if each["pnn"] == pnn), None)
+
+
+def _format_hot_records(snapshots: Sequence[Snapshot], width: int) -> str:
+    """The records that have migrated since the snapshot before. The daemon's own list never expires."""
+    if len(snapshots) < 2:
+        return "measuring hot records\n"
+    before = {(row["database"], row["key"]): row["rsn"] for row in snapshots[-2]["hot_records"]}
+    # A file that is opened and closed all the time has a name only in some snapshots.
+    paths = {row["key"]: row["path"] for each in snapshots for row in each["hot_records"] if row["path"]}
+    rows = [
+        {
+            "database": row["database"],
+            "peak migr/s": row["hops"],
+            "hot record": file_label({**row, "path": paths.get(row["key"])}) or row["key"],
+        }
+        for row in snapshots[-1]["hot_records"]
+        if row["rsn"] and row["rsn"] != before.get((row["database"], row["key"]))
+    ][:_HOT_RECORDS_MAX]
+    # Cut a long path at its start, so that the file's name stays.
+    excess = max(map(len, format_table(rows).splitlines()), default=0) - width
+    room = max(10, max((len(row["hot record"]) for row in rows), default=0) - excess)
+    for row in rows:
+        if len(row["hot record"]) > room:
+            row["hot record"] = f"…{row['hot record'][1 - room :]}"
+    return format_table(rows, width)
 
 
 def _script_row(row: Snapshot) -> Snapshot:

@@ -1,0 +1,242 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The node actions behind `ctdbctl clients`, `files` and `close`."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from contextlib import closing
+from typing import Final, TypedDict
+
+from ctdbpy.client.connection import Connection
+from ctdbpy.errors import ServiceError
+from ctdbpy.host.ip import connections
+from ctdbpy.host.ip.announcements import format_address
+from ctdbpy.host.ip.netlink import Netlink
+from ctdbpy.services.clients import hot_files, locking
+from ctdbpy.services.clients.names import matches_name, matches_path
+from ctdbpy.services.clients.smbstatus import SmbOpen, SmbStatus, join_path
+from ctdbpy.services.runtime import addresses, configured
+from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.wire.records import db_id_of
+
+_PROTOCOLS: Final = {139: "SMB", 445: "SMB", 2049: "NFS", 3260: "iSCSI"}
+_RANGES_MAX: Final = 5
+#: How long smbd may take to close a file. It does not answer, so smbstatus is polled.
+_CLOSE_TIMEOUT_S: Final = 5.0
+_CLOSE_POLL_S: Final = 0.2
+
+
+class ClientRow(TypedDict):
+    """A TCP connection."""
+
+    client: str
+    client_port: int
+    protocol: str
+    address: str
+
+
+class SessionRow(TypedDict):
+    """An SMB session on one of its channels."""
+
+    client: str
+    client_port: int
+    node: int
+    user: str
+    shares: list[str]
+    since_at: str | None
+
+
+class FileRow(TypedDict):
+    """A handle, as in `SmbOpen`. connection_handles: how many handles its connection has, of all files."""
+
+    path: str
+    file_path: str
+    handle: str
+    process: str
+    node: int | None
+    client: str | None
+    users: list[str]
+    shares: list[str]
+    access_mask: int
+    deny_mode: str
+    oplock: str
+    opened_s: int
+    locks: int
+    ranges: list[tuple[str, int, int]]
+    connection_handles: int
+
+
+class FileRows(TypedDict):
+    """The first handles by path, and how many match in all."""
+
+    rows: list[FileRow]
+    total: int
+
+
+class CloseResult(TypedDict):
+    """The handles that are still open, the number of new ones, and the processes that have exited."""
+
+    remaining: list[str]
+    reopened: int
+    exited: list[str]
+
+
+@action("clients.connections", script="00.ctdb", needs_trust=False)
+def list_connections(event: ScriptEvent) -> list[ClientRow]:
+    """Connections from other hosts to this node's file services, or to any port of a public address."""
+    public, local = set(addresses.public(event)), addresses.local()
+    with closing(Netlink(connections.FAMILY)) as netlink:
+        ports, sockets = connections.listening_ports(netlink), connections.all_sockets(netlink)
+    rows = []
+    for each in sockets:
+        client, address = format_address(each.client), format_address(each.address)
+        is_service = each.port in _PROTOCOLS or (address in public and each.port in ports)
+        if each.is_established and is_service and client not in local:
+            protocol = _PROTOCOLS.get(each.port, f"tcp/{each.port}")
+            rows.append(
+                ClientRow(client=client, client_port=each.client_port, protocol=protocol, address=address)
+            )
+    return rows
+
+
+@action("clients.sessions", script="50.samba", needs_trust=False)
+def list_sessions(_event: ScriptEvent) -> list[SessionRow]:
+    """The SMB sessions of all nodes."""
+    return [
+        SessionRow(
+            client=client,
+            client_port=port,
+            node=pnn,
+            user=each.user,
+            shares=list(each.shares),
+            since_at=each.since_at,
+        )
+        for process, sessions in SmbStatus().sessions.items()
+        if (pnn := _node_of(process)) is not None
+        for each in sessions
+        for client, port in each.endpoints
+    ]
+
+
+@action("clients.files", script="50.samba", needs_trust=False)
+def list_files(
+    _event: ScriptEvent,
+    *,
+    path: str,
+    is_part: bool,
+    limit: int,
+    client: str = "",
+    user: str = "",
+    share: str = "",
+    node: int | None = None,
+    locked: bool = False,
+) -> FileRows:
+    """The handles of all nodes that pass the filters. A file includes its streams."""
+    status = SmbStatus()
+    opens = status.read_opens()
+    counts = Counter(each.process for each in opens)
+    if path:
+        # Names that differ only in case are different files on the nodes.
+        exact = [] if is_part else [each for each in opens if path in (each.path, each.file_path)]
+        opens = exact or [each for each in opens if _has_path(status, each, path, is_part=is_part)]
+    opens = [
+        each
+        for each in opens
+        if (each.locks or not locked)
+        and node in (None, _node_of(each.process))
+        and (not client or client in status.clients_of(each))
+        and matches_name(user, status.users_of(each))
+        and matches_name(share, status.shares_of(each))
+    ]
+    opens.sort(key=lambda each: (each.path, each.opened_s, each.process))
+    return FileRows(
+        rows=[_to_row(status, each, counts[each.process]) for each in opens[:limit]], total=len(opens)
+    )
+
+
+@action("clients.close", script="50.samba")
+def close_handles(event: ScriptEvent, *, path: str, handles: list[str]) -> CloseResult:
+    """Close these handles of a file or of its streams, on any node, and wait until they are gone."""
+    status = SmbStatus()
+
+    def read_opens() -> list[SmbOpen]:
+        return [each for each in status.read_opens() if path in (each.path, each.file_path)]
+
+    before = read_opens()
+    targets = [each for each in before if each.handle in handles and each.process in status.sessions]
+    paths = {each.path for each in targets}
+    with _connect(event) as daemon:
+        messages = {
+            message
+            for record in daemon.traverse(db_id_of(locking.DATABASE))
+            if (record_path := locking.path_in(record.data)) in paths
+            for each in targets
+            if each.path == record_path
+            for message in locking.close_messages(record.key, record.data, each, status.version)
+        }
+        for message in messages:
+            daemon.message(*message)
+        deadline_s = time.monotonic() + (_CLOSE_TIMEOUT_S if messages else 0)
+        while (after := {each.handle for each in read_opens()}) & set(
+            handles
+        ) and time.monotonic() < deadline_s:
+            time.sleep(_CLOSE_POLL_S)
+    if not messages and after & {each.handle for each in targets}:
+        raise ServiceError(f"cannot close '{path}': the records of this version of Samba are not understood")
+    return CloseResult(
+        remaining=sorted(after & set(handles)),
+        reopened=len(after - {each.handle for each in before}),
+        exited=sorted({each.process for each in targets} - status.read_sessions().keys()),
+    )
+
+
+@action("clients.paths", script="00.ctdb", needs_trust=False)
+def read_paths(event: ScriptEvent, *, keys: list[str]) -> dict[str, str]:
+    """See `hot_files.read_paths`."""
+    with _connect(event) as daemon:
+        return hot_files.read_paths(daemon, keys)
+
+
+def _connect(event: ScriptEvent) -> Connection:
+    return Connection(configured.paths(event).socket, timeout_s=10.0)
+
+
+def _node_of(process: str) -> int | None:
+    """None for a persistent handle whose client is disconnected."""
+    pnn, colon, _pid = process.partition(":")
+    return int(pnn) if colon else None
+
+
+def _has_path(status: SmbStatus, handle: SmbOpen, typed: str, *, is_part: bool) -> bool:
+    shares = status.shares_of(handle)
+    return any(
+        matches_path(
+            typed,
+            join_path(handle.share_path, name),
+            [join_path(each, name) for each in shares],
+            is_part=is_part,
+        )
+        for name in {handle.name, handle.file_name}
+    )
+
+
+def _to_row(status: SmbStatus, handle: SmbOpen, connection_handles: int) -> FileRow:
+    return FileRow(
+        path=handle.path,
+        file_path=handle.file_path,
+        handle=handle.handle,
+        process=handle.process,
+        node=_node_of(handle.process),
+        client=next(iter(status.clients_of(handle)), None),
+        users=status.users_of(handle) or [f"uid {handle.uid}"],
+        shares=status.shares_of(handle),
+        access_mask=handle.access_mask,
+        deny_mode=handle.deny_mode,
+        oplock=handle.oplock,
+        opened_s=handle.opened_s,
+        locks=len(handle.locks),
+        ranges=list(handle.locks[:_RANGES_MAX]),
+        connection_handles=connection_handles,
+    )

@@ -1,0 +1,37 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A file is found by the names that people have for it, and by no others."""
+
+from __future__ import annotations
+
+import pytest
+
+from ctdbpy.services.clients.names import matches_name, matches_path
+
+
+@pytest.mark.parametrize(
+    ("typed", "is_file", "is_listed"),
+    [
+        ("/srv/data/q1/Büro.xlsx", True, True),
+        ("bu\u0308ro.XLSX", True, True),
+        (r"\\nas\sales\q1\Büro.xlsx", True, True),
+        (r"S:\q1\Büro.xlsx", True, True),
+        ("sales/q1/Büro.xlsx", True, True),
+        ("ro.xlsx", False, True),
+        ("/q1/Büro.xlsx", False, True),
+        ("/srv/data/", False, True),
+        ("/", False, True),
+        ("S:\\", False, True),
+        (r"\\nas\sales", False, True),
+        (r"\\nas\q1\Büro.xlsx", False, False),
+        ("*", False, False),
+    ],
+)
+def test_only_whole_components_name_a_file(typed, is_file, is_listed):
+    file = "/srv/data/q1/Büro.xlsx", ["Sales/q1/Büro.xlsx"]
+    assert matches_path(typed, *file, is_part=False) == is_file
+    assert matches_path(typed, *file, is_part=True) == is_listed
+
+
+def test_the_domain_of_a_user_is_optional():
+    typed = ["Anna", r"lab\anna", "nna", r"other\anna"]
+    assert [matches_name(each, [r"LAB\anna"]) for each in typed] == [True, True, False, False]
