@@ -23,6 +23,10 @@ from ctdbpy.services.runtime.event import ScriptEvent
 SUBJECTS: Final = {
     "maintenance": "ctdbpy.services.system.maintenance",
     "clients": "ctdbpy.services.clients.actions",
+    "directory": "ctdbpy.services.storage.shared_directory",
+    "samba": "ctdbpy.services.smb.setup",
+    "script": "ctdbpy.services.runtime.script_setup",
+    "shares": "ctdbpy.services.smb.managed_shares",
     "space": "ctdbpy.services.storage.space",
 }
 

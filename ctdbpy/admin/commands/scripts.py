@@ -15,18 +15,16 @@ from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.client import event_socket
 from ctdbpy.client.nodes import Cluster
-from ctdbpy.config.paths import Paths
 from ctdbpy.core.events.events import EVENTS
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.services.runtime.event_scripts import COMPONENT, event_paths, format_script_status
 from ctdbpy.wire.controls import Control, decode_reply
-from ctdbpy.wire.events import EventStatus, RunRequest, ScriptStatus, StatusRequest
+from ctdbpy.wire.events import EventStatus, RunRequest, StatusRequest
 
-COMPONENT: Final = "legacy"
 #: The default timeout for scripts.
 DEFAULT_TIMEOUT_S: Final = 60
 #: The daemon counts the seconds in 32 bits.
 _TIMEOUT_MAX_S: Final = 2**31 - 1
-_STATES: Final = {0: "OK", -errno.ENOEXEC: "DISABLED", -errno.ETIMEDOUT: "TIMEDOUT"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,13 +89,6 @@ def to_script_runs(found: EventStatus) -> tuple[ScriptRun, ...]:
     )
 
 
-def format_script_status(script: ScriptStatus) -> str:
-    """Format a script's result for display."""
-    if script.result < 0 and script.result not in _STATES:
-        return f"CANNOT RUN ({os.strerror(-script.result)})"
-    return _STATES.get(script.result, f"ERROR {script.result}")
-
-
 @dataclass(frozen=True, slots=True)
 class ScriptsDone(Answer):
     """The scripts that have run."""
@@ -144,8 +135,3 @@ def require_event(name: str) -> None:
     """Raise ClientError if there is no such event."""
     if name not in EVENTS:
         raise NotFound(f"there is no event '{name}'; there are {', '.join(EVENTS)}")
-
-
-def event_paths() -> Paths:
-    """Where this host has its event scripts and their socket."""
-    return Paths.from_environment(os.environ)

@@ -17,6 +17,7 @@ from ctdbpy.admin.commands import fences as _fences
 from ctdbpy.admin.commands import nodes as _nodes
 from ctdbpy.admin.commands import reasons as _reasons
 from ctdbpy.admin.commands import scripts as _scripts
+from ctdbpy.admin.commands import shares as _shares
 from ctdbpy.admin.remote.stubs import C, Method, Service
 
 
@@ -143,6 +144,17 @@ class ScriptsService(Service[C]):
     run = Method(_scripts.run)
 
 
+class SharesService(Service[C]):
+    """SMB shares: list, add, change and remove them on all nodes."""
+
+    list = Method(_shares.list_)
+    add = Method(_shares.add)
+    set = Method(_shares.set_)
+    remove = Method(_shares.remove)
+    setup = Method(_shares.setup)
+    undo_setup = Method(_shares.undo_setup)
+
+
 class Services(Generic[C]):
     """All services, as attributes of a client."""
 
@@ -155,3 +167,4 @@ class Services(Generic[C]):
         self.databases: DatabasesService[C] = DatabasesService(client)
         self.fences: FencesService[C] = FencesService(client)
         self.scripts: ScriptsService[C] = ScriptsService(client)
+        self.shares: SharesService[C] = SharesService(client)

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Changes SMB shares on all nodes."""
+"""Changes SMB shares and NFS exports on all nodes."""

@@ -8,10 +8,10 @@ import subprocess
 from collections.abc import Callable
 from typing import Final
 
-from ctdbpy.admin.commands.scripts import event_paths
 from ctdbpy.admin.ssh import LOCAL, query_ctdbctl
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
+from ctdbpy.services.runtime.event_scripts import event_paths
 from ctdbpy.wire.constants import NodeFlag
 
 _TIMEOUT_S: Final = 180.0

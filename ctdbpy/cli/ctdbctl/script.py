@@ -8,7 +8,6 @@ from datetime import datetime
 
 import click
 
-from ctdbpy.admin import event_scripts
 from ctdbpy.admin.commands import scripts
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import (
@@ -23,6 +22,7 @@ from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, terminal_width
 from ctdbpy.core.events.events import EVENTS
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.services.runtime import event_scripts
 
 script = group("Event scripts: show their results, run and enable them.")
 

@@ -5,11 +5,52 @@ from __future__ import annotations
 
 import click
 
-from ctdbpy.admin.shares import continuous as shares
-from ctdbpy.cli.ctdbctl.framework.commands import group, yes_option
-from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.admin.commands import shares
+from ctdbpy.admin.shares import continuous as handles
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, yes_option
+from ctdbpy.cli.ctdbctl.framework.derived import derive
+from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
+from ctdbpy.cli.ctdbctl.framework.tables import format_table
+from ctdbpy.wire.text import printable
 
 share = group("SMB shares.")
+
+
+def format_rows(entries: list[Answer], *columns: str) -> str:
+    """A table of shares or exports with these first columns, and their problems below it."""
+    rows = [
+        {
+            **{column: each[column] for column in columns},
+            "access": ("ro" if each["is_read_only"] else "rw")
+            + (", continuous" if each.get("is_continuous") else "")
+            + (", root" if each.get("root_squash") is False else ""),
+            "size": _format_size(each["size_bytes"]),
+            "free": _format_size(each["free_bytes"]),
+            "made_by": "ctdbctl" if each["is_managed"] else "hand",
+        }
+        for each in entries
+    ]
+    problems = (printable(f"{each[columns[0]]}: {each['problem']}") for each in entries if each["problem"])
+    return format_table(rows, terminal_width()) + "".join(f"{line}\n" for line in problems)
+
+
+def _format_size(size_bytes: int | None) -> str:
+    if size_bytes is None:
+        return ""
+    power = min(max((size_bytes.bit_length() - 1) // 10, 1), 6)
+    return f"{size_bytes / 1024**power:.1f} {'KMGTPE'[power - 1]}iB"
+
+
+def _format_list(answer: Answer) -> str:
+    return format_rows(answer["shares"], "share", "path", "allow") or "no shares; see 'ctdbctl share add'\n"
+
+
+derive(share, shares.list_, show=lambda session, answer: session.show(answer, _format_list, verbatim=True))
+derive(share, shares.add)
+derive(share, shares.set_)
+derive(share, shares.remove)
+derive(share, shares.setup)
+derive(share, shares.undo_setup)
 
 
 @share.command("continuous")
@@ -25,21 +66,21 @@ def continuous(session: Session, name: str, off: bool, this_node: bool, step: st
     That needs Samba 4.25. With an older one the share gets durable handles, which survive a drain.
     """
     if step:
-        session.done(shares.run_local_step(step, name))
+        session.done(handles.run_local_step(step, name))
         return
     with session.cluster() as cluster:
-        hosts = shares.active_hosts(cluster, this_node=this_node)
+        hosts = handles.active_hosts(cluster, this_node=this_node)
     if off:
-        shares.disable_handles(hosts, name, session.progress)
+        handles.disable_handles(hosts, name, session.progress)
         session.done(f"new connections to {name!r} get no persistent handles")
         return
-    kind = shares.supported_handles(hosts, name, session.progress)
+    kind = handles.supported_handles(hosts, name, session.progress)
     session.clear_progress()
     question = f"Programs on the nodes will no longer see the locks of {name!r}"
     if kind == "persistent":
         question += ". For the first such share smbd restarts, which ends all SMB connections"
     session.confirm(question)
-    shares.enable_handles(hosts, name, kind, session.progress)
+    handles.enable_handles(hosts, name, kind, session.progress)
     if kind == "persistent":
         text = f"{name!r} is continuously available for new connections"
     else:

@@ -8,6 +8,7 @@ is empty. So the data goes to disk first, then the name.
 from __future__ import annotations
 
 import os
+import shutil
 import tempfile
 from pathlib import Path
 
@@ -19,6 +20,20 @@ def replace_file(path: Path, data: bytes, mode: int) -> None:
         with os.fdopen(descriptor, "wb") as file:
             file.write(data)
             os.fchmod(file.fileno(), mode)
+        rename_durably(Path(name), path)
+    finally:
+        Path(name).unlink(missing_ok=True)
+
+
+def rewrite_file(path: Path, data: bytes) -> None:
+    """Like `replace_file`, for an administrator's file: it keeps its owner, mode and ACL."""
+    status = path.stat()
+    descriptor, name = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            os.chown(name, status.st_uid, status.st_gid)
+            shutil.copystat(path, name)
+            file.write(data)
         rename_durably(Path(name), path)
     finally:
         Path(name).unlink(missing_ok=True)

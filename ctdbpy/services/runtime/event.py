@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -78,6 +79,10 @@ class ScriptEvent:
         directory = self.state / service
         directory.mkdir(parents=True, exist_ok=True)
         return directory
+
+    def is_enabled(self, script: str) -> bool:
+        """Whether an event script, such as "50.samba", is enabled on this node."""
+        return os.access(self.base / "events" / "legacy" / f"{script}.script", os.X_OK)
 
     # -- options: an invalid value gives one line that names the option ------------------------------------
 

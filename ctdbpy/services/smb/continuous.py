@@ -14,18 +14,18 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import dcerpcd, smbd
-from ctdbpy.services.smb.smb_conf import ConfigurationCache, SambaConfiguration
+from ctdbpy.services.smb.smb_conf import ConfigurationCache, SambaConfiguration, main_file
 
 _CONTINUOUS: Final = "continuous availability"
 _PERSISTENT: Final = "persistent handles"
@@ -97,7 +97,7 @@ def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguratio
         if configuration.value(share, _CONTINUOUS) != "yes":
             continue
         needs = _missing_settings(configuration, {"global": _GLOBAL, share: _DURABLE_SHARE})
-        if not _is_enabled(event, dcerpcd.SCRIPT):
+        if not event.is_enabled(dcerpcd.SCRIPT):
             needs.append(f"the event script {dcerpcd.SCRIPT} for the witness service")
         if needs:
             yield (
@@ -116,7 +116,7 @@ def _missing_settings(configuration: SambaConfiguration, required: _Sections) ->
 
 
 def _nfs_conflict(event: ScriptEvent, configuration: SambaConfiguration, share: str) -> str:
-    if not _is_enabled(event, "60.nfs"):
+    if not event.is_enabled("60.nfs"):
         return ""
     single_share = SambaConfiguration({name: configuration.sections[name] for name in ("global", share)})
     for shared in (Path(each.directory).resolve() for each in single_share.shares()):
@@ -127,10 +127,6 @@ def _nfs_conflict(event: ScriptEvent, configuration: SambaConfiguration, share: 
                     "with 'posix locking = no', NFS and SMB clients can lock the same range"
                 )
     return ""
-
-
-def _is_enabled(event: ScriptEvent, script: str) -> bool:
-    return os.access(event.base / "events" / "legacy" / f"{script}.script", os.X_OK)
 
 
 # -- changing ----------------------------------------------------------------------------------
@@ -164,9 +160,8 @@ def _set_in_registry(section: str, name: str, value: str) -> None:
 
 
 def _set_in_file(section: str, options: Mapping[str, str], undo: ExitStack) -> None:
-    found = re.search(r"CONFIGFILE: (.+)", commands.run(["smbd", "-b"], timeout_s=_TIMEOUT_S).output)
     # If smb.conf is a link to the cluster file system, all nodes share both files.
-    main = Path(found[1] if found else "/etc/samba/smb.conf").resolve()
+    main = main_file()
     include_file = main.with_name(_INCLUDE_FILE)
     old = include_file.read_text(encoding="utf-8-sig") if include_file.exists() else ""
     sections = dict(SambaConfiguration.parse(old).sections)
@@ -188,16 +183,5 @@ def _replace_with_undo(path: Path, content: bytes, undo: ExitStack) -> None:
         path.touch()
         undo.callback(path.unlink)
         path.chmod(0o644)
-    undo.callback(_replace, path, path.read_bytes())
-    _replace(path, content)
-
-
-def _replace(path: Path, content: bytes) -> None:
-    temporary, status = path.with_name(f".{path.name}.new"), path.stat()
-    with temporary.open("wb") as file:
-        os.chown(temporary, status.st_uid, status.st_gid)
-        shutil.copystat(path, temporary)
-        file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-    temporary.rename(path)
+    undo.callback(rewrite_file, path, path.read_bytes())
+    rewrite_file(path, content)

@@ -7,6 +7,7 @@ The output is cached between events, as the registry may be slow.
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -93,7 +94,11 @@ class SambaConfiguration:
 
     def value(self, section: str, name: str) -> str:
         """A parameter's value in a section, in lower case. Empty if Samba does not know it."""
-        return self._option(self.sections.get(section, {}), name).lower()
+        return self.text(section, name).lower()
+
+    def text(self, section: str, name: str) -> str:
+        """Like `value`, in its own case."""
+        return self._option(self.sections.get(section, {}), name)
 
     def _option(self, share: Mapping[str, str], name: str) -> str:
         return share.get(name, self.sections["global"].get(name, ""))
@@ -140,3 +145,14 @@ class ConfigurationCache:
     def invalidate(self) -> None:
         """Delete the cache file, so that the next event runs testparm."""
         self._cache_file.unlink(missing_ok=True)
+
+
+def main_file() -> Path:
+    """The real path of smb.conf. Raises ServiceError."""
+    return Path(build_option("CONFIGFILE") or "/etc/samba/smb.conf").resolve()
+
+
+def build_option(name: str) -> str:
+    """A path that is compiled into smbd, or "". Raises ServiceError."""
+    found = re.search(rf"{name}: (.+)", commands.run(["smbd", "-b"], timeout_s=_TESTPARM_TIMEOUT_S).output)
+    return found[1] if found else ""

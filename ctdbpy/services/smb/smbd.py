@@ -56,10 +56,15 @@ def run(event: ScriptEvent) -> None:
 def reconfigure(event: ScriptEvent, *, needs_persistent_handles: bool) -> None:
     """Have smbd use a changed configuration, if it runs. Raises ServiceError."""
     restarts = needs_persistent_handles and not state.read(_persistent_handles_file(event))
-    if service_control.is_running(event, _smbd(event)):
+    if is_running(event):
         # A health check waits for this lock, so it does not run during the restart.
         with checks.locked(event.state_dir("monitor") / "samba"):
             run(replace(event, name="startup" if restarts else "reload"))
+
+
+def is_running(event: ScriptEvent) -> bool:
+    """Whether smbd runs. Raises ServiceError."""
+    return service_control.is_running(event, _smbd(event))
 
 
 def _persistent_handles_file(event: ScriptEvent) -> Path:

@@ -14,6 +14,7 @@ import errno
 import os
 import select
 import socket
+import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -24,10 +25,15 @@ from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, CtdbpyError, ServiceError
 from ctdbpy.services.runtime import checks, commands, configured, directories, state
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.storage import space
+from ctdbpy.services.storage.space import Space
 
 #: The event of the process that watches the mounts. No daemon sends it.
 WATCH_EVENT: Final = "watch-mounts"
 _RETRY_MS: Final = 1000
+_NEARLY_FULL_PERCENT: Final = 90
+#: Asking starts a process on each node, and a snapshot stays read-only for ever.
+_ASK_PEERS_INTERVAL_S: Final = 60
 #: Users can cause these errors by renaming or changing a directory.
 _MISSING_ERRNOS: Final = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP)
 
@@ -118,10 +124,10 @@ def check(
 ) -> bool:
     """Check the directories, and wait while their file system stalls. Returns False if that is turned off.
 
-    Raises ServiceError for a file system that is broken or has become read-only. A missing directory is a
-    status warning. So is one that was never writable here: it may be a snapshot or an image on all nodes, and
-    then no node would ever become healthy and take an address. check_alive, after_s: as for
-    `checks.report_long_wait`.
+    Raises ServiceError for a file system that is broken, or read-only although this node or another has seen
+    it writable. A missing directory is a status warning. So is one that was never writable: it may be a
+    snapshot, and then no node would ever become healthy and take an address. A full file system is a status
+    error, because no node is better. check_alive, after_s: as for `checks.report_long_wait`.
     """
     if _is_skipped(event, file_server):
         return False
@@ -137,12 +143,13 @@ def check(
     state_file = state.persistent_path(event, f"{file_server.service}.writable")
     was_writable, writable = set(state.read(state_file) or ()), set()
     table = mounts.read_mounts()
+    read_only, used_percent = [], {}
     for share, each in zip(shares, found, strict=True):
         name = f"{file_server.directory_label} '{share.directory}'"
         if isinstance(each, OSError):
             errors.append(f"cannot reach {name}: {each.strerror}")
             continue
-        nearest, missing_reason, is_read_only, is_bare = each
+        nearest, missing_reason, usage, is_bare = each
         mount = mounts.containing_mount(nearest, table)
         if mount is not None and mount.mount_point != "/":
             mount_points[mount.mount_point] = mount.is_local
@@ -150,22 +157,26 @@ def check(
             errors.append(f"cannot reach {name}: '{nearest}' is empty; is its file system mounted?")
         elif missing_reason and not share.is_parent:
             warnings.append(f"cannot reach {name}: {missing_reason}")
-        elif not is_read_only:
+        elif not usage["is_read_only"]:
             writable.add(share.directory)
+            if share.is_writable:
+                used_percent[name] = usage["used_percent"]
         elif share.is_writable:
-            reason = f"cannot write to {name}: its file system is read-only"
-            (errors if share.directory in was_writable else warnings).append(reason)
+            read_only.append(share.directory)
+    writable |= _ask_peers(event, state_dir, [each for each in read_only if each not in was_writable])
+    for directory in read_only:
+        reason = f"cannot write to {file_server.directory_label} '{directory}': its file system is read-only"
+        (errors if directory in was_writable | writable else warnings).append(reason)
     if errors:
         raise ServiceError(errors[0])
     if warnings:
-        event.status_warnings.append(
-            warnings[0] + (f" (and {len(warnings) - 1} more)" if warnings[1:] else "")
-        )
+        event.status_warnings.append(_summarize(warnings))
     _save_mounts(event, file_server, mount_points)
     if writable - was_writable:
         state.write(
             state_file, sorted(writable | was_writable.intersection(share.directory for share in shares))
         )
+    _report_space(event, used_percent)
     return True
 
 
@@ -213,18 +224,52 @@ def _is_skipped(event: ScriptEvent, file_server: FileServer) -> bool:
 # -- directories -------------------------------------------------------------------------------
 
 
-def _probe(directory: str) -> tuple[str, str, bool, bool]:
+def _report_space(event: ScriptEvent, used_percent: dict[str, int]) -> None:
+    """The texts have no current figure, so that the verdict can merge those of all nodes."""
+    if full := [name for name, percent in used_percent.items() if percent == 100]:
+        event.status_errors.append(
+            f"cannot write to {_summarize(full)}: its file system is full; repair: delete files, or grow it"
+        )
+    limit = event.option_int("CTDB_SHARE_USAGE_WARNING", _NEARLY_FULL_PERCENT, minimum=1, maximum=100)
+    if nearly_full := [name for name, percent in used_percent.items() if limit <= percent < 100]:
+        event.status_warnings.append(
+            f"the file system of {_summarize(nearly_full)} is nearly full: {limit} % or more is used; "
+            "repair: delete files, or grow it"
+        )
+
+
+def _summarize(texts: list[str]) -> str:
+    return texts[0] + (f" (and {len(texts) - 1} more)" if texts[1:] else "")
+
+
+def _ask_peers(event: ScriptEvent, state_dir: Path, read_only: list[str]) -> set[str]:
+    """Those of these directories that another node can write to. The answer is cached."""
+    # A branch cache may be read-only on purpose, while the main site writes.
+    paths = [
+        each for each in read_only if (mount := mounts.mount_of(each)) and mount.kind != "fuse.ctdbpy-cache"
+    ]
+    if not paths:
+        return set()
+    cached, now_s = state.read_dict(state_dir / "peers"), time.monotonic()
+    if cached.get("paths") != paths or not 0 <= now_s - cached["at_s"] < _ASK_PEERS_INTERVAL_S:
+        cached = {"paths": paths, "at_s": now_s, "writable": sorted(space.writable_on_peers(event, paths))}
+        with suppress(CheckError):  # The node's own disk may be full.
+            state.write(state_dir / "peers", cached)
+    return set(cached["writable"])
+
+
+def _probe(directory: str) -> tuple[str, str, Space, bool]:
     """Runs in the child. Raises OSError if the file system is broken.
 
     Returns the directory with symlinks resolved, or its nearest parent that answers; why the directory is
-    missing, or ""; whether the file system is read-only; whether that parent looks like a bare mount point.
+    missing, or ""; the space on its file system; whether that parent looks like a bare mount point.
     """
     nearest, missing_reason = os.path.realpath(directory), ""
     while True:
         try:
             directories.stat_directory(nearest)
             # Unlike stat, this is not answered from the kernel's cache.
-            is_read_only = bool(os.statvfs(nearest).f_flag & os.ST_RDONLY)
+            usage = space.read_space(nearest)
             break
         except OSError as error:
             if error.errno not in _MISSING_ERRNOS or nearest in mounts.read_mounts():
@@ -235,7 +280,7 @@ def _probe(directory: str) -> tuple[str, str, bool, bool]:
         with suppress(OSError), os.scandir(nearest) as entries:
             # 01.reclock creates the hidden directory of the cluster lock, also on the local disk.
             is_bare = all(entry.name.startswith(".") for entry in entries)
-    return nearest, missing_reason, is_read_only, is_bare
+    return nearest, missing_reason, usage, is_bare
 
 
 # -- mounts ------------------------------------------------------------------------------------

@@ -3,22 +3,32 @@
 
 from __future__ import annotations
 
+import json
 import os
 from typing import Final, TypedDict
 
-from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import directories
+from ctdbpy.config.schema import mounts
+from ctdbpy.errors import ClientError, ServiceError
+from ctdbpy.services.runtime import configured, directories
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 
 _TIMEOUT_S: Final = 5.0
+#: File systems refuse writes a little before their last block is used.
+_FULL_BELOW_BYTES: Final = 1 << 20
 
 
 class Space(TypedDict):
-    """`free_bytes` leaves out what is reserved for root. With an `error`, the sizes are 0."""
+    """`free_bytes` leaves out what is reserved for root. With an `error`, the sizes are 0.
+
+    used_percent: of the blocks or of the inodes, whichever is more. It is 100 only if writes fail.
+    is_on_root: it is on the root file system, as a mount point is while nothing is mounted.
+    """
 
     size_bytes: int
     free_bytes: int
+    used_percent: int
+    is_on_root: bool
     is_read_only: bool
     error: str
 
@@ -28,22 +38,75 @@ def measure(event: ScriptEvent, *, paths: list[str]) -> list[Space]:
     """Measure each directory. Raises ServiceError if a file system hangs."""
     state = event.state_dir("space")
     try:
-        results = directories.probe_in_child(paths, _statvfs, state=state, timeout_s=_TIMEOUT_S)
+        results = directories.probe_in_child(paths, read_space, state=state, timeout_s=_TIMEOUT_S)
     except TimeoutError as error:
         raise ServiceError(f"cannot reach '{directories.last_probed(state)}': {error}") from None
     return [
-        Space(size_bytes=0, free_bytes=0, is_read_only=False, error=str(result.strerror))
+        Space(
+            size_bytes=0,
+            free_bytes=0,
+            used_percent=0,
+            is_on_root=False,
+            is_read_only=False,
+            error=str(result.strerror),
+        )
         if isinstance(result, OSError)
         else result
         for result in results
     ]
 
 
-def _statvfs(path: str) -> Space:
+def write_error(space: Space) -> str:
+    """Why clients cannot write to a directory, or ""."""
+    if space["is_read_only"]:
+        return "its file system is read-only"
+    return "its file system is full" if space["used_percent"] == 100 else ""
+
+
+def writable_on_peers(event: ScriptEvent, paths: list[str]) -> set[str]:
+    """Those directories that another node has mounted writable. Nodes that do not answer are ignored."""
+    # Imported here, because few health checks need them.
+    from ctdbpy.client.connection import Connection
+    from ctdbpy.client.nodes import Cluster, active
+    from ctdbpy.wire.controls import Control
+
+    request = json.dumps({"action": measure.name, "arguments": {"paths": paths}})
+    try:
+        with Connection(configured.paths(event).socket, timeout_s=_TIMEOUT_S) as connection:
+            peers = active(Cluster(connection).nodes(), without=connection.pnn)
+            replies = connection.controls(Control.RUN_ACTION, request, nodes=peers)
+    except ClientError:
+        return set()
+    return {
+        path
+        for reply in replies.values()
+        if reply.status == 0
+        for path, each in zip(paths, json.loads(reply.data), strict=True)
+        if not (each["error"] or each["is_read_only"] or each.get("is_on_root", True))
+    }
+
+
+def read_space(path: str) -> Space:
+    """Measure a directory in this process. May hang. Raises OSError."""
     status = os.statvfs(f"{path}/.")
     return Space(
         size_bytes=status.f_blocks * status.f_frsize,
         free_bytes=status.f_bavail * status.f_frsize,
+        used_percent=_used_percent(path, status),
+        is_on_root=os.stat(path).st_dev == os.stat("/").st_dev,
         is_read_only=bool(status.f_flag & os.ST_RDONLY),
         error="",
     )
+
+
+def _used_percent(path: str, status: os.statvfs_result) -> int:
+    used = status.f_blocks - status.f_bfree
+    percent = 100 * used // (used + status.f_bavail) if used > 0 else 0
+    if percent == 99 and status.f_bavail * status.f_frsize < _FULL_BELOW_BYTES:
+        return 100
+    if 0 <= status.f_favail < status.f_files:
+        mount = mounts.mount_of(path) if not status.f_favail else None
+        # CephFS has no limit on inodes, and its clients may report none as free.
+        if mount is None or "ceph" not in mount.kind:
+            return max(percent, 100 * (status.f_files - status.f_favail) // status.f_files)
+    return percent

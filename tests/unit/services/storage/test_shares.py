@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from types import SimpleNamespace
 from unittest.mock import Mock, patch
 
 import pytest
@@ -27,9 +26,34 @@ def sharing_of(home: Path) -> FileServer:
     return FileServer("samba", "50.samba", "smbd", "the share", "SKIP", lambda: served, Mock(), Mock())
 
 
+def file_system(blocks=10**6, free=10**6, inodes=0, free_inodes=0, flags=0):
+    status = os.statvfs_result((4096, 4096, blocks, free, free, inodes, free_inodes, free_inodes, flags, 255))
+    return patch("os.statvfs", return_value=status)
+
+
+@pytest.mark.parametrize(
+    ("status", "warnings", "errors"),
+    [
+        ({"free": 100_001}, 0, 0),
+        ({"free": 100_000}, 1, 0),
+        ({"free": 1000}, 1, 0),
+        ({"free": 10}, 0, 1),
+        ({"inodes": 100, "free_inodes": 5}, 1, 0),
+        ({"inodes": 100, "free_inodes": 0}, 0, 1),
+        ({"inodes": 100, "free_inodes": -1}, 0, 0),
+        ({"blocks": 0, "free": 0}, 0, 0),
+    ],
+)
+def test_a_lack_of_space_is_reported_and_fails_no_check(tmp_path, status, warnings, errors) -> None:
+    monitor = event(tmp_path)
+    with file_system(**status):
+        shares.check(monitor, sharing_of(tmp_path))
+    assert (len(monitor.status_warnings), len(monitor.status_errors)) == (warnings, errors)
+
+
 def test_a_read_only_share_is_a_fault_only_if_it_was_writable(tmp_path: Path) -> None:
     sharing, first = sharing_of(tmp_path), event(tmp_path)
-    read_only = patch("os.statvfs", return_value=SimpleNamespace(f_flag=os.ST_RDONLY))
+    read_only = file_system(flags=os.ST_RDONLY)
     with read_only:
         shares.check(first, sharing)
     assert first.status_warnings == [f"cannot write to the share '{tmp_path}': its file system is read-only"]

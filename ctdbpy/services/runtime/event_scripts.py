@@ -9,15 +9,17 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.commands.scripts import COMPONENT, event_paths, format_script_status
 from ctdbpy.client import event_socket
 from ctdbpy.client.connection import Connection, NoDaemon
+from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
 from ctdbpy.host.scripts import enable_script, list_scripts
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.events import RUN_LATER, RunRequest, StatusRequest
+from ctdbpy.wire.events import RUN_LATER, RunRequest, ScriptStatus, StatusRequest
 
+COMPONENT: Final = "legacy"
+_STATES: Final = {0: "OK", -errno.ENOEXEC: "DISABLED", -errno.ETIMEDOUT: "TIMEDOUT"}
 #: Longer than all scripts of an event may take (EventScriptTimeout).
 _STARTUP_TIMEOUT_S: Final = 60.0
 
@@ -35,27 +37,33 @@ def list_all() -> list[tuple[str, bool, bool]]:
 
 def enable(connect: Callable[[], Connection], script: str) -> None:
     """Enable a script, and run its `startup` if the daemon runs. If that fails, disable it again."""
-    link = _directory() / f"{script}.script"
-    if not os.path.lexists(link):
+    path = link(script)
+    failure = _run_startup(connect, script)
+    if failure:
+        _disable(path, script)
+        raise ClientError(f"cannot enable '{script}': its startup {failure}; it stays disabled")
+
+
+def link(script: str) -> Path:
+    """Enable a script without running it, and return its path."""
+    path = _directory() / f"{script}.script"
+    if not os.path.lexists(path):
         provided = _packaged_scripts().get(script)
         if provided is None:
             raise ClientError(f"cannot enable '{script}': there is no such script; see `ctdbctl script list`")
         try:
-            link.parent.mkdir(parents=True, exist_ok=True)
-            link.symlink_to(provided)
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.symlink_to(provided)
         except OSError as error:
-            raise ClientError(f"cannot enable '{script}': '{link}': {error.strerror}") from error
-    elif not link.is_symlink():
+            raise ClientError(f"cannot enable '{script}': '{path}': {error.strerror}") from error
+    elif not path.is_symlink():
         try:
             enable_script(_directory(), script, is_enabled=True)
         except OSError as error:
             raise ClientError(f"cannot enable '{script}': {error.strerror}") from error
-    elif not link.exists():
-        raise ClientError(f"cannot enable '{script}': '{link}' is a link to a file that does not exist")
-    failure = _run_startup(connect, script)
-    if failure:
-        _disable(link, script)
-        raise ClientError(f"cannot enable '{script}': its startup {failure}; it stays disabled")
+    elif not path.exists():
+        raise ClientError(f"cannot enable '{script}': '{path}' is a link to a file that does not exist")
+    return path
 
 
 def _run_startup(connect: Callable[[], Connection], script: str) -> str:
@@ -85,6 +93,18 @@ def disable(script: str) -> None:
     if not os.path.lexists(link) and script not in _packaged_scripts():
         raise ClientError(f"cannot disable '{script}': there is no such script; see `ctdbctl script list`")
     _disable(link, script)
+
+
+def format_script_status(script: ScriptStatus) -> str:
+    """Format a script's result for display."""
+    if script.result < 0 and script.result not in _STATES:
+        return f"CANNOT RUN ({os.strerror(-script.result)})"
+    return _STATES.get(script.result, f"ERROR {script.result}")
+
+
+def event_paths() -> Paths:
+    """Where this host has its event scripts and their socket."""
+    return Paths.from_environment(os.environ)
 
 
 def _disable(link: Path, script: str) -> None:

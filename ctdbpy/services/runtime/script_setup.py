@@ -1,0 +1,68 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Node actions that hand a service over from its systemd unit to its event script, and back."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.client.connection import Connection
+from ctdbpy.errors import ServiceError
+from ctdbpy.services.runtime import commands, configured, event_scripts, service_control, state
+from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.event import ScriptEvent
+
+#: The units that would start a script's service at boot, before the cluster and its file system are ready.
+_UNITS: Final = {
+    "49.winbind": ("winbind",),
+    "50.samba": ("smbd", "nmbd"),
+    "60.nfs": ("nfs-ganesha", "nfs-server"),
+}
+_TIMEOUT_S: Final = 30
+
+
+@action("script.enable", script="00.ctdb")
+def enable(event: ScriptEvent, *, script: str) -> bool:
+    """Enable a script and start its service. Returns False if it was enabled already."""
+    units_file = _units_file(event, script)
+    if event.is_enabled(script):
+        return False
+    with ExitStack() as undo:
+        units = _UNITS[script] if service_control.is_systemd(event) else ()
+        if enabled := [unit for unit in units if _systemctl("is-enabled", unit, check=False) == "enabled"]:
+            state.write(units_file, enabled)
+            undo.callback(_enable_units, units_file)
+            _systemctl("disable", "--no-reload", *enabled)
+        if "nmbd" in enabled and not event.is_enabled("48.netbios"):
+            _systemctl("stop", "nmbd")  # Each node would claim the cluster's name for its own address.
+        event_scripts.enable(lambda: Connection(configured.paths(event).socket), script)
+        undo.pop_all()
+    return True
+
+
+@action("script.disable", script="00.ctdb")
+def disable(event: ScriptEvent, *, script: str) -> None:
+    """Undo `enable`: disable the script, stop its service, and let systemd start that at boot again."""
+    units_file = _units_file(event, script)
+    if event.is_enabled(script):
+        path = event_scripts.link(script).resolve()
+        event_scripts.disable(script)
+        commands.run(["sh", str(path), "shutdown"], timeout_s=_TIMEOUT_S)
+    _enable_units(units_file)
+
+
+def _units_file(event: ScriptEvent, script: str) -> Path:
+    if script not in _UNITS:
+        raise ServiceError(f"cannot change {script!r} on all nodes: use 'ctdbctl script' on each")
+    return state.persistent_path(event, f"{script}.units")
+
+
+def _enable_units(units_file: Path) -> None:
+    if units := state.read(units_file):
+        _systemctl("enable", "--no-reload", *units)
+        state.delete(units_file)
+
+
+def _systemctl(*arguments: str, check: bool = True) -> str:
+    return commands.run(["systemctl", *arguments], timeout_s=_TIMEOUT_S, check=check).output.strip()

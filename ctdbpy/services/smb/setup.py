@@ -1,0 +1,161 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Makes a node's Samba clustered, with configuration in the registry.
+
+The settings are a marked block at the end of smb.conf. The rest of the file is never changed, so removing the
+block keeps an administrator's later edits.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+from typing import Final, TypedDict
+
+from ctdbpy.errors import ServiceError
+from ctdbpy.host.files.atomic import rewrite_file
+from ctdbpy.services.runtime import checks, commands
+from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.smb import registry, smbd
+from ctdbpy.services.smb.smb_conf import SambaConfiguration, build_option, main_file
+
+SCRIPT: Final = "50.samba"
+_BEGIN: Final = "# Added by ctdbctl. 'net conf list' shows the settings and shares in the registry."
+_END: Final = "# End of ctdbctl's lines."
+_BLOCK: Final = re.compile(
+    rf"(?s)(?:\r?\n){{0,2}}{re.escape(_BEGIN)}.*?{re.escape(_END)}(?:\r?\n\Z)?".encode()
+)
+_USES_REGISTRY: Final = re.compile(rb"(?im)^\s*(?:include|config *backend)\s*=\s*registry\s*$")
+_CLUSTERING: Final = "clustering = yes"
+_TIMEOUT_S: Final = 20
+
+
+class SambaState(TypedDict):
+    """A node's Samba.
+
+    was_standalone: `configure_node` has turned clustering on. has_local_users: clustering would hide them.
+    default_group: owns a new directory unless the administrator chooses.
+    """
+
+    is_clustered: bool
+    was_standalone: bool
+    has_registry_shares: bool
+    has_registry_globals: bool
+    has_local_users: bool
+    has_fileid_module: bool
+    is_member: bool
+    is_enabled: bool
+    is_running: bool
+    netbios_name: str
+    default_group: str
+    sections: list[str]
+
+
+@action("samba.inspect", script=SCRIPT, needs_trust=False)
+def inspect(event: ScriptEvent) -> SambaState:
+    """Describe this node's Samba. Changes nothing."""
+    configuration, text = read_configuration(), main_file().read_bytes()
+    options = configuration.sections["global"]
+    is_clustered = configuration.value("global", "clustering") == "yes"
+    domain_users = f"{options['workgroup']}{options['winbind separator']}domain users"
+    return SambaState(
+        is_clustered=is_clustered,
+        was_standalone=any(_CLUSTERING.encode() in block for block in _BLOCK.findall(text)),
+        has_registry_shares=configuration.value("global", "registry shares") == "yes",
+        has_registry_globals=bool(_USES_REGISTRY.search(text)),
+        has_local_users=not is_clustered
+        and bool(commands.run(["pdbedit", "--list"], timeout_s=_TIMEOUT_S, check=False).output),
+        has_fileid_module=Path(build_option("MODULESDIR"), "vfs/fileid.so").exists(),
+        is_member=_is_in_domain(configuration),
+        is_enabled=event.is_enabled(SCRIPT),
+        is_running=smbd.is_running(event),
+        netbios_name=options["netbios name"],
+        default_group=domain_users if _is_in_domain(configuration) else "users",
+        sections=list(configuration.sections),
+    )
+
+
+@action("samba.configure", script=SCRIPT)
+def configure(_event: ScriptEvent, *, netbios_name: str, registry_globals: bool) -> bool:
+    """See `configure_node`."""
+    return configure_node(netbios_name=netbios_name, registry_globals=registry_globals)
+
+
+@action("samba.revert", script=SCRIPT)
+def revert(_event: ScriptEvent) -> bool:
+    """See `revert_node`."""
+    return revert_node()
+
+
+@action("samba.restart", script=SCRIPT)
+def restart(event: ScriptEvent, *, start: bool) -> None:
+    """Restart smbd, or only stop it. A reload cannot turn clustering on or off."""
+    with checks.locked(event.state_dir("monitor") / "samba"):
+        smbd.run(replace(event, name="startup" if start else "shutdown"))
+
+
+def configure_node(*, netbios_name: str = "", registry_globals: bool = True) -> bool:
+    """Add what smb.conf lacks. Returns False if that is nothing. Raises ServiceError, OSError.
+
+    netbios_name: for a Samba that becomes clustered, unless the registry has a name.
+    registry_globals: the registry's [global] has to count even in a Samba that is clustered already.
+    """
+    before, path = read_configuration(), main_file()
+    text = path.read_bytes()
+    if before.value("global", "clustering") != "yes":
+        if _is_in_domain(before) or _uses_registry(before):
+            raise ServiceError(
+                "cannot make Samba clustered: it would lose this host's domain membership or registry "
+                f"configuration; if that is intended, set '{_CLUSTERING}' in '{path}'"
+            )
+        lines = [_CLUSTERING, "include = registry"]
+    elif registry_globals and not _USES_REGISTRY.search(text):
+        lines = ["include = registry"]
+    elif before.value("global", "registry shares") != "yes":
+        lines = ["registry shares = yes"]
+    else:
+        return False
+    if not _BLOCK.search(text):
+        shutil.copy2(path, f"{path}.before-ctdbpy")
+    block = "\n".join(["\n", _BEGIN, "[global]", *(f"\t{line}" for line in lines), _END, ""])
+    with ExitStack() as undo:
+        rewrite_file(path, text + block.encode())
+        undo.callback(rewrite_file, path, text)
+        after = read_configuration()
+        for name in ("clustering", "registry shares"):
+            if after.value("global", name) != "yes":
+                raise ServiceError(f"cannot set '{name} = yes' in '{path}': another setting overrides it")
+        if _CLUSTERING in lines and netbios_name and "netbios name" not in registry.read()["global"]:
+            registry.set_parameter("global", "netbios name", netbios_name)
+        undo.pop_all()
+    return True
+
+
+def revert_node() -> bool:
+    """Undo the last change of `configure_node`. Returns False if there is none."""
+    path = main_file()
+    text = path.read_bytes()
+    if blocks := list(_BLOCK.finditer(text)):
+        rewrite_file(path, text[: blocks[-1].start()] + text[blocks[-1].end() :])
+    return bool(blocks)
+
+
+def read_configuration() -> SambaConfiguration:
+    """The configuration as it is now. Raises ServiceError."""
+    if not shutil.which("smbd"):
+        raise ServiceError("cannot find smbd: install the package samba")
+    return SambaConfiguration.parse(commands.run(["testparm", "-v", "-s"], timeout_s=_TIMEOUT_S).output)
+
+
+def _is_in_domain(configuration: SambaConfiguration) -> bool:
+    role = configuration.value("global", "server role")
+    return configuration.value("global", "security") in ("ads", "domain") or not role.startswith(
+        ("auto", "standalone")
+    )
+
+
+def _uses_registry(configuration: SambaConfiguration) -> bool:
+    return configuration.value("global", "registry shares") == "yes" and any(registry.read().values())

@@ -1,0 +1,203 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl share`, from Debian's own smb.conf to a client that writes."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.services import PASSWORD, Cluster, Samba
+from tests.cluster.logins import allow_logins
+
+ADDRESSES = ("10.78.0.201", "10.78.0.202")
+SMB_CONF = "/etc/samba/smb.conf"
+STOCK = Path("/usr/share/samba/smb.conf")
+LIMIT_S = 180
+
+
+class Nas:
+    """Two nodes on which an event script is installed, but not enabled."""
+
+    def __init__(self, lab: Lab, script: str, **options: str) -> None:
+        self.lab = lab
+        addresses = [f"{each}/24" for each in ADDRESSES]
+        self.cluster = Cluster(
+            lab,
+            "ctdbpy",
+            scripts=[script],
+            options=options,
+            public_addresses=addresses,
+            patient=True,
+            secure=True,
+        )
+        self.cluster.configure()
+        for host in lab.nodes:
+            lab.path(host, f"/etc/ctdb/events/legacy/{script}.script").chmod(0o644)
+            lab.path(host, SMB_CONF).write_bytes(STOCK.read_bytes())
+            self.cluster.start(host)
+        self.cluster.wait_healthy()
+
+    def run(self, host: str, *argv: str):
+        return self.lab.run(host, argv, timeout_s=LIMIT_S, check=False)
+
+    def ctl(self, line: str, host: str = "n0") -> str:
+        done = self.run(host, "ctdbctl", *shlex.split(line))
+        assert done.returncode == 0, done.stderr + self.cluster.log_end(host)
+        print(done.stdout)
+        return done.stdout
+
+    def refusal(self, line: str) -> str:
+        done = self.run("n0", "ctdbctl", *shlex.split(line))
+        assert (done.returncode, done.stderr.count("\n")) == (1, 1), done
+        return done.stderr
+
+    def shares(self, host: str = "n1") -> dict:
+        return {each["share"]: each for each in json.loads(self.ctl("--json share list", host))["shares"]}
+
+    def smbclient(self, host: str, share: str, user: str) -> list[str]:
+        return [
+            "smbclient",
+            "-s",
+            "/dev/null",
+            f"//{self.lab.address(host)}/{share}",
+            "-U",
+            f"{user}%{PASSWORD}",
+        ]
+
+    def put(self, host: str, share: str, user: str) -> str:
+        done = self.run("c0", *self.smbclient(host, share, user), "-c", "put /etc/passwd file")
+        return done.stdout + done.stderr if done.returncode else "written"
+
+    def add_users(self, *names: str) -> None:
+        samba = Samba(self.lab)
+        for name in names:
+            samba.add_user(name, PASSWORD)
+            for host in self.lab.nodes:
+                self.lab.shell(host, f"usermod -aG users {name}")
+
+    def wait_for_status(self, start: str, text: str = "") -> None:
+        def is_shown() -> bool:
+            for host in self.lab.nodes:
+                self.run(host, "ctdbctl", "script", "run", "monitor")
+            status = self.run("n0", "ctdbctl", "status", "--check").stdout
+            print(status)
+            return status.startswith(start) and text in status
+
+        wait_until(f"the status is {start} {text}", is_shown, timeout_s=90, pause_s=2)
+
+    def hosts_of_addresses(self) -> list[str]:
+        return [line.split()[1] for line in self.cluster.tool("n0", "ip", "all").stdout.splitlines()[1:]]
+
+
+@pytest.fixture
+def nas() -> Iterator[Nas]:
+    with Lab(nodes=2, clients=1) as lab:
+        yield Nas(lab, "50.samba")
+
+
+def test_one_command_shares_a_directory_on_a_new_cluster(nas: Nas) -> None:
+    assert "group 'users'" in nas.ctl("share add docs /cluster/new/docs")
+    nas.add_users("anna", "bert")
+    assert nas.put("n0", "docs", "anna") == nas.put("n1", "docs", "bert") == "written"
+    docs = nas.shares()["docs"]
+    assert docs["is_managed"] and 0 < docs["free_bytes"] <= docs["size_bytes"] and not docs["problem"]
+    assert nas.lab.path("n1", f"{SMB_CONF}.before-ctdbpy").read_bytes() == STOCK.read_bytes()
+    assert nas.run("n1", "testparm", "-s", "--parameter-name=netbios name").stdout == "N0\n"
+
+
+@pytest.mark.long
+def test_a_share_that_is_refused_or_fails_changes_nothing(nas: Nas) -> None:
+    lab = nas.lab
+    lab.shell("n0", "mkdir /cluster/own; ln -s own /cluster/link; useradd -u 3000 odd")
+    lab.shell("n1", "mount -t tmpfs none /cluster/own; useradd -u 3001 odd")
+    assert "do not share it" in nas.refusal("share add docs /cluster/own/docs")
+    assert "symbolic link" in nas.refusal("share add docs /cluster/link")
+    assert "cannot find the group" in nas.refusal("share add docs /cluster/docs --group none")
+    assert "different ids" in nas.refusal("share add docs /cluster/docs --owner odd")
+    lab.path("n1", "/etc/ctdb/events/legacy/50.samba.script").write_text("#!/bin/sh\necho broken; exit 1\n")
+    assert "broken" in nas.refusal("share add docs /cluster/docs")
+    for host in lab.nodes:
+        assert lab.path(host, SMB_CONF).read_bytes() == STOCK.read_bytes()
+        assert nas.run(host, "pgrep", "-x", "smbd").returncode == 1
+    assert nas.run("n0", "find", "/cluster", "-name", "docs", "-o", "-name", "*probe*").stdout == ""
+
+
+@pytest.mark.long
+def test_shares_are_changed_and_removed_beside_those_made_by_hand(nas: Nas, tmp_path: Path) -> None:
+    lab = nas.lab
+    text = "\ufeff[Global]\r\n; ours\r\n[old]\r\n Path = /cluster/old\r\n writeable = yes".encode()
+    for host in lab.nodes:
+        lab.path(host, SMB_CONF).write_bytes(text)
+        lab.shell(host, "mkdir -p /cluster/old/data /run/samba; smbd -D")
+    nas.ctl("share add 'Büro 1' '/cluster/a #b;ü' --comment='-5 % ; # [x]'")
+    nas.add_users("anna", "bert")
+    lab.shell("n0", "net conf addshare other /cluster/old")
+    assert "exists" in nas.refusal("share add OLD /cluster/x")
+    assert "it has files" in nas.refusal("share add x /cluster/old --owner anna")
+    assert "by hand" in nas.refusal("share remove old --yes")
+    assert "by hand" in nas.refusal("share set other --read-only")
+
+    nas.ctl("share set 'büro 1' --allow anna --allow '@no such group'", "n1")
+    assert nas.put("n0", "Büro 1", "anna") == "written"
+    assert "ACCESS_DENIED" in nas.put("n0", "Büro 1", "bert")
+    shown = nas.shares()["Büro 1"]
+    assert (shown["comment"], shown["allow"]) == ("-5 % ; # [x]", ["anna", "@no such group"])
+    nas.ctl("node stop 1 --yes")
+    nas.ctl("share set 'Büro 1' --allow-all --read-only")
+    assert "hand" in nas.ctl("share list", "n1")
+    nas.ctl("node resume 1")
+    nas.cluster.wait_healthy()
+    assert "ACCESS_DENIED opening" in nas.put("n1", "Büro 1", "bert")
+
+    nas.ctl("share undo-setup --yes")
+    assert [lab.path(host, SMB_CONF).read_bytes() for host in lab.nodes] == [text, text]
+    nas.ctl("share setup")
+    allow_logins(lab, tmp_path)
+    for name in ("old", "Büro 1"):
+        nas.ctl(f"share continuous '{name}' --yes")
+    nas.ctl("share set 'Büro 1' --no-read-only")
+    assert nas.run("n1", "testparm", "-s").stdout.count("posix locking = No") == 2
+
+    def is_connected() -> bool:
+        return "Büro 1" in nas.run("n1", "smbstatus", "--shares").stdout
+
+    lab.spawn("c0", [*nas.smbclient("n1", "Büro 1", "anna"), "-c", "notify /"], lab.path("c0", "/tmp/log"))
+    wait_until("a client is connected", is_connected, timeout_s=30, pause_s=0.5)
+    nas.ctl("share remove 'Büro 1' --yes")
+    wait_until("the client is disconnected", lambda: not is_connected(), timeout_s=30, pause_s=0.5)
+    assert "BAD_NETWORK_NAME" in nas.put("n1", "Büro 1", "anna")
+    assert lab.path("n0", "/cluster/a #b;ü/file").exists()
+
+
+@pytest.mark.long
+def test_a_read_only_node_loses_its_address_and_a_full_share_moves_none(nas: Nas) -> None:
+    lab = nas.lab
+    # This node never sees the share writable.
+    lab.shell("n1", "mkdir /cluster/fs; mount --bind -o ro /cluster/fs /cluster/fs")
+    nas.ctl("share add docs /cluster/fs/docs")
+    nas.add_users("anna")
+    wait_until(
+        "node 0 has all addresses",
+        lambda: nas.hosts_of_addresses() == ["0", "0"],
+        timeout_s=LIMIT_S,
+        pause_s=1,
+    )
+    nas.wait_for_status("WARNING", "read-only")
+    for host in lab.nodes:
+        lab.shell(
+            host, "mount -t tmpfs -o size=20m none /cluster/fs/docs; fallocate -l 19m /cluster/fs/docs/a"
+        )
+    nas.wait_for_status("WARNING", "nearly full")
+    wait_until("an address is back", lambda: "1" in nas.hosts_of_addresses(), timeout_s=LIMIT_S, pause_s=1)
+    before = nas.hosts_of_addresses()
+    for host in lab.nodes:
+        lab.shell(host, "fallocate -l 1m /cluster/fs/docs/b")
+    assert "DISK_FULL" in nas.put("n1", "docs", "anna")
+    nas.wait_for_status("ERROR", "is full")
+    assert nas.shares()["docs"]["problem"] == "its file system is full"
+    assert nas.hosts_of_addresses() == before
