@@ -19,6 +19,7 @@ import os
 import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import ContextVar, copy_context
 from dataclasses import dataclass
 from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar, cast
 
@@ -26,6 +27,7 @@ from ctdbpy.admin.commands.answers import Answer, with_names
 from ctdbpy.admin.commands.cluster import ClusterStatus
 from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.commands.table import ROLES
+from ctdbpy.api.authorization import ROOT, Caller
 from ctdbpy.api.event_stream import EventLog
 from ctdbpy.api.idempotency import NotStarted
 from ctdbpy.api.qualification import QualificationCache
@@ -33,6 +35,7 @@ from ctdbpy.client.connection import DEFAULT_SOCKET, Connection, NoDaemon, TimeU
 from ctdbpy.client.names import node_names
 from ctdbpy.client.nodes import Cluster, Progress, silent
 from ctdbpy.client.tasks import spawn
+from ctdbpy.wire.controls import Control
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -49,6 +52,9 @@ _WAITING_MAX: Final = 500
 #: The limit of concurrent changes. Further ones are refused, not queued: a queued change could take effect
 #: long after its client has timed out.
 CHANGES_MAX: Final = 32
+
+#: The caller of the current request. The daemons name it in the reasons for its changes.
+CALLER: Final[ContextVar[Caller | None]] = ContextVar("caller", default=None)
 
 
 class Overloaded(NotStarted):
@@ -171,7 +177,7 @@ class CommandRunner:
                 f"cannot begin: {CHANGES_MAX} changes are under way; try again when one has ended"
             )
         self._running_changes += 1
-        change = asyncio.get_running_loop().run_in_executor(self._change_pool, work)
+        change = asyncio.get_running_loop().run_in_executor(self._change_pool, copy_context().run, work)
         change.add_done_callback(self._on_change_done)
         return await asyncio.shield(change)
 
@@ -215,9 +221,12 @@ class CommandRunner:
             raise NotConnected(str(error)) from None
         with connection:
             names = node_names(connection)
-            answer = command(
-                Cluster(connection, limit_s=self._limit_s, progress=progress), *args, **arguments
-            )
+            cluster = Cluster(connection, limit_s=self._limit_s, progress=progress)
+            if caller := CALLER.get():
+                cluster.requester = caller.name
+                origin = "" if caller.address == ROOT.address else f" at {caller.address}"
+                connection.try_ask(Control.SET_REQUESTER, f"'{caller.name}'{origin} through the API")
+            answer = command(cluster, *args, **arguments)
         if isinstance(answer, ClusterStatus):
             answer = cast(R, self._qualification.add_to(answer))
         return cast(R, with_names(answer, names)) if isinstance(answer, Answer) else answer

@@ -13,25 +13,26 @@ import logging
 import os
 import signal
 import sys
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import AsyncExitStack, suppress
+from collections.abc import Iterable, Sequence
+from contextlib import AsyncExitStack, closing, suppress
 from logging.handlers import WatchedFileHandler
 from pathlib import Path
 from typing import Final
 
 import grpc
 
-from ctdbpy.admin.access.grants import CertificateAuthority, get_or_create_ca, hash_token
+from ctdbpy.admin.access.grants import AUDIT_LOG, CertificateAuthority
 from ctdbpy.admin.access.login_links import PAGE_SOCKET
 from ctdbpy.admin.commands import daemons
 from ctdbpy.admin.remote.channels import PORT
+from ctdbpy.api.admission import STREAMS_MAX
 from ctdbpy.api.authorization import Authenticator
 from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.api.grpc.methods import Methods
+from ctdbpy.api.grpc.requests import REQUEST_BYTES_MAX
 from ctdbpy.api.grpc.standard_services import standard_handlers
-from ctdbpy.api.tls_proxy import TlsProxy, host_names
-from ctdbpy.api.web.server import TokenValidator, WebServer, link_validator
-from ctdbpy.api.web.sessions import WebUser
+from ctdbpy.api.tls_proxy import SiteCertificate, TlsProxy, host_names
+from ctdbpy.api.web.server import WebServer, link_validator
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, CtdbpyError, HostError
@@ -45,7 +46,6 @@ log = logging.getLogger("ctdbpy.api")
 SOCKET: Final = "api.socket"
 #: The journal of request ids.
 REQUEST_JOURNAL: Final = "api-orders"
-AUDIT_LOG: Final = "/var/log/ctdb/api-audit.log"
 #: Grace period for running calls at shutdown.
 _GRACE_S: Final = 2.0
 #: Grace period for running changes, such as a drain. systemd kills the process after 90 s.
@@ -59,8 +59,14 @@ _OPTIONS: Final = (
     # Detect clients that lost power: they never close their streams.
     ("grpc.keepalive_time_ms", 20_000),
     ("grpc.keepalive_timeout_ms", 10_000),
-    ("grpc.max_concurrent_streams", 200),
-    ("grpc.max_receive_message_length", 16 << 20),
+    ("grpc.max_concurrent_streams", STREAMS_MAX),
+    ("grpc.max_receive_message_length", REQUEST_BYTES_MAX),
+    # Keep the flow-control window of a call small until its handler reads the request.
+    ("grpc.http2.bdp_probe", 0),
+    ("grpc.per_message_decompression", 0),
+    # Newer releases of gRPC cancel calls at random if more than 1,000 wait for Python to accept them.
+    ("grpc.server.max_pending_requests", 10_000),
+    ("grpc.server.max_pending_requests_hard_limit", 10_000),
     # No service of ours shows these counters, which each call would update.
     ("grpc.enable_channelz", 0),
 )
@@ -71,16 +77,15 @@ class ApiServer:
 
     def __init__(self, runner: CommandRunner, daemon_socket: str, path: Path) -> None:
         self._path = path
-        self.authenticator = Authenticator(runner)
+        self.authenticator = Authenticator(daemon_socket)
         self._runner = runner
         self._methods = Methods(daemon_socket, runner, self.authenticator, path.with_name(REQUEST_JOURNAL))
         self._server: grpc.aio.Server | None = None
-        self._proxies: list[TlsProxy] = []
 
     async def __aenter__(self) -> ApiServer:
         self._server = grpc.aio.server(options=_OPTIONS)
         self._server.add_generic_rpc_handlers(
-            (*self._methods.handlers(), *standard_handlers(self._has_daemon))
+            (*self._methods.handlers(), *standard_handlers(self._has_daemon, self.authenticator.has_quorum))
         )
         # Create the socket with mode 0600, so that it is never open to other users.
         old_umask = os.umask(0o177)
@@ -96,24 +101,27 @@ class ApiServer:
         return self
 
     async def __aexit__(self, *_error: object) -> None:
-        for proxy in self._proxies:
-            proxy.close()
+        self.authenticator.refusals.flush()
         assert self._server is not None
         await self._server.stop(_GRACE_S)
         await self._methods.finish(_CHANGES_GRACE_S)
         self._path.unlink(missing_ok=True)
 
-    async def listen(self, host: str, port: int, page: Path) -> None:
-        """Serve callers with credentials on the network, too. Waits for the cluster. Raises HostError.
+    async def serve_network(
+        self, endpoints: Iterable[tuple[str, int]], page: Path, site_certificate: SiteCertificate | None
+    ) -> None:
+        """Serve callers with credentials on the network, until cancelled. Raises HostError.
 
         page: The Unix socket of the web UI, for browsers.
         """
         ca = await self._wait_for_ca()
         backends = {b"h2": str(self._path), b"http/1.1": str(page)}
-        proxy = TlsProxy(ca, backends, self.authenticator.peers, await asyncio.to_thread(host_names))
-        await proxy.listen(host, port)
-        self._proxies.append(proxy)
-        log.info("listening on %s port %d, with TLS 1.3", host, port)
+        names = await asyncio.to_thread(host_names)
+        with closing(TlsProxy(ca, backends, self.authenticator, names, site_certificate)) as proxy:
+            for host, port in endpoints:
+                await proxy.listen(host, port)
+                log.info("listening on %s port %d, with TLS 1.3", host, port)
+            await self.authenticator.poll()
 
     async def _has_daemon(self) -> bool:
         try:
@@ -126,7 +134,7 @@ class ApiServer:
         last_logged = ""
         while True:
             try:
-                return await self._runner.run(get_or_create_ca)
+                return await self.authenticator.cluster_ca()
             except ClientError as error:
                 if str(error) != last_logged:
                     last_logged = str(error)
@@ -151,6 +159,8 @@ def parse_listen_address(text: str) -> tuple[str, int]:
 def main(argv: Sequence[str] | None = None) -> int:
     """Serve until SIGINT or SIGTERM."""
     args = _parser().parse_args(argv)
+    if args.key and not args.certificate:
+        _parser().error("--key needs --certificate")
     paths = Paths.from_environment(os.environ)
     # This process starts others only to run programs, so gRPC need not prepare for a fork.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
@@ -168,6 +178,9 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 async def _serve(args: argparse.Namespace, daemon_socket: str, run_dir: Path) -> None:
+    certificate = (
+        SiteCertificate(args.certificate, args.key or args.certificate) if args.certificate else None
+    )
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
@@ -178,33 +191,15 @@ async def _serve(args: argparse.Namespace, daemon_socket: str, run_dir: Path) ->
         runner = await stack.enter_async_context(CommandRunner(daemon_socket))
         server = await stack.enter_async_context(ApiServer(runner, daemon_socket, run_dir / SOCKET))
         page = await stack.enter_async_context(
-            WebServer(runner, _login_validator(run_dir, server.authenticator))
+            WebServer(runner, link_validator(run_dir), authenticator=server.authenticator)
         )
         await page.listen(listener.socket)
-        await until_one_ends(_listen(server, args.listen or (), run_dir / PAGE_SOCKET), stop.wait())
-
-
-async def _listen(server: ApiServer, endpoints: Iterable[tuple[str, int]], page: Path) -> None:
-    for host, port in endpoints:
-        await server.listen(host, port, page)
-    await asyncio.Event().wait()
-
-
-def _login_validator(run_dir: Path, authenticator: Authenticator) -> TokenValidator:
-    """Accept login links from `ctdbctl page`, and tokens from `ctdbctl api grant`."""
-    by_link = link_validator(run_dir)
-
-    async def check(token: str) -> tuple[WebUser, Callable[[], bool]] | None:
-        if (found := await by_link(token)) is not None:
-            return found
-        token_hash = hash_token(token)
-        try:
-            caller = await authenticator.authenticate(token_hash, "token", "a browser")
-        except ClientError:
-            return None
-        return WebUser(caller.name, caller.role), lambda: authenticator.is_valid(token_hash)
-
-    return check
+        if args.listen:
+            await until_one_ends(
+                server.serve_network(args.listen, run_dir / PAGE_SOCKET, certificate), stop.wait()
+            )
+        else:
+            await stop.wait()
 
 
 class _EscapingFormatter(logging.Formatter):
@@ -241,6 +236,10 @@ def _parser() -> argparse.ArgumentParser:
         metavar="ADDRESS[:PORT]",
         help=f"also serve on the network, with TLS 1.3 for callers with credentials (port: {PORT})",
     )
+    parser.add_argument(
+        "--certificate", type=Path, metavar="FILE", help="your own certificate chain for browsers, in PEM"
+    )
+    parser.add_argument("--key", type=Path, metavar="FILE", help="its key, unless that is in the same file")
     parser.add_argument(
         "--audit-log",
         default=AUDIT_LOG,

@@ -2,7 +2,7 @@
 """Terminates TLS 1.3, and forwards connections to the Unix sockets of the gRPC server and the web UI.
 
 gRPC's Python server cannot make client certificates optional, and silently drops a connection with an invalid
-one. This proxy forwards every connection and records its `PeerIdentity`. The server then authorizes each
+one. This proxy forwards every connection and records its `Peer`. The server then authorizes each
 request, and can return a clear error.
 
 Source: docs/decisions/015-tls-proxy-for-grpc.md.
@@ -13,16 +13,18 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-from collections import OrderedDict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import Any, Final
 
 from OpenSSL import SSL, crypto
 
-from ctdbpy.admin.access.grants import CertificateAuthority, issue_certificate
-from ctdbpy.api.authorization import PeerIdentity
+from ctdbpy.admin.access.grants import CertificateAuthority, browser_hosts, issue_certificate
+from ctdbpy.admin.remote.channels import SERVER_NAME
+from ctdbpy.api.admission import CONNECTIONS_MAX, Admission, Peer
+from ctdbpy.api.authorization import Authenticator
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import HostError
 
@@ -31,9 +33,8 @@ log = logging.getLogger("ctdbpy.api")
 #: The server renews its own certificate long before it expires.
 CERTIFICATE_DAYS: Final = 30
 RENEW_S: Final = 86_400.0
-#: The limit of concurrent connections, and the timeout of the TLS handshake.
-CONNECTIONS_MAX: Final = 256
 HANDSHAKE_TIMEOUT_S: Final = 10.0
+_CLOSE_TIMEOUT_S: Final = 10.0
 _CHUNK_BYTES: Final = 1 << 16
 
 #: Messages for OpenSSL's certificate verification errors.
@@ -44,12 +45,55 @@ _VERIFY_ERRORS: Final = {
 }
 
 
+class SiteCertificate:
+    """A certificate for browsers from the site's own CA, in PEM files. Raises HostError."""
+
+    def __init__(self, chain: Path, key: Path) -> None:
+        self._chain, self._key = chain, key
+        self._loaded = self._change_times()
+        self._context = self._load()
+
+    def context(self) -> SSL.Context:
+        """Reloads the files after a renewal. If they are unusable, the last good ones stay in use."""
+        if (times := self._change_times()) != self._loaded:
+            self._loaded = times
+            try:
+                self._context = self._load()
+            except HostError as error:
+                log.warning("keeping the previous certificate: %s", error)
+        return self._context
+
+    def _change_times(self) -> list[int]:
+        try:
+            return [each.stat().st_ctime_ns for each in (self._chain, self._key)]
+        except OSError:
+            return []
+
+    def _load(self) -> SSL.Context:
+        context = SSL.Context(SSL.TLS_SERVER_METHOD)
+        try:
+            # OpenSSL would ask for the passphrase on the terminal.
+            if b"ENCRYPTED" in self._chain.read_bytes() + self._key.read_bytes():
+                raise HostError(f"cannot use the key '{self._key}': it has a passphrase")
+            context.use_certificate_chain_file(bytes(self._chain))
+            context.use_privatekey_file(bytes(self._key))
+            context.check_privatekey()
+        except OSError as error:
+            raise HostError(f"cannot read '{error.filename}': {error.strerror}") from error
+        except SSL.Error as error:
+            raise HostError(
+                f"cannot use the certificate '{self._chain}' with the key '{self._key}': "
+                "both must be in PEM, and belong together"
+            ) from error
+        return context
+
+
 class TlsProxy:
-    """A TLS listener.
+    """The TLS listeners.
 
     Args:
         backends: The Unix socket for each ALPN protocol: `h2` for gRPC, `http/1.1` for the web UI.
-        peers: Receives the identity of each client, under the socket name that the backend sees.
+        authenticator: Receives each client, under the socket name that the backend sees.
         names: This host's names, for its certificates.
     """
 
@@ -57,43 +101,50 @@ class TlsProxy:
         self,
         ca: CertificateAuthority,
         backends: Mapping[bytes, str],
-        peers: dict[str, PeerIdentity],
+        authenticator: Authenticator,
         names: Sequence[str],
+        site_certificate: SiteCertificate | None,
     ) -> None:
         self._ca = ca
         self._backends = backends
-        self._peers = peers
+        self._authenticator = authenticator
         self._names = names
-        #: By local address. Browsers require it in the certificate, and public addresses move.
-        self._contexts: dict[str, SSL.Context] = {}
-        self._server: asyncio.Server | None = None
-        #: Open connections, the longest idle first.
-        self._open: OrderedDict[asyncio.StreamWriter, None] = OrderedDict()
+        self._site_certificate = site_certificate
+        #: By CA and local address. Browsers require the address in the certificate, and public ones move.
+        self._contexts: dict[tuple[CertificateAuthority, str], SSL.Context] = {}
+        self._renew_at_s = 0.0
+        self._servers: list[asyncio.Server] = []
+        self._admission = Admission()
 
     async def listen(self, host: str, port: int) -> None:
         """Begin to listen. Raises HostError."""
         try:
-            self._server = await asyncio.start_server(self._serve, host, port)
+            self._servers.append(await asyncio.start_server(self._serve, host, port))
         except OSError as error:
             raise HostError(f"cannot listen on {host} port {port}: {error.strerror}") from error
-        asyncio.get_running_loop().call_later(RENEW_S, self._renew)
 
     def close(self) -> None:
         """Stop listening."""
-        if self._server is not None:
-            self._server.close()
-            self._server = None
+        while self._servers:
+            self._servers.pop().close()
 
-    def _renew(self) -> None:
-        if self._server is not None:
+    def _context(self, ca: CertificateAuthority, address: str) -> SSL.Context:
+        now_s = asyncio.get_running_loop().time()
+        if now_s >= self._renew_at_s or len(self._contexts) >= CONNECTIONS_MAX:
             self._contexts.clear()
-            asyncio.get_running_loop().call_later(RENEW_S, self._renew)
+            self._renew_at_s = now_s + RENEW_S
+        if (ca, address) not in self._contexts:
+            self._contexts[ca, address] = self._new_context(ca, address)
+        return self._contexts[ca, address]
 
-    def _new_context(self, address: str) -> SSL.Context:
+    def _new_context(self, ca: CertificateAuthority, address: str) -> SSL.Context:
         expires = datetime.now(UTC) + timedelta(days=CERTIFICATE_DAYS)
-        certificate, key = issue_certificate(
-            self._ca, socket.gethostname(), expires, for_server=True, hosts=(*self._names, address)
-        )
+        if ca == self._ca:
+            name, hosts = socket.gethostname(), [*self._names, address]
+        else:
+            # Some verifiers apply name constraints to the common name, too.
+            name, hosts = SERVER_NAME, browser_hosts(ca, self._names, address)
+        certificate, key = issue_certificate(ca, name, expires, for_server=True, hosts=hosts)
         context = SSL.Context(SSL.TLS_SERVER_METHOD)
         context.set_min_proto_version(SSL.TLS1_3_VERSION)
         context.use_certificate(crypto.load_certificate(crypto.FILETYPE_PEM, certificate.encode()))
@@ -106,67 +157,75 @@ class TlsProxy:
         # A resumed session would not present its certificate again.
         context.set_session_cache_mode(SSL.SESS_CACHE_OFF)
         context.set_options(SSL.OP_NO_TICKET)
-        context.set_alpn_select_callback(self._select_protocol)
+        context.set_alpn_select_callback(lambda tls, offered: self._select_protocol(tls, offered, address))
         return context
 
-    def _select_protocol(self, _connection: SSL.Connection, offered: list[bytes]) -> Any:
-        # Prefer HTTP/1.1: browsers offer both protocols, while gRPC clients offer only h2.
-        supported = (each for each in (b"http/1.1", b"h2") if each in offered and each in self._backends)
-        return next(supported, SSL.NO_OVERLAPPING_PROTOCOLS)
+    def _select_protocol(self, connection: SSL.Connection, offered: list[bytes], address: str) -> Any:
+        """Browsers offer both protocols, and get their own certificate. gRPC clients offer only h2."""
+        if b"http/1.1" not in offered:
+            return b"h2" if b"h2" in offered else SSL.NO_OVERLAPPING_PROTOCOLS
+        # With TLS 1.3, OpenSSL chooses the certificate after this callback.
+        if self._site_certificate is not None:
+            connection.set_context(self._site_certificate.context())
+        elif (ca := self._authenticator.browser_ca()) is not None:
+            connection.set_context(self._context(ca, address))
+        return b"http/1.1"
 
     # -- one connection -------------------------------------------------------------------------------
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        address = str((writer.get_extra_info("peername") or ("?",))[0])
-        if len(self._open) >= CONNECTIONS_MAX:
-            # Leaked connections must not lock others out. An evicted client can reconnect.
-            idlest, _ = self._open.popitem(last=False)
-            idlest.transport.abort()
-        self._open[writer] = None
+        peer = Peer(str((writer.get_extra_info("peername") or ("?",))[0]))
+        self._admission.add(peer)
         try:
-            await self._proxy_connection(reader, writer, address)
+            await until_one_ends(self._proxy_connection(reader, writer, peer), peer.evicted.wait())
         except (OSError, SSL.Error, TimeoutError) as error:
-            log.debug("connection from %s ended: %r", address, error)
+            log.debug("connection from %s ended: %r", peer.address, error)
         finally:
-            self._open.pop(writer, None)
-            writer.close()
-            with suppress(OSError):
-                await writer.wait_closed()
+            self._admission.remove(peer)
+            writer.transport.abort()
+        if peer.evicted.is_set():
+            self._authenticator.refusals.add(
+                f"{peer.address}: disconnected: too many connections, or too much data without credentials"
+            )
 
     async def _proxy_connection(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, address: str
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, peer: Peer
     ) -> None:
-        local_address = writer.get_extra_info("sockname")[0].partition("%")[0]
-        if local_address not in self._contexts:
-            if len(self._contexts) >= CONNECTIONS_MAX:
-                self._contexts.clear()
-            self._contexts[local_address] = self._new_context(local_address)
-        tls = _TlsStream(self._contexts[local_address], reader, writer, lambda: self._mark_active(writer))
+        # This reference keeps the context's callbacks alive if the connection switches to another context.
+        context = self._context(self._ca, writer.get_extra_info("sockname")[0].partition("%")[0])
+        tls = _TlsStream(context, reader, writer)
         async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
             await tls.handshake()
-        backend = self._backends.get(tls.protocol)
-        if backend is None:
-            return
+        peer.serial, peer.verify_error = tls.client_certificate()
+        meter = self._admission.meter_grpc if tls.protocol == b"h2" else self._admission.meter_http
         backend_socket = socket.socket(socket.AF_UNIX)
         backend_socket.setblocking(False)
         # Autobind to a unique abstract name, which the backend sees as the peer address.
         backend_socket.bind("")
         name = backend_socket.getsockname()[1:].decode()
-        self._peers[name] = tls.peer_identity(address)
+        self._authenticator.peers[name] = peer
         try:
-            await asyncio.get_running_loop().sock_connect(backend_socket, backend)
+            await asyncio.get_running_loop().sock_connect(backend_socket, self._backends[tls.protocol])
             inner_reader, inner_writer = await asyncio.open_unix_connection(sock=backend_socket)
             try:
-                await until_one_ends(tls.forward_to(inner_writer), tls.forward_from(inner_reader))
+                await until_one_ends(
+                    _write_all(meter(peer, tls.receive()), inner_writer), tls.forward_from(inner_reader)
+                )
             finally:
-                inner_writer.close()
+                inner_writer.transport.abort()
         finally:
             backend_socket.close()
-            del self._peers[name]
+            del self._authenticator.peers[name]
+        # Deliver the end of the last answer before the connection is closed.
+        writer.transport.set_write_buffer_limits(0)
+        async with asyncio.timeout(_CLOSE_TIMEOUT_S):
+            await writer.drain()
 
-    def _mark_active(self, writer: asyncio.StreamWriter) -> None:
-        if writer in self._open:
-            self._open.move_to_end(writer)
+
+async def _write_all(chunks: AsyncIterator[bytes], writer: asyncio.StreamWriter) -> None:
+    async for chunk in chunks:
+        writer.write(chunk)
+        await writer.drain()
 
 
 def host_names() -> list[str]:
@@ -195,9 +254,7 @@ class _TlsStream:
         context: SSL.Context,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
-        on_data: Callable[[], None],
     ) -> None:
-        self._on_data = on_data
         self._reader = reader
         self._writer = writer
         self._faults: dict[str, str] = {}
@@ -210,12 +267,12 @@ class _TlsStream:
         """The negotiated ALPN protocol. A client without ALPN gets the web UI."""
         return self._tls.get_alpn_proto_negotiated() or b"http/1.1"
 
-    def peer_identity(self, address: str) -> PeerIdentity:
-        """The identity that the client has presented."""
+    def client_certificate(self) -> tuple[str, str]:
+        """The serial number of the client's certificate, and its verification error. Both may be ""."""
         certificate = self._tls.get_peer_certificate()
         if certificate is None:
-            return PeerIdentity(address)
-        return PeerIdentity(address, f"{certificate.get_serial_number():x}", self._faults.get("fault", ""))
+            return "", ""
+        return f"{certificate.get_serial_number():x}", self._faults.get("fault", "")
 
     async def handshake(self) -> None:
         """Perform the handshake. Raises SSL.Error, OSError."""
@@ -229,12 +286,11 @@ class _TlsStream:
                 await self._flush()
                 return
 
-    async def forward_to(self, to: asyncio.StreamWriter) -> None:
-        """Decrypt the client's data and forward it, until EOF."""
+    async def receive(self) -> AsyncIterator[bytes]:
+        """Decrypt the client's data, until EOF."""
         while True:
             try:
-                to.write(self._tls.recv(_CHUNK_BYTES))
-                await to.drain()
+                yield self._tls.recv(_CHUNK_BYTES)
             except SSL.WantReadError:
                 await self._flush()
                 self._feed(await self._reader.read(_CHUNK_BYTES))
@@ -250,7 +306,6 @@ class _TlsStream:
     def _feed(self, data: bytes) -> None:
         if not data:
             raise ConnectionError("the client has gone")
-        self._on_data()
         self._tls.bio_write(data)
 
     async def _flush(self) -> None:

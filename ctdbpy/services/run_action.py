@@ -27,6 +27,7 @@ SUBJECTS: Final = {
     "samba": "ctdbpy.services.smb.setup",
     "script": "ctdbpy.services.runtime.script_setup",
     "shares": "ctdbpy.services.smb.managed_shares",
+    "api": "ctdbpy.services.system.api_database",
     "space": "ctdbpy.services.storage.space",
 }
 

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 import secrets
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime, timedelta
-from ipaddress import ip_address
+from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from typing import Final
 
 from cryptography import x509
@@ -21,22 +22,27 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from ctdbpy.admin.access.replica import Replica, update_replica
 from ctdbpy.admin.commands.definition import Role
+from ctdbpy.admin.commands.targets import require_active
 from ctdbpy.admin.remote.channels import SERVER_NAME
 from ctdbpy.admin.remote.credentials import Credentials
-from ctdbpy.client.databases import attach, open_file, read_all
+from ctdbpy.client.connection import TimeUp
+from ctdbpy.client.databases import attach
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.transactions import Transaction
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, InvalidArgument
+from ctdbpy.services.system.api_database import DATABASE, GRANT_PREFIX
 from ctdbpy.wire.constants import DbFlag
 
-DATABASE: Final = "ctdbpy_api.tdb"
+AUDIT_LOG: Final = "/var/log/ctdb/api-audit.log"
 #: Lifetime of the CA certificate.
 _CA_LIFETIME_DAYS: Final = 3650
 #: Certificates are backdated by this much, to allow for clock skew.
 _BACKDATE: Final = timedelta(hours=1)
 _CA_KEY: Final = b"authority"
-_GRANT_PREFIX: Final = b"grant/"
+_BROWSER_CA_KEY: Final = b"browser-ca"
+_DNS_NAME: Final = re.compile(r"([a-z0-9][a-z0-9-]{0,62}\.){0,20}[a-z][a-z0-9-]{0,62}")
 _CA_KEY_USAGE: Final = x509.KeyUsage(
     digital_signature=False,
     content_commitment=False,
@@ -78,21 +84,25 @@ class CertificateAuthority:
 
 
 def find_grants(cluster: Cluster) -> tuple[Grant, ...]:
-    """List all grants, sorted by name. Raises ClientError."""
-    database = attach(cluster.connection, DATABASE, DbFlag.PERSISTENT)
-    with open_file(cluster.connection, database) as tdb:
-        values = [
-            each.value
-            for each in read_all(database, tdb)
-            if each.key.startswith(_GRANT_PREFIX) and each.value
-        ]
-    return tuple(sorted((Grant(**json.loads(value)) for value in values), key=lambda each: each.name))
+    """List the grants that this node knows, sorted by name. Raises ClientError."""
+    return parse_grants(update_replica(cluster.connection, Replica()).records)
+
+
+def parse_grants(records: Mapping[bytes, bytes]) -> tuple[Grant, ...]:
+    """The grants among the database's records, sorted by name."""
+    found = (Grant(**json.loads(value)) for key, value in records.items() if key.startswith(GRANT_PREFIX))
+    return tuple(sorted(found, key=lambda each: each.name))
+
+
+def parse_ca(records: Mapping[bytes, bytes], *, for_browsers: bool = False) -> CertificateAuthority | None:
+    """The cluster's CA, or the one for browsers, if the database's records have it."""
+    stored = records.get(_BROWSER_CA_KEY if for_browsers else _CA_KEY)
+    return CertificateAuthority(**json.loads(stored)) if stored else None
 
 
 def get_or_create_ca(cluster: Cluster) -> CertificateAuthority:
     """Return the cluster's CA, creating it on first use. Raises ClientError."""
-    database = attach(cluster.connection, DATABASE, DbFlag.PERSISTENT)
-    with Transaction(cluster.connection, database) as transaction:
+    with _transaction(cluster) as transaction:
         stored = transaction.fetch(_CA_KEY)
         if stored:
             return CertificateAuthority(**json.loads(stored))
@@ -128,8 +138,7 @@ def grant(
         now.isoformat(timespec="seconds"),
         expires.isoformat(timespec="seconds"),
     )
-    database = attach(cluster.connection, DATABASE, DbFlag.PERSISTENT)
-    with Transaction(cluster.connection, database) as transaction:
+    with _transaction(cluster) as transaction:
         transaction.store(_record_key(new_grant), json.dumps(asdict(new_grant)).encode())
     return new_grant, credentials
 
@@ -140,30 +149,85 @@ def revoke(cluster: Cluster, name: str) -> int:
     if not revoked:
         known = ", ".join(dict.fromkeys(each.name for each in find_grants(cluster))) or "none"
         raise ClientError(f"cannot revoke '{name}': there is no such grant; there are {known}")
-    database = attach(cluster.connection, DATABASE, DbFlag.PERSISTENT)
-    with Transaction(cluster.connection, database) as transaction:
+    with _transaction(cluster) as transaction:
         for each in revoked:
             transaction.store(_record_key(each), b"")
     return len(revoked)
 
 
+def _transaction(cluster: Cluster) -> Transaction:
+    require_active(cluster.connection, "change grants or CAs")
+    try:
+        return Transaction(cluster.connection, attach(cluster.connection, DATABASE, DbFlag.PERSISTENT))
+    except TimeUp:
+        raise TimeUp(
+            "cannot change grants or CAs: this node does not serve now; see 'ctdbctl status'"
+        ) from None
+
+
 def _record_key(entry: Grant) -> bytes:
-    return _GRANT_PREFIX + f"{entry.name}/{entry.mark}".encode()
+    return GRANT_PREFIX + f"{entry.name}/{entry.mark}".encode()
 
 
 def hash_token(token: str) -> str:
     """The hash of a token. Tokens are long and random, so a fast hash is enough."""
-    return hashlib.sha256(token.encode()).hexdigest()
+    return hashlib.sha256(token.encode(errors="replace")).hexdigest()
 
 
 # -- certificates -------------------------------------------------------------------------------------
 
 
-def _create_ca() -> CertificateAuthority:
+def create_browser_ca(cluster: Cluster, names: Sequence[str]) -> CertificateAuthority:
+    """Replace the CA for browsers. It can sign only for these DNS names, addresses and networks.
+
+    Raises ClientError.
+    """
+    permitted = [_parse_constraint(each) for each in (SERVER_NAME, *names)]
+    # A kind of name that the constraints do not mention would be unrestricted (RFC 5280, 4.2.1.10).
+    has_addresses = any(isinstance(each, x509.IPAddress) for each in permitted)
+    excluded = None if has_addresses else [_parse_constraint(each) for each in ("0.0.0.0/0", "::/0")]
+    ca = _create_ca(x509.NameConstraints(permitted, excluded))
+    with _transaction(cluster) as transaction:
+        transaction.store(_BROWSER_CA_KEY, json.dumps(asdict(ca)).encode())
+    return ca
+
+
+def _parse_constraint(text: str) -> x509.GeneralName:
+    if _DNS_NAME.fullmatch(name := text.lower().strip(".")):
+        return x509.DNSName(name)
+    try:
+        return x509.IPAddress(ip_network(text, strict=False))
+    except ValueError:
+        raise InvalidArgument(f"cannot use {text!r}: it is not a DNS name, an address or a network") from None
+
+
+def permitted_names(ca: CertificateAuthority) -> list[str | IPv4Network | IPv6Network]:
+    """The DNS names and networks that a CA for browsers was created for."""
+    extensions = x509.load_pem_x509_certificate(ca.certificate.encode()).extensions
+    subtrees = extensions.get_extension_for_class(x509.NameConstraints).value.permitted_subtrees or ()
+    return [each.value for each in subtrees if each.value != SERVER_NAME]
+
+
+def browser_hosts(ca: CertificateAuthority, host_names: Sequence[str], address: str) -> list[str]:
+    """The names for a node's certificate. A single one that the CA may not sign would make it invalid."""
+    hosts = []
+    for each in permitted_names(ca):
+        if isinstance(each, str):
+            hosts += [each, *(name for name in host_names if name.lower().endswith(f".{each}"))]
+        elif each.num_addresses == 1:
+            hosts.append(str(each.network_address))
+        elif ip_address(address) in each:
+            hosts.append(address)
+    return hosts
+
+
+def _create_ca(constraints: x509.NameConstraints | None = None) -> CertificateAuthority:
     key = ec.generate_private_key(ec.SECP256R1())
-    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "ctdbpy cluster")])
+    # A browser may hold the CAs of several clusters, and lists them by name.
+    title = f"ctdbpy web UI {secrets.token_hex(4)}" if constraints else "ctdbpy cluster"
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, title)])
     now = datetime.now(UTC)
-    certificate = (
+    builder = (
         x509.CertificateBuilder()
         .subject_name(name)
         .issuer_name(name)
@@ -175,9 +239,12 @@ def _create_ca() -> CertificateAuthority:
         # Strict verifiers, such as Python's since 3.13, insist on these two.
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .add_extension(_CA_KEY_USAGE, critical=True)
-        .sign(key, hashes.SHA256())
     )
-    return CertificateAuthority(_pem(certificate), _pem_key(key))
+    if constraints:
+        builder = builder.add_extension(constraints, critical=True).add_extension(
+            x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False
+        )
+    return CertificateAuthority(_pem(builder.sign(key, hashes.SHA256())), _pem_key(key))
 
 
 def issue_certificate(

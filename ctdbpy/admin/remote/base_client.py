@@ -12,7 +12,7 @@ import uuid
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, ClassVar, cast
+from typing import Any, ClassVar, Final, cast
 
 import grpc
 
@@ -25,6 +25,8 @@ from ctdbpy.admin.remote.credentials import Credentials, credentials_for
 from ctdbpy.admin.remote.services import Services
 from ctdbpy.admin.remote.stubs import C
 from ctdbpy.wire.records import RecordHeader
+
+_NO_ANSWER: Final = (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAVAILABLE)
 
 
 class BaseClient(Services[C], ABC):
@@ -92,21 +94,23 @@ class BaseClient(Services[C], ABC):
             except grpc.RpcError as error:
                 attempts -= 1
                 may_retry = attempts > 0 and error.code() is grpc.StatusCode.UNAVAILABLE
-                if may_retry and is_query:
+                if is_query and attempts > 0 and error.code() in _NO_ANSWER:
                     self._fail_over(index)
                     index = await self._find_host()
                 elif not (may_retry and await self._is_ready(index)):
                     raise channels.to_api_error(error, self._hosts[index]) from None
 
     async def _events(self, after: str | None, only_new: bool) -> AsyncGenerator[Event, None]:
-        position, failures = after or "", 0
+        position = after or ""
         while True:
-            index = self._current
-            if not await self._is_ready(index):
-                failures += 1
-                if failures >= len(self._hosts) and not position:
+            try:
+                index = await self._find_host()
+                if not await self._is_ready(index):
                     raise channels.unreachable_error(self._hosts)
-                self._fail_over(index)
+            except channels.ApiError:
+                # A stream that has begun waits for a host to return.
+                if not position:
+                    raise
                 continue
             arguments = {"after": position, "only_new": only_new and not position}
             try:
@@ -115,7 +119,7 @@ class BaseClient(Services[C], ABC):
                     position = channels.start_position(metadata) or position
                     while (message := await self._read(stream)) is not None:
                         event = messages.decode_answer(Event, message)
-                        position, failures = event.position or "", 0
+                        position = event.position or ""
                         yield event
             except grpc.RpcError as error:
                 if error.code() is not grpc.StatusCode.UNAVAILABLE:
@@ -151,23 +155,42 @@ class BaseClient(Services[C], ABC):
             stream.cancel()
 
     async def _find_host(self) -> int:
-        """Probe for a live host, so that a dead one cannot use up a call's timeout. Raises ApiError."""
+        """Choose the first host that has a quorum, or else the first live one. Raises ApiError.
+
+        The probe keeps a dead host from using up a call's timeout.
+        """
         first, count = self._current, len(self._hosts)
+        live = []
         for step in range(count):
             index = (first + step) % count
-            if count == 1 or await self._is_ready(index):
+            has_quorum = count == 1 or await self._probe(index, channels.QUORUM_SERVICE)
+            if has_quorum:
                 self._current = index
                 return index
-        raise channels.unreachable_error(self._hosts)
+            if has_quorum is not None:
+                live.append(index)
+        if not live:
+            raise channels.unreachable_error(self._hosts)
+        self._current = live[0]
+        return live[0]
 
     async def _is_ready(self, index: int) -> bool:
-        check = self._channel(index).unary_unary("/grpc.health.v1.Health/Check")
+        return await self._probe(index, "") is not None
+
+    async def _probe(self, index: int, service: str) -> bool | None:
+        """Whether a service is healthy. None if the host does not answer."""
+        request = messages.new_message("grpc.health.v1.HealthCheckRequest", service=service)
+        check = self._channel(index).unary_unary(
+            "/grpc.health.v1.Health/Check",
+            type(request).SerializeToString,
+            messages.message_class("grpc.health.v1.HealthCheckResponse").FromString,
+        )
         try:
-            await self._wait(check(b"", timeout=channels.READY_TIMEOUT_S, wait_for_ready=True))
+            reply = await self._wait(check(request, timeout=channels.READY_TIMEOUT_S, wait_for_ready=True))
         except grpc.RpcError as error:
-            # Any other status comes from a live server. The real call then reports what is wrong.
-            return error.code() not in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAVAILABLE)
-        return True
+            # Any other status comes from a live server, such as an older one that lacks this service.
+            return None if error.code() in _NO_ANSWER else True
+        return bool(reply.status == reply.SERVING)
 
     def _fail_over(self, failed: int) -> None:
         """Switch to the next host, unless a concurrent call has already done so."""

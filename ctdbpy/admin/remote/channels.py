@@ -15,6 +15,8 @@ from ctdbpy.errors import ClientError
 PORT: Final = 4380
 #: Certificates of all nodes have this name. So a node may be reached by any address.
 SERVER_NAME: Final = "ctdbpy-api"
+#: For health checks: SERVING unless the node is cut off from the quorum.
+QUORUM_SERVICE: Final = "ctdbpy.quorum"
 PROBLEM_KEY: Final = "ctdbpy-problem-bin"
 
 #: A lost node is detected after the sum of these two times, even on an idle channel.

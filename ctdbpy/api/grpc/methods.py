@@ -11,28 +11,30 @@ from pathlib import Path
 from typing import Any, Final
 
 import grpc
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 
-from ctdbpy.admin.access.grants import DATABASE
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import DEFINITIONS, Command, Role
 from ctdbpy.admin.commands.table import COMMANDS, is_change, method_name
 from ctdbpy.admin.remote import messages
 from ctdbpy.admin.remote.channels import POSITION_KEY
-from ctdbpy.api.authorization import Authenticator, Caller, require_role
+from ctdbpy.api.audit import audit
+from ctdbpy.api.authorization import Authenticator, Caller
 from ctdbpy.api.changes.streams import ChangeStreams
-from ctdbpy.api.command_runner import CommandRunner, cache_key
+from ctdbpy.api.command_runner import CALLER, CommandRunner, cache_key
 from ctdbpy.api.grpc.errors import abort_call
+from ctdbpy.api.grpc.requests import read_request, unpack_request
 from ctdbpy.api.grpc.traverse import traverse
 from ctdbpy.api.idempotency import Deduplicator
 from ctdbpy.errors import ClientError, CtdbpyError
+from ctdbpy.services.system.api_database import DATABASE
 from ctdbpy.wire.records import db_id_of
 
 log = logging.getLogger("ctdbpy.api")
-audit = logging.getLogger("ctdbpy.api.audit")
 
 _LOGGED_ARGUMENTS_MAX: Final = 200
 _REASON_MAX: Final = 500
+_NO_NODE: Final = "the request has no node, which means node 0"
 #: Longer requests are not cached.
 _CACHED_BYTES_MAX: Final = 4096
 
@@ -64,19 +66,23 @@ class Methods:
         self._last_replies: dict[Command, _CachedReply] = {}
 
     def handlers(self) -> list[grpc.GenericRpcHandler]:
-        """The handlers of all services."""
+        """The handlers of all services.
+
+        They are registered as if clients streamed their requests, which looks the same on the wire. So gRPC
+        calls them before it receives the request, and they can refuse a caller without buffering it.
+        """
         services: dict[str, dict[str, grpc.RpcMethodHandler[Any, Any]]] = {
             service: {
-                method_name(command): grpc.unary_unary_rpc_method_handler(
+                method_name(command): grpc.stream_unary_rpc_method_handler(
                     self._make_handler(service, command, role)
                 )
                 for command, role in commands.items()
             }
             for service, commands in COMMANDS.items()
         }
-        services["Events"]["Watch"] = _stream(self._watch, "EventsWatchRequest")
-        services["Databases"]["Traverse"] = _stream(self._traverse, "DatabasesTraverseRequest")
-        services["Changes"] = {"Follow": _stream(self._follow, "ChangesFollowRequest")}
+        services["Events"]["Watch"] = _stream(self._watch)
+        services["Databases"]["Traverse"] = _stream(self._traverse)
+        services["Changes"] = {"Follow": _stream(self._follow)}
         return [
             grpc.method_handlers_generic_handler(f"{messages.PACKAGE}.{service}", methods)
             for service, methods in services.items()
@@ -92,15 +98,18 @@ class Methods:
         rpc_name = f"{service}.{method_name(command)}"
         kind = messages.request_class(command)
 
-        async def answer(packed: bytes, context: Any) -> bytes:
+        async def answer(_requests: object, context: Any) -> bytes:
             try:
                 caller = await self._authorize(context, role, rpc_name)
+                packed = await read_request(context)
                 last = self._last_replies.get(command)
                 if last and last.request == packed and self._runner.is_cached(last.key, last.answer):
                     return last.packed
-                request = _unpack(kind, packed)
+                request = unpack_request(kind, packed)
                 arguments = messages.decode_arguments(command, request)
                 _reject_api_database(arguments)
+                if messages.lacks_node(command, request):
+                    context.set_trailing_metadata((("ctdbpy-warning", _NO_NODE),))
                 if is_change(command):
                     return await self._run_change(caller, rpc_name, command, arguments, request)
                 result = await self._runner.run(command, **arguments)
@@ -116,21 +125,19 @@ class Methods:
         return answer
 
     async def _authorize(self, context: Any, role: Role, rpc_name: str) -> Caller:
-        caller = await self._authenticator.identify(context.peer(), context.invocation_metadata)
-        if caller.role < role:
-            audit.info(
-                "%s (%s) at %s: %s: refused", caller.name, caller.role.name.lower(), caller.address, rpc_name
-            )
-            require_role(caller, role, rpc_name)
-        return caller
+        return await self._authenticator.authorize(
+            context.peer(), context.invocation_metadata, role, rpc_name
+        )
 
     async def _run_change(
         self, caller: Caller, rpc_name: str, command: Command, arguments: Mapping[str, Any], request: Message
     ) -> bytes:
-        who = f"{caller.name} ({caller.role.name.lower()}) at {caller.address}"
-        audit_prefix = f"{who}: {rpc_name} {_format_arguments(command, arguments)}"
+        audit_prefix = f"{caller}: {rpc_name} {_format_arguments(command, arguments)}"
+        if messages.lacks_node(command, request):
+            audit_prefix += f" ({_NO_NODE})"
 
         async def act() -> bytes:
+            CALLER.set(caller)
             audit.info("%s: begins", audit_prefix)
             try:
                 done = await self._runner.run(command, **arguments)
@@ -154,9 +161,10 @@ class Methods:
 
     # -- streams --------------------------------------------------------------------------------------
 
-    async def _watch(self, request: Any, context: Any) -> AsyncIterator[bytes]:
+    async def _watch(self, _requests: object, context: Any) -> AsyncIterator[bytes]:
         try:
             await self._authorize(context, Role.VIEW, "Events.Watch")
+            request = await _receive(context, "EventsWatchRequest")
             history = self._runner.history
             begin = await history.start_position(request.after, only_new=request.only_new)
             # This lets the client resume on another node even before its first event.
@@ -165,12 +173,13 @@ class Methods:
                 # A caller whose grant has expired or was revoked gets no further event.
                 await self._authorize(context, Role.VIEW, "Events.Watch")
                 yield messages.encode_answer(event).SerializeToString()
-        except CtdbpyError as error:
+        except (CtdbpyError, ValueError) as error:
             await abort_call(context, error)
 
-    async def _follow(self, request: Any, context: Any) -> None:
+    async def _follow(self, _requests: object, context: Any) -> None:
         try:
             await self._authorize(context, Role.VIEW, "Changes.Follow")
+            request = await _receive(context, "ChangesFollowRequest")
             async with aclosing(self._changes.follow(request.path)) as notices:
                 async for notice in notices:
                     await context.write(notice)
@@ -178,9 +187,10 @@ class Methods:
         except (CtdbpyError, ValueError) as error:
             await abort_call(context, error)
 
-    async def _traverse(self, request: Any, context: Any) -> None:
+    async def _traverse(self, _requests: object, context: Any) -> None:
         try:
             caller = await self._authorize(context, Role.ADMINISTER, "Databases.Traverse")
+            request = await _receive(context, "DatabasesTraverseRequest")
             _reject_api_database({"database": request.database})
             audit.info("%s at %s: Databases.Traverse %.200r", caller.name, caller.address, request.database)
             walk = traverse(self._socket, request.database, with_headers=request.with_headers)
@@ -188,21 +198,16 @@ class Methods:
                 async for part in parts:
                     await context.write(part)
                     await self._authorize(context, Role.ADMINISTER, "Databases.Traverse")
-        except CtdbpyError as error:
+        except (CtdbpyError, ValueError) as error:
             await abort_call(context, error)
 
 
-def _stream(method: Any, request: str) -> grpc.RpcMethodHandler[Any, Any]:
-    return grpc.unary_stream_rpc_method_handler(
-        method, request_deserializer=messages.message_class(request).FromString
-    )
+def _stream(method: Any) -> grpc.RpcMethodHandler[Any, Any]:
+    return grpc.stream_stream_rpc_method_handler(method)
 
 
-def _unpack(kind: type[Message], packed: bytes) -> Message:
-    try:
-        return kind.FromString(packed)
-    except DecodeError:
-        raise ValueError(f"cannot read the request: it is no {kind.DESCRIPTOR.name}") from None
+async def _receive(context: Any, message: str) -> Any:
+    return unpack_request(messages.message_class(message), await read_request(context))
 
 
 def _reject_api_database(arguments: Mapping[str, Any]) -> None:

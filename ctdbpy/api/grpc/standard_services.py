@@ -11,14 +11,21 @@ import grpc
 from google.protobuf.message import Message
 
 from ctdbpy.admin.commands.table import COMMANDS
+from ctdbpy.admin.remote.channels import QUORUM_SERVICE
 from ctdbpy.admin.remote.messages import PACKAGE, POOL, message_class, new_message
+from ctdbpy.api.grpc.requests import unpack_request
 
 _SERVING: Final = 1
 _NOT_SERVING: Final = 2
 _SERVICE_UNKNOWN: Final = 3
 _NOT_FOUND: Final = 5
 _POLL_S: Final = 1.0
+#: These services need no credentials, and their requests hold only a name.
+_REQUEST_BYTES_MAX: Final = 4096
+_HEALTH_REQUEST: Final = "grpc.health.v1.HealthCheckRequest"
 _REFLECTIONS: Final = ("grpc.reflection.v1", "grpc.reflection.v1alpha")
+
+Probe = Callable[[], Awaitable[bool]]
 
 
 def service_names() -> list[str]:
@@ -33,16 +40,19 @@ def service_names() -> list[str]:
 class _Health:
     """The server itself (service "") is always SERVING. Ours are SERVING while the daemon responds."""
 
-    def __init__(self, has_daemon: Callable[[], Awaitable[bool]]) -> None:
+    def __init__(self, has_daemon: Probe, has_quorum: Probe) -> None:
         self._has_daemon = has_daemon
+        self._has_quorum = has_quorum
 
-    async def check(self, request: Any, context: Any) -> Any:
+    async def check(self, packed: bytes, context: Any) -> Any:
+        request = await _unpack(_HEALTH_REQUEST, packed, context)
         response = await self._status_of(request.service)
         if response.status == _SERVICE_UNKNOWN:
             await context.abort(grpc.StatusCode.NOT_FOUND, f"there is no service '{request.service}'")
         return response
 
-    async def watch(self, request: Any, _context: Any) -> AsyncIterator[Message]:
+    async def watch(self, packed: bytes, context: Any) -> AsyncIterator[Message]:
+        request = await _unpack(_HEALTH_REQUEST, packed, context)
         last_sent = None
         while True:
             if (response := await self._status_of(request.service)) != last_sent:
@@ -52,7 +62,9 @@ class _Health:
 
     async def _status_of(self, service: str) -> Any:
         status = _SERVING
-        if service and service not in service_names():
+        if service == QUORUM_SERVICE:
+            status = _SERVING if await self._has_quorum() else _NOT_SERVING
+        elif service and service not in service_names():
             status = _SERVICE_UNKNOWN
         elif service.startswith(PACKAGE) and not await self._has_daemon():
             status = _NOT_SERVING
@@ -93,15 +105,11 @@ def _file_of(symbol: str) -> Any:
     return POOL.FindFileContainingSymbol(symbol)
 
 
-def standard_handlers(has_daemon: Callable[[], Awaitable[bool]]) -> list[grpc.GenericRpcHandler]:
+def standard_handlers(has_daemon: Probe, has_quorum: Probe) -> list[grpc.GenericRpcHandler]:
     """The handlers of both services."""
-    request = message_class("grpc.health.v1.HealthCheckRequest")
     response = message_class("grpc.health.v1.HealthCheckResponse")
-    codecs: Any = {
-        "request_deserializer": request.FromString,
-        "response_serializer": response.SerializeToString,
-    }
-    health = _Health(has_daemon)
+    codecs: Any = {"response_serializer": response.SerializeToString}
+    health = _Health(has_daemon, has_quorum)
     handlers = [
         grpc.method_handlers_generic_handler(
             "grpc.health.v1.Health",
@@ -115,15 +123,21 @@ def standard_handlers(has_daemon: Callable[[], Awaitable[bool]]) -> list[grpc.Ge
 
 
 def _reflection(package: str) -> grpc.GenericRpcHandler:
-    async def answer(requests: AsyncIterator[Any], _context: Any) -> AsyncIterator[Message]:
-        async for request in requests:
-            yield _reflect(package, request)
+    async def answer(requests: AsyncIterator[Any], context: Any) -> AsyncIterator[Message]:
+        async for packed in requests:
+            yield _reflect(package, await _unpack(f"{package}.ServerReflectionRequest", packed, context))
 
     method = grpc.stream_stream_rpc_method_handler(
         answer,
-        request_deserializer=message_class(f"{package}.ServerReflectionRequest").FromString,
         response_serializer=message_class(f"{package}.ServerReflectionResponse").SerializeToString,
     )
     return grpc.method_handlers_generic_handler(
         f"{package}.ServerReflection", {"ServerReflectionInfo": method}
     )
+
+
+async def _unpack(message: str, packed: bytes, context: Any) -> Any:
+    try:
+        return unpack_request(message_class(message), packed, _REQUEST_BYTES_MAX)
+    except ValueError as error:
+        await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))

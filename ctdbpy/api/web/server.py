@@ -26,11 +26,16 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
+from ctdbpy.admin.access.grants import hash_token
 from ctdbpy.admin.access.login_links import redeem_link
 from ctdbpy.admin.commands.answers import Answer, to_json_data
 from ctdbpy.admin.commands.definition import Role
-from ctdbpy.api.command_runner import CommandRunner, exit_on_failure
+from ctdbpy.api.admission import Peer
+from ctdbpy.api.audit import audit
+from ctdbpy.api.authorization import ROOT, Authenticator, Caller, Unauthenticated
+from ctdbpy.api.command_runner import CALLER, CommandRunner, exit_on_failure
 from ctdbpy.api.web.actions import ActionRunner, InvalidAction, NotAllowed, describe_actions
 from ctdbpy.api.web.details import address_details, node_details
 from ctdbpy.api.web.live import LiveFeed, encode_event
@@ -77,9 +82,20 @@ def link_validator(run_dir: Path) -> TokenValidator:
 
 
 class WebServer:
-    """Serves the web UI on the sockets passed to `listen`, until the end of the `async with` block."""
+    """Serves the web UI on the sockets passed to `listen`, until the end of the `async with` block.
 
-    def __init__(self, commands: CommandRunner, check: TokenValidator, *, name: str | None = None) -> None:
+    With an `authenticator`, the tokens of grants log in, too.
+    """
+
+    def __init__(
+        self,
+        commands: CommandRunner,
+        check: TokenValidator,
+        *,
+        name: str | None = None,
+        authenticator: Authenticator | None = None,
+    ) -> None:
+        self._authenticator = authenticator
         self._commands = commands
         self._validate_token = check
         self._sessions = Sessions()
@@ -91,7 +107,7 @@ class WebServer:
         # need different cookie names.
         self._cookie = f"ctdbpy-{hashlib.sha256((name or socket.gethostname()).encode()).hexdigest()[:8]}"
         self._files = dict(_files())
-        self._runner = web.AppRunner(self._application(), access_log=None)
+        self._runner = web.AppRunner(self._application(), access_log=None, auto_decompress=False)
         self._feed_task: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:
@@ -110,7 +126,7 @@ class WebServer:
         await web.SockSite(self._runner, listener).start()
 
     def _application(self) -> web.Application:
-        application = web.Application(client_max_size=_BODY_MAX)
+        application = web.Application(client_max_size=_BODY_MAX, middlewares=[self._identify])
         application.on_response_prepare.append(_add_headers)
         application.add_routes(
             [
@@ -139,11 +155,14 @@ class WebServer:
 
     async def _log_in(self, request: web.Request) -> web.Response:
         token = (await _json(request)).get("token")
-        found = await self._validate_token(token) if isinstance(token, str) else None
+        try:
+            found = await self._find_user(request, token) if isinstance(token, str) else None
+        except CtdbpyError as error:
+            return _error(409, str(error))
         if found is None:
             return _error(401, "this link or token is not valid, or no longer; 'ctdbctl page' prints another")
         session = self._sessions.create(found[0], time.monotonic(), found[1])
-        log.info("%s has logged in to the web UI, role %s", session.user.name, session.user.role.name.lower())
+        audit.info("%s: logged in to the web UI", self._caller(request, session.user))
         response = web.json_response({"key": session.key})
         response.set_cookie(
             self._cookie,
@@ -154,6 +173,54 @@ class WebServer:
             secure=_is_encrypted(request),
         )
         return response
+
+    async def _find_user(self, request: web.Request, token: str) -> tuple[WebUser, Callable[[], bool]] | None:
+        """Like a `TokenValidator`. Raises ClientError if the grants cannot be read."""
+        found, authenticator = await self._validate_token(token), self._authenticator
+        if found is not None or authenticator is None:
+            return found
+        grant_id = hash_token(token.strip())
+        try:
+            caller = await authenticator.authenticate(
+                grant_id, "token", (self._peer(request) or ROOT).address
+            )
+        except Unauthenticated:
+            return None
+        return WebUser(caller.name, caller.role, has_grant=True), lambda: authenticator.is_valid(grant_id)
+
+    @web.middleware
+    async def _identify(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """For a request with a session: note its caller, and reload the grants before they are checked."""
+        try:
+            user = self._session(request).user
+        except web.HTTPUnauthorized:
+            CALLER.set(None)
+        else:
+            CALLER.set(self._caller(request, user))
+            if peer := self._peer(request):
+                peer.trust()
+            if user.has_grant and self._authenticator is not None:
+                await self._authenticator.refresh()
+        return await handler(request)
+
+    def _require_current_grant(self, user: WebUser) -> None:
+        """Raise HTTPConflict if the user's grant may have been revoked without this node's knowledge."""
+        if user.has_grant and self._authenticator is not None:
+            caller = CALLER.get()
+            assert caller is not None
+            try:
+                self._authenticator.require_current(caller, "this")
+            except CtdbpyError as error:
+                text = json.dumps({"error": str(error)})
+                raise web.HTTPConflict(text=text, content_type="application/json") from None
+
+    def _peer(self, request: web.Request) -> Peer | None:
+        """The TLS client behind a request, or None if it came through the Unix socket."""
+        name = request.transport.get_extra_info("peername") if request.transport else None
+        return self._authenticator.peers.get(name[1:].decode()) if name and self._authenticator else None
+
+    def _caller(self, request: web.Request, user: WebUser) -> Caller:
+        return Caller(user.name, user.role, (self._peer(request) or ROOT).address)
 
     async def _log_out(self, request: web.Request) -> web.Response:
         self._sessions.end(self._session(request))
@@ -224,8 +291,10 @@ class WebServer:
 
     async def _act(self, request: web.Request) -> web.Response:
         user = self._session(request).user
+        self._require_current_grant(user)
+        by = f"{user.name} at {peer.address}" if (peer := self._peer(request)) else user.name
         try:
-            task = self._actions.start(await _json(request), user.role, user.name)
+            task = self._actions.start(await _json(request), user.role, by)
         except NotAllowed as error:
             return _error(403, str(error))
         except InvalidAction as error:
@@ -258,7 +327,7 @@ async def _json(request: web.Request) -> Mapping[str, Any]:
     """The body. Raises HTTPBadRequest if it is not a JSON object, or comes from a form."""
     try:
         body = await request.json() if request.content_type == "application/json" else None
-    except ValueError:
+    except (ValueError, LookupError, RecursionError):  # LookupError: an unknown charset
         body = None
     if not isinstance(body, dict):
         text = json.dumps({"error": "the body has to be a JSON object, with the type application/json"})

@@ -24,10 +24,11 @@ SESSIONS_MAX: Final = 200
 
 @dataclass(frozen=True, slots=True)
 class WebUser:
-    """The name and role of a logged-in user."""
+    """The name and role of a logged-in user. has_grant: false after a login with one of root's links."""
 
     name: str
     role: Role
+    has_grant: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +62,7 @@ class Sessions:
     def find(self, cookie: str, key: str, now_s: float) -> WebSession | None:
         """The session with both secrets, if it has not ended."""
         session = self._sessions.get(cookie)
-        if session is None or not hmac.compare_digest(session.key.encode(), key.encode()):
+        if session is None or not hmac.compare_digest(session.key.encode(), key.encode(errors="replace")):
             return None
         if now_s >= session.expires_s or not session.is_valid():
             del self._sessions[cookie]

@@ -3,17 +3,25 @@
 
 from __future__ import annotations
 
+import getpass
 import os
 import sys
+from contextlib import suppress
+from datetime import datetime
 from pathlib import Path
 
 import click
 
 from ctdbpy.admin.access import grants
+from ctdbpy.admin.access.replica import Replica, update_replica
 from ctdbpy.admin.commands.definition import Role
+from ctdbpy.admin.remote.credentials import Credentials
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, prints_result, yes_option
-from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
+from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
+from ctdbpy.services.system.api_database import read_local_copy
+from ctdbpy.wire.text import printable
 
 api = group("Who may use the cluster's API over the network.")
 
@@ -34,6 +42,7 @@ api = group("Who may use the cluster's API over the network.")
 @click.option(
     "-o", "--output", type=click.Path(path_type=Path), help="Write to this file. Default: NAME.pem."
 )
+@yes_option
 @click.pass_obj
 def grant(session: Session, name: str, role: str, days: int, token: bool, output: Path | None) -> None:
     """Grant a role to NAME, and write the credentials for it into a file.
@@ -41,10 +50,13 @@ def grant(session: Session, name: str, role: str, days: int, token: bool, output
     Copy the file to the program or laptop that will use the API. To renew credentials before they expire,
     grant the role again, and replace the file.
     """
+    file = output or Path(f"{name}.pem")
+    if output is None and _is_unrelated_file(file):
+        session.confirm(f"'{file}' will be overwritten, and it holds no credentials for the API")
     with session.cluster() as cluster:
         new_grant, credentials = grants.grant(cluster, name, Role[role.upper()], days, with_token=token)
+    _audit(f"granted role {role} to '{name}' until {new_grant.ends_at}")
     comment = f"API of a ctdbpy cluster: {name}, role {role}, until {new_grant.ends_at}"
-    file = output or Path(f"{name}.pem")
     try:
         # Create the file with mode 0600, so that other users can never read it.
         with open(
@@ -66,7 +78,9 @@ def grant(session: Session, name: str, role: str, days: int, token: bool, output
 def list_(session: Session) -> Answer:
     """Show all grants, and when they expire."""
     with session.cluster() as cluster:
-        found = grants.find_grants(cluster)
+        replica = update_replica(cluster.connection, Replica())
+    if not replica.is_current:
+        print_note("note: this node has no quorum, so the list may be out of date")
     rows = [
         {
             "grant": each.name,
@@ -74,8 +88,9 @@ def list_(session: Session) -> Answer:
             "kind": each.kind,
             "made_at": each.made_at,
             "ends_at": each.ends_at,
+            "expired": each.is_over,
         }
-        for each in found
+        for each in grants.parse_grants(replica.records)
     ]
     if not rows and not session.as_json and sys.stdout.isatty():
         click.echo("nobody may use the API over the network", err=True)
@@ -87,8 +102,53 @@ def list_(session: Session) -> Answer:
 @yes_option
 @click.pass_obj
 def revoke(session: Session, name: str) -> None:
-    """Revoke all grants of NAME. This takes effect on all nodes within two seconds."""
+    """Revoke all grants of NAME. This takes effect within two seconds on all nodes that have a quorum."""
     session.confirm(f"{name} can no longer use the API")
     with session.cluster() as cluster:
         count = grants.revoke(cluster, name)
+    _audit(f"revoked the grants of '{name}'")
     session.done(f"{name} can no longer use the API ({count} grant{'s' if count > 1 else ''} ended)")
+
+
+@api.command("browser-ca")
+@click.argument("names", nargs=-1)
+@yes_option
+@click.pass_obj
+def browser_ca(session: Session, names: tuple[str, ...]) -> None:
+    """Print the CA certificate that browsers import for the web UI. With NAMES, create it first.
+
+    NAMES are the DNS names, addresses or networks at which browsers open the web UI. The CA can sign only for
+    these, and for names below them.
+    """
+    with session.cluster() as cluster:
+        ca = grants.parse_ca(read_local_copy(cluster.connection), for_browsers=True)
+        if names:
+            if ca is not None:
+                session.confirm("the CA for browsers will be replaced, and they have to import the new one")
+            ca = grants.create_browser_ca(cluster, names)
+            _audit(f"created a CA for browsers, for {', '.join(names)}")
+    if ca is None:
+        raise ClientError("there is no CA for browsers yet; give the names or addresses of the web UI")
+    answer = {"valid_for": [str(each) for each in grants.permitted_names(ca)], "certificate": ca.certificate}
+    session.show(answer, lambda _answer: ca.certificate, verbatim=True)
+
+
+def _is_unrelated_file(file: Path) -> bool:
+    """True if the file exists, and is not an earlier credentials file that a renewal replaces."""
+    with suppress(ClientError):
+        Credentials.read(file)
+        return False
+    return os.path.isfile(file)
+
+
+def _audit(text: str) -> None:
+    """Append a line to this node's audit log, whether or not ctdbpy-api runs."""
+    paths = Paths.from_environment(os.environ)
+    path = paths.var / "api-audit.log" if paths.test_mode else grants.AUDIT_LOG
+    now = datetime.now().astimezone().strftime("%Y-%m-%d %H:%M:%S,%f")[:-3]
+    line = printable(f"{now} {os.environ.get('SUDO_USER') or getpass.getuser()} with ctdbctl: {text}")
+    try:
+        with open(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600), "wb") as log:
+            log.write(f"{line}\n".encode())
+    except OSError as error:
+        print_note(f"warning: cannot write '{path}': {error.strerror}")

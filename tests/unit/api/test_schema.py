@@ -155,3 +155,10 @@ def test_the_protos_generate_for_go(tmp_path):
     subprocess.run(["protoc", f"--go_out={tmp_path}", *protos], cwd=tree.ROOT, check=True)
     for path in protos:
         assert "package ctdbpyv1" in (tmp_path / path.with_suffix(".pb.go")).read_text()
+
+
+def test_no_request_looks_like_compressed_data():
+    """A number in field 15 begins with the same byte as deflate."""
+    for _service, command, _role in ALL:
+        field = request_class(command).DESCRIPTOR.fields_by_number.get(15)
+        assert field is None or field.type in (field.TYPE_STRING, field.TYPE_BYTES, field.TYPE_MESSAGE)

@@ -13,6 +13,7 @@ import ssl
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -72,7 +73,12 @@ class Api:
 
 @pytest.fixture(scope="module")
 def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
-    folder = tmp_path_factory.mktemp("api")
+    with running_api(tmp_path_factory.mktemp("api")) as running:
+        yield running
+
+
+@contextmanager
+def running_api(folder: Path, *options: str) -> Iterator[Api]:
     net, port = own_network()
     daemon = Daemon(folder / "n0", [f"{net}.1"], 0, port).start()
     with socket.socket() as probe:
@@ -82,7 +88,7 @@ def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
         server = subprocess.Popen(
             [
                 *(sys.executable, "-P", "-m", "ctdbpy.api.server", "--audit-log", folder / "audit"),
-                *("--listen", f"127.0.0.1:{port}"),
+                *("--listen", f"127.0.0.1:{port}", *options),
             ],
             env={**os.environ, "CTDB_TEST_MODE": "1", "CTDB_BASE": str(daemon.base)},
             stderr=errors,

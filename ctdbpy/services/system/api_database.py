@@ -1,0 +1,65 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Reads this node's copy of the API's database, also while it is frozen or the node is inactive."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import time
+from typing import Final
+
+from ctdbpy.client.connection import Connection
+from ctdbpy.config.paths import Paths
+from ctdbpy.errors import ClientError, StoreError
+from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.store.tdb import Tdb
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import SEQNUM_KEY, RecordHeader, db_id_of
+
+DATABASE: Final = "ctdbpy_api.tdb"
+GRANT_PREFIX: Final = b"grant/"
+_LOCK_TIMEOUT_S: Final = 2.0
+_LOCK_POLL_S: Final = 0.01
+
+
+def read_local_copy(connection: Connection) -> dict[bytes, bytes]:
+    """All values by key; none if this node lacks the database. Raises ClientError."""
+    path = connection.try_ask(Control.GETDBPATH, db_id_of(DATABASE))
+    if path is None:
+        return {}
+    try:
+        with open(os.memfd_create(DATABASE), "wb", buffering=0) as copy:
+            copy.write(_read_between_commits(path))
+            with Tdb.open(f"/proc/self/fd/{copy.fileno()}", open_flags=os.O_RDWR) as tdb:
+                return {key: value for key, data in tdb.traverse() if (value := data[RecordHeader.SIZE :])}
+    except (OSError, StoreError) as error:
+        raise ClientError(f"cannot read '{path}': {error}") from error
+
+
+@action("api.grants", script="00.ctdb", needs_trust=False)
+def export_grants(_event: ScriptEvent) -> dict[str, str]:
+    """The grants and the sequence number, with keys and values in hexadecimal. They contain no secret."""
+    with Connection(Paths.from_environment(os.environ).socket) as connection:
+        return {
+            key.hex(): value.hex()
+            for key, value in read_local_copy(connection).items()
+            if key == SEQNUM_KEY or key.startswith(GRANT_PREFIX)
+        }
+
+
+def _read_between_commits(path: str) -> bytes:
+    """A commit locks the file's first byte while it writes. A freeze does not.
+
+    Source: OPEN_LOCK in Samba's lib/tdb/common/transaction.c.
+    """
+    deadline_s = time.monotonic() + _LOCK_TIMEOUT_S
+    with open(path, "rb") as file:
+        while True:
+            try:
+                fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB, 1)
+                return file.read()
+            except BlockingIOError:
+                if time.monotonic() > deadline_s:
+                    raise
+            time.sleep(_LOCK_POLL_S)
