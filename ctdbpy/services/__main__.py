@@ -22,7 +22,7 @@ from ctdbpy.wire.script_reports import CLIENTS_CANNOT_WORK, TROUBLE_PREFIX
 
 #: The `monitor` of these services is a health check. The others also configure the node there, so any error
 #: fails the event.
-_HEALTH_CHECKED: Final = ("dcerpcd", "multipath", "netbios", "nfs", "samba", "system", "winbind")
+_HEALTH_CHECKED: Final = ("dcerpcd", "keytabs", "multipath", "netbios", "nfs", "samba", "system", "winbind")
 
 
 def main(argv: Sequence[str] | None = None) -> int:

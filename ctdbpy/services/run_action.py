@@ -24,6 +24,7 @@ SUBJECTS: Final = {
     "maintenance": "ctdbpy.services.system.maintenance",
     "clients": "ctdbpy.services.clients.actions",
     "directory": "ctdbpy.services.storage.shared_directory",
+    "domain": "ctdbpy.services.domain.steps",
     "samba": "ctdbpy.services.smb.setup",
     "script": "ctdbpy.services.runtime.script_setup",
     "shares": "ctdbpy.services.smb.managed_shares",

@@ -53,6 +53,8 @@ FIRST = ["Databases.Attach"]
 REFUSED = {
     "Clients.PlanClose": "has it open",
     "Clients.Close": "has it open",
+    "Domain.Join": "the realm",
+    "Domain.Leave": "password",
     "Nodes.ConfirmOff": "it runs",
     "Shares.Add": "a name has",
     "Shares.Set": "no setting",

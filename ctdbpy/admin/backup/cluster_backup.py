@@ -24,7 +24,15 @@ from ctdbpy.errors import ClientError, ConfigError
 
 
 def check_target(target: Path, keep: int | None) -> Path:
-    """Return the directory into which a backup to `target` is written. Raises ClientError."""
+    """Return the directory into which a backup to `target` is written. Raises ClientError.
+
+    With `keep`, a missing directory is created. Its parent is not: the file system may not be mounted.
+    """
+    if keep is not None and not os.path.lexists(target):
+        try:
+            target.mkdir(mode=0o700, exist_ok=True)
+        except OSError as error:
+            raise ClientError(f"cannot create the directory '{target}': {error.strerror}") from error
     is_directory = target.is_dir()
     if keep is not None and not is_directory:
         raise ClientError(f"cannot keep {keep} backups in '{target}': it is not a directory")

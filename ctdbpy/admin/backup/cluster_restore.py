@@ -137,8 +137,8 @@ def remaining_steps(
         yield "Samba's local users need their Unix accounts on every node (useradd, or a directory service)"
     elif not names & SAMBA_SECRET_DATABASES:
         yield (
-            "Samba's secrets are not restored: join the domain again (net ads join), or create local "
-            "users again (smbpasswd -a)"
+            "Samba's secrets are not restored: join the domain again (ctdbctl domain join, or net ads join), "
+            "or create local users again (smbpasswd -a)"
             + ("; --secrets restores them" if unpacked.manifest.sealed is not None else "")
         )
     if not has_key:
@@ -150,6 +150,11 @@ def remaining_steps(
     if replicated:
         yield f"when the cluster runs: ctdbctl backup restore-db FILE {' '.join(replicated)}"
     yield "start it: systemctl enable --now ctdbpyd ctdbpy-exporter, on every node; then ctdbctl status"
+    if "secrets.tdb" in names:
+        yield (
+            "in a domain, run ctdbctl domain status: if the machine password has changed since the backup, "
+            "the trust is broken until you join again"
+        )
 
 
 def restore_database(cluster: Cluster, entry: DatabaseEntry, path: Path) -> None:

@@ -35,6 +35,7 @@ _KEYTAB: Final = "/etc/krb5.keytab"
 _GANESHA: Final = "/etc/ganesha/ganesha.conf"
 _ISCSI: Final = "iscsi.yaml"
 _NFS: Final = ("/etc/exports", "/etc/exports.d/*.exports", "/etc/nfs.conf", "/etc/nfs.conf.d/*.conf")
+_DOMAIN: Final = ("/etc/krb5.conf", "/etc/krb5.conf.d/*", "/etc/nsswitch.conf")
 
 #: Options of smb.conf that name a file with more configuration.
 _SAMBA_FILES: Final = frozenset({"include", "config file", "username map"})
@@ -93,7 +94,7 @@ def collect_files(
     collector.add_samba()
     for tree in dict.fromkeys((str(paths.etc), str(paths.cluster.parent))):
         collector.add_tree(tree)
-    for pattern in _NFS:
+    for pattern in (*_NFS, *_DOMAIN):
         collector.add_glob(pattern)
     collector.add_with_includes(options.get("CTDB_GANESHA_CONF") or _GANESHA, _GANESHA_INCLUDE.findall)
     for name, value in settings:

@@ -13,6 +13,7 @@ from ctdbpy.admin.commands import confirmation as _confirmation
 from ctdbpy.admin.commands import counters as _counters
 from ctdbpy.admin.commands import daemons as _daemons
 from ctdbpy.admin.commands import databases as _databases
+from ctdbpy.admin.commands import domain as _domain
 from ctdbpy.admin.commands import fences as _fences
 from ctdbpy.admin.commands import nodes as _nodes
 from ctdbpy.admin.commands import reasons as _reasons
@@ -129,6 +130,14 @@ class DatabasesService(Service[C]):
     thaw = Method(_databases.thaw)
 
 
+class DomainService(Service[C]):
+    """The cluster's membership in an Active Directory domain."""
+
+    join = Method(_domain.join)
+    status = Method(_domain.status)
+    leave = Method(_domain.leave)
+
+
 class FencesService(Service[C]):
     """Fence devices: whether they work, and which nodes were fenced."""
 
@@ -165,6 +174,7 @@ class Services(Generic[C]):
         self.configuration: ConfigurationService[C] = ConfigurationService(client)
         self.nodes: NodesService[C] = NodesService(client)
         self.databases: DatabasesService[C] = DatabasesService(client)
+        self.domain: DomainService[C] = DomainService(client)
         self.fences: FencesService[C] = FencesService(client)
         self.scripts: ScriptsService[C] = ScriptsService(client)
         self.shares: SharesService[C] = SharesService(client)

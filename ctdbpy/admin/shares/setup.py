@@ -83,10 +83,12 @@ def configure_samba(
     *,
     registry_globals: bool = False,
     states: Mapping[int, SambaState] | None = None,
+    allow_absent: bool = False,
 ) -> bool:
     """Make smb.conf clustered, with the registry. Returns False if it is so on all nodes.
 
     An smbd that was not clustered is stopped, or restarted if its event script is enabled.
+    allow_absent: nodes that are out of service catch up by other means.
     """
     connection, states = cluster.connection, states or inspect_samba(cluster)
     pending = [
@@ -97,7 +99,8 @@ def configure_samba(
     ]
     if not pending:
         return False
-    all_nodes(cluster)
+    if not allow_absent:
+        all_nodes(cluster)
     name = max(states.values(), key=lambda each: each["is_clustered"])["netbios_name"]
     # These restarts have to follow the rollback of the files.
     restarts = undo.enter_context(ExitStack())
@@ -114,10 +117,11 @@ def configure_samba(
     return True
 
 
-def enable_script(cluster: Cluster, script: str, undo: ExitStack) -> None:
+def enable_script(cluster: Cluster, script: str, undo: ExitStack, *, allow_absent: bool = False) -> None:
     """Enable an event script on all nodes, and start its service."""
     cluster.progress(f"{script} has started")
-    outcome = run_on_nodes(cluster.connection, all_nodes(cluster), script_setup.enable, script=script)
+    nodes = active_nodes(cluster) if allow_absent else all_nodes(cluster)
+    outcome = run_on_nodes(cluster.connection, nodes, script_setup.enable, script=script)
     changed = [pnn for pnn, is_changed in outcome[0].items() if is_changed]
     undo.callback(run_on_nodes, cluster.connection, changed, script_setup.disable, script=script)
     require_all(outcome)

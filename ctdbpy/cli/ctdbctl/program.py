@@ -39,6 +39,7 @@ _COMMANDS: Final = {
     "ip": ("ip.group", "Public addresses, their interfaces and connections."),
     "share": ("share", "SMB shares."),
     "db": ("db.group", "Databases, their records, backups and modes."),
+    "domain": ("domain", "Join or leave an Active Directory domain."),
     "script": ("script", "Event scripts: show their results, run and enable them."),
     "tunable": ("tunable", "Settings that can be changed while the daemon runs."),
     "cluster": ("cluster.group", "Create and upgrade a cluster; its key, lock and sites."),

@@ -1,12 +1,15 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Samba's winbindd: start, stop, and a health check with `wbinfo --ping`."""
+"""Samba's winbindd: start, stop, a health check with `wbinfo --ping`, and reports on the domain."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.errors import ServiceError
+from ctdbpy.services.domain import ads, health
 from ctdbpy.services.runtime import checks, commands, service_control, supervisor
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
@@ -23,17 +26,41 @@ def run(event: ScriptEvent) -> None:
     winbindd = replace(_WINBINDD, units=(name,)) if name else _WINBINDD
     match event.name:
         case "startup":
-            service_control.restart(event, winbindd)
+            _restart(event, winbindd)
         case "shutdown":
             service_control.stop(event, winbindd)
         case "reload":
             service_control.reload(event, winbindd)
         case "monitor":
             supervisor.monitor(event, _supervised(event, winbindd), lambda: _check(event, winbindd))
+            health.monitor(event)
+        case health.CHECK_EVENT:
+            health.check(event)
         case supervisor.EXIT_EVENT:
             supervisor.handle_exit(event, _supervised(event, winbindd))
         case _:
             pass  # other events are ignored
+
+
+def _restart(event: ScriptEvent, winbindd: Daemon) -> None:
+    try:
+        service_control.restart(event, winbindd)
+    except ServiceError:
+        if realm := _unjoined_realm():
+            raise ServiceError(
+                f"cannot start winbindd: the cluster has not joined {realm}; run 'ctdbctl domain join', "
+                "or 'net ads join' on one node if you have written Samba's settings yourself"
+            ) from None
+        raise
+
+
+def _unjoined_realm() -> str:
+    """The realm of smb.conf if Samba has never joined it, else ""."""
+    with suppress(ServiceError):
+        realm = ads.configured_realm(ads.global_parameters())
+        if realm and commands.run(["net", "getdomainsid"], timeout_s=ads.TIMEOUT_S, check=False).status:
+            return realm
+    return ""
 
 
 def _supervised(event: ScriptEvent, winbindd: Daemon) -> SupervisedService:

@@ -29,13 +29,8 @@ def enable(event: ScriptEvent, *, script: str) -> bool:
     if event.is_enabled(script):
         return False
     with ExitStack() as undo:
-        units = _UNITS[script] if service_control.is_systemd(event) else ()
-        if enabled := [unit for unit in units if _systemctl("is-enabled", unit, check=False) == "enabled"]:
-            state.write(units_file, enabled)
-            undo.callback(_enable_units, units_file)
-            _systemctl("disable", "--no-reload", *enabled)
-        if "nmbd" in enabled and not event.is_enabled("48.netbios"):
-            _systemctl("stop", "nmbd")  # Each node would claim the cluster's name for its own address.
+        undo.callback(_enable_units, units_file)
+        disable_units(event, script)
         event_scripts.enable(lambda: Connection(configured.paths(event).socket), script)
         undo.pop_all()
     return True
@@ -50,6 +45,16 @@ def disable(event: ScriptEvent, *, script: str) -> None:
         event_scripts.disable(script)
         commands.run(["sh", str(path), "shutdown"], timeout_s=_TIMEOUT_S)
     _enable_units(units_file)
+
+
+def disable_units(event: ScriptEvent, script: str) -> None:
+    """Keep systemd from starting a script's service at boot. Raises ServiceError."""
+    units = _UNITS[script] if service_control.is_systemd(event) else ()
+    if enabled := [unit for unit in units if _systemctl("is-enabled", unit, check=False) == "enabled"]:
+        state.write(_units_file(event, script), enabled)
+        _systemctl("disable", "--no-reload", *enabled)
+    if "nmbd" in enabled and not event.is_enabled("48.netbios"):
+        _systemctl("stop", "nmbd")  # Each node would claim the cluster's name for its own address.
 
 
 def _units_file(event: ScriptEvent, script: str) -> Path:

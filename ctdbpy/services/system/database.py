@@ -33,6 +33,8 @@ def run(event: ScriptEvent) -> None:
     if event.name == "init":
         clear_state(event)
         check_files(event)
+        # Lets shell scripts see whether a database exists, without starting a program.
+        (event.state / "persistent-databases").symlink_to(configured.paths(event).persistent)
 
 
 def clear_state(event: ScriptEvent) -> None:

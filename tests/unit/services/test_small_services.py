@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.services.runtime import checks
 from tests.unit.services.stand import Ended, Stand
 
 
@@ -88,13 +89,20 @@ def test_an_invalid_check_is_reported(stand: Stand, check: str) -> None:
 # -- keytabs -------------------------------------------------------------------------------------------
 
 
-def test_keytabs_are_updated_after_a_recovery_without_delaying_it(stand: Stand) -> None:
+def test_keytabs_are_updated_without_delaying_the_event_and_a_failure_is_reported(stand: Stand) -> None:
     os.mkfifo(stand.directory / "go")
-    stand.program("net", f'read _ <"{stand.directory}/go"; echo done >"{stand.directory}/go"')
-    assert stand.run("46.update-keytabs", "recovered", CTDB_LOGGING=f"file:{os.devnull}") == Ended(0, "")
+    stand.program(
+        "testparm", "echo security = ADS; echo realm = LAB.TEST; echo sync machine password script = x"
+    )
+    stand.program("net", f'read _ <"{stand.directory}/go"; echo disk full; exit 1')
+    assert stand.run("46.update-keytabs", "monitor") == Ended(0, "")
     (stand.directory / "go").write_text("\n")
-    assert (stand.directory / "go").read_text() == "done\n"
-    assert stand.calls() == ["net ads keytab create --option=sync machine password script="]
+    with checks.locked(stand.state / "keytabs" / "lock"):
+        warning = "TROUBLE: cannot update the keytabs: 'net ads keytab' failed: disk full\n"
+        assert stand.run("46.update-keytabs", "monitor") == Ended(0, warning)
+    assert stand.calls("net") == [
+        "net ads keytab create --machine-pass --option=sync machine password script="
+    ]
 
 
 # -- clamd -----------------------------------------------------------------------------------------------

@@ -167,3 +167,8 @@ def test_pipes_and_large_files_do_not_delay_a_backup(tmp_path: Path) -> None:
     files, missing = collect_files(PATHS, secrets=False, root=tmp_path)
     assert [each.path for each in files] == ["/etc/ctdb/nodes"]
     assert missing == ("'/etc/ctdb/image': it is larger than 64 MiB",)
+
+
+def test_the_files_of_a_domain_member_are_included(tmp_path: Path) -> None:
+    files = dict.fromkeys(["/etc/krb5.conf", "/etc/krb5.conf.d/site", "/etc/nsswitch.conf"], "")
+    assert found(host(tmp_path, files)).keys() == files.keys()

@@ -53,9 +53,10 @@ def test_scripts_start_without_state_except_lasting_state(stand: Stand) -> None:
     (stand.state / "lasting" / "natgw.json").write_text("[]")
     done = stand.run("00.ctdb", "init")
     assert (done.status, done.said) == (0, "")
-    assert [str(path.relative_to(stand.state)) for path in stand.state.rglob("*")] == [
+    assert sorted(str(path.relative_to(stand.state)) for path in stand.state.rglob("*")) == [
         "lasting",
         "lasting/natgw.json",
+        "persistent-databases",
     ]
     assert stand.base.exists()
 

@@ -1,0 +1,111 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Samba's `net ads`, the tool that talks to domain controllers. All functions raise ServiceError."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, TypedDict
+
+from ctdbpy.errors import ServiceError
+from ctdbpy.services.runtime import commands
+from ctdbpy.services.smb.smb_conf import SambaConfiguration
+
+TIMEOUT_S: Final = 12.0
+#: Kerberos refuses clocks that differ by more.
+_CLOCK_SKEW_MAX_S: Final = 300
+#: How `net` reports a wrong password, or an account that is unknown, disabled or locked.
+_REFUSALS: Final = re.compile(
+    r"invalid.credentials|logon.failure|logon is invalid|preauthentication failed|client.*not found"
+    r"|client.*unknown|revoked|account.*(disabled|locked)|machine credentials|access.denied|trust.*account",
+    re.IGNORECASE,
+)
+
+
+class Refused(ServiceError):
+    """The domain does not accept the account or its password."""
+
+
+class Login(TypedDict):
+    """An account that may add computers to the domain."""
+
+    user: str
+    password: str
+
+
+@dataclass(frozen=True, slots=True)
+class Controller:
+    """A domain controller that answers. `clock_error` says if this node's clock is too far from its own."""
+
+    name: str
+    address: str
+    clock_error: str
+
+
+def global_parameters() -> Mapping[str, str]:
+    """The [global] section that Samba uses on this node, with defaults."""
+    output = commands.run(["testparm", "-v", "-s"], timeout_s=TIMEOUT_S).output
+    return SambaConfiguration.parse(output).sections["global"]
+
+
+def configured_realm(parameters: Mapping[str, str]) -> str:
+    """The realm if these parameters make Samba a member of an Active Directory domain, else ""."""
+    security, role = parameters.get("security", "").lower(), parameters.get("server role", "")
+    is_member = security == "ads" or (security == "auto" and role.startswith("member"))
+    return parameters.get("realm", "").upper() if is_member else ""
+
+
+def validate_login(login: Login) -> None:
+    """Refuse what `net` would misread."""
+    # The error does not quote the user: the text after a '%' would be a password.
+    if not login["user"] or "%" in login["user"] or not login["user"].isprintable():
+        raise ServiceError("cannot use this user: give only the account's name, without '%' and a password")
+    if not login["password"] or "\0" in login["password"]:
+        raise ServiceError("cannot use this password: it is empty, or has a NUL character")
+
+
+def run(
+    *arguments: str,
+    login: Login | None = None,
+    overrides: Mapping[str, str] | None = None,
+    timeout_s: float = TIMEOUT_S,
+) -> str:
+    """Run `net ads`, and return its output. `overrides` take the place of parameters in smb.conf."""
+    argv = [
+        "net",
+        "ads",
+        *arguments,
+        *(f"--option={key}={value}" for key, value in (overrides or {}).items()),
+    ]
+    # With a cache in memory, no ticket is left behind, and root's own tickets are not used.
+    environ = {"LC_ALL": "C.UTF-8", "KRB5CCNAME": "MEMORY:ctdbpy"}
+    if login:
+        validate_login(login)
+        argv.append(f"--user={login['user']}")
+        environ["PASSWD"] = login["password"]
+    title = f"net ads {arguments[0]}"
+    result = commands.run(argv, timeout_s=timeout_s, check=False, environ=environ, title=title)
+    if result.status:
+        summary = re.search(r"^Failed to (?:join|leave) domain: (.*)", result.output, re.MULTILINE)
+        reason = summary[1] if summary else result.last_line or f"exit status {result.status}"
+        kind = Refused if _REFUSALS.search(result.stderr + result.output) else ServiceError
+        raise kind(f"'{title}' failed: {reason}")
+    return result.output
+
+
+def find_controller(overrides: Mapping[str, str] | None = None) -> Controller:
+    """Locate a domain controller, without logging in."""
+    fields = dict(line.partition(": ")[::2] for line in run("info", overrides=overrides).splitlines())
+    is_skewed = abs(int(fields.get("Server time offset", 0))) > _CLOCK_SKEW_MAX_S
+    error = "the clock differs from the domain controller's by more than 5 minutes" if is_skewed else ""
+    return Controller(fields.get("LDAP server name", ""), fields.get("LDAP server", ""), error)
+
+
+def register(name: str, addresses: Sequence[str]) -> None:
+    """Replace the addresses of a name in the domain's DNS."""
+    if addresses:
+        # Without --force, `net` changes nothing if DNS has these addresses among others.
+        run("dns", "register", name, *addresses, "--force", "--machine-pass", timeout_s=2 * TIMEOUT_S)
+    else:
+        run("dns", "unregister", name, "--machine-pass")

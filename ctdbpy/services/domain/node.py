@@ -1,0 +1,127 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Makes this node follow the cluster's membership record.
+
+00.ctdb runs this after the start and after each recovery. So a node that is new, restored, or was away during
+a join or a leave catches up by itself.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import shutil
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.services.domain import health, host_files, membership, settings
+from ctdbpy.services.domain.membership import Membership
+from ctdbpy.services.runtime import checks, commands, event_scripts, script_setup, state
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.smb import setup
+
+WINBIND: Final = "49.winbind"
+SCRIPTS: Final = (WINBIND, setup.SCRIPT)
+#: The scripts whose daemons read the server's role only when they start, with their services.
+_RESTARTED: Final = {
+    "47.samba-dcerpcd": "dcerpcd",
+    "48.netbios": "netbios",
+    WINBIND: "winbind",
+    setup.SCRIPT: "samba",
+}
+_PACKAGES: Final = {"smbd": "samba", "net": "samba-common-bin", "winbindd": "winbind"}
+_TIMEOUT_S: Final = 30.0
+
+
+def run(event: ScriptEvent) -> None:
+    """Handle `startup` or `monitor`. A node that cannot become a member yet is unhealthy."""
+    record = None
+    try:
+        record = membership.read(event)
+        has_new_scripts = follow(event, record)
+    except (CtdbpyError, OSError) as error:
+        reason = f"cannot apply the cluster's domain settings: {error}"
+        if event.name == "monitor" and record and not _is_applied(event, record):
+            raise ServiceError(reason) from None
+        event.status_warnings.append(reason)
+    else:
+        if event.name == "monitor" and has_new_scripts:
+            raise ServiceError("this node has just become a member of the domain, and Samba has yet to start")
+
+
+def follow(event: ScriptEvent, record: Membership | None) -> bool:
+    """Apply or remove the domain's settings. Returns True if scripts were enabled, but not yet started."""
+    # 00.ctdb.script retries for as long as this file is missing.
+    up_to_date = event.state_dir("domain") / "up-to-date"
+    state.delete(up_to_date)
+    if record and not record["is_complete"]:
+        return False
+    new_scripts = []
+    with checks.locked(up_to_date.with_name("follow.lock")):
+        if record is None:
+            _remove(event)
+        elif _is_applied(event, record):
+            host_files.set_dns_servers(record["realm"], record["dns_servers"])
+        else:
+            new_scripts = [script for script in SCRIPTS if not event.is_enabled(script)]
+            apply(event, record, enable=new_scripts)
+    up_to_date.touch()
+    return bool(new_scripts)
+
+
+def require_packages() -> None:
+    """Raise ServiceError if this node lacks a package."""
+    missing = [package for program, package in _PACKAGES.items() if not shutil.which(program)]
+    try:
+        ctypes.CDLL("libnss_winbind.so.2")
+    except OSError:
+        missing.append("libnss-winbind")
+    if missing:
+        raise ServiceError(f"packages are missing: apt-get install {' '.join(missing)}")
+
+
+def apply(event: ScriptEvent, record: Membership, *, enable: Iterable[str] = ()) -> None:
+    """Write this node's files, and restart Samba. The next `monitor` starts the `enable` scripts."""
+    require_packages()
+    setup.configure_node()
+    settings.verify(record)
+    local = {"had_winbind": event.is_enabled(WINBIND), **state.read_dict(_local_state(event))}
+    state.write(_local_state(event), local)
+    host_files.set_dns_servers(record["realm"], record["dns_servers"])
+    host_files.set_default_realm(record["realm"])
+    host_files.add_winbind()
+    restart(event, _RESTARTED)
+    for script in enable:
+        script_setup.disable_units(event, script)
+        event_scripts.link(script)
+    state.write(_local_state(event), {**local, "member": membership.dns_name(record)})
+
+
+def restart(event: ScriptEvent, scripts: Iterable[str]) -> None:
+    """Flush Samba's cache, and restart the daemons of these scripts if they are enabled."""
+    commands.run(["net", "cache", "flush"], timeout_s=_TIMEOUT_S, check=False)
+    for script in scripts:
+        if event.name != "startup" and event.is_enabled(script):
+            with checks.locked(event.state_dir("monitor") / _RESTARTED[script]):
+                commands.run([str(event_scripts.link(script)), "startup"], timeout_s=_TIMEOUT_S)
+    health.discard_report(event)
+
+
+def _remove(event: ScriptEvent) -> None:
+    host_files.set_dns_servers("", [])
+    if local := state.read_dict(_local_state(event)):
+        host_files.set_default_realm("")
+        host_files.remove_winbind()
+        if not local["had_winbind"]:
+            script_setup.disable.function(event, script=WINBIND)
+        # Before the restart: if that fails, retries would disconnect clients again and again.
+        state.delete(_local_state(event))
+        restart(event, _RESTARTED)
+
+
+def _is_applied(event: ScriptEvent, record: Membership) -> bool:
+    return state.read_dict(_local_state(event)).get("member") == membership.dns_name(record)
+
+
+def _local_state(event: ScriptEvent) -> Path:
+    return state.persistent_path(event, "domain.json")

@@ -1,0 +1,182 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The node actions behind `ctdbctl domain`. `admin.domain` runs them in order."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import socket
+from typing import Final, TypedDict
+
+from ctdbpy.client.addresses import parse_address
+from ctdbpy.errors import ServiceError
+from ctdbpy.services.domain import ads, health, host_files, membership, node, settings
+from ctdbpy.services.domain.ads import Login
+from ctdbpy.services.domain.health import Report
+from ctdbpy.services.domain.membership import Membership
+from ctdbpy.services.domain.node import WINBIND
+from ctdbpy.services.runtime import commands
+from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.smb import setup
+from ctdbpy.wire.extensions import ACTION_TIMEOUT_S
+
+_ACCOUNT_TIMEOUT_S: Final = ACTION_TIMEOUT_S - 5
+
+
+class NodeState(TypedDict):
+    """What Samba's configuration says on a node, and the last check. `realm` is "" outside of a domain."""
+
+    realm: str
+    workgroup: str
+    name: str
+    is_changing: bool
+    is_monitored: bool
+    report: Report | None
+
+
+class Discovery(TypedDict):
+    """`addresses` are those that DNS has for the cluster's name."""
+
+    workgroup: str
+    addresses: list[str]
+
+
+@action("domain.inspect", script=WINBIND, needs_trust=False)
+def inspect(event: ScriptEvent) -> NodeState:
+    """Describe this node, without waiting for a domain controller."""
+    parameters = ads.global_parameters() if shutil.which("testparm") else {}
+    record = membership.read(event)
+    return NodeState(
+        is_changing=bool(record and not record["is_complete"]),
+        realm=ads.configured_realm(parameters),
+        workgroup=parameters.get("workgroup", ""),
+        name=parameters.get("netbios name", ""),
+        is_monitored=event.is_enabled(WINBIND),
+        report=health.last_report(event) if event.is_enabled(WINBIND) else None,
+    )
+
+
+@action("domain.read", script=WINBIND)
+def read_record(event: ScriptEvent) -> Membership | None:
+    """See `membership.read`."""
+    return membership.read(event)
+
+
+@action("domain.replace", script=WINBIND)
+def replace_record(event: ScriptEvent, *, old: Membership | None, new: Membership | None) -> None:
+    """See `membership.replace`."""
+    membership.replace(event, old, new)
+
+
+@action("domain.check-host", script=WINBIND)
+def check_host(event: ScriptEvent, *, name: str, is_member: bool) -> None:
+    """Fail if this node cannot take part in a join."""
+    node.require_packages()
+    if not event.is_enabled("00.ctdb"):
+        raise ServiceError("the event script 00.ctdb is not enabled")
+    if name.lower() == socket.gethostname().partition(".")[0].lower():
+        raise ServiceError(f"{name!r} is this host's name, but the cluster needs a name of its own")
+    if not is_member and setup.inspect.function(event)["is_member"]:
+        raise ServiceError(
+            "Samba was set up for a domain by hand; use 'net ads join', or remove those settings"
+        )
+
+
+@action("domain.discover", script=WINBIND)
+def discover(_event: ScriptEvent, *, record: Membership) -> Discovery:
+    """Use the domain's DNS servers, locate a controller, and compare the clocks."""
+    overrides = settings.identity(record)
+    host_files.set_dns_servers(record["realm"], record["dns_servers"])
+    try:
+        controller = ads.find_controller(overrides)
+    except ServiceError:
+        raise ServiceError(
+            "DNS names no domain controller that answers; check the realm, and give the domain's --dns-server"
+        ) from None
+    if controller.clock_error:
+        raise ServiceError(f"{controller.clock_error}; set up NTP")
+    if not _resolve(controller.name):
+        raise ServiceError(f"DNS has no address for {controller.name}; give the domain's --dns-server")
+    workgroup = ads.run("workgroup", overrides=overrides).rpartition("Workgroup:")[2].strip()
+    return Discovery(workgroup=workgroup, addresses=_resolve(membership.dns_name(record)))
+
+
+@action("domain.has-account", script=WINBIND)
+def has_account(_event: ScriptEvent, *, record: Membership, login: Login) -> bool:
+    """Log in, and look for the computer account."""
+    query = f"(sAMAccountName={record['name']}$)"
+    try:
+        output = ads.run("search", query, "cn", login=login, overrides=settings.identity(record))
+    except ads.Refused:
+        raise ServiceError(f"the domain rejects the user {login['user']!r} or the password") from None
+    return "Got 0 replies" not in output
+
+
+@action("domain.join", script=WINBIND)
+def join(_event: ScriptEvent, *, record: Membership, login: Login, ou: str) -> None:
+    """Create the computer account or reset its password. secrets.tdb carries that to all nodes."""
+    arguments = ["join", "--no-dns-updates", f"dnshostname={membership.dns_name(record)}"]
+    arguments += [f"createcomputer={ou}"] if ou else []
+    ads.run(*arguments, login=login, overrides=settings.identity(record), timeout_s=_ACCOUNT_TIMEOUT_S)
+
+
+@action("domain.leave", script=WINBIND)
+def leave(_event: ScriptEvent, *, record: Membership, login: Login) -> bool:
+    """Delete the computer account and its password. Returns False if the user could only disable it."""
+    overrides = settings.identity(record)
+    return "Deleted account" in ads.run(
+        "leave", login=login, overrides=overrides, timeout_s=_ACCOUNT_TIMEOUT_S
+    )
+
+
+@action("domain.register", script=WINBIND)
+def register(_event: ScriptEvent, *, record: Membership, addresses: list[str]) -> None:
+    """Replace the addresses of the cluster's name in DNS."""
+    membership.validate(record)
+    ads.register(membership.dns_name(record), [parse_address(each).host for each in addresses])
+
+
+@action("domain.plan-settings", script=WINBIND)
+def plan_settings(_event: ScriptEvent, *, record: Membership) -> dict[str, str | None]:
+    """See `settings.to_replace`."""
+    return settings.to_replace(record)
+
+
+@action("domain.store-settings", script=WINBIND)
+def store_settings(_event: ScriptEvent, *, record: Membership, is_member: bool) -> None:
+    """See `settings.store`."""
+    settings.store(record, is_member=is_member)
+
+
+@action("domain.apply", script=WINBIND)
+def apply(event: ScriptEvent, *, record: Membership) -> None:
+    """See `node.apply`."""
+    membership.validate(record)
+    node.apply(event, record)
+
+
+@action("domain.follow", script=WINBIND)
+def follow(event: ScriptEvent) -> None:
+    """See `node.follow`."""
+    node.follow(event, membership.read(event))
+
+
+@action("domain.reconnect", script=WINBIND)
+def reconnect(event: ScriptEvent) -> None:
+    """Restart winbindd, which may have given up on the domain. SMB clients stay connected."""
+    node.restart(event, [WINBIND])
+
+
+@action("domain.check", script=WINBIND)
+def check(event: ScriptEvent) -> None:
+    """Fail unless domain users can log in on this node."""
+    if error := health.check(event)["error"]:
+        raise ServiceError(error.partition("; repair")[0])
+
+
+def _resolve(name: str) -> list[str]:
+    result = commands.run(
+        ["getent", "-s", "dns", "ahosts", "--", f"{name}."], timeout_s=ads.TIMEOUT_S, check=False
+    )
+    return sorted(set(re.findall(r"^\S+", result.output, re.MULTILINE)))
