@@ -220,15 +220,6 @@ def follow(hosts: Sequence[Host], steps: Sequence[str]) -> None:
     """Do what the section says."""
     first, *others = hosts
     for block in steps:
-        if block.startswith("["):
-            say("alpha: /etc/samba/smb.conf")
-            subprocess.run(
-                first.inside("sh", "-c", "cat >/etc/samba/smb.conf"),
-                input=block.encode(),
-                timeout=LIMIT_S,
-                check=True,
-            )
-            continue
         for line in block.splitlines():
             screen = first.type(line)
             if line.endswith(".pub"):

@@ -25,6 +25,7 @@ SUBJECTS: Final = {
     "clients": "ctdbpy.services.clients.actions",
     "directory": "ctdbpy.services.storage.shared_directory",
     "domain": "ctdbpy.services.domain.steps",
+    "exports": "ctdbpy.services.nfs.managed_exports",
     "samba": "ctdbpy.services.smb.setup",
     "script": "ctdbpy.services.runtime.script_setup",
     "shares": "ctdbpy.services.smb.managed_shares",

@@ -12,6 +12,7 @@ import pytest
 
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import PASSWORD, Cluster, Samba
+from ctdbpy.lab.stack import booted
 from tests.cluster.logins import allow_logins
 
 ADDRESSES = ("10.78.0.201", "10.78.0.202")
@@ -111,6 +112,7 @@ def test_one_command_shares_a_directory_on_a_new_cluster(nas: Nas) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)
 def test_a_share_that_is_refused_or_fails_changes_nothing(nas: Nas) -> None:
     lab = nas.lab
     lab.shell("n0", "mkdir /cluster/own; ln -s own /cluster/link; useradd -u 3000 odd")
@@ -128,6 +130,7 @@ def test_a_share_that_is_refused_or_fails_changes_nothing(nas: Nas) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)
 def test_shares_are_changed_and_removed_beside_those_made_by_hand(nas: Nas, tmp_path: Path) -> None:
     lab = nas.lab
     text = "\ufeff[Global]\r\n; ours\r\n[old]\r\n Path = /cluster/old\r\n writeable = yes".encode()
@@ -164,9 +167,14 @@ def test_shares_are_changed_and_removed_beside_those_made_by_hand(nas: Nas, tmp_
     assert nas.run("n1", "testparm", "-s").stdout.count("posix locking = No") == 2
 
     def is_connected() -> bool:
-        return "Büro 1" in nas.run("n1", "smbstatus", "--shares").stdout
+        connections = nas.run("n1", "smbstatus", "--shares").stdout
+        print(connections)
+        return "büro 1" in connections.lower()
 
-    lab.spawn("c0", [*nas.smbclient("n1", "Büro 1", "anna"), "-c", "notify /"], lab.path("c0", "/tmp/log"))
+    assert nas.put("n1", "Büro 1", "bert") == "written"
+    idle = f"tail -f /dev/null | {shlex.join(nas.smbclient('n1', 'Büro 1', 'anna'))}"
+    wait_until("no client is connected", lambda: not is_connected(), timeout_s=30, pause_s=0.5)
+    lab.spawn("c0", ["sh", "-c", idle], lab.path("c0", "/tmp/log"))
     wait_until("a client is connected", is_connected, timeout_s=30, pause_s=0.5)
     nas.ctl("share remove 'Büro 1' --yes")
     wait_until("the client is disconnected", lambda: not is_connected(), timeout_s=30, pause_s=0.5)
@@ -175,6 +183,7 @@ def test_shares_are_changed_and_removed_beside_those_made_by_hand(nas: Nas, tmp_
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)
 def test_a_read_only_node_loses_its_address_and_a_full_share_moves_none(nas: Nas) -> None:
     lab = nas.lab
     # This node never sees the share writable.
@@ -201,3 +210,31 @@ def test_a_read_only_node_loses_its_address_and_a_full_share_moves_none(nas: Nas
     nas.wait_for_status("ERROR", "is full")
     assert nas.shares()["docs"]["problem"] == "its file system is full"
     assert nas.hosts_of_addresses() == before
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_cluster_init_ends_with_a_share_and_the_api_adds_another_under_systemd() -> None:
+    with booted.BootedLab(booted.image("4.22"), nodes=2) as lab:
+        first, address = lab.nodes[0], booted.ADDRESSES[0]
+        nodes = " ".join(f"--node {each.name}={each.private}" for each in lab.nodes)
+        options = f"--address {address}/24 --lock /clusterfs/.ctdb/lock --pause-tolerance 10 --yes"
+        output = first.shell(f"ctdbctl cluster init {nodes} {options} --share docs=/clusterfs/docs")
+        assert output.startswith("OK") and "is shared as 'docs'" in output, output
+        assert lab.on_nodes("systemctl is-enabled smbd || true") == ["disabled\n"] * 2
+        lab.on_nodes("useradd --uid 2000 --groups users clerk")
+        first.shell("smbpasswd -sa clerk", stdin=f"{PASSWORD}\n" * 2)
+        first.shell(
+            f"systemd-run -p CapabilityBoundingSet= -p ProtectSystem=full ctdbpy-api --listen {first.private}"
+        )
+        first.shell("ctdbctl api grant admin --role administer -o admin.pem")
+        remote = f"ctdbctl --api {first.private} --credentials admin.pem"
+        first.wait_for(f"{remote} export list")
+        first.shell(f"{remote} share add more /clusterfs/more --owner clerk --read-only")
+        first.shell(f"{remote} share set more --no-read-only")
+        assert json.loads(first.shell(f"{remote} --json share list"))["shares"][-1]["is_browseable"]
+        for share in ("docs", "more"):
+            lab.client.shell(f"smbclient //{address}/{share} -U clerk%{PASSWORD} -c 'put /etc/passwd file'")
+        assert first.shell("stat -c %A /clusterfs/docs/file")[4:6] == "rw"
+        first.shell(f"{remote} share undo-setup --yes")
+        lab.on_nodes(f"cmp {SMB_CONF} {SMB_CONF}.before-ctdbpy; systemctl is-enabled smbd")

@@ -14,6 +14,7 @@ from ctdbpy.admin.commands import counters as _counters
 from ctdbpy.admin.commands import daemons as _daemons
 from ctdbpy.admin.commands import databases as _databases
 from ctdbpy.admin.commands import domain as _domain
+from ctdbpy.admin.commands import exports as _exports
 from ctdbpy.admin.commands import fences as _fences
 from ctdbpy.admin.commands import nodes as _nodes
 from ctdbpy.admin.commands import reasons as _reasons
@@ -138,6 +139,15 @@ class DomainService(Service[C]):
     leave = Method(_domain.leave)
 
 
+class ExportsService(Service[C]):
+    """NFS exports: list, add, change and remove them on all nodes."""
+
+    list = Method(_exports.list_)
+    add = Method(_exports.add)
+    set = Method(_exports.set_)
+    remove = Method(_exports.remove)
+
+
 class FencesService(Service[C]):
     """Fence devices: whether they work, and which nodes were fenced."""
 
@@ -175,6 +185,7 @@ class Services(Generic[C]):
         self.nodes: NodesService[C] = NodesService(client)
         self.databases: DatabasesService[C] = DatabasesService(client)
         self.domain: DomainService[C] = DomainService(client)
+        self.exports: ExportsService[C] = ExportsService(client)
         self.fences: FencesService[C] = FencesService(client)
         self.scripts: ScriptsService[C] = ScriptsService(client)
         self.shares: SharesService[C] = SharesService(client)

@@ -38,6 +38,7 @@ _COMMANDS: Final = {
     "node": ("node.group", "Nodes: states, draining, roles, counters, running commands."),
     "ip": ("ip.group", "Public addresses, their interfaces and connections."),
     "share": ("share", "SMB shares."),
+    "export": ("export", "NFS exports."),
     "db": ("db.group", "Databases, their records, backups and modes."),
     "domain": ("domain", "Join or leave an Active Directory domain."),
     "script": ("script", "Event scripts: show their results, run and enable them."),

@@ -8,7 +8,7 @@ from typing import Final
 
 from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services.nfs import grace_requests, rpc_checks
+from ctdbpy.services.nfs import grace_requests, managed_exports, rpc_checks
 from ctdbpy.services.nfs.grace import takeover
 from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
 from ctdbpy.services.nfs.servers import ganesha_restart
@@ -65,6 +65,7 @@ def _start(event: ScriptEvent, server: NfsServer) -> None:
         grace_requests.end_hold(event, name)
     (state / "hosted").unlink(missing_ok=True)
     event.warnings.extend(_configuration_warnings(event, server))
+    managed_exports.write_file(event, server)
     shares.before_start(event, _file_server(server))
     server.stop()
     server.start()
@@ -131,6 +132,8 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
             is_checked = shares.check(event, file_server)
         return is_checked
 
+    # First, so that an export that was removed cannot fail the checks.
+    managed_exports.write_file(event, server)
     with tolerate_check_errors(event):
         shares.enforce_mounts(event, file_server)
     check_exports()
@@ -150,6 +153,7 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
     )
     with tolerate_check_errors(event):
         server.check_grace()
+    managed_exports.monitor(event, server)
     from ctdbpy.services.nfs.locking import lock_clients
     from ctdbpy.services.nfs.shared_state import SharedState
     from ctdbpy.services.runtime import connections

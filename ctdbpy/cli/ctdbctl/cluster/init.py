@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import sys
 from typing import Any, Final
 
@@ -14,6 +15,7 @@ from ctdbpy.admin.bootstrap import setup as bootstrap
 from ctdbpy.admin.bootstrap.host_facts import collect_report
 from ctdbpy.admin.bootstrap.host_steps import handle_request
 from ctdbpy.admin.checks.pause_tolerance import PROPOSED_TOLERANCE_S
+from ctdbpy.admin.commands import shares
 from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.admin.commands.cluster import verdict_of
 from ctdbpy.admin.health import snapshot
@@ -24,12 +26,14 @@ from ctdbpy.cli.ctdbctl.cluster.questions import InitOptions, Questions
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, LegacyNOption, wait_option, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.cli.ctdbctl.framework.tables import format_findings
+from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, ConfigError
+from ctdbpy.services.smb.managed_shares import check_new_name
+from ctdbpy.services.storage.shared_directory import normalize
 
-_SAMBA_HINT: Final = (
-    "Samba: docs/operations.md, 'First start', has the commands; on Debian it is in /usr/share/doc/ctdbpy"
-)
+_SHARE_HINT: Final = "'ctdbctl domain join' for the users of a domain, and 'ctdbctl share add' for a share"
+_USERS_HINT: Final = "add users: see 'First start' in docs/operations.md, on Debian in /usr/share/doc/ctdbpy"
 _UNHEALTHY_HINT: Final = (
     "repair the above, then run 'ctdbctl cluster init' again: it waits until all nodes are healthy, and "
     "changes nothing else"
@@ -81,6 +85,11 @@ _UNHEALTHY_HINT: Final = (
     help="Makes the file system release a lost node: cephfs, glusterfs, a program, or none. On a terminal, "
     "the one for this host's file system is proposed.",
 )
+@click.option(
+    "--share",
+    metavar="NAME=PATH",
+    help="End with a first SMB share, as 'ctdbctl share add NAME PATH' makes it for local users.",
+)
 @click.option("--key", metavar="FILE", help="Use the keys in this file. Default: a new key.")
 @click.option(
     "-n",
@@ -92,7 +101,7 @@ _UNHEALTHY_HINT: Final = (
 @yes_option
 @wait_option
 @click.pass_obj
-def init(session: Session, /, dry_run: bool, **presets: Any) -> int:
+def init(session: Session, /, dry_run: bool, share: str | None, **presets: Any) -> int:
     """Create a cluster: ask for its settings, check the hosts, configure and start them.
 
     Run it on one of the hosts, as root. Root must be able to log in on the others by ssh without a password,
@@ -105,6 +114,7 @@ def init(session: Session, /, dry_run: bool, **presets: Any) -> int:
     paths = Paths.from_environment(os.environ)
     if os.geteuid() != 0 and not paths.test_mode:
         raise ClientError("cannot make a cluster: run this as root")
+    first_share = None if share is None else _parse_share(session, share)
     own = collect_report(paths)
     if own.taken:
         raise ClientError(f"{bootstrap.UNCHANGED_PREFIX}this host cannot be in a new cluster: {own.taken}")
@@ -123,7 +133,8 @@ def init(session: Session, /, dry_run: bool, **presets: Any) -> int:
         bootstrap.check_all(setup, session.progress)
     except (ClientError, ConfigError) as error:
         if questions.has_asked:
-            error.args = (f"{error}\nafter the repair, the same answers again: {questions.command()}",)
+            again = questions.command() + (f" --share {shlex.quote(share)}" if share else "")
+            error.args = (f"{error}\nafter the repair, the same answers again: {again}",)
         raise
     session.clear_progress()
     if dry_run:
@@ -134,7 +145,7 @@ def init(session: Session, /, dry_run: bool, **presets: Any) -> int:
     names = bootstrap.names_of(setup.file.nodes)
     session.confirm(f"these files are written on {names}, and ctdbpyd is started there")
     bootstrap.install(setup, session.progress)
-    return _wait_and_report(session, setup)
+    return _wait_and_report(session, setup, first_share)
 
 
 @cluster.command("new-host", hidden=True)
@@ -142,6 +153,23 @@ def new_host() -> None:
     """Do one step of `cluster init` on this host."""
     request = json.loads(sys.stdin.buffer.read())
     click.echo(json.dumps(handle_request(Paths.from_environment(os.environ), request)))
+
+
+def _parse_share(session: Session, text: str) -> tuple[str, str]:
+    name, equals, path = text.partition("=")
+    if not equals or session.wait is False:
+        raise click.UsageError("--share needs NAME=PATH, and does not go with --no-wait")
+    check_new_name(name)
+    return name, normalize(path)
+
+
+def _add_share(running: Cluster, name: str, path: str) -> str:
+    try:
+        return shares.add(running, share=name, path=path).done
+    except ClientError as error:
+        raise ClientError(
+            f"the cluster runs, but has no share yet (use 'ctdbctl share add'): {error}"
+        ) from None
 
 
 def _describe_files(setup: bootstrap.ClusterSetup, paths: Paths) -> Answer:
@@ -162,17 +190,20 @@ def _format_files(answer: Answer) -> str:
     )
 
 
-def _wait_and_report(session: Session, setup: bootstrap.ClusterSetup) -> int:
-    """Wait until the cluster is healthy, and show the verdict. Returns the exit code."""
+def _wait_and_report(session: Session, setup: bootstrap.ClusterSetup, share: tuple[str, str] | None) -> int:
+    """Wait until the cluster is healthy, add the share, and show the verdict. Returns the exit code."""
     with session.cluster() as running:
         is_healthy = bootstrap.finish(setup, running, wait=session.wait is not False)
+        added = [_add_share(running, *share)] if share and is_healthy else []
         verdict = evaluate(snapshot.collect(running.connection))
         notes = query_security_notes(running.connection)
-    to_do = [_SAMBA_HINT if is_healthy else _UNHEALTHY_HINT]
+    to_do = [_USERS_HINT if added else _SHARE_HINT if is_healthy else _UNHEALTHY_HINT]
+    if share and not added:
+        to_do.append(shlex.join(["ctdbctl", "share", "add", *share]))
     answer = {
         "verdict": to_json_data(verdict_of(verdict)),
         "is_healthy": is_healthy,
-        "notes": notes,
+        "notes": [*notes, *added],
         "to_do": to_do,
     }
     session.show(answer, _format_result)

@@ -9,9 +9,11 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import TYPE_CHECKING, ClassVar, Final, TypedDict
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
@@ -45,6 +47,16 @@ class ServerProfile:
     address: str = ""
     port: int = 2049
     has_remote_storage: bool = False
+
+
+class ConfiguredExport(TypedDict):
+    """An export in an administrator's own file. is_mounted: its path is a directory of this host."""
+
+    path: str
+    export_id: int | None
+    clients: list[str]
+    read_only: bool
+    is_mounted: bool
 
 
 class NfsServer(ABC):
@@ -250,6 +262,30 @@ class NfsServer(ABC):
     @abstractmethod
     def profile(self) -> ServerProfile:
         """What it is configured to serve."""
+
+    # -- exports of `ctdbctl export` -----------------------------------------------------------
+
+    @abstractmethod
+    def exports_by_hand(self) -> list[ConfiguredExport]:
+        """The exports in all its files but that of `write_exports`."""
+
+    @abstractmethod
+    def write_exports(self, exports: list[Export]) -> None:
+        """Write these exports to a file of their own, which it reads when it starts."""
+
+    @abstractmethod
+    def update_exports(self, exports: list[Export], changed: dict[int, str]) -> dict[str, str]:
+        """Have the running server follow that file. Returns why it refuses exports, by path.
+
+        changed: the paths of new, changed and removed exports, by id.
+        """
+
+
+def write_if_changed(path: Path, text: str) -> None:
+    """Replace a file, unless it has this text. Raises OSError."""
+    if read_optional(path) != text:
+        path.parent.mkdir(exist_ok=True)
+        replace_file(path, text.encode(), 0o644)
 
 
 def read_optional(path: Path) -> str:

@@ -11,10 +11,18 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService, opaque, uint
+from ctdbpy.services.nfs.export_table import Export, format_for_ganesha
 from ctdbpy.services.nfs.servers import base
-from ctdbpy.services.nfs.servers.base import LOCALHOST, NLM_SM_NOTIFY, NfsServer, ServerProfile
+from ctdbpy.services.nfs.servers.base import (
+    LOCALHOST,
+    NLM_SM_NOTIFY,
+    ConfiguredExport,
+    NfsServer,
+    ServerProfile,
+)
 from ctdbpy.services.nfs.servers.ganesha_configuration import (
     TAKEOVER_ADDRESS,
     GaneshaConfiguration,
@@ -53,6 +61,7 @@ class Ganesha(NfsServer):
     def __init__(self, event: ScriptEvent) -> None:
         super().__init__(event)
         self._config = Path(event.option("CTDB_GANESHA_CONF", "/etc/ganesha/ganesha.conf"))
+        self._exports_file = self._config.with_name("ctdbpy-exports.conf")
         log = event.option("CTDB_GANESHA_LOG", "/var/log/ganesha/ganesha.log")
         pid_file = Path("/run/ganesha.pid")
         # NFS-Ganesha's default epoch is the second of its start. Two nodes that start in the same second
@@ -265,4 +274,58 @@ class Ganesha(NfsServer):
             "" if address in ("0.0.0.0", "::") else address,
             int(configuration.value("NFS_Port", "2049")),
             configuration.has_remote_storage,
+        )
+
+    def exports_by_hand(self) -> list[ConfiguredExport]:
+        return GaneshaConfiguration(self._config, without=self._exports_file).describe_exports()
+
+    def write_exports(self, exports: list[Export]) -> None:
+        base.write_if_changed(self._exports_file, format_for_ganesha(exports))
+        if not self.configuration().includes(self._exports_file):
+            include = f'\n%include "{self._exports_file}"\n'.encode()
+            rewrite_file(self._config.resolve(), self._config.read_bytes() + include)
+
+    def update_exports(self, exports: list[Export], changed: dict[int, str]) -> dict[str, str]:
+        # Not SIGHUP: that reports no errors, and drops the exports that others have added over D-Bus.
+        served, wanted = self._served_ids(), {each["export_id"]: each["path"] for each in exports}
+        refused = {}
+        # Removals come first, because a new export may have the path of an old one.
+        for number, path in sorted((changed | wanted).items(), key=lambda each: each[0] in wanted):
+            source = (f"string:{self._exports_file}", f"string:EXPORT(Export_Id={number})")
+            if number in wanted and number not in served:
+                result = self._call_export_manager("AddExport", *source)
+            elif number in wanted and number in changed:
+                result = self._call_export_manager("UpdateExport", *source)
+            elif number in served and number not in wanted:
+                result = self._call_export_manager("RemoveExport", f"uint16:{number}")
+            else:
+                continue
+            if result.status:
+                refused[path] = f"see '{self._log}': {' '.join(result.stderr.partition(': ')[2].split())}"
+        return refused
+
+    def is_starting(self) -> bool:
+        """Whether it runs, but does not answer on D-Bus yet."""
+        with suppress(ServiceError):
+            self._served_ids()
+            return False
+        return service_control.is_running(self.event, self.daemon)
+
+    def _served_ids(self) -> set[int]:
+        result = self._call_export_manager("ShowExports")
+        if result.status:
+            raise ServiceError(f"cannot list the exports of NFS-Ganesha: {result.last_line}")
+        return set(map(int, re.findall(r"(?m)^ *uint16 (\d+)$", result.output)))
+
+    def _call_export_manager(self, method: str, *arguments: str) -> commands.CommandResult:
+        argv = [
+            "dbus-send",
+            "--system",
+            "--print-reply",
+            f"--dest={_BUS_NAME}",
+            "/org/ganesha/nfsd/ExportMgr",
+        ]
+        argv += [f"org.ganesha.nfsd.exportmgr.{method}", *arguments]
+        return commands.run(
+            argv, timeout_s=base.COMMAND_TIMEOUT_S, check=False, title=f"NFS-Ganesha's {method}"
         )

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.services.nfs.servers.base import ConfiguredExport
 from ctdbpy.services.storage.shares import Share
 
 #: The ADDRESS for the clients of other nodes. New releases accept only an address, and all release the NFSv3
@@ -42,10 +43,11 @@ _MEMORY_FSALS: Final = frozenset({"MEM", "PSEUDO"})
 class GaneshaConfiguration:
     """A configuration file and the files that it includes."""
 
-    def __init__(self, path: Path) -> None:
-        """Raises CheckError if the file cannot be read."""
+    def __init__(self, path: Path, *, without: Path | None = None) -> None:
+        """without: an included file to skip. Raises CheckError if the file cannot be read."""
+        self._included: set[str] = set()
         self._includes = 0
-        self._text = self._read(path)
+        self._text = self._read(path, (os.path.realpath(without),) if without else ())
         self._defaults = "".join(_blocks(self._text, "EXPORT_DEFAULTS"))
 
     def exports(self) -> list[Share]:
@@ -55,6 +57,26 @@ class GaneshaConfiguration:
             if _is_local(export):
                 found += [Share(path, self._is_writable(export)) for path in _values(export, "Path") if path]
         return found
+
+    def describe_exports(self) -> list[ConfiguredExport]:
+        """All exports, also those of storage that is not mounted here."""
+        return [
+            ConfiguredExport(
+                path=path,
+                export_id=next(
+                    (int(each) for each in _values(export, "Export_Id") if each.isdecimal()), None
+                ),
+                clients=self._allowed_clients(export),
+                read_only=not self._is_writable(export),
+                is_mounted=_is_local(export),
+            )
+            for export in _blocks(self._text, "EXPORT")
+            for path in _values(export, "Path")[:1]
+        ]
+
+    def includes(self, path: Path) -> bool:
+        """Whether this file is included."""
+        return os.path.realpath(path) in self._included
 
     def remote_v3_exports(self) -> list[str]:
         """The writable NFSv3 exports of storage that is not mounted here, by the paths that clients mount."""
@@ -180,6 +202,22 @@ class GaneshaConfiguration:
         versions = _values(export, "Protocols", _LIST) or _values(self._defaults, "Protocols", _LIST)
         return not versions or str(version) in "".join(versions)
 
+    def _allowed_clients(self, export: str) -> list[str]:
+        def is_allowed(*blocks: str) -> bool:
+            return [*_values(";".join(blocks), "Access_Type"), "none"][0].lower() != "none"
+
+        inherited = f"{export};{self._defaults}"
+        blocks = list(_blocks(export, "CLIENT")) or list(_blocks(self._defaults, "CLIENT"))
+        for block in list(_blocks(inherited, "CLIENT")):
+            inherited = inherited.replace(block, "", 1)
+        lists = [
+            each
+            for block in blocks
+            if is_allowed(block, inherited)
+            for each in _values(block, "Clients", _LIST)
+        ]
+        return re.findall(r'[^\s,"]+', " ".join(lists)) + (["*"] if is_allowed(inherited) else [])
+
     def _is_writable(self, export: str) -> bool:
         # An export's blocks CLIENT may allow more than the export itself.
         kinds = _values(export, "Access_Type") or _values(self._defaults, "Access_Type")
@@ -203,6 +241,7 @@ class GaneshaConfiguration:
         self._includes += 1
         if self._includes > _INCLUDES_MAX or not path.exists() or os.path.realpath(path) in outer:
             return ""
+        self._included.add(os.path.realpath(path))
         return self._read(path, outer)
 
 

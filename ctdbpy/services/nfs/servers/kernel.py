@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import time
@@ -12,7 +13,15 @@ from typing import Final
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.nfs.servers.base import COMMAND_TIMEOUT_S, NfsServer, ServerProfile, read_optional
+from ctdbpy.services.nfs.export_table import Export, format_for_kernel
+from ctdbpy.services.nfs.servers.base import (
+    COMMAND_TIMEOUT_S,
+    ConfiguredExport,
+    NfsServer,
+    ServerProfile,
+    read_optional,
+    write_if_changed,
+)
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
@@ -37,6 +46,8 @@ class KernelServer(NfsServer):
     def __init__(self, event: ScriptEvent) -> None:
         super().__init__(event)
         self._threads = str(event.option_int("CTDB_NFS_THREADS", 8, minimum=1, maximum=10000))
+        self._etc = Path(event.option("CTDB_SYS_ETCDIR", "/etc"))
+        self._exports_file = self._etc / "exports.d" / "ctdbpy.exports"
         mount_port = event.option_int("CTDB_NFS_MOUNT_PORT", 597, minimum=1, maximum=65535)
         # The systemd unit runs exportfs and rpc.mountd as well. The server's threads belong to the kernel.
         self._unit = Daemon(("nfs-kernel-server", "nfs-server"), ("rpc.nfsd", self._threads), "nfsd")
@@ -110,17 +121,33 @@ class KernelServer(NfsServer):
         return shutil.which("rpc.rquotad") is not None
 
     def exports(self) -> list[Share]:
-        etc = Path(self.event.option("CTDB_SYS_ETCDIR", "/etc"))
         # The table of what is exported now is empty while the server is stopped.
-        text = read_optional(self._ETAB) or "\n".join(
-            map(read_optional, [etc / "exports", *etc.glob("exports.d/*.exports")])
+        found = _parse(read_optional(self._ETAB)) or self.exports_by_hand() + _parse(
+            read_optional(self._exports_file)
         )
-        lines = re.findall(r'^[ \t]*(?:"(/[^"]*)"|(/\S*))([^#\n]*)', text.replace("\\\n", " "), re.MULTILINE)
-        found = (
-            Share(_unescape(quoted or plain), re.search(r"[(,-]rw\b", options) is not None)
-            for quoted, plain, options in lines
-        )
-        return list(dict.fromkeys(found))
+        return list(dict.fromkeys(Share(each["path"], not each["read_only"]) for each in found))
+
+    def exports_by_hand(self) -> list[ConfiguredExport]:
+        files = [self._etc / "exports", *sorted(self._etc.glob("exports.d/*.exports"))]
+        return _parse("\n".join(read_optional(file) for file in files if file != self._exports_file))
+
+    def write_exports(self, exports: list[Export]) -> None:
+        write_if_changed(self._exports_file, format_for_kernel(exports))
+
+    def update_exports(self, exports: list[Export], changed: dict[int, str]) -> dict[str, str]:
+        if not changed:
+            return {}
+        # Its exit status covers all files, so the table and the messages must show which export has failed.
+        result = commands.run(["exportfs", "-ra"], timeout_s=COMMAND_TIMEOUT_S, check=False)
+        served = {each["export_id"] for each in _parse(read_optional(self._ETAB))}
+        wanted = {each["export_id"] for each in exports}
+        refused = {}
+        for number, path in changed.items():
+            if message := re.search(rf"(?m)^.* {re.escape(path)}[ :].*", result.stderr):
+                refused[path] = message[0]
+            elif (number in served) != (number in wanted):
+                refused[path] = result.last_line or "exportfs has ignored it"
+        return refused
 
     def profile(self) -> ServerProfile:
         # Such as "-2 +3 +4 +4.1". A server that does not run may have all versions turned off.
@@ -139,6 +166,21 @@ class KernelServer(NfsServer):
         return self.event.state_dir("60.nfs") / "kernel-life"
 
 
+def _parse(text: str) -> list[ConfiguredExport]:
+    """Parse exports(5)."""
+    lines = re.findall(r'^[ \t]*(?:"(/[^"]*)"|(/\S*))([^#\n]*)', text.replace("\\\n", " "), re.MULTILINE)
+    return [
+        ConfiguredExport(
+            path=_unescape(quoted or plain),
+            export_id=next(map(int, re.findall(r"fsid=(\d{1,9})(?![\w:-])", rest)), None),
+            clients=[word.partition("(")[0] or "*" for word in rest.split() if word[0] != "-"] or ["*"],
+            read_only=not re.search(r"[(,-]rw\b", rest),
+            is_mounted=True,
+        )
+        for quoted, plain, rest in lines
+    ]
+
+
 def _unescape(path: str) -> str:
     """Decode a path in exportfs's notation: special characters are octal numbers behind a backslash."""
-    return re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), path)
+    return os.fsdecode(re.sub(rb"\\([0-3][0-7]{2})", lambda found: bytes([int(found[1], 8)]), path.encode()))

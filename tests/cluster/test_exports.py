@@ -1,0 +1,90 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl export` with NFS-Ganesha, and libnfs as its client."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import shutil
+from contextlib import ExitStack
+
+import pytest
+
+from ctdbpy.lab import Lab, wait_until
+from tests.cluster.nfs_stage import NfsClient, for_this_release
+from tests.cluster.test_shares import LIMIT_S, Nas
+
+CONFIGURATION = """NFS_CORE_PARAM { Protocols = 3, 4; MNT_Port = 597; NLM_Port = 599; }
+NFSv4 { Graceless = true; RecoveryRoot = /var/lib/ctdb/ganesha; }
+export { export_id = 1000; Path = /cluster/old; Pseudo = /old; Access_Type = RW; FSAL { Name = VFS; } }"""
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_exports_change_on_all_nodes_and_one_that_was_off_catches_up() -> None:
+    with Lab(nodes=2, clients=1) as lab, ExitStack() as stack:
+        stack.callback(lambda: print(nas.run("n1", "tail", "-n30", "/var/log/ganesha/ganesha.log").stdout))
+        nas, names = Nas(lab, "60.nfs", CTDB_NFS_SERVER="ganesha"), itertools.count()
+        for host in lab.nodes:
+            lab.path(host, "/etc/ganesha").mkdir(exist_ok=True)
+            lab.path(host, "/etc/ganesha/ganesha.conf").write_text(for_this_release(CONFIGURATION))
+            shutil.rmtree(lab.path(host, "/etc/ctdb/nfs-checks.d"), ignore_errors=True)
+            lab.shell(host, "rm -f /etc/mtab; echo cluster /cluster ext4 rw 0 0 >/etc/mtab")
+            lab.shell(
+                host, "mkdir -pm 777 /cluster/old; mkdir -p /run/dbus /run/rpcbind /var/lib/ctdb/ganesha"
+            )
+            lab.shell(host, "dbus-daemon --system --fork")
+
+        def can_write(host: str, path: str, version: int = 3, uid: int = 4000) -> bool:
+            url = f"nfs://{lab.address(host)}{path}/{next(names)}?version={version}&uid={uid}&gid={uid}"
+            done = nas.run("c0", "nfs-cp", "/etc/passwd", url)
+            print(url, done.stderr)
+            return done.returncode == 0
+
+        nas.ctl("export add /cluster/a 10.78.0.0/24 fd00::/64 fd01::1 '*.lab.test' localhost --owner 4000")
+        assert all(can_write(host, "/cluster/a", version) for host in lab.nodes for version in (3, 4))
+        assert not can_write("n1", "/cluster/a", uid=0)
+        assert "by hand" in nas.refusal("export remove /cluster/old --yes")
+        assert "overlaps" in nas.refusal("export add /cluster/a/b '*'")
+        # NFS-Ganesha reads this host name as a boolean.
+        assert "keeps its settings" in nas.refusal("export set /cluster/a yes")
+        assert "cannot export" in nas.refusal("export add /cluster/c yes")
+        assert can_write("n1", "/cluster/a")
+
+        nas.ctl("export set /cluster/a/ --no-root-squash", "n1")
+        client = NfsClient(lab, "c0", "client")
+        handles = {client.ask("mount", lab.address(host), "/cluster/a") for host in lab.nodes}
+        client.close()
+        assert len(handles) == 1 and can_write("n0", "/cluster/a", uid=0)
+        nas.ctl("export set /cluster/a 10.78.0.250")
+        assert not can_write("n1", "/cluster/a")
+        nas.ctl("node stop 1 --yes")
+        nas.ctl("export set /cluster/a '*'")
+        nas.ctl("node resume 1")
+        wait_until(
+            "node 1 has caught up", lambda: can_write("n1", "/cluster/a"), timeout_s=LIMIT_S, pause_s=1
+        )
+
+        nas.cluster.stop("n1")
+        nas.cluster.wait_healthy(["n0"])
+        nas.ctl("export remove /cluster/a --yes")
+        assert "node 1 is out of service" in nas.ctl("export add '/cluster/b ü' '*' --group 4000")
+        nas.cluster.start("n1")
+        nas.cluster.wait_healthy()
+        for host in lab.nodes:
+            assert can_write(host, "/cluster/b ü") and can_write(host, "/cluster/old")
+            assert not can_write(host, "/cluster/a")
+        assert lab.path("n0", "/cluster/a/0").exists()
+        nas.ctl("export set '/cluster/b ü' --read-only")
+        assert not can_write("n1", "/cluster/b ü")
+        listed = json.loads(nas.ctl("--json export list", "n1"))["exports"]
+        assert [
+            (each["export_id"], each["is_managed"], each["clients"], each["problem"]) for each in listed
+        ] == [(1003, True, ["*"], ""), (1000, False, ["*"], "")]
+
+        # The server has to start with an included file that has no export.
+        nas.ctl("export remove '/cluster/b ü' --yes")
+        nas.cluster.stop("n1")
+        nas.cluster.start("n1")
+        nas.cluster.wait_healthy()
+        assert can_write("n1", "/cluster/old") and "hand" in nas.ctl("export list")

@@ -1,0 +1,66 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What administrators type for shares and exports, and what they have in their own files."""
+
+from __future__ import annotations
+
+import pytest
+
+from ctdbpy.errors import CheckError, InvalidArgument
+from ctdbpy.services.nfs import export_table
+from ctdbpy.services.nfs.servers.ganesha import Ganesha
+from ctdbpy.services.nfs.servers.kernel import KernelServer
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.smb.managed_shares import check_new_name, to_parameters
+from ctdbpy.services.storage.shared_directory import normalize
+
+EXPORT = {"path": "/fs/ü #", "export_id": 1000, "clients": ["*"], "read_only": False, "root_squash": True}
+
+
+def settings(given):
+    return to_parameters(dict.fromkeys(["comment", "allow", "read_only", "browseable"]) | given)
+
+
+@pytest.mark.parametrize(
+    ("check", "values"),
+    [
+        (normalize, ["", "docs", "/", "//etc/", "/fs/../etc", "/fs/a\nb", "/fs/%U", "/fs/a /", "/fs/\udce9"]),
+        (check_new_name, ["", "Global", "glo bal", "IPC$", "a]", "a\nb", "-a", " a", "*", "a" * 81]),
+        (settings, [{"comment": "a\nb"}, {"comment": "a\\ "}, {"allow": [""]}, {"allow": ["a,b"]}]),
+        (export_table.normalize_clients, [[], [""], ["a(rw)"], ["a;"], ["192.0.2.1/24"], ["0.0.0.0/0"]]),
+    ],
+)
+def test_text_that_a_server_would_misread_is_refused_in_one_line(check, values) -> None:
+    for value in values:
+        with pytest.raises(InvalidArgument) as refusal:
+            check(value)
+        assert str(refusal.value).isprintable()
+
+
+@pytest.mark.parametrize("record", [b"{", b"[]", b'{"exports": [{"path": "/fs"}]}'])
+def test_a_damaged_table_is_not_taken_for_an_empty_one(record: bytes) -> None:
+    with pytest.raises(CheckError):
+        export_table.decode(record)
+
+
+@pytest.mark.parametrize(
+    ("kind", "text"),
+    [
+        (KernelServer, '# ours\n"/fs/old" -sync a(rw,fsid=7) \\\n b(ro,fsid=7)'),
+        (
+            Ganesha,
+            "export { path = /fs/old; export_id = 7;\r\n client { clients = a, b; access_type = rw; } }",
+        ),
+    ],
+)
+def test_exports_made_by_hand_stay_apart_from_the_clusters(tmp_path, kind, text: str) -> None:
+    own = tmp_path / "exports"
+    own.write_text(text)
+    options = {"CTDB_SYS_ETCDIR": str(tmp_path), "CTDB_GANESHA_CONF": str(own)}
+    server = kind(ScriptEvent("monitor", (), tmp_path, tmp_path, options))
+    for _ in range(2):
+        server.write_exports([EXPORT])
+    assert own.read_bytes().startswith(text.encode())
+    assert [each.directory for each in server.exports()] == ["/fs/old", EXPORT["path"]]
+    assert server.exports_by_hand() == [
+        {"path": "/fs/old", "export_id": 7, "clients": ["a", "b"], "read_only": False, "is_mounted": True}
+    ]
