@@ -140,6 +140,7 @@ class RollingUpgrade:
                 raise ClientError(f"{warning}; use --force to accept that")
             if warning not in self.warnings:
                 self.warnings.append(warning)
+                self._progress(f"WARNING: {warning}")
 
     def _upgrade(self, plan: NodePlan, prefix: str) -> None:
         host, pnn = plan.host, plan.host.pnn

@@ -63,8 +63,6 @@ def upgrade(session: Session, file: Path, dry_run: bool, force: bool) -> None:
             _import_from_copy(stack)
             rolling.run(plans)
             text = f"all nodes run {package.version}"
-    for warning in () if session.as_json else rolling.warnings:
-        print_note(session.format_message(f"WARNING: {warning}"))
     session.done(text, version=package.version, nodes=pending, warnings=rolling.warnings)
 
 

@@ -1,0 +1,163 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl cluster upgrade` with real packages on booted hosts, while clients write."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from ctdbpy import __version__
+from ctdbpy.lab import wait_until
+from ctdbpy.lab.services import PASSWORD, PATIENT, USER
+from ctdbpy.lab.stack import booted
+from tests.cluster.test_upgrade import _RELEASE_WITHOUT_TERMS, _release
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
+
+ROOT = Path(__file__).resolve().parents[2]
+#: The way of docs/operations.md for a release that lacks the command.
+UNPACKED = "PYTHONPATH=new/usr/lib/python3/dist-packages new/usr/bin/ctdbctl"
+SMB_CONF = "[global]\nclustering = yes\nnetbios name = NAS\n[docs]\npath = /clusterfs/docs\nread only = no\n"
+#: Writes numbered blocks to an open file, and prints each number when the server has acknowledged it.
+SMB_WRITER = """
+import itertools, sys, time
+from contextlib import closing
+from ctdbpy.errors import LabError
+from ctdbpy.lab.clients import smb
+address, user, password = sys.argv[1:]
+numbers = itertools.count()
+while True:
+    try:
+        with closing(smb.SmbConnection(address, "docs", user, password, connect_timeout_s=3)) as connection:
+            handle = connection.call(smb.create(address, smb.READ_AND_WRITE, smb.OPEN_IF)).handle
+            for number in numbers:
+                connection.call(smb.write(handle, 8 * number, b"%08d" % number))
+                print(number, flush=True)
+                time.sleep(0.1)
+    except (OSError, LabError):
+        time.sleep(0.5)
+"""
+#: Samba's own client commits transactions, and notes those that were acknowledged.
+COMMITTER = """
+n=0
+while [ ! -e /clusterfs/stop ]; do
+    n=$((n + 1)); key=$(hostname)-$n
+    timeout 60 net registry setvalue 'HKLM\\Software' $key sz x >/dev/null 2>&1 && echo $key >>commits
+    sleep 1
+done
+"""
+#: Makes dpkg fail.
+FAULT = "/etc/dpkg/dpkg.cfg.d/fault"
+
+
+def build(tree, directory):
+    return subprocess.check_output([tree / "packaging/build", sys.executable, directory], text=True).strip()
+
+
+def create_old_cluster(lab, package):
+    for node in lab.nodes:
+        shutil.copy(package, node.path("/root/old.deb"))
+        node.path("/etc/samba/smb.conf").write_text(SMB_CONF)
+    lab.on_nodes(
+        f"systemctl disable --now smbd nmbd winbind; dpkg -P ctdbpy; dpkg -i old.deb; "
+        f"id {USER} || useradd -u 2000 {USER}"
+    )
+    for node in lab.nodes:
+        node.path("/etc/ctdb/nodes").write_text("".join(f"{each.private}\n" for each in lab.nodes))
+        node.path("/etc/ctdb/public_addresses").write_text(
+            "".join(f"{each}/24 eth1\n" for each in booted.ADDRESSES)
+        )
+        node.path("/etc/ctdb/ctdb.tunables").write_text(
+            "".join(f"{name}={value}\n" for name, value in PATIENT.items())
+        )
+    lab.nodes[0].shell("mkdir -m 777 /clusterfs/docs")
+    lab.on_nodes(
+        "ln -s /usr/share/ctdb/events/legacy/50.samba.script /etc/ctdb/events/legacy; "
+        "systemctl enable --now ctdbpyd ctdbpy-exporter"
+    )
+    lab.nodes[0].wait_for("ctdb nodestatus all")
+    lab.nodes[0].shell(f"smbpasswd -s -a {USER}", stdin=f"{PASSWORD}\n" * 2)
+
+
+def wait_for_writes(notes):
+    sizes = {path: path.stat().st_size for path in notes}
+    wait_until(
+        "all clients write",
+        lambda: all(path.stat().st_size > size for path, size in sizes.items()),
+        timeout_s=180,
+    )
+
+
+def upgrade(node, program, options, code):
+    result = node.run(f"{program} cluster upgrade {options} 2>&1", timeout_s=1200)
+    print(result.stdout)
+    assert result.returncode == code
+    return result.stdout
+
+
+def test_an_upgrade_stops_at_a_failure_goes_on_and_loses_no_acknowledged_write(tmp_path):
+    old, new = build(_release(_RELEASE_WITHOUT_TERMS), tmp_path), build(ROOT, tmp_path)
+    image = booted.image("4.17" if "debian12" in new else "4.22")
+    with booted.BootedLab(image, nodes=3) as lab, ExitStack() as stack:
+        n0, n1, n2 = lab.nodes
+        create_old_cluster(lab, old)
+        blocks = [tmp_path / address for address in booted.ADDRESSES]
+        for path in blocks:
+            argv = lab.client.network_argv(sys.executable, "-c", SMB_WRITER, path.name, USER, PASSWORD)
+            writer = subprocess.Popen(
+                ["setpriv", "--pdeathsig", "KILL", *argv], stdout=stack.enter_context(path.open("w"))
+            )
+            stack.callback(stack.enter_context(writer).kill)
+        lab.on_nodes("touch commits")
+        commits = [node.path("/root/commits") for node in lab.nodes]
+        committers = [node.spawn(COMMITTER) for node in lab.nodes]
+        wait_for_writes(blocks + commits)
+
+        for node in (n0, n1):
+            shutil.copy(new, node.path("/root/new.deb"))
+        n0.shell("dpkg-deb -x new.deb new")
+        assert "not a Debian format" in upgrade(n0, UNPACKED, "/etc/passwd --yes", 1)
+        assert "order: node 1, node 2, node 0" in upgrade(n0, UNPACKED, "new.deb --dry-run", 0)
+        n2.path(FAULT).write_text("pre-invoke=false\n")
+        assert "stopped at node 2" in upgrade(n0, UNPACKED, "new.deb --yes", 1)
+        assert [each.split()[1] for each in lab.on_nodes("ctdbctl --version")] == [
+            "0.1.0",
+            __version__,
+            "0.1.0",
+        ]
+        wait_for_writes(blocks + commits[:2])
+
+        # Another node goes on. It looks like another build, so its ctdbctl replaces its own package.
+        n2.path(FAULT).unlink()
+        n1.shell("sed -i 1d /var/lib/dpkg/info/ctdbpy.md5sums")
+        assert re.findall(r"node (\d): installing", upgrade(n1, "ctdbctl", "new.deb --yes", 0)) == [
+            "2",
+            "0",
+            "1",
+        ]
+        assert "already" in upgrade(n0, "ctdbctl", "new.deb --yes", 0)
+        assert "newer version" in upgrade(n0, "ctdbctl", "old.deb --yes", 1)
+        lab.on_nodes("systemctl is-active ctdbpy-exporter; test ! -e /var/cache/ctdbpy-upgrade")
+        wait_for_writes(blocks + commits)
+
+        stack.close()
+        n0.shell("touch /clusterfs/stop")
+        for committer in committers:
+            committer.wait(120)
+        for path in blocks:
+            data, numbers = (
+                n0.shell(f"cat /clusterfs/docs/{path.name}"),
+                list(map(int, path.read_text().split())),
+            )
+            print(f"{path.name}: {len(numbers)} acknowledged writes")
+            assert [each for each in numbers if data[8 * each : 8 * each + 8] != f"{each:08d}"] == []
+        keys = {key for path in commits for key in path.read_text().split()}
+        print(f"{len(keys)} acknowledged commits")
+        for listing in lab.on_nodes("net registry enumerate 'HKLM\\Software'"):
+            assert keys - set(listing.split()) == set()
