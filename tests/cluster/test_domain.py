@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 JOIN = "domain join lab.test --name nas --dns-server 192.0.2.50 --password-file - --yes"
 LEAVE = "domain leave --password-file - --yes"
 API = "--api unix:/run/ctdb/api.socket"
-HOST_FILES = "cat /etc/resolv.conf /etc/nsswitch.conf /etc/krb5.conf"
+HOST_FILES = "cat /etc/resolv.conf /etc/nsswitch.conf; cat /etc/krb5.conf || echo none"
 SET_UP = f"{HOST_FILES} /etc/samba/smb.conf; ls /etc/ctdb/events/legacy /etc/systemd/system/*.wants"
 #: Makes the next check of the domain due, which otherwise takes a minute.
 EXPIRE = """sed -i 's/"time_s": [0-9.]*/"time_s": 0/' /var/lib/ctdb/scripts/domain/report"""
@@ -136,11 +136,16 @@ def test_dns_follows_the_public_addresses_even_if_dhcp_rewrites_resolv_conf(memb
         )
 
 
-def test_the_verdict_names_a_broken_trust_and_a_second_join_repairs_it(member: BootedLab) -> None:
+@pytest.mark.parametrize(
+    "fault",
+    ["user setpassword 'NAS$' --newpassword=Other-Pass-1", "computer delete NAS"],
+    ids=["reset", "deleted"],
+)
+def test_the_verdict_names_a_broken_trust_and_a_second_join_repairs_it(member: BootedLab, fault: str) -> None:
     first = member.nodes[0]
     placement = first.shell("ctdb ip all")
-    member.controller.shell("samba-tool user setpassword 'NAS$' --newpassword=Other-Pass-1")
-    with pytest.raises(LabError, match="LOGON_FAILURE"):
+    member.controller.shell(f"samba-tool {fault}")
+    with pytest.raises(LabError, match="session setup failed"):
         write_with_kerberos(member)
     member.on_nodes(EXPIRE)
     wait_for(first, "ctdbctl status --check | grep '^ERROR.*the trust is broken'")

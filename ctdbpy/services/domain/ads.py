@@ -18,7 +18,8 @@ _CLOCK_SKEW_MAX_S: Final = 300
 #: How `net` reports a wrong password, or an account that is unknown, disabled or locked.
 _REFUSALS: Final = re.compile(
     r"invalid.credentials|logon.failure|logon is invalid|preauthentication failed|client.*not found"
-    r"|client.*unknown|revoked|account.*(disabled|locked)|machine credentials|access.denied|trust.*account",
+    r"|client.*unknown|revoked|account.*(disabled|locked)|machine credentials|access.denied|trust.*account"
+    r"|invalid_account_name|no_such_user",
     re.IGNORECASE,
 )
 
@@ -69,6 +70,7 @@ def run(
     *arguments: str,
     login: Login | None = None,
     overrides: Mapping[str, str] | None = None,
+    environ: Mapping[str, str] | None = None,
     timeout_s: float = TIMEOUT_S,
 ) -> str:
     """Run `net ads`, and return its output. `overrides` take the place of parameters in smb.conf."""
@@ -79,13 +81,13 @@ def run(
         *(f"--option={key}={value}" for key, value in (overrides or {}).items()),
     ]
     # With a cache in memory, no ticket is left behind, and root's own tickets are not used.
-    environ = {"LC_ALL": "C.UTF-8", "KRB5CCNAME": "MEMORY:ctdbpy"}
+    variables = {**(environ or {}), "LC_ALL": "C.UTF-8", "KRB5CCNAME": "MEMORY:ctdbpy"}
     if login:
         validate_login(login)
         argv.append(f"--user={login['user']}")
-        environ["PASSWD"] = login["password"]
+        variables["PASSWD"] = login["password"]
     title = f"net ads {arguments[0]}"
-    result = commands.run(argv, timeout_s=timeout_s, check=False, environ=environ, title=title)
+    result = commands.run(argv, timeout_s=timeout_s, check=False, environ=variables, title=title)
     if result.status:
         summary = re.search(r"^Failed to (?:join|leave) domain: (.*)", result.output, re.MULTILINE)
         reason = summary[1] if summary else result.last_line or f"exit status {result.status}"

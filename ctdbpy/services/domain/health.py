@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 import time
-from contextlib import suppress
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, TypedDict
 
@@ -68,8 +68,8 @@ def check(event: ScriptEvent) -> Report:
     with checks.locked(_path(event, "lock")):
         report = Report(time_s=0.0, controller="", error="", warnings=[])
         try:
-            if realm := ads.configured_realm(ads.global_parameters()):
-                _check_member(event, realm, report)
+            if ads.configured_realm(parameters := ads.global_parameters()):
+                _check_member(event, parameters, report)
         except (CtdbpyError, OSError) as error:
             report["warnings"].append(f"cannot check the domain: {error}")
         report["time_s"] = time.time()
@@ -83,13 +83,13 @@ def public_addresses(connection: Connection) -> list[str]:
     return sorted({each.address.host for pnn in nodes for each in addresses_of(connection, pnn)})
 
 
-def _check_member(event: ScriptEvent, realm: str, report: Report) -> None:
+def _check_member(event: ScriptEvent, parameters: Mapping[str, str], report: Report) -> None:
     record = membership.read(event)
     if record and record["is_complete"]:
         # A DHCP client may have rewritten resolv.conf.
         host_files.set_dns_servers(record["realm"], record["dns_servers"])
     join_command = "ctdbctl domain join" if record else "net ads join"
-    if error := _find_login_error(realm, join_command, report):
+    if error := _find_login_error(parameters, join_command, report):
         report["error"] = error
     elif record and record["is_complete"] and record["registers_dns"]:
         try:
@@ -98,9 +98,9 @@ def _check_member(event: ScriptEvent, realm: str, report: Report) -> None:
             report["warnings"].append(f"cannot register {membership.dns_name(record)} in DNS: {failure}")
 
 
-def _find_login_error(realm: str, join_command: str, report: Report) -> str:
+def _find_login_error(parameters: Mapping[str, str], join_command: str, report: Report) -> str:
     """Why logins fail, or "". Adds the controller and lesser findings to the report."""
-    prefix = "domain logins fail:"
+    prefix, realm = "domain logins fail:", ads.configured_realm(parameters)
     connected_to = report["controller"] = _ping_controller()
     try:
         controller = ads.find_controller()
@@ -114,7 +114,7 @@ def _find_login_error(realm: str, join_command: str, report: Report) -> str:
     if controller.clock_error:
         return f"{prefix} {controller.clock_error}; repair: set up NTP"
     try:
-        _test_machine_password()
+        _test_machine_password(parameters)
     except ads.Refused:
         return f"{prefix} the trust is broken, {realm} rejects the machine account; repair: {join_command}"
     except ServiceError as error:
@@ -134,12 +134,19 @@ def _ping_controller() -> str:
     return found[1] if found else "unknown"
 
 
-def _test_machine_password() -> None:
-    """Log in afresh: winbindd's connection outlives the password, and NTLM accepts an old one for an hour."""
-    with suppress(ads.Refused):  # Another node may be changing the password right now.
-        ads.run("testjoin", "--use-kerberos=required")
-        return
-    ads.run("testjoin", "--use-kerberos=required")
+def _test_machine_password(parameters: Mapping[str, str]) -> None:
+    """Get a Kerberos ticket with the machine password. Raises ServiceError.
+
+    winbindd's connection outlives the password. `net ads testjoin` falls back to NTLM, which accepts the old
+    password for an hour, while clients' tickets fail already.
+    """
+    # Samba's own file names the controllers of this site.
+    own = Path(parameters["lock directory"], "smb_krb5", f"krb5.conf.{parameters['workgroup']}")
+    environ = {"KRB5_CONFIG": str(own)} if own.exists() else {}
+    try:
+        ads.run("kerberos", "kinit", "--machine-pass", environ=environ)
+    except ads.Refused:  # Another node may be changing the password right now.
+        ads.run("kerberos", "kinit", "--machine-pass", environ=environ)
 
 
 def _update_dns(event: ScriptEvent, record: Membership) -> None:
