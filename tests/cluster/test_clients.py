@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import socket
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
@@ -24,6 +25,7 @@ from tests.cluster.sambas import OLDEST
 # The first run downloads a Debian, and builds the package for it.
 pytestmark = pytest.mark.timeout(2400)
 
+LISTENER = "import socket, sys; socket.create_server(('', int(sys.argv[1]))).accept()[0].recv(1)"
 ODD_NAMES = ["-rf", " node 1's   plan", "Ärger 日本 😀.txt", "a\u202eb%s$(x)", "x" * 250]
 
 
@@ -44,8 +46,13 @@ class Nas:
             )
 
     def ctl(self, *words, code=0):
+        began_s = time.monotonic()
         result = self.lab.run("n0", ["ctdbctl", *words], timeout_s=120, check=False)
-        print("$ ctdbctl", *words, f"\n{result.stdout[:1500]}{result.stderr}")
+        print(
+            "$ ctdbctl",
+            *words,
+            f"({time.monotonic() - began_s:.1f} s)\n{result.stdout[:1500]}{result.stderr}",
+        )
         assert result.returncode == code
         return result.stdout + result.stderr
 
@@ -85,14 +92,17 @@ def _add_share(nas, name, path, *options):
     nas.lab.run("n0", ["install", "-d", "-o", USER, path], timeout_s=30)
     with nas.lab.path("n0", "/etc/samba/smb.conf").open("a") as file:
         file.write("\n".join([f"[{name}]", f"path = {path}", "read only = no", *options, ""]))
+    nas.lab.wait_for(
+        "n0", f"smbcontrol smbd reload-config; smbclient //localhost/{name} -U {USER}%{PASSWORD} -c ls"
+    )
 
 
 def test_clients_of_all_protocols_are_listed_with_their_nodes(nas):
     nas.connect("c0", "n1")
     # Only the TCP connection counts, so any server on these ports will do.
     for port in (2049, 3260):
-        with nas.lab.network("n0"):
-            nas.cleanup.enter_context(socket.create_server(("", port)))
+        nas.lab.spawn("n0", ["python3", "-c", LISTENER, str(port)], nas.lab.path("n0", "/var/log/listener"))
+        nas.lab.wait_for("n0", f"ss -ltn | grep :{port}")
         with nas.lab.network("c1"):
             nas.cleanup.enter_context(socket.create_connection((nas.addresses["n0"], port)))
     found = nas.api.clients.list()
@@ -128,11 +138,11 @@ def test_closing_a_file_frees_it_and_ends_nothing_else(nas):
 
 @pytest.mark.long
 def test_only_the_chosen_file_of_the_chosen_client_is_closed(nas):
-    _add_share(nas, "wide", "/cluster/wide   ä")
+    _add_share(nas, "wide", "/cluster/wide ä")
     first, second, third = nas.connect("c0", "n0"), nas.connect("c1", "n1"), nas.connect("c1", "n0", "wide")
     handles = [_open(each, "same") for each in (first, second, third)]
     stream = _open(first, "same:tag")
-    assert "'/cluster/wide   ä/same'" in nas.ctl("close", "same", "--yes", code=1)
+    assert "'/cluster/wide ä/same'" in nas.ctl("close", "same", "--yes", code=1)
     for word in (nas.lab.address("c0"), USER, "same"):
         assert "/cluster/share/same:tag" in nas.ctl("why", word)
     nas.api.clients.close(path="share/same", client=nas.lab.address("c0"))

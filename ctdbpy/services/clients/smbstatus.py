@@ -108,7 +108,8 @@ class SmbStatus:
     def read_opens(self) -> list[SmbOpen]:
         """The handles that clients have now."""
         result = self._run("smbstatus", "--locks", "--byterange")
-        opens = list(self._parse_opens(result.output))
+        # A record that migrates during the traverse is listed twice, and smbstatus itself causes migrations.
+        opens = list(dict.fromkeys(self._parse_opens(result.output)))
         if "list truncated" in result.stderr or (not opens and "\nLocked files:\n" in result.output):
             raise ServiceError(f"cannot read the open files from smbstatus: {result.last_line}")
         # smbd itself opens the file below each open stream. It would crash if that handle were closed first.
@@ -147,7 +148,7 @@ class SmbStatus:
     def _parse_opens(self, output: str) -> Iterator[SmbOpen]:
         open_lines, _, lock_lines = output.partition("\nByte range locks:\n")
         locks = defaultdict(list)
-        for process, kind, start, size, location in _LOCK.findall(lock_lines):
+        for process, kind, start, size, location in dict.fromkeys(_LOCK.findall(lock_lines)):
             locks[process, location].append((kind, int(start) % 2**64, int(size) % 2**64))
         for row in _OPEN.finditer(open_lines):
             share_path, name = self._split_location(row["location"])
