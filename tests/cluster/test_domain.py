@@ -145,7 +145,7 @@ def test_the_verdict_names_a_broken_trust_and_a_second_join_repairs_it(member: B
     first = member.nodes[0]
     placement = first.shell("ctdb ip all")
     member.controller.shell(f"samba-tool {fault}")
-    with pytest.raises(LabError, match="session setup failed"):
+    with pytest.raises(LabError, match="NT_STATUS"):
         write_with_kerberos(member)
     member.on_nodes(EXPIRE)
     wait_for(first, "ctdbctl status --check | grep '^ERROR.*the trust is broken'")

@@ -74,8 +74,11 @@ class MembershipChange:
             self._run_here(steps.has_account, record=record, login=self._login)
             self._run_here(steps.join, record=record, login=self._login, ou=ou)
         self._run_on_all(steps.reconnect)
+        try:
+            self._register(record)
+        except ClientError as error:
+            self.notes.append(f"DNS was not updated: {error}")
         self._retry("domain users can log in on all nodes", lambda: self._run_on_all(steps.check))
-        self._register(record)
 
     def leave(self, record: Membership, *, force: bool) -> None:
         """Remove the cluster from the domain, unless `force`. Then remove the domain from the nodes."""
@@ -120,10 +123,18 @@ class MembershipChange:
         if not (addresses and record["registers_dns"]):
             self.notes.append(f"Kerberos works only if you give {dns_name(record)} its addresses in DNS")
             return False
+        with suppress(ClientError):
+            self._set_addresses(record, addresses)
+            return True
+        with suppress(ClientError):  # The user may lack the right, and the cause may be another one.
+            self._run_here(steps.free_name, record=record, login=self._login)
         try:
             self._retry("DNS has the public addresses", lambda: self._set_addresses(record, addresses))
         except ClientError as error:
-            raise ClientError(f"{error}; if you manage DNS yourself, add --no-register-dns") from None
+            raise ClientError(
+                f"{error}; if another account owns {dns_name(record)}, delete that name from DNS; "
+                "if you manage DNS yourself, add --no-register-dns"
+            ) from None
         return True
 
     def _unregister(self, record: Membership) -> None:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import importlib
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -111,3 +112,29 @@ def register(name: str, addresses: Sequence[str]) -> None:
         run("dns", "register", name, *addresses, "--force", "--machine-pass", timeout_s=2 * TIMEOUT_S)
     else:
         run("dns", "unregister", name, "--machine-pass")
+
+
+def delete_dns_tombstone(name: str, login: Login) -> None:
+    """Free a host name in the domain's zone, if it has no records.
+
+    On a Samba controller, a deleted name still belongs to the account that made it, even if that is gone.
+    `net` cannot delete the object, so this uses Samba's Python bindings.
+    """
+    validate_login(login)
+    # These come first: `load` also changes the smb.conf of child processes.
+    url, member = f"ldap://{find_controller().name}", global_parameters()
+    try:
+        parameters = importlib.import_module("samba.param").LoadParm()
+        parameters.load("/dev/null")  # These bindings cannot read the registry.
+        for key in ("realm", "workgroup"):
+            parameters.set(key, member[key])
+        credentials = importlib.import_module("samba.credentials").Credentials()
+        credentials.guess(parameters)
+        credentials.parse_string(login["user"])
+        credentials.set_password(login["password"])
+        directory = importlib.import_module("samba").Ldb(url, lp=parameters, credentials=credentials)
+        zone = f"DC={member['realm']},CN=MicrosoftDNS,DC=DomainDnsZones,{directory.get_default_basedn()}"
+        for entry in directory.search(zone, expression=f"(&(name={name})(dNSTombstoned=TRUE))", attrs=[]):
+            directory.delete(entry.dn)
+    except Exception as error:  # The bindings' errors have no common class.
+        raise ServiceError(f"cannot free the name {name!r} in DNS: {error}") from None

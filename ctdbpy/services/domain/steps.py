@@ -137,6 +137,13 @@ def register(_event: ScriptEvent, *, record: Membership, addresses: list[str]) -
     ads.register(membership.dns_name(record), [parse_address(each).host for each in addresses])
 
 
+@action("domain.free-name", script=WINBIND)
+def free_name(_event: ScriptEvent, *, record: Membership, login: Login) -> None:
+    """See `ads.delete_dns_tombstone`."""
+    membership.validate(record)
+    ads.delete_dns_tombstone(record["name"], login)
+
+
 @action("domain.plan-settings", script=WINBIND)
 def plan_settings(_event: ScriptEvent, *, record: Membership) -> dict[str, str | None]:
     """See `settings.to_replace`."""
