@@ -47,6 +47,7 @@ _COMMANDS: Final = {
     "fence": ("fence", "Fence devices, which power off lost nodes."),
     "o2cb": ("o2cb.group", "OCFS2's own cluster stack: settings, nodes, heartbeats."),
     "config": ("config.group", "Show, check, change, import and apply the configuration."),
+    "migrate": ("migrate", "Change a running cluster of Debian's ctdb over to ctdbpy."),
     "qualify": ("qualify.command", "Test whether file system, nodes and network are fit for a cluster."),
     "backup": ("backup.group", "Back up the whole cluster into one file, or restore it."),
     "api": ("api", "Who may use the cluster's API over the network."),

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import signal
 import subprocess
 import uuid
 from collections.abc import Iterator
@@ -142,6 +143,7 @@ class BootedLab:
         self._name = f"booted-{uuid.uuid4().hex[:8]}"
         self._cgroups = [each / self._name for each in _own_cgroups()]
         self._cleanup = ExitStack()
+        self._containers: dict[Host, subprocess.Popen[bytes]] = {}
         self._switch = Host("switch", 0, self._cleanup)
         self.nodes = [Host(f"n{number}", number + 1, self._cleanup) for number in range(nodes)]
         self.controller = Host("dc", 50, self._cleanup)
@@ -178,6 +180,14 @@ class BootedLab:
         with ThreadPoolExecutor(len(self.nodes)) as pool:
             return list(pool.map(lambda node: node.shell(script, timeout_s=timeout_s), self.nodes))
 
+    def reset(self, node: Host) -> None:
+        """Cut a node's power, and boot it again. Its files lose no write."""
+        self._switch.shell(f"ip link delete {node.name}-eth0; ip link delete {node.name}-eth1")
+        os.kill(node.pid, signal.SIGKILL)
+        self._containers[node].wait(_TIMEOUT_S)
+        self._switch.shell(f"ip netns delete {node.name}")
+        self._boot(node)
+
     def logs(self, lines: int = 40) -> str:
         """Return the end of each host's journal and daemon log."""
         script = f"journalctl --no-pager -n {lines}; tail -n {lines} /var/log/ctdb/log.ctdb"
@@ -204,17 +214,16 @@ class BootedLab:
             self._allow_ssh()
 
     def _install(self, host: Host) -> None:
-        """Make the host's root directory and its network interfaces."""
+        """Make the host's root directory."""
         dns_name = domain.REALM.lower()
         hosts = ["127.0.0.1 localhost", *(f"{node.private} {node.name}" for node in self.nodes)]
         files = {"hostname": f"{host.name}\n", "machine-id": f"{uuid.uuid4().hex}\n", "resolv.conf": ""}
         if self._has_domain:
             files["resolv.conf"] = f"search {dns_name}\nnameserver {self.controller.public}\n"
         if host in self.nodes:
-            interfaces = {"eth0": host.private, "eth1": host.public}
             enabled = " ".join(f"! -name {unit}.service" for unit in _NODE_UNITS)
         else:
-            interfaces, enabled = {"eth1": host.public}, ""
+            enabled = ""
             hosts.append(f"{host.public} {host.name}.{dns_name} {host.name}")
             files["krb5.conf"] = domain.KRB5_CONF
         files["hosts"] = "\n".join(hosts) + "\n"
@@ -226,11 +235,14 @@ class BootedLab:
             rm -f root/usr/sbin/policy-rc.d
             find root/etc/systemd/system -path '*.wants/*' {enabled} -delete
             ln -s /dev/null root/etc/systemd/system/console-getty.service
-            ip netns add {host.name}
-            ip -n {host.name} link set lo up
             """
         for name, text in files.items():
             script += f"rm -f root/etc/{name}; printf %s {shlex.quote(text)} >root/etc/{name}\n"
+        self._switch.shell(script)
+
+    def _connect(self, host: Host) -> None:
+        interfaces = {"eth1": host.public} | ({"eth0": host.private} if host in self.nodes else {})
+        script = f"ip netns add {host.name}; ip -n {host.name} link set lo up"
         for name, address in interfaces.items():
             script += f"""
                 ip link add {host.name}-{name} up master net-{name} type veth peer {name} netns {host.name}
@@ -241,6 +253,7 @@ class BootedLab:
         self._switch.shell(script)
 
     def _boot(self, host: Host) -> None:
+        self._connect(host)
         argv = ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--console=pipe"]
         argv += ["--resolv-conf=off", "--link-journal=no", "--capability=CAP_NET_ADMIN,CAP_IPC_LOCK"]
         argv += [f"--machine={host.name}", f"--directory={self._directory}/{host.name}/root"]
@@ -251,6 +264,7 @@ class BootedLab:
         # In one cgroup, each host's systemd would wait for the others' processes when it stops a unit.
         script = f"""
             for group in {shlex.join(str(each / host.name) for each in self._cgroups)}; do
+                test ! -d "$group" || find "$group" -depth -type d -delete
                 mkdir -p "$group"
                 echo 0 >"$group/cgroup.procs"
             done
@@ -261,7 +275,7 @@ class BootedLab:
             container = subprocess.Popen(
                 self._switch.argv("sh", "-ec", script), stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
-        self._cleanup.enter_context(container)
+        self._containers[host] = self._cleanup.enter_context(container)
         try:
             host.pid = _wait_for_descendant(container, "sleep" if host is self.client else "systemd")
         except LabError as error:

@@ -1,0 +1,126 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The coordinator's connections to the agents: one ssh session for each node, for the whole migration.
+
+No login is needed once the switch has begun. A login could hang while winbindd is down, and a forwarded ssh
+agent ends with the administrator's terminal.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import subprocess
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from ctdbpy.admin.migration import agent
+from ctdbpy.admin.ssh import extract_error, memory_file, ssh_argv
+from ctdbpy.config.parsing.addresses import is_local_address
+from ctdbpy.errors import ClientError
+
+Step = Callable[[], object]
+
+_HEARTBEAT_INTERVAL_S: Final = 2.0
+_COPY_TIMEOUT_S: Final = 300.0
+_PREFIX: Final = f"{agent.NAME} ".encode()
+
+
+class AgentSession:
+    """The agent of one node. `result` and `error` are those of its last step."""
+
+    def __init__(self, pnn: str, address: str, package: Path, directory: Path) -> None:
+        """Copy the package to the node, and start the agent. Raises ClientError."""
+        self.label = f"node {pnn} ({address})"
+        self.result: Any = None
+        self.error = ""
+        self.is_connected = True
+        self.is_busy = False
+        self._address = address
+        self._received = b""
+        shell = ["sh", "-c"] if is_local_address(address) else [*ssh_argv(), address]
+        self._unpack(shell, package, directory)
+        self._stderr = memory_file()
+        # `recover` also runs if the agent is killed. The coordinator sees the end of the output before that.
+        script = f"trap : HUP PIPE; {agent.command(directory, 'serve')}; exec </dev/null >/dev/null 2>&1; "
+        script += agent.command(directory, "recover")
+        pipe = subprocess.PIPE
+        self._process = subprocess.Popen(
+            [*shell, script], 0, stdin=pipe, stdout=pipe, stderr=self._stderr, start_new_session=True
+        )
+        assert self._process.stdin and self._process.stdout
+        self._requests, self._answers = self._process.stdin, self._process.stdout
+
+    def _unpack(self, shell: list[str], package: Path, directory: Path) -> None:
+        script = (
+            "test -x /usr/bin/python3 || { echo 'install the package python3 there' >&2; exit 1; }; "
+            f"mkdir -p -m 700 {directory} && cd {directory} && cat >ctdbpy.deb "
+            f"&& dpkg-deb --extract ctdbpy.deb tree || {{ rm -rf {directory}; exit 1; }}"
+        )
+        try:
+            with package.open("rb") as file:
+                done = subprocess.run(
+                    [*shell, script], stdin=file, capture_output=True, timeout=_COPY_TIMEOUT_S
+                )
+        except subprocess.TimeoutExpired:
+            raise ClientError(f"{self.label}: no answer in {_COPY_TIMEOUT_S:g} s") from None
+        except OSError as error:
+            raise ClientError(f"{self.label}: '{error.filename}': {error.strerror}") from error
+        if done.returncode:
+            reason = extract_error(done.stderr.decode(errors="replace"), self._address)
+            raise ClientError(f"{self.label}: {reason or 'cannot copy the package'}")
+
+    def fileno(self) -> int:
+        return self._answers.fileno()
+
+    def send(self, line: str) -> None:
+        if self.is_connected:
+            with suppress(BrokenPipeError):  # `receive` reports it.
+                self._requests.write(f"{line}\n".encode())
+
+    def receive(self) -> None:
+        if not (data := os.read(self.fileno(), 1 << 16)):
+            self._stderr.seek(0)
+            reason = extract_error(self._stderr.read().decode(errors="replace"), self._address)
+            self.disconnect(f"the connection is lost: {reason}".removesuffix(": "))
+        *lines, self._received = (self._received + data).split(b"\n")
+        for line in lines:
+            if line.startswith(_PREFIX):
+                answer = json.loads(line.removeprefix(_PREFIX))
+                self.result, self.error, self.is_busy = answer.get("result"), answer.get("error", ""), False
+
+    def disconnect(self, error: str = "") -> None:
+        """End the session. An armed node then goes back by itself."""
+        self.error, self.is_connected, self.is_busy = error, False, False
+        for file in (self._requests, self._answers, self._stderr):
+            file.close()
+
+    def wait(self, timeout_s: float) -> None:
+        """Give a disconnected agent time to remove its files."""
+        with suppress(subprocess.TimeoutExpired):
+            self._process.wait(timeout_s)
+
+
+def run_step(
+    sessions: Sequence[AgentSession], step: Step, timeout_s: float, *, on_one: bool = False
+) -> list[str]:
+    """Run a step on all connected nodes at once, or on one. Returns the errors, also those of lost nodes.
+
+    Only this loop sends heartbeats. So the nodes also go back if the coordinator is suspended or blocked.
+    """
+    for number, session in enumerate(each for each in sessions if each.is_connected):
+        session.error, session.is_busy = "", number == 0 or not on_one
+        session.send(step.__name__ if session.is_busy else "")
+    deadline_s = time.monotonic() + timeout_s
+    while any(each.is_busy for each in sessions):
+        connected = [each for each in sessions if each.is_connected]
+        for session in select.select(connected, [], [], _HEARTBEAT_INTERVAL_S)[0]:
+            session.receive()
+        for session in connected:
+            if session.is_busy and time.monotonic() > deadline_s:
+                session.disconnect(f"no answer in {timeout_s:g} s")
+            session.send("")
+    return [f"{each.label}: {each.error}" for each in sessions if each.error]

@@ -1,0 +1,75 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl migrate`: change a running cluster of Debian's ctdb over to ctdbpy."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+from pathlib import Path
+
+import click
+
+from ctdbpy.admin.migration.coordinator import Migration
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand, yes_option
+from ctdbpy.cli.ctdbctl.framework.session import Session
+
+
+@click.command(cls=CtlCommand)
+@click.argument("package", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.option("--dry-run", is_flag=True, help="Check the nodes and list the differences, but change nothing.")
+@click.option(
+    "--verify-timeout",
+    type=click.IntRange(1, 3600),
+    default=90,
+    show_default=True,
+    metavar="SECONDS",
+    help="Go back if the cluster does not serve as before this long after ctdbpyd has started.",
+)
+@yes_option
+@click.pass_obj
+def migrate(session: Session, package: Path, dry_run: bool, verify_timeout: int) -> None:
+    """Change a running cluster of Debian's ctdb over to ctdbpy.
+
+    PACKAGE is ctdbpy's .deb file. The command lists what will behave differently, prepares all nodes,
+    switches them together, and verifies the result. If that fails, all nodes go back to ctdb.
+
+    Run it as root on one node, from the unpacked package: docs/coming-from-ctdb.md shows how. Root must be
+    able to log in on the other nodes by ssh without a password.
+    """
+
+    def progress(text: str) -> None:
+        click.echo(f"{time.strftime('%X')} {session.format_message(text)}", err=True)
+
+    with closing(Migration(package, progress)) as migration:
+        libraries = migration.connect()
+        if libraries and not dry_run:
+            session.confirm(
+                f"first, apt installs these packages where they are missing: {' '.join(libraries)}"
+            )
+            migration.install_libraries()
+            libraries = []
+        plan = {"nodes": migration.nodes, "missing_packages": libraries, "differences": migration.survey()}
+        if dry_run:
+            session.show(plan, _format_plan)
+            return
+        click.echo(session.format_message(_format_plan(plan)), err=True)
+        session.confirm("all clients will be disconnected, and lose their open files and locks")
+        outage_s = migration.switch(verify_timeout)
+    session.show({**plan, "outage_s": round(outage_s, 1), "backup": str(migration.directory)}, _format_result)
+
+
+def _format_plan(plan: Answer) -> str:
+    lines = [f"to migrate: {', '.join(plan['nodes'])}"]
+    if plan["missing_packages"]:
+        lines.append(f"to install first: {' '.join(plan['missing_packages'])}")
+    lines += ["what will behave differently:", *(f"- {each}" for each in plan["differences"])]
+    return "\n".join(lines) + "\n"
+
+
+def _format_result(answer: Answer) -> str:
+    return (
+        f"all nodes run ctdbpy; they served again after {answer['outage_s']:g} s\n"
+        f"each node keeps ctdb's package and a copy of its databases in '{answer['backup']}'\n"
+        "do not purge the package ctdb: that would delete the cluster's databases\n"
+        "next: 'ctdbctl status', and 'After the switch' in docs/coming-from-ctdb.md\n"
+    )
