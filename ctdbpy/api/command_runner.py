@@ -152,11 +152,13 @@ class CommandRunner:
         command: Callable[..., R],
         *,
         on_progress: Progress = silent,
+        pool: ThreadPoolExecutor | None = None,
         **arguments: object,
     ) -> R:
         """Like `run`, but bypasses the cache.
 
         on_progress: Called in the event loop with what the command waits for.
+        pool: Other threads, for a query that may hang.
         """
         loop = asyncio.get_running_loop()
 
@@ -165,7 +167,9 @@ class CommandRunner:
 
         if ROLES.get(command, Role.VIEW) is not Role.VIEW:
             return await self._run_change(lambda: self._call(command, progress, **arguments))
-        answer = loop.run_in_executor(self._query_pool, lambda: self._call(command, progress, **arguments))
+        answer = loop.run_in_executor(
+            pool or self._query_pool, lambda: self._call(command, progress, **arguments)
+        )
         # Retrieve the exception, or asyncio warns about it if the caller was cancelled.
         answer.add_done_callback(lambda done: done.cancelled() or done.exception())
         return await asyncio.shield(answer)

@@ -27,7 +27,7 @@ from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.packets import ReqMessage
 from ctdbpy.wire.srvids import SRVID_EVENTS_ASKED, SRVID_EVENTS_TOLD
-from ctdbpy.wire.structures import EventsWanted, NodeEvent, NodeEvents, NodeMap, Profiles
+from ctdbpy.wire.structures import EventsWanted, NodeEvent, NodeEvents, NodeMap, Profiles, Reason
 
 log = logging.getLogger("ctdbpy.api")
 
@@ -77,6 +77,10 @@ class EventLog:
     def position(self) -> str:
         """The position after the last event that is known now."""
         return format_position(self._seen)
+
+    def newest(self, count: int) -> list[Reason]:
+        """The events that have arrived last, in the daemons' own words."""
+        return [each.event for each in self._events[-count:]]
 
     async def start_position(self, after: str = "", *, only_new: bool = False) -> str:
         """The position at which a new stream begins. Raises ClientError if `after` is invalid.

@@ -110,6 +110,12 @@ class Browser:
                 "Input.dispatchMouseEvent", type=kind, x=place[0], y=place[1], button="left", clickCount=1
             )
 
+    def type(self, selector: str, text: str) -> None:
+        """Replace the text of an input field."""
+        self.click(selector)
+        self.value("document.activeElement.select()")
+        self.call("Input.insertText", text=text)
+
     def press(self, key: str, code: int, text: str = "") -> None:
         """Press a key."""
         for kind, given in (("keyDown", text), ("keyUp", "")):

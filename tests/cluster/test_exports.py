@@ -19,21 +19,23 @@ NFSv4 { Graceless = true; RecoveryRoot = /var/lib/ctdb/ganesha; }
 export { export_id = 1000; Path = /cluster/old; Pseudo = /old; Access_Type = RW; FSAL { Name = VFS; } }"""
 
 
+def prepare_ganesha(lab: Lab) -> None:
+    for host in lab.nodes:
+        lab.path(host, "/etc/ganesha").mkdir(exist_ok=True)
+        lab.path(host, "/etc/ganesha/ganesha.conf").write_text(for_this_release(CONFIGURATION))
+        shutil.rmtree(lab.path(host, "/etc/ctdb/nfs-checks.d"), ignore_errors=True)
+        lab.shell(host, "rm -f /etc/mtab; echo cluster /cluster ext4 rw 0 0 >/etc/mtab")
+        lab.shell(host, "mkdir -pm 777 /cluster/old; mkdir -p /run/dbus /run/rpcbind /var/lib/ctdb/ganesha")
+        lab.shell(host, "dbus-daemon --system --fork")
+
+
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_exports_change_on_all_nodes_and_one_that_was_off_catches_up() -> None:
     with Lab(nodes=2, clients=1) as lab, ExitStack() as stack:
         stack.callback(lambda: print(nas.run("n1", "tail", "-n30", "/var/log/ganesha/ganesha.log").stdout))
         nas, names = Nas(lab, "60.nfs", CTDB_NFS_SERVER="ganesha"), itertools.count()
-        for host in lab.nodes:
-            lab.path(host, "/etc/ganesha").mkdir(exist_ok=True)
-            lab.path(host, "/etc/ganesha/ganesha.conf").write_text(for_this_release(CONFIGURATION))
-            shutil.rmtree(lab.path(host, "/etc/ctdb/nfs-checks.d"), ignore_errors=True)
-            lab.shell(host, "rm -f /etc/mtab; echo cluster /cluster ext4 rw 0 0 >/etc/mtab")
-            lab.shell(
-                host, "mkdir -pm 777 /cluster/old; mkdir -p /run/dbus /run/rpcbind /var/lib/ctdb/ganesha"
-            )
-            lab.shell(host, "dbus-daemon --system --fork")
+        prepare_ganesha(lab)
 
         def can_write(host: str, path: str, version: int = 3, uid: int = 4000) -> bool:
             url = f"nfs://{lab.address(host)}{path}/{next(names)}?version={version}&uid={uid}&gid={uid}"

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The web page in a real browser: it logs in, acts, and shows a lost node within a second.
+"""The web UI in Chromium, in front of real daemons and Samba.
 
-With CTDBPY_PICTURES=docs/images, the last test makes the pictures of README.md and docs/page.md.
+With CTDBPY_PICTURES=DIRECTORY, the tests save screenshots. Those in docs/images are among them.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
@@ -19,9 +20,14 @@ from ctdbpy.admin.remote.channels import PORT
 from ctdbpy.admin.remote.credentials import Credentials
 from ctdbpy.client.connection import DEFAULT_SOCKET
 from ctdbpy.lab import Lab, wait_until
-from ctdbpy.lab.services import PATIENT, Cluster
+from ctdbpy.lab.clients import smb
+from ctdbpy.lab.services import PASSWORD, PATIENT, Cluster, Samba
+from ctdbpy.lab.stack import booted
+from ctdbpy.lab.stack.domain import ADMIN_PASSWORD
 from tests.cluster.browser import Browser
-from tests.cluster.run import Run
+from tests.cluster.test_domain import has_account, init_cluster
+from tests.cluster.test_exports import prepare_ganesha
+from tests.cluster.test_shares import Nas
 
 NAMES = ("alpha", "beta", "gamma")
 ADDRESSES = ("10.78.0.201", "10.78.0.202", "10.78.0.203")
@@ -33,18 +39,23 @@ SCRIPT = f"""\
 echo "{MARKUP}"
 ! [ -e /tmp/ill ]
 """
-TUNABLES = f"tunables: {dict(PATIENT, MonitorInterval=1)}\n"
+LIMIT_S = 90
+WITH_SAMBA = pytest.mark.parametrize("cluster", ["samba"], indirect=True)
 PICTURES = os.environ.get("CTDBPY_PICTURES")
 
 
 @pytest.fixture
-def cluster() -> Iterator[Cluster]:
+def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """Three nodes with names, and the page on the first one."""
-    lab = Lab(nodes=3, clients=0)
-    cluster = Cluster(lab, "ctdbpy")
+    has_samba = hasattr(request, "param")
+    tunables = f"tunables: {dict(PATIENT, MonitorInterval=5 if has_samba else 1)}\n"
+    lab = Lab(nodes=3, clients=2 if has_samba else 0)
+    cluster = Cluster(lab, "ctdbpy", scripts=["50.samba"] if has_samba else [], secure=has_samba)
     lab.up()
     try:
         cluster.configure()
+        if has_samba:
+            Samba(lab).configure()
         nodes = "".join(
             f"  - {{number: {number}, name: {NAMES[number]}, address: {lab.address(host, 'private')}}}\n"
             for number, host in enumerate(lab.nodes)
@@ -56,41 +67,90 @@ def cluster() -> Iterator[Cluster]:
         for host in lab.nodes:
             file = lab.path(host, "/etc/ctdbpy/cluster.yaml")
             file.parent.mkdir(exist_ok=True)
-            file.write_text(f"nodes:\n{nodes}addresses:\n{addresses}settings:\n{settings}{TUNABLES}")
-            script = lab.path(host, "/etc/ctdb/events/legacy/50.samba.script")
-            script.parent.mkdir(parents=True, exist_ok=True)
-            script.write_text(SCRIPT)
-            script.chmod(0o755)
+            file.write_text(f"nodes:\n{nodes}addresses:\n{addresses}settings:\n{settings}{tunables}")
+            if not has_samba:
+                script = lab.path(host, "/etc/ctdb/events/legacy/50.samba.script")
+                script.parent.mkdir(parents=True, exist_ok=True)
+                script.write_text(SCRIPT)
+                script.chmod(0o755)
             cluster.start(host)
-        program = [sys.executable, "-P", "-m", "ctdbpy.api.server", "--listen", lab.address("n0")]
-        lab.spawn("n0", program, lab.path("n0", "/var/log/ctdb/api.log"))
+        start_api(lab)
         cluster.wait_healthy()
-        wait_until("the page is served", lab.path("n0", "/run/ctdb/page.socket").exists, timeout_s=20)
         yield cluster
         print(lab.path("n0", "/var/log/ctdb/api.log").read_text())
     finally:
         lab.down()
 
 
-@pytest.fixture
-def link(cluster: Cluster) -> Iterator[str]:
+def start_api(lab: Lab) -> None:
+    program = [sys.executable, "-P", "-m", "ctdbpy.api.server", "--listen", lab.address("n0")]
+    lab.spawn("n0", program, lab.path("n0", "/var/log/ctdb/api.log"))
+    wait_until("the page is served", lab.path("n0", "/run/ctdb/page.socket").exists, timeout_s=LIMIT_S)
+
+
+@contextmanager
+def login_link(socket: Path, *options: str) -> Iterator[str]:
     """What `ctdbctl page --here` prints. It runs beside the browser, as it would on a node with a screen."""
-    socket = str(cluster.lab.path("n0", DEFAULT_SOCKET))
-    argv = [sys.executable, "-m", "ctdbpy.cli", "--socket", socket, "--only", "link", "page", "--here"]
-    with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True, env={**os.environ}) as program:
-        assert program.stdout is not None
-        yield program.stdout.readline().strip()
-        program.terminate()
+    argv = [sys.executable, "-m", "ctdbpy.cli", "--socket", str(socket), "--only", "link", "page", "--here"]
+    with subprocess.Popen([*argv, *options], stdout=subprocess.PIPE, text=True) as program:
+        try:
+            yield program.stdout.readline().strip()
+        finally:
+            program.terminate()
 
 
-@pytest.fixture
-def browser(cluster: Cluster, link: str) -> Iterator[Browser]:
+@contextmanager
+def open_page(link: str) -> Iterator[Browser]:
     with Browser() as browser:
         browser.go(link)
-        browser.wait("document.querySelectorAll('.nodes tbody tr').length === 3")
-        yield browser
+        try:
+            browser.wait("document.querySelectorAll('.nodes tbody tr').length")
+            yield browser
+        finally:
+            print(browser.log, browser.value("document.title + '\\n' + document.body.innerText"))
         # Also without a breach of its own policy.
         assert browser.log == []
+
+
+@pytest.fixture
+def link(cluster: Cluster) -> Iterator[str]:
+    with login_link(cluster.lab.path("n0", DEFAULT_SOCKET)) as link:
+        yield link
+
+
+@pytest.fixture
+def browser(link: str) -> Iterator[Browser]:
+    with open_page(link) as browser:
+        yield browser
+
+
+def see(browser: Browser, selector: str, *texts: str, timeout_s: float = LIMIT_S) -> None:
+    """Wait until an element shows all these texts."""
+    shown = f"document.querySelector({selector!r}).innerText"
+    browser.wait(f"{json.dumps(texts)}.every((text) => {shown}.includes(text))", timeout_s=timeout_s)
+
+
+def submit(browser: Browser, **entries: str) -> None:
+    for name, text in entries.items():
+        browser.type(f"#field-{name}", text)
+    browser.click("#ask [data-sure]")
+
+
+def lane(name: object) -> str:
+    """JavaScript for the verdicts in a lane of the timeline, since it was first OK."""
+    bars = f"[...document.querySelectorAll('[data-lane=\"{name}\"] rect')]"
+    return f"{bars}.map((bar) => bar.classList[0]).join(' ').replace(/^.*?OK/, 'OK')"
+
+
+def check_screens(browser: Browser, name: str) -> None:
+    """Check that the page fits a desktop and a phone."""
+    browser.value("document.querySelectorAll('[data-dismiss]').forEach((button) => button.click())")
+    for screen, width, height in (("phone", 375, 900), ("desktop", 1280, 1400)):
+        browser.resize(width, height, dark=screen == "phone")
+        browser.value("scrollTo({top: 0, behavior: 'instant'})")
+        if PICTURES:
+            browser.picture(Path(PICTURES, f"page-{name}-{screen}.png"))
+        assert browser.value("document.documentElement.scrollWidth") <= width
 
 
 def ctdbctl(cluster: Cluster, host: str, *words: str) -> str:
@@ -162,7 +222,7 @@ def test_an_address_is_moved_by_a_click(cluster: Cluster, browser: Browser) -> N
     )
     target = next(number for number, name in enumerate(NAMES) if name != host)
     browser.click(f'[data-address="{address}"]')
-    assert "Why:" in browser.wait("document.getElementById('ask-body').innerText")
+    see(browser, "#ask-body", "Why:")
     browser.click(f'[data-move][data-node="{target}"]')
     browser.wait(f"{row(NAMES[target])}.includes('{address}')")
     found = json.loads(ctdbctl(cluster, "n0", "--json", "ip", "list"))
@@ -180,7 +240,7 @@ def test_a_node_is_disabled_and_resumed_by_keyboard(browser: Browser) -> None:
     question = browser.wait(
         "document.querySelector('#ask [data-sure]') && document.getElementById('ask-body').innerText"
     )
-    assert "node 1 (beta) will serve no public addresses" in question
+    assert "Node beta will serve no public addresses" in question
     browser.value("document.querySelector('#ask [data-sure]').focus()")
     browser.press("Enter", 13, "\r")
     browser.wait(f"{row('beta')}.includes('disabled') && {row('beta')}.includes('none')")
@@ -193,7 +253,7 @@ def test_a_node_is_disabled_and_resumed_by_keyboard(browser: Browser) -> None:
 def test_a_recovery_is_run_by_a_click(cluster: Cluster, browser: Browser) -> None:
     before = ctdbctl(cluster, "n0", "--only", "generation", "cluster", "lmasters")
     browser.click("[data-all=recover]")
-    browser.click("#ask [data-now]")
+    browser.click("#ask [data-sure]")
     browser.wait("document.querySelector('.tasks .done')?.innerText.includes('Run a recovery')")
     assert ctdbctl(cluster, "n0", "--only", "generation", "cluster", "lmasters") != before
 
@@ -201,7 +261,7 @@ def test_a_recovery_is_run_by_a_click(cluster: Cluster, browser: Browser) -> Non
 @pytest.mark.long
 def test_fencing_and_databases_are_shown_and_all_fits_a_telephone(browser: Browser) -> None:
     browser.wait("document.getElementById('database-list').textContent.includes('ctdbpy_api.tdb')")
-    browser.wait("document.getElementById('fence-list').textContent.includes('nothing switches off')")
+    browser.wait("document.getElementById('fence-list').textContent.includes('nothing fences')")
     device = {"node": 1, "device": "ipmi", "state": "unknown", "error": MARKUP, "at": "2026-01-01T00:00:00Z"}
     report = json.dumps({"devices": [device], "watchdogs": [{"node": 1, "seconds": 5}]})
     shown = browser.value(
@@ -229,30 +289,230 @@ def test_a_failing_service_is_shown_with_its_words(cluster: Cluster, browser: Br
 def test_a_lost_node_is_shown_with_the_reason(cluster: Cluster, browser: Browser) -> None:
     cluster.lab.power_off("n2")
     text = browser.wait(f"{row('gamma')}.includes('disconnected') && {row('gamma')}", timeout_s=60)
-    assert "no heartbeat" in text
+    assert "is silent" in text
     # The incident opens into what happened on each node.
     browser.click("#incident-list summary")
     browser.wait(
         "[...document.querySelectorAll('.seconds th')].some((title) => title.textContent === 'gamma')"
     )
     browser.wait("document.querySelector('.seconds').innerText.includes('address: ')")
-    if PICTURES:
-        make_pictures(cluster, browser, Path(PICTURES))
 
 
-def make_pictures(cluster: Cluster, browser: Browser, folder: Path) -> None:
-    """A wide screen, and a telephone in the dark, while programs change records."""
-    folder.mkdir(exist_ok=True)
-    programs = Run(cluster, "locking.tdb", keys=20)
-    for host in ("n0", "n1"):
-        programs.start(host, 10**9)
-    is_busy = f"/[1-9][\\d.k]*\\/s/.test({row('alpha')})"
-    browser.wait(f"{is_busy} && !document.querySelector('.tasks')", timeout_s=90)
-    browser.resize(1080, 1000)
-    browser.value("scrollTo({top: 0, behavior: 'instant'})")
-    browser.picture(folder / "page.png")
-    browser.value("document.getElementById('load').scrollIntoView({behavior: 'instant'})")
-    browser.picture(folder / "page-load.png")
-    browser.value("scrollTo({top: 0, behavior: 'instant'})")
-    browser.resize(360, 640, dark=True)
-    browser.picture(folder / "page-telephone.png")
+@pytest.mark.long
+def test_the_timeline_blames_only_the_node_that_was_cut_off(cluster: Cluster, browser: Browser) -> None:
+    browser.wait(f"{lane('service')}.endsWith('OK')")
+    # The page's own node is cut off, so it learns only afterwards that the others have served.
+    cluster.lab.cut("n0", "private")
+    see(browser, "#node-list", "not serving", "unknown")
+    cluster.wait_healthy(["n1", "n2"])
+    browser.wait(f"{lane(1)}.endsWith('UNKNOWN')")
+    cluster.lab.mend("n0")
+    browser.wait(f"/ERROR.*OK$/.test({lane(0)}) && /WARNING.*OK$/.test({lane('service')})", timeout_s=LIMIT_S)
+    for other in (1, 2):
+        browser.wait(f"!/ERROR|UNKNOWN/.test({lane(other)}) && {lane(other)}.endsWith('OK')")
+
+
+@pytest.mark.long
+def test_the_title_of_a_hidden_tab_follows_the_verdict(cluster: Cluster, browser: Browser) -> None:
+    def hide() -> None:
+        browser.call("Target.createTarget", url="about:blank")
+        browser.wait("document.hidden")
+
+    see(browser, "title", "✓ OK")
+    hide()
+    for name in NAMES:
+        ctdbctl(cluster, "n0", "node", "disable", name, "--yes")
+    see(browser, "title", "✕ ERROR")
+    browser.call("Page.bringToFront")
+    see(browser, "#incident-list", "Outage")
+    hide()
+    cluster.lab.power_off("n0")
+    see(browser, "title", "? UNKNOWN")
+    browser.go("about:blank")
+    browser.log[:] = [each for each in browser.log if "net::ERR" not in each]
+
+
+@pytest.mark.long
+def test_a_question_warns_if_the_majority_would_end_by_now(cluster: Cluster, browser: Browser) -> None:
+    browser.click('[data-menu="1"]')
+    browser.click("#ask [data-act=shutdown]")
+    see(browser, "#ask [data-sure]", "Shut down")
+    assert "Warning" not in browser.value("document.getElementById('ask').innerText")
+    cluster.stop("n2")
+    see(browser, "#node-list", "disconnected")
+    submit(browser)
+    see(browser, "#ask", "Warning", "majority", "Shut down anyway")
+    check_screens(browser, "question")
+    assert "disconnected" not in browser.value(row("beta"))
+    submit(browser)
+    see(browser, "#tasks", "Warning", "majority")
+
+
+def connect(lab: Lab, client: str, address: str, share: str, user: str) -> closing[smb.SmbConnection]:
+    with lab.network(client):
+        return closing(smb.SmbConnection(address, share, user, PASSWORD))
+
+
+def open_file(client: smb.SmbConnection, name: str, sharing: int = smb.SHARE_ALL) -> bytes:
+    return client.call(smb.create(name, smb.READ_AND_WRITE, smb.OPEN_IF, sharing=sharing)).handle
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@WITH_SAMBA
+def test_a_share_is_added_used_and_removed(cluster: Cluster, browser: Browser) -> None:
+    lab, samba = cluster.lab, Samba(cluster.lab)
+    for user in ("anna", "ben"):
+        samba.add_user(user, PASSWORD)
+    see(browser, "#share-list", "/cluster/share", "served", "made by hand", "free of")
+    browser.click("[data-form=share-add]")
+    submit(
+        browser,
+        share="projects",
+        path="projects",
+        owner="anna",
+        comment="Plans and budgets",
+        allow="anna, ben",
+    )
+    see(browser, "#ask-result", "cannot")
+    check_screens(browser, "form")
+    submit(browser, path="/cluster/projects")
+    see(browser, "#share-list", "Plans and budgets", "anna, ben")
+
+    with (
+        connect(lab, "c0", ADDRESSES[0], "projects", "anna") as anna,
+        connect(lab, "c1", ADDRESSES[1], "share", "ben"),
+    ):
+        handle = open_file(anna, "budget.xlsx", sharing=0)
+        see(browser, "#client-list", "anna", "projects", "ben", lab.address("c1"))
+        browser.click("#file-search button")
+        see(browser, "#file-list", "budget.xlsx", "denies read, write")
+        check_screens(browser, "healthy")
+        browser.click("[data-file$=xlsx]")
+        see(browser, "#ask", "denied by anna")
+        check_screens(browser, "lock")
+        browser.click("#ask [data-close]")
+        see(browser, "#ask", "unsaved changes")
+        submit(browser)
+        see(browser, "#file-list", "0 open files")
+        with pytest.raises(smb.SmbError, match="FILE_CLOSED"):
+            anna.call(smb.write(handle, 0, b"late"))
+
+    with (
+        connect(lab, "c0", lab.address("n0"), "share", "anna") as one,
+        connect(lab, "c1", lab.address("n1"), "share", "anna") as other,
+    ):
+
+        def compete() -> bool:
+            for client in [one, other] * 10:
+                client.call(smb.close(open_file(client, "hot.db")))
+            return "/cluster/share/hot.db" in browser.value("document.getElementById('hot').innerText")
+
+        open_file(one, "hot.db")
+        wait_until("the hot record has a file name", compete, timeout_s=LIMIT_S)
+    see(browser, "#hot", "None at the moment")
+
+    browser.click("[data-form=share-set]")
+    browser.click("#field-read_only")
+    submit(browser, comment="<b>node 1</b>", allow=" ")
+    see(browser, '[data-key="share projects"]', "read-only", "<b>node 1</b>", "all users")
+    browser.click("[data-form=share-remove]")
+    see(browser, "#ask", "its files stay")
+    submit(browser)
+    see(browser, "#overview", "1 served")
+
+    with login_link(lab.path("n0", DEFAULT_SOCKET), "--role", "view") as link, open_page(link) as viewer:
+        see(viewer, "#page", "made by hand", "not a member")
+        assert viewer.value("document.querySelectorAll('[data-form], [data-menu], [data-all]').length") == 0
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@WITH_SAMBA
+def test_maintenance_a_full_share_and_an_outage_are_told_apart(cluster: Cluster, browser: Browser) -> None:
+    lab = cluster.lab
+    browser.click('[data-menu="2"]')
+    browser.click("#ask [data-act=drain]")
+    submit(browser, reason="new disk")
+    see(browser, ".tasks .done", "Drain")
+    see(browser, "#findings", "planned maintenance by root: new disk")
+    see(browser, "title", "✓ OK")
+    browser.wait(f"{lane(2)}.endsWith('MAINTENANCE')")
+    check_screens(browser, "maintenance")
+    browser.click("#findings [data-act=resume]")
+    see(browser, ".tasks .done", "Resume")
+
+    for host in lab.nodes:
+        lab.shell(host, "mount -t tmpfs -o size=8m small /cluster/share; fallocate -l 8M /cluster/share/all")
+    see(browser, "title", "✕ ERROR", "alpha, beta, gamma", "full")
+    see(browser, "#overview", "1 of 1 failing", "100 % used", "so far")
+    check_screens(browser, "full")
+    for host in lab.nodes:
+        lab.shell(host, "rm /cluster/share/all")
+    see(browser, "#overview", "1 served", "8 MiB free")
+    browser.wait(f"{lane('service')}.endsWith('OK')")
+
+    lab.power_off("n1")
+    lab.power_off("n2")
+    see(browser, "#overview", "not served", "Outage", "so far", "does not serve")
+    see(browser, "#node-list", "not serving")
+    see(browser, "#client-list", "cannot list")
+    browser.wait(f"{lane(0)}.endsWith('ERROR')")
+    check_screens(browser, "outage")
+    lab.power_on("n1")
+    cluster.start("n1")
+    see(browser, "#overview", "1 served")
+    browser.wait(f"/ERROR.*WARNING$/.test({lane('service')}) && {lane(0)}.endsWith('OK')")
+    see(browser, "#incident-list", "Outage", "does not serve")
+    check_screens(browser, "after-outage")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_an_export_is_added_changed_and_removed() -> None:
+    with Lab(nodes=1, clients=1) as lab:
+        nas = Nas(lab, "60.nfs", CTDB_NFS_SERVER="ganesha")
+        prepare_ganesha(lab)
+        start_api(lab)
+        with login_link(lab.path("n0", DEFAULT_SOCKET)) as link, open_page(link) as browser:
+            browser.click("[data-form=export-add]")
+            submit(browser, path="/cluster/a", owner="4000", clients="10.78.0.0/24, fd00::/64")
+            see(browser, '[data-key="export /cluster/a"]', "✓ served", "10.78.0.0/24, fd00::/64")
+            url = f"nfs://{lab.address('n0')}/cluster/a/file?uid=4000"
+            assert nas.run("c0", "nfs-cp", "/etc/passwd", url).returncode == 0
+            browser.click("[data-form=export-set]")
+            browser.click("#field-read_only")
+            submit(browser)
+            see(browser, '[data-key="export /cluster/a"]', "read-only", "fd00::/64")
+            browser.click("[data-form=export-remove]")
+            submit(browser)
+            browser.wait("!document.querySelector('[data-form=export-set]')", timeout_s=LIMIT_S)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_a_domain_is_joined_and_left() -> None:
+    with booted.BootedLab(booted.image("4.17"), nodes=1, domain=True) as lab:
+        init_cluster(lab)
+        (node,) = lab.nodes
+        node.shell("systemctl start ctdbpy-api")
+        node.wait_for("test -S /run/ctdb/page.socket")
+        with login_link(node.path(DEFAULT_SOCKET)) as link, open_page(link) as browser:
+            see(browser, "#domain", "not a member")
+            browser.click("[data-form=domain-join]")
+            submit(
+                browser,
+                realm="lab.test",
+                name="nas",
+                password=ADMIN_PASSWORD,
+                dns_server=lab.controller.public,
+            )
+            browser.wait("document.querySelector('.tasks :is(.done, .failed)')", timeout_s=600)
+            see(browser, "#domain", "Member of LAB.TEST", "nas.lab.test")
+            assert has_account(lab)
+            check_screens(browser, "domain")
+            browser.click("[data-form=domain-leave]")
+            submit(browser, password=ADMIN_PASSWORD)
+            see(browser, "#domain", "not a member", timeout_s=300)
+            assert not has_account(lab)
+        assert ADMIN_PASSWORD not in node.shell("cat /var/log/ctdb/api-audit.log; journalctl -u ctdbpy-api")

@@ -12,16 +12,17 @@ import logging
 import re
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
-from typing import Any, Final
+from dataclasses import dataclass, replace
+from typing import Any, Final, get_origin
 
-from ctdbpy.admin.commands import addresses, cluster, nodes
+from ctdbpy.admin.commands import addresses, clients, cluster, domain, exports, nodes, shares
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
-from ctdbpy.admin.commands.definition import Command, Role
+from ctdbpy.admin.commands.definition import DEFINITIONS, REQUIRED, Command, Role, parameters_of
 from ctdbpy.admin.commands.table import CONFIRMATIONS, ROLES
 from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.client.tasks import spawn
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.wire.text import printable
 
 audit = logging.getLogger("ctdbpy.api.audit")
 
@@ -30,30 +31,38 @@ TASKS_MAX: Final = 20
 #: The limit of concurrent tasks.
 RUNNING_MAX: Final = 20
 _ID: Final = re.compile(r"[0-9a-f]{16,64}")
+_NODE: Final = "node {node}"
 
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """A command that the web UI offers. `required` and `optional` map its arguments to their types."""
+    """A command of the web UI. `target` follows the title in a task, and names required arguments."""
 
     command: Command
     title: str
-    is_for_node: bool = True
-    required: Mapping[str, type] = field(default_factory=lambda: {"node": int})
-    optional: Mapping[str, type] = field(default_factory=dict)
+    target: str = _NODE
 
 
 ACTIONS: Final[Mapping[str, Action]] = {
-    "drain": Action(nodes.drain, "Drain", optional={"force": bool}),
+    "drain": Action(nodes.drain, "Drain"),
     "resume": Action(nodes.resume, "Resume"),
     "disable": Action(nodes.disable, "Disable"),
     "stop": Action(nodes.stop, "Stop"),
-    "ban": Action(nodes.ban, "Ban", required={"node": int, "seconds": int}),
+    "ban": Action(nodes.ban, "Ban"),
     "shutdown": Action(nodes.shutdown, "Shut down"),
     "confirm-off": Action(nodes.confirm_off, "Confirm that it is off"),
-    "move": Action(addresses.move, "Move", is_for_node=False, required={"address": str, "node": int}),
-    "distribute": Action(addresses.distribute, "Distribute addresses", is_for_node=False, required={}),
-    "recover": Action(cluster.recover, "Run a recovery", is_for_node=False, required={}),
+    "move": Action(addresses.move, "Move", "{address} to node {node}"),
+    "distribute": Action(addresses.distribute, "Distribute addresses", ""),
+    "recover": Action(cluster.recover, "Run a recovery", ""),
+    "share-add": Action(shares.add, "Add share", "'{share}'"),
+    "share-set": Action(shares.set_, "Change share", "'{share}'"),
+    "share-remove": Action(shares.remove, "Remove share", "'{share}'"),
+    "export-add": Action(exports.add, "Add export", "'{path}'"),
+    "export-set": Action(exports.set_, "Change export", "'{path}'"),
+    "export-remove": Action(exports.remove, "Remove export", "'{path}'"),
+    "domain-join": Action(domain.join, "Join domain", "'{realm}'"),
+    "domain-leave": Action(domain.leave, "Leave domain", ""),
+    "close": Action(clients.close, "Close by force", "'{path}'"),
 }
 
 
@@ -75,6 +84,7 @@ class Task(Answer):
     by: str
     state: str = "running"
     progress: str = ""
+    warning: str | None = None
 
 
 def describe_actions(role: Role) -> list[dict[str, Any]]:
@@ -85,11 +95,42 @@ def describe_actions(role: Role) -> list[dict[str, Any]]:
             "title": action.title,
             "about": (inspect.getdoc(action.command) or "").partition("\n")[0].replace("`", "'"),
             "question": CONFIRMATIONS.get(action.command),
-            "is_for_nodes": action.is_for_node,
+            "is_for_nodes": action.target == _NODE,
         }
         for name, action in ACTIONS.items()
         if ROLES[action.command] <= role
     ]
+
+
+def find_action(request: Mapping[str, Any]) -> Action:
+    """The action that a request names. Raises InvalidAction."""
+    name = request.get("action")
+    if not isinstance(name, str) or name not in ACTIONS:
+        raise InvalidAction(f"there is no action {name!r}")
+    return ACTIONS[name]
+
+
+def parse_arguments(
+    name: str, command: Command, request: Mapping[str, Any], target: str = ""
+) -> dict[str, Any]:
+    """Take a command's arguments from a request, and check their types. Raises InvalidAction."""
+    arguments = {}
+    for each in parameters_of(command):
+        is_required = each.default is REQUIRED or f"{{{each.name}}}" in target
+        # The session says who asks.
+        if each.name == "by" or not (is_required or each.name in request):
+            continue
+        value = request.get(each.name)
+        if (
+            get_origin(each.type) is tuple
+            and type(value) is list
+            and all(type(item) is str for item in value)
+        ):
+            value = tuple(value)
+        elif type(value) is not each.type:
+            raise InvalidAction(f"'{name}' needs '{each.name}'")
+        arguments[each.name] = value
+    return arguments
 
 
 class ActionRunner:
@@ -108,24 +149,14 @@ class ActionRunner:
             raise InvalidAction("a request needs an id of 16 to 64 hexadecimal digits")
         if request_id in self._tasks:
             return self._tasks[request_id]
-        name = request.get("action")
-        action = ACTIONS.get(name) if isinstance(name, str) else None
-        if action is None:
-            raise InvalidAction(f"there is no action {name!r}")
+        action = find_action(request)
         if ROLES[action.command] > role:
             audit.info("%s (%s) on the web page: %s: refused", by, role.name.lower(), action.title)
             raise NotAllowed(f"role '{role.name.lower()}' may not do this")
-        present = [argument for argument in action.optional if argument in request]
-        arguments = {argument: request.get(argument) for argument in (*action.required, *present)}
-        for argument, kind in {**action.optional, **action.required}.items():
-            if argument in arguments and (
-                type(arguments[argument]) is not kind or not str(arguments[argument]).isprintable()
-            ):
-                raise InvalidAction(f"'{name}' needs '{argument}'")
+        arguments = parse_arguments(request["action"], action.command, request, action.target)
         if sum(task.state == "running" for task in self._tasks.values()) >= RUNNING_MAX:
             raise InvalidAction(f"{RUNNING_MAX} actions are running; wait for one to finish")
-        about = f" {arguments['address']} to" if "address" in arguments else ""
-        text = f"{action.title}{about}" + (f" node {arguments['node']}" if "node" in arguments else "")
+        text = printable(f"{action.title} {action.target.format_map(arguments)}".strip())
         task = Task(request_id, format_timestamp(time.time_ns() // 1000), text, by)
         self._update(task)
         spawn(text, self._execute(task, action.command, arguments))
@@ -136,15 +167,24 @@ class ActionRunner:
             self._update(replace(task, progress=f"waiting until {what}"))
 
         audit_prefix = f"{task.by} on the web page: {task.text}"
-        audit.info("%s: begins", audit_prefix)
+        public = {
+            name: value for name, value in arguments.items() if name not in DEFINITIONS[command].secrets
+        }
+        audit.info("%s: begins, with %r", audit_prefix, public)
+        result = replace(
+            task, state="failed", progress="it has ended unexpectedly; see the log of ctdbpy-api"
+        )
         try:
             answer = await self._runner.run_uncached(command, on_progress=report, **arguments)
+            result = replace(
+                task, state="done", progress=answer.done, warning=getattr(answer, "warning", None)
+            )
         except CtdbpyError as error:
-            audit.info("%s: %s", audit_prefix, error)
-            self._update(replace(task, state="failed", progress=str(error)))
-        else:
-            audit.info("%s: %s", audit_prefix, answer.done)
-            self._update(replace(task, state="done", progress=answer.done))
+            result = replace(result, progress=str(error))
+        finally:
+            audit.info("%s: %s", audit_prefix, printable(result.progress))
+            # Browsers hide a result by its age, so a long task must not keep the time of its start.
+            self._update(replace(result, at=format_timestamp(time.time_ns() // 1000)))
 
     def _update(self, task: Task) -> None:
         self._tasks[task.id] = task

@@ -12,7 +12,7 @@ from itertools import pairwise
 from typing import Any, Final
 
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
-from ctdbpy.admin.commands.counters import HotRecord, hot_records
+from ctdbpy.admin.commands.counters import HotRecord, hot_records, with_paths
 from ctdbpy.admin.commands.targets import poll_connected
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.wire.controls import Control
@@ -77,7 +77,7 @@ def read(cluster: Cluster) -> Reading:
         at=format_timestamp(time.time_ns() // 1000),
         counters=counters,
         clients={pnn: each.count for pnn, each in served.items()},
-        hot_records=hot_records(cluster.connection),
+        hot_records=with_paths(cluster.connection, hot_records(cluster.connection)),
     )
 
 
@@ -127,11 +127,19 @@ def _latency_s(before: Statistics, after: Statistics) -> float | None:
     return waited_s / calls if calls > 0 and waited_s >= 0 else None
 
 
+def moving_records(before: Reading, now: Reading) -> list[HotRecord]:
+    """The hot records that moved between two readings. The daemon also lists those that once were hot."""
+    rsns = {(each.database, each.key): each.rsn for each in before.hot_records}
+    return [each for each in now.hot_records if each.rsn and each.rsn != rsns.get((each.database, each.key))]
+
+
 def describe_hot_record(record: HotRecord) -> dict[str, Any]:
-    """Convert a hot record to JSON data, decoding its key as a file id or as text if possible."""
+    """Convert a hot record to JSON data, with its file's name, or else its decoded key."""
     key = bytes.fromhex(record.key)
     about = None
-    if record.database in _FILE_ID_DATABASES and len(key) >= _FILE_ID.size:
+    if record.path:
+        about = record.path
+    elif record.database in _FILE_ID_DATABASES and len(key) >= _FILE_ID.size:
         device, inode, _extra = _FILE_ID.unpack_from(key)
         about = f"file with inode {inode} on device {device:#x}"
     elif key and set(key.rstrip(b"\0")) <= _PRINTABLE:

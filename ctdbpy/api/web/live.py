@@ -6,6 +6,9 @@ Each message has a kind and JSON data, in the form of server-sent events:
     status    the answer of `cluster.status`, when it has changed
     alive     the time of the last answer, or why there is none
     events    what has happened on the nodes; the first message has all that is known
+    timeline  the verdict over time
+    shares, exports, clients
+              the lists of these commands with their time, or an `error`
     figures   samples for the graphs, and the hottest records
     scripts   the results of each node's event scripts
     fences    the answer of `fences.status`
@@ -30,7 +33,9 @@ from ctdbpy.admin.commands.definition import Command
 from ctdbpy.admin.commands.reasons import Event
 from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.api.event_stream import EventsLost
-from ctdbpy.api.web import graphs, scripts
+from ctdbpy.api.web import graphs, scripts, timeline
+from ctdbpy.api.web.actions import Task
+from ctdbpy.api.web.queries import SlowQueries
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import CtdbpyError
 
@@ -39,6 +44,10 @@ _STATUS_S: Final = 1.0
 _LOAD_S: Final = 1.0
 _SCRIPTS_S: Final = 5.0
 _STORAGE_S: Final = 10.0
+_TIMELINE_MIN_S: Final = 2.0
+#: These lists start processes on the nodes. A change triggers an earlier poll, but not before their minimum.
+_LISTS_S: Final = 60.0
+_LISTS_MIN_S: Final = {"shares": 3.0, "exports": 3.0, "clients": 10.0}
 #: A browser with this many unread messages is disconnected. It then reconnects and gets the full state.
 UNREAD_MAX: Final = 200
 #: Browsers get this many of the newest events and samples when they connect.
@@ -49,6 +58,10 @@ SAMPLES_MAX: Final = 300
 def encode_event(kind: str, data: object) -> bytes:
     """A server-sent event."""
     return f"event: {kind}\ndata: {json.dumps(data, separators=(',', ':'))}\n\n".encode()
+
+
+def _severities(status: cluster.ClusterStatus) -> list[tuple[str, str]]:
+    return [(each.level, each.cause) for each in status.verdict.findings]
 
 
 class LiveFeed:
@@ -62,12 +75,16 @@ class LiveFeed:
         #: Set by an event: the status, or script results, may have changed.
         self._status_stale = asyncio.Event()
         self._scripts_stale = asyncio.Event()
+        self._timeline_stale = asyncio.Event()
+        self._lists_stale = {kind: asyncio.Event() for kind in _LISTS_MIN_S}
+        self._running_tasks: set[str] = set()
+        self.queries = SlowQueries(runner)
         #: The last message of each kind that is a full snapshot.
         self._last: dict[str, bytes] = {}
         self._events: deque[dict[str, Any]] = deque(maxlen=EVENTS_MAX)
         self._unsent: list[dict[str, Any]] = []
         self._samples: deque[dict[str, Any]] = deque(maxlen=SAMPLES_MAX)
-        self._status: object = None
+        self._status: cluster.ClusterStatus | None = None
 
     # -- for the server ---------------------------------------------------------------------------------
 
@@ -93,6 +110,14 @@ class LiveFeed:
         payload = self._last[kind] = encode_event(kind, data)
         self._broadcast(payload)
 
+    def publish_tasks(self, tasks: tuple[Task, ...]) -> None:
+        """Send the tasks. One that has ended may have changed the lists."""
+        self.publish("tasks", {"tasks": to_json_data(tasks)})
+        running = {task.id for task in tasks if task.state == "running"}
+        if self._running_tasks - running:
+            self._refresh_lists()
+        self._running_tasks = running
+
     def close(self) -> None:
         """End all streams."""
         for queue in self._viewers:
@@ -109,10 +134,12 @@ class LiveFeed:
                 self._watch_load(),
                 self._watch_scripts(),
                 self._watch_storage(),
+                self._watch_timeline(),
+                *map(self._watch_list, _LISTS_MIN_S),
             )
             # A browser that connects later must not get stale data.
-            for kind in ("status", "alive", "scripts", "fences", "databases"):
-                self._last.pop(kind, None)
+            for kind in self._last.keys() - {"tasks"}:
+                del self._last[kind]
             self._status = None
             self._samples.clear()
             self._events.clear()
@@ -159,6 +186,10 @@ class LiveFeed:
             self.publish("alive", {**now, "problem": str(error)})
             return
         comparable = replace(status, nodes=tuple(replace(node, seconds=None) for node in status.nodes))
+        if self._status is None or self._status.verdict != status.verdict:
+            self._timeline_stale.set()
+        if self._status is not None and _severities(self._status) != _severities(status):
+            self._refresh_lists()
         if comparable != self._status:
             self._status = comparable
             self.publish("status", to_json_data(comparable))
@@ -176,6 +207,7 @@ class LiveFeed:
         """Queue an event. Events of the same loop iteration are sent in one message."""
         self._status_stale.set()
         self._scripts_stale.set()
+        self._timeline_stale.set()
         if not self._unsent:
             asyncio.get_running_loop().call_soon(self._send_events)
         self._unsent.append(to_json_data(event))
@@ -184,6 +216,32 @@ class LiveFeed:
         found, self._unsent = self._unsent[-EVENTS_MAX:], []
         self._events += found
         self._broadcast(encode_event("events", {"events": found}))
+
+    async def _watch_timeline(self) -> None:
+        while True:
+            await self._timeline_stale.wait()
+            self._timeline_stale.clear()
+            found = await self._try_query(timeline.read, events=self._runner.history.newest(EVENTS_MAX))
+            if found is None:
+                self._timeline_stale.set()
+            else:
+                self.publish("timeline", to_json_data(found))
+            await asyncio.sleep(_TIMELINE_MIN_S)
+
+    def _refresh_lists(self) -> None:
+        for stale in self._lists_stale.values():
+            stale.set()
+
+    async def _watch_list(self, kind: str) -> None:
+        stale = self._lists_stale[kind]
+        while True:
+            stale.clear()
+            found = await self.queries.ask(kind, {})
+            self.publish(kind, {**found, "at": format_timestamp(time.time_ns() // 1000)})
+            await asyncio.sleep(_LISTS_MIN_S[kind])
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_LISTS_S - _LISTS_MIN_S[kind]):
+                    await stale.wait()
 
     async def _watch_load(self) -> None:
         history = await self._try_query(graphs.read_history)
@@ -196,7 +254,9 @@ class LiveFeed:
             if now is not None and before is not None:
                 sample = to_json_data(graphs.sample(before, now))
                 self._samples.append(sample)
-                hot = [graphs.describe_hot_record(each) for each in now.hot_records]
+                if now.clients != before.clients:
+                    self._lists_stale["clients"].set()
+                hot = [graphs.describe_hot_record(each) for each in graphs.moving_records(before, now)]
                 self._broadcast(encode_event("figures", {"samples": [sample], "hot_records": hot}))
             before = now
             await asyncio.sleep(_LOAD_S)
@@ -218,9 +278,9 @@ class LiveFeed:
                     self.publish(kind, to_json_data(found))
             await asyncio.sleep(_STORAGE_S)
 
-    async def _try_query(self, query: Command) -> Any:
+    async def _try_query(self, query: Command, **arguments: Any) -> Any:
         """Run a query, and return None if it fails. `_watch_status` reports the error."""
         try:
-            return await self._runner.run_uncached(query)
+            return await self._runner.run_uncached(query, **arguments)
         except CtdbpyError:
             return None

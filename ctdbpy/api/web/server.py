@@ -7,6 +7,9 @@
     GET  /live     live updates (`web.live`)
     POST /why      why a public address is where it is, and which nodes can serve it
     POST /node     why a node is in its state
+    POST /verdict  only the verdict, for the title of a hidden tab
+    POST /query    ask the nodes (`web.queries`)
+    POST /question what a user has to confirm before an action
     POST /act      start an action (`web.actions`)
 
 All but the first two need a session. Bodies are JSON, so cross-site forms cannot send them.
@@ -21,6 +24,7 @@ import logging
 import socket
 import time
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from importlib import resources
 from pathlib import Path
 from typing import Any, Final, Self
@@ -31,14 +35,24 @@ from aiohttp.typedefs import Handler
 from ctdbpy.admin.access.grants import hash_token
 from ctdbpy.admin.access.login_links import redeem_link
 from ctdbpy.admin.commands.answers import Answer, to_json_data
+from ctdbpy.admin.commands.cluster import judge
+from ctdbpy.admin.commands.confirmation import question
 from ctdbpy.admin.commands.definition import Role
 from ctdbpy.api.admission import Peer
 from ctdbpy.api.audit import audit
 from ctdbpy.api.authorization import ROOT, Authenticator, Caller, Unauthenticated
 from ctdbpy.api.command_runner import CALLER, CommandRunner, exit_on_failure
-from ctdbpy.api.web.actions import ActionRunner, InvalidAction, NotAllowed, describe_actions
+from ctdbpy.api.web.actions import (
+    ActionRunner,
+    InvalidAction,
+    NotAllowed,
+    describe_actions,
+    find_action,
+    parse_arguments,
+)
 from ctdbpy.api.web.details import address_details, node_details
 from ctdbpy.api.web.live import LiveFeed, encode_event
+from ctdbpy.api.web.queries import QUERIES
 from ctdbpy.api.web.sessions import SESSION_LIFETIME_S, Sessions, WebSession, WebUser
 from ctdbpy.client.tasks import spawn
 from ctdbpy.errors import CtdbpyError
@@ -100,9 +114,7 @@ class WebServer:
         self._validate_token = check
         self._sessions = Sessions()
         self._live = LiveFeed(commands)
-        self._actions = ActionRunner(
-            commands, lambda tasks: self._live.publish("tasks", {"tasks": to_json_data(tasks)})
-        )
+        self._actions = ActionRunner(commands, self._live.publish_tasks)
         # Cookies are not scoped by port. Nodes that are tunneled to different ports of localhost therefore
         # need different cookie names.
         self._cookie = f"ctdbpy-{hashlib.sha256((name or socket.gethostname()).encode()).hexdigest()[:8]}"
@@ -135,6 +147,9 @@ class WebServer:
                 web.get("/live", self._follow),
                 web.post("/why", self._why),
                 web.post("/node", self._about_node),
+                web.post("/verdict", self._verdict),
+                web.post("/query", self._query),
+                web.post("/question", self._question),
                 web.post("/act", self._act),
                 web.get("/{name:[a-z.]*}", self._file),
             ]
@@ -282,6 +297,32 @@ class WebServer:
         if type(node) is not int:
             return _error(400, "'node' is missing")
         return await self._respond_with(node_details, node=node)
+
+    async def _verdict(self, request: web.Request) -> web.Response:
+        self._session(request)
+        return await self._respond_with(judge)
+
+    async def _query(self, request: web.Request) -> web.Response:
+        self._session(request)
+        body = await _json(request)
+        name = body.get("query")
+        if not isinstance(name, str) or name not in QUERIES:
+            return _error(400, f"there is no query {name!r}")
+        try:
+            arguments = parse_arguments(name, QUERIES[name], body)
+        except InvalidAction as error:
+            return _error(400, str(error))
+        return web.json_response(await self._live.queries.ask(name, arguments))
+
+    async def _question(self, request: web.Request) -> web.Response:
+        self._session(request)
+        body = await _json(request)
+        try:
+            action = find_action(body)
+            arguments = parse_arguments(body["action"], action.command, body, action.target)
+        except InvalidAction as error:
+            return _error(400, str(error))
+        return await self._respond_with(partial(question, command=action.command), arguments=arguments)
 
     async def _respond_with(self, query: Callable[..., Answer], **arguments: Any) -> web.Response:
         try:

@@ -4,7 +4,8 @@
 
 import { byId, formatClock, pluralize, h, formatLatency, timeElement, withNodeNames, nodeName, now, show } from "./dom.js";
 import { mayAct } from "./cluster.js";
-import { LoggedOut, Refusal, post } from "./session.js";
+import { dialog, loadDialog, readFields, renderFields } from "./dialog.js";
+import { LoggedOut, Refusal, actionOf, post, session } from "./session.js";
 
 const BANS = [["5 minutes", 300], ["1 hour", 3600], ["1 day", 86400]];
 
@@ -14,28 +15,21 @@ const FAILED_MS = 600_000;
 const SHOWN_MAX = 4;
 const TRIES = 4;
 
-let state = { actions: [], status: null, tasks: [] };
+let state = { status: null, tasks: [] };
+// By request id: the function that gets the finished task.
+const awaited = new Map();
 
-// `status` is the newest status, `actions` what the server offers, `tasks` its running and recent actions.
+// `status` is the newest status, `tasks` the server's running and recent actions.
 export function updateState(values) {
   state = { ...state, ...values };
+  for (const task of state.tasks) if (task.state !== "running") awaited.get(task.id)?.(task);
 }
 
 const nodeOf = (number) => state.status.nodes.find((node) => node.node === number);
-const actionOf = (name) => state.actions.find((action) => action.name === name);
-
-// -- the dialog ---------------------------------------------------------------------------------------
-
-function dialog(title, body, buttons) {
-  byId("ask-title").textContent = title;
-  byId("ask-body").replaceChildren(...body.flat(2).filter(Boolean));
-  byId("ask-buttons").replaceChildren(...buttons, h("button", { value: "" }, buttons.length ? "Cancel" : "Close"));
-  if (!byId("ask").open) byId("ask").showModal();
-}
 
 export function menu(number) {
   const node = nodeOf(number);
-  const offered = state.actions.filter((action) => action.is_for_nodes && isApplicable(action.name, node));
+  const offered = session.actions.filter((action) => action.is_for_nodes && isApplicable(action.name, node));
   dialog(`${nodeName(node)}: what should happen?`, [
     h("ul", { class: "menu" }, offered.map((action) =>
       h("li", {},
@@ -53,57 +47,80 @@ function isApplicable(name, node) {
   return !/STOPPED|BANNED/.test(node.state);
 }
 
-// Runs an action, after a confirmation if it needs one.
+const NODE_FORMS = {
+  ban: { fields: [{ name: "seconds", label: "For how long?", choices: BANS }] },
+  "confirm-off": { hint: "Make sure first that it is off. A node that still runs may overwrite what clients write through other nodes from now on." },
+  shutdown: { hint: "This page cannot start it again: that needs 'systemctl start ctdbpyd' on the node." },
+  drain: { fields: [
+    { name: "reason", label: "Reason", help: "Shown with your name. With a reason, the node stays out of service after a reboot." },
+    { name: "force", label: "Go on if clients stay, or if no other node can serve an address", value: false },
+  ] },
+};
+
+// Runs an action on a node, after a confirmation if it needs one.
 export function act(name, number) {
   const action = actionOf(name);
   const node = nodeOf(number);
   if (!action || !node) return;
-  if (!action.question) {
+  if (action.question) {
+    openForm(name, { ...NODE_FORMS[name], subject: nodeName(node), values: { node: number, ...(name === "ban" && { seconds: 0 }) } });
+  } else {
     byId("ask").close();
     submit(name, { node: number });
-    return;
   }
-  const question = action.question.replace(" for {seconds} s", "").replace("{node}", `node ${number}${node.name ? ` (${node.name})` : ""}`);
-  const choice = {
-    ban: () => h("p", {}, h("label", {}, "For how long? ", h("select", { id: "seconds" }, BANS.map(([words, value]) => h("option", { value }, words))))),
-    "confirm-off": () => h("p", {}, "Make sure first that it is off. A node that still runs may overwrite what clients write through other nodes from now on."),
-    shutdown: () => h("p", {}, "This page cannot start it again: that needs 'systemctl start ctdbpyd' on the node."),
-    drain: () => h("p", {}, h("label", {}, h("input", { id: "force", type: "checkbox" }), " Go on if clients stay, or if no other node can serve an address")),
-  }[name]?.();
-  dialog(`${action.title}: ${nodeName(node)}`, [h("p", {}, `${question}.`), choice], [
-    h("button", { class: "danger", type: "button", "data-sure": name, "data-node": number }, `${action.title} ${nodeName(node)}`),
-  ]);
 }
 
-export function runConfirmed(name, number) {
-  const seconds = byId("seconds")?.value;
-  const force = byId("force")?.checked;
-  byId("ask").close();
-  submit(name, { node: number, ...(seconds && { seconds: Number(seconds) }), ...(force && { force }) });
-}
-
-// An action for the whole cluster.
 export function confirmClusterAction(name) {
-  const action = actionOf(name);
-  dialog(action.title, [h("p", {}, action.about), name === "distribute" && h("p", { class: "note" }, "Clients of addresses that move connect again.")],
-    [h("button", { type: "button", class: "main", "data-now": name }, action.title)]);
+  openForm(name, { hint: name === "distribute" && "Clients of addresses that move connect again." });
 }
 
-export function runClusterAction(name) {
-  byId("ask").close();
-  submit(name, {});
+// Shows an action's question and `fields`, and runs it with `values` and what `convert` makes of the entries.
+// With `staysOpen`, the form waits for the result, so that a refusal loses no input.
+export async function openForm(name, { subject, values = {}, fields = [], hint, question, staysOpen, convert = (entries) => entries, onDone }) {
+  const action = actionOf(name);
+  const title = subject ? `${action.title}: ${subject}` : action.title;
+  const ask = () => post("question", { ...values, action: name });
+  const asksServer = action.question && !question;
+  let asked = asksServer ? await loadDialog(title, ask()) : { text: question };
+  if (!asked) return;
+  const consequence = h("div");
+  const result = h("p", { id: "ask-result", role: "alert" });
+  const button = h("button", { class: asked.text ? "danger" : "main", "data-sure": name });
+  const showQuestion = () => {
+    // The form asks for the length of a ban.
+    const text = asked.text?.replace(`. WARNING: ${asked.warning}`, "").replace(" for 0 s", "");
+    show(consequence, h("p", {}, text ? `${text[0].toUpperCase()}${withNodeNames(text).slice(1)}.` : action.about),
+      asked.warning && h("p", { class: "lost", role: "alert" }, h("b", {}, "Warning: "), `${withNodeNames(asked.warning)}.`));
+    button.textContent = asked.warning ? `${action.title} anyway` : action.title;
+  };
+  showQuestion();
+  dialog(title, [consequence, hint && h("p", { class: "note" }, hint), renderFields(fields), result], [button], async () => {
+    const entries = convert(readFields(fields));
+    button.disabled = true;
+    // Another node may have failed while the question was open.
+    const before = asked.warning;
+    if (asksServer) asked = await ask().catch(() => asked);
+    if (!button.isConnected || !byId("ask").open) return;
+    if (asked.warning && asked.warning !== before) {
+      showQuestion();
+    } else {
+      if (staysOpen) result.replaceChildren(h("progress", { "aria-label": "running" }));
+      else byId("ask").close();
+      const task = await submit(name, { ...values, ...entries });
+      result.textContent = task.state === "failed" ? withNodeNames(task.progress) : "";
+      result.scrollIntoView({ block: "nearest" });
+      if (task.state === "done" && button.isConnected) byId("ask").close();
+      if (task.state === "done") onDone?.();
+    }
+    button.disabled = false;
+  });
 }
 
 // Why a node is in its state, and what it reports about itself.
 export async function showNodeDetails(number) {
   const node = nodeOf(number);
-  let details;
-  try {
-    details = await post("node", { node: number });
-  } catch (error) {
-    dialog(nodeName(node), [h("p", {}, error.message)], []);
-    return;
-  }
+  const details = await loadDialog(nodeName(node), post("node", { node: number }));
+  if (!details) return;
   const { why, running } = details;
   const profile = node.profile ?? {};
   const values = [
@@ -125,13 +142,8 @@ export async function showNodeDetails(number) {
 
 // Why an address is where it is, and the nodes that could serve it.
 export async function about(address) {
-  let details;
-  try {
-    details = await post("why", { address });
-  } catch (error) {
-    dialog(address, [h("p", {}, error.message)], []);
-    return;
-  }
+  const details = await loadDialog(address, post("why", { address }));
+  if (!details) return;
   const { why, hosts } = details;
   const others = hosts.map(nodeOf).filter((node) => node && node.node !== why.node);
   dialog(address, [
@@ -161,16 +173,22 @@ export function move(address, number) {
 
 let failed = [];
 
+// Starts an action, and returns its task when it has ended.
 async function submit(action, values) {
   const id = [...crypto.getRandomValues(new Uint8Array(16))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
   const body = { id, action, ...values };
+  const ended = new Promise((done) => awaited.set(id, done));
   try {
     await send(body);
+    return await ended;
   } catch (error) {
     const wasRejected = error instanceof Refusal || error instanceof LoggedOut;
     const message = wasRejected ? error.message : "This node does not answer, so it is not known whether this has begun. Look at the cluster before you retry.";
-    failed = [{ id, text: actionOf(action)?.title ?? "Move", state: "failed", progress: message, at: new Date(now()).toISOString() }, ...failed].slice(0, 5);
+    failed = [{ id, text: actionOf(action).title, state: "failed", progress: message, at: new Date(now()).toISOString() }, ...failed].slice(0, 5);
     showTasks();
+    return failed[0];
+  } finally {
+    awaited.delete(id);
   }
 }
 
@@ -186,14 +204,23 @@ async function send(body) {
   }
 }
 
+const dismissed = new Set();
+export const dismiss = (id) => dismissed.add(id);
+
 export function showTasks() {
   const limits = { running: Infinity, done: DONE_MS, failed: FAILED_MS };
-  const shown = [...failed, ...state.tasks].filter((task) => now() - Date.parse(task.at) < limits[task.state]).slice(0, SHOWN_MAX);
+  const shown = [...failed, ...state.tasks].filter((task) => !dismissed.has(task.id) && now() - Date.parse(task.at) < limits[task.state]).slice(0, SHOWN_MAX);
   show(byId("tasks"), shown.length
     ? h("ul", { class: "tasks" }, shown.map((task) =>
       h("li", { "data-key": task.id, class: task.state },
+        task.state !== "running" && h("button", { type: "button", "data-dismiss": task.id, "aria-label": "Dismiss" }, "×"),
         h("time", {}, formatClock(task.at)), " ", h("b", {}, withNodeNames(task.text)), task.by ? h("small", {}, ` by ${task.by} `) : " ",
-        h("span", { role: task.state === "failed" ? "alert" : null }, withNodeNames(task.progress.replace(/use --force (.*)/, "drain it again and choose 'Go on' $1"))),
+        h("span", { role: task.state === "failed" ? "alert" : null }, withNodeNames(task.progress.replace(/use --force (.*)/, "try again and choose 'Go on' $1"))),
+        task.warning && h("p", { class: "state ERROR" }, `Warning: ${withNodeNames(task.warning)}`),
         task.state === "running" ? h("progress", { "aria-label": "running" }) : null)))
     : null);
 }
+
+// The button that opens an action's form, if the session may run the action.
+export const formButton = (name, words, subject) =>
+  actionOf(name) && h("button", { type: "button", "data-key": name, "data-form": name, "data-subject": subject, "aria-label": subject && `${actionOf(name).title} ${subject}` }, words);

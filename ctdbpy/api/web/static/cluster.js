@@ -1,36 +1,42 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
 // The verdict, what to repair, and the nodes with their addresses.
 
-import { formatCompact, byId, pluralize, h, formatLatency, timeElement, withNodeNames, nodeName, formatReason, show, formatDuration } from "./dom.js";
+import { MARKS, stateLabel, now, formatCompact, byId, pluralize, h, timeElement, withNodeNames, nodeName, formatReason, show, formatDuration } from "./dom.js";
 import { session } from "./session.js";
 
-const MARKS = { OK: "✓", WARNING: "!", ERROR: "✕" };
 // This many addresses of a node are shown at once: fewer if there are many nodes.
 const addressesMax = (nodes) => (nodes.length > 6 ? 3 : 8);
 
 // The actions that bring a node back, by the cause of a finding.
-const RESUME_ACTIONS = { node_stopped: "resume", node_disabled: "resume", node_banned: "resume" };
+const RESUME_ACTIONS = { node_stopped: "resume", node_disabled: "resume", node_banned: "resume", maintenance: "resume" };
 
 export const mayAct = () => session.role !== "view";
 
+const headline = (verdict) => withNodeNames(verdict.text.replace(/^\w+: /, ""));
+const age = (at) => (at ? h("small", { title: at }, ` for ${formatDuration((now() - Date.parse(at)) / 1000)}`) : null);
+
+export function showTitle(verdict) {
+  document.title = `${MARKS[verdict.level]} ${verdict.level}: ${headline(verdict)}`;
+}
+
 export function showVerdict(status) {
-  const { level, text } = status.verdict;
+  const { level } = status.verdict;
   const nodes = new Map(status.nodes.map((node) => [node.node, node]));
-  const words = withNodeNames(text.replace(/^\w+: /, ""));
   show(
     byId("verdict"),
     h("h1", { class: level },
       h("span", { class: "mark", "aria-hidden": "true" }, MARKS[level]),
-      h("span", {}, h("b", {}, level), " ", words, h("small", {}, summary(status)))),
+      h("span", {}, h("b", {}, level), " ", headline(status.verdict), level !== "OK" && h("small", {}, summary(status)))),
   );
-  document.title = `${MARKS[level]} ${level}: ${pluralize(status.nodes.length, "node")}`;
   show(
     byId("findings"),
     status.verdict.findings.map((finding, index) =>
       h("article", { class: `finding ${finding.level}`, "data-key": `${finding.cause} ${finding.text}` },
-        index ? h("p", {}, withNodeNames(finding.text)) : null,
+        // The first problem is the headline.
+        index || level === "OK" || !finding.repair ? h("p", {}, withNodeNames(finding.text)) : null,
         finding.repair ? h("p", {}, h("b", {}, "Repair: "), withNodeNames(finding.repair)) : null,
-        mayAct() && RESUME_ACTIONS[finding.cause] && nodes.has(finding.node)
+        age(finding.since_at),
+        mayAct() && RESUME_ACTIONS[finding.cause] && nodes.get(finding.node)?.state.includes("DISCONNECTED") === false
           ? h("button", { type: "button", "data-act": RESUME_ACTIONS[finding.cause], "data-node": finding.node },
               `Resume ${nodeName(nodes.get(finding.node))}`)
           : null)),
@@ -43,11 +49,11 @@ export function showNodes(status, figures) {
     byId("node-list"),
     lost.length
       ? h("div", { class: "lost", "data-key": "lost" },
-          h("p", {}, h("b", {}, `Served by no node: ${pluralize(lost.length, "address", "addresses")}`)),
+          h("p", {}, h("b", {}, `${status.verdict.is_cut_off ? "Not served here" : "Served by no node"}: ${pluralize(lost.length, "address", "addresses")}`)),
           addressList(lost, "lost", 8))
       : null,
     h("table", { class: "nodes", "data-key": "nodes" },
-      h("thead", {}, h("tr", {}, ["Node", "State", "Public addresses", "Clients", "Calls", "Latency", ""]
+      h("thead", {}, h("tr", {}, ["Node", "State", "Public addresses", "SMB clients", ""]
         .map((title) => h("th", { scope: "col" }, title)))),
       h("tbody", {}, status.nodes.map((node) => nodeRow(node, figures?.[node.node], status)))),
   );
@@ -76,52 +82,50 @@ function renderQualification(report) {
 
 // A one-line summary of the service, shown below the verdict.
 function summary(status) {
-  const healthy = status.nodes.filter((node) => /^(OK|PARTIALLYONLINE)$/.test(node.state)).length;
+  if (status.verdict.is_cut_off) return "This node is cut off. If another node runs, its page knows more.";
+  const healthy = status.nodes.filter((node) => node.service !== "ERROR" && /^(OK|PARTIALLYONLINE)$/.test(node.state)).length;
   const lost = status.unserved_addresses.length;
   const all = lost + status.nodes.reduce((sum, node) => sum + node.addresses.length, 0);
-  const leader = status.nodes.find((node) => node.is_leader);
   return [
     `${healthy} of ${pluralize(status.nodes.length, "node")} healthy`,
     all ? `${all - lost} of ${pluralize(all, "public address", "public addresses")} served` : "no public addresses",
-    leader ? `${nodeName(leader)} leads` : "no node leads",
-    status.recovery_mode === "NORMAL" ? "no recovery runs" : "a recovery runs",
   ].join(" · ");
 }
 
-// A node's state as a label, with its severity and reason.
+// Words for the verdict on a node (`service`), and its reason.
 function stateOf(node, findings) {
-  const own = (cause) => findings.find((finding) => finding.cause === cause && finding.node === node.node);
+  const own = (...causes) => findings.find((finding) => causes.includes(finding.cause) && finding.node === node.node);
   const flags = node.state.split("|");
-  if (flags.includes("DISCONNECTED")) return { words: "disconnected", level: "ERROR", why: node.reason };
+  const isLost = flags.includes("DISCONNECTED");
+  if (node.service === "MAINTENANCE") return { words: `in maintenance${isLost ? ", disconnected" : ""}`, why: own("maintenance")?.text.replace(/^.*? maintenance /, "") };
+  if (node.service === "UNKNOWN") return { words: "unknown", why: node.reason };
+  if (isLost) return { words: "disconnected", why: node.reason };
   const suspended = own("node_suspended");
-  if (suspended) return { words: "suspended", level: "ERROR", why: suspended.text.replace(/^.*? is suspended: /, "") };
-  if (flags[0] === "PARTIALLYONLINE") return { words: "healthy, an interface has no link", level: "WARNING" };
-  if (flags[0] !== "OK") {
-    const isBad = flags.includes("UNHEALTHY") || flags.includes("BANNED");
-    return { words: flags.join(", ").toLowerCase(), level: isBad ? "ERROR" : "WARNING", why: node.reason };
-  }
-  const warning = own("trouble");
-  return warning ? { words: "healthy, with a problem", level: "WARNING", why: warning.text.replace(/^nodes? \d+: /, "") } : { words: "healthy", level: "OK" };
+  if (suspended) return { words: "suspended", why: suspended.text.replace(/^.*? is suspended: /, "") };
+  if (!["OK", "PARTIALLYONLINE"].includes(flags[0])) return { words: flags.join(", ").toLowerCase(), why: node.reason };
+  const why = own("trouble", "storage", "domain", "script")?.text.replace(/^nodes? \d+: /, "");
+  if (node.service === "ERROR") return { words: findings.some((each) => each.cause === "no_service") ? "not serving" : "serving with errors", why };
+  if (flags[0] === "PARTIALLYONLINE") return { words: "healthy, an interface has no link" };
+  return { words: node.service === "OK" ? "healthy" : "healthy, with a problem", why };
 }
 
 function nodeRow(node, figures, status) {
   const state = stateOf(node, status.verdict.findings);
+  // `since_at` is the time of the flags.
+  const isDated = node.since_at && (node.state !== "OK" || node.service === "OK");
   const isOut = /STOPPED|DISABLED|BANNED/.test(node.state) && !node.state.includes("DISCONNECTED");
-  return h("tr", { "data-key": `node ${node.node}`, class: state.level },
+  return h("tr", { "data-key": `node ${node.node}`, class: node.service },
     h("th", { scope: "row" },
       h("button", { type: "button", class: "name", "data-about": node.node, title: "Why it is in its state, and more" }, nodeName(node)),
       node.is_leader ? h("span", { class: "badge", title: "It runs recoveries and distributes the addresses" }, "leader") : null,
       h("small", { title: node.profile?.version ? `release ${node.profile.version}` : null }, node.name ? `node ${node.node}, ` : "", node.address)),
     h("td", { "data-title": "State" },
-      h("span", { class: `state ${state.level}`, title: node.state },
-        h("span", { "aria-hidden": "true" }, `${MARKS[state.level]} `), state.words),
-      node.since_at ? h("small", {}, " since ", timeElement(node.since_at)) : null,
+      stateLabel(node.service, state.words),
+      isDated ? h("small", {}, " since ", timeElement(node.since_at)) : null,
       node.taken_back_s ? h("small", {}, `, ban ends in ${formatDuration(node.taken_back_s)}`) : null,
       state.why ? h("p", { class: "why" }, formatReason(state.why)) : null),
     h("td", { "data-title": "Public addresses" }, node.addresses.length ? addressList(node.addresses, node.node, addressesMax(status.nodes)) : h("small", {}, "none")),
-    h("td", { "data-title": "Clients", class: "number", title: "Connections to its public addresses" }, formatCompact(figures?.clients)),
-    h("td", { "data-title": "Calls", class: "number", title: "Calls for records, each second" }, figures?.calls === undefined ? "–" : `${formatCompact(figures.calls)}/s`),
-    h("td", { "data-title": "Latency", class: "number", title: "How long a call takes, on average" }, formatLatency(figures?.latency_s)),
+    h("td", { "data-title": "SMB clients", class: "number", title: "Connections to its public addresses" }, formatCompact(figures?.clients)),
     h("td", { class: "acts" },
       !mayAct() || (node.state.includes("DISCONNECTED") && session.role !== "administer") ? null
         : [

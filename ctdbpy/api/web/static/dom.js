@@ -68,6 +68,19 @@ function updateAttributes(old, node) {
   }
 }
 
+// A table whose rows become cards on a phone. A row is { key, cells }; its first cell is its heading.
+export const cardTable = (titles, rows) =>
+  h("table", { class: "cards", "data-key": "table" },
+    h("thead", {}, h("tr", {}, titles.map((title) => h("th", { scope: "col" }, title)))),
+    h("tbody", {}, rows.map(({ key, cells: [heading, ...cells] }) =>
+      h("tr", { "data-key": key }, h("th", { scope: "row" }, heading), cells.map((cell, index) => h("td", { "data-title": titles[index + 1] }, cell))))));
+
+export const MARKS = { OK: "✓", WARNING: "!", ERROR: "✕", MAINTENANCE: "◆", UNKNOWN: "?" };
+
+export const stateLabel = (level, words) => h("span", { class: `state ${level}` }, h("span", { "aria-hidden": "true" }, `${MARKS[level]} `), words);
+
+export const note = (...words) => h("p", { class: "note" }, words);
+
 export const byId = (id) => document.getElementById(id);
 
 // Strips the state prefix from a reason, for places that already show the state.
@@ -95,8 +108,10 @@ export function setNodeNames(nodes) {
   names = new Map(nodes.filter((node) => node.name).map((node) => [String(node.node), node.name]));
 }
 
-// Replaces node numbers with names: "node 1 is stopped" becomes "node n1 is stopped".
-export function withNodeNames(text) {
+// Replaces node numbers with names: "node 1 is stopped" becomes "node n1 is stopped". Quoted text is the user's.
+export const withNodeNames = (text) => text?.split(/((?<!\w)'[^']*')/).map((part, index) => (index % 2 ? part : replaceNumbers(part))).join("");
+
+function replaceNumbers(text) {
   const listed = text?.replace(/\b([Nn]odes )(\d+(?:(?:, | and )\d+)*)(?![-\d])/g, (whole, nodes, numbers) =>
     nodes + numbers.replace(/\d+/g, (number) => names.get(number) ?? number));
   return listed?.replace(/\b([Nn]ode )(\d+)\b(?: \(([^)]*)\))?/g, (whole, node, number, more) => {
@@ -137,6 +152,12 @@ export function formatLatency(seconds) {
   if (seconds === null || seconds === undefined) return "–";
   const ms = seconds * 1000;
   return ms >= 1000 ? `${(ms / 1000).toPrecision(3)} s` : ms >= 0.1 || !ms ? `${+ms.toPrecision(2)} ms` : `${Math.round(ms * 1000)} µs`;
+}
+
+export function formatBytes(bytes) {
+  const power = Math.min(6, Math.floor(Math.log2(bytes || 1) / 10));
+  const value = bytes / 1024 ** power;
+  return `${+value.toFixed(value < 100 ? 1 : 0)} ${["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][power]}`;
 }
 
 export const pluralize = (number, what, many = `${what}s`) => `${number} ${number === 1 ? what : many}`;

@@ -13,7 +13,7 @@ const LABELS_MAX = 6;
 const GRAPHS = [
   { field: "moves", title: "Records that move to the node", unit: (value) => `${formatCompact(value)}/s` },
   { field: "latency_s", title: "How long a call takes, on average", unit: formatLatency },
-  { field: "clients", title: "Clients connected to public addresses", unit: formatCompact },
+  { field: "clients", title: "SMB clients connected to public addresses", unit: formatCompact },
   { field: "calls", title: "Calls for records", unit: (value) => `${formatCompact(value)}/s` },
 ];
 
@@ -100,14 +100,14 @@ export function hoverAt(part) {
 }
 
 export function showHot(records) {
-  show(byId("hot"), h("h3", {}, "Records that move most"), records.length
+  show(byId("hot"), h("h3", {}, "Files and records that nodes compete for"), records.length
     ? h("div", { class: "wide" }, h("table", {},
-      h("thead", {}, h("tr", {}, ["Database", "Record", "Moves in its busiest second"].map((title) => h("th", { scope: "col" }, title)))),
+      h("thead", {}, h("tr", {}, ["Database", "File or record", "Moves in its busiest second"].map((title) => h("th", { scope: "col" }, title)))),
       h("tbody", {}, records.map((record) =>
         h("tr", { "data-key": `${record.database} ${record.key}` },
           h("td", {}, record.database),
           h("td", { class: "key" }, record.about ?? record.key),
           h("td", { class: "number" }, formatCompact(record.hops)),
         )))))
-    : h("p", { class: "note" }, "No record moves often."));
+    : h("p", { class: "note" }, "None at the moment."));
 }

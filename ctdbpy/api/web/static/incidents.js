@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
 // What happened. Events that follow each other closely are one incident. It opens into a table with a column for
-// each node and a row for each second.
+// each node and a row for each second. Titles and lanes show the verdict of that time, which the server supplies.
 
-import { byId, formatClock, pluralize, h, timeElement, withNodeNames, nodeName, now, formatReason, secondOf, show, formatDuration, svg } from "./dom.js";
+import { MARKS, byId, formatClock, pluralize, h, timeElement, withNodeNames, nodeName, now, formatReason, secondOf, show, formatDuration, svg } from "./dom.js";
 
 // A pause this long ends an incident.
 const PAUSE_S = 5;
 const INCIDENTS_MAX = 50;
-const RANGES = [["15 minutes", 900], ["1 hour", 3600], ["6 hours", 21600], ["1 day", 86400]];
+const UNFOLDED_MAX = 5;
+const RANGES = [["5 minutes", 300], ["15 minutes", 900], ["1 hour", 3600], ["6 hours", 21600], ["1 day", 86400]];
 
 const EVENTS_MAX = 3000;
 
@@ -16,6 +17,13 @@ let events = new Map();
 let inOrder = [];
 // Chosen by the user; else the shortest range with the last problem in it.
 let range_s = null;
+
+// The verdict over time, the oldest first: { ms, level, text, services, is_cut_off }.
+let periods = [];
+
+export function setTimeline(timeline) {
+  periods = timeline.periods.map((period) => ({ ...period, ms: Date.parse(period.at) }));
+}
 
 export function add(found) {
   for (const event of found) events.set(`${event.told_by} ${event.number}`, { ...event, ms: Date.parse(event.at) });
@@ -26,7 +34,7 @@ export function add(found) {
 // A node that starts is unhealthy until its first check. That is no problem.
 const isStart = (event) => event.kind === "flags" && /^(the node has just started|its link is up)/.test(event.text);
 
-// The severity of an event. The most severe event gives an incident its title.
+// The severity of an event. The most severe one is the title of an incident that has not changed the verdict.
 function severity(event) {
   const isBad = event.state !== "OK";
   if (isStart(event)) return 3.5;
@@ -46,11 +54,13 @@ function severity(event) {
 const levelOf = (severity) => (severity >= 6 ? "ERROR" : severity >= 4 ? "WARNING" : "OK");
 
 function describeEvent(event) {
+  if (event.text === "serves again") return event.text;
   if (event.kind !== "flags") return `${event.kind}: ${withNodeNames(event.text)}`;
   if (isStart(event)) return withNodeNames(event.text);
   const flags = event.state.split("|");
   const words = event.state === "OK" ? "healthy" : flags.includes("DISCONNECTED") ? "disconnected" : event.state.toLowerCase().replaceAll("|", ", ");
-  return `${words}: ${formatReason(event.text)}`;
+  const reporter = event.told_by === event.node ? "" : withNodeNames(`, says node ${event.told_by}`);
+  return `${words}${reporter}: ${formatReason(event.text)}`;
 }
 
 function incidents() {
@@ -64,18 +74,48 @@ function incidents() {
     last.end = event.ms;
     last.events.push(event);
   }
-  for (const each of found) {
-    each.worst = each.events.reduce((worst, event) => (severity(event) > severity(worst) ? event : worst));
-    each.level = levelOf(severity(each.worst));
+  return found.reverse().slice(0, INCIDENTS_MAX).map((each) => ({ ...each, ...summarize(each) }));
+}
+
+const LEVELS = ["OK", "WARNING", "ERROR"];
+const rank = (period) => LEVELS.indexOf(period?.level ?? "OK");
+
+// An incident's title is its worst verdict if things got worse, else the verdict that it ended with.
+function summarize({ begin, end, events }) {
+  const before = periods.findLast((period) => period.ms < begin);
+  const during = periods.filter((period) => period.ms >= begin && period.ms <= end);
+  if (!during.length) {
+    const event = events.reduce((worst, each) => (severity(each) > severity(worst) ? each : worst));
+    return { level: "", label: event.name ?? `node ${event.node}`, text: describeEvent(event) };
   }
-  return found.reverse().slice(0, INCIDENTS_MAX);
+  const isFirstStart = !before && isStart(events[0]);
+  // The time until the cluster first serves is no outage.
+  if (isFirstStart) during.splice(0, Math.max(0, during.findIndex((period) => period.level === "OK")));
+  const worst = during.reduce((found, period) => (rank(period) >= rank(found) ? period : found));
+  const period = rank(worst) > rank(before) ? worst : during.at(-1);
+  const text = withNodeNames(period.text);
+  if (period.level === "OK") return { level: "OK", label: isFirstStart ? "Started" : rank(before) ? "Back to normal" : "OK", text, servingAt: isFirstStart && during[0].ms };
+  const over = periods.find((each) => each.ms > period.ms && rank(each) < rank(period));
+  const kind = period.is_cut_off ? "Outage here" : period.level === "ERROR" ? "Outage" : "Warning";
+  const length = formatDuration(((over?.ms ?? now()) - period.ms) / 1000);
+  return { level: period.level, label: `${kind}, ${length}${over ? "" : " so far"}`, text, isProblem: true, isOver: Boolean(over) };
+}
+
+// The tile of the overview.
+export function lastProblem() {
+  if (!periods.length) return { value: "…" };
+  const found = incidents().find((each) => each.isProblem);
+  if (!found) return { value: "None", detail: ["since ", timeElement(periods[0].at)] };
+  return { value: found.label, level: found.isOver ? "" : found.level, detail: [timeElement(found.events[0].at), " ", found.text] };
 }
 
 export function showIncidents(nodes) {
   const found = incidents();
+  const rows = found.map((incident) => renderIncident(incident, nodes));
+  const older = rows.splice(UNFOLDED_MAX);
   showLanes(nodes, found);
   show(byId("incident-list"), found.length
-    ? found.map((incident) => renderIncident(incident, nodes))
+    ? [rows, older.length > 0 && h("details", { "data-key": "older" }, h("summary", {}, `${older.length} earlier`), older)]
     : h("p", { class: "note" }, "Nothing has happened since the daemons started."));
 }
 
@@ -83,12 +123,11 @@ function renderIncident(incident, nodes) {
   const names = new Map(nodes.map((node) => [node.node, nodeName(node)]));
   const name = (number) => names.get(number) ?? `node ${number}`;
   const affected = [...new Set(incident.events.map((event) => event.node))].filter((number) => names.has(number)).sort((a, b) => a - b);
-  const lasted = (incident.end - incident.begin) / 1000;
   return h("details", { "data-key": `incident ${incident.begin}`, id: `incident-${incident.begin}`, class: incident.level },
     h("summary", {},
-      timeElement(incident.worst.at), " ",
-      h("b", {}, name(incident.worst.node)), " ", describeEvent(incident.worst),
-      h("small", {}, ` ${pluralize(incident.events.length, "event")} on ${affected.map(name).join(", ")} in ${lasted < 1 ? "1 s" : formatDuration(lasted)}`)),
+      timeElement(incident.events[0].at), " ",
+      h("b", {}, `${MARKS[incident.level] ?? ""} ${incident.label}:`), " ", incident.text,
+      h("small", {}, ` ${pluralize(incident.events.length, "event")}`)),
     h("div", { class: "wide", tabindex: "0", role: "group", "aria-label": "Second by second" },
       h("table", { class: "seconds" },
         h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "Time"), affected.map((number) => h("th", { scope: "col" }, name(number))))),
@@ -124,30 +163,28 @@ const LANE = 18;
 
 function showLanes(nodes, found) {
   const end = now();
-  const problem = found.find((each) => each.level !== "OK");
+  const problem = found.find((each) => each.isProblem);
   const chosen_s = range_s ?? RANGES.map(([, value]) => value).find((value) => problem?.begin > end - value * 1000) ?? RANGES[0][1];
   const begin = end - chosen_s * 1000;
   const x = (ms) => Math.max(0, ((ms - begin) / (end - begin)) * WIDTH);
-  const lanes = nodes.map((node, lane) => {
-    const changes = inOrder.filter((event) => event.node === node.node && event.kind === "flags");
-    const bars = changes.map((event, index) => ({ from: event.ms, to: changes[index + 1]?.ms ?? end, state: event.state, isStart: isStart(event), text: describeEvent(event) }));
-    return h("li", { "data-key": `lane ${node.node}` },
-      h("span", { class: "name" }, nodeName(node)),
-      svg("svg", { viewBox: `0 0 ${WIDTH} ${LANE}`, preserveAspectRatio: "none", role: "img", "aria-label": `States of ${nodeName(node)}`, "data-lane": lane },
-        bars.filter((bar) => bar.to > begin).map((bar) => {
-          const isGood = bar.state === "OK";
+  const lane = (key, name, levelIn) =>
+    h("li", { "data-key": `lane ${key}` },
+      h("span", { class: "name" }, name),
+      svg("svg", { viewBox: `0 0 ${WIDTH} ${LANE}`, preserveAspectRatio: "none", role: "img", "aria-label": `${name} over time`, "data-lane": key },
+        periods.map((period, index) => {
+          const to = periods[index + 1]?.ms ?? end;
+          const level = period.ms < found.at(-1)?.servingAt ? "UNKNOWN" : levelIn(period);
           // The height tells the state, too, not only the colour.
-          return svg("rect", {
-            class: isGood ? "OK" : bar.isStart ? "" : /DISCONNECTED|UNHEALTHY|BANNED/.test(bar.state) ? "ERROR" : "WARNING",
-            x: x(bar.from).toFixed(1), width: Math.max(2, x(bar.to) - x(bar.from)).toFixed(1), y: isGood ? 7 : 0, height: isGood ? 4 : LANE,
-          }, svg("title", {}, `${formatClock(bar.from)} ${bar.text}`));
+          const height = { OK: 4, ERROR: LANE - 2 }[level] ?? 10;
+          return to > begin && svg("rect", { class: level, x: x(period.ms).toFixed(1), width: Math.max(2, x(to) - x(period.ms)).toFixed(1), y: (LANE - height) / 2, height },
+            svg("title", {}, `${formatClock(period.ms)} ${withNodeNames(period.text)}`));
         })));
-  });
+  const lanes = [lane("service", "Service", (period) => period.level), nodes.map((node) => lane(node.node, nodeName(node), (period) => period.services[node.node]))];
   show(byId("lanes"),
     h("p", { class: "range", "data-key": "range" },
       h("label", { for: "range" }, "The last "),
       h("select", { id: "range" }, RANGES.map(([words, value]) => h("option", { value, selected: value === chosen_s }, words))),
-      "; ", pluralize(found.filter((each) => each.end > begin && each.level !== "OK").length, "incident"), ` with a problem. Times are those of ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`),
+      "; ", pluralize(found.filter((each) => each.end > begin && each.isProblem).length, "incident"), ` with a problem. Times are those of ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`),
     h("ul", { class: "lanes", "data-key": "lanes" }, lanes,
       h("li", { class: "axis", "data-key": "axis", "aria-hidden": "true" }, h("span"),
         h("span", {}, [0, 0.25, 0.5, 0.75, 1].map((part) => h("small", {}, formatClock(begin + part * (end - begin)).slice(0, 5)))))));

@@ -2,12 +2,15 @@
 // Logs in, follows the server's messages, and dispatches user input to the modules.
 
 import * as actions from "./actions.js";
-import { showNodes, showVerdict } from "./cluster.js";
-import { byId, formatClock, setNodeNames, nodeName, setClock } from "./dom.js";
+import * as clients from "./clients.js";
+import { showNodes, showTitle, showVerdict } from "./cluster.js";
+import { byId, formatClock, setNodeNames, nodeName, setClock, h, show } from "./dom.js";
+import * as domain from "./domain.js";
 import * as graphs from "./graphs.js";
 import * as incidents from "./incidents.js";
 import { showScripts } from "./scripts.js";
 import { follow, logIn, logOut, session, popLinkToken } from "./session.js";
+import * as shares from "./shares.js";
 import { showDatabases, showFences } from "./storage.js";
 
 let status = null;
@@ -15,26 +18,21 @@ let seenAt = null;
 let runs = [];
 let hot = [];
 let isDrawScheduled = false;
-// By node: its last change of state, until there is a status that is newer. So a lost node is shown at once.
-const changes = new Map();
-
-function withChanges(node) {
-  const change = changes.get(node.node);
-  return change ? { ...node, state: change.state, reason: change.text, since_at: change.at } : node;
-}
 
 // Draws once for all messages that arrive together.
 function draw() {
   if (isDrawScheduled) return;
   isDrawScheduled = true;
-  // Not requestAnimationFrame: it pauses in a hidden tab, whose title has to show the verdict, too.
   setTimeout(() => {
     isDrawScheduled = false;
-    if (!status) return;
-    const shown = changes.size ? { ...status, nodes: status.nodes.map(withChanges) } : status;
-    showVerdict(shown);
+    if (!status || document.hidden) return;
+    showVerdict(status);
+    showOverview();
     actions.showTasks();
-    showNodes(shown, graphs.newest());
+    shares.showShares(status);
+    clients.showClients();
+    domain.showDomain(status);
+    showNodes(status, graphs.newest());
     incidents.showIncidents(status.nodes);
     graphs.showGraphs(status.nodes);
     graphs.showHot(hot);
@@ -42,10 +40,20 @@ function draw() {
   });
 }
 
+function showOverview() {
+  const tiles = [
+    ["Shares", "#shares", shares.served(status)],
+    ["Connected", "#clients", clients.connected()],
+    ["Fullest share", "#shares", shares.fullest()],
+    ["Last problem", "#incidents", incidents.lastProblem()],
+  ];
+  show(byId("overview"), tiles.map(([title, href, { level, value, detail }]) =>
+    h("a", { href, class: level, "data-key": title }, h("span", {}, title), h("b", {}, value), h("small", {}, detail))));
+}
+
 const HANDLERS = {
   hello(data) {
-    Object.assign(session, data.session);
-    actions.updateState({ actions: data.actions });
+    Object.assign(session, data.session, { actions: data.actions });
   },
   status(data) {
     status = data;
@@ -57,17 +65,18 @@ const HANDLERS = {
   },
   alive(data) {
     setClock(data.at);
-    if (data.problem) state(false, data.problem);
-    else seenAt = data.at;
-    for (const [node, change] of changes) if (change.at < data.at) changes.delete(node);
-    if (!data.problem && document.body.classList.contains("stale")) state(true, "");
+    if (data.problem) return showLost(data.problem);
+    seenAt = data.at;
+    byId("stale").hidden = true;
+    document.body.classList.remove("stale");
+    if (status) showTitle(status.verdict);
   },
-  events(data) {
-    incidents.add(data.events);
-    for (const event of data.events) {
-      if (event.kind === "flags" && seenAt && event.at > seenAt) changes.set(event.node, event);
-    }
-  },
+  verdict: showTitle,
+  events: (data) => incidents.add(data.events),
+  timeline: incidents.setTimeline,
+  shares: (data) => shares.setList("shares", data),
+  exports: (data) => shares.setList("exports", data),
+  clients: clients.setClients,
   figures(data) {
     graphs.add(data.samples);
     hot = data.hot_records ?? hot;
@@ -80,13 +89,19 @@ const HANDLERS = {
   tasks: (data) => actions.updateState({ tasks: data.tasks }),
 };
 
-function state(isLive, why) {
+function showLost(why) {
   const other = "The page tries again; 'ctdbctl page' on another node opens that node's view.";
   const message = seenAt ? `What you see is from ${formatClock(seenAt)}. ${other} Reason: ${why}` : `${other} Reason: ${why}`;
-  byId("stale").hidden = isLive;
-  byId("stale").textContent = isLive ? "" : message;
-  document.body.classList.toggle("stale", !isLive);
+  byId("stale").hidden = false;
+  byId("stale").textContent = message;
+  document.body.classList.add("stale");
+  document.title = "? UNKNOWN: this node does not answer";
 }
+
+// A browser may freeze a hidden tab. Its title must not go on saying OK.
+document.addEventListener("freeze", () => {
+  document.title = "? UNKNOWN: the browser has paused this tab";
+});
 
 async function run() {
   const token = popLinkToken();
@@ -99,8 +114,9 @@ async function run() {
       why = await follow((kind, data) => {
         HANDLERS[kind]?.(data);
         draw();
-      }, state);
+      }, showLost);
     }
+    byId("ask").close();
     byId("page").hidden = true;
     byId("login").hidden = false;
     byId("login-why").textContent = why;
@@ -121,24 +137,25 @@ function nextLogin() {
   });
 }
 
-// -- user input --------- -----------------------------------------------------------------------------------
+// -- user input ---------------------------------------------------------------------------------------------
 
 document.addEventListener("click", (event) => {
   const button = event.target.closest("button");
   if (!button) return;
-  const { act, sure, menu, address, move, node, only, about, all, now } = button.dataset;
+  const { act, menu, address, move, node, only, about, all, form, subject, file, dismiss } = button.dataset;
   if (about) actions.showNodeDetails(Number(about));
   else if (all) actions.confirmClusterAction(all);
-  else if (now) actions.runClusterAction(now);
+  else if (form) ({ ...shares.FORMS, ...domain.FORMS })[form](subject);
+  else if (file) clients.explainFile(file);
   else if (act) actions.act(act, Number(node));
-  else if (sure) actions.runConfirmed(sure, Number(node));
+  else if (dismiss) actions.dismiss(dismiss);
   else if (menu) actions.menu(Number(menu));
   else if (address) actions.about(address);
   else if (move) actions.move(move, Number(node));
-  else if (only) {
-    graphs.toggle(Number(only));
-    draw();
-  } else if (button.id === "logout") logOut().then(() => location.reload());
+  else if (only) graphs.toggle(Number(only));
+  else if (button.id === "domain-refresh") domain.refresh();
+  else if (button.id === "logout") logOut().then(() => location.reload());
+  draw();
 });
 
 document.addEventListener("change", (event) => {

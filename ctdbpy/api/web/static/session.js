@@ -7,23 +7,30 @@
 
 const KEY = "ctdbpy-key";
 const RETRY_MS = [100, 500, 1000, 2000, 5000];
+const HIDDEN_POLL_MS = 3000;
 
 export class LoggedOut extends Error {}
 // The server has refused a request, and says why.
 export class Refusal extends Error {}
 
 // Texts and buttons depend on what the session may do: "view", "operate" or "administer".
-export const session = { role: "view", name: "" };
+export const session = { role: "view", name: "", actions: [] };
+
+// The action with this name, if the session may run it.
+export const actionOf = (name) => session.actions.find((action) => action.name === name);
 
 const headers = () => ({ "Content-Type": "application/json", "X-Ctdbpy-Key": localStorage.getItem(KEY) ?? "" });
 
-export async function post(path, body) {
-  const response = await fetch(path, { method: "POST", headers: headers(), body: JSON.stringify(body ?? {}) });
+export async function post(path, body, signal) {
+  const response = await fetch(path, { method: "POST", headers: headers(), body: JSON.stringify(body ?? {}), signal });
   const data = await response.json().catch(() => ({ error: `the answer is no JSON (${response.status})` }));
   if (response.status === 401) throw new LoggedOut(data.error);
   if (!response.ok) throw new Refusal(data.error);
   return data;
 }
+
+// Asks the nodes. A failure is returned as { error }.
+export const query = (name, values) => post("query", { ...values, query: name }).catch((error) => ({ error: error.message }));
 
 export async function logIn(token) {
   const data = await post("login", { token });
@@ -42,23 +49,24 @@ export function popLinkToken() {
   return token;
 }
 
-// Calls `onMessage(kind, data)` for each message, and `onConnection(isLive, why)` when the connection comes and goes. While
-// the page is hidden it has no connection. Returns when the session has ended, with the reason.
-export async function follow(onMessage, onConnection) {
+// Calls `onMessage(kind, data)` for each message, and `onLost(why)` when the node does not answer. While
+// the page is hidden it gets only the verdict. Returns when the session has ended, with the reason.
+export async function follow(onMessage, onLost) {
   for (let tries = 0; ; tries++) {
-    await visible();
     const stop = new AbortController();
     const hide = () => document.hidden && stop.abort();
     document.addEventListener("visibilitychange", hide);
     try {
+      await followHidden(onMessage, onLost);
+      if (stop.signal.aborted) continue;
       await read(stop, (kind, data) => {
         if (kind === "status") tries = 0;
         onMessage(kind, data);
-      }, onConnection);
-      onConnection(false, "the connection has ended");
+      });
+      onLost("the connection has ended");
     } catch (error) {
       if (error instanceof LoggedOut) return error.message;
-      if (!document.hidden) onConnection(false, error.message);
+      if (!document.hidden) onLost(error.message);
     } finally {
       document.removeEventListener("visibilitychange", hide);
     }
@@ -68,22 +76,29 @@ export async function follow(onMessage, onConnection) {
   }
 }
 
-function visible() {
-  if (!document.hidden) return Promise.resolve();
-  return new Promise((done) => {
-    const check = () => {
-      if (document.hidden) return;
-      document.removeEventListener("visibilitychange", check);
-      done();
-    };
-    document.addEventListener("visibilitychange", check);
-  });
+// A hidden tab polls for its title. A stream would keep the server asking the nodes for everything, and
+// would use up one of the browser's six connections to this host.
+async function followHidden(onMessage, onLost) {
+  while (document.hidden) {
+    try {
+      onMessage("verdict", await post("verdict", {}, AbortSignal.timeout(SILENCE_MS)));
+    } catch (error) {
+      if (error instanceof LoggedOut) throw error;
+      onLost(error.message);
+    }
+    if (!document.hidden) return;
+    await new Promise((done) => {
+      const signal = AbortSignal.timeout(HIDDEN_POLL_MS);
+      signal.addEventListener("abort", done);
+      document.addEventListener("visibilitychange", done, { signal });
+    });
+  }
 }
 
-// The server sends something at least every two seconds.
+// The server confirms the verdict each second. Other messages do not prove that it is current.
 const SILENCE_MS = 6000;
 
-async function read(stop, onMessage, onConnection) {
+async function read(stop, onMessage) {
   let timer = 0;
   const wait = () => {
     clearTimeout(timer);
@@ -94,17 +109,16 @@ async function read(stop, onMessage, onConnection) {
     const response = await fetch("live", { headers: headers(), signal: stop.signal });
     if (response.status === 401) throw new LoggedOut((await response.json()).error);
     if (!response.ok) throw new Error(`this node answers with ${response.status}`);
-    onConnection(true, "");
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     let text = "";
     for (;;) {
       const { done, value } = await reader.read();
       if (done) return;
-      wait();
       const parts = (text + value).split("\n\n");
       text = parts.pop();
       for (const part of parts) {
         const match = /^event: (\w+)\ndata: (.*)$/.exec(part);
+        if (match?.[1] === "alive") wait();
         if (match) onMessage(match[1], JSON.parse(match[2]));
       }
     }

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from importlib import resources
@@ -16,8 +17,10 @@ import aiohttp
 import pytest
 
 from ctdbpy.admin.access.login_links import PAGE_SOCKET, make_link
+from ctdbpy.admin.commands.definition import Role
+from ctdbpy.admin.commands.table import ROLES
 from ctdbpy.api.command_runner import CommandRunner
-from ctdbpy.api.web import live
+from ctdbpy.api.web import live, queries
 from ctdbpy.api.web.server import KEY_HEADER, WebServer, link_validator
 from ctdbpy.host.unix_socket import ListeningSocket
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
@@ -96,7 +99,7 @@ def test_without_a_session_only_the_empty_page_is_served(daemon: Daemon) -> None
             )
         async with page.http.get(f"{URL}/live") as answer:
             assert (answer.status, await answer.json()) == (401, {"error": ""})
-        for path in ("why", "act", "logout"):
+        for path in ("why", "act", "query", "question", "verdict", "logout"):
             assert (await page.post(path, ORDER))[0] == 401
         assert (await page.post("login", {"token": "guessed"}))[0] == 401
         for path in ("../server.py", "server.py", "__init__.py", "%2e%2e/server.py"):
@@ -158,6 +161,9 @@ WRONG = [
     ({**ORDER, "node": "0"}, 400, "'disable' needs 'node'"),
     ({**ORDER, "node": True}, 400, "'disable' needs 'node'"),
     ({**ORDER, "action": "drain", "force": "yes"}, 400, "'drain' needs 'force'"),
+    ({"id": ORDER["id"], "action": "disable"}, 400, "'disable' needs 'node'"),
+    ({**ORDER, "action": "close", "path": "a", "handles": [1]}, 400, "'close' needs 'handles'"),
+    ({**ORDER, "action": "share-remove", "share": "a"}, 403, "may not do this"),
     (["disable"], 400, "the body has to be a JSON object"),
     (ORDER, 403, "role 'view' may not do this"),
 ]
@@ -171,6 +177,53 @@ def test_wrong_orders_are_refused(daemon: Daemon) -> None:
             assert found == status and why in answer["error"]
 
     run(daemon, story)
+
+
+def test_queries_need_no_more_than_the_lowest_role() -> None:
+    assert {ROLES[each] for each in queries.QUERIES.values()} == {Role.VIEW}
+
+
+def test_queries_that_hang_are_limited_and_do_not_block_the_verdict(daemon: Daemon, monkeypatch) -> None:
+    release, calls = threading.Event(), []
+
+    def hang(cluster: object, *, path: str) -> dict:
+        calls.append(path)
+        release.wait(LIMIT_S)
+        return {}
+
+    monkeypatch.setitem(queries.QUERIES, "files", hang)
+
+    async def story(page: Page) -> None:
+        await page.log_in(daemon.socket.parent, "view")
+        assert (await page.post("query", {"query": "close"}))[0] == 400
+        paths = [str(number) for number in range(queries.RUNNING_MAX + 1)] * 2
+        answers = asyncio.as_completed(
+            [page.post("query", {"query": "files", "path": each}) for each in paths]
+        )
+        for _ in range(2):
+            assert "still waiting" in (await next(answers))[1]["error"]
+        assert "level" in (await page.post("verdict", {}))[1]
+        assert len(calls) == len(set(calls))
+        release.set()
+        await asyncio.gather(*answers)
+
+    run(daemon, story)
+
+
+def test_a_password_reaches_neither_the_log_nor_other_browsers(daemon: Daemon, caplog) -> None:
+    caplog.set_level("INFO")
+
+    async def story(page: Page) -> None:
+        await page.log_in(daemon.socket.parent)
+        join = {"action": "domain-join", "realm": "no\nrealm", "name": "nas", "password": "s3cret"}
+        await page.post("act", ORDER | join)
+        async for kind, data in page.messages():
+            assert "s3cret" not in str(data)
+            if kind == "tasks" and data["tasks"][0]["state"] == "failed":
+                break
+
+    run(daemon, story)
+    assert "'nas'" in caplog.text and "s3cret" not in caplog.text and "no\nrealm" not in caplog.text
 
 
 def test_a_page_that_does_not_read_loses_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:

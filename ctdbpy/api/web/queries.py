@@ -1,0 +1,60 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The web UI's queries that start processes on the nodes, and may therefore hang with a file system.
+
+They have their own threads, so they never delay the verdict. Equal queries share one run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Final
+
+from ctdbpy.admin.commands import clients, domain, exports, shares
+from ctdbpy.admin.commands.answers import to_json_data
+from ctdbpy.admin.commands.definition import Command
+from ctdbpy.api.command_runner import CommandRunner, cache_key
+from ctdbpy.client.tasks import spawn
+from ctdbpy.errors import CtdbpyError
+
+#: Any role may run these.
+QUERIES: Final[Mapping[str, Command]] = {
+    "shares": shares.list_,
+    "exports": exports.list_,
+    "clients": clients.list_,
+    "files": clients.files,
+    "why-file": clients.why_file,
+    "plan-close": clients.plan_close,
+    "domain": domain.status,
+}
+#: Further queries are refused, not queued.
+RUNNING_MAX: Final = 6
+
+
+class SlowQueries:
+    """Runs the queries of all browsers."""
+
+    def __init__(self, runner: CommandRunner) -> None:
+        self._runner = runner
+        self._pool = ThreadPoolExecutor(RUNNING_MAX, "web query")
+        self._running: dict[object, tuple[asyncio.Task[None], dict[str, Any]]] = {}
+
+    async def ask(self, name: str, arguments: Mapping[str, Any]) -> dict[str, Any]:
+        """The answer as JSON data, or `{"error": why}`. The query goes on if the caller is cancelled."""
+        key = cache_key(name, (), arguments)
+        if key not in self._running:
+            if len(self._running) >= RUNNING_MAX:
+                return {"error": f"{RUNNING_MAX} queries are still waiting for the nodes; try again later"}
+            result: dict[str, Any] = {}
+            task = spawn(name, self._run(QUERIES[name], arguments, result), lambda _: self._running.pop(key))
+            self._running[key] = task, result
+        task, result = self._running[key]
+        await asyncio.shield(task)
+        return result
+
+    async def _run(self, query: Command, arguments: Mapping[str, Any], result: dict[str, Any]) -> None:
+        try:
+            result |= to_json_data(await self._runner.run_uncached(query, pool=self._pool, **arguments))
+        except CtdbpyError as error:
+            result["error"] = str(error)

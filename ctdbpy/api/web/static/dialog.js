@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: GPL-3.0-or-later
+// The one modal dialog, and the fields of its forms.
+
+import { byId, h, note, withNodeNames } from "./dom.js";
+
+export function dialog(title, body, buttons, onSubmit) {
+  const cancel = h("button", { type: "button", id: "ask-cancel" }, onSubmit ? "Cancel" : "Back");
+  cancel.onclick = () => byId("ask").close();
+  byId("ask-title").textContent = title;
+  byId("ask-body").replaceChildren(...body.flat(2).filter(Boolean));
+  byId("ask-buttons").replaceChildren(...buttons, cancel);
+  byId("ask-form").onsubmit = (event) => {
+    event.preventDefault();
+    onSubmit?.();
+  };
+  if (!byId("ask").open) byId("ask").showModal();
+  // A second Enter must not confirm a question that the user has not read.
+  (byId("ask-body").querySelector("input, select, button") ?? cancel).focus();
+}
+
+// No password stays in the page.
+byId("ask").addEventListener("close", () => byId("ask").open || byId("ask-body").replaceChildren());
+
+// Shows the dialog while a request runs. Returns the answer, or null if it has failed or the user has left.
+export async function loadDialog(title, request) {
+  const waiting = note("Asking the nodes…");
+  dialog(title, [waiting], []);
+  const answer = await request.catch((error) => ({ error: error.message }));
+  if (!waiting.isConnected || !byId("ask").open) return null;
+  if (answer.error === undefined) return answer;
+  dialog(title, [h("p", { role: "alert" }, withNodeNames(answer.error))], []);
+  return null;
+}
+
+// A field is { name, label, help, value, required, type, choices }. A boolean value makes a checkbox, and an
+// array a list with commas.
+export const renderFields = (fields) => fields.map(({ name, label, help, value = "", required, type, choices }) => {
+  const id = `field-${name}`;
+  const input = choices ? [label, h("select", { id }, choices.map(([words, each]) => h("option", { value: each }, words)))]
+    : typeof value === "boolean" ? [h("input", { id, type: "checkbox", checked: value }), " ", label]
+    : [label, h("input", { id, type, required, value: [value].flat().join(", "), autocomplete: "off", autocapitalize: "off", spellcheck: "false" })];
+  return h("label", { class: "field" }, input, help && h("small", {}, help));
+});
+
+// The entries that are required or changed. So a form does not undo another administrator's change.
+export function readFields(fields) {
+  const entries = {};
+  for (const { name, value = "", required, type, choices } of fields) {
+    const input = byId(`field-${name}`);
+    const entry = choices ? Number(input.value)
+      : typeof value === "boolean" ? input.checked
+      : Array.isArray(value) ? input.value.split(",").map((each) => each.trim()).filter(Boolean)
+      : type === "password" ? input.value : input.value.trim();
+    if (String(entry) !== String(value) || (required && !Array.isArray(value))) entries[name] = entry;
+  }
+  return entries;
+}

@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: GPL-3.0-or-later
+// SMB shares and NFS exports: whether they are served, how full they are, and the forms that change them.
+
+import { formButton, openForm } from "./actions.js";
+import { byId, cardTable, formatBytes, h, note, pluralize, show, stateLabel, svg, timeElement, withNodeNames } from "./dom.js";
+
+const NEARLY_FULL_PERCENT = 90;
+const TITLES = { shares: "SMB shares", exports: "NFS exports" };
+
+// The last answers. After an error, the rows of the last good one stay, with their time.
+const lists = { shares: { rows: [] }, exports: { rows: [] } };
+
+export function setList(kind, answer) {
+  lists[kind] = answer.error ? { ...lists[kind], error: answer.error } : { rows: answer[kind], at: answer.at };
+}
+
+const allRows = () => [...lists.shares.rows, ...lists.exports.rows];
+const isComplete = () => Object.values(lists).every((list) => list.at);
+const placeholder = () => (Object.values(lists).some((list) => list.error) ? "Unknown" : "…");
+const percentUsed = (row) => Math.floor(100 * (1 - row.free_bytes / row.size_bytes));
+const spaceLevel = (row) => (/is full/.test(row.problem) ? "ERROR" : percentUsed(row) >= NEARLY_FULL_PERCENT ? "WARNING" : "OK");
+const freeSpace = (row) => `${formatBytes(row.free_bytes)} free of ${formatBytes(row.size_bytes)}`;
+
+// The verdict is newer than the list and covers all nodes, so it comes first.
+function stateOf(row, { verdict }) {
+  if (verdict.is_cut_off) return { level: "ERROR", words: "not served here" };
+  const errors = verdict.findings.filter((each) => each.level === "ERROR");
+  if (errors.some((each) => ["no_service", "address_unserved"].includes(each.cause))) return { level: "ERROR", words: "not served" };
+  const own = verdict.findings.find((each) => each.text.includes(`'${row.path}'`));
+  const why = row.problem || withNodeNames(own?.text);
+  if (own?.level === "ERROR" || row.problem) return { level: "ERROR", words: "failing", why };
+  const general = errors.find((each) => each.cause !== "storage" && (row.share || each.cause !== "domain"));
+  if (general) return { level: "UNKNOWN", words: "may be failing", why: withNodeNames(general.text) };
+  if (lists[row.share ? "shares" : "exports"].error) return { level: "UNKNOWN", words: "unknown", why };
+  return { level: why ? "WARNING" : "OK", words: "served", why };
+}
+
+// The tiles of the overview.
+export function served(status) {
+  const rows = allRows();
+  if (!rows.length) return { value: isComplete() ? "None yet" : placeholder() };
+  const states = rows.map((row) => stateOf(row, status));
+  const level = ["ERROR", "UNKNOWN"].find((each) => states.some((state) => state.level === each));
+  if (!level) return { level: "OK", value: `${rows.length} served`, detail: `${pluralize(lists.shares.rows.length, "SMB share")}, ${pluralize(lists.exports.rows.length, "NFS export")}` };
+  const affected = rows.filter((row, index) => states[index].level === level);
+  return { level, value: `${affected.length} of ${rows.length} ${stateOf(affected[0], status).words}`, detail: affected.map((row) => row.share ?? row.path).join(", ") };
+}
+
+export function fullest() {
+  const [row] = allRows().filter((each) => each.size_bytes).sort((a, b) => percentUsed(b) - percentUsed(a));
+  if (!row) return { value: isComplete() ? "–" : placeholder() };
+  return { level: spaceLevel(row).replace("OK", ""), value: `${percentUsed(row)} % used`, detail: `${row.share ?? row.path}: ${formatBytes(row.free_bytes)} free` };
+}
+
+export function showShares(status) {
+  const rows = allRows();
+  show(byId("share-buttons"), formButton("share-add", "Add share…"), formButton("export-add", "Add NFS export…"));
+  show(byId("share-list"),
+    rows.length ? cardTable(["Share", "State", "Space", "Access", ""], rows.map((row) => renderRow(row, status))) : isComplete() && note("Nothing is shared yet."),
+    Object.entries(lists).map(([kind, list]) => list.error
+      ? note(TITLES[kind], list.at ? [" as of ", timeElement(list.at)] : " are unknown", `: ${withNodeNames(list.error)}`)
+      : !list.at && note(`Asking for the ${TITLES[kind]}…`)));
+}
+
+function renderRow(row, status) {
+  const [kind, name] = row.share ? ["share", row.share] : ["export", row.path];
+  const state = stateOf(row, status);
+  return { key: `${kind} ${name}${row.is_managed || row.share ? "" : ` ${row.export_id} ${row.clients}`}`, cells: [
+    [name, h("span", { class: "badge" }, row.share ? "SMB" : "NFS"), row.share && h("small", {}, [row.path, row.comment].filter(Boolean).join(" · "))],
+    [stateLabel(state.level, state.words), state.why && h("small", {}, state.why)],
+    row.size_bytes
+      ? [svg("svg", { class: "usage", "aria-hidden": "true" }, svg("rect", { class: spaceLevel(row), width: `${percentUsed(row)}%`, height: "100%" })),
+        h("small", {}, `${percentUsed(row)} % used, ${freeSpace(row)}`)]
+      : "–",
+    [row.is_read_only ? "read-only" : "read, write", h("small", {}, (row.allow ?? row.clients).join(", ") || (row.share ? "all users" : ""))],
+    row.is_managed
+      ? [formButton(`${kind}-set`, "Change…", name), " ", formButton(`${kind}-remove`, "Remove…", name)]
+      : h("small", { title: "Change it where it is configured" }, "made by hand"),
+  ] };
+}
+
+// -- forms ----------------------------------------------------------------------------------------------
+
+const DIRECTORY = [
+  { name: "path", label: "Directory", required: true, help: "On the cluster file system. It is created if needed." },
+  { name: "owner", label: "Owner (optional)" },
+  { name: "group", label: "Group that can write (optional)", help: "Owner and group apply to a new or empty directory." },
+];
+
+const shareFields = (row) => [
+  { name: "comment", label: "Description (optional)", value: row.comment },
+  { name: "allow", label: "Who may connect", value: row.allow, help: "Users and @groups, with commas between them. Empty: all users." },
+  { name: "read_only", label: "Read-only", value: row.is_read_only },
+  { name: "browseable", label: "Visible in the list of shares", value: row.is_browseable },
+];
+
+const exportFields = (row) => [
+  { name: "clients", label: "Clients", value: row.clients, required: true, help: "Hosts or networks, such as 192.0.2.0/24, with commas between them." },
+  { name: "read_only", label: "Read-only", value: row.is_read_only },
+  { name: "root_squash", label: "Treat root on the clients as nobody (root squash)", value: row.root_squash },
+];
+
+export const FORMS = {
+  "share-add": () => openForm("share-add", {
+    staysOpen: true,
+    fields: [{ name: "share", label: "Name", required: true }, ...DIRECTORY, ...shareFields({ allow: [], is_read_only: false, is_browseable: true })],
+  }),
+  "share-set": (share) => openForm("share-set", {
+    staysOpen: true, subject: share, values: { share },
+    fields: shareFields(lists.shares.rows.find((row) => row.share === share)),
+    convert: (entries) => ({ ...entries, allow_all: entries.allow?.length === 0 }),
+  }),
+  "share-remove": (share) => openForm("share-remove", { subject: share, values: { share } }),
+  "export-add": () => openForm("export-add", { staysOpen: true, fields: [...DIRECTORY, ...exportFields({ clients: [], is_read_only: false, root_squash: true })] }),
+  "export-set": (path) => openForm("export-set", {
+    staysOpen: true, subject: path, values: { path },
+    fields: exportFields(lists.exports.rows.find((row) => row.is_managed && row.path === path)),
+  }),
+  "export-remove": (path) => openForm("export-remove", { subject: path, values: { path } }),
+};

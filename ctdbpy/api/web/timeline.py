@@ -1,0 +1,225 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The verdict over time, rebuilt from the events of all nodes.
+
+The events are replayed into the snapshot that each node had, and `verdict.evaluate` judges these. The view of
+a node that was cut off counts only if there is no other. So an outage shows although no browser was open.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from ctdbpy.admin.commands.answers import Answer, format_timestamp
+from ctdbpy.admin.health.snapshot import collect
+from ctdbpy.admin.health.verdict import FAILING, STALE, SUSPENDED, TROUBLE, HealthVerdict, Snapshot, evaluate
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.fences import WAITS_FOR_FENCING
+from ctdbpy.wire.maintenance import Maintenance
+from ctdbpy.wire.structures import Reason
+
+#: Events are judged together until there is a pause, because nodes notice a change at different moments.
+_PAUSE_US: Final = 1_000_000
+_BURST_MAX_US: Final = 5_000_000
+
+#: The daemon's words (`core.model.node_history`, `core.membership.flag_reasons`).
+_FLAGS: Final = "flags"
+_STARTED: Final = "the node has just started"
+_RESUMED: Final = "serves again"
+_OVER: Final = "over: "
+_NEVER_REACHED: Final = "not reached since"
+
+_TAKEN_OUT: Final = NodeFlag.STOPPED | NodeFlag.PERMANENTLY_DISABLED
+
+
+@dataclass(frozen=True, slots=True)
+class Period(Answer):
+    """A verdict that holds until the next period. `services` has the verdict on each node."""
+
+    at: str
+    level: str
+    text: str
+    services: Mapping[int, str]
+    is_cut_off: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Timeline(Answer):
+    """Periods, the oldest first."""
+
+    periods: tuple[Period, ...]
+
+
+def read(cluster: Cluster, *, events: Sequence[Reason]) -> Timeline:
+    """The timeline up to now."""
+    return replay(events, collect(cluster.connection), time.time_ns() // 1000)
+
+
+def replay(events: Sequence[Reason], present: Snapshot, now_us: int) -> Timeline:
+    """Judge the past by the events. The last period always has the verdict on `present`."""
+    history = _History(present)
+    verdicts: dict[int, HealthVerdict] = {}
+    bursts = list(_bursts(_state_changes(events, present)))
+    for burst in bursts:
+        for event in burst:
+            history.apply(event)
+        if (verdict := history.verdict()) is not None:
+            verdicts[burst[0].wall_us] = verdict
+    # Some problems, such as a damaged database, have no event of their own.
+    last_us = max((each.wall_us for each in events), default=now_us)
+    is_same_burst = bool(bursts) and last_us - bursts[-1][-1].wall_us < _BURST_MAX_US
+    verdicts[bursts[-1][0].wall_us if is_same_burst else last_us] = evaluate(present)
+    periods: list[Period] = []
+    for wall_us, each in verdicts.items():
+        period = Period(
+            format_timestamp(wall_us),
+            each.level.name,
+            each.text.partition(": ")[2],
+            each.services,
+            each.is_cut_off,
+        )
+        if not periods or replace(period, at=periods[-1].at) != periods[-1]:
+            periods.append(period)
+    return Timeline(tuple(periods))
+
+
+def _state_changes(events: Sequence[Reason], present: Snapshot) -> list[Reason]:
+    """The events that affect the verdict, by time. Reasons that still hold replace forgotten events."""
+    known = {(each.pnn, each.text) for each in events}
+    forgotten = [each for each in present.reasons if (each.pnn, each.text) not in known]
+    changes = [each for each in (*forgotten, *events) if each.kind in (_FLAGS, SUSPENDED, TROUBLE)]
+    changes.sort(key=lambda each: each.wall_us)
+    # A warning whose text changes gets no "over". It ends with the node's next warning.
+    ending = {(each.pnn, each.text) for each in present.reasons}
+    next_us: dict[int, int] = {}
+    ends = []
+    for each in reversed(changes):
+        if each.kind != TROUBLE:
+            continue
+        if each.text.startswith(_OVER):
+            ending.add((each.pnn, _ended_text(each)))
+            continue
+        ended = {(pnn, text) for pnn, text in ending if pnn == each.pnn and each.text.startswith(text)}
+        if not ended and each.pnn in next_us:
+            ends.append(replace(each, wall_us=next_us[each.pnn], text=_OVER + each.text))
+        ending -= ended
+        next_us[each.pnn] = each.wall_us
+    return sorted([*changes, *ends], key=lambda each: each.wall_us)
+
+
+def _ended_text(event: Reason) -> str:
+    """How the warning begins that an event ends. The prefix may have pushed a long text over the limit."""
+    return event.text.removeprefix(_OVER).removesuffix("…")
+
+
+def _bursts(events: Sequence[Reason]) -> Iterator[list[Reason]]:
+    burst: list[Reason] = []
+    for event in events:
+        if burst and event.wall_us >= min(burst[-1].wall_us + _PAUSE_US, burst[0].wall_us + _BURST_MAX_US):
+            yield burst
+            burst = []
+        burst.append(event)
+    if burst:
+        yield burst
+
+
+@dataclass(slots=True)
+class _Node:
+    """What a node has reported. `lost` has the reason for each peer that it does not reach."""
+
+    has_reported: bool = False
+    flag_reasons: dict[NodeFlag, Reason] = field(default_factory=dict)
+    suspension: tuple[Reason, ...] = ()
+    warnings: list[Reason] = field(default_factory=list)
+    lost: dict[int, Reason] = field(default_factory=dict)
+
+    @property
+    def flags(self) -> NodeFlag:
+        return NodeFlag(sum(self.flag_reasons))
+
+
+class _History:
+    """The state of all nodes after the events so far."""
+
+    def __init__(self, present: Snapshot) -> None:
+        self._present = present
+        self._pnns = [each.pnn for each in present.nodes]
+        self._nodes: defaultdict[int, _Node] = defaultdict(_Node)
+
+    def apply(self, event: Reason) -> None:
+        if event.text == _STARTED:
+            text = f"{_NEVER_REACHED} node {event.pnn} started"
+            lost = {pnn: replace(event, pnn=pnn, text=text) for pnn in self._pnns if pnn != event.pnn}
+            self._nodes[event.pnn] = _Node(lost=lost)
+        node = self._nodes[event.source]
+        node.has_reported = True
+        if event.pnn != event.source:
+            # A node knows only the link to a peer better than the peer does.
+            if event.flags & NodeFlag.DISCONNECTED:
+                node.lost.setdefault(event.pnn, event)
+            elif node.lost.pop(event.pnn, None):
+                self._nodes[event.pnn].lost.pop(event.source, None)
+        elif event.kind == _FLAGS:
+            node.flag_reasons = {
+                flag: node.flag_reasons.get(flag) or replace(event, flags=flag)
+                for flag in NodeFlag(event.flags)
+            }
+        elif event.kind == SUSPENDED:
+            node.suspension = () if event.text == _RESUMED else (event,)
+        elif event.text.startswith(_OVER):
+            text = _ended_text(event)
+            node.warnings = [each for each in node.warnings if not each.text.startswith(text)]
+        else:
+            node.warnings.append(event)
+
+    def verdict(self) -> HealthVerdict | None:
+        """The verdict of the node with the best view, or None if no node has one."""
+        # Nodes that reach the same peers have the same view. This node comes last, so it speaks for its side.
+        pnns = sorted(filter(self._is_running, self._pnns), key=lambda pnn: pnn == self._present.pnn)
+        sides = {frozenset(self._nodes[pnn].lost): pnn for pnn in pnns}
+        verdicts = [evaluate(self._snapshot(pnn)) for pnn in reversed(sides.values())]
+        return min(verdicts, key=lambda each: (each.is_cut_off, each.outage is not None), default=None)
+
+    def _is_running(self, pnn: int) -> bool:
+        """A node that dies reports nothing. It shows in a link whose loss only the other end has noticed."""
+        node = self._nodes[pnn]
+        unnoticed = (self._nodes[peer].lost.get(pnn) for peer in self._pnns if peer not in node.lost)
+        return node.has_reported and all(each.text.startswith(_NEVER_REACHED) for each in unnoticed if each)
+
+    def _snapshot(self, pnn: int) -> Snapshot:
+        lost = self._nodes[pnn].lost
+        reached = {each: self._nodes[each] for each in self._pnns if each not in lost}
+        reasons = [replace(each, flags=NodeFlag.DISCONNECTED) for each in lost.values()]
+        for node in reached.values():
+            reasons += [*node.flag_reasons.values(), *node.suspension, *node.warnings]
+        active = [
+            each for each, node in reached.items() if not (node.flags & NodeFlag.INACTIVE or node.suspension)
+        ]
+        # Events do not name the holder of each address. It is enough to know whether any node could hold one.
+        holders = (each for each in active if not reached[each].flags & _TAKEN_OUT)
+        holder = min(holders, key=lambda each: reached[each].flags, default=None)
+        blockers = (FAILING, STALE, *(WAITS_FOR_FENCING.format(pnn=each) for each in lost))
+        return Snapshot(
+            pnn=pnn,
+            nodes=tuple(
+                replace(each, flags=NodeFlag.DISCONNECTED if each.pnn in lost else reached[each.pnn].flags)
+                for each in self._present.nodes
+            ),
+            reasons=tuple(reasons),
+            leader=min(active, default=None),
+            is_recovering=any(
+                text in each.text for each in reasons if each.kind == TROUBLE for text in blockers
+            ),
+            addresses=dict.fromkeys(self._present.addresses, holder),
+            interfaces={address: dict.fromkeys(reached, ()) for address in self._present.addresses},
+            # The record of a drain ends with it, so any node that was taken out by command counts as planned.
+            maintenance={
+                each: Maintenance("", "an administrator", 0)
+                for each in self._pnns
+                if self._nodes[each].flags & _TAKEN_OUT
+            },
+        )

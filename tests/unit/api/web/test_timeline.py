@@ -1,0 +1,75 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The verdict of the past, from events that nodes report about themselves and about each other."""
+
+from __future__ import annotations
+
+import pytest
+
+from ctdbpy.admin.health.verdict import Snapshot
+from ctdbpy.api.web.timeline import replay
+from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.extensions import reason_text
+from ctdbpy.wire.structures import NodeEntry, Reason, SockAddr
+
+ALONE = "1 of 3 nodes is up, 2 are needed"
+FINE = "OK: OK OK OK"
+
+
+def own(second, pnn, kind, text, flags=0):
+    return Reason(second * 10**6, pnn, pnn, flags, kind, reason_text(text))
+
+
+def link(second, source, pnn, *, is_up):
+    flags = NodeFlag.UNHEALTHY | (0 if is_up else NodeFlag.DISCONNECTED)
+    return Reason(second * 10**6, pnn, source, flags, "flags", "its link is up" if is_up else "it is silent")
+
+
+def all_links(second, pnn, *, is_up):
+    ends = [pair for peer in {0, 1, 2} - {pnn} for pair in ((pnn, peer), (peer, pnn))]
+    return [link(second, *pair, is_up=is_up) for pair in ends]
+
+
+def story(*events, asked=0, **facts):
+    """The verdict on the service and on each node, for each period."""
+    nodes = tuple(NodeEntry(pnn, 0, SockAddr(f"192.0.2.{pnn + 1}")) for pnn in range(3))
+    present = Snapshot(asked, nodes, leader=0, addresses={"192.0.2.9": 0}, **facts)
+    # The last event keeps the present from hiding a mistake in the replay.
+    events = [*(own(1, pnn, "flags", "healthy") for pnn in range(3)), *events, own(900, 0, "recovery", "")]
+    periods = replay(events, present, 10**9).periods
+    assert facts or "00:15:00" not in periods[-1].at
+    return [f"{each.level}: {' '.join(each.services.values())}" for each in periods]
+
+
+@pytest.mark.parametrize("asked", [0, 2])
+def test_a_node_that_was_cut_off_does_not_speak_for_the_others(asked):
+    cut = [*all_links(10, 2, is_up=False), own(10, 2, "suspended", ALONE)]
+    back = [*all_links(20, 2, is_up=True), own(20, 2, "suspended", "serves again")]
+    assert story(*cut, *back, asked=asked) == [FINE, "WARNING: OK OK ERROR", FINE]
+
+
+def test_the_last_view_of_a_dead_node_does_not_hide_an_outage():
+    assert story(
+        *(link(10, pnn, 2, is_up=False) for pnn in (0, 1)),
+        link(20, 0, 1, is_up=False),
+        own(20, 0, "suspended", ALONE),
+        *(own(30, pnn, "flags", "the node has just started") for pnn in (1, 2)),
+        *all_links(30, 1, is_up=True),
+        *all_links(30, 2, is_up=True),
+        own(30, 0, "suspended", "serves again"),
+    ) == [FINE, "WARNING: OK OK ERROR", "ERROR: ERROR UNKNOWN UNKNOWN", FINE]
+
+
+def test_maintenance_is_no_problem_until_no_node_is_left():
+    out = [own(10 + 10 * pnn, pnn, "flags", "disabled", NodeFlag.PERMANENTLY_DISABLED) for pnn in range(3)]
+    periods = story(*out, *(own(50, pnn, "flags", "enabled") for pnn in range(3)))
+    assert periods[1] == "OK: MAINTENANCE OK OK" and periods[3].startswith("ERROR")
+
+
+def test_a_warning_ends_although_its_text_was_changed_or_cut():
+    texts = {10: "at 91 %", 20: "x" * 2000, 30: "over: " + "x" * 2000}
+    periods = story(*(own(second, 1, "trouble", text) for second, text in texts.items()))
+    assert periods == [FINE, "WARNING: OK WARNING OK", "WARNING: OK WARNING OK", FINE]
+
+
+def test_the_last_period_is_the_present_verdict():
+    assert story(damaged={"secrets.tdb": "bad"}) == [FINE, "WARNING: WARNING OK OK"]
