@@ -38,6 +38,7 @@ ANSWERS = {
     "The other nodes": "10.0.0.2",
     "Public addresses": "192.0.2.11/24 192.0.2.12/24",
     "Cluster lock": "/clusterfs/.ctdb/lock",
+    "may be paused": "",
     "Go on": "y",
     "SMB password": PASSWORD,
 }

@@ -199,13 +199,13 @@ def test_a_read_only_node_loses_its_address_and_a_full_share_moves_none(nas: Nas
     nas.wait_for_status("WARNING", "read-only")
     for host in lab.nodes:
         lab.shell(
-            host, "mount -t tmpfs -o size=20m none /cluster/fs/docs; fallocate -l 19m /cluster/fs/docs/a"
+            host, "mount -t tmpfs -o size=20m none /cluster/fs/docs; cd /cluster/fs/docs; fallocate -l 19m a"
         )
     nas.wait_for_status("WARNING", "nearly full")
     wait_until("an address is back", lambda: "1" in nas.hosts_of_addresses(), timeout_s=LIMIT_S, pause_s=1)
     before = nas.hosts_of_addresses()
     for host in lab.nodes:
-        lab.shell(host, "fallocate -l 1m /cluster/fs/docs/b")
+        lab.shell(host, "cd /cluster/fs/docs; fallocate -l 1m b")
     assert "DISK_FULL" in nas.put("n1", "docs", "anna")
     nas.wait_for_status("ERROR", "is full")
     assert nas.shares()["docs"]["problem"] == "its file system is full"
@@ -235,6 +235,6 @@ def test_cluster_init_ends_with_a_share_and_the_api_adds_another_under_systemd()
         assert json.loads(first.shell(f"{remote} --json share list"))["shares"][-1]["is_browseable"]
         for share in ("docs", "more"):
             lab.client.shell(f"smbclient //{address}/{share} -U clerk%{PASSWORD} -c 'put /etc/passwd file'")
-        assert first.shell("stat -c %A /clusterfs/docs/file")[4:6] == "rw"
+        assert first.shell("cd /clusterfs/docs; stat -c %A file")[4:6] == "rw"
         first.shell(f"{remote} share undo-setup --yes")
         lab.on_nodes(f"cmp {SMB_CONF} {SMB_CONF}.before-ctdbpy; systemctl is-enabled smbd")

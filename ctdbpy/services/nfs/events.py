@@ -8,7 +8,7 @@ from typing import Final
 
 from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services.nfs import grace_requests, managed_exports, rpc_checks
+from ctdbpy.services.nfs import grace_requests, rpc_checks
 from ctdbpy.services.nfs.grace import takeover
 from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
 from ctdbpy.services.nfs.servers import ganesha_restart
@@ -59,6 +59,9 @@ def run(event: ScriptEvent) -> None:
 
 
 def _start(event: ScriptEvent, server: NfsServer) -> None:
+    # Imported here, because it would delay the events of a failover.
+    from ctdbpy.services.nfs import managed_exports
+
     state = state_dir(event)
     rpc_checks.reset_counters(state)
     for name in grace_requests.active_holds(event):  # Their deadlines may be from before a reboot.
@@ -124,6 +127,8 @@ def _supervised(event: ScriptEvent) -> supervisor.SupervisedService | None:
 
 
 def _monitor(event: ScriptEvent, server: NfsServer) -> None:
+    from ctdbpy.services.nfs import managed_exports
+
     file_server = _file_server(server)
 
     def check_exports() -> bool:

@@ -9,9 +9,8 @@ from __future__ import annotations
 
 import json
 import shutil
-import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, TypedDict
 
@@ -22,14 +21,12 @@ from ctdbpy.services.nfs.local_state import state_dir
 from ctdbpy.services.nfs.servers.base import ConfiguredExport, NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime import addresses, checks, state
+from ctdbpy.services.runtime import addresses, checks, state, supervisor
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import share_database, shared_directory
 
 SCRIPT: Final = "60.nfs"
-_START_TIMEOUT_S: Final = 20
-_POLL_INTERVAL_S: Final = 0.2
 
 
 class NfsState(TypedDict):
@@ -108,10 +105,11 @@ def remove(event: ScriptEvent, *, path: str) -> None:
 def apply(event: ScriptEvent) -> dict[str, str]:
     """Bring this node's server in line with the table. Returns why it refuses exports, by path."""
     server = configured_server(event)
-    # NFS-Ganesha needs a moment after its start, and announces nothing.
-    deadline_s = time.monotonic() + _START_TIMEOUT_S
-    while isinstance(server, Ganesha) and server.is_starting() and time.monotonic() < deadline_s:
-        time.sleep(_POLL_INTERVAL_S)
+    if isinstance(server, Ganesha):
+        service = supervisor.SupervisedService(SCRIPT, server.daemon, server.start_nfs, server.check_ready)
+        # It may have been started a moment ago. `_apply` reports a server that does not answer.
+        with suppress(ServiceError):
+            supervisor.wait_ready(event, service)
     return _apply(event, server)
 
 

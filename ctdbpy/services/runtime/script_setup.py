@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import shlex
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
@@ -31,6 +32,10 @@ def enable(event: ScriptEvent, *, script: str) -> bool:
     with ExitStack() as undo:
         undo.callback(_enable_units, units_file)
         disable_units(event, script)
+        # The daemon may not have noticed that the script was disabled, and then runs no `startup`.
+        if path := state.read(_stopped_file(event, script)):
+            _run_event(event, path, "startup")
+            state.delete(_stopped_file(event, script))
         event_scripts.enable(lambda: Connection(configured.paths(event).socket), script)
         undo.pop_all()
     return True
@@ -43,7 +48,8 @@ def disable(event: ScriptEvent, *, script: str) -> None:
     if event.is_enabled(script):
         path = event_scripts.link(script).resolve()
         event_scripts.disable(script)
-        commands.run(["sh", str(path), "shutdown"], timeout_s=_TIMEOUT_S)
+        state.write(_stopped_file(event, script), str(path))
+        _run_event(event, str(path), "shutdown")
     _enable_units(units_file)
 
 
@@ -55,6 +61,18 @@ def disable_units(event: ScriptEvent, script: str) -> None:
         _systemctl("disable", "--no-reload", *enabled)
     if "nmbd" in enabled and not event.is_enabled("48.netbios"):
         _systemctl("stop", "nmbd")  # Each node would claim the cluster's name for its own address.
+
+
+def _run_event(event: ScriptEvent, path: str, name: str) -> None:
+    """Run a disabled script. It finds its options by $0, so that is the path that it has when enabled."""
+    enabled_path = event.base / "events" / "legacy" / Path(path).name
+    argv = ["sh", "-c", f". {shlex.quote(path)}", str(enabled_path), name]
+    commands.run(argv, timeout_s=_TIMEOUT_S, title=f"{enabled_path.stem} {name}")
+
+
+def _stopped_file(event: ScriptEvent, script: str) -> Path:
+    """Has the script's path if `disable` has stopped its service since the daemon's start."""
+    return event.state_dir("stopped") / script
 
 
 def _units_file(event: ScriptEvent, script: str) -> Path:

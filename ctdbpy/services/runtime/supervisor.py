@@ -139,7 +139,7 @@ def _reconcile(event: ScriptEvent, service: SupervisedService, path: Path) -> st
         return ""
     pid = service_control.reported_pid(event, service.daemon)
     if record is not None and pid is not None:
-        _error_of(lambda: _wait_ready(event, service))
+        _error_of(lambda: wait_ready(event, service))
     elif record is not None and _needs_restart(event, service, record):
         record = _restart(event, service, record)
         state.write(path, asdict(record))
@@ -174,7 +174,7 @@ def _restart(event: ScriptEvent, service: SupervisedService, record: _Supervisio
     reason = "it has exited again"
     try:
         service.start()
-        _wait_ready(event, service)
+        wait_ready(event, service)
     except ServiceError as error:
         reason = str(error)
     if _is_shut_down(event):
@@ -183,7 +183,7 @@ def _restart(event: ScriptEvent, service: SupervisedService, record: _Supervisio
     return replace(record, failure=f"{name} has crashed, and its restart failed: {reason}")
 
 
-def _wait_ready(event: ScriptEvent, service: SupervisedService) -> None:
+def wait_ready(event: ScriptEvent, service: SupervisedService) -> None:
     """Wait until a new process serves. Raises ServiceError if it exits, or on timeout."""
     daemon, deadline_s = service.daemon, time.monotonic() + _READY_TIMEOUT_S
     while service_control.processes(daemon):

@@ -29,7 +29,8 @@ def replace_section(name: str, parameters: Mapping[str, str]) -> None:
         if not line.isprintable() or line.endswith("\\"):
             raise ServiceError(f"cannot store {line!r}: Samba would not read it as one line")
     with tempfile.NamedTemporaryFile("w", encoding="utf-8") as file:
-        print(*lines, sep="\n", file=file, flush=True)
+        file.writelines(f"{line}\n" for line in lines)
+        file.flush()
         _net_conf("import", file.name, name)
 
 

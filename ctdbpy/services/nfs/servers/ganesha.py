@@ -304,12 +304,9 @@ class Ganesha(NfsServer):
                 refused[path] = f"see '{self._log}': {' '.join(result.stderr.partition(': ')[2].split())}"
         return refused
 
-    def is_starting(self) -> bool:
-        """Whether it runs, but does not answer on D-Bus yet."""
-        with suppress(ServiceError):
-            self._served_ids()
-            return False
-        return service_control.is_running(self.event, self.daemon)
+    def check_ready(self) -> None:
+        """Raise ServiceError unless it answers on D-Bus."""
+        self._served_ids()
 
     def _served_ids(self) -> set[int]:
         result = self._call_export_manager("ShowExports")
