@@ -233,6 +233,12 @@ def test_one_of_many_thousand_files_is_found_and_closed(nas):
 
 
 @pytest.mark.long
+def test_adding_and_deleting_an_address_say_that_they_are_temporary(nas):
+    for words in (("add", "10.78.0.220/24", "pub0"), ("delete", "10.78.0.220", "--yes")):
+        assert "until its daemon restarts; to keep" in nas.ctl("ip", *words)
+
+
+@pytest.mark.long
 def test_a_stopped_node_asks_another_and_an_outage_is_named(nas):
     client = nas.connect("c0", "n1")
     handle = _open(client, "last")

@@ -13,7 +13,7 @@ import re
 import time
 from collections import defaultdict
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import cache, cached_property
 from typing import Any, Final
@@ -49,12 +49,17 @@ class SmbSession:
 
 @dataclass(frozen=True, slots=True)
 class SmbOpen:
-    """One handle. locks: the ranges that its process has locked in the file, as (R or W, start, size)."""
+    """One handle.
+
+    file_name: `name` without that of a stream.
+    locks: the ranges that its process has locked in the file, as (R or W, start, size).
+    """
 
     process: str
     uid: int
     share_path: str
     name: str
+    file_name: str
     access_mask: int
     deny_mode: str
     oplock: str
@@ -64,11 +69,6 @@ class SmbOpen:
     @property
     def path(self) -> str:
         return join_path(self.share_path, self.name)
-
-    @property
-    def file_name(self) -> str:
-        """The name without that of a stream."""
-        return self.name.rsplit(":", 2)[0] if self.name.endswith(":$DATA") else self.name
 
     @property
     def file_path(self) -> str:
@@ -112,12 +112,7 @@ class SmbStatus:
         opens = list(dict.fromkeys(self._parse_opens(result.output)))
         if "list truncated" in result.stderr or (not opens and "\nLocked files:\n" in result.output):
             raise ServiceError(f"cannot read the open files from smbstatus: {result.last_line}")
-        # smbd itself opens the file below each open stream. It would crash if that handle were closed first.
-        bases = {(each.process, each.file_path) for each in opens if each.file_name != each.name}
-        data_access = sum(ACCESS.values())
-        return [
-            each for each in opens if each.access_mask & data_access or (each.process, each.path) not in bases
-        ]
+        return _resolve_streams(opens)
 
     def clients_of(self, handle: SmbOpen) -> list[str]:
         """The addresses of the client that has a handle. With multichannel there are several."""
@@ -159,6 +154,7 @@ class SmbStatus:
                 uid=int(row["uid"]),
                 share_path=share_path,
                 name=name,
+                file_name=name,
                 access_mask=int(row["mask"], 16),
                 deny_mode=row["deny"],
                 oplock=row["oplock"],
@@ -189,6 +185,26 @@ class SmbStatus:
 def join_path(share_path: str, name: str) -> str:
     """A file's path on the nodes. A stream is PATH:STREAM."""
     return share_path if name == "." else f"{share_path.rstrip('/')}/{name.removesuffix(':$DATA')}"
+
+
+def _resolve_streams(opens: list[SmbOpen]) -> list[SmbOpen]:
+    """Set the `file_name` of streams, and leave out smbd's own handles of their files.
+
+    For each stream smbd opens the file, without access to its data. That handle must not be closed before
+    the stream. It also tells a stream from a file with a colon in its name.
+    """
+    data_access = sum(ACCESS.values())
+    candidates = {(each.process, each.path) for each in opens if not each.access_mask & data_access}
+    bases, resolved = set(), []
+    for each in opens:
+        file_name = each.name.removesuffix(":$DATA").rpartition(":")[0]
+        if file_name and (base := (each.process, join_path(each.share_path, file_name))) in candidates:
+            bases.add(base)
+            each = replace(each, file_name=file_name)
+        resolved.append(each)
+    return [
+        each for each in resolved if each.access_mask & data_access or (each.process, each.path) not in bases
+    ]
 
 
 def _parse_session(entry: dict[str, Any], tcons: list[dict[str, Any]]) -> SmbSession:

@@ -69,7 +69,6 @@ def test_a_wrong_command_gets_a_proposal(output, line, proposal):
     assert output(*line.split(), code=2).endswith(f"Did you mean 'ctdbctl {proposal}'?\n")
 
 
-def test_temporary_changes_say_so(run, daemon):
-    for line in ("tunable set MonitorInterval 20", "ip add 127.0.9.1/8 lo --no-wait"):
-        result = run(*line.split(), socket=daemon.socket)
-        assert "until its daemon restarts; to keep" in result.stdout, result.stderr
+def test_setting_a_tunable_says_that_it_is_temporary(run, daemon):
+    result = run("tunable", "set", "MonitorInterval", "20", socket=daemon.socket)
+    assert "until its daemon restarts; to keep" in result.stdout, result.stderr

@@ -100,7 +100,10 @@ def test_a_node_can_be_named_in_commands(run: Run, make: Cluster) -> None:
     assert "NODE  NAME " in ask("status")
     assert "node 1 (beta) " in ask("why", "beta")
     wrong = ask("why", "gamma", code=1)
-    assert wrong == "ctdbctl: there is no node 'gamma'; this cluster has nodes 0 (alpha), 1 (beta)\n"
+    assert wrong == (
+        "ctdbctl: there is no node 'gamma'; this cluster has nodes 0 (alpha), 1 (beta); "
+        "no open file or SMB user has that name either\n"
+    )
     wrong = ask("node", "ping", "7", code=1)
     assert wrong == "ctdbctl: there is no node 7; this cluster has nodes 0 (alpha), 1 (beta)\n"
     listed = json.loads(ask("node", "list", "--json"))["nodes"]
