@@ -85,9 +85,11 @@ def has_account(lab: BootedLab) -> bool:
 
 
 def write_with_kerberos(lab: BootedLab, address: str = "") -> None:
-    lab.client.shell(f"kinit {USER}", stdin=PASSWORD)
+    lab.client.shell(f"kinit -c /tmp/tickets {USER}", stdin=PASSWORD)
     target = f"//nas.lab.test/docs {address and f'-I {address}'}"
-    lab.client.shell(f"smbclient {target} --use-kerberos=required -N -c 'put /etc/hostname file{address}'")
+    lab.client.shell(
+        f"smbclient {target} --use-krb5-ccache=/tmp/tickets -N -c 'put /etc/hostname file{address}'"
+    )
 
 
 def wait_for(host: Host, script: str) -> None:
