@@ -40,8 +40,9 @@ MODULES: Final = "usr/lib/python3/dist-packages"
 
 #: An armed node goes back after this time without a heartbeat. ssh reports a lost node sooner.
 _SILENCE_TIMEOUT_S: Final = 30.0
-#: A node that goes back alone gives the others this time to stop ctdbpyd, before it starts ctdbd.
-_PEER_GRACE_S: Final = 20.0
+#: A node that goes back alone gives the others this time to notice the silence, and to stop ctdbpyd.
+#: A ctdbd that meets ctdbpyd may exit because of "mixed versions".
+_PEER_GRACE_S: Final = _SILENCE_TIMEOUT_S + 30.0
 _RESUME_TIMEOUT_S: Final = 600.0
 _DOWNLOAD_TIMEOUT_S: Final = 900.0
 _SPARE_BYTES: Final = 100_000_000
