@@ -85,11 +85,9 @@ def has_account(lab: BootedLab) -> bool:
 
 
 def write_with_kerberos(lab: BootedLab, address: str = "") -> None:
-    lab.client.shell(f"kinit -c /tmp/tickets {USER}", stdin=PASSWORD)
+    login = f"--use-kerberos=required -U {USER}@LAB.TEST%{PASSWORD}"
     target = f"//nas.lab.test/docs {address and f'-I {address}'}"
-    lab.client.shell(
-        f"smbclient {target} --use-krb5-ccache=/tmp/tickets -N -c 'put /etc/hostname file{address}'"
-    )
+    lab.client.shell(f"smbclient {target} {login} -c 'put /etc/hostname file{address}'")
 
 
 def wait_for(host: Host, script: str) -> None:
