@@ -83,7 +83,7 @@ LASTING = {
     "dc": ("ERROR", "no domain controller"),
     "full": ("ERROR", "'/run/small': its file system is full"),
     "read-only": ("ERROR", "'/run/small': its file system is read-only"),
-    "trust": ("ERROR", "the trust with .* is broken"),
+    "trust": ("ERROR", "the trust is broken"),
 }
 #: These may be over before a verdict is given. Then `ctdbctl events` has to name the cause.
 BRIEF = {

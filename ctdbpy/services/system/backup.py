@@ -40,7 +40,7 @@ def run(event: ScriptEvent) -> None:
     # The backup directory's file system may hang, so only the separate process uses it.
     at_s, failure = _last_check(event)
     if failure:
-        event.warnings.append(f"WARNING: {failure}")
+        event.status_warnings.append(failure)
     if time.time() - at_s >= _CHECK_INTERVAL_S:
         state.write(_state_file(event), {"at_s": time.time(), "trouble": failure})
         commands.spawn_event("backup", "look")
