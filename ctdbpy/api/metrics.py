@@ -24,6 +24,7 @@ from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.admin.health.link_security import link_of, link_states
 from ctdbpy.admin.health.snapshot import collect
 from ctdbpy.admin.health.verdict import evaluate
+from ctdbpy.api.space_metrics import SpaceMetrics
 from ctdbpy.client import databases, event_socket
 from ctdbpy.client.addresses import addresses_of
 from ctdbpy.client.connection import Connection
@@ -56,6 +57,7 @@ class DaemonCollector(Collector):
     def __init__(self, socket: str, events: str, *, timeout_s: float) -> None:
         self._socket = socket
         self._events = events
+        self._space = SpaceMetrics(socket)
         self._timeout_s = timeout_s
 
     def collect(self) -> Iterator[Metric]:
@@ -70,6 +72,7 @@ class DaemonCollector(Collector):
                 metrics += _statistics(connection)
                 metrics += _databases(connection)
                 metrics += _addresses(connection)
+                metrics += self._space.collect(connection)
             metrics += _scripts(self._events, self._timeout_s)
         except CtdbpyError:
             # An incomplete answer would look like a change of the cluster.
