@@ -230,7 +230,7 @@ def test_all_nodes_go_back_if_ctdbpyd_does_not_start_on_one(lab):
 
 
 def test_going_back_after_ctrl_c_keeps_what_was_committed_meanwhile(lab):
-    with _ends_with_ctdb(lab), _unhealthy_with_ctdbpy(lab.nodes[1]):
+    with _unhealthy_with_ctdbpy(lab.nodes[1]), _ends_with_ctdb(lab):
         process, pid = _start_until(lab, "waiting until all nodes are healthy")
         lab.nodes[0].wait_for("ctdb nodestatus && net conf setparm docs comment meanwhile")
         lab.nodes[0].shell(f"wbinfo --change-secret; kill -INT {pid}")
@@ -239,7 +239,7 @@ def test_going_back_after_ctrl_c_keeps_what_was_committed_meanwhile(lab):
 
 
 def test_nodes_go_back_by_themselves_if_the_host_of_the_command_loses_power(lab):
-    with _ends_with_ctdb(lab), _unhealthy_with_ctdbpy(lab.nodes[1]):
+    with _unhealthy_with_ctdbpy(lab.nodes[1]), _ends_with_ctdb(lab):
         _start_until(lab, "waiting until all nodes are healthy")
         lab.reset(lab.nodes[0])
 
