@@ -192,9 +192,11 @@ class Authenticator:
         await self.refresh()
         # In the same thread as reloads: closing the file there would release the transaction's locks.
         loop = asyncio.get_running_loop()
-        ca = parse_ca(self._replica.records) or await loop.run_in_executor(self._thread, create)
+        if (ca := parse_ca(self._replica.records)) is not None:
+            return ca
+        created = await loop.run_in_executor(self._thread, create)
         await self.refresh(0)
-        return ca
+        return created
 
     def browser_ca(self) -> CertificateAuthority | None:
         return parse_ca(self._replica.records, for_browsers=True)

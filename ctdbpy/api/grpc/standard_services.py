@@ -127,7 +127,7 @@ def _reflection(package: str) -> grpc.GenericRpcHandler:
         async for packed in requests:
             yield _reflect(package, await _unpack(f"{package}.ServerReflectionRequest", packed, context))
 
-    method = grpc.stream_stream_rpc_method_handler(
+    method: grpc.RpcMethodHandler[Any, Any] = grpc.stream_stream_rpc_method_handler(
         answer,
         response_serializer=message_class(f"{package}.ServerReflectionResponse").SerializeToString,
     )

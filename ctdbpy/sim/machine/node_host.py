@@ -163,7 +163,7 @@ class SimNodeHost:
 
     def run_action(self, effect: effects.RunAction) -> None:
         """There are no services."""
-        self._answer(inputs.ActionFinished(effect.request_id, error="a simulated node has no actions"))
+        self._node.post(inputs.ActionFinished(effect.request_id, error="a simulated node has no actions"))
 
     def export_keys(self, effect: effects.ExportKeys) -> None:
         """Simulated links are not encrypted, so no node gets keys by them."""
