@@ -215,7 +215,7 @@ class Database:
 
     @property
     def is_persistent(self) -> bool:
-        return bool(self.flags & DbFlag.PERSISTENT)
+        return DbFlag.PERSISTENT in self.flags
 
     @property
     def is_frozen(self) -> bool:
@@ -232,6 +232,8 @@ class State:
 
     def __init__(self, config: NodeConfig, records: RecordEngine) -> None:
         self.config = config
+        #: This node's own number.
+        self.pnn: Final = config.pnn
         self.records = records
         self.effects: list[Effect] = []
         self.lease = facts.LeaseFacts()
@@ -310,28 +312,23 @@ class State:
     # -- this node ----------------------------------------------------------------------
 
     @property
-    def pnn(self) -> int:
-        """This node's own number."""
-        return self.config.pnn
-
-    @property
     def own(self) -> Peer:
         """This node's entry in `nodes`."""
-        return self.nodes[self.config.pnn]
+        return self.nodes[self.pnn]
 
     @property
     def is_inactive(self) -> bool:
         """True while this node is stopped or banned."""
-        return self.config.pnn not in self._active
+        return self.pnn not in self._active
 
     @property
     def is_leader(self) -> bool:
-        return self.leader == self.config.pnn
+        return self.leader == self.pnn
 
     @property
     def is_following(self) -> bool:
         """True if another node leads."""
-        return self.leader not in (NOBODY, self.config.pnn)
+        return self.leader not in (NOBODY, self.pnn)
 
     @property
     def is_recovering(self) -> bool:
@@ -608,7 +605,7 @@ class State:
 
     def _index_nodes(self) -> None:
         """Cache the node lists that each step reads. Call this after any change of nodes or flags."""
-        own = self.config.pnn
+        own = self.pnn
         self._others = tuple(
             node for node in self.nodes if node.pnn != own and not node.flags & NodeFlag.DELETED
         )
@@ -653,7 +650,7 @@ class State:
     def _new_peer(self, node: NodesFileEntry) -> Peer:
         if node.deleted:
             return Peer(node.pnn, "0.0.0.0", NodeFlag.DELETED | NodeFlag.DISCONNECTED)
-        if node.pnn != self.config.pnn:
+        if node.pnn != self.pnn:
             return Peer(node.pnn, node.address, NodeFlag.DISCONNECTED | NodeFlag.UNHEALTHY, name=node.name)
         flags = NodeFlag.UNHEALTHY
         if self.config.stopped:

@@ -29,10 +29,12 @@ from ctdbpy.store.tdb import (
     Tdb,
     robust_mutexes_supported,
 )
+from ctdbpy.wire.constants import HANDLE_BACKUP_SUFFIX
 
 #: Hash chains of a new file: upstream's tunable DatabaseHashSize.
 HASH_SIZE: Final = 100001
-
+#: libtdb copies the whole hash table for each transaction, and each open of a persistent handle takes five.
+_HANDLE_BACKUP_HASH_SIZE_MAX: Final = 10007
 
 # errno of an OpenError if the file is not a TDB, or has another version or hash function.
 _BAD_CONTENT: Final = (0, errno.EIO, errno.EINVAL)
@@ -162,6 +164,8 @@ def _open_persistent(path: Path, name: str, flags: int, hash_size: int, now: dat
             tdb.close()
             raise _rename_corrupt(path, name, str(error), now) from error
         return tdb
+    if name.endswith(HANDLE_BACKUP_SUFFIX):
+        hash_size = min(hash_size, _HANDLE_BACKUP_HASH_SIZE_MAX)
     return Tdb.open(path, hash_size=hash_size, flags=flags)
 
 

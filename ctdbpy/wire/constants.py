@@ -220,3 +220,7 @@ class Event(IntEnum):
     def script_name(self) -> str:
         """The first argument of a script run on this event, such as `takeip`."""
         return self.name.lower().replace("_", "")
+
+
+#: Name suffix of the persistent databases in which smbd backs up the records of persistent handles.
+HANDLE_BACKUP_SUFFIX: Final = "_persistent.tdb"

@@ -6,13 +6,9 @@ Source: docs/decisions/030.
 
 from __future__ import annotations
 
-from typing import Final
-
 from ctdbpy.core.state import Database, State
+from ctdbpy.wire.constants import HANDLE_BACKUP_SUFFIX
 from ctdbpy.wire.profiles import PERSISTENT_HANDLES
-
-#: Name suffix of the persistent databases in which smbd backs up each pushed record.
-_BACKUP_SUFFIX: Final = "_persistent.tdb"
 
 
 class PushPolicy:
@@ -48,6 +44,6 @@ class PushPolicy:
         state = self._state
         return (
             database.is_persistent
-            and database.name.endswith(_BACKUP_SUFFIX)
+            and database.name.endswith(HANDLE_BACKUP_SUFFIX)
             and all(state.has_feature(pnn, PERSISTENT_HANDLES) for pnn in state.linked | state.sites.members)
         )

@@ -65,6 +65,8 @@ class RequestQueue:
         self.running: int | None = None
         #: Ids from STOP requests that match no running or queued job. They may belong to a pending freeze.
         self.unmatched_stops: list[int] = []
+        # `recv` would map and unmap this much memory for each request.
+        self._buffer = memoryview(bytearray(1 << 18))
         self._received = bytearray()
         self._waiting: deque[JobRequest] = deque()
         # Bytes read since the queue was last empty.
@@ -95,7 +97,7 @@ class RequestQueue:
         Raises JobCancelled if the running job was stopped, EOFError if the daemon has closed the socket.
         """
         if block or _readable(self.sockets, 0):
-            data = self.socket.recv(1 << 20)
+            data = self._buffer[: self.socket.recv_into(self._buffer)]
             if not data:
                 raise EOFError
             self._received += data

@@ -155,3 +155,9 @@ def test_health_is_kept_for_any_name(tmp_path: Path) -> None:
     health.set_healthy("\udcff.tdb")
     assert health.reason("\udcff.tdb") is None
     health.close()
+
+
+@pytest.mark.parametrize(("name", "chains"), [("brlock_persistent.tdb", 10007), ("secrets.tdb", 100001)])
+def test_only_backups_of_handles_get_a_smaller_hash_table(tmp_path, name, chains):
+    with open_database(tmp_path, name, 0, DatabaseKind.PERSISTENT) as tdb:
+        assert tdb.hash_size == chains
