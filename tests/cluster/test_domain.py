@@ -50,8 +50,8 @@ def member(hosts: BootedLab) -> BootedLab:
     """A cluster in the domain, with a share."""
     if not status(hosts)["is_member"]:
         ctdbctl(hosts, JOIN)
-    if not hosts.nodes[0].path("/clusterfs/docs").exists():
-        ctdbctl(hosts, "share add docs /clusterfs/docs")
+    if not hosts.nodes[0].path("/clusterfs/team").exists():
+        ctdbctl(hosts, "share add team /clusterfs/team")
     return hosts
 
 
@@ -80,18 +80,24 @@ def in_dns(lab: BootedLab) -> set[str]:
     return set(lab.client.shell("dig +short nas.lab.test").split())
 
 
+def change_dns(lab: BootedLab, verb: str, address: str) -> None:
+    lab.controller.shell(
+        f"samba-tool dns {verb} dc lab.test nas A {address} -U Administrator%{ADMIN_PASSWORD}"
+    )
+
+
 def has_account(lab: BootedLab) -> bool:
     return "NAS$" in lab.controller.shell("samba-tool computer list")
 
 
 def write_with_kerberos(lab: BootedLab, address: str = "") -> None:
     login = f"--use-kerberos=required -U {USER}@LAB.TEST%{PASSWORD}"
-    target = f"//nas.lab.test/docs {address and f'-I {address}'}"
+    target = f"//nas.lab.test/team {address and f'-I {address}'}"
     lab.client.shell(f"smbclient {target} {login} -c 'put /etc/hostname file{address}'")
 
 
 def wait_for(host: Host, script: str) -> None:
-    wait_until(script, lambda: not host.run(script).returncode, timeout_s=300, pause_s=5)
+    wait_until(script, lambda: not host.run(script).returncode, timeout_s=300, pause_s=2)
 
 
 def test_a_join_that_fails_leaves_nothing_behind(standalone: BootedLab) -> None:
@@ -113,12 +119,29 @@ def test_a_join_that_fails_leaves_nothing_behind(standalone: BootedLab) -> None:
     assert "realm" not in last.shell("net conf list --option=clustering=yes")
 
 
+def test_after_a_killed_join_only_a_forced_leave_cleans_up(standalone: BootedLab) -> None:
+    lab, first = standalone, standalone.nodes[0]
+    before = lab.on_nodes(SET_UP)
+    # The join has not found out yet that this name is another computer's.
+    first.shell(
+        f"""
+        echo {ADMIN_PASSWORD} | ctdbctl {JOIN.replace("nas", "dc")} &
+        until grep -q ctdbctl /etc/resolv.conf; do sleep 0.05; done
+        kill -KILL $!
+        """
+    )
+    for command in (JOIN, LEAVE):
+        assert "run 'ctdbctl domain leave --force'" in refusal(lab, command)
+    assert "delete the computer" not in ctdbctl(lab, "domain leave --force --yes")
+    assert lab.on_nodes(SET_UP) == before
+
+
 def test_after_three_commands_a_domain_user_writes_with_kerberos(member: BootedLab) -> None:
     assert in_dns(member) == set(ADDRESSES)
     for address in ("", *ADDRESSES):
         write_with_kerberos(member, address)
-    assert set(member.on_nodes("stat -c %U /clusterfs/docs/file* | uniq")) == {f"LAB\\{USER}\n"}
-    assert member.nodes[1].path("/clusterfs/docs/file").read_text() == "client\n"
+    assert set(member.on_nodes("stat -c %U /clusterfs/team/file* | uniq")) == {f"LAB\\{USER}\n"}
+    assert member.nodes[1].path("/clusterfs/team/file").read_text() == "client\n"
     assert [(each["state"], each["controller"]) for each in status(member)["nodes"]] == [
         ("OK", "dc.lab.test")
     ] * 3
@@ -154,7 +177,8 @@ def test_the_verdict_names_a_broken_trust_and_a_second_join_repairs_it(member: B
     first.shell("systemctl start ctdbpy-api")
     wait_for(first, f"ctdbctl {API} node list")
     smbd = member.on_nodes("cat /run/samba/smbd.pid")
-    ctdbctl(member, f"{API} {JOIN}")
+    assert "DNS" not in ctdbctl(member, f"{API} {JOIN}")
+    assert in_dns(member) == set(ADDRESSES)
     write_with_kerberos(member)
     assert member.on_nodes("cat /run/samba/smbd.pid") == smbd
     wait_for(first, "! ctdbctl status --check | grep ^ERROR")
@@ -188,6 +212,28 @@ def test_a_keytab_follows_a_password_that_another_node_changes(member: BootedLab
     second.shell("ctdbctl script disable 46.update-keytabs; net conf delparm global 'kerberos method'")
 
 
+def test_a_stopped_node_prevents_a_leave_but_no_repair(member: BootedLab) -> None:
+    last = member.nodes[2]
+    last.shell("ctdb stop")
+    try:
+        assert "(n2) is stopped or banned" in refusal(member, LEAVE)
+        ctdbctl(member, JOIN)
+    finally:
+        last.shell("ctdb continue")
+    wait_for(last, "ctdb nodestatus all")
+    write_with_kerberos(member, last.public)
+
+
+def test_the_status_does_not_show_an_old_check_when_winbindd_is_gone(member: BootedLab) -> None:
+    last = member.nodes[2]
+    last.shell("systemctl stop winbind")
+    try:
+        assert status(member)["nodes"][2]["problem"] == "winbindd does not run"
+    finally:
+        last.shell("systemctl start winbind")
+    wait_for(last, "ctdb nodestatus all")
+
+
 def test_a_node_that_was_off_follows_a_leave_and_a_new_one_follows_a_join(member: BootedLab) -> None:
     last = member.nodes[2]
     last.shell("systemctl stop ctdbpyd")
@@ -210,12 +256,19 @@ def test_a_node_that_was_off_follows_a_leave_and_a_new_one_follows_a_join(member
     last.shell("systemctl start ctdbpyd")
     wait_for(last, "ctdb nodestatus")
     write_with_kerberos(member, last.public)
-    assert last.shell("stat -c %U /clusterfs/docs/file* | uniq") == f"LAB\\{USER}\n"
+    assert last.shell("stat -c %U /clusterfs/team/file* | uniq") == f"LAB\\{USER}\n"
 
 
-def test_a_forced_leave_needs_no_password_and_keeps_the_account(member: BootedLab) -> None:
+def test_a_forced_leave_keeps_the_account_and_a_join_reuses_it(member: BootedLab) -> None:
     assert "delete the computer NAS" in ctdbctl(member, "domain leave --force --yes")
     assert (has_account(member), status(member)["is_member"]) == (True, False)
+    # The administrator manages DNS, and uses a node's own address.
+    change_dns(member, "add", member.nodes[1].public)
+    for address in ADDRESSES:
+        change_dns(member, "delete", address)
+    assert "the existing computer account NAS" in ctdbctl(member, f"{JOIN} --no-register-dns")
+    assert (in_dns(member), status(member)["registers_dns"]) == ({member.nodes[1].public}, False)
+    write_with_kerberos(member)
 
 
 def test_winbind_says_that_a_join_is_missing(standalone: BootedLab) -> None:

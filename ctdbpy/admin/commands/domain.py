@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import nodes_of
-from ctdbpy.admin.domain.change import MembershipChange
+from ctdbpy.admin.domain.change import INCOMPLETE, MembershipChange
 from ctdbpy.admin.node_actions import run_on_nodes
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument, ServiceError
@@ -39,6 +39,7 @@ class DomainStatus(Answer):
     Attributes:
         is_member: Samba is configured for a domain. The nodes say whether that works.
         name: The computer account.
+        registers_dns: The cluster keeps its public addresses in DNS.
     """
 
     is_member: bool
@@ -47,6 +48,7 @@ class DomainStatus(Answer):
     name: str = ""
     dns_name: str = ""
     nodes: tuple[DomainNode, ...] = ()
+    registers_dns: bool = False
 
 
 @command(
@@ -95,10 +97,7 @@ def join(
     if (old := change.record) is None:
         change.join(record, ou)
     elif not old["is_complete"]:
-        raise ClientError(
-            "cannot join: another join or leave is running; "
-            "if it was interrupted, run 'ctdbctl domain leave --force'"
-        )
+        raise ClientError(f"cannot join: {INCOMPLETE}")
     elif membership.dns_name(old) != membership.dns_name(record):
         raise ClientError(f"cannot join: the cluster is {old['name']} in {old['realm']}; leave that first")
     else:
@@ -129,7 +128,9 @@ def status(cluster: Cluster) -> DomainStatus:
         else DomainNode(pnn, "UNKNOWN", errors.get(pnn, "it is out of service"))
         for pnn in (node.pnn for node in nodes)
     )
-    return DomainStatus(True, realm, member["workgroup"], name, f"{name}.{realm}".lower(), rows)
+    return DomainStatus(
+        True, realm, member["workgroup"], name, f"{name}.{realm}".lower(), rows, member["registers_dns"]
+    )
 
 
 @command(
@@ -172,6 +173,8 @@ def _to_row(pnn: int, state: steps.NodeState, member: steps.NodeState) -> Domain
         return DomainNode(
             pnn, "ERROR", f"its Samba is not configured as {member['name']} in {member['realm']}"
         )
+    if state["is_monitored"] and not state["has_winbindd"]:  # `monitor` then starts no further check.
+        return DomainNode(pnn, "ERROR", "winbindd does not run")
     if (report := state["report"]) is None:
         reason = "has not checked the domain yet" if state["is_monitored"] else "is not enabled"
         return DomainNode(pnn, "UNKNOWN", f"49.winbind {reason}")

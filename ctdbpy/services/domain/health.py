@@ -95,7 +95,10 @@ def _check_member(event: ScriptEvent, parameters: Mapping[str, str], report: Rep
         try:
             _update_dns(event, record)
         except ServiceError as failure:
-            report["warnings"].append(f"cannot register {membership.dns_name(record)} in DNS: {failure}")
+            report["warnings"].append(
+                f"cannot register {membership.dns_name(record)} in DNS: {failure}; "
+                "repair: if another account owns that name, delete it from DNS and join again"
+            )
 
 
 def _find_login_error(parameters: Mapping[str, str], join_command: str, report: Report) -> str:
@@ -119,7 +122,8 @@ def _find_login_error(parameters: Mapping[str, str], join_command: str, report: 
         return f"{prefix} the trust is broken, {realm} rejects the machine account; repair: {join_command}"
     except ServiceError as error:
         report["warnings"].append(f"cannot check the trust with {realm}: {error}")
-    if connected_to or _ping_controller():
+    report["controller"] = connected_to or _ping_controller()
+    if report["controller"]:
         return ""
     return f"{prefix} winbindd is not connected to a domain controller of {realm}"
 

@@ -43,13 +43,9 @@ def to_replace(record: Membership) -> dict[str, str | None]:
 
 def store(record: Membership, *, is_member: bool) -> None:
     """Set the member's parameters, or put back those that they have replaced."""
-    if not record["replaced"]:
-        return
-    section: dict[str, str | None] = dict(registry.read()["global"])
-    for name, value in _all(record).items():
-        if name in record["replaced"]:
-            section[name] = value if is_member else record["replaced"][name]
-    registry.replace_section("global", {name: value for name, value in section.items() if value is not None})
+    if old := record["replaced"]:
+        new = _all(record)
+        registry.update_globals({name: (new if is_member else old)[name] for name in new if name in old})
 
 
 def verify(record: Membership) -> None:

@@ -10,7 +10,7 @@ from typing import Final, TypedDict
 
 from ctdbpy.client.addresses import parse_address
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.domain import ads, health, host_files, membership, node, settings
+from ctdbpy.services.domain import ads, health, host_files, membership, node, settings, winbind
 from ctdbpy.services.domain.ads import Login
 from ctdbpy.services.domain.health import Report
 from ctdbpy.services.domain.membership import Membership
@@ -32,14 +32,17 @@ class NodeState(TypedDict):
     name: str
     is_changing: bool
     is_monitored: bool
+    has_winbindd: bool
+    registers_dns: bool
     report: Report | None
 
 
 class Discovery(TypedDict):
-    """`addresses` are those that DNS has for the cluster's name."""
+    """`addresses` are those that DNS has for the cluster's name. `is_local`: this node has one of them."""
 
     workgroup: str
     addresses: list[str]
+    is_local: bool
 
 
 @action("domain.inspect", script=WINBIND, needs_trust=False)
@@ -53,6 +56,8 @@ def inspect(event: ScriptEvent) -> NodeState:
         workgroup=parameters.get("workgroup", ""),
         name=parameters.get("netbios name", ""),
         is_monitored=event.is_enabled(WINBIND),
+        has_winbindd=winbind.is_running(event),
+        registers_dns=bool(record and record["registers_dns"]),
         report=health.last_report(event) if event.is_enabled(WINBIND) else None,
     )
 
@@ -99,7 +104,12 @@ def discover(_event: ScriptEvent, *, record: Membership) -> Discovery:
     if not _resolve(controller.name):
         raise ServiceError(f"DNS has no address for {controller.name}; give the domain's --dns-server")
     workgroup = ads.run("workgroup", overrides=overrides).rpartition("Workgroup:")[2].strip()
-    return Discovery(workgroup=workgroup, addresses=_resolve(membership.dns_name(record)))
+    addresses = _resolve(membership.dns_name(record))
+    is_local = any(
+        commands.run(["ip", "address", "show", "to", each], timeout_s=ads.TIMEOUT_S).output
+        for each in addresses
+    )
+    return Discovery(workgroup=workgroup, addresses=addresses, is_local=is_local)
 
 
 @action("domain.has-account", script=WINBIND)
@@ -178,8 +188,10 @@ def reconnect(event: ScriptEvent) -> None:
 @action("domain.check", script=WINBIND)
 def check(event: ScriptEvent) -> None:
     """Fail unless domain users can log in on this node."""
-    if error := health.check(event)["error"]:
-        raise ServiceError(error.partition("; repair")[0])
+    report = health.check(event)
+    if report["error"] or not report["controller"]:
+        reason = report["error"] or "; ".join(report["warnings"]) or "Samba is not configured for the domain"
+        raise ServiceError(reason.partition("; repair")[0])
 
 
 def _resolve(name: str) -> list[str]:

@@ -22,8 +22,7 @@ _READY_TIMEOUT_S: Final = 2.0
 
 def run(event: ScriptEvent) -> None:
     """Handle an event. Raises ServiceError on failure."""
-    name = event.option("CTDB_SERVICE_WINBIND")
-    winbindd = replace(_WINBINDD, units=(name,)) if name else _WINBINDD
+    winbindd = _daemon(event)
     match event.name:
         case "startup":
             _restart(event, winbindd)
@@ -40,6 +39,16 @@ def run(event: ScriptEvent) -> None:
             supervisor.handle_exit(event, _supervised(event, winbindd))
         case _:
             pass  # other events are ignored
+
+
+def is_running(event: ScriptEvent) -> bool:
+    """Whether winbindd runs on this node. Raises ServiceError."""
+    return service_control.is_running(event, _daemon(event))
+
+
+def _daemon(event: ScriptEvent) -> Daemon:
+    name = event.option("CTDB_SERVICE_WINBIND")
+    return replace(_WINBINDD, units=(name,)) if name else _WINBINDD
 
 
 def _restart(event: ScriptEvent, winbindd: Daemon) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -37,6 +37,8 @@ def list_all() -> list[tuple[str, bool, bool]]:
 
 def enable(connect: Callable[[], Connection], script: str) -> None:
     """Enable a script, and run its `startup` if the daemon runs. If that fails, disable it again."""
+    if (script, False) in (each[:2] for each in list_all()):
+        _run_monitor(connect)  # The daemon notices only in an event that a script was disabled.
     path = link(script)
     failure = _run_startup(connect, script)
     if failure:
@@ -66,21 +68,24 @@ def link(script: str) -> Path:
     return path
 
 
-def _run_startup(connect: Callable[[], Connection], script: str) -> str:
-    """Have the daemon run `startup` of a script that was just enabled. Returns the error, or ""."""
+def _run_monitor(connect: Callable[[], Connection]) -> Sequence[ScriptStatus]:
+    """Have the daemon run `monitor`, which first starts new scripts. Returns each script's last `startup`."""
     socket = event_paths().event_socket
     try:
         with connect() as connection:
             if connection.ask(Control.GET_RUNSTATE) != RunState.RUNNING:
-                return ""  # The daemon will start it with the others.
-        # The event `monitor` runs `startup` of new scripts first. Its own result says nothing about this one.
+                return ()  # The daemon has yet to start all scripts.
         request = RunRequest(COMPONENT, "monitor", None, int(_STARTUP_TIMEOUT_S), RUN_LATER)
         event_socket.ask(socket, request, timeout_s=2 * _STARTUP_TIMEOUT_S)
         started = event_socket.ask(socket, StatusRequest(COMPONENT, "startup"), timeout_s=_STARTUP_TIMEOUT_S)
     except NoDaemon:
-        return ""
-    rows = started.status.scripts if started.status is not None else ()
-    for row in rows:
+        return ()
+    return started.status.scripts if started.status is not None else ()
+
+
+def _run_startup(connect: Callable[[], Connection], script: str) -> str:
+    """Have the daemon run `startup` of a script that was just enabled. Returns the error, or ""."""
+    for row in _run_monitor(connect):
         if row.name == script and row.result not in (0, -errno.ENOEXEC):
             output = " ".join((row.output or "").split())
             return f"ended with {format_script_status(row)}" + (f": '{output}'" if output else "")

@@ -32,7 +32,7 @@ def enable(event: ScriptEvent, *, script: str) -> bool:
     with ExitStack() as undo:
         undo.callback(_enable_units, units_file)
         disable_units(event, script)
-        # The daemon may not have noticed that the script was disabled, and then runs no `startup`.
+        # The daemon skips a second `startup` if `monitor` passes, which may tolerate some failures.
         if path := state.read(_stopped_file(event, script)):
             _run_event(event, path, "startup")
             state.delete(_stopped_file(event, script))

@@ -7,7 +7,7 @@ All functions raise ServiceError.
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from ctdbpy.errors import ServiceError
@@ -24,7 +24,20 @@ def read() -> Mapping[str, Mapping[str, str]]:
 
 def replace_section(name: str, parameters: Mapping[str, str]) -> None:
     """Create a section with all its parameters, or replace it."""
-    lines = [f"[{name}]", *(f"{key} = {value}" for key, value in parameters.items())]
+    _import(name, parameters.items())
+
+
+def update_globals(changes: Mapping[str, str | None]) -> None:
+    """Set parameters of [global]. None deletes one."""
+    section = {**read()["global"], **changes}
+    # `read` has only the last of several includes.
+    includes = _net_conf("getincludes", "global").splitlines() if section.pop("include", None) else []
+    parameters = [(key, value) for key, value in section.items() if value is not None]
+    _import("global", [*parameters, *(line.partition(" = ")[::2] for line in includes)])
+
+
+def _import(name: str, parameters: Iterable[tuple[str, str]]) -> None:
+    lines = [f"[{name}]", *(f"{key} = {value}" for key, value in parameters)]
     for line in lines:
         if not line.isprintable() or line.endswith("\\"):
             raise ServiceError(f"cannot store {line!r}: Samba would not read it as one line")

@@ -244,3 +244,8 @@ def test_a_script_is_started_before_it_is_enabled(run: Run, make: Cluster) -> No
     assert (done.returncode, done.stderr) == (0, "")
     assert started.exists()
     assert run("event", "status", socket=daemon.socket, **environ).returncode == 0
+    # Also if no event has run since it was disabled and its service was stopped.
+    (daemon.base / "events/legacy/50.files.script").unlink()
+    started.unlink()
+    assert run("event", "enable", "50.files", socket=daemon.socket, **environ).returncode == 0
+    assert started.exists()

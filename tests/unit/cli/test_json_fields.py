@@ -31,6 +31,7 @@ script list; script status; tunable list; tunable get MonitorInterval
 cluster key status; cluster leader; cluster lmasters; cluster mode; cluster lock; cluster lock-status
 config check; config show; config show --running; log level
 clients; files; why file a; why client anna; version
+domain status
 top --count 1 --interval 0.2
 """
 

@@ -54,6 +54,7 @@ export const FORMS = {
       ...account(true),
       { name: "dns_server", label: "DNS servers (optional)", value: [], help: "If the nodes do not use the domain's DNS yet." },
       { name: "ou", label: "Organizational unit (optional)" },
+      { name: "register_dns", label: "Keep the public addresses in the domain's DNS", value: !answer?.is_member || answer.registers_dns },
     ],
   }),
   "domain-leave": () => openForm("domain-leave", {
