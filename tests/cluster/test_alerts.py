@@ -126,10 +126,19 @@ def test_only_an_outage_is_critical_and_planned_maintenance_fires_nothing(tmp_pa
         lab.mend("n2")
         site.wait("n0", "status", "^OK")
 
+        # Only node 1 has this address.
+        lab.shell("n1", "ctdb addip 10.78.0.210/24 pub0; ctdbctl node disable --yes")
+        site.wait("n0", "status --check", "^ERROR: 10.78.0.210 is served by no node: node 1 is disabled")
+        assert site.alerts() == {"AddressUnserved!", "NodeNotWell 1"}
+        lab.shell("n1", "ctdb delip 10.78.0.210; ctdbctl node enable")
+        site.wait("n0", "status", "^OK")
+
         lab.shell("n0", "ctdbctl node drain 2 --yes --wait --reason 'new disk'")
         for host in ("n0", "n2"):
             site.wait(host, "status", "^OK: 2 nodes serve.*node 2 is in planned maintenance by .*: new disk")
         assert site.alerts() == set()
+        lab.shell("n2", "ctdbctl status --check")
+        assert not any(float(value) for name, value in site.scrape().items() if "ctdbpy_health" in name)
         site.power_off("n2")
         site.wait("n0", "status", "^OK: 2 nodes serve.*DISCONNECTED")
         assert site.alerts() == set()

@@ -313,6 +313,53 @@ def test_the_timeline_blames_only_the_node_that_was_cut_off(cluster: Cluster, br
 
 
 @pytest.mark.long
+def test_incidents_and_shares_are_titled_by_the_verdict(browser: Browser) -> None:
+    def call(module: str, function: str, *arguments: object):
+        return browser.value(
+            f"import('./{module}.js').then((part) => part.{function}(...{json.dumps(arguments)}))"
+        )
+
+    def titles(*changes: tuple[int, str, str, str]) -> list[str]:
+        periods = [
+            {"ms": 1000 * second, "level": level, "cause": cause, "text": text}
+            for second, level, cause, text in changes
+        ]
+        events = [{"ms": each["ms"], "node": 0, "kind": "address", "text": "moves"} for each in periods]
+        return [
+            f"{each['label']}: {each['text']}"
+            for each in call("incidents", "findIncidents", events, periods, 200_000)
+        ][::-1]
+
+    assert titles(
+        (0, "STARTING", "no_service", "alone"),
+        (20, "OK", "", "fine"),
+        (40, "ERROR", "storage", "full on one"),
+        (50, "ERROR", "storage", "full on all"),
+        (80, "ERROR", "storage", "full on the last"),
+        (90, "OK", "", "fine"),
+        (150, "WARNING", "trouble", "nearly full"),
+        (160, "WARNING", "trouble", "nearly full"),
+        (170, "ERROR", "domain", "no trust"),
+        (190, "ERROR", "no_service", "no leader"),
+    ) == [
+        "Started in 20 s: fine",
+        "Storage error, 50 s: full on all",
+        "Warning, 50 s so far: nearly full",
+        "node 0: address: moves",
+        "Domain error, 30 s so far: no trust",
+        "Outage, 10 s so far: no leader",
+    ]
+    for cause, text, words in (
+        ("storage", "its check hangs, waiting for the share directory '/a'", "may be failing"),
+        ("storage", "the databases in '/var' cannot grow: their file system is full", "may be failing"),
+        ("address_unserved", "192.0.2.1 is served by no node", "partly served"),
+    ):
+        verdict = {"findings": [{"level": "ERROR", "cause": cause, "text": text}]}
+        status = {"verdict": verdict, "nodes": [{"addresses": ["192.0.2.2"]}]}
+        assert call("shares", "stateOf", {"share": "b", "path": "/b"}, status)["words"] == words
+
+
+@pytest.mark.long
 def test_the_title_of_a_hidden_tab_follows_the_verdict(cluster: Cluster, browser: Browser) -> None:
     def hide() -> None:
         browser.call("Target.createTarget", url="about:blank")
@@ -446,6 +493,9 @@ def test_maintenance_a_full_share_and_an_outage_are_told_apart(cluster: Cluster,
         lab.shell(host, "mount -t tmpfs -o size=8m small /cluster/share; fallocate -l 8M /cluster/share/all")
     see(browser, "title", "✕ ERROR", "alpha, beta, gamma", "full")
     see(browser, "#overview", "1 of 1 failing", "100 % used", "so far")
+    see(browser, "#verdict", "3 of 3 nodes in service")
+    see(browser, "#incident-list", "Storage error", "Maintenance", "Started in")
+    see(browser, "#script-list", "! TROUBLE")
     check_screens(browser, "full")
     for host in lab.nodes:
         lab.shell(host, "rm /cluster/share/all")
@@ -460,10 +510,12 @@ def test_maintenance_a_full_share_and_an_outage_are_told_apart(cluster: Cluster,
     browser.wait(f"{lane(0)}.endsWith('ERROR')")
     check_screens(browser, "outage")
     lab.power_on("n1")
+    lab.shell("n1", "mount -t tmpfs -o size=8m small /cluster/share")
     cluster.start("n1")
     see(browser, "#overview", "1 served")
     browser.wait(f"/ERROR.*WARNING$/.test({lane('service')}) && {lane(0)}.endsWith('OK')")
     see(browser, "#incident-list", "Outage", "does not serve")
+    see(browser, "#verdict", "2 of 3 nodes in service")
     check_screens(browser, "after-outage")
 
 

@@ -54,6 +54,8 @@ class Finding:
     since_us: int | None = None
     #: All nodes that report it.
     reporters: tuple[int, ...] = ()
+    #: The cluster still serves, but not for all clients or all their work.
+    is_partial: bool = False
 
     def __str__(self) -> str:
         return f"{self.text}; {self.repair}" if self.repair else self.text

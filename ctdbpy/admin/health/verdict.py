@@ -45,6 +45,8 @@ CUT_OFF: Final = "cut off from the main site"
 _OUTNUMBERED: Final = (
     rf"{CUT_OFF}|nodes (is|are) up, \d+ (is|are) needed|cannot be reached holds the cluster lock"
 )
+#: Why a node is unhealthy until its first check.
+STARTED: Final = "the node has just started"
 _KEPT_COPIES: Final = "replaced copies are kept"
 #: Matches the beginning of an event script's report.
 _SCRIPT: Final = r"\d\d\.[^:]*: "
@@ -118,9 +120,9 @@ class HealthVerdict:
 
     @property
     def outage(self) -> Finding | None:
-        """The first error of the cluster itself. What scripts report, such as a full share, is left out."""
+        """The first error that ends all service. A full share or one unserved address does not."""
         return next(
-            (each for each in self.findings if each.level is Level.ERROR and not each.reporters), None
+            (each for each in self.findings if each.level is Level.ERROR and not each.is_partial), None
         )
 
     @property
@@ -270,15 +272,21 @@ def _wrong_mtu(snapshot: Snapshot, pnn: int) -> str:
 
 @check(Snapshot, Scope.STATUS)
 def _check_shared_fault(snapshot: Snapshot) -> Iterator[Finding]:
-    """Nodes keep the public addresses although they cannot serve them well, because no node is better."""
+    """No node can serve well. The public addresses then stay, because no node is better."""
     holders = sorted({pnn for pnn in snapshot.addresses.values() if pnn is not None})
-    unhealthy = [pnn for pnn in holders if snapshot.flags(pnn) == NodeFlag.UNHEALTHY]
+    checked = [
+        node.pnn for node in snapshot.nodes if snapshot.reason(node.pnn, NodeFlag.UNHEALTHY) != STARTED
+    ]
+    # Without public addresses, clients connect to the nodes' own.
+    in_use = holders if snapshot.addresses else checked
+    unhealthy = [pnn for pnn in in_use if snapshot.flags(pnn) == NodeFlag.UNHEALTHY]
     if holders and all(_NO_LINK in snapshot.said(pnn, TROUBLE) for pnn in holders):
         text = "no public address has a link; they stay where they are"
         yield Finding(Level.ERROR, Cause.NO_SERVICE, text, "check the switch of the public network")
     elif unhealthy and all(node.flags for node in snapshot.nodes):
         why = snapshot.reason(unhealthy[0], NodeFlag.UNHEALTHY)
-        text = "no node is healthy, so the public addresses stay where they are" + (f": {why}" if why else "")
+        text = "no node is healthy" + (", so the public addresses stay where they are" if holders else "")
+        text += f": {why}" if why else ""
         repair = "repair what the nodes share; 'ctdbctl script status' shows more"
         yield Finding(Level.ERROR, Cause.NO_HEALTHY_NODE, text, _hint(why) or repair)
 
@@ -292,13 +300,14 @@ def _check_addresses(snapshot: Snapshot) -> Iterator[Finding]:
     for address, pnn in snapshot.addresses.items():
         if pnn is None:
             by_cause.setdefault(why_unserved(snapshot, address), []).append(address)
-    is_all = bool(snapshot.addresses) and all(pnn is None for pnn in snapshot.addresses.values())
+    is_partial = any(pnn is not None for pnn in snapshot.addresses.values())
     for (why, repair), unserved in by_cause.items():
         named = unserved[0] if len(unserved) == 1 else f"{unserved[0]} and {len(unserved) - 1} more"
         verb = "is" if len(unserved) == 1 else "are"
-        level = Level.ERROR if is_all else Level.WARNING
         text = f"{named} {verb} served by no node: {why}"
-        yield Finding(level, Cause.ADDRESS_UNSERVED, text, repair, address=unserved[0])
+        yield Finding(
+            Level.ERROR, Cause.ADDRESS_UNSERVED, text, repair, address=unserved[0], is_partial=is_partial
+        )
 
 
 def why_unserved(sight: Snapshot, address: str) -> tuple[str, str]:
@@ -426,6 +435,7 @@ def _check_node_warnings(snapshot: Snapshot) -> Iterator[Finding]:
             node=pnns[0] if len(pnns) == 1 else None,
             since_us=min(each.wall_us for each in reasons),
             reporters=pnns,
+            is_partial=True,
         )
 
 
@@ -520,6 +530,7 @@ _HINTS: Final = (
         "make the cluster lock one file for all nodes; 'ctdbctl config check' compares them",
     ),
     (r"cluster lock", _CHECK_THE_LOCK),
+    (r"' is not mounted", "mount that file system; the node then returns by itself"),
     (r"UDP port \d+ is blocked", "open that UDP port between the private addresses of the nodes"),
     (
         r" 4379|blocked",

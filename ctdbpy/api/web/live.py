@@ -179,7 +179,7 @@ class LiveFeed:
         """Publish the status if it changed. Always publish `alive`, with the error if the query failed."""
         now = {"at": format_timestamp(time.time_ns() // 1000)}
         try:
-            status = await self._runner.run_uncached(cluster.status, settle_s=0.0)
+            status = await self._runner.run_uncached(cluster.status)
         except CtdbpyError as error:
             self._status = None
             self._last.pop("status", None)

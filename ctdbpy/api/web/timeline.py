@@ -13,9 +13,19 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from ctdbpy.admin.checks.findings import Level
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
 from ctdbpy.admin.health.snapshot import collect
-from ctdbpy.admin.health.verdict import FAILING, STALE, SUSPENDED, TROUBLE, HealthVerdict, Snapshot, evaluate
+from ctdbpy.admin.health.verdict import (
+    FAILING,
+    STALE,
+    STARTED,
+    SUSPENDED,
+    TROUBLE,
+    HealthVerdict,
+    Snapshot,
+    evaluate,
+)
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.fences import WAITS_FOR_FENCING
@@ -28,7 +38,7 @@ _BURST_MAX_US: Final = 5_000_000
 
 #: The daemon's words (`core.model.node_history`, `core.membership.flag_reasons`).
 _FLAGS: Final = "flags"
-_STARTED: Final = "the node has just started"
+_HEALTH: Final = "health"
 _RESUMED: Final = "serves again"
 _OVER: Final = "over: "
 _NEVER_REACHED: Final = "not reached since"
@@ -38,10 +48,14 @@ _TAKEN_OUT: Final = NodeFlag.STOPPED | NodeFlag.PERMANENTLY_DISABLED
 
 @dataclass(frozen=True, slots=True)
 class Period(Answer):
-    """A verdict that holds until the next period. `services` has the verdict on each node."""
+    """A verdict that holds until the next period. `services` has the verdict on each node.
+
+    level: A level's name, or `STARTING`. cause: That of the first finding, "" if there is none.
+    """
 
     at: str
     level: str
+    cause: str
     text: str
     services: Mapping[int, str]
     is_cut_off: bool
@@ -74,10 +88,12 @@ def replay(events: Sequence[Reason], present: Snapshot, now_us: int) -> Timeline
     is_same_burst = bool(bursts) and last_us - bursts[-1][-1].wall_us < _BURST_MAX_US
     verdicts[bursts[-1][0].wall_us if is_same_burst else last_us] = evaluate(present)
     periods: list[Period] = []
-    for wall_us, each in verdicts.items():
+    starting = _count_starting(list(verdicts.values())[:-1])
+    for index, (wall_us, each) in enumerate(verdicts.items()):
         period = Period(
             format_timestamp(wall_us),
-            each.level.name,
+            "STARTING" if index < starting else each.level.name,
+            each.findings[0].cause.value if each.findings else "",
             each.text.partition(": ")[2],
             each.services,
             each.is_cut_off,
@@ -87,11 +103,22 @@ def replay(events: Sequence[Reason], present: Snapshot, now_us: int) -> Timeline
     return Timeline(tuple(periods))
 
 
+def _count_starting(verdicts: Sequence[HealthVerdict]) -> int:
+    """How many verdicts belong to the cluster's start: nodes still wait for their first check."""
+    has_served = False
+    for index, each in enumerate(verdicts):
+        is_waiting = any(STARTED in finding.text for finding in each.findings)
+        if not is_waiting or (has_served and each.level is Level.ERROR):
+            return index
+        has_served |= each.level is not Level.ERROR and set(each.services.values()) != {Level.ERROR.name}
+    return len(verdicts)
+
+
 def _state_changes(events: Sequence[Reason], present: Snapshot) -> list[Reason]:
     """The events that affect the verdict, by time. Reasons that still hold replace forgotten events."""
     known = {(each.pnn, each.text) for each in events}
     forgotten = [each for each in present.reasons if (each.pnn, each.text) not in known]
-    changes = [each for each in (*forgotten, *events) if each.kind in (_FLAGS, SUSPENDED, TROUBLE)]
+    changes = [each for each in (*forgotten, *events) if each.kind in (_FLAGS, _HEALTH, SUSPENDED, TROUBLE)]
     changes.sort(key=lambda each: each.wall_us)
     # A warning whose text changes gets no "over". It ends with the node's next warning.
     ending = {(each.pnn, each.text) for each in present.reasons}
@@ -151,7 +178,7 @@ class _History:
         self._nodes: defaultdict[int, _Node] = defaultdict(_Node)
 
     def apply(self, event: Reason) -> None:
-        if event.text == _STARTED:
+        if event.text == STARTED:
             text = f"{_NEVER_REACHED} node {event.pnn} started"
             lost = {pnn: replace(event, pnn=pnn, text=text) for pnn in self._pnns if pnn != event.pnn}
             self._nodes[event.pnn] = _Node(lost=lost)
@@ -163,6 +190,9 @@ class _History:
                 node.lost.setdefault(event.pnn, event)
             elif node.lost.pop(event.pnn, None):
                 self._nodes[event.pnn].lost.pop(event.source, None)
+        elif event.kind == _HEALTH:
+            # It stays unhealthy, for a new reason.
+            node.flag_reasons[NodeFlag.UNHEALTHY] = replace(event, kind=_FLAGS, flags=NodeFlag.UNHEALTHY)
         elif event.kind == _FLAGS:
             node.flag_reasons = {
                 flag: node.flag_reasons.get(flag) or replace(event, flags=flag)

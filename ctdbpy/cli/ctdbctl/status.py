@@ -32,7 +32,8 @@ _ADDRESSES_SHOWN: Final = 4
 @click.option(
     "--check",
     is_flag=True,
-    help="For monitoring: print only the verdict, and exit with 0 (OK), 1 (WARNING) or 2 (ERROR).",
+    help="For monitoring: print only the verdict, and exit with 0 (OK), 1 (WARNING) or 2 (ERROR). "
+    "A drained node is OK, so ask 'node ok-to-stop' before you stop another.",
 )
 @watch_option
 @click.pass_obj

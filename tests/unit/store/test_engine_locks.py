@@ -10,6 +10,7 @@ import pytest
 
 from ctdbpy.engine import engine as upcalls
 from ctdbpy.engine.engine import Engine
+from ctdbpy.errors import CtdbpyError
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.store.workers.waiter_ipc import Op
 from ctdbpy.wire.constants import CallId
@@ -252,3 +253,25 @@ def test_a_record_that_cannot_be_stored_is_kept_and_no_client_is_told_that_it_is
     engine.run(2.1)
     assert decoded(engine.pop_client_output(client)) == [ReplyCall(GENERATION, 0, 0, 1, 0, data)]
     assert tdb.fetch(b"key") == record(8, 0, data)
+
+
+def test_a_record_that_a_client_loses_on_a_full_disk_causes_a_recovery(
+    tdb: Tdb, full_disk: Callable[[bool], None]
+) -> None:
+    engine = single(tdb, nodes=2)
+    engine.add_link(101, 1, outgoing=True)
+    engine.add_link(201, 1, outgoing=False)
+    engine.set_map(GENERATION, (1,))
+    tdb.store(b"key", record(7, 0, b"small"))
+    full_disk(True)
+    try:
+        with pytest.raises(CtdbpyError):
+            tdb.store(b"key", record(8, 0, bytes(16 << 20)))
+    finally:
+        full_disk(False)
+    # libtdb deletes the old record first. Its lmaster still sends calls here, and this node sends them back.
+    assert tdb.fetch(b"key") is None
+    engine.feed_link(201, ReqCall(GENERATION, 0, 1, 9, 1, DB, CallId.NULL, 9999, b"key").encode())
+    assert [(pnn, text) for kind, _, pnn, text in engine.pop_upcalls() if kind == upcalls.FAULT] == [
+        (1, b"dmaster")
+    ]

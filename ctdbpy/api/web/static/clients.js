@@ -37,7 +37,7 @@ export function showClients() {
     warnings(answer),
     rows.length > 0 && cardTable(titles, rows),
     more.length > 0 && h("details", { "data-key": "more" }, h("summary", {}, `${more.length} more`), cardTable(titles, more)),
-    note(rows.length ? "As of " : "No client found at ", timeElement(answer.at), ".",
+    note(rows.length || answer.warnings.length ? "As of " : "No client found at ", timeElement(answer.at), ".",
       answer.total > answer.clients.length && ` This list has ${answer.clients.length} of ${answer.total}; 'ctdbctl clients' searches all.`));
 }
 

@@ -83,11 +83,13 @@ function renderQualification(report) {
 // A one-line summary of the service, shown below the verdict.
 function summary(status) {
   if (status.verdict.is_cut_off) return "This node is cut off. If another node runs, its page knows more.";
-  const healthy = status.nodes.filter((node) => node.service !== "ERROR" && /^(OK|PARTIALLYONLINE)$/.test(node.state)).length;
+  // A node with a full share is in service: the fault is not the node's.
+  const isOut = (node) => status.verdict.findings.some((each) => each.cause === "no_service" || (each.cause === "node_suspended" && each.node === node.node));
+  const serving = status.nodes.filter((node) => /^(OK|PARTIALLYONLINE)$/.test(node.state) && !isOut(node)).length;
   const lost = status.unserved_addresses.length;
   const all = lost + status.nodes.reduce((sum, node) => sum + node.addresses.length, 0);
   return [
-    `${healthy} of ${pluralize(status.nodes.length, "node")} healthy`,
+    `${serving} of ${pluralize(status.nodes.length, "node")} in service`,
     all ? `${all - lost} of ${pluralize(all, "public address", "public addresses")} served` : "no public addresses",
   ].join(" · ");
 }

@@ -4,7 +4,7 @@
 
 import { MARKS, byId, formatClock, pluralize, h, timeElement, withNodeNames, nodeName, now, formatReason, secondOf, show, formatDuration, svg } from "./dom.js";
 
-// A pause this long ends an incident.
+// A pause this long ends an incident, unless an error or the cluster's start goes on.
 const PAUSE_S = 5;
 const INCIDENTS_MAX = 50;
 const UNFOLDED_MAX = 5;
@@ -18,7 +18,7 @@ let inOrder = [];
 // Chosen by the user; else the shortest range with the last problem in it.
 let range_s = null;
 
-// The verdict over time, the oldest first: { ms, level, text, services, is_cut_off }.
+// The verdict over time, the oldest first: { ms, level, cause, text, services, is_cut_off }.
 let periods = [];
 
 export function setTimeline(timeline) {
@@ -63,42 +63,64 @@ function describeEvent(event) {
   return `${words}${reporter}: ${formatReason(event.text)}`;
 }
 
-function incidents() {
-  const found = [];
-  let last = null;
-  for (const event of inOrder) {
-    if (!last || event.ms - last.end > PAUSE_S * 1000) {
-      last = { begin: event.ms, events: [] };
-      found.push(last);
-    }
-    last.end = event.ms;
-    last.events.push(event);
+// The incidents, the newest first. Each has its events, the periods that begin `during` it, and the one `before`.
+export function findIncidents(events, periods, now_ms) {
+  const bursts = [];
+  for (const event of events) {
+    if (event.ms - bursts.at(-1)?.at(-1).ms <= PAUSE_S * 1000) bursts.at(-1).push(event);
+    else bursts.push([event]);
   }
-  return found.reverse().slice(0, INCIDENTS_MAX).map((each) => ({ ...each, ...summarize(each) }));
+  const spans = periods.map((period, index) => ({ ...period, length_ms: (periods[index + 1]?.ms ?? now_ms) - period.ms }));
+  const found = [];
+  for (const burst of bursts) {
+    const [begin, end, last] = [burst[0].ms, burst.at(-1).ms, found.at(-1)];
+    const before = spans.findLast((each) => each.ms < begin);
+    // A problem may be older than the events that are still known.
+    const during = spans.filter((each) => (each.ms >= begin || (!last && each === before && rank(each))) && each.ms <= end);
+    const hasNewError = during.some((each) => each.level === "ERROR" && each.cause !== before?.cause);
+    if (last && ["ERROR", "STARTING"].includes(before?.level) && !hasNewError) {
+      last.events.push(...burst);
+      last.during.push(...during);
+      last.end = end;
+    } else {
+      found.push({ begin, end, events: burst, before: last && before, during });
+    }
+  }
+  return found.reverse().slice(0, INCIDENTS_MAX).map((each) => ({ ...each, ...summarize(each, spans) }));
 }
 
-const LEVELS = ["OK", "WARNING", "ERROR"];
-const rank = (period) => LEVELS.indexOf(period?.level ?? "OK");
+const incidents = () => findIncidents(inOrder, periods, now());
 
-// An incident's title is its worst verdict if things got worse, else the verdict that it ended with.
-function summarize({ begin, end, events }) {
-  const before = periods.findLast((period) => period.ms < begin);
-  const during = periods.filter((period) => period.ms >= begin && period.ms <= end);
-  if (!during.length) {
+const ERROR_LABELS = { storage: "Storage error", domain: "Domain error", script: "Service error" };
+const rank = (period) => ({ WARNING: 1, ERROR: 2 })[period?.level] ?? 0;
+const durationOf = (spans) => formatDuration(spans.reduce((sum, each) => sum + each.length_ms, 0) / 1000);
+
+// An incident's title is the verdict that lasted longest at its worst level. Its length is all time at that level.
+function summarize({ events, before, during }, spans) {
+  const worstRank = Math.max(...during.map(rank));
+  const final = during.at(-1);
+  if (during.every((each) => each.text === before?.text)) {
     const event = events.reduce((worst, each) => (severity(each) > severity(worst) ? each : worst));
     return { level: "", label: event.name ?? `node ${event.node}`, text: describeEvent(event) };
   }
-  const isFirstStart = !before && isStart(events[0]);
-  // The time until the cluster first serves is no outage.
-  if (isFirstStart) during.splice(0, Math.max(0, during.findIndex((period) => period.level === "OK")));
-  const worst = during.reduce((found, period) => (rank(period) >= rank(found) ? period : found));
-  const period = rank(worst) > rank(before) ? worst : during.at(-1);
-  const text = withNodeNames(period.text);
-  if (period.level === "OK") return { level: "OK", label: isFirstStart ? "Started" : rank(before) ? "Back to normal" : "OK", text, servingAt: isFirstStart && during[0].ms };
-  const over = periods.find((each) => each.ms > period.ms && rank(each) < rank(period));
-  const kind = period.is_cut_off ? "Outage here" : period.level === "ERROR" ? "Outage" : "Warning";
-  const length = formatDuration(((over?.ms ?? now()) - period.ms) / 1000);
-  return { level: period.level, label: `${kind}, ${length}${over ? "" : " so far"}`, text, isProblem: true, isOver: Boolean(over) };
+  if (!rank(final) && worstRank < 2 && worstRank <= rank(before)) {
+    const starting = during.filter((each) => each.level === "STARTING");
+    const planned = during.find((each) => each.cause === "maintenance");
+    if (starting.length) return { level: "OK", label: `Started in ${durationOf(starting)}`, text: withNodeNames(final.text) };
+    if (planned && !rank(before)) return { level: "MAINTENANCE", label: "Maintenance", text: withNodeNames(planned.text) };
+    return { level: "OK", label: before?.cause ? "Back to normal" : "OK", text: withNodeNames(final.text) };
+  }
+  const worst = during.filter((each) => rank(each) === worstRank);
+  const title = worst.reduce((longest, each) => (each.length_ms > longest.length_ms ? each : longest));
+  // It may outlast its events.
+  for (const each of spans.slice(spans.indexOf(worst.at(-1)) + 1)) {
+    if (rank(each) < worstRank) break;
+    worst.push(each);
+  }
+  const isOver = worst.at(-1) !== spans.at(-1);
+  const kind = title.is_cut_off ? "Outage here" : title.level === "ERROR" ? ERROR_LABELS[title.cause] ?? "Outage" : "Warning";
+  const length = `${durationOf(worst)}${isOver ? "" : " so far"}`;
+  return { level: title.level, label: `${kind}, ${length}`, kind, length, text: withNodeNames(title.text), isProblem: true, isOver };
 }
 
 // The tile of the overview.
@@ -106,7 +128,7 @@ export function lastProblem() {
   if (!periods.length) return { value: "…" };
   const found = incidents().find((each) => each.isProblem);
   if (!found) return { value: "None", detail: ["since ", timeElement(periods[0].at)] };
-  return { value: found.label, level: found.isOver ? "" : found.level, detail: [timeElement(found.events[0].at), " ", found.text] };
+  return { value: found.kind, level: found.isOver ? "" : found.level, detail: [timeElement(found.during[0].at), `, ${found.length}: `, found.text] };
 }
 
 export function showIncidents(nodes) {
@@ -173,7 +195,7 @@ function showLanes(nodes, found) {
       svg("svg", { viewBox: `0 0 ${WIDTH} ${LANE}`, preserveAspectRatio: "none", role: "img", "aria-label": `${name} over time`, "data-lane": key },
         periods.map((period, index) => {
           const to = periods[index + 1]?.ms ?? end;
-          const level = period.ms < found.at(-1)?.servingAt ? "UNKNOWN" : levelIn(period);
+          const level = period.level === "STARTING" ? period.level : levelIn(period);
           // The height tells the state, too, not only the colour.
           const height = { OK: 4, ERROR: LANE - 2 }[level] ?? 10;
           return to > begin && svg("rect", { class: level, x: x(period.ms).toFixed(1), width: Math.max(2, x(to) - x(period.ms)).toFixed(1), y: (LANE - height) / 2, height },
@@ -184,10 +206,10 @@ function showLanes(nodes, found) {
     h("p", { class: "range", "data-key": "range" },
       h("label", { for: "range" }, "The last "),
       h("select", { id: "range" }, RANGES.map(([words, value]) => h("option", { value, selected: value === chosen_s }, words))),
-      "; ", pluralize(found.filter((each) => each.end > begin && each.isProblem).length, "incident"), ` with a problem. Times are those of ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`),
+      "; ", pluralize(found.filter((each) => each.isProblem && (each.end > begin || !each.isOver)).length, "incident"), ` with a problem. Times are those of ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`),
     h("ul", { class: "lanes", "data-key": "lanes" }, lanes,
       h("li", { class: "axis", "data-key": "axis", "aria-hidden": "true" }, h("span"),
-        h("span", {}, [0, 0.25, 0.5, 0.75, 1].map((part) => h("small", {}, formatClock(begin + part * (end - begin)).slice(0, 5)))))));
+        h("span", {}, [0, 0.25, 0.5, 0.75, 1].map((part) => h("small", {}, formatClock(begin + part * (end - begin)).slice(0, chosen_s < 3600 ? 8 : 5)))))));
 }
 
 export function setRange(value) {

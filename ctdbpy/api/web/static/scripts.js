@@ -3,11 +3,15 @@
 
 import { byId, h, timeElement, nodeName, show } from "./dom.js";
 
-const MARKS = { OK: "✓", DISABLED: "–" };
-const levelOf = (status) => (status === "OK" ? "OK" : status === "DISABLED" ? "" : "ERROR");
+const MARKS = { OK: "✓", DISABLED: "–", TROUBLE: "!" };
+const levelOf = (status) => ({ OK: "OK", DISABLED: "", TROUBLE: "WARNING" })[status] ?? "ERROR";
 
-// runs: for each node that has answered { node, scripts: [{ script, status, seconds, began_at, output }] }.
-export function showScripts(runs, nodes) {
+// A script can report a problem without failing.
+const withTrouble = (script) => (script.status === "OK" && /^TROUBLE: /m.test(script.output) ? { ...script, status: "TROUBLE" } : script);
+
+// results: for each node that has answered { node, scripts: [{ script, status, seconds, began_at, output }] }.
+export function showScripts(results, nodes) {
+  const runs = results.map((run) => ({ ...run, scripts: run.scripts.map(withTrouble) }));
   const names = [...new Set(runs.flatMap((run) => run.scripts.map((each) => each.script)))].sort();
   const find = (run, name) => run.scripts.find((each) => each.script === name);
   const nameOf = (run) => nodeName(nodes.find((node) => node.node === run.node) ?? run);

@@ -22,14 +22,17 @@ const spaceLevel = (row) => (/is full/.test(row.problem) ? "ERROR" : percentUsed
 const freeSpace = (row) => `${formatBytes(row.free_bytes)} free of ${formatBytes(row.size_bytes)}`;
 
 // The verdict is newer than the list and covers all nodes, so it comes first.
-function stateOf(row, { verdict }) {
+export function stateOf(row, { verdict, nodes }) {
   if (verdict.is_cut_off) return { level: "ERROR", words: "not served here" };
   const errors = verdict.findings.filter((each) => each.level === "ERROR");
-  if (errors.some((each) => ["no_service", "address_unserved"].includes(each.cause))) return { level: "ERROR", words: "not served" };
+  const hasAddress = nodes.some((node) => node.addresses.length);
+  if (errors.some((each) => each.cause === "no_service" || (each.cause === "address_unserved" && !hasAddress))) return { level: "ERROR", words: "not served" };
   const own = verdict.findings.find((each) => each.text.includes(`'${row.path}'`));
   const why = row.problem || withNodeNames(own?.text);
   if (own?.level === "ERROR" || row.problem) return { level: "ERROR", words: "failing", why };
-  const general = errors.find((each) => each.cause !== "storage" && (row.share || each.cause !== "domain"));
+  // The list shows each share that is full. But a check that hangs names only its first directory.
+  const general = errors.find((each) => !/its file system is full/.test(each.text) && (row.share || each.cause !== "domain"));
+  if (general?.cause === "address_unserved") return { level: "ERROR", words: "partly served", why: withNodeNames(general.text) };
   if (general) return { level: "UNKNOWN", words: "may be failing", why: withNodeNames(general.text) };
   if (lists[row.share ? "shares" : "exports"].error) return { level: "UNKNOWN", words: "unknown", why };
   return { level: why ? "WARNING" : "OK", words: "served", why };

@@ -110,7 +110,7 @@ CAUSES = {
             interfaces={ONE: {0: (DOWN,)}},
             reasons=(said(0, "interface eth1 has no link", kind=TROUBLE),),
         ),
-        f"WARNING: {ONE} is served by no node: interface eth1 of node 0 has no link",
+        f"ERROR: {ONE} is served by no node: interface eth1 of node 0 has no link",
         "check its cable and switch",
     ),
     "an interface does not exist": (
@@ -128,7 +128,7 @@ CAUSES = {
             addresses={ONE: None, TWO: 1},
             interfaces={ONE: {0: (UP,)}},
         ),
-        f"WARNING: {ONE} is served by no node: node 0 is banned",
+        f"ERROR: {ONE} is served by no node: node 0 is banned",
         "",
     ),
     "a port is closed": (
@@ -160,6 +160,15 @@ CAUSES = {
         sight(*[NodeFlag.UNHEALTHY] * 3, reasons=(said(0, "50.samba failed", NodeFlag.UNHEALTHY),)),
         "ERROR: no node is healthy, so the public addresses stay where they are: 50.samba failed",
         "repair what the nodes share",
+    ),
+    "all nodes share a fault, and there is no public address": (
+        sight(
+            *[NodeFlag.UNHEALTHY] * 3,
+            reasons=(said(0, "'/a' is not mounted", NodeFlag.UNHEALTHY),),
+            addresses={},
+        ),
+        "ERROR: no node is healthy: '/a' is not mounted",
+        "mount that file system",
     ),
     "the public switch is off": (
         sight(
@@ -282,6 +291,12 @@ def test_a_full_share_on_a_node_without_clients_is_no_error(flag):
 
 def test_a_full_share_rolls_no_configuration_back():
     assert not find_regression(sight(), sight(reasons=(said(0, FULL, kind=TROUBLE),)))
+
+
+def test_an_address_that_had_no_node_before_rolls_no_configuration_back():
+    partly = sight(addresses={ONE: None, TWO: 1})
+    assert not find_regression(partly, partly)
+    assert find_regression(sight(), partly)
 
 
 def test_a_node_that_is_cut_off_speaks_only_for_itself():

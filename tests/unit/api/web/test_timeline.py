@@ -29,12 +29,12 @@ def all_links(second, pnn, *, is_up):
     return [link(second, *pair, is_up=is_up) for pair in ends]
 
 
-def story(*events, asked=0, **facts):
+def story(*events, asked=0, healthy=(0, 1, 2), **facts):
     """The verdict on the service and on each node, for each period."""
     nodes = tuple(NodeEntry(pnn, 0, SockAddr(f"192.0.2.{pnn + 1}")) for pnn in range(3))
     present = Snapshot(asked, nodes, leader=0, addresses={"192.0.2.9": 0}, **facts)
     # The last event keeps the present from hiding a mistake in the replay.
-    events = [*(own(1, pnn, "flags", "healthy") for pnn in range(3)), *events, own(900, 0, "recovery", "")]
+    events = [*(own(1, pnn, "flags", "healthy") for pnn in healthy), *events, own(900, 0, "recovery", "")]
     periods = replay(events, present, 10**9).periods
     assert facts or "00:15:00" not in periods[-1].at
     return [f"{each.level}: {' '.join(each.services.values())}" for each in periods]
@@ -73,3 +73,24 @@ def test_a_warning_ends_although_its_text_was_changed_or_cut():
 
 def test_the_last_period_is_the_present_verdict():
     assert story(damaged={"secrets.tdb": "bad"}) == [FINE, "WARNING: WARNING OK OK"]
+
+
+def levels_of_a_start(*events):
+    started = [own(1, pnn, "flags", "the node has just started", NodeFlag.UNHEALTHY) for pnn in range(3)]
+    linked = [*all_links(10, 1, is_up=True), *all_links(10, 2, is_up=True)]
+    checked = [own(100 + 20 * pnn, pnn, "flags", "healthy") for pnn in range(3)]
+    return [each.partition(":")[0] for each in story(*started, *linked, *events, *checked, healthy=())]
+
+
+def test_a_slow_start_is_no_outage():
+    assert set(levels_of_a_start()) == {"STARTING", "OK"}
+
+
+def test_a_start_that_fails_is_an_outage():
+    failed = (own(30, pnn, "health", "cannot start up", NodeFlag.UNHEALTHY) for pnn in range(3))
+    assert "ERROR" in levels_of_a_start(*failed)
+
+
+def test_a_node_that_still_starts_hides_no_outage():
+    full = "50.samba: clients cannot work: full"
+    assert "ERROR" in levels_of_a_start(own(125, 0, "trouble", full), own(130, 0, "trouble", f"over: {full}"))
