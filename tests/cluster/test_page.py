@@ -333,6 +333,8 @@ def test_incidents_and_shares_are_titled_by_the_verdict(browser: Browser) -> Non
     assert titles(
         (0, "STARTING", "no_service", "alone"),
         (20, "OK", "", "fine"),
+        (22, "OK", "maintenance", "drained"),
+        (25, "OK", "", "fine"),
         (40, "ERROR", "storage", "full on one"),
         (50, "ERROR", "storage", "full on all"),
         (80, "ERROR", "storage", "full on the last"),
@@ -343,6 +345,7 @@ def test_incidents_and_shares_are_titled_by_the_verdict(browser: Browser) -> Non
         (190, "ERROR", "no_service", "no leader"),
     ) == [
         "Started in 20 s: fine",
+        "Maintenance: drained",
         "Storage error, 50 s: full on all",
         "Warning, 50 s so far: nearly full",
         "node 0: address: moves",
@@ -485,6 +488,7 @@ def test_maintenance_a_full_share_and_an_outage_are_told_apart(cluster: Cluster,
     see(browser, "#findings", "planned maintenance by root: new disk")
     see(browser, "title", "✓ OK")
     browser.wait(f"{lane(2)}.endsWith('MAINTENANCE')")
+    see(browser, "#incident-list", "Maintenance", "Started in")
     check_screens(browser, "maintenance")
     browser.click("#findings [data-act=resume]")
     see(browser, ".tasks .done", "Resume")
@@ -494,7 +498,7 @@ def test_maintenance_a_full_share_and_an_outage_are_told_apart(cluster: Cluster,
     see(browser, "title", "✕ ERROR", "alpha, beta, gamma", "full")
     see(browser, "#overview", "1 of 1 failing", "100 % used", "so far")
     see(browser, "#verdict", "3 of 3 nodes in service")
-    see(browser, "#incident-list", "Storage error", "Maintenance", "Started in")
+    see(browser, "#incident-list", "Storage error")
     see(browser, "#script-list", "! TROUBLE")
     check_screens(browser, "full")
     for host in lab.nodes:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
+from ctdbpy.admin.checks.findings import format_nodes
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, connected
@@ -61,8 +62,8 @@ def security_notes(profiles: Mapping[int, Profile], own: int, connected: Collect
     ]
     if accepting_plain:
         yield (
-            f"all links are secure, but node {format_pnns(accepting_plain)} still accepts plain ones: set "
-            "'link security' to 'require' under 'settings: cluster:'"
+            f"all links are secure, but plain ones are still accepted by {format_nodes(accepting_plain)}: "
+            "set 'link security' to 'require' under 'settings: cluster:'"
         )
 
 

@@ -65,9 +65,11 @@ function describeEvent(event) {
 
 // The incidents, the newest first. Each has its events, the periods that begin `during` it, and the one `before`.
 export function findIncidents(events, periods, now_ms) {
+  // Anything that ends a time without findings is a new incident, however short that time was.
+  const onsets = new Set(periods.filter((each, index) => each.cause && periods[index - 1]?.cause === "").map((each) => each.ms));
   const bursts = [];
   for (const event of events) {
-    if (event.ms - bursts.at(-1)?.at(-1).ms <= PAUSE_S * 1000) bursts.at(-1).push(event);
+    if (!onsets.delete(event.ms) && event.ms - bursts.at(-1)?.at(-1).ms <= PAUSE_S * 1000) bursts.at(-1).push(event);
     else bursts.push([event]);
   }
   const spans = periods.map((period, index) => ({ ...period, length_ms: (periods[index + 1]?.ms ?? now_ms) - period.ms }));
