@@ -77,7 +77,8 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
         start_api(lab)
         cluster.wait_healthy()
         yield cluster
-        print(lab.path("n0", "/var/log/ctdb/api.log").read_text())
+        for log in filter(Path.is_file, lab.path("n0", "/var/log/ctdb").iterdir()):
+            print(log.name, log.read_text(errors="replace")[-10_000:])
     finally:
         lab.down()
 
