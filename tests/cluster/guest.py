@@ -91,7 +91,9 @@ class Guest:
             *("-accel", "tcg", "-cpu", "qemu64", "-nodefaults", "-display", "none", "-no-reboot"),
             *("-kernel", str(_KERNEL / "vmlinuz"), "-initrd", str(_KERNEL / "initrd")),
             # With random addresses, qemu would translate each library again for each process.
-            *("-append", f"console=ttyS0 panic=-1 mitigations=off init_on_alloc=0 norandmaps {words}"),
+            # On a busy host the kernel would find its timer too slow, and panic.
+            "-append",
+            f"console=ttyS0 panic=-1 mitigations=off init_on_alloc=0 norandmaps no_timer_check {words}",
             *("-serial", "file:/var/log/guest.log", "-serial", "stdio", "-device", "virtio-rng-pci"),
             *devices,
         ]

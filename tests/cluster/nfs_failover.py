@@ -44,7 +44,7 @@ EXPORT {{
     FSAL {{ {fsal} }}
 }}
 """
-_KERNEL_FILES = {
+KERNEL_FILES = {
     "exports": "/cluster *(rw,fsid=77,no_root_squash,no_subtree_check)\n",
     "nfs.conf": "[statd]\nport = 595\nha-callout = /etc/ctdb/statd-callout\n[mountd]\nport = 597\n"
     "[nfsd]\nvers4 = n\n",
@@ -151,7 +151,7 @@ class KernelNas(Nas):
                 "ctdb/public_addresses": f"{address}/24 pub0\n",
                 "hosts": lab.path(host, "/etc/hosts").read_text(),
             }
-            for name, text in (_KERNEL_FILES | own).items():
+            for name, text in (KERNEL_FILES | own).items():
                 (etc / name).write_text(text)
         # The first healthy node becomes the lock node. Moving that role away from n2 would take minutes.
         in_parallel(self._start, ("n0", "n1"))

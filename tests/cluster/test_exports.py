@@ -1,22 +1,33 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl export` with NFS-Ganesha, and libnfs as its client."""
+"""`ctdbctl export` with both NFS servers, and libnfs as their client."""
 
 from __future__ import annotations
 
 import itertools
 import json
 import shutil
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from pathlib import Path
 
 import pytest
 
 from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.lab import DAEMON_LOG
+from ctdbpy.lab.stack import images
+from tests.cluster.guest import NodeGuest
+from tests.cluster.nfs_failover import KERNEL_FILES, PACKAGES
 from tests.cluster.nfs_stage import NfsClient, for_this_release
 from tests.cluster.test_shares import LIMIT_S, Nas
 
 CONFIGURATION = """NFS_CORE_PARAM { Protocols = 3, 4; MNT_Port = 597; NLM_Port = 599; }
 NFSv4 { Graceless = true; RecoveryRoot = /var/lib/ctdb/ganesha; }
 export { export_id = 1000; Path = /cluster/old; Pseudo = /old; Access_Type = RW; FSAL { Name = VFS; } }"""
+KERNEL_START = f"""set -e
+rm -f /etc/ctdb/events/legacy/0[1-5].* /etc/ctdb/events/legacy/9*
+mkdir -p /cluster /run/rpcbind; mount -t tmpfs none /cluster; mkdir -m 777 /cluster/old
+systemctl start --no-block ctdbpyd
+until grep -qs 'flags UNHEALTHY -> OK' {DAEMON_LOG}; do sleep 2; done
+"""
 
 
 def prepare_ganesha(lab: Lab) -> None:
@@ -71,6 +82,12 @@ def test_exports_change_on_all_nodes_and_one_that_was_off_catches_up() -> None:
         nas.cluster.wait_healthy(["n0"])
         nas.ctl("export remove /cluster/a --yes")
         assert "node 1 is out of service" in nas.ctl("export add '/cluster/b ü' '*' --group 4000")
+        # It returns as a newly installed host.
+        shutil.copy(
+            Path(__file__).parents[2] / "eventscripts/00.ctdb.script",
+            lab.path("n1", "/etc/ctdb/events/legacy"),
+        )
+        lab.shell("n1", "chmod -x /etc/ctdb/events/legacy/60.nfs.script; rm -r /var/lib/ctdb/scripts/lasting")
         nas.cluster.start("n1")
         nas.cluster.wait_healthy()
         for host in lab.nodes:
@@ -90,3 +107,41 @@ def test_exports_change_on_all_nodes_and_one_that_was_off_catches_up() -> None:
         nas.cluster.start("n1")
         nas.cluster.wait_healthy()
         assert can_write("n1", "/cluster/old") and "hand" in nas.ctl("export list")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_the_kernels_server_follows_the_exports() -> None:
+    image = images.prepare(
+        images.default_samba(), "ctdbpy", [*PACKAGES, "systemd", "kmod", "nfs-kernel-server"]
+    )
+    with Lab(nodes=1, clients=1) as lab:
+        etc, names = NodeGuest.files(lab, "n0") / "etc", itertools.count()
+        (etc / "ctdb").mkdir(parents=True)
+        own = {
+            "ctdb/ctdb.conf": f"[logging]\nlocation = file:{DAEMON_LOG}\nlog level = NOTICE\n",
+            "ctdb/nodes": f"{lab.address('n0', 'private')}\n",
+            "hosts": lab.path("n0", "/etc/hosts").read_text(),
+            "exports": "/cluster/old *(rw,fsid=1000,no_subtree_check)\n",
+        }
+        for name, text in (KERNEL_FILES | own).items():
+            (etc / name).write_text(text)
+
+        def can_write(path: str, uid: int = 4000) -> bool:
+            url = f"nfs://{lab.address('n0')}{path}/{next(names)}?uid={uid}&gid={uid}"
+            return not lab.run(
+                "c0", ["nfs-cp", "/etc/passwd", url], timeout_s=LIMIT_S, check=False
+            ).returncode
+
+        def export(line: str) -> str:
+            print(output := node.run(f"ctdbctl --timeout 120 export {line}", timeout_s=900, check=False))
+            return output
+
+        with closing(NodeGuest(lab, "n0", image)) as node:
+            node.run(KERNEL_START, timeout_s=900)
+            assert "is exported" in export("add '/cluster/a ü' 10.78.0.0/24 --owner 4000")
+            assert can_write("/cluster/a ü") and not can_write("/cluster/a ü", uid=0)
+            assert "is changed" in export("set '/cluster/a ü' --no-root-squash")
+            assert can_write("/cluster/a ü", uid=0)
+            assert "no longer exported" in export("remove '/cluster/a ü' --yes")
+            assert can_write("/cluster/old") and not can_write("/cluster/a ü")

@@ -117,11 +117,15 @@ def test_a_share_that_is_refused_or_fails_changes_nothing(nas: Nas) -> None:
     lab = nas.lab
     lab.shell("n0", "mkdir /cluster/own; ln -s own /cluster/link; useradd -u 3000 odd")
     lab.shell("n1", "mount -t tmpfs none /cluster/own; useradd -u 3001 odd")
+    lab.path("n1", SMB_CONF).write_text("[global]\nclustering = maybe\n")
+    assert "maybe" in nas.refusal("share add docs /cluster/docs")
+    lab.path("n1", SMB_CONF).write_bytes(STOCK.read_bytes())
     assert "do not share it" in nas.refusal("share add docs /cluster/own/docs")
     assert "symbolic link" in nas.refusal("share add docs /cluster/link")
     assert "cannot find the group" in nas.refusal("share add docs /cluster/docs --group none")
     assert "different ids" in nas.refusal("share add docs /cluster/docs --owner odd")
     lab.path("n1", "/etc/ctdb/events/legacy/50.samba.script").write_text("#!/bin/sh\necho broken; exit 1\n")
+    assert "it has files" in nas.refusal("share add docs /cluster --owner 3000")
     assert "broken" in nas.refusal("share add docs /cluster/docs")
     for host in lab.nodes:
         assert lab.path(host, SMB_CONF).read_bytes() == STOCK.read_bytes()

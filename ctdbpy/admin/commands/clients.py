@@ -10,17 +10,16 @@ from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer, Done, format_timestamp
 from ctdbpy.admin.commands.definition import Role, command
-from ctdbpy.admin.commands.targets import nodes_of, reasons_of, resolve_node
-from ctdbpy.admin.health.verdict import SUSPENDED
+from ctdbpy.admin.commands.serving import PEER_TIMEOUT_S, find_serving_node
+from ctdbpy.admin.commands.targets import nodes_of, resolve_node
 from ctdbpy.admin.node_actions import run_on_node, run_on_nodes
 from ctdbpy.client.connection import Connection
-from ctdbpy.client.nodes import Cluster, active, connected
+from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.services.clients import actions, locking
 from ctdbpy.services.clients.actions import FileRow
 from ctdbpy.services.clients.names import matches_name
 from ctdbpy.services.clients.smbstatus import ACCESS
-from ctdbpy.wire.constants import RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 
@@ -30,7 +29,6 @@ LIMIT_MAX: Final = 5000
 _TEXT_MAX: Final = 4096
 #: How many files or users a sentence names.
 _NAMES_MAX: Final = 5
-_PEER_TIMEOUT_S: Final = 2.0
 _DENIED: Final = {"DENY_NONE": "", "DENY_READ": "read", "DENY_WRITE": "write", "DENY_ALL": "read, write"}
 
 
@@ -177,7 +175,7 @@ def files(
     locked: bool = False,
     limit: int = DEFAULT_LIMIT,
 ) -> FileList:
-    """Show the files that SMB clients have open or locked.
+    """Show the files that SMB clients have open or locked. Those of NFS clients are not known.
 
     Args:
         path: Only files with this text in their path.
@@ -307,19 +305,9 @@ def _parse_client(text: str) -> str:
 
 def _samba_node(connection: Connection) -> int | None:
     """A node on which smbstatus will not hang; None if Samba does not use the cluster. Raises ClientError."""
-    report = reasons_of(connection)
-    suspended = {each.pnn for each in report.standing.entries if each.kind == SUSPENDED} if report else set()
-    candidates = set(active(nodes_of(connection))) - suspended
-    modes = connection.controls(Control.GET_RECMODE, nodes=candidates, timeout_s=_PEER_TIMEOUT_S)
-    serving = [pnn for pnn, reply in modes.items() if reply.status == RecoveryMode.NORMAL]
-    if not serving:
-        raise ClientError(
-            "cannot list SMB users and open files: the databases are frozen, during a recovery or an outage; "
-            "see 'ctdbctl status'"
-        )
-    if silent := candidates - modes.keys():
-        raise ClientError(f"cannot list SMB users and open files: node {min(silent)} does not answer")
-    pnn = connection.pnn if connection.pnn in serving else min(serving)
+    pnn, outage = find_serving_node(connection)
+    if outage:
+        raise ClientError(f"cannot list SMB users and open files: {outage}")
     attached = connection.ask(Control.GET_DBMAP, destnode=pnn).entries
     return pnn if any(each.db_id == db_id_of(locking.DATABASE) for each in attached) else None
 
@@ -327,7 +315,7 @@ def _samba_node(connection: Connection) -> int | None:
 def _collect_clients(connection: Connection, pnns: list[int]) -> tuple[list[ConnectedClient], list[str]]:
     """Join the nodes' sockets with Samba's sessions. Returns what is known, and warnings about the rest."""
     linked = set(pnns) & set(connected(nodes_of(connection)))
-    alive = connection.controls(Control.PING, nodes=linked, timeout_s=_PEER_TIMEOUT_S)
+    alive = connection.controls(Control.PING, nodes=linked, timeout_s=PEER_TIMEOUT_S)
     results, errors = run_on_nodes(connection, alive, actions.list_connections)
     errors |= {pnn: "it does not answer" for pnn in pnns if pnn not in alive}
     warnings = [f"cannot list the connections of node {pnn}: {errors[pnn]}" for pnn in sorted(errors)]

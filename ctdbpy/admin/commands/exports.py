@@ -10,10 +10,11 @@ from pathlib import Path
 
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
 from ctdbpy.admin.node_actions import run_on_node, run_on_nodes
 from ctdbpy.admin.shares import directories
 from ctdbpy.admin.shares.directories import Usage
-from ctdbpy.admin.shares.setup import active_nodes, enable_script, reading_node, require_all
+from ctdbpy.admin.shares.setup import active_nodes, enable_script, require_all
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.services.nfs import managed_exports
@@ -51,13 +52,14 @@ class NfsExports(Answer):
     """The NFS exports, sorted by path."""
 
     exports: tuple[NfsExport, ...]
+    warnings: tuple[str, ...] = ()
 
 
 @command("Exports", Role.VIEW)
 def list_(cluster: Cluster) -> NfsExports:
     """Show the NFS exports and their free space."""
-    pnn = reading_node(cluster)
-    state = run_on_node(cluster.connection, pnn, managed_exports.inspect)
+    pnn, outage = find_serving_node(cluster.connection)
+    state = run_on_node(cluster.connection, pnn, managed_exports.inspect, cached=bool(outage))
     mounted = [each["path"] for each in state["by_hand"] if each["is_mounted"]]
     usages = directories.measure(cluster, pnn, mounted + [each["path"] for each in state["managed"]])
 
@@ -79,7 +81,7 @@ def list_(cluster: Cluster) -> NfsExports:
 
     rows = [describe(each, each["root_squash"]) for each in state["managed"]]
     rows += [describe(each, None) for each in state["by_hand"]]
-    return NfsExports(tuple(sorted(rows, key=lambda each: each.path)))
+    return NfsExports(tuple(sorted(rows, key=lambda each: each.path)), stale_warnings(outage))
 
 
 @command("Exports", Role.ADMINISTER)
@@ -132,6 +134,8 @@ def add(
         if errors := _apply(cluster, path):
             raise ClientError(f"cannot export {path!r}: {errors[0]}")
         undo.pop_all()
+    if any(view["is_fuse"] for view in directory.views):
+        notes.append("WARNING: it is on a FUSE mount, so clients may get stale file handles after a failover")
     if any(each["has_warnings"] for each in states.values()):
         notes.append("the server's settings need changes for failover: see 'ctdbctl config check'")
     return Done("; ".join([f"{path!r} is exported to {', '.join(allowed)}", *notes]))

@@ -3,11 +3,13 @@
 
 from __future__ import annotations
 
+import os
 from contextlib import ExitStack
 from dataclasses import dataclass
 
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
 from ctdbpy.admin.node_actions import run_on_node, run_on_nodes
 from ctdbpy.admin.shares import directories
 from ctdbpy.admin.shares.directories import SharedDirectory, Usage
@@ -15,7 +17,6 @@ from ctdbpy.admin.shares.setup import (
     active_nodes,
     all_nodes,
     inspect_samba,
-    reading_node,
     revert_samba,
     set_up_samba,
 )
@@ -23,6 +24,7 @@ from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.services.smb import managed_shares
 from ctdbpy.services.smb.managed_shares import Settings, ShareEntry
+from ctdbpy.services.smb.setup import record_setup
 from ctdbpy.services.storage.shared_directory import normalize
 
 
@@ -54,13 +56,14 @@ class SmbShares(Answer):
     """The SMB shares, sorted by name."""
 
     shares: tuple[SmbShare, ...]
+    warnings: tuple[str, ...] = ()
 
 
 @command("Shares", Role.VIEW)
 def list_(cluster: Cluster) -> SmbShares:
     """Show the SMB shares and their free space."""
-    pnn = reading_node(cluster)
-    entries = run_on_node(cluster.connection, pnn, managed_shares.list_)
+    pnn, outage = find_serving_node(cluster.connection)
+    entries = run_on_node(cluster.connection, pnn, managed_shares.list_, cached=bool(outage))
     usages = directories.measure(cluster, pnn, (each["path"] for each in entries if each["is_mounted"]))
     rows = []
     for each in sorted(entries, key=lambda each: each["share"].casefold()):
@@ -80,7 +83,7 @@ def list_(cluster: Cluster) -> SmbShares:
                 problem=usage.problem(is_read_only=each["is_read_only"]) or each["problem"],
             )
         )
-    return SmbShares(tuple(rows))
+    return SmbShares(tuple(rows), stale_warnings(outage))
 
 
 @command("Shares", Role.ADMINISTER)
@@ -185,10 +188,11 @@ def remove(cluster: Cluster, *, share: str) -> Done:
 
 @command("Shares", Role.ADMINISTER)
 def setup(cluster: Cluster) -> Done:
-    """Set up Samba on nodes that were added after the first share."""
+    """Set up Samba on all nodes, as the first share does."""
     all_nodes(cluster)
     with ExitStack() as undo:
         notes = set_up_samba(cluster, undo, inspect_samba(cluster))
+        run_on_node(cluster.connection, cluster.connection.pnn, record_setup, is_set_up=True)
         undo.pop_all()
     return _reload(cluster, "Samba is set up on all nodes", *notes)
 
@@ -218,16 +222,17 @@ def _find_managed(cluster: Cluster, share: str) -> ShareEntry:
 
 
 def _fileid_algorithm(directory: SharedDirectory, *, has_module: bool) -> str:
-    """How Samba identifies the file system. Device numbers come last: they can change with each mount."""
+    """How Samba identifies the file system."""
     if has_module and directory.agrees_on("fsname"):
         return "fsname"
     if has_module and directory.agrees_on("fsid"):
         return "fsid"
-    if directory.agrees_on("device"):
+    # Without a block device, the kernel picks a number at each mount. Equal numbers are then a coincidence.
+    if directory.agrees_on("device") and os.major(directory.views[0]["device"]):
         return ""
     repair = "mount it from the same source" if has_module else "install samba-vfs-modules"
     raise ClientError(
-        f"cannot share {directory.path!r}: its device number differs between the nodes, "
+        f"cannot share {directory.path!r}: its device number can differ between the nodes, "
         f"so they would not see each other's locks; {repair} on all nodes"
     )
 

@@ -10,13 +10,13 @@ from collections.abc import Mapping
 from contextlib import ExitStack
 from typing import TypeVar
 
-from ctdbpy.admin.commands.targets import nodes_of, require_active
 from ctdbpy.admin.node_actions import run_on_node, run_on_nodes
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError
 from ctdbpy.services.runtime import script_setup
 from ctdbpy.services.smb import setup as samba
 from ctdbpy.services.smb.setup import SambaState
+from ctdbpy.wire.constants import NodeFlag
 
 _R = TypeVar("_R")
 
@@ -30,21 +30,17 @@ def all_nodes(cluster: Cluster) -> list[int]:
 
 def absent_nodes(cluster: Cluster) -> list[int]:
     """The nodes that are disconnected, stopped or banned."""
-    nodes = nodes_of(cluster.connection)
+    nodes = [node for node in cluster.nodes() if not node.flags & NodeFlag.DELETED]
     return sorted({node.pnn for node in nodes} - set(active(nodes)))
 
 
 def active_nodes(cluster: Cluster) -> list[int]:
     """The nodes that take part in a change. Fails unless this node is one of them."""
-    require_active(cluster.connection, "change shares or exports")
-    return active(cluster.nodes())
-
-
-def reading_node(cluster: Cluster) -> int:
-    """A node that can read the databases: this one, if it is active."""
-    if not (nodes := active(cluster.nodes())):
-        raise ClientError("cannot read shares or exports: no node is active; see 'ctdbctl status'")
-    return cluster.connection.pnn if cluster.connection.pnn in nodes else nodes[0]
+    if cluster.connection.pnn not in (nodes := active(cluster.nodes())):
+        raise ClientError(
+            "cannot change shares or exports: this node is out of service; run this on another node"
+        )
+    return nodes
 
 
 def require_all(outcome: tuple[dict[int, _R], dict[int, str]]) -> dict[int, _R]:
@@ -132,6 +128,7 @@ def revert_samba(cluster: Cluster) -> bool:
     connection, nodes, states = cluster.connection, all_nodes(cluster), inspect_samba(cluster)
     if any(each["is_member"] and each["has_registry_globals"] for each in states.values()):
         raise ClientError("cannot undo the set-up: the cluster is a member of a domain; leave it first")
+    run_on_node(connection, connection.pnn, samba.record_setup, is_set_up=False)
     standalone = [pnn for pnn, each in states.items() if each["was_standalone"]]
     require_all(run_on_nodes(connection, standalone, script_setup.disable, script=samba.SCRIPT))
     is_changed = False

@@ -60,9 +60,12 @@ def _format_answer(session: Session, answer: Answer) -> str:
         table("files", "user", "client", "node", "access", "denies", "locks", "since", "path"),
         "".join(f"{line}\n" for line in answer.get("because", ())),
     ]
-    return (
-        "\n".join(filter(None, parts)) or f"no {'clients' if 'clients' in answer else 'open files'} found\n"
+    nothing = (
+        "no clients found"
+        if "clients" in answer
+        else "no open SMB files found; those of NFS clients are not known"
     )
+    return "\n".join(filter(None, parts)) or f"{nothing}\n"
 
 
 def _with_labels(session: Session, row: Answer) -> Answer:

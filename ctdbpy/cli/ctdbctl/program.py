@@ -30,7 +30,7 @@ _COMMANDS: Final = {
     "status": ("status", "Show the cluster at a glance."),
     "why": ("why", "Explain the state of a node, an address, a file or a client."),
     "clients": ("clients", "Show who is connected to which node."),
-    "files": ("clients", "Show the files that are open or locked."),
+    "files": ("clients", "Show the files that SMB clients have open or locked."),
     "close": ("clients", "Close an open file by force."),
     "events": ("why", "Show what happened to nodes."),
     "top": ("top.command", "Show live cluster activity."),

@@ -3,17 +3,29 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
+
 import click
 
-from ctdbpy.admin.commands import shares
+from ctdbpy.admin.commands import exports, shares
 from ctdbpy.admin.shares import continuous as handles
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, yes_option
 from ctdbpy.cli.ctdbctl.framework.derived import derive
-from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
+from ctdbpy.cli.ctdbctl.framework.session import Session, print_note, terminal_width
 from ctdbpy.cli.ctdbctl.framework.tables import format_table
 from ctdbpy.wire.text import printable
 
-share = group("SMB shares.")
+share = group("SMB shares.", plumbing=("setup", "undo-setup"))
+
+
+def show_list(
+    format_list: Callable[[Answer], str], session: Session, result: shares.SmbShares | exports.NfsExports
+) -> None:
+    """Print shares or exports, and the warnings about the list."""
+    session.show(result, format_list, verbatim=True)
+    for warning in result.warnings:
+        print_note(session.format_message(f"warning: {warning}"))
 
 
 def format_rows(entries: list[Answer], *columns: str) -> str:
@@ -24,8 +36,9 @@ def format_rows(entries: list[Answer], *columns: str) -> str:
             "access": ("ro" if each["is_read_only"] else "rw")
             + (", continuous" if each.get("is_continuous") else "")
             + (", root" if each.get("root_squash") is False else ""),
-            "size": _format_size(each["size_bytes"]),
-            "free": _format_size(each["free_bytes"]),
+            # Some file systems report no size. They are not full.
+            "size": _format_size(each["size_bytes"] or None),
+            "free": _format_size(each["free_bytes"] if each["size_bytes"] else None),
             "made_by": "ctdbctl" if each["is_managed"] else "hand",
         }
         for each in entries
@@ -45,7 +58,7 @@ def _format_list(answer: Answer) -> str:
     return format_rows(answer["shares"], "share", "path", "allow") or "no shares; see 'ctdbctl share add'\n"
 
 
-derive(share, shares.list_, show=lambda session, answer: session.show(answer, _format_list, verbatim=True))
+derive(share, shares.list_, show=partial(show_list, _format_list))
 derive(share, shares.add)
 derive(share, shares.set_)
 derive(share, shares.remove)

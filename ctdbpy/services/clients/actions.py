@@ -3,12 +3,12 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Final, TypedDict
 
-from ctdbpy.client.connection import Connection
+from ctdbpy.client.connection import Connection, TimeUp
+from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.announcements import format_address
@@ -25,7 +25,6 @@ _PROTOCOLS: Final = {139: "SMB", 445: "SMB", 2049: "NFS", 3260: "iSCSI"}
 _RANGES_MAX: Final = 5
 #: How long smbd may take to close a file. It does not answer, so smbstatus is polled.
 _CLOSE_TIMEOUT_S: Final = 5.0
-_CLOSE_POLL_S: Final = 0.2
 
 
 class ClientRow(TypedDict):
@@ -178,11 +177,15 @@ def close_handles(event: ScriptEvent, *, path: str, handles: list[str]) -> Close
         }
         for message in messages:
             daemon.message(*message)
-        deadline_s = time.monotonic() + (_CLOSE_TIMEOUT_S if messages else 0)
-        while (after := {each.handle for each in read_opens()}) & set(
-            handles
-        ) and time.monotonic() < deadline_s:
-            time.sleep(_CLOSE_POLL_S)
+        after: set[str] = set()
+
+        def are_closed() -> bool | None:
+            nonlocal after
+            after = {each.handle for each in read_opens()}
+            return after.isdisjoint(handles) or None
+
+        with suppress(TimeUp):
+            Cluster(daemon, limit_s=_CLOSE_TIMEOUT_S if messages else 0).until("it is closed", are_closed)
     if not messages and after & {each.handle for each in targets}:
         raise ServiceError(f"cannot close '{path}': the records of this version of Samba are not understood")
     return CloseResult(

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import os
-import time
 from contextlib import suppress
 from typing import Final
 
@@ -20,8 +19,7 @@ from ctdbpy.wire.records import RecordHeader, db_id_of
 #: The keys of these databases are file ids.
 FILE_DATABASES: Final = (locking.DATABASE, "brlock.tdb")
 #: A record has no name between a close and the next open, so it is read several times.
-_READS_MAX: Final = 10
-_READ_INTERVAL_S: Final = 0.003
+_READS_MAX: Final = 30
 _LOCK_TIMEOUT_S: Final = 0.05
 
 
@@ -33,7 +31,6 @@ def read_paths(connection: Connection, keys: list[str]) -> dict[str, str]:
         paths |= {key: path for key, record in records.items() if (path := locking.path_in(record))}
         if records.keys() <= paths.keys():
             break
-        time.sleep(_READ_INTERVAL_S)
     return paths
 
 

@@ -21,7 +21,7 @@ from ctdbpy.services.nfs.local_state import state_dir
 from ctdbpy.services.nfs.servers.base import ConfiguredExport, NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime import addresses, checks, state, supervisor
+from ctdbpy.services.runtime import addresses, checks, script_setup, state, supervisor
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import share_database, shared_directory
@@ -43,8 +43,12 @@ class NfsState(TypedDict):
 
 
 @action("exports.inspect", script=SCRIPT, needs_trust=False)
-def inspect(event: ScriptEvent) -> NfsState:
-    """Describe this node's server. Changes nothing."""
+def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
+    """Describe this node's server. Changes nothing. cached: do not read the database."""
+    if cached:
+        managed = state.read(state_dir(event) / "exports.written") or []
+    else:
+        managed = export_table.decode(share_database.fetch(event, KEY))["exports"]
     server = configured_server(event)
     is_installed = bool(shutil.which("ganesha.nfsd" if isinstance(server, Ganesha) else "exportfs"))
     return NfsState(
@@ -54,7 +58,7 @@ def inspect(event: ScriptEvent) -> NfsState:
         is_running=is_installed and _is_running(server),
         has_warnings=is_installed and bool(server.configuration_warnings()),
         refused=state.read_dict(state_dir(event) / "exports.refused"),
-        managed=export_table.decode(share_database.fetch(event, KEY))["exports"],
+        managed=managed,
         by_hand=server.exports_by_hand() if is_installed else [],
     )
 
@@ -104,6 +108,7 @@ def remove(event: ScriptEvent, *, path: str) -> None:
 @action("exports.apply", script=SCRIPT, needs_trust=False)
 def apply(event: ScriptEvent) -> dict[str, str]:
     """Bring this node's server in line with the table. Returns why it refuses exports, by path."""
+    script_setup.mark_set_up(event, SCRIPT)
     server = configured_server(event)
     if isinstance(server, Ganesha):
         service = supervisor.SupervisedService(SCRIPT, server.daemon, server.start_nfs, server.check_ready)

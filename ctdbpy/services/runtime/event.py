@@ -29,6 +29,7 @@ SERVICES: Final[dict[str, str]] = {
     "multipath": "ctdbpy.services.storage.multipath",
     "natgw": "ctdbpy.services.network.natgw",
     "netbios": "ctdbpy.services.smb.nmbd",
+    "new_node": "ctdbpy.services.new_node",
     "nfs": "ctdbpy.services.nfs.events",
     "nlm": "ctdbpy.services.nfs.locking.nlm",
     "policy_routing": "ctdbpy.services.network.policy_routing",

@@ -63,6 +63,17 @@ def disable_units(event: ScriptEvent, script: str) -> None:
         _systemctl("stop", "nmbd")  # Each node would claim the cluster's name for its own address.
 
 
+def is_set_up(event: ScriptEvent, script: str) -> bool:
+    """Whether this node has ever served the cluster's shares or exports with a script."""
+    return state.persistent_path(event, f"{script}.set-up").exists()
+
+
+def mark_set_up(event: ScriptEvent, script: str) -> None:
+    """If a script is enabled, record that for `is_set_up`. Raises CheckError."""
+    if event.is_enabled(script) and not is_set_up(event, script):
+        state.write(state.persistent_path(event, f"{script}.set-up"), True)
+
+
 def _run_event(event: ScriptEvent, path: str, name: str) -> None:
     """Run a disabled script. It finds its options by $0, so that is the path that it has when enabled."""
     enabled_path = event.base / "events" / "legacy" / Path(path).name

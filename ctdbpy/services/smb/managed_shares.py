@@ -9,11 +9,11 @@ from collections.abc import Iterable, Mapping
 from typing import Final, TypedDict
 
 from ctdbpy.errors import InvalidArgument, ServiceError
-from ctdbpy.services.runtime import commands
+from ctdbpy.services.runtime import commands, script_setup
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import registry, smbd
-from ctdbpy.services.smb.setup import SCRIPT, read_configuration
+from ctdbpy.services.smb.setup import SCRIPT, SETUP_KEY, read_configuration
 from ctdbpy.services.smb.smb_conf import ConfigurationCache, SambaConfiguration
 from ctdbpy.services.storage import share_database, shared_directory
 
@@ -98,11 +98,12 @@ def to_parameters(settings: Settings) -> dict[str, str]:
 
 
 @action("shares.list", script=SCRIPT, needs_trust=False)
-def list_(event: ScriptEvent) -> list[ShareEntry]:
-    """The file shares of this node, from smb.conf and the registry."""
+def list_(event: ScriptEvent, *, cached: bool = False) -> list[ShareEntry]:
+    """The file shares of this node, from smb.conf and the registry. cached: as of the last check."""
     if not shutil.which("smbd"):
         return []
-    configuration = read_configuration()
+    known = ConfigurationCache(event.state_dir("samba")).load() if cached else None
+    configuration = known or read_configuration()
     problem = "" if smbd.is_running(event) else "smbd does not run"
     return [
         _describe(configuration, name, problem)
@@ -115,12 +116,14 @@ def list_(event: ScriptEvent) -> list[ShareEntry]:
 def add(event: ScriptEvent, *, share: str, path: str, settings: Settings, fileid: str) -> None:
     """Create a share. fileid: the algorithm of that VFS module, or "" to go without it."""
     shared_directory.nearest_existing(path)
-    with share_database.transaction(event):
+    with share_database.transaction(event) as transaction:
         configuration = read_configuration()
         check_new_name(share, configuration.sections)
         parameters = {"path": path, "guest ok": "no", "inherit permissions": "yes", _MANAGED: "yes"}
         parameters |= _fileid_parameters(configuration, path, fileid)
         registry.replace_section(share, parameters | to_parameters(settings))
+        if event.is_enabled(SCRIPT):
+            transaction.store(SETUP_KEY, b"yes")
 
 
 @action("shares.set", script=SCRIPT)
@@ -141,6 +144,7 @@ def remove(event: ScriptEvent, *, share: str) -> None:
 @action("shares.reload", script=SCRIPT, needs_trust=False)
 def reload(event: ScriptEvent, *, removed: str = "") -> None:
     """Have smbd and the health check use the new configuration. Disconnect the clients of a removed share."""
+    script_setup.mark_set_up(event, SCRIPT)
     configuration = ConfigurationCache(event.state_dir("samba")).run_testparm()
     if smbd.is_running(event):
         commands.run(["smbcontrol", "smbd", "reload-config"], timeout_s=_TIMEOUT_S)

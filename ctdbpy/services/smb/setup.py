@@ -21,13 +21,21 @@ from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import registry, smbd
 from ctdbpy.services.smb.smb_conf import SambaConfiguration, build_option, main_file
+from ctdbpy.services.storage import share_database
 
 SCRIPT: Final = "50.samba"
+#: In `share_database`. Has a value if new nodes are to set up Samba.
+SETUP_KEY: Final = b"samba-setup"
 _BEGIN: Final = "# Added by ctdbctl. 'net conf list' shows the settings and shares in the registry."
 _END: Final = "# End of ctdbctl's lines."
 _BLOCK: Final = re.compile(
-    rf"(?s)(?:\r?\n){{0,2}}{re.escape(_BEGIN)}.*?{re.escape(_END)}(?:\r?\n\Z)?".encode()
+    rf"(?s)(?:\r?\n){{0,2}}{re.escape(_BEGIN)}(.*?){re.escape(_END)}(?:\r?\n\Z)?".encode()
 )
+_OWN_LINE: Final = re.compile(
+    rb"(?m)^[ \t]*(?:clustering = yes|include = registry|registry shares = yes)[ \t\r]*\n"
+)
+#: A [global] without parameters.
+_EMPTY_SECTION: Final = re.compile(rb"\s*\[global\](?:\s|[#;].*+)*+(?:\[|\Z)")
 _USES_REGISTRY: Final = re.compile(rb"(?im)^\s*(?:include|config *backend)\s*=\s*registry\s*$")
 _CLUSTERING: Final = "clustering = yes"
 _TIMEOUT_S: Final = 20
@@ -68,7 +76,7 @@ def inspect(event: ScriptEvent) -> SambaState:
         has_registry_globals=bool(_USES_REGISTRY.search(text)),
         has_local_users=not is_clustered
         and bool(commands.run(["pdbedit", "--list"], timeout_s=_TIMEOUT_S, check=False).output),
-        has_fileid_module=Path(build_option("MODULESDIR"), "vfs/fileid.so").exists(),
+        has_fileid_module=has_fileid_module(),
         is_member=_is_in_domain(configuration),
         is_enabled=event.is_enabled(SCRIPT),
         is_running=smbd.is_running(event),
@@ -95,6 +103,13 @@ def restart(event: ScriptEvent, *, start: bool) -> None:
     """Restart smbd, or only stop it. A reload cannot turn clustering on or off."""
     with checks.locked(event.state_dir("monitor") / "samba"):
         smbd.run(replace(event, name="startup" if start else "shutdown"))
+
+
+@action("samba.record_setup", script=SCRIPT)
+def record_setup(event: ScriptEvent, *, is_set_up: bool) -> None:
+    """Tell nodes that are added later whether to set up Samba."""
+    with share_database.transaction(event) as transaction:
+        transaction.store(SETUP_KEY, b"yes" if is_set_up and event.is_enabled(SCRIPT) else b"")
 
 
 def configure_node(*, netbios_name: str = "", registry_globals: bool = True) -> bool:
@@ -138,16 +153,37 @@ def revert_node() -> bool:
     """Undo the last change of `configure_node`. Returns False if there is none."""
     path = main_file()
     text = path.read_bytes()
-    if blocks := list(_BLOCK.finditer(text)):
-        rewrite_file(path, text[: blocks[-1].start()] + text[blocks[-1].end() :])
-    return bool(blocks)
+    if (reverted := remove_block(text)) != text:
+        rewrite_file(path, reverted)
+    return reverted != text
+
+
+def remove_block(text: bytes) -> bytes:
+    """smb.conf without its last block. What an administrator has added in or below it stays in [global]."""
+    if not (blocks := list(_BLOCK.finditer(text))):
+        return text
+    block = blocks[-1]
+    kept, below = _OWN_LINE.sub(b"", block[1]), text[block.end() :]
+    if kept.strip() == b"[global]" and _EMPTY_SECTION.match(kept + below):
+        kept = b""
+    return text[: block.start()] + kept + below
+
+
+def has_fileid_module() -> bool:
+    """Whether Samba's VFS module `fileid` is installed. Raises ServiceError."""
+    return Path(build_option("MODULESDIR"), "vfs/fileid.so").exists()
 
 
 def read_configuration() -> SambaConfiguration:
     """The configuration as it is now. Raises ServiceError."""
     if not shutil.which("smbd"):
         raise ServiceError("cannot find smbd: install the package samba")
-    return SambaConfiguration.parse(commands.run(["testparm", "-v", "-s"], timeout_s=_TIMEOUT_S).output)
+    result = commands.run(["testparm", "-v", "-s"], timeout_s=_TIMEOUT_S, check=False)
+    if result.status:
+        # Its last line is only a summary.
+        lines = result.stderr.strip().splitlines()[-5:] if main_file().exists() else ["it does not exist"]
+        raise ServiceError(f"cannot load '{main_file()}': {'; '.join(filter(None, lines))}")
+    return SambaConfiguration.parse(result.output)
 
 
 def _is_in_domain(configuration: SambaConfiguration) -> bool:

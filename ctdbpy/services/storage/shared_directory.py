@@ -25,6 +25,7 @@ from ctdbpy.services.runtime.event import ScriptEvent
 _SYSTEM: Final = re.compile(r"/(bin|boot|dev|etc|lib(32|64|x32)?|proc|root|run|sbin|sys|usr)(/.*)?|/")
 #: The same, unless a cluster file system is mounted there.
 _SYSTEM_IF_LOCAL: Final = re.compile(r"/(home|opt|tmp|var)(/.*)?")
+_MARKER_PREFIX: Final = ".ctdbctl-probe-"
 _PATH_BYTES_MAX: Final = 1000
 #: "u::rwx,g::rwx,o::-" as in linux/posix_acl_xattr.h. A default ACL overrides the umask of a file's creator.
 _GROUP_ACL: Final = struct.pack("<I" + "HHi" * 3, 2, 0x01, 7, -1, 0x04, 7, -1, 0x20, 0, -1)
@@ -36,6 +37,7 @@ class DirectoryView(TypedDict):
     exists: bool
     has_marker: bool
     is_local: bool
+    is_fuse: bool
     inode: int
     device: int
     fsname: str
@@ -101,15 +103,20 @@ def inspect(
     """Look for the marker, and resolve the names. default_group: for a new directory without these."""
     nearest, mount = nearest_existing(path), _mount(path)
     exists, status = nearest == Path(path), nearest.stat()
+    ids = _resolve(owner, group if exists or owner or group else default_group)
+    # `create` checks this too, but by then smbd may have been restarted.
+    if exists and _has_files(path):
+        _require_owner(path, status, *ids)
     return DirectoryView(
         exists=exists,
         has_marker=_marker(path, token).exists(),
         is_local=mount.is_local,
+        is_fuse=mount.kind.startswith("fuse"),
         inode=status.st_ino,
         device=status.st_dev,
         fsname=mount.source,
         fsid=os.statvfs(nearest).f_fsid,
-        ids=_resolve(owner, group if exists or owner or group else default_group),
+        ids=ids,
     )
 
 
@@ -129,14 +136,24 @@ def create(_event: ScriptEvent, *, path: str, uid: int, gid: int) -> None:
                 stack.callback(os.close, directory)
             assert directory is not None
             status = os.fstat(directory)
-            if not any(os.scandir(directory)):
+            if not _has_files(directory):
                 _set_owner(directory, uid, gid)
-            elif uid not in (-1, status.st_uid) or gid not in (-1, status.st_gid):
-                raise ServiceError(
-                    f"cannot change the owner of {path!r}: it has files; leave out --owner and --group"
-                )
+            else:
+                _require_owner(path, status, uid, gid)
     except OSError as error:
         raise ServiceError(f"cannot create {path!r}: {error.strerror}") from None
+
+
+def _has_files(directory: str | int) -> bool:
+    with os.scandir(directory) as entries:
+        return any(not each.name.startswith(_MARKER_PREFIX) for each in entries)
+
+
+def _require_owner(path: str, status: os.stat_result, uid: int, gid: int) -> None:
+    if uid not in (-1, status.st_uid) or gid not in (-1, status.st_gid):
+        raise ServiceError(
+            f"cannot change the owner of {path!r}: it has files; leave out --owner and --group"
+        )
 
 
 def _set_owner(directory: int, uid: int, gid: int) -> None:
@@ -158,7 +175,7 @@ def _resolve(owner: str, group: str) -> list[int]:
 
 
 def _marker(path: str, token: int) -> Path:
-    return nearest_existing(path) / f".ctdbctl-probe-{token:x}"
+    return nearest_existing(path) / f"{_MARKER_PREFIX}{token:x}"
 
 
 def _mount(path: str) -> mounts.Mount:

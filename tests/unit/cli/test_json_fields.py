@@ -32,6 +32,7 @@ cluster key status; cluster leader; cluster lmasters; cluster mode; cluster lock
 config check; config show; config show --running; log level
 clients; files; why file a; why client anna; version
 domain status
+share list; export list
 top --count 1 --interval 0.2
 """
 

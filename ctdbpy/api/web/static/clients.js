@@ -62,7 +62,8 @@ async function searchFiles() {
       file.opened_at && timeElement(file.opened_at),
       h("button", { type: "button", "data-file": file.path }, lockOf(file) ? "Why locked…" : "Details…"),
     ] }))),
-    note(`${pluralize(found.total, "open file")} at ${formatClock(now())}.`, found.total > found.files.length && ` These are the first ${found.files.length}.`));
+    note(`${pluralize(found.total, "open file")} at ${formatClock(now())}.`, found.total > found.files.length && ` These are the first ${found.files.length}.`,
+      " Files of NFS clients are not known."));
 }
 
 export async function explainFile(path) {

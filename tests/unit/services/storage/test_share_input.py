@@ -3,14 +3,20 @@
 
 from __future__ import annotations
 
+import os
+
 import pytest
 
-from ctdbpy.errors import CheckError, InvalidArgument
+from ctdbpy.admin.commands import shares
+from ctdbpy.admin.shares.directories import SharedDirectory
+from ctdbpy.errors import CheckError, ClientError, InvalidArgument
 from ctdbpy.services.nfs import export_table
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.smb import setup
 from ctdbpy.services.smb.managed_shares import check_new_name, to_parameters
+from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage.shared_directory import normalize
 
 EXPORT = {"path": "/fs/ü #", "export_id": 1000, "clients": ["*"], "read_only": False, "root_squash": True}
@@ -64,3 +70,26 @@ def test_exports_made_by_hand_stay_apart_from_the_clusters(tmp_path, kind, text:
     assert server.exports_by_hand() == [
         {"path": "/fs/old", "export_id": 7, "clients": ["a", "b"], "read_only": False, "is_mounted": True}
     ]
+
+
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+@pytest.mark.parametrize(
+    ("inside", "below", "is_global"),
+    [
+        ("guest ok = yes\n", "", True),
+        ("", "; [x]\nguest ok = yes\n", True),
+        ("", "[b]\nguest ok = yes\n", False),
+    ],
+)
+def test_undoing_the_setup_keeps_later_edits_in_their_section(newline, inside, below, is_global) -> None:
+    text = f"[a]\npath = /a\n\n{setup._BEGIN}\n[global]\n\tclustering = yes\n{inside}{setup._END}\n{below}"
+    reverted = setup.remove_block(text.replace("\n", newline).encode()).decode()
+    expected = {"global": {}, "a": {"path": "/a"}, "global" if is_global else "b": {"guest ok": "yes"}}
+    assert SambaConfiguration.parse(reverted).sections == expected
+    assert ("[global]" in reverted) == is_global
+
+
+def test_equal_device_numbers_of_a_network_file_system_are_not_trusted() -> None:
+    directory = SharedDirectory("/fs", [{"device": os.makedev(0, 45)}] * 2, "")
+    with pytest.raises(ClientError, match="install samba-vfs-modules"):
+        shares._fileid_algorithm(directory, has_module=False)
