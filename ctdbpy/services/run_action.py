@@ -13,11 +13,13 @@ import json
 import os
 import subprocess
 import sys
+import traceback
 from typing import Any, Final
 
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.runtime.actions import REGISTRY
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.wire.text import valid_utf8
 
 #: The first word of an action's name, and the module that defines such actions.
 SUBJECTS: Final = {
@@ -26,6 +28,7 @@ SUBJECTS: Final = {
     "directory": "ctdbpy.services.storage.shared_directory",
     "domain": "ctdbpy.services.domain.steps",
     "exports": "ctdbpy.services.nfs.managed_exports",
+    "host": "ctdbpy.services.network.host_names",
     "samba": "ctdbpy.services.smb.setup",
     "script": "ctdbpy.services.runtime.script_setup",
     "shares": "ctdbpy.services.smb.managed_shares",
@@ -40,12 +43,25 @@ exec env -0
 
 
 def main() -> int:
-    try:
-        print(json.dumps(_run(sys.stdin.buffer.read(), is_trusted=sys.argv[1:] == ["trusted"])))
-    except (CtdbpyError, OSError) as error:
-        print(" ".join(str(error).split()))
-        return 1
+    request = sys.stdin.buffer.read()
+    with open(os.dup(1), "w", encoding="utf-8") as reply:
+        # Programs that the action starts must not inherit the request's password, or write into the reply.
+        with open(os.devnull, "r+b") as null:
+            for descriptor in (0, 1, 2):
+                os.dup2(null.fileno(), descriptor)
+        try:
+            reply.write(json.dumps(_run(request, is_trusted=sys.argv[1:] == ["trusted"])))
+        except Exception as error:
+            reply.write(valid_utf8(" ".join(_describe(error).split())))
+            return 1
     return 0
+
+
+def _describe(error: Exception) -> str:
+    if isinstance(error, CtdbpyError | OSError):
+        return str(error)
+    frame = traceback.extract_tb(error.__traceback__)[-1]
+    return f"{type(error).__name__} at {frame.filename}:{frame.lineno}: {error}"
 
 
 def _run(request: bytes, *, is_trusted: bool) -> Any:
