@@ -26,7 +26,7 @@ from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar, cast
 from ctdbpy.admin.commands.answers import Answer, with_names
 from ctdbpy.admin.commands.cluster import ClusterStatus
 from ctdbpy.admin.commands.definition import Role
-from ctdbpy.admin.commands.table import ROLES
+from ctdbpy.admin.commands.table import COMMANDS, ROLES
 from ctdbpy.api.authorization import ROOT, Caller
 from ctdbpy.api.event_stream import EventLog
 from ctdbpy.api.idempotency import NotStarted
@@ -49,6 +49,11 @@ HOT_STATUS_TTL_S: Final = 1.0
 #: The limits of running queries and of queued queries.
 _QUERIES_MAX: Final = 8
 _WAITING_MAX: Final = 500
+#: The queries of these services start processes on the nodes, and may hang with a file system. They have
+#: their own threads and a shorter queue, so that the status is still answered.
+_SLOW: Final = {each for service in ("Clients", "Domain", "Exports", "Shares") for each in COMMANDS[service]}
+_SLOW_QUERIES_MAX: Final = 4
+SLOW_WAITING_MAX: Final = 32
 #: The limit of concurrent changes. Further ones are refused, not queued: a queued change could take effect
 #: long after its client has timed out.
 CHANGES_MAX: Final = 32
@@ -94,6 +99,8 @@ class CommandRunner:
         self._timeout_s = timeout_s
         self._limit_s = limit_s
         self._query_pool = ThreadPoolExecutor(_QUERIES_MAX, "question")
+        self._slow_pool = ThreadPoolExecutor(_SLOW_QUERIES_MAX, "slow query")
+        self._slow_queries: set[asyncio.Future[Any]] = set()
         self._change_pool = ThreadPoolExecutor(CHANGES_MAX, "change")
         self._running_changes = 0
         self._qualification = QualificationCache()
@@ -110,7 +117,7 @@ class CommandRunner:
         assert self._collector is not None
         self._collector.cancel()
         await asyncio.gather(self._collector, return_exceptions=True)
-        for threads in (self._query_pool, self._change_pool):
+        for threads in (self._query_pool, self._slow_pool, self._change_pool):
             threads.shutdown(wait=False, cancel_futures=True)
         self._qualification.close()
 
@@ -123,7 +130,6 @@ class CommandRunner:
         """
         if ROLES.get(command, Role.VIEW) is not Role.VIEW:
             return await self._run_change(lambda: self._call(command, silent, *args, **kwargs))
-        loop = asyncio.get_running_loop()
         key = cache_key(command, args, kwargs)
         entry = self._cache.get(key)
         if entry is None:
@@ -131,9 +137,7 @@ class CommandRunner:
                 raise Overloaded(
                     f"cannot answer now: {_WAITING_MAX} other questions are waiting; ask again later"
                 )
-            future = loop.run_in_executor(
-                self._query_pool, lambda: self._call(command, silent, *args, **kwargs)
-            )
+            future = self._start_query(command, lambda: self._call(command, silent, *args, **kwargs))
             entry = self._cache[key] = _CacheEntry(future, time.monotonic(), self.history.position)
             future.add_done_callback(lambda _done: self._store(key, entry))
         entry.hits += 1
@@ -173,6 +177,17 @@ class CommandRunner:
         # Retrieve the exception, or asyncio warns about it if the caller was cancelled.
         answer.add_done_callback(lambda done: done.cancelled() or done.exception())
         return await asyncio.shield(answer)
+
+    def _start_query(self, command: object, work: Callable[[], R]) -> asyncio.Future[R]:
+        loop = asyncio.get_running_loop()
+        if command not in _SLOW:
+            return loop.run_in_executor(self._query_pool, work)
+        if len(self._slow_queries) >= SLOW_WAITING_MAX:
+            raise Overloaded(f"cannot answer now: {SLOW_WAITING_MAX} queries are waiting for the nodes")
+        future = loop.run_in_executor(self._slow_pool, work)
+        self._slow_queries.add(future)
+        future.add_done_callback(self._slow_queries.discard)
+        return future
 
     async def _run_change(self, work: Callable[[], R]) -> R:
         """Run a change in a thread. Raises Overloaded if too many are in progress."""

@@ -4,16 +4,17 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import AsyncIterator, Callable
 from functools import partial
 from typing import Any
 
 import pytest
 
-from ctdbpy.admin.commands import cluster, daemons, nodes
+from ctdbpy.admin.commands import clients, cluster, daemons, nodes
 from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.commands.reasons import Event
-from ctdbpy.api.command_runner import CommandRunner
+from ctdbpy.api.command_runner import SLOW_WAITING_MAX, CommandRunner, Overloaded
 from ctdbpy.api.event_positions import parse_position
 from ctdbpy.api.event_stream import EventLog
 from ctdbpy.client.aio import Connection
@@ -205,3 +206,28 @@ def test_the_nodes_are_reloaded_only_without_dry_run(daemon):
         assert change.endswith("is new") and len(asked.nodes()) == 1
         assert daemons.reload(asked).changes == (change,)
         assert len(asked.nodes()) == 2
+
+
+def test_the_status_is_answered_while_queries_for_files_hang(daemon, monkeypatch):
+    file_system_is_back, call = threading.Event(), CommandRunner._call
+
+    def hanging(runner, command, *args, **kwargs):
+        if command is clients.files:
+            return file_system_is_back.wait()
+        return call(runner, command, *args, **kwargs)
+
+    monkeypatch.setattr(CommandRunner, "_call", hanging)
+
+    async def main():
+        async with CommandRunner(daemon.socket) as runner, asyncio.timeout(LIMIT_S):
+            hung = asyncio.gather(*(runner.run(clients.files, path=str(n)) for n in range(SLOW_WAITING_MAX)))
+            try:
+                await runner.run(daemons.pid)
+                assert (await runner.run(cluster.status, settle_s=0)).this_node == 0
+                with pytest.raises(Overloaded):
+                    await runner.run(clients.files)
+            finally:
+                file_system_is_back.set()
+            await hung
+
+    asyncio.run(main())
