@@ -24,6 +24,7 @@ from ctdbpy.admin.remote import channels, messages
 from ctdbpy.admin.remote.credentials import Credentials, credentials_for
 from ctdbpy.admin.remote.services import Services
 from ctdbpy.admin.remote.stubs import C
+from ctdbpy.errors import InvalidArgument
 from ctdbpy.wire.records import RecordHeader
 
 _NO_ANSWER: Final = (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAVAILABLE)
@@ -82,6 +83,8 @@ class BaseClient(Services[C], ABC):
         attempts = len(self._hosts) if is_query else channels.CHANGE_ATTEMPTS
         timeout_s = self.timeout_s if is_query else self.limit_s
         index = await self._find_host()
+        if not is_query and "node" in request.DESCRIPTOR.fields_by_name and kwargs.get("node") is None:
+            await self._require_first_live_host(index)
         while True:
             method = self._channel(index).unary_unary(
                 messages.PATHS[command],
@@ -173,6 +176,15 @@ class BaseClient(Services[C], ABC):
             raise channels.unreachable_error(self._hosts)
         self._current = live[0]
         return live[0]
+
+    async def _require_first_live_host(self, chosen: int) -> None:
+        """A change without a node acts on the host that gets it. It must not hit a sound one by surprise."""
+        for index in range(chosen):
+            if await self._probe(index, channels.QUORUM_SERVICE) is False:
+                raise InvalidArgument(
+                    f"cannot tell which node is meant: {self._hosts[index]} has no quorum, so "
+                    f"{self._hosts[chosen]} would act on itself; name the node"
+                )
 
     async def _is_ready(self, index: int) -> bool:
         return await self._probe(index, "") is not None
