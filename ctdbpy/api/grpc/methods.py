@@ -32,7 +32,8 @@ from ctdbpy.wire.records import db_id_of
 
 log = logging.getLogger("ctdbpy.api")
 
-_LOGGED_ARGUMENTS_MAX: Final = 200
+#: For each argument, so that a long one cannot push the others out of the audit log.
+_LOGGED_ARGUMENT_MAX: Final = 200
 _REASON_MAX: Final = 500
 _NO_NODE: Final = "the request has no node, which means node 0"
 #: Longer requests are not cached.
@@ -107,7 +108,7 @@ class Methods:
                     return last.packed
                 request = unpack_request(kind, packed)
                 arguments = messages.decode_arguments(command, request)
-                _reject_api_database(arguments)
+                self._reject_api_database(caller, rpc_name, arguments.get("database", ""))
                 if messages.lacks_node(command, request):
                     context.set_trailing_metadata((("ctdbpy-warning", _NO_NODE),))
                 if is_change(command):
@@ -129,6 +130,12 @@ class Methods:
             context.peer(), context.invocation_metadata, role, rpc_name
         )
 
+    def _reject_api_database(self, caller: Caller, rpc_name: str, name: str) -> None:
+        """Reject the API's own database: not even administrators may read the CA key remotely."""
+        if _is_api_database(name):
+            self._authenticator.refusals.add(f"{caller}: {rpc_name} '{DATABASE}': refused")
+            raise ClientError(f"cannot use '{DATABASE}' over the API: use 'ctdbctl api' on a node")
+
     async def _run_change(
         self, caller: Caller, rpc_name: str, command: Command, arguments: Mapping[str, Any], request: Message
     ) -> bytes:
@@ -148,6 +155,8 @@ class Methods:
             return messages.encode_answer(done).SerializeToString()
 
         request_id = getattr(request, messages.REQUEST_ID)
+        if "password" in arguments:
+            request.ClearField("password")  # The journal stores a fast hash of the content.
         content = rpc_name.encode() + request.SerializeToString(deterministic=True)
         return await self._deduplicator.run_once(caller.name, request_id, content, act)
 
@@ -191,7 +200,7 @@ class Methods:
         try:
             caller = await self._authorize(context, Role.ADMINISTER, "Databases.Traverse")
             request = await _receive(context, "DatabasesTraverseRequest")
-            _reject_api_database({"database": request.database})
+            self._reject_api_database(caller, "Databases.Traverse", request.database)
             audit.info("%s at %s: Databases.Traverse %.200r", caller.name, caller.address, request.database)
             walk = traverse(self._socket, request.database, with_headers=request.with_headers)
             async with aclosing(walk) as parts:
@@ -210,25 +219,21 @@ async def _receive(context: Any, message: str) -> Any:
     return unpack_request(messages.message_class(message), await read_request(context))
 
 
-def _reject_api_database(arguments: Mapping[str, Any]) -> None:
-    """Reject access to the API's own database: not even administrators may read the CA key remotely."""
-    name = str(arguments.get("database", ""))
+def _is_api_database(name: str) -> bool:
     try:
-        number = int(name, 16) if name.startswith("0x") else None
+        return int(name, 16) == db_id_of(DATABASE) if name.startswith("0x") else name == DATABASE
     except ValueError:
-        return
-    if name == DATABASE or number == db_id_of(DATABASE):
-        raise ClientError(f"cannot use '{DATABASE}' over the API: use 'ctdbctl api' on a node")
+        return False
 
 
 def _format_arguments(command: Command, arguments: Mapping[str, Any]) -> str:
     """Format arguments for the audit log, without secrets and record data."""
     words = (
-        f"{name}={value!r}"
+        f"{name}={value!r}"[:_LOGGED_ARGUMENT_MAX]
         for name, value in arguments.items()
         if name not in DEFINITIONS[command].secrets and not isinstance(value, bytes)
     )
-    return " ".join(words)[:_LOGGED_ARGUMENTS_MAX]
+    return " ".join(words)
 
 
 def _one_line(text: object) -> str:

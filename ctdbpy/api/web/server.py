@@ -24,6 +24,7 @@ import logging
 import socket
 import time
 from collections.abc import Awaitable, Callable, Mapping
+from contextvars import ContextVar
 from functools import partial
 from importlib import resources
 from pathlib import Path
@@ -80,6 +81,9 @@ _HEADERS: Final = {
     "Cross-Origin-Resource-Policy": "same-origin",
     "Cache-Control": "no-store",
 }
+
+#: Where the current request comes from. It is noted at once, because the browser may disconnect.
+_ADDRESS: Final[ContextVar[str]] = ContextVar("address")
 
 #: Validates a token. Returns its user and a function that checks for revocation, or None if invalid.
 TokenValidator = Callable[[str], Awaitable[tuple[WebUser, Callable[[], bool]] | None]]
@@ -171,13 +175,13 @@ class WebServer:
     async def _log_in(self, request: web.Request) -> web.Response:
         token = (await _json(request)).get("token")
         try:
-            found = await self._find_user(request, token) if isinstance(token, str) else None
+            found = await self._find_user(token) if isinstance(token, str) else None
         except CtdbpyError as error:
             return _error(409, str(error))
         if found is None:
             return _error(401, "this link or token is not valid, or no longer; 'ctdbctl page' prints another")
         session = self._sessions.create(found[0], time.monotonic(), found[1])
-        audit.info("%s: logged in to the web UI", self._caller(request, session.user))
+        audit.info("%s: logged in to the web UI", _caller(session.user))
         response = web.json_response({"key": session.key})
         response.set_cookie(
             self._cookie,
@@ -189,16 +193,14 @@ class WebServer:
         )
         return response
 
-    async def _find_user(self, request: web.Request, token: str) -> tuple[WebUser, Callable[[], bool]] | None:
+    async def _find_user(self, token: str) -> tuple[WebUser, Callable[[], bool]] | None:
         """Like a `TokenValidator`. Raises ClientError if the grants cannot be read."""
         found, authenticator = await self._validate_token(token), self._authenticator
         if found is not None or authenticator is None:
             return found
         grant_id = hash_token(token.strip())
         try:
-            caller = await authenticator.authenticate(
-                grant_id, "token", (self._peer(request) or ROOT).address
-            )
+            caller = await authenticator.authenticate(grant_id, "token", _ADDRESS.get())
         except Unauthenticated:
             return None
         return WebUser(caller.name, caller.role, has_grant=True), lambda: authenticator.is_valid(grant_id)
@@ -206,13 +208,16 @@ class WebServer:
     @web.middleware
     async def _identify(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """For a request with a session: note its caller, and reload the grants before they are checked."""
+        peer = self._peer(request)
+        is_local = request.transport is not None and not _is_encrypted(request)
+        _ADDRESS.set(peer.address if peer else ROOT.address if is_local else "an unknown address")
         try:
             user = self._session(request).user
         except web.HTTPUnauthorized:
             CALLER.set(None)
         else:
-            CALLER.set(self._caller(request, user))
-            if peer := self._peer(request):
+            CALLER.set(_caller(user))
+            if peer:
                 peer.trust()
             if user.has_grant and self._authenticator is not None:
                 await self._authenticator.refresh()
@@ -233,9 +238,6 @@ class WebServer:
         """The TLS client behind a request, or None if it came through the Unix socket."""
         name = request.transport.get_extra_info("peername") if request.transport else None
         return self._authenticator.peers.get(name[1:].decode()) if name and self._authenticator else None
-
-    def _caller(self, request: web.Request, user: WebUser) -> Caller:
-        return Caller(user.name, user.role, (self._peer(request) or ROOT).address)
 
     async def _log_out(self, request: web.Request) -> web.Response:
         self._sessions.end(self._session(request))
@@ -333,7 +335,7 @@ class WebServer:
     async def _act(self, request: web.Request) -> web.Response:
         user = self._session(request).user
         self._require_current_grant(user)
-        by = f"{user.name} at {peer.address}" if (peer := self._peer(request)) else user.name
+        by = user.name if _ADDRESS.get() == ROOT.address else f"{user.name} at {_ADDRESS.get()}"
         try:
             task = self._actions.start(await _json(request), user.role, by)
         except NotAllowed as error:
@@ -341,6 +343,10 @@ class WebServer:
         except InvalidAction as error:
             return _error(400, str(error))
         return web.json_response(to_json_data(task))
+
+
+def _caller(user: WebUser) -> Caller:
+    return Caller(user.name, user.role, _ADDRESS.get())
 
 
 def _files() -> Mapping[str, tuple[str, bytes, str]]:
