@@ -18,7 +18,7 @@ from ctdbpy.admin.remote.messages import message_class, new_message
 from ctdbpy.api.client import Client
 from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, wait_until
-from ctdbpy.lab.services import Cluster
+from ctdbpy.lab.services import Cluster, Samba
 from tests.tidy.tree import ROOT
 
 ADDRESS = "10.78.0.201"
@@ -48,6 +48,7 @@ SAMPLES: dict[str, Any] = {
 }
 #: These come last, in this order. Before them, changes and their opposites follow each other by themselves.
 LAST = ["Databases.Put", "Databases.Get", "Databases.Traverse", "Databases.Wipe", "Nodes.Shutdown"]
+NEED_SAMBA = ["Shares.List", "Domain.Status"]
 FIRST = ["Databases.Attach"]
 #: The cluster refuses these, and says why: the node runs, and the database is a persistent one.
 REFUSED = {
@@ -197,11 +198,15 @@ def test_a_client_finds_and_calls_every_method_by_reflection(cluster: Cluster) -
             "file_descriptor_response"
         )
         assert len(methods) == protos.count("\n  rpc ")
-        order = [*FIRST, *(name for name in methods if name not in (*FIRST, *LAST)), *LAST]
-        failed = {
-            name: why for name in order if (why := call(channel, name.partition(".")[0], methods[name]))
-        }
-    assert {name for name in failed if REFUSED.get(name, "\0") not in failed[name]} == set(), failed
+
+        def call_all(names):
+            return {name: why for name in names if (why := call(channel, name.split(".")[0], methods[name]))}
+
+        failed = call_all([*FIRST, *(name for name in methods if name not in (*FIRST, *NEED_SAMBA, *LAST))])
+        # Not earlier, or Shares.Setup would start smbd.
+        Samba(lab).configure()
+        failed |= call_all([*NEED_SAMBA, *LAST])
+    assert {name: why for name, why in failed.items() if REFUSED.get(name, "\0") not in why} == {}
     # One of the methods has shut it down.
     cluster.wait_gone("n1", pid)
     assert [health(lab, host) for host in ("n0", "n1")] == [SERVING, NOT_SERVING]
