@@ -31,12 +31,13 @@ from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.api.grpc.methods import Methods
 from ctdbpy.api.grpc.requests import REQUEST_BYTES_MAX
 from ctdbpy.api.grpc.standard_services import standard_handlers
-from ctdbpy.api.tls_proxy import SiteCertificate, TlsProxy, host_names
+from ctdbpy.api.tls_proxy import SiteCertificate, TlsProxy
 from ctdbpy.api.web.server import WebServer, link_validator
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, CtdbpyError, HostError
 from ctdbpy.host.unix_socket import ListeningSocket
+from ctdbpy.services.network.host_names import host_names
 from ctdbpy.store.tdb import robust_mutexes_supported
 from ctdbpy.wire.text import printable
 

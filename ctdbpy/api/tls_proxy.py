@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from OpenSSL import SSL, crypto
 
-from ctdbpy.admin.access.grants import CertificateAuthority, browser_hosts, issue_certificate
+from ctdbpy.admin.access.grants import CertificateAuthority, browser_hosts, constrained_ca, issue_certificate
 from ctdbpy.admin.remote.channels import SERVER_NAME
 from ctdbpy.api.admission import CONNECTIONS_MAX, Admission, Peer
 from ctdbpy.api.authorization import Authenticator
@@ -106,6 +106,8 @@ class TlsProxy:
         site_certificate: SiteCertificate | None,
     ) -> None:
         self._ca = ca
+        #: Until there is a CA for browsers. If the cluster's CA signed instead, users would import that one.
+        self._placeholder_ca = constrained_ca(())
         self._backends = backends
         self._authenticator = authenticator
         self._names = names
@@ -167,7 +169,8 @@ class TlsProxy:
         # With TLS 1.3, OpenSSL chooses the certificate after this callback.
         if self._site_certificate is not None:
             connection.set_context(self._site_certificate.context())
-        elif (ca := self._authenticator.browser_ca()) is not None:
+        else:
+            ca = self._authenticator.browser_ca() or self._placeholder_ca
             connection.set_context(self._context(ca, address))
         return b"http/1.1"
 
@@ -226,14 +229,6 @@ async def _write_all(chunks: AsyncIterator[bytes], writer: asyncio.StreamWriter)
     async for chunk in chunks:
         writer.write(chunk)
         await writer.drain()
-
-
-def host_names() -> list[str]:
-    """The names by which a browser may ask for this host. May block on DNS."""
-    name = socket.gethostname()
-    return [
-        each for each in dict.fromkeys((name, name.partition(".")[0], socket.getfqdn())) if each.isascii()
-    ]
 
 
 def _record_verify_error(

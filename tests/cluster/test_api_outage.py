@@ -19,7 +19,10 @@ ADDRESS = "10.78.0.201"
 BROWSER = """
 import http.client, json, ssl, sys
 host, token, ca = sys.argv[1:]
-connection = http.client.HTTPSConnection(host, 4380, context=ssl.create_default_context(cadata=ca))
+context = ssl.create_default_context(cadata=ca)
+context.verify_flags |= ssl.VERIFY_X509_STRICT
+context.set_alpn_protocols(["h2", "http/1.1"])
+connection = http.client.HTTPSConnection(host, 4380, context=context)
 headers = {"Content-Type": "application/json"}
 connection.request("POST", "/login", json.dumps({"token": token}), headers)
 login = connection.getresponse()
@@ -32,6 +35,7 @@ print(login.status, connection.getresponse().status)
 class Stage:
     def __init__(self, lab):
         self.lab, self.apis = lab, {}
+        self.browser_ca = json.loads(self.ctdbctl("n0", "--json api browser-ca"))
 
     def restart_api(self, host):
         if host in self.apis:
@@ -65,7 +69,7 @@ class Stage:
             BROWSER,
             self.lab.address(host),
             credentials.token,
-            credentials.authority,
+            self.browser_ca["certificate"],
         ]
         return self.lab.run("c0", argv, timeout_s=60).stdout.split()
 
@@ -85,6 +89,10 @@ def stage():
 
 @pytest.mark.long
 def test_a_drained_node_follows_the_grants_and_is_resumed_through_its_own_api(stage):
+    names = stage.browser_ca["valid_for"]
+    assert {"n2", f"{ADDRESS}/32"} < set(names) and not {"localhost", "127.0.0.1/32"} & set(names)
+    stage.browser_ca = json.loads(stage.ctdbctl("n1", "--json api browser-ca --renew nas.test --yes"))
+    assert stage.browser_ca["valid_for"] == ["nas.test", *names]
     stage.ctdbctl("n0", "node drain 2 --yes")
     stage.restart_api("n2")
     assert "STOPPED" in stage.remote("alice", "n2", "node list")
@@ -124,6 +132,8 @@ def test_a_node_that_is_cut_off_allows_only_viewing_and_clients_prefer_the_next_
     )
     status = json.loads(stage.remote("alice", f"{lost},{other}", "--json status"))
     assert f"n{status['this_node']}" == other
+    assert "name the node" in stage.remote("alice", f"{lost},{other}", "node stop --yes")
+    assert "cannot find the names" in stage.ctdbctl(other, "api browser-ca --renew --yes")
     stage.ctdbctl(other, "api revoke alice --yes")
     stage.restart_api(lost)
     stage.apis[other].kill()

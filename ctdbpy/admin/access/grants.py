@@ -12,6 +12,7 @@ import json
 import re
 import secrets
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
@@ -23,8 +24,10 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from ctdbpy.admin.access.replica import Replica, update_replica
+from ctdbpy.admin.commands import addresses, domain
 from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.commands.targets import require_active
+from ctdbpy.admin.node_actions import run_on_nodes
 from ctdbpy.admin.remote.channels import SERVER_NAME
 from ctdbpy.admin.remote.credentials import Credentials
 from ctdbpy.client.connection import TimeUp
@@ -32,8 +35,9 @@ from ctdbpy.client.databases import attach
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError, InvalidArgument
+from ctdbpy.services.network.host_names import names_and_addresses
 from ctdbpy.services.system.api_database import DATABASE, GRANT_PREFIX
-from ctdbpy.wire.constants import DbFlag
+from ctdbpy.wire.constants import DbFlag, NodeFlag
 
 AUDIT_LOG: Final = "/var/log/ctdb/api-audit.log"
 #: Lifetime of the CA certificate.
@@ -177,19 +181,50 @@ def hash_token(token: str) -> str:
 # -- certificates -------------------------------------------------------------------------------------
 
 
-def create_browser_ca(cluster: Cluster, names: Sequence[str]) -> CertificateAuthority:
-    """Replace the CA for browsers. It can sign only for these DNS names, addresses and networks.
+def cluster_names(cluster: Cluster) -> list[str]:
+    """The names and addresses of all nodes, the public addresses, and the cluster's name in its domain.
 
-    Raises ClientError.
+    Raises ClientError if a node does not answer: a CA cannot be extended later.
     """
-    permitted = [_parse_constraint(each) for each in (SERVER_NAME, *names)]
-    # A kind of name that the constraints do not mention would be unrestricted (RFC 5280, 4.2.1.10).
-    has_addresses = any(isinstance(each, x509.IPAddress) for each in permitted)
-    excluded = None if has_addresses else [_parse_constraint(each) for each in ("0.0.0.0/0", "::/0")]
-    ca = _create_ca(x509.NameConstraints(permitted, excluded))
+    nodes = [node.pnn for node in cluster.nodes() if not node.flags & NodeFlag.DELETED]
+    results, errors = run_on_nodes(cluster.connection, nodes, names_and_addresses)
+    for pnn, error in errors.items():
+        raise ClientError(f"cannot find the names of node {pnn}: {error}; give the names of the web UI")
+    names = [name for each in results.values() for name in each]
+    names += [each.address for each in addresses.list_(cluster).addresses]
+    with suppress(ClientError):  # Samba may not be configured.
+        names.append(domain.status(cluster).dns_name or "")
+    return sorted({name.lower() for name in names if _is_constraint(name)})
+
+
+def create_browser_ca(cluster: Cluster, names: Sequence[str]) -> CertificateAuthority:
+    """Replace the CA for browsers with a `constrained_ca`. Raises ClientError."""
+    ca = constrained_ca(names)
     with _transaction(cluster) as transaction:
         transaction.store(_BROWSER_CA_KEY, json.dumps(asdict(ca)).encode())
     return ca
+
+
+def constrained_ca(names: Sequence[str]) -> CertificateAuthority:
+    """A CA that can sign only for these DNS names, addresses and networks. Raises InvalidArgument."""
+    permitted = [_parse_constraint(each) for each in (SERVER_NAME, *names)]
+    dns_names = [each.value for each in permitted if isinstance(each, x509.DNSName)]
+    # A name includes all names below it, and a host name such as `storage` is a top-level domain, too.
+    excluded: list[x509.GeneralName] = [
+        x509.DNSName(f".{name}")
+        for name in dns_names
+        if "." not in name and not any(each.endswith(f".{name}") for each in dns_names)
+    ]
+    # A kind of name that the constraints do not mention would be unrestricted (RFC 5280, 4.2.1.10).
+    if len(dns_names) == len(permitted):
+        excluded += [_parse_constraint(each) for each in ("0.0.0.0/0", "::/0")]
+    return _create_ca(x509.NameConstraints(permitted, excluded or None))
+
+
+def _is_constraint(text: str) -> bool:
+    with suppress(InvalidArgument):
+        return bool(_parse_constraint(text))
+    return False
 
 
 def _parse_constraint(text: str) -> x509.GeneralName:
@@ -213,7 +248,10 @@ def browser_hosts(ca: CertificateAuthority, host_names: Sequence[str], address: 
     hosts = []
     for each in permitted_names(ca):
         if isinstance(each, str):
-            hosts += [each, *(name for name in host_names if name.lower().endswith(f".{each}"))]
+            hosts += [
+                each,
+                *(name for name in host_names if "." in each and name.lower().endswith(f".{each}")),
+            ]
         elif each.num_addresses == 1:
             hosts.append(str(each.network_address))
         elif ip_address(address) in each:

@@ -71,6 +71,8 @@ def grant(session: Session, name: str, role: str, days: int, token: bool, output
     session.done(
         f"{name} may {role} until {new_grant.ends_at}; the credentials are in {file}", file=str(file)
     )
+    if token and sys.stderr.isatty():
+        print_note("for the web UI, browsers import the output of 'ctdbctl api browser-ca', not this file")
 
 
 @api.command("list")
@@ -112,24 +114,28 @@ def revoke(session: Session, name: str) -> None:
 
 @api.command("browser-ca")
 @click.argument("names", nargs=-1)
+@click.option("--renew", is_flag=True, help="Replace it with a CA for the cluster's current names and NAMES.")
 @yes_option
 @click.pass_obj
-def browser_ca(session: Session, names: tuple[str, ...]) -> None:
-    """Print the CA certificate that browsers import for the web UI. With NAMES, create it first.
+def browser_ca(session: Session, names: tuple[str, ...], renew: bool) -> None:
+    """Print the CA certificate that browsers import for the web UI. The first call creates it.
 
-    NAMES are the DNS names, addresses or networks at which browsers open the web UI. The CA can sign only for
-    these, and for names below them.
+    It can sign only for the names and addresses that the cluster has then. NAMES replace it with a CA for
+    these DNS names, addresses or networks.
     """
     with session.cluster() as cluster:
         ca = grants.parse_ca(read_local_copy(cluster.connection), for_browsers=True)
-        if names:
+        if names or renew or ca is None:
             if ca is not None:
                 session.confirm("the CA for browsers will be replaced, and they have to import the new one")
+            if renew or not names:
+                names += tuple(grants.cluster_names(cluster))
             ca = grants.create_browser_ca(cluster, names)
             _audit(f"created a CA for browsers, for {', '.join(names)}")
-    if ca is None:
-        raise ClientError("there is no CA for browsers yet; give the names or addresses of the web UI")
-    answer = {"valid_for": [str(each) for each in grants.permitted_names(ca)], "certificate": ca.certificate}
+    valid_for = [str(each) for each in grants.permitted_names(ca)]
+    if not session.as_json:
+        print_note(f"this CA can sign only for {', '.join(valid_for)}")
+    answer = {"valid_for": valid_for, "certificate": ca.certificate}
     session.show(answer, lambda _answer: ca.certificate, verbatim=True)
 
 

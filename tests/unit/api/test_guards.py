@@ -3,8 +3,10 @@
 
 from __future__ import annotations
 
+import hashlib
 import http.client
 import json
+import os
 import re
 import ssl
 import subprocess
@@ -16,7 +18,7 @@ import grpc
 import pytest
 
 from ctdbpy.admin.access import grants
-from ctdbpy.admin.commands import addresses, cluster, fences, nodes
+from ctdbpy.admin.commands import addresses, cluster, databases, domain, exports, fences, nodes, shares
 from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.remote.channels import tls_settings
 from ctdbpy.admin.remote.messages import PATHS, decode_arguments, encode_request, new_message, request_class
@@ -27,6 +29,8 @@ from ctdbpy.cli.ctdbctl.framework.session import print_note
 from ctdbpy.cli.ctdbctl.program import main
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import HostError, InvalidArgument
+from tests.cluster.browser import Browser
+from tests.tidy.tree import ROOT
 from tests.unit.api import test_server
 from tests.unit.daemon.conftest import LIMIT_S, wait_until
 
@@ -61,6 +65,15 @@ def peak_mb(api):
     peak = int(re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{api.pid}/status").read_text())[1]) >> 10
     print(f"peak: {peak} MB")
     return peak
+
+
+@pytest.fixture(scope="module")
+def browser_ca(api):
+    assert not browser_trusts(api, api.authority().certificate)
+    with api.daemon.connect() as connection:
+        ca = grants.create_browser_ca(Cluster(connection), ["127.0.0.1", "localhost", "storage"]).certificate
+    wait_until(lambda: browser_trusts(api, ca), "the API uses the new CA")
+    return ca
 
 
 @pytest.fixture
@@ -133,21 +146,21 @@ def test_a_flood_of_queries_is_answered_or_busy_and_does_not_block_authenticatio
         assert {call.code() for call in calls} == {Code.OK, Code.RESOURCE_EXHAUSTED}
 
 
-def test_reasons_and_the_audit_log_name_the_grant(api, ctdbctl):
+def test_reasons_and_the_audit_log_name_the_grant(api, browser_ca, ctdbctl):
     ctdbctl("api grant alice --role operate --token")
     alice = Credentials.read("alice.pem")
     with Client(api.host, credentials=alice) as client:
         client.nodes.disable(node=0)
     for command in ("why 0", "events"):
         assert "asked for by 'alice' at 127.0.0.1 through the API" in ctdbctl(f"--json {command}")
-    _, answer, cookie = post(api, alice.authority, "/login", json.dumps({"token": alice.token}))
+    _, answer, cookie = post(api, browser_ca, "/login", json.dumps({"token": alice.token}))
     session = {"Cookie": cookie, KEY_HEADER: answer["key"]}
     resume = json.dumps({"id": "0" * 16, "action": "resume", "node": 0})
-    assert post(api, alice.authority, "/act", resume, **session)[0] == 200
+    assert post(api, browser_ca, "/act", resume, **session)[0] == 200
     wait_until(lambda: ctdbctl("--json events").count("'alice' at") > 1, "the web UI's action has her name")
     ctdbctl("api revoke alice --yes")
     wait_until(lambda: "revoked grant: alice" in api.audit_log.read_text(), "the API knows it")
-    assert post(api, alice.authority, "/act", resume, **session)[0] == 401
+    assert post(api, browser_ca, "/act", resume, **session)[0] == 401
     for _ in range(3):
         test_server.refusal(api, alice)
     log = api.audit_log.read_text()
@@ -171,8 +184,8 @@ def test_a_grant_replaces_only_credentials_and_expired_ones_are_marked(api, ctdb
 @pytest.mark.parametrize(
     ("body", "status"), [("[" * 15000, 400), (r'{"token": "\ud800"}', 401)], ids=["nested", "surrogate"]
 )
-def test_a_malformed_login_is_refused(api, body, status):
-    assert post(api, api.authority().certificate, "/login", body)[0] == status
+def test_a_malformed_login_is_refused(api, browser_ca, body, status):
+    assert post(api, browser_ca, "/login", body)[0] == status
 
 
 def test_wrong_arguments_have_fitting_codes(api):
@@ -182,6 +195,9 @@ def test_wrong_arguments_have_fitting_codes(api):
             (nodes.ban, {"seconds": 0}, Code.INVALID_ARGUMENT),
             (addresses.move, {"node": 0, "address": "nonsense"}, Code.INVALID_ARGUMENT),
             (addresses.move, {"node": 0, "address": "192.0.2.1"}, Code.NOT_FOUND),
+            (shares.add, {"share": "a]b", "path": "/srv/a"}, Code.INVALID_ARGUMENT),
+            (exports.add, {"path": "relative", "clients": ["*"]}, Code.INVALID_ARGUMENT),
+            (domain.join, {"realm": "a b", "name": "nas", "password": "x"}, Code.INVALID_ARGUMENT),
         ):
             request = encode_request(command, arguments).SerializeToString()
             assert channel.unary_unary(PATHS[command]).future(request, timeout=LIMIT_S).code() is code
@@ -199,6 +215,32 @@ def test_an_omitted_node_is_node_0_only_for_old_clients_and_is_logged(api):
     assert "Nodes.ConfirmOff node=0 (the request has no node" in api.audit_log.read_text()
 
 
+def test_the_logs_have_all_arguments_and_refusals_but_no_trace_of_a_password(api):
+    arguments = {"realm": "no realm " * 50, "name": "nas", "user": "anna", "password": "Secret1"}
+    join = encode_request(domain.join, arguments, "join").SerializeToString()
+    get = encode_request(databases.get, {"database": grants.DATABASE}).SerializeToString()
+    with grpc.insecure_channel(api.unix) as channel:
+        for command, request in ((domain.join, join), (databases.get, get)):
+            assert channel.unary_unary(PATHS[command]).future(request, timeout=LIMIT_S).exception()
+    log, journal = api.audit_log.read_text(), (api.daemon.base / "run/api-orders").read_text()
+    assert "user='anna'" in log and "Databases.Get 'ctdbpy_api.tdb': refused" in log
+    assert '"join"' in journal and "Secret1" not in log + journal
+    assert hashlib.sha256(b"Domain.Join" + join).hexdigest() not in journal
+
+
+@pytest.mark.long
+def test_chromium_accepts_the_ca_for_browsers(api, browser_ca, tmp_path, monkeypatch):
+    store = tmp_path / ".pki/nssdb"
+    store.mkdir(parents=True)
+    certutil = ["certutil", "-d", f"sql:{store}"]
+    subprocess.run([*certutil, "-N", "--empty-password"], check=True)
+    subprocess.run([*certutil, "-A", "-a", "-n", "nas", "-t", "C,,"], input=browser_ca.encode(), check=True)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    with Browser() as browser:
+        for host in ("127.0.0.1", "localhost"):
+            assert "errorText" not in browser.call("Page.navigate", url=f"https://{host}:{api.port}/")
+
+
 def test_notes_on_stderr_are_escaped(capsys):
     print_note("M\udcfcller \x1b]0;title\x07")
     assert capsys.readouterr().err == "M\\xfcller \\x1b]0;title\\x07\n"
@@ -214,8 +256,20 @@ def test_the_ca_for_browsers_signs_for_no_other_site_and_credentials_keep_workin
 
     with test_server.running_api(tmp_path) as api, api.daemon.connect() as connection:
         earlier = api.credentials("earlier", Role.VIEW)
-        hosts = ("nas.example.org", "www.example.org", "127.0.0.1", "192.0.2.1", "2001:db8::1")
-        for name, valid in (("NAS.example.org.", "nas.example.org"), ("127.0.0.0/24", "127.0.0.1")):
+        hosts = (
+            "nas.example.org",
+            "www.example.org",
+            "127.0.0.1",
+            "192.0.2.1",
+            "2001:db8::1",
+            "storage",
+            "bank.storage",
+        )
+        for name, valid in (
+            ("storage", "storage"),
+            ("NAS.example.org.", "nas.example.org"),
+            ("127.0.0.0/24", "127.0.0.1"),
+        ):
             ca = grants.create_browser_ca(Cluster(connection), [name])
             assert [host for host in hosts if is_valid_for(ca, host)] == [valid]
         with pytest.raises(InvalidArgument):
@@ -247,3 +301,32 @@ def test_browsers_get_the_sites_certificate_also_after_a_renewal(tmp_path):
         assert browser_trusts(api, renew())
         with Client(api.host, credentials=api.credentials("program", Role.VIEW)) as client:
             assert client.cluster.leader().leader == 0
+
+
+GO_CLIENT = """
+package main
+import ("context"; "fmt"; "net"; "os"; "google.golang.org/grpc"; v1 "ctdbpy/api/v1")
+func main() {
+    dial := func(context.Context, string) (net.Conn, error) { return net.Dial("unix", os.Args[1]) }
+    channel, _ := grpc.Dial("localhost", grpc.WithInsecure(), grpc.WithContextDialer(dial))
+    for _, pnn := range []uint32{0, 7} {
+        _, err := v1.NewNodesClient(channel).Enable(context.Background(), &v1.NodesEnableRequest{Node: &pnn})
+        fmt.Println(grpc.Code(err))
+    }
+}
+"""
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_a_generated_go_client_compiles_and_gets_answers(api, tmp_path):
+    sources = tmp_path / "src"
+    sources.mkdir()
+    protos = [path.relative_to(ROOT) for path in ROOT.glob("ctdbpy/api/v1/*.proto")]
+    subprocess.run(
+        ["protoc", f"--go_out={sources}", f"--go-grpc_out={sources}", *protos], cwd=ROOT, check=True
+    )
+    (tmp_path / "main.go").write_text(GO_CLIENT)
+    go = {"GO111MODULE": "off", "GOPATH": f"{tmp_path}:/usr/share/gocode", "GOCACHE": f"{tmp_path}/cache"}
+    argv = ["go", "run", tmp_path / "main.go", api.unix.removeprefix("unix:")]
+    assert subprocess.check_output(argv, env=os.environ | go).split() == [b"OK", b"NotFound"]
