@@ -5,10 +5,11 @@ from __future__ import annotations
 
 import fcntl
 import os
-import time
+from functools import partial
 from typing import Final
 
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, StoreError
 from ctdbpy.services.runtime.actions import action
@@ -20,7 +21,6 @@ from ctdbpy.wire.records import SEQNUM_KEY, RecordHeader, db_id_of
 DATABASE: Final = "ctdbpy_api.tdb"
 GRANT_PREFIX: Final = b"grant/"
 _LOCK_TIMEOUT_S: Final = 2.0
-_LOCK_POLL_S: Final = 0.01
 
 
 def read_local_copy(connection: Connection) -> dict[bytes, bytes]:
@@ -28,9 +28,11 @@ def read_local_copy(connection: Connection) -> dict[bytes, bytes]:
     path = connection.try_ask(Control.GETDBPATH, db_id_of(DATABASE))
     if path is None:
         return {}
+    read = partial(_read_between_commits, path)
     try:
+        content = read() or Cluster(connection, limit_s=_LOCK_TIMEOUT_S).until(f"'{path}' is unlocked", read)
         with open(os.memfd_create(DATABASE), "wb", buffering=0) as copy:
-            copy.write(_read_between_commits(path))
+            copy.write(content)
             with Tdb.open(f"/proc/self/fd/{copy.fileno()}", open_flags=os.O_RDWR) as tdb:
                 return {key: value for key, data in tdb.traverse() if (value := data[RecordHeader.SIZE :])}
     except (OSError, StoreError) as error:
@@ -48,18 +50,14 @@ def export_grants(_event: ScriptEvent) -> dict[str, str]:
         }
 
 
-def _read_between_commits(path: str) -> bytes:
-    """A commit locks the file's first byte while it writes. A freeze does not.
+def _read_between_commits(path: str) -> bytes | None:
+    """None during a commit, which locks the file's first byte while it writes. A freeze does not.
 
     Source: OPEN_LOCK in Samba's lib/tdb/common/transaction.c.
     """
-    deadline_s = time.monotonic() + _LOCK_TIMEOUT_S
     with open(path, "rb") as file:
-        while True:
-            try:
-                fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB, 1)
-                return file.read()
-            except BlockingIOError:
-                if time.monotonic() > deadline_s:
-                    raise
-            time.sleep(_LOCK_POLL_S)
+        try:
+            fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB, 1)
+        except BlockingIOError:
+            return None
+        return file.read()

@@ -13,6 +13,7 @@ import subprocess
 from contextlib import ExitStack, closing, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from unittest import mock
 
 import grpc
 import pytest
@@ -239,6 +240,14 @@ def test_chromium_accepts_the_ca_for_browsers(api, browser_ca, tmp_path, monkeyp
     with Browser() as browser:
         for host in ("127.0.0.1", "localhost"):
             assert "errorText" not in browser.call("Page.navigate", url=f"https://{host}:{api.port}/")
+
+
+def test_the_grants_are_read_after_a_commit_has_ended(api):
+    api.credentials("patient", Role.VIEW)
+    locked_twice = mock.patch("fcntl.lockf", side_effect=[BlockingIOError, BlockingIOError, None] * 2)
+    with api.daemon.connect() as connection, locked_twice:
+        for _ in range(2):
+            assert "patient" in [each.name for each in grants.find_grants(Cluster(connection))]
 
 
 def test_notes_on_stderr_are_escaped(capsys):
