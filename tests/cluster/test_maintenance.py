@@ -66,7 +66,7 @@ def test_maintenance_lasts_through_a_crash_until_resume_has_seen_the_node_health
     site.cluster.kill("n1")
     site.start(1)
     assert site.view("n1", 1) == (NodeFlag.STOPPED | NodeFlag.UNHEALTHY, text)
-    site.run("n1", "node resume")
+    site.run("n1", "node resume --wait")
     assert [site.view(host, 1) for host in site.lab.nodes] == [(0, None)] * 3
     assert "10.78.0.20" in site.lab.shell("n1", "ip -4 address show dev pub0")
 
@@ -95,6 +95,26 @@ def test_resume_fails_with_the_reason_if_a_service_broke_during_the_maintenance(
     site.lab.path("n1", "/tmp/broken").touch()
     assert "smbd is down" in site.run("n0", "node resume 1 --health-limit 10", code=1)
     site.run("n0", "node resume 1 --no-wait")
+    answer = json.loads(site.run("n0", "node resume 1 --json"))
+    assert "smbd is down" in answer["warning"] and "in service" not in answer["done"]
+    assert "give up to" in site.run("n0", "node resume 1 --health-limit inf", code=1)
+
+
+@pytest.mark.long
+def test_commands_without_a_question_warn_if_they_end_a_service(site):
+    assert "WARNING" not in site.run("n0", "ip reload")
+    for host in site.lab.nodes:
+        site.lab.shell(host, f"sed -i /{ADDRESSES[0]}/d /etc/ctdb/public_addresses")
+    assert f"WARNING: service has ended at {ADDRESSES[0]}\n" in site.run("n0", "ip reload")
+    for pnn in (2, 1):
+        assert "WARNING" not in site.run("n0", f"ip link-state pub0 down -n {pnn}")
+        site.run("n0", "ip distribute")
+    assert f"WARNING: service ends at {ADDRESSES[1]}" in site.run("n0", "ip link-state pub0 down")
+    assert "WARNING" not in site.run("n0", "script disable 50.test")
+    site.lab.shell("n0", "cd /etc/ctdb/events/legacy; install 50.test.script 50.samba.script")
+    assert "no longer starts or checks smbd" in site.run("n0", "script disable 50.samba")
+    outputs = [site.run(host, "node role leader off") for host in site.lab.nodes]
+    assert "may be leader" not in outputs[0] and "no remaining node may be leader" in outputs[2]
 
 
 @pytest.mark.long
@@ -116,7 +136,7 @@ def test_commands_that_end_service_say_so(site):
     assert "other nodes" not in question
     assert f"WARNING: service ends at {ADDRESSES[0]}" in site.run("n0", "ip delete --yes", ADDRESSES[0])
     assert "WARNING: all service ends" in site.run("n0", "node drain --yes --force --reason power")
-    site.run("n0", "node resume")
+    site.run("n0", "node resume --wait")
     assert site.view("n0", 0) == (0, None)
     assert "majority is lost" in site.run("n0", "node shutdown 1", code=1)
     assert "majority is lost" in json.loads(site.run("n0", "node shutdown 1 --yes --json"))["warning"]

@@ -7,9 +7,10 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
-from ctdbpy.admin.commands.confirmation import warned
+from ctdbpy.admin.commands.confirmation import predict, warned
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, resolve_node
+from ctdbpy.admin.maintenance import impact
 from ctdbpy.client import addresses
 from ctdbpy.client.connection import Refused
 from ctdbpy.client.nodes import Cluster, active
@@ -247,8 +248,15 @@ def reload(cluster: Cluster, *, nodes: tuple[int, ...] = ()) -> Done:
     for pnn in nodes:
         if resolve_node(cluster.connection, pnn) not in active_pnns:
             raise ClientError(f"cannot reload the addresses of node {pnn}: it is not active")
+    before = _served(cluster)
     addresses.reload(cluster, nodes or active_pnns)
-    return Done("the public addresses are loaded again and distributed")
+    lost = sorted(before - _served(cluster))
+    warning = f"service has ended at {', '.join(lost)}" if lost else None
+    return Done("the public addresses are loaded again and distributed", warning=warning)
+
+
+def _served(cluster: Cluster) -> set[str]:
+    return {each.address for each in list_(cluster).addresses if each.confirmed}
 
 
 @command("Addresses", Role.OPERATE)
@@ -267,9 +275,14 @@ def link_state(cluster: Cluster, *, interface: str, state: str, node: int | None
     reply: IfaceList = cluster.connection.ask(Control.GET_IFACES, destnode=pnn)
     for each in reply.ifaces:
         if each.name == interface:
+            warning = None
+            if each.link_state and state == "down":
+                warning = predict(
+                    cluster, lambda now: impact.without_interface(cluster.connection, now, pnn, interface)
+                )
             updated = replace(each, link_state=int(state == "up"), references=0)
             cluster.connection.ask(Control.SET_IFACE_LINK_STATE, updated, destnode=pnn)
-            return Done(f"interface {interface} of node {pnn} counts as {state}", pnn)
+            return Done(f"interface {interface} of node {pnn} counts as {state}", pnn, warning=warning)
     known = ", ".join(each.name for each in reply.ifaces) or "none"
     raise NotFound(f"cannot find interface '{interface}' on node {pnn}: there are {known}")
 

@@ -111,6 +111,15 @@ def warned(cluster: Cluster, command: Command, pnn: int | None, address: str = "
         raise
 
 
+def predict(cluster: Cluster, change: Callable[[impact.ClusterFacts], impact.ClusterFacts]) -> str | None:
+    """The warning for a change that asks no question. It never keeps the command from running."""
+    try:
+        now = impact.collect(cluster.connection)
+        return "; ".join(text for _cause, text in impact.dangers(now, change(now))) or None
+    except ClientError as error:
+        return f"the effect is unknown: {error}"
+
+
 def _warning(check: Callable[..., StopCheck], command: Command, pnn: int | None, address: str) -> str | None:
     if not (action := DEFINITIONS[command].impact):
         return None

@@ -5,12 +5,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
-from ctdbpy.admin.commands.confirmation import warned
+from ctdbpy.admin.commands.confirmation import predict, warned
 from ctdbpy.admin.commands.definition import Command, Role, command
 from ctdbpy.admin.commands.states import NodeState, node_states
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, nodes_of, reasons_of, resolve_node
@@ -26,6 +26,9 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.maintenance import TEXT_MAX
 from ctdbpy.wire.structures import BanState, Uptime
 
+#: A plain `resume` only warns, and soon: a script may start the node's services after it.
+_HEALTH_WARNING_S: Final = 15.0
+_HEALTH_LIMIT_MAX_S: Final = 3600
 #: How long to wait for a broadcast of the leader. It sends one each second.
 _LEADER_WAIT_S: Final = 3.0
 
@@ -135,12 +138,7 @@ def set_role(cluster: Cluster, *, role: str, allowed: bool, node: int | None = N
     target_pnn = resolve_node(cluster.connection, node)
     warning = None
     if role == "leader" and not allowed:
-        now = impact.collect(cluster.connection)
-        kept = now.nodes[target_pnn].capabilities & ~Capability.RECMASTER
-        then = replace(
-            now, nodes={**now.nodes, target_pnn: replace(now.nodes[target_pnn], capabilities=kept)}
-        )
-        warning = dict(impact.dangers(now, then)).get("role")
+        warning = predict(cluster, lambda now: impact.without_leader_role(now, target_pnn))
     cluster.connection.ask(_ROLES[role], int(allowed), destnode=target_pnn)
     return Done(f"node {target_pnn} may {'' if allowed else 'not '}be {role}", target_pnn, warning=warning)
 
@@ -302,26 +300,28 @@ def drain(
 
 @command("Nodes", Role.OPERATE)
 def resume(
-    cluster: Cluster,
-    *,
-    node: int | None = None,
-    health_limit_s: float = draining.HEALTH_TIMEOUT_S,
-    wait: bool = True,
+    cluster: Cluster, *, node: int | None = None, health_limit_s: float = 0.0, wait: bool = True
 ) -> Done:
     """Take a node back into service, if it was drained, stopped, disabled or banned.
 
     Args:
-        health_limit_s: Fail if the node is not healthy within this time.
+        health_limit_s: Fail if the node is not healthy within this time. Default: only warn, after 15 s.
         wait: Wait until the node is healthy and has its addresses.
     """
-    health_limit_s = health_limit_s if wait and health_limit_s > 0 else 0.0
+    if not 0 <= health_limit_s <= _HEALTH_LIMIT_MAX_S:
+        raise InvalidArgument(f"cannot wait for {health_limit_s:g} s: give up to {_HEALTH_LIMIT_MAX_S}")
     target_pnn = resolve_node(cluster.connection, node)
-    draining.resume(
-        cluster.connection,
-        target_pnn,
-        health_limit_s=health_limit_s,
-        on_progress=lambda progress: cluster.progress(f"it is back: {progress.text}"),
-    )
+    try:
+        draining.resume(
+            cluster.connection,
+            target_pnn,
+            health_limit_s=(health_limit_s or _HEALTH_WARNING_S) if wait else 0.0,
+            on_progress=lambda progress: cluster.progress(f"it is back: {progress.text}"),
+        )
+    except draining.NotHealthy as error:
+        if health_limit_s:
+            raise
+        return Done(f"node {target_pnn} takes part again", target_pnn, warning=str(error))
     return Done(f"node {target_pnn} is in service", target_pnn)
 
 

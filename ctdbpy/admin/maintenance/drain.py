@@ -47,7 +47,7 @@ CLIENTS_TIMEOUT_S: Final = 60.0
 #: Timeout for moving the addresses, and for stopping the node. Both take less than a second unless the
 #: cluster is busy.
 STEP_TIMEOUT_S: Final = 30.0
-#: How long a resumed node has to start its services and pass a health check, by default.
+#: How long a resumed node has to start its services and pass a health check, if it must.
 HEALTH_TIMEOUT_S: Final = 90.0
 #: Interval for repeating a request. A daemon loses requests that it forwards before it has links to others.
 _RETRY_S: Final = 3.0
@@ -58,6 +58,10 @@ _NAMES_MAX: Final = 5
 _UNKNOWN_COUNT: Final = 0xFFFFFFFF
 
 _serial = count(1)
+
+
+class NotHealthy(ClientError):
+    """A node is resumed, but has not passed a health check in time."""
 
 
 class Step(Enum):
@@ -111,12 +115,12 @@ def resume(
     connection: Connection,
     pnn: int,
     *,
-    health_limit_s: float = HEALTH_TIMEOUT_S,
+    health_limit_s: float = 0.0,
     on_progress: _OnProgress = lambda _progress: None,
 ) -> None:
     """Undo a drain, finished or not, or a ban: the node takes part again and serves addresses.
 
-    Raises ClientError, also if the node is not healthy within `health_limit_s`. With 0, that is not checked.
+    Raises ClientError. With `health_limit_s`, it waits that long for a health check, or raises NotHealthy.
     """
     Drain(connection, pnn, on_progress).undo(health_limit_s)
 
@@ -282,7 +286,7 @@ class Drain:
 
     # -- resume ---------------------------------------------------------------------------------------
 
-    def undo(self, health_limit_s: float = HEALTH_TIMEOUT_S) -> None:
+    def undo(self, health_limit_s: float = 0.0) -> None:
         """Unban, continue and enable the node, then let it serve addresses."""
         node = self._own_view()
         if node.flags & NodeFlag.BANNED:
@@ -310,7 +314,7 @@ class Drain:
         except TimeUp:
             report = self._connection.try_ask(Control.GET_REASONS, self._pnn, destnode=self._pnn)
             reasons = [each.text for each in report.standing.entries if each.flags] if report else []
-            raise ClientError(
+            raise NotHealthy(
                 f"node {self._pnn} is resumed, but not healthy after {limit_s:g} s: "
                 f"{'; '.join(reasons) or 'no health check has ended'}; see 'ctdbctl why {self._pnn}'"
             ) from None

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Any, Final
 
 from ctdbpy.admin.checks.findings import format_nodes
+from ctdbpy.client.addresses import parse_address
 from ctdbpy.client.connection import Connection, answer_of
 from ctdbpy.client.names import node_sites, node_texts
 from ctdbpy.client.nodes import Cluster, connected
@@ -105,14 +106,37 @@ def _lock_fault(profile: Profile, report: ReasonReport) -> str:
 
 def after(facts: ClusterFacts, pnns: Collection[int], action: str, address: str = "") -> ClusterFacts:
     """The cluster after one of ACTIONS on these nodes or, with an `address`, after they give that up."""
-    nodes = dict(facts.nodes)
     for pnn in pnns:
-        node = nodes[pnn]
         if address:
-            nodes[pnn] = replace(node, held=node.held - {address}, available=node.available - {address})
+            facts = without_addresses(facts, pnn, {address})
         else:
-            nodes[pnn] = replace(node, flags=node.flags | ACTIONS[action], held=frozenset())
-    return replace(facts, nodes=nodes)
+            facts = _changed(facts, pnn, flags=facts.nodes[pnn].flags | ACTIONS[action], held=frozenset())
+    return facts
+
+
+def without_addresses(facts: ClusterFacts, pnn: int, addresses: set[str]) -> ClusterFacts:
+    """The cluster if a node can no longer serve these addresses."""
+    node = facts.nodes[pnn]
+    return _changed(facts, pnn, held=node.held - addresses, available=node.available - addresses)
+
+
+def without_leader_role(facts: ClusterFacts, pnn: int) -> ClusterFacts:
+    """The cluster if a node may no longer be leader."""
+    return _changed(facts, pnn, capabilities=facts.nodes[pnn].capabilities & ~Capability.RECMASTER)
+
+
+def without_interface(connection: Connection, facts: ClusterFacts, pnn: int, interface: str) -> ClusterFacts:
+    """The cluster if an interface of a node is down. Raises ClientError."""
+    lost = set()
+    for address in facts.nodes[pnn].held:
+        info = connection.ask(Control.GET_PUBLIC_IP_INFO, parse_address(address), destnode=pnn)
+        if {each.name for each in info.ifaces if each.link_state} == {interface}:
+            lost.add(address)
+    return without_addresses(facts, pnn, lost)
+
+
+def _changed(facts: ClusterFacts, pnn: int, **changes: Any) -> ClusterFacts:
+    return replace(facts, nodes={**facts.nodes, pnn: replace(facts.nodes[pnn], **changes)})
 
 
 def dangers(now: ClusterFacts, then: ClusterFacts) -> list[tuple[str, str]]:

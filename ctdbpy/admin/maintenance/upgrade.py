@@ -167,7 +167,7 @@ class RollingUpgrade:
             )
             started_s = _started_s(cluster, pnn)
             self._progress(f"{prefix}: resuming and checking")
-            drain.resume(cluster.connection, pnn)
+            drain.resume(cluster.connection, pnn, health_limit_s=drain.HEALTH_TIMEOUT_S)
             _verify(cluster, pnn, served)
             if abs(_started_s(cluster, pnn) - started_s) > 1:
                 raise ClientError(f"the new daemon of node {pnn} has restarted by itself; see its log")

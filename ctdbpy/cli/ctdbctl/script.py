@@ -5,10 +5,12 @@ from __future__ import annotations
 
 from contextlib import suppress
 from datetime import datetime
+from typing import Final
 
 import click
 
 from ctdbpy.admin.commands import scripts
+from ctdbpy.admin.commands.answers import Done
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import (
     Answer,
@@ -23,6 +25,14 @@ from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, terminal_wi
 from ctdbpy.core.events.events import EVENTS
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.services.runtime import event_scripts
+
+#: The scripts without which clients lose their service at the node's next restart.
+_SERVERS: Final = {
+    "49.winbind": "winbindd",
+    "50.samba": "smbd",
+    "60.nfs": "the NFS server",
+    "70.iscsi": "tgtd",
+}
 
 script = group("Event scripts: show their results, run and enable them.")
 
@@ -113,4 +123,7 @@ def disable(session: Session, script: str) -> None:
     """Disable a script. What it has started keeps running."""
     script = script.removesuffix(".script")
     event_scripts.disable(script)
-    session.done(f"{script} is disabled; what it has started keeps running")
+    warning = None
+    if server := _SERVERS.get(script):
+        warning = f"this node no longer starts or checks {server}, and keeps its public addresses without it"
+    session.show_result(Done(f"{script} is disabled; what it has started keeps running", warning=warning))

@@ -6,6 +6,7 @@ from __future__ import annotations
 import click
 
 from ctdbpy.admin.commands import confirmation, nodes
+from ctdbpy.admin.maintenance.drain import HEALTH_TIMEOUT_S
 from ctdbpy.cli.ctdbctl.framework.commands import (
     NODE,
     group,
@@ -87,6 +88,28 @@ def ban(session: Session, node: int | None, seconds: int | None) -> None:
     session.show_result(session.run(nodes.ban, seconds=seconds, node=node, wait=session.wait is not False))
 
 
+@node.command("resume")
+@supports_api
+@node_argument
+@click.option(
+    "--health-limit",
+    type=click.FloatRange(0),
+    metavar="SECONDS",
+    help=f"Fail if the node is not healthy within this time. Default with --wait: {HEALTH_TIMEOUT_S:g}.",
+)
+@wait_option
+@click.pass_obj
+def resume(session: Session, node: int | None, health_limit: float | None) -> None:
+    """Take a node back into service, if it was drained, stopped, disabled or banned.
+
+    If the node does not become healthy, that is a warning. With --wait or --health-limit it is an error.
+    """
+    limit_s = health_limit or (HEALTH_TIMEOUT_S if session.wait else 0.0)
+    session.show_result(
+        session.run(nodes.resume, node=node, health_limit_s=limit_s, wait=session.wait is not False)
+    )
+
+
 def _show_nodes(session: Session, result: nodes.NodeList) -> None:
     session.show(result, lambda answer: format_nodes(answer["nodes"]))
 
@@ -111,7 +134,6 @@ derive(
     wait=True,
     overrides={"clients_limit_s": {"type": click.FloatRange(0)}},
 )
-derive(node, nodes.resume, positional=["node"], wait=True)
 derive(node, nodes.disable, positional=["node"])
 derive(node, nodes.enable, positional=["node"])
 derive(node, nodes.stop, positional=["node"])
