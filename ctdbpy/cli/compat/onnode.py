@@ -32,10 +32,12 @@ Usage: onnode [OPTION] ... <NODES> <COMMAND> ...
     -P       copy files to the nodes by rsync, and run nothing
     -q       do not print which node an output comes from
     -v       print that even for a single node
-    NODES    all, any, ok (healthy), con (connected), a number, a range such as 1-3, or a list with commas
+    NODES    all, any, ok (healthy), con (connected), act (active), a number, a range such as 1-3,
+             or a list with commas
 """
 _DELETED: Final = ""
-_KEYWORDS: Final = ("all", "any", "ok", "healthy", "con", "connected")
+_STATES: Final = ("ok", "healthy", "con", "connected", "act", "active")
+_KEYWORDS: Final = ("all", "any", *_STATES)
 
 
 class _Failed(Exception):
@@ -119,10 +121,8 @@ def _select(options: _Options) -> list[str]:
             selected += [node for node in nodes if node != _DELETED]
         elif word == "any":
             selected.append(_first_responding(nodes))
-        elif word in ("ok", "healthy", "con", "connected"):
-            selected += [
-                _node_address(nodes, pnn) for pnn in _pnns_by_status(healthy_only=word in ("ok", "healthy"))
-            ]
+        elif word in _STATES:
+            selected += [_node_address(nodes, pnn) for pnn in _pnns_by_status(word)]
         elif word.isdecimal() and len(word) <= 3:
             selected.append(_node_address(nodes, int(word)))
         else:
@@ -150,8 +150,8 @@ def _node_address(nodes: list[str], number: int) -> str:
     return nodes[number]
 
 
-def _pnns_by_status(*, healthy_only: bool) -> list[int]:
-    """The healthy nodes, or the connected ones, as `ctdb status` prints them."""
+def _pnns_by_status(state: str) -> list[int]:
+    """The nodes in one of _STATES, as `ctdb status` prints them."""
     try:
         result = subprocess.run(
             ["ctdb", "-X", "status"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False
@@ -162,9 +162,14 @@ def _pnns_by_status(*, healthy_only: bool) -> list[int]:
     if result.returncode:
         raise _Failed(f"onnode: unable to get status of CTDB nodes\n{output.rstrip()}")
     found = []
-    for line in output.splitlines()[1:]:
+    header, *lines = output.splitlines() or [""]
+    for line in lines:
         _empty, pnn, _address, *bits = line.split("|")
-        if "1" not in bits if healthy_only else bits[0] == "0":
+        if state in ("con", "connected"):
+            bits = bits[:1]
+        elif state in ("act", "active"):
+            bits = [bit for name, bit in zip(header.split("|")[3:], bits, strict=False) if name == "Inactive"]
+        if "1" not in bits:
             found.append(int(pnn))
     return found
 
