@@ -21,6 +21,8 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 _MIGRATE = "env PYTHONPATH=new/usr/lib/python3/dist-packages new/usr/bin/ctdbctl migrate ctdbpy.deb"
 _DROP_IN = "/etc/systemd/system/ctdbpyd.service.d"
 _SITE_SCRIPT = "/etc/ctdb/events/legacy/80.site.script"
+#: Samba has it since 4.21.
+_KEYTAB_SCRIPT = "/usr/share/ctdb/scripts/winbind_ctdb_updatekeytab.sh"
 _SMB_CONF = "\n".join(
     [
         *("[global]", "clustering = yes", "netbios name = NAS"),
@@ -76,7 +78,7 @@ def lab(request):
             printf '%s\\n' {" ".join(node.private for node in lab.nodes)} >nodes
             printf '%s/24 eth1\\n' {" ".join(booted.ADDRESSES)} >public_addresses
             ctdb event script disable legacy 05.system
-            echo '# edited' >>/usr/share/ctdb/events/legacy/50.samba.script
+            echo '# edited' >>/usr/share/ctdb/events/legacy/01.reclock.script
             echo '#!/bin/sh' >{_SITE_SCRIPT}; chmod +x {_SITE_SCRIPT}
             systemctl start ctdb
             """
@@ -87,6 +89,11 @@ def lab(request):
             net ads join --no-dns-updates -U Administrator%{domain.ADMIN_PASSWORD}
             mkdir -m 777 /clusterfs/docs
             net conf addshare docs /clusterfs/docs writeable=y
+            if [ -e {_KEYTAB_SCRIPT} ]; then
+                net conf setparm global 'kerberos method' 'secrets and keytab'
+                net conf setparm global 'sync machine password script' {_KEYTAB_SCRIPT}
+                {_KEYTAB_SCRIPT}
+            fi
             """
         )
         # No event script manages nmbd.
@@ -165,8 +172,10 @@ def _unhealthy_with_ctdbpy(node):
     script.write_text(
         '#!/bin/sh\nif [ $1 = monitor -a -e /usr/bin/ctdbpyd ]; then echo "no luck"; exit 1; fi\n'
     )
-    yield
-    script.write_text("#!/bin/sh\n")
+    try:
+        yield
+    finally:
+        script.write_text("#!/bin/sh\n")
 
 
 def test_a_dry_run_lists_the_differences_and_changes_nothing(lab):
@@ -175,7 +184,7 @@ def test_a_dry_run_lists_the_differences_and_changes_nothing(lab):
         differences = "\n".join(json.loads(lab.nodes[0].shell(f"{_MIGRATE} --dry-run --json"))["differences"])
     assert "node 1 (10.0.0.2): RecoveryBanPeriod will be 300, not 77" in differences
     assert all(
-        text in differences for text in ("majority", "80.site", "50.samba.script' will have no effect")
+        text in differences for text in ("majority", "80.site", "01.reclock.script' will have no effect")
     )
     assert lab.on_nodes("ls /var/lib/ctdbpy-migrate") == [""] * 3
 
@@ -229,6 +238,25 @@ def test_all_nodes_go_back_if_ctdbpyd_does_not_start_on_one(lab):
         assert done.stderr.endswith("all nodes run ctdb again, and serve as before\n")
 
 
+def test_all_nodes_go_back_if_one_fails_before_its_package_is_replaced(lab):
+    with _ends_with_ctdb(lab):
+        process, _pid = _start_until(lab, "preparing the nodes")
+        # The copy of the databases cannot be made where a file is.
+        lab.nodes[2].shell("cd /var/lib/ctdbpy-migrate/*/tree; touch ../persistent")
+        output = process.stdout.read()
+        assert "node 2 (10.0.0.3): 'cp" in output
+        assert output.endswith("all nodes run ctdb again, and serve as before\n")
+
+
+def test_all_nodes_go_back_if_an_event_script_fails_on_one(lab):
+    with _unhealthy_with_ctdbpy(lab.nodes[1]), _ends_with_ctdb(lab):
+        done = lab.nodes[0].run(f"{_MIGRATE} --yes --verify-timeout 30", timeout_s=600)
+        assert (
+            "node 1 (10.0.0.2): the node is not healthy: 'monitor' of 80.site fails: no luck" in done.stderr
+        )
+        assert done.stderr.endswith("all nodes run ctdb again, and serve as before\n")
+
+
 def test_going_back_after_ctrl_c_keeps_what_was_committed_meanwhile(lab):
     with _unhealthy_with_ctdbpy(lab.nodes[1]), _ends_with_ctdb(lab):
         process, pid = _start_until(lab, "waiting until all nodes are healthy")
@@ -261,4 +289,8 @@ def test_a_migration_keeps_the_domain_membership_and_outlives_its_terminal(lab):
     lab.on_nodes("net cache flush; ls /var/lib/ctdbpy-migrate/*/persistent/secrets.tdb.*")
     assert lab.on_nodes(kept) == before
     print(lab.nodes[0].shell("ctdbctl status"))
+    if _KEYTAB_SCRIPT in before[0]:
+        lab.on_nodes("rm /etc/krb5.keytab")
+        lab.nodes[0].shell("ctdb stop -n 2; wbinfo --change-secret")
+        assert [node.path("/etc/krb5.keytab").exists() for node in lab.nodes] == [True, True, False]
     assert "ctdb is not installed" in lab.nodes[0].run(f"{_MIGRATE} --yes").stderr

@@ -31,7 +31,15 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.migration.programs import ctdb_table, run, served_addresses, succeeds
+from ctdbpy.admin.migration.programs import (
+    ctdb_table,
+    open_services,
+    run,
+    served_addresses,
+    succeeds,
+    why_unhealthy,
+)
+from ctdbpy.admin.qualify.actions.state import wait_until
 from ctdbpy.errors import ClientError, CtdbpyError
 
 #: The name in the journal, and of the unit. It also begins each answer, because a login may print lines, too.
@@ -69,6 +77,7 @@ class Before:
     is_enabled: bool
     units: list[str]
     probes: list[str]
+    services: list[str]
     addresses: list[str]
     databases: list[str]
     directories: list[str]
@@ -128,7 +137,7 @@ def prepare() -> None:
     for place, needed in ((Path.cwd(), databases_bytes + _SPARE_BYTES), (Path("/usr"), _SPARE_BYTES)):
         if shutil.disk_usage(place).free < needed:
             raise ClientError(f"'{place}' needs {needed / 1e6:.0f} MB of free space")
-    run(sys.executable, "-m", "compileall", "-q", f"tree/{MODULES}")
+    run(sys.executable, "-P", "-m", "compileall", "-q", f"tree/{MODULES}")
     Path("files").mkdir()
     for name in _edited_files():
         if not name.startswith("/etc/"):  # dpkg keeps configuration files.
@@ -139,6 +148,7 @@ def prepare() -> None:
         is_enabled=succeeds("systemctl", "is-enabled", "ctdb"),
         units=[unit for unit in _SAMBA_UNITS if succeeds("systemctl", "is-active", unit)],
         probes=[probe for probe in _PROBES if succeeds(*probe.split())],
+        services=open_services(served_addresses()),
         addresses=served_addresses(),
         databases=_persistent_databases(),
         directories=[str(each) for each in paths.databases],
@@ -173,6 +183,12 @@ def stop_samba() -> None:
 
 
 def replace_package() -> None:
+    # Their `shutdown` has nothing left to stop, but service(8) takes seconds to search systemd's sockets.
+    for script in _samba_scripts():
+        target = script.resolve()
+        is_edited = Path(f"files{target}").exists()
+        if script.is_symlink() and target.is_relative_to("/usr/share/ctdb") and not is_edited:
+            script.unlink()
     run("systemctl", "stop", "ctdb")
     _volatile, persistent, _state = Before.load().directories
     run("cp", "--archive", f"{persistent}/.", "persistent")
@@ -195,8 +211,7 @@ def start_ctdbpyd() -> None:
 
 def resume_samba() -> None:
     """Start the units that no event script starts. Fails until the databases can be used."""
-    scripts = {unit: _SCRIPTS / f"{_SAMBA_UNITS[unit]}.script" for unit in Before.load().units}
-    if units := [unit for unit, script in scripts.items() if not os.access(script, os.X_OK)]:
+    if units := [unit for script, unit in _samba_scripts().items() if not os.access(script, os.X_OK)]:
         run("ctdb", "runstate", "startup", "running")
         run("systemctl", "start", "--no-block", *units)
 
@@ -210,12 +225,13 @@ def verify_cluster() -> None:
 def verify_node() -> None:
     before = Before.load()
     if not succeeds("ctdb", "nodestatus"):
-        run("ctdb", "scriptstatus")  # Its error names the script.
-        raise ClientError("the node is not healthy")
+        raise ClientError(f"the node is not healthy: {why_unhealthy()}")
     if missing := set(before.databases) - set(_persistent_databases()):
         raise ClientError(f"missing or unhealthy databases: {', '.join(sorted(missing))}")
     for probe in (*(f"systemctl is-active {unit}" for unit in before.units), *before.probes):
         run(*probe.split())
+    if closed := sorted(set(before.services) - set(open_services(before.addresses))):
+        raise ClientError(f"the public addresses no longer accept {' and '.join(closed)} connections")
 
 
 def flush() -> None:
@@ -262,6 +278,9 @@ def restore_package() -> None:
 def start_ctdbd() -> None:
     if not _is_armed():
         return
+    for script in _samba_scripts():
+        if (saved := Path("scripts", script.name)).is_symlink() and not os.path.lexists(script):
+            script.symlink_to(saved.readlink())
     # A ctdbd that was never stopped does not run its `startup` event again.
     units = Before.load().units if succeeds("systemctl", "is-active", "ctdb") else []
     run("systemctl", "start", "ctdb", *units)
@@ -281,12 +300,12 @@ def recover() -> None:
         start_s = time.monotonic() + (_PEER_GRACE_S if _REPLACED.exists() else 0)
         _lock_dpkg(wait=True)
         restore_package()
-        time.sleep(max(0.0, start_s - time.monotonic()))
+        wait_until(start_s)
         start_ctdbd()
         while "error" in (answer := _answer("resume_samba")):
             if time.monotonic() > start_s + _RESUME_TIMEOUT_S:
                 raise ClientError(str(answer["error"]))
-            time.sleep(1)
+            wait_until(time.monotonic() + 1)
         finish_rollback()
     shutil.rmtree("tree" if _REPLACED.exists() else Path.cwd())
 
@@ -377,6 +396,11 @@ def _edited_files() -> list[str]:
     argv = ["dpkg", "--verify", "--verify-format=rpm", "ctdb"]
     report = subprocess.run(argv, capture_output=True, text=True, timeout=60, check=False).stdout
     return re.findall(r"^..5\S+ . (/.+)$", report, re.MULTILINE)
+
+
+def _samba_scripts() -> dict[Path, str]:
+    """Samba's units that ran with ctdbd, by the event script that may manage each."""
+    return {_SCRIPTS / f"{_SAMBA_UNITS[unit]}.script": unit for unit in Before.load().units}
 
 
 def _restore_scripts() -> None:

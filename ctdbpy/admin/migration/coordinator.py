@@ -17,8 +17,11 @@ from typing import Any, Final
 
 from ctdbpy.admin.migration import agent
 from ctdbpy.admin.migration.programs import ctdb_table, run, served_addresses, succeeds
-from ctdbpy.admin.migration.sessions import AgentSession, Step, run_step
+from ctdbpy.admin.migration.sessions import AgentSession, Step, receive, run_step
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError
+from ctdbpy.wire.srvids import SRVID_DISABLE_TAKEOVER_RUNS
 
 #: The agent's own timeouts are shorter, and give a better message.
 _PREPARE_TIMEOUT_S: Final = 2000.0
@@ -110,17 +113,17 @@ class Migration:
     def _switch(self, verify_timeout_s: float) -> float:
         self._run(agent.arm)
         began_s = time.monotonic()
-        for text, step in (
-            ("stopping Samba: clients are cut off", agent.stop_samba),
-            ("stopping ctdbd, and replacing the package", agent.replace_package),
-            ("starting ctdbpyd", agent.start_ctdbpyd),
-        ):
-            self._log(text)
-            self._run(step)
+        self._log("stopping Samba: clients are cut off")
+        self._run(agent.stop_samba)
+        self._log("stopping ctdbd, and replacing the package")
+        _delay_takeover_runs()
+        self._run(agent.replace_package)
+        self._log("starting ctdbpyd")
+        self._run(agent.start_ctdbpyd)
         self._log("waiting until all nodes are healthy, and all addresses served")
         deadline_s = time.monotonic() + verify_timeout_s
-        self._retry(agent.resume_samba, deadline_s)
         try:
+            self._retry(agent.resume_samba, deadline_s)
             self._retry(agent.verify_cluster, deadline_s, on_one=True)
         except ClientError:
             self._run(agent.verify_node)  # The node that is unhealthy knows why.
@@ -139,7 +142,7 @@ class Migration:
         for step in (agent.restore_package, agent.start_ctdbd, agent.resume_samba, agent.finish_rollback):
             run_step(self._sessions, step, _STEP_TIMEOUT_S)
             while step is agent.resume_samba and self._failed() and time.monotonic() < deadline_s:
-                time.sleep(_POLL_INTERVAL_S)
+                receive(self._sessions, _POLL_INTERVAL_S)
                 run_step(self._sessions, step, _STEP_TIMEOUT_S)
             for session in self._failed():
                 session.disconnect(session.error)
@@ -177,7 +180,7 @@ class Migration:
                 has_lost_node = not all(each.is_connected for each in self._sessions)
                 if has_lost_node or self._is_interrupted or time.monotonic() > deadline_s:
                     raise
-            time.sleep(_POLL_INTERVAL_S)
+            receive(self._sessions, _POLL_INTERVAL_S)
 
     def _merge(self, texts_by_node: list[list[str]]) -> list[str]:
         """List each text once. Name its nodes, unless all have it."""
@@ -209,6 +212,19 @@ class Migration:
         finally:
             for number, handler in previous.items():
                 signal.signal(number, handler)
+
+
+def _delay_takeover_runs() -> None:
+    """Make ctdbd's leader answer the shutdowns of all nodes with one takeover run. A failure only costs time.
+
+    Otherwise it may answer its own request first, and exit. The other nodes then wait 10 s for their answer.
+    Source: ctdb_shutdown_takeover() in Samba 4.22 and later.
+    """
+    with suppress(ClientError):
+        socket = run("/usr/libexec/ctdb/ctdb-path", "socket", "ctdbd").strip()
+        with Connection(socket, timeout_s=1.0) as connection:
+            cluster = Cluster(connection, limit_s=1.0)
+            cluster.hold_up(SRVID_DISABLE_TAKEOVER_RUNS, active(cluster.nodes()), 1)
 
 
 def _require_healthy() -> None:

@@ -104,6 +104,12 @@ class AgentSession:
             self._process.wait(timeout_s)
 
 
+def receive(sessions: Sequence[AgentSession], timeout_s: float) -> None:
+    """Wait until a node answers or is lost."""
+    for session in select.select([each for each in sessions if each.is_connected], [], [], timeout_s)[0]:
+        session.receive()
+
+
 def run_step(
     sessions: Sequence[AgentSession], step: Step, timeout_s: float, *, on_one: bool = False
 ) -> list[str]:
@@ -116,10 +122,8 @@ def run_step(
         session.send(step.__name__ if session.is_busy else "")
     deadline_s = time.monotonic() + timeout_s
     while any(each.is_busy for each in sessions):
-        connected = [each for each in sessions if each.is_connected]
-        for session in select.select(connected, [], [], _HEARTBEAT_INTERVAL_S)[0]:
-            session.receive()
-        for session in connected:
+        receive(sessions, _HEARTBEAT_INTERVAL_S)
+        for session in sessions:
             if session.is_busy and time.monotonic() > deadline_s:
                 session.disconnect(f"no answer in {timeout_s:g} s")
             session.send("")

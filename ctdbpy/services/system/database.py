@@ -21,6 +21,7 @@ from typing import Final
 from ctdbpy.errors import ServiceError, StoreError
 from ctdbpy.services.runtime import configured, state
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.store import tdb
 
 #: Timeout for all files together. The event has 30 s, and if it fails the daemon exits.
 CHECK_TIMEOUT_S: Final = 20.0
@@ -120,8 +121,6 @@ def _find_corruption(event: ScriptEvent, path: Path, deadline_s: float, *, is_pe
 def _check_in_child(path: Path, write: int, *, is_persistent: bool) -> None:
     """Runs in the child: write `+`, or `-` and what is wrong. Does not return."""
     try:
-        from ctdbpy.store import tdb
-
         try:
             # A crash may have interrupted a transaction in a persistent file. Opening the file for writing
             # completes or undoes it. Locks in a volatile file mean nothing while no daemon runs.
