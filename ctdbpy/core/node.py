@@ -333,7 +333,10 @@ class Node:
         database = state.databases.get(fault.db_id)
         where = f"{database.name!r}" if database else f"database {fault.db_id:#010x}"
         if fault.kind == "dmaster":
-            text = fault.text or f"node {fault.pnn} gave away a record it did not own in {where}"
+            text = fault.text or (
+                f"this node and node {fault.pnn} disagree on the dmaster of a record in {where} "
+                "(is a disk full?)"
+            )
             state.log(LogLevel.ERROR, text)
             state.request_recovery(text)
         elif fault.kind == "unstorable":

@@ -74,7 +74,7 @@ def lab(request):
             sed -i -E 's/^(passwd|group):.*/\\1: files winbind/' /etc/nsswitch.conf
             cd /etc/ctdb
             echo 'cluster lock = /clusterfs/lock' >>ctdb.conf
-            printf 'PauseTolerance=10\\nMonitorInterval=5\\n' >>ctdb.tunables
+            printf 'PauseTolerance=2\\nMonitorInterval=5\\n' >>ctdb.tunables
             printf '%s\\n' {" ".join(node.private for node in lab.nodes)} >nodes
             printf '%s/24 eth1\\n' {" ".join(booted.ADDRESSES)} >public_addresses
             ctdb event script disable legacy 05.system

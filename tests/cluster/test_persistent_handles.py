@@ -69,6 +69,8 @@ def _reboot_if_evicted(stack, host):
     if stack.spec.fs == "cephfs":
         stack.lab.wait_for(host, "ctdb status | grep Size:3 || ctdbctl status | grep -i evict")
         stack.lab.power_off(host)
+        # Sessions are evicted by address, and a host of the lab could mount again before that.
+        stack.lab.wait_for(_next(stack, host), "ctdb status | grep Size:2 && ctdb ipreallocate")
         stack.boot(host)
 
 

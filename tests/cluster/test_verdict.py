@@ -197,7 +197,7 @@ def test_the_verdict_agrees_with_the_clients_and_names_the_cause(stack, fault, t
     if fault.name not in LASTING:
         compare_brief(records, verdicts, sorted(events(stack, asked) - earlier), BRIEF[fault.name])
     for host in stack.lab.nodes:
-        assert not [text for _at, text in events(stack, host) if "gave away a record" in text]
+        assert not [text for _at, text in events(stack, host) if "disagree on the dmaster" in text]
 
 
 def compare_lasting(stack, clients, observer, level, cause):
