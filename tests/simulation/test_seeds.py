@@ -141,7 +141,7 @@ def test_programs_that_hold_one_record_and_need_another_go_on(nodes: int, remote
 
 @pytest.mark.parametrize(("nodes", "remote"), [(2, 0), (3, 0), (4, 1)])
 def test_no_acknowledged_push_or_commit_of_handles_is_lost(nodes, remote, share, monkeypatch):
-    monkeypatch.setattr("ctdbpy.core.records.pushes._BACKUP_SUFFIX", ".tdb")
+    monkeypatch.setattr("ctdbpy.core.records.pushes.HANDLE_BACKUP_SUFFIX", ".tdb")
     for seed in range(9500, 9500 + max(4, SEEDS // 5))[share]:
         _replay(runs.RunSpec(seed, nodes, remote=remote, pushes=True))
 
