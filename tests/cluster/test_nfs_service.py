@@ -274,8 +274,9 @@ def test_a_lock_outlives_the_lock_node(nfs: NfsCluster, held: Held) -> None:
     assert "granted" not in thief.answers()
     assert worker.answers() == {"5"}, "each write at another address was done"
     steps = ["a grace period has begun", "this node is the lock node", "notified clients"]
-    log = nfs.log(nfs.lock_node(held.b))
-    log = log[log.rindex("is silent") :] if "is silent" in log else log
+    # The node that has taken the client's address notifies it. That need not be the new lock node.
+    logs = [nfs.log(host).rpartition("is silent")[2] for host in (held.b, held.c)]
+    log = "\n".join(sorted(line for each in logs for line in each.splitlines()))
     assert sorted(steps, key=log.index) == steps
 
 
