@@ -32,7 +32,8 @@ from typing import Any, Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.net.rpc.oncrpc import RpcService, XdrReader, opaque, uint
+from ctdbpy.net.rpc.oncrpc import RpcService
+from ctdbpy.wire.xdr import XdrReader, opaque, uint
 
 _NFS: Final = RpcService("nfs", oncrpc.NFS, 3, 2049)
 _MOUNT: Final = RpcService("mountd", oncrpc.MOUNT, 3)

@@ -15,7 +15,8 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.net.rpc.oncrpc import RpcService, XdrReader, opaque, uint
+from ctdbpy.net.rpc.oncrpc import RpcService
+from ctdbpy.wire.xdr import XdrReader, opaque, uint
 
 _TIMEOUT_S: Final = 10.0
 _MNT, _LOOKUP, _CREATE, _UNLOCK, _NM_LOCK = 1, 3, 8, 4, 22

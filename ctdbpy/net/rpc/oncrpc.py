@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A small ONC-RPC client: single calls over TCP or UDP, and the few XDR types that NFS's helpers use.
+"""A small ONC-RPC client: single calls over TCP or UDP.
 
-Source: RFC 5531 (RPC), RFC 4506 (XDR), RFC 1833 (port mapper: version 2 for IPv4, 3 and 4 for all).
+Source: RFC 5531 (RPC), RFC 1833 (port mapper: version 2 for IPv4, 3 and 4 for all).
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.wire.xdr import XdrReader, opaque, uint
 
 PORTMAPPER: Final = 100000
 NFS: Final = 100003
@@ -72,53 +73,6 @@ class VersionError(RpcRefusedError):
 
 class RpcTimeoutError(ServiceError):
     """The called program did not answer in time: it is busy, or hangs."""
-
-
-# -- XDR ---------------------------------------------------------------------------------------
-
-
-def uint(number: int) -> bytes:
-    """An unsigned number of 32 bits."""
-    return struct.pack(">I", number)
-
-
-def opaque(data: bytes) -> bytes:
-    """Bytes of variable length, padded."""
-    return uint(len(data)) + data + b"\0" * (-len(data) % 4)
-
-
-class XdrReader:
-    """Decodes XDR. Every read raises ServiceError if the data ends too early."""
-
-    def __init__(self, data: bytes) -> None:
-        self._data = data
-        self._offset = 0
-
-    def read(self, size: int) -> bytes:
-        """Bytes of a given length."""
-        if size > len(self._data) - self._offset:
-            raise ServiceError(f"cannot read an RPC reply: it ends at byte {len(self._data)}")
-        self._offset += size
-        return self._data[self._offset - size : self._offset]
-
-    def uint(self) -> int:
-        """An unsigned number of 32 bits."""
-        (number,) = struct.unpack(">I", self.read(4))
-        return int(number)
-
-    def opaque(self) -> bytes:
-        """Bytes of variable length."""
-        size = self.uint()
-        data = self.read(size)
-        self.read(-size % 4)
-        return data
-
-    def rest(self) -> bytes:
-        """All bytes that have not been read yet."""
-        return self.read(len(self._data) - self._offset)
-
-
-# -- calls -------------------------------------------------------------------------------------
 
 
 def null(address: str, service: RpcService, transport: str = "tcp", *, timeout_s: float) -> None:

@@ -16,7 +16,8 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.net.rpc.oncrpc import RpcService, opaque, uint
+from ctdbpy.net.rpc.oncrpc import RpcService
+from ctdbpy.wire.xdr import opaque, uint
 
 _STATUS: Final = RpcService("the status monitor", oncrpc.STATUS, 1)
 _SM_NOTIFY: Final = 6

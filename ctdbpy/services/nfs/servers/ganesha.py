@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.net.rpc.oncrpc import RpcService, opaque, uint
+from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.services.nfs.export_table import Export, format_for_ganesha
 from ctdbpy.services.nfs.servers import base
 from ctdbpy.services.nfs.servers.base import (
@@ -32,6 +32,7 @@ from ctdbpy.services.runtime import commands, port_block, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.services.storage.shares import Share
+from ctdbpy.wire.xdr import opaque, uint
 
 if TYPE_CHECKING:
     from ctdbpy.services.nfs.sentinel_locks import Sentinel

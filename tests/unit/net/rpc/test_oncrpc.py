@@ -12,7 +12,8 @@ import pytest
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.net.rpc.oncrpc import RpcService, XdrReader, opaque, record, uint
+from ctdbpy.net.rpc.oncrpc import RpcService, record
+from ctdbpy.wire.xdr import XdrReader, opaque, uint
 
 LIMIT_S = 5.0
 HERE = "127.0.0.1"
