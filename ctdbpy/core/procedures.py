@@ -75,6 +75,44 @@ class Promise(Generic[T]):
             callback()
 
 
+class Semaphore:
+    """Lets `count` procedures into an `async with` block at a time, in the order of their arrival."""
+
+    def __init__(self, count: int = 1) -> None:
+        self._free = count
+        self._waiters: list[Promise[None]] = []
+
+    @property
+    def is_taken(self) -> bool:
+        """True if a procedure would have to wait."""
+        return not self._free
+
+    @property
+    def waiting(self) -> int:
+        """How many procedures wait."""
+        return len(self._waiters)
+
+    async def __aenter__(self) -> None:
+        if self._free:
+            self._free -= 1
+            return
+        self._waiters.append(turn := Promise())
+        try:
+            await turn
+        except Cancelled:
+            if turn.done:
+                await self.__aexit__()
+            else:
+                self._waiters.remove(turn)
+            raise
+
+    async def __aexit__(self, *_exception: object) -> None:
+        if self._waiters:
+            self._waiters.pop(0).resolve(None)
+        else:
+            self._free += 1
+
+
 class PendingRequests(Generic[T]):
     """Requests to the daemon that await an answer. An answer carries the id of its request."""
 
