@@ -7,6 +7,7 @@ All other settings of the package are in pyproject.toml.
 from __future__ import annotations
 
 import os
+import runpy
 from pathlib import Path
 
 from Cython.Build import cythonize
@@ -56,4 +57,9 @@ def compiled() -> list[Extension]:
     return modules
 
 
-setup(ext_modules=compiled(), options={"build_ext": {"parallel": PARALLEL}})
+def cache_binding() -> list[Extension]:
+    """The cache's binding to libnfs and libfuse. Empty if their headers are not installed."""
+    return runpy.run_path("ctdbpy/cache/shell/native_build.py")["extensions"]()
+
+
+setup(ext_modules=compiled() + cache_binding(), options={"build_ext": {"parallel": PARALLEL}})

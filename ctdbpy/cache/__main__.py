@@ -16,11 +16,10 @@ import sys
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
-from ctdbpy.cache import control, fstab, mount_process, reports
-from ctdbpy.cache.mount_process import MountOptions
-from ctdbpy.errors import ServiceError
+from ctdbpy.cache import control, fstab, reports
+from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.host.process.sd_notify import Notifier
 from ctdbpy.wire.text import printable
 
@@ -37,7 +36,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     args = _parser().parse_args(words)
     try:
         code: int = args.run(args)
-    except ServiceError as error:
+    except CtdbpyError as error:
         _print_error(str(error))
         return 1
     except KeyboardInterrupt:
@@ -86,32 +85,20 @@ def amount(text: str) -> float:
 
 
 def _mount(args: argparse.Namespace) -> int:
-    host, path = args.source
-    options = MountOptions(
-        host=host,
-        path=path,
-        mount_point=os.path.realpath(args.place),
-        directory=os.path.realpath(args.cache),
-        port=args.port,
-        mount_port=args.mount_port,
-        limit_bytes=args.size,
-        keep_free_percent=args.keep_free,
-        max_age_s=args.max_age,
-        fails_when_cut=args.when_cut == "fail",
-        writes_back=args.write_back,
-        sends_copies=not args.no_packet_copies,
-        api_hosts=tuple(args.api),
-        api_path=args.api_path or path,
-        credentials=args.credentials and os.path.abspath(args.credentials),
-        metrics=args.metrics,
-        flags=tuple(args.flag),
-    )
-    _check(options)
+    args.place, args.cache = os.path.realpath(args.place), os.path.realpath(args.cache)
+    args.credentials = args.credentials and os.path.abspath(args.credentials)
+    _check(args)
+    try:
+        from ctdbpy.cache import mount_process
+    except ImportError as error:
+        raise ServiceError(
+            f"cannot mount: the cache needs libnfs 4 or 5 and libfuse 3 at build time: {error}"
+        ) from None
     logging.basicConfig(level=logging.INFO, format=_LOG_FORMAT)
     os.chdir("/")
     if args.foreground:
         notifier = Notifier.from_environment(os.environ)
-        return mount_process.serve(options, lambda: notifier.ready(f"mounted {options.source}"))
+        return mount_process.serve(args, lambda: notifier.ready(f"mounted {args.place}"))
     ready, mounted = os.pipe()
     if os.fork():
         os.close(mounted)
@@ -119,20 +106,19 @@ def _mount(args: argparse.Namespace) -> int:
         return 0 if os.read(ready, 1) else 1
     os.close(ready)
     os.setsid()
-    return mount_process.serve(options, lambda: _detach(mounted))
+    return mount_process.serve(args, lambda: _detach(mounted))
 
 
-def _check(options: MountOptions) -> None:
-    if Path(options.directory).is_relative_to(options.mount_point):
-        raise ServiceError(f"cannot keep the cache in '{options.directory}': that is below the mount point")
-    if options.credentials and not options.api_hosts:
+def _check(args: argparse.Namespace) -> None:
+    host, path = args.source
+    if Path(args.cache).is_relative_to(args.place):
+        raise ServiceError(f"cannot keep the cache in '{args.cache}': that is below the mount point")
+    if args.credentials and not args.api:
         raise ServiceError("cannot use --credentials without --api")
-    if options.host:
-        return
-    if options.writes_back:
+    if not host and args.write_back:
         raise ServiceError("cannot use --write-back for a directory: mount the export as HOST:/PATH")
-    if Path(options.mount_point).is_relative_to(options.path):
-        raise ServiceError(f"cannot mount at '{options.mount_point}': that is inside the source")
+    if not host and Path(args.place).is_relative_to(path):
+        raise ServiceError(f"cannot mount at '{args.place}': that is inside the source")
 
 
 def _detach(mounted: int) -> None:
@@ -177,6 +163,11 @@ def _walk(args: argparse.Namespace) -> int:
     code = 0
     for path in args.paths:
         mount_point, rest = control.locate(path)
+        try:
+            os.stat(mount_point if args.command == "unpin" else path)
+        except OSError as error:
+            if not isinstance(error, PermissionError):  # the cache reads each file as its owner
+                raise ServiceError(f"cannot read '{path}': {error.strerror}") from None
         progress = None
         for progress in control.send_request(mount_point, command=args.command, path=rest):
             if sys.stderr.isatty():
@@ -243,79 +234,33 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _add_mount(mount: argparse.ArgumentParser) -> None:
+    def add(usage: str, text: str, **settings: Any) -> None:
+        name, _, metavar = usage.partition(" ")
+        text += " (default: %(default)s)" if settings.get("default") else ""
+        settings |= {"metavar": metavar} if metavar else {"action": "store_true"}
+        mount.add_argument(name, help=text, **settings)
+
     mount.set_defaults(run=_mount)
-    mount.add_argument("source", type=source, metavar="SOURCE", help="HOST:/PATH, or a mounted directory")
-    mount.add_argument("place", metavar="DIRECTORY", help="where to mount it")
-    mount.add_argument(
-        "--cache",
-        default="/var/cache/ctdbpy",
-        metavar="DIRECTORY",
-        help="where cached files are kept; each mount needs one of its own (default: %(default)s)",
+    repeated: dict[str, Any] = {"action": "append", "default": []}
+    add("source SOURCE", "HOST:/PATH, or a mounted directory", type=source)
+    add("place DIRECTORY", "where to mount it")
+    add("--cache DIRECTORY", "where cached files are kept, one for each mount", default="/var/cache/ctdbpy")
+    add("--size SIZE", "how much the cache may hold, like 500M", type=size, default="10G")
+    add("--keep-free PERCENT", "how much of the disk stays free in any case", type=amount, default="10")
+    add("--max-age SECONDS", "how long readers get cached metadata", type=amount, default="30")
+    add("--when-cut wait|fail", "what calls do during an outage", choices=("wait", "fail"), default="wait")
+    add("--write-back", "confirm new files from a journal on the local disk")
+    add("--api HOST", "a node whose ctdbpy-api reports changes; may be repeated", **repeated)
+    add("--credentials FILE", "for --api, from `ctdbctl api grant`")
+    add("--api-path PATH", "the directory on the nodes (default: the path of SOURCE)")
+    add("--metrics [ADDRESS:]PORT", "serve Prometheus metrics", type=address)
+    add(
+        "--flag FLAG", "a flag of mount(8), like ro; may be repeated", choices=sorted(fstab.FLAGS), **repeated
     )
-    mount.add_argument(
-        "--size",
-        type=size,
-        default="10G",
-        help="how much the cache may hold, like 500M (default: %(default)s)",
-    )
-    mount.add_argument(
-        "--keep-free",
-        type=amount,
-        default=10.0,
-        metavar="PERCENT",
-        help="how much of the disk stays free whatever the size allows (default: %(default)g)",
-    )
-    mount.add_argument(
-        "--max-age",
-        type=amount,
-        default=30.0,
-        metavar="SECONDS",
-        help="how long cached metadata is used before it is revalidated (default: %(default)g)",
-    )
-    mount.add_argument(
-        "--no-packet-copies",
-        action="store_true",
-        help="never send the packets of small writes twice; saves traffic on a lossy WAN link",
-    )
-    mount.add_argument(
-        "--when-cut",
-        choices=("wait", "fail"),
-        default="wait",
-        help="whether calls to the main site wait or fail while the WAN link is down (default: %(default)s)",
-    )
-    mount.add_argument(
-        "--write-back", action="store_true", help="confirm changed files from a journal on the local disk"
-    )
-    mount.add_argument(
-        "--api",
-        action="append",
-        default=[],
-        metavar="HOST",
-        help="a node whose ctdbpy-api reports changes; may be repeated",
-    )
-    mount.add_argument("--credentials", metavar="FILE", help="for --api, from `ctdbctl api grant`")
-    mount.add_argument(
-        "--api-path", metavar="PATH", help="the directory on the nodes (default: the path of SOURCE)"
-    )
-    mount.add_argument("--metrics", type=address, metavar="[ADDRESS:]PORT", help="serve Prometheus metrics")
-    mount.add_argument(
-        "--flag",
-        action="append",
-        default=[],
-        choices=sorted(fstab.FLAGS),
-        metavar="FLAG",
-        help="a flag of mount(8), like ro or noexec; may be repeated",
-    )
-    mount.add_argument(
-        "--port", type=port, default=_NFS_PORT, help="the server's port (default: %(default)s)"
-    )
-    mount.add_argument(
-        "--mount-port",
-        type=port,
-        default=0,
-        help="the port of its mount service (default: ask its port mapper)",
-    )
-    mount.add_argument("--foreground", action="store_true", help="stay in the foreground, for systemd")
+    add("--port PORT", "the server's port", type=port, default=_NFS_PORT)
+    add("--mount-port PORT", "the port of its mount service (default: ask its port mapper)", type=port)
+    add("--foreground", "stay in the foreground, for systemd")
+    add("--no-packet-copies", "accepted, and has no effect")
 
 
 if __name__ == "__main__":

@@ -111,7 +111,7 @@ class Listener:
                     for answer in answers:
                         _send(client, answer)
                 client.sendall(b"\n")
-            except (ServiceError, ValueError) as error:
+            except (ServiceError, ValueError, OSError) as error:
                 _send(client, {"error": str(error)})
             finally:
                 self._slots.release()

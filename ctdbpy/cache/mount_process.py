@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The process behind one mount: it serves control requests until the file system is unmounted."""
+"""The process behind one mount: it joins core and shell, and serves until the file system is unmounted."""
 
 from __future__ import annotations
 
@@ -8,197 +8,195 @@ import logging
 import os
 import re
 import resource
-import selectors
+import select
 import signal
 import socket
+import sqlite3
 import subprocess
+import threading
 import time
+from argparse import Namespace
+from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack, closing
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
 
 from ctdbpy.cache import reports
 from ctdbpy.cache.control import Listener, Message, Replies, socket_path
-from ctdbpy.cache.engine import CacheMount
-from ctdbpy.cache.trees import TreeWalker
+from ctdbpy.cache.core import rights
+from ctdbpy.cache.core.filesystem import FileSystem
+from ctdbpy.cache.core.model import File, User, ignoring
+from ctdbpy.cache.core.retries import retry
+from ctdbpy.cache.core.state import State
+from ctdbpy.cache.pins import Pins
+from ctdbpy.cache.shell.directory import Directory
+from ctdbpy.cache.shell.fuse import Session
+from ctdbpy.cache.shell.journal import DiskJournal
+from ctdbpy.cache.shell.loop import Loop
+from ctdbpy.cache.shell.nfs import Nfs
+from ctdbpy.cache.shell.store import Descriptor, DiskStore, pack_attr, unpack_attr
 from ctdbpy.errors import ServiceError
-
-if TYPE_CHECKING:
-    from ctdbpy.cache.subscriber import ChangeSubscriber
 
 log = logging.getLogger("ctdbpy.cache")
 
-#: How long to wait for unsent writes at shutdown.
 _FLUSH_TIMEOUT_S: Final = 60.0
-_UNMOUNT_TIMEOUT_S: Final = 20.0
 #: The first change notification invalidates all cached metadata, so programs should start after it.
 _FIRST_NOTICE_S: Final = 3.0
-_POLL_INTERVAL_S: Final = 1.0
 _TOP_FILES: Final = 15
+_TRAFFIC: Final = ("read_bytes", "fetched_bytes", "written_bytes")
+_COUNTERS: Final = (
+    "calls repeated_calls asked_again copied_bytes unsent_bytes stale_answers refused_locks lost_locks"
+)
 
 
-@dataclass(frozen=True, slots=True)
-class MountOptions:
-    """What to mount, where, and with which limits. Without a host, `path` is a local directory."""
-
-    host: str
-    path: str
-    mount_point: str
-    directory: str
-    port: int
-    mount_port: int
-    limit_bytes: int
-    keep_free_percent: float
-    max_age_s: float
-    fails_when_cut: bool
-    writes_back: bool
-    sends_copies: bool
-    api_hosts: tuple[str, ...]
-    api_path: str
-    credentials: str | None
-    metrics: tuple[str, int] | None
-    flags: tuple[str, ...]
-
-    @property
-    def source(self) -> str:
-        """As `mount` shows it."""
-        return f"{self.host}:{self.path}" if self.host else self.path
-
-
-def serve(options: MountOptions, on_mounted: Callable[[], object]) -> int:
-    """Mount and serve until unmounted. Returns an exit code.
-
-    on_mounted: Called when programs can use the mount. Raises ServiceError if mounting fails.
-    """
-    is_abandoned = _check_mount_point(options.mount_point)
+def serve(args: Namespace, on_mounted: Callable[[], object]) -> int:
+    """Mount with the arguments of `mount`, and serve. Returns an exit code. Raises CtdbpyError."""
     # Each file that a program has open takes a descriptor here, too.
     hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
-    service = _Service(options)
     with ExitStack() as stack:
-        wakeup_read = _catch_signals(stack)
-        listener = stack.enter_context(closing(Listener(options.mount_point, service.handle_request)))
-        service.start(stack, is_abandoned=is_abandoned)
-        before = service.status()
-        log.info(
-            "mounted '%s' at '%s'. %s",
-            options.source,
-            options.mount_point,
-            reports.describe_freshness(before),
-        )
-        on_mounted()
-        selector = stack.enter_context(selectors.DefaultSelector())
-        for each in (wakeup_read, service.mount, listener):
-            selector.register(each, selectors.EVENT_READ)
-        while (ready := [key.fileobj for key, _events in selector.select(_POLL_INTERVAL_S)]) in (
-            [],
-            [listener],
-        ):
-            if ready:
-                listener.accept()
-            now = service.status()
-            for level, text in reports.log_lines(before, now):
-                log.log(level, "'%s': %s", options.mount_point, text)
-            before = now
-    if not service.mount.stop(_FLUSH_TIMEOUT_S):
-        log.error("unmounted '%s', and some writes have not reached the main site", options.mount_point)
-        return 1
-    if left := service.status()["journal_names"]:
-        log.warning("the journal in '%s' keeps %d changes for the next mount", options.directory, left)
-    log.info("unmounted '%s'", options.mount_point)
-    return 0
+        return (loop := Loop()).run_until(_Mount(loop, args, stack).run(on_mounted))
 
 
-class _Service:
-    """A mount, and the threads around it."""
+class _Mount:
+    def __init__(self, loop: Loop, args: Namespace, stack: ExitStack) -> None:
+        self._loop, self._args, self._stack = loop, args, stack
+        self._source = ":".join(filter(None, args.source))
+        self._counters = Counter(dict.fromkeys([*_TRAFFIC, *_COUNTERS.split()], 0))
+        self._stream_error = "the API has not answered yet" if args.api else ""
 
-    def __init__(self, options: MountOptions) -> None:
-        self._options = options
-        self._subscriber: ChangeSubscriber | None = None
-        if options.api_hosts:
-            from ctdbpy.cache import subscriber  # gRPC must be loaded after the fork
-
-            self._subscriber = subscriber.ChangeSubscriber(
-                options.api_hosts, options.api_path, options.credentials
-            )
-        self.mount = CacheMount(
-            host=options.host,
-            path=options.path,
-            directory=options.directory,
-            port=options.port,
-            mount_port=options.mount_port,
-            limit_bytes=options.limit_bytes,
-            keep_free_percent=options.keep_free_percent,
-            max_age_s=options.max_age_s,
-            fails_when_cut=options.fails_when_cut,
-            writes_back=options.writes_back,
-            sends_copies=options.sends_copies,
-            has_change_stream=bool(options.api_hosts),
-        )
-        self._trees = TreeWalker(self.mount, options.directory)
-
-    def start(self, stack: ExitStack, *, is_abandoned: bool) -> None:
-        options = self._options
-        if options.metrics:
+    async def run(self, on_mounted: Callable[[], object]) -> int:
+        args, loop, is_abandoned = self._args, self._loop, _check_mount_point(self._args.place)
+        try:
+            await self._open()
+        except (OSError, ValueError, sqlite3.Error, ServiceError) as error:
+            code = error.errno if isinstance(error, OSError) and not error.filename else None
+            reason = os.strerror(code) if code and code > 0 else error
+            raise ServiceError(f"cannot mount '{self._source}' (cache '{args.cache}'): {reason}") from None
+        if args.metrics:
             from ctdbpy.cache import metrics  # slow to load
 
-            metrics.serve(options.metrics, options.mount_point, self.status)
-        if self._subscriber:
-            stack.enter_context(closing(self._subscriber)).start(self.mount)
-            self._subscriber.has_answer.wait(_FIRST_NOTICE_S)
-        source = re.sub(r"[,\\]", r"\\\g<0>", options.source)
-        if is_abandoned:  # not earlier: programs would write into the bare directory meanwhile
-            subprocess.run(["umount", "--lazy", options.mount_point], check=False, timeout=_UNMOUNT_TIMEOUT_S)
-        self.mount.start(options.mount_point, ",".join((f"fsname={source}", *options.flags)))
-        stack.enter_context(closing(self._trees)).start(options.max_age_s)
+            metrics.serve(args.metrics, args.place, lambda: loop.call(self._status))
+        if args.api:
+            await self._subscribe()
+        with closing(Listener(args.place, self._handle_request)) as listener:
+            if is_abandoned:  # not earlier: programs would write into the bare directory meanwhile
+                subprocess.run(["umount", "--lazy", args.place], check=False, timeout=_FLUSH_TIMEOUT_S)  # noqa: ASYNC221
+            options = ",".join(["fsname=" + re.sub(r"[,\\]", r"\\\g<0>", self._source), *args.flag])
+            session = Session(loop, self._fs, args.place, options, waits=args.when_cut == "wait")
+            for number in (signal.SIGTERM, signal.SIGINT):
+                signal.signal(number, lambda *_: loop.call_soon(lambda: session.ended.resolve(None)))
+            loop.watch(listener.fileno(), select.POLLIN, lambda _events: listener.accept())
+            freshness = reports.describe_freshness(self._status())
+            log.info("mounted '%s' at '%s'. %s", self._source, args.place, freshness)
+            on_mounted()
+            loop.spawn("tick", self._tick(session))
+            await session.ended
+            loop.unwatch(listener.fileno())
+        await loop.with_timeout(loop.spawn("finish", self._fs.finish()), _FLUSH_TIMEOUT_S, None)
+        session.close()
+        self._store.save()
+        if self._counters["unsent_bytes"]:
+            log.error("unmounted '%s', and some writes have not reached the main site", args.place)
+            return 1
+        if left := self._status()["journal_names"]:
+            log.warning("the journal in '%s' keeps %d changes for the next mount", args.cache, left)
+        log.info("unmounted '%s'", args.place)
+        return 0
 
-    def status(self) -> Message:
-        statistics = self.mount.statistics()
-        stream_error = ""
-        if self._subscriber:
-            stream_error = self._subscriber.error or ("" if statistics["is_told"] else "the reports are late")
-        return {
-            "source": self._options.source,
-            "pid": os.getpid(),
-            "max_age_s": self._options.max_age_s,
-            "writes_back": float(self._options.writes_back),
-            "news_trouble": stream_error,
-            "pinned": self._trees.pinned,
-            **statistics,
-            "is_told": 0.0 if stream_error else statistics["is_told"],
-        }
+    async def _open(self) -> None:
+        args, loop, (host, path) = self._args, self._loop, self._args.source
+        os.makedirs(args.cache, exist_ok=True)
+        # The process of the last mount ends a moment after `umount` has returned.
+        self._lock = Descriptor(f"{args.cache}/lock", os.O_RDWR | os.O_CREAT)
+        if subprocess.run(["flock", "--wait", "5", "0"], stdin=self._lock, check=False).returncode:  # noqa: ASYNC221
+            raise ServiceError("another mount uses it; give each mount a directory of its own")
+        store = self._store = DiskStore(loop, Path(args.cache), args.size, args.keep_free)
+        self._journal = DiskJournal(loop, store, name := os.fsencode(f"{host}:{path}"))
+        await loop.sleep(0)
+        source = Nfs(loop, host, args.port, self._counters) if host else Directory(loop, path, self._counters)
+        source.root, saved = source.root or store.fact(b"handle " + name), store.fact(b"attributes " + name)
+        with ignoring(errno.EHOSTDOWN if saved else 0):  # what is on the disk can be read without the server
+            if isinstance(source, Nfs):
+                source.root = await source.mount(os.fsencode(path), args.mount_port)
+            saved = pack_attr(await retry(source.getattr, User(), source.root))
+        store.set_fact(b"handle " + name, source.root)
+        store.set_fact(b"attributes " + name, saved)
+        ports = loop, source, store, self._journal, self._counters
+        settings = re.split("[./]", socket.gethostname())[0].encode(), args.max_age, args.write_back
+        state = State(*ports, lambda: os.urandom(8).hex().encode(), time.time_ns, *settings)
+        self._fs = FileSystem(state, os.fsencode(path), File(source.root, unpack_attr(saved)))
+        self._pins = Pins(loop, self._fs, store)
+        await rights.check(state, self._fs.root, User(), 0)  # shows whether the server has ACLs
 
-    def handle_request(self, request: Message) -> Replies:
+    async def _subscribe(self) -> None:
+        """Follow the stream of changes. Source: docs/changes.md."""
+        from ctdbpy.admin.remote.watch import Follower  # gRPC must be loaded after the fork
+
+        def take(notice: Any) -> None:
+            self._fs.listings.on_changed(notice.inodes)
+            if not notice.is_complete:
+                self._stream_error = notice.reason
+            elif notice.root != self._fs.root.attr.fileid:
+                self._stream_error = f"'{path}' on the nodes is not the mounted directory; see --api-path"
+            else:
+                age_s = max(0.0, time.monotonic() - notice.as_of_s)
+                self._fs.listings.on_confirmed(age_s, has_gap=notice.has_gap or bool(self._stream_error))
+                self._stream_error = ""
+            first.resolve(None)
+
+        def follow() -> None:
+            for notice in follower:
+                self._loop.call_soon(partial(take, notice))
+
+        path = self._args.api_path or self._args.source[1]
+        follower = Follower(self._args.api, path, credentials=self._args.credentials)
+        (thread := threading.Thread(target=follow, name="changes", daemon=True)).start()
+        self._stack.callback(thread.join, _FIRST_NOTICE_S)
+        self._stack.callback(follower.close)
+        await (first := self._loop.sleep(_FIRST_NOTICE_S))
+
+    async def _tick(self, session: Session) -> None:
+        before = self._status()
+        while True:
+            await self._loop.sleep(0.5)
+            session.tick()
+            self._store.save()
+            self._store.has_room(0)
+            for level, text in reports.log_lines(before, before := self._status()):
+                log.log(level, "'%s': %s", self._args.place, text)
+
+    def _status(self) -> Message:
+        store, numbers = self._store, self._fs.statistics()
+        numbers |= {"cached_bytes": store.used_bytes, "cached_files": len(store.sizes)}
+        numbers |= {"limit_bytes": store.limit_bytes, "conflicts": len(self._journal.conflicts())}
+        is_told = numbers["is_told"] = numbers["is_told"] and not self._stream_error
+        trouble = self._stream_error or ("the reports are late" if self._args.api and not is_told else "")
+        texts = {"source": self._source, "news_trouble": trouble, "pinned": self._pins.paths}
+        return {**texts, "pid": os.getpid(), **{name: float(each) for name, each in numbers.items()}}
+
+    def _top(self, for_s: float) -> Message:
+        state = self._fs.state
+        busiest = sorted(state.traffic.items(), key=lambda each: -each[1].total())[:_TOP_FILES]
+        files = [[os.fsdecode(path), *(counts[each] for each in _TRAFFIC)] for path, counts in busiest]
+        state.traffic.clear()
+        state.traffic_until_s = state.now_s() + for_s
+        return {**self._status(), "at_s": time.monotonic(), "files": files}
+
+    def _handle_request(self, request: Message) -> Replies:
         match request:
-            case {"command": "warm", "path": str(path)}:
-                yield from self._trees.warm(path)
-            case {"command": "pin", "path": str(path)}:
-                yield from self._trees.pin(path)
-            case {"command": "unpin", "path": str(path)}:
-                self._trees.unpin(path)
-            case {"command": "drop", "path": str(path)}:
-                yield from self._trees.drop(path)
+            case {"command": "warm" | "pin" | "unpin" | "drop" as command, "path": str(path)}:
+                yield from self._pins.run(command, path)
             case {"command": "conflicts", "clears": bool(clears)}:
-                yield from self.mount.conflicts(clears=clears)
+                yield from self._loop.call(lambda: self._journal.conflicts(clears=clears))
             case {"command": "top", "for_s": float(for_s)}:
-                files = sorted(self.mount.traffic(for_s), key=lambda row: -sum(row[1:]))
-                yield {**self.status(), "at_s": time.monotonic(), "files": files[:_TOP_FILES]}
+                yield self._loop.call(lambda: self._top(for_s))
             case _:
                 if request:
                     raise ServiceError("cannot do that: the running cache is older than this command")
-                yield self.status()
-
-
-def _catch_signals(stack: ExitStack) -> socket.socket:
-    """A socket that becomes readable on SIGTERM or SIGINT."""
-    wakeup_read, wakeup_write = map(stack.enter_context, socket.socketpair())
-    wakeup_write.setblocking(False)
-    signal.set_wakeup_fd(wakeup_write.fileno(), warn_on_full_buffer=False)
-    stack.callback(signal.set_wakeup_fd, -1)
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda _number, _frame: None)
-    return wakeup_read
+                yield self._loop.call(self._status)
 
 
 def _check_mount_point(mount_point: str) -> bool:

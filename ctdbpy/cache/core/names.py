@@ -1,0 +1,159 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Names and attributes: looked up in what is known, and changed on the server."""
+
+from __future__ import annotations
+
+import errno
+
+from ctdbpy.cache.core import retries, rights
+from ctdbpy.cache.core.listings import Listings
+from ctdbpy.cache.core.model import NAME_MAX, SEARCH, NewAttr, NewFile, User, failure, ignoring
+from ctdbpy.cache.core.nodes import Node
+from ctdbpy.cache.core.retries import retry
+from ctdbpy.cache.core.state import State
+
+
+class Names:
+    def __init__(self, state: State, listings: Listings) -> None:
+        self._state, self._listings, self._source = state, listings, state.source
+
+    async def lookup(self, parent: Node, name: bytes, who: User) -> Node:
+        """Raises ENOENT if the name does not exist."""
+        state = self._state
+        if len(name) > NAME_MAX:
+            raise failure(errno.ENAMETOOLONG)
+        if not state.is_current(parent, name):
+            rights.prefetch(state, parent, who)
+            self._listings.count_miss(parent, who)
+            with state.or_stale():
+                await self.ask(parent, name, who.no_wait)
+        await rights.check(state, parent, who, SEARCH)
+        if not (node := await self.known(parent, name, who)):
+            raise failure(errno.ENOENT)
+        node.parent, node.name = parent, name
+        return node
+
+    async def known(self, parent: Node, name: bytes, who: User) -> Node | None:
+        """What the name stood for when it was last looked up."""
+        if self._source.outage_s():
+            self._listings.recall(parent)
+        entry = parent.find(name)
+        return entry.node if entry else await self.ask(parent, name, who)
+
+    async def ask(self, parent: Node, name: bytes, who: User) -> Node | None:
+        """Look a name up on the server."""
+        with self._state.asking(parent) as asked_s:
+            file = await retry(self._source.lookup, who, (parent.handle, name))
+        node = self._state.node_of(file, asked_s) if file.handle else None
+        self._state.learn(parent, name, node, asked_s, is_own=False)
+        return node
+
+    async def refresh(self, node: Node, who: User) -> None:
+        """Get the attributes from the server."""
+        with self._state.asking(node) as asked_s:
+            self._state.update(node, await retry(self._source.getattr, who, node.handle), asked_s)
+
+    async def revalidate(self, node: Node, who: User) -> None:
+        """The same, but raise ESTALE if the node's name now stands for another file."""
+        if node.parent:
+            with ignoring(errno.EACCES):  # the program may have used another name of the file
+                if await self.ask(node.parent, node.name, who) is node.current:
+                    return
+                node.parent = None
+                raise failure(errno.ESTALE)
+        await self.refresh(node, who)
+
+    async def readlink(self, node: Node, who: User) -> bytes:
+        store, fact = self._state.store, b"link " + node.handle
+        if not node.spare[1]:  # a link never changes, but a server may give its handle to a later one
+            saved = store.fact(fact)
+            with self._state.asking(node), ignoring(errno.EHOSTDOWN if saved else 0):
+                saved = await retry(self._source.readlink, who.no_wait if saved else who, node.handle)
+                store.set_fact(fact, saved)
+            node.spare = 0, saved
+        return node.spare[1]
+
+    async def setattr(self, node: Node, who: User, new: NewAttr) -> None:
+        state = self._state
+        node.is_live |= bool(node.opens)
+        with state.changing(node) as asked_s:
+            before, after = await retries.setattr(self._source, who, node.file, new)
+        is_unchanged = before == node.attr.version or after.has_content_of(node.attr)
+        if node.is_file and (after.size != node.attr.size or not is_unchanged):
+            state.outdate(node)
+        state.update(node, after, asked_s, is_own=True)
+        node.rights.clear()
+
+    async def create(self, parent: Node, name: bytes, who: User, new: NewFile) -> Node:
+        state = self._state
+        with state.changing(parent) as asked_s:
+            file, after = await retries.create(self._source, who, (parent.handle, name), new)
+        state.update(parent, after, asked_s, is_own=True)
+        node = state.node_of(file, asked_s)
+        state.learn(parent, name, node, asked_s)
+        if node.is_directory and after:
+            node.listed_s = state.unsaved[node] = asked_s
+        return node
+
+    async def link(self, node: Node, parent: Node, name: bytes, who: User) -> None:
+        with self._state.changing(parent) as asked_s:
+            after = await retries.link(self._source, who, (parent.handle, name), node.handle)
+        self._state.update(parent, after, asked_s, is_own=True)
+        self._state.learn(parent, name, node, asked_s)
+        self._count_link(node, 1)
+
+    async def remove(self, parent: Node, name: bytes, node: Node, who: User) -> None:
+        if node.opens and not node.hidden:
+            return await self._hide(parent, name, node, who, keeps_name=False)
+        with self._state.changing(parent) as asked_s:
+            after = await retries.remove(self._source, who, (parent.handle, name), node.file)
+        self._state.update(parent, after, asked_s, is_own=True)
+        self._state.learn(parent, name, None, asked_s)
+        self._count_link(node, -1)
+
+    async def rename(
+        self, parent: Node, name: bytes, node: Node, to: Node, new_name: bytes, who: User
+    ) -> None:
+        state = self._state
+        replaced = entry.node if (entry := to.find(new_name)) else None
+        if replaced and replaced.opens and not replaced.hidden:
+            with ignoring(errno.ESTALE, errno.ENOENT):
+                await self._hide(to, new_name, replaced, who, keeps_name=True)
+        with state.changing(parent) as asked_s, state.changing(to):
+            names = (parent.handle, name), (to.handle, new_name)
+            attrs = await retries.rename(self._source, who, *names, node.handle)
+        for directory, after in zip((parent, to), attrs, strict=True):
+            state.update(directory, after, asked_s, is_own=True)
+        state.learn(parent, name, None, asked_s)
+        state.learn(to, new_name, node, asked_s)
+        self._count_link(node, 0)
+        if replaced:
+            self._count_link(replaced, -1)
+
+    def _count_link(self, node: Node, more: int) -> None:
+        """The file has got or lost a name, and with it a new ctime."""
+        node.attr = node.attr._replace(nlink=max(0, node.attr.nlink + more))
+        node.expects_ctime, node.invalid_s = True, self._state.now_s()
+        if more < 0 and (node.is_directory or not node.attr.nlink):
+            self._state.store.forget(node.handle)
+
+    async def _hide(self, parent: Node, name: bytes, node: Node, who: User, *, keeps_name: bool) -> None:
+        """NFS's silly rename: an open file gets another name, which is removed at its last close.
+
+        keeps_name: For the target of a rename, which may still fail, and which other hosts must always find.
+        """
+        hidden, node.is_live = b".nfs" + self._state.token(), True
+        if keeps_name:
+            with ignoring(errno.EPERM, errno.EACCES, errno.EOPNOTSUPP, errno.EMLINK):
+                await self.link(node, parent, hidden, who)
+                node.hidden = parent, hidden
+        if not node.hidden:
+            await self.rename(parent, name, node, parent, hidden, who)
+        node.hidden = parent, hidden
+        await self.remove_hidden(node, who)
+
+    async def remove_hidden(self, node: Node, who: User) -> None:
+        if node.hidden and not node.opens:
+            (parent, name), node.hidden = node.hidden, None
+            self._state.learn(parent, name, None, self._state.now_s())
+            await self.remove(parent, name, node, who)
