@@ -50,6 +50,8 @@ class Stage:
         self.lab = lab
         self.server: HostProcess | None = None
         self.source = f"{lab.address(SERVER)}:{SHARE}"
+        #: The release whose cache is run.
+        self.tree = ROOT
         self._pids: dict[tuple[str, str], int] = {}
 
     def start_server(self, host: str = SERVER) -> None:
@@ -91,7 +93,8 @@ class Stage:
 
     def tool(self, *words: str, host: str = OFFICE, check: bool = True) -> subprocess.CompletedProcess[str]:
         """Run `ctdbpy-cache`."""
-        return self.lab.run(host, [*CACHE, *words], timeout_s=LIMIT_S, env=_ENVIRONMENT, check=check)
+        environment = {"PYTHONPATH": str(self.tree), "PYTHONSAFEPATH": "1"}
+        return self.lab.run(host, [*CACHE, *words], timeout_s=LIMIT_S, env=environment, check=check)
 
     def mount(
         self,

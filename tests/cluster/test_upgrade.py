@@ -133,10 +133,10 @@ def test_daemons_keep_running_when_their_package_is_replaced() -> None:
 
 @pytest.fixture(scope="module")
 def first_release() -> Path:
-    return _release(_FIRST_RELEASE)
+    return build_release(_FIRST_RELEASE)
 
 
-def _release(commit: str) -> Path:
+def build_release(commit: str) -> Path:
     """The tree of a release, compiled once and kept."""
     kept = _ROOT / ".dev" / f"release-{commit[:7]}"
     if kept.exists():
@@ -373,7 +373,7 @@ class Mixed:
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("nodes", [2, 3], ids=["lock", "majority"])
 def test_no_commit_is_lost_in_an_upgrade_and_back_while_leaders_of_both_releases_die(nodes: int) -> None:
-    old = _release(_RELEASE_WITHOUT_TERMS)
+    old = build_release(_RELEASE_WITHOUT_TERMS)
     with Lab(nodes=nodes, clients=0, cluster="fuse") as lab:
         mixed = Mixed(lab, old)
         for release in (_ROOT, old):
