@@ -39,7 +39,7 @@ class Backlog:
             pending.row, pending.was_tried, self._serial = row, True, row.serial
             if row.content:
                 draft = Draft(row.content, row.who, row.sets_owner, row.attr.size)
-                self.add(parent, row.name[1], Node(b"", row.attr), draft)
+                self.add(parent, row.name[1], Node(row.base.handle if row.is_edit else b"", row.attr), draft)
 
     def add(self, parent: Node, name: bytes, node: Node, draft: Draft) -> None:
         """Make the node a draft under this name. Nothing is delivered before it is saved."""
@@ -54,7 +54,7 @@ class Backlog:
         if not (draft := node.draft):
             return
         async with draft.mutex:
-            if node in self.unsaved:
+            if node in self.unsaved and draft.pending:
                 await self._state.journal.sync(draft.content)
             if (old := draft.pending) and (to or node in self.unsaved):
                 new = self._pending(*to) if to else old
@@ -171,7 +171,7 @@ class Backlog:
                     await delivery.clean_up()
                 if not row.content:
                     await delivery.remove()
-                elif delivery.is_edit and (edited := await delivery.edit(was_tried=was_tried)):
+                elif row.is_edit and (edited := await delivery.edit(was_tried=was_tried)):
                     sent = edited
                 else:
                     sent = await delivery.upload()

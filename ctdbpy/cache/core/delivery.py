@@ -29,8 +29,6 @@ class Delivery:
         directory, stem = row.name[0], state.journal.prefix + row.token
         self._new, self._old = (directory, stem + b".new"), (directory, stem + b".old")
         self._journal = state.journal
-        #: The row changes an existing file, and does not replace it.
-        self.is_edit = bool(row.base.handle) and row.attr.fileid == row.base.attr.fileid
         #: The server's version has kept the name.
         self.is_conflict = False
 
@@ -74,7 +72,7 @@ class Delivery:
 
     async def upload(self) -> File:
         row = self._row
-        mode = without_group_rights(row.attr.mode) if self.is_edit else row.attr.mode
+        mode = without_group_rights(row.attr.mode) if row.is_edit else row.attr.mode
         new = NewFile(stat.S_IFREG | 0o600 | (0 if row.sets_owner else mode & 0o777))
         return await self._write((await self._source.create(self._who, self._new, new))[0].handle, 0, mode)
 

@@ -26,12 +26,12 @@ class Drafts:
     def __init__(self, state: State, backlog: Backlog, locks: Locks) -> None:
         self._state, self._backlog, self._locks, self._journal = state, backlog, locks, state.journal
 
-    async def accepts(self, directory: Node, who: User) -> bool:
-        """True if this user's changes of names in the directory may wait in the journal."""
-        if self._is_open(directory):
+    async def accepts(self, directory: Node, name: bytes, who: User) -> bool:
+        """True if this user's change of the name may wait in the journal."""
+        if self._is_open(directory, name):
             with ignoring(errno.EACCES):
                 await rights.check(self._state, directory, who, MODIFY | EXTEND)
-                return self._is_open(directory)
+                return self._is_open(directory, name)
         return False
 
     def create(self, parent: Node, name: bytes, who: User, mode: int) -> Node | None:
@@ -49,7 +49,7 @@ class Drafts:
     def adopt(self, node: Node, who: User, size: int | None = None) -> bool:
         """During an outage, make a draft of a cached file, or of its first `size` bytes."""
         state, parent = self._state, node.parent
-        if node.draft or not parent or not state.source.outage_s() or not self._is_open(parent):
+        if node.draft or not parent or not state.source.outage_s() or not self._is_open(parent, node.name):
             return bool(node.draft)
         size = node.attr.size if size is None else min(size, node.attr.size)
         is_named = (entry := parent.find(node.name)) and entry.node is node
@@ -84,14 +84,14 @@ class Drafts:
         return is_draft and await self._change(node, who, setattr)
 
     async def remove(self, parent: Node, name: bytes, node: Node, who: User) -> bool:
-        if can := await self.accepts(parent, who) and _can_lose_name(node):
+        if can := await self.accepts(parent, name, who) and _can_lose_name(node):
             self._backlog.remove(parent, name, who)
         return can
 
     async def rename(
         self, parent: Node, node: Node, to: Node, name: bytes, replaced: Node | None, who: User
     ) -> bool:
-        if not await self.accepts(parent, who) or not await self.accepts(to, who):
+        if not await self.accepts(parent, node.name, who) or not await self.accepts(to, name, who):
             return False
         if node.handle:  # the journal would rename a copy
             state, mode = self._state, node.attr.mode
@@ -104,7 +104,13 @@ class Drafts:
         await self._backlog.save(node, (to, name))
         return True
 
-    def _is_open(self, directory: Node) -> bool:
+    def _is_open(self, directory: Node, name: bytes) -> bool:
+        if (
+            name in directory.pending
+            and directory.pending[name].waiters
+            and not self._state.source.outage_s()
+        ):
+            return False  # a call waits for the delivery, and further changes could keep it waiting forever
         has_room = self._state.writes_back and len(self._backlog.queue) < _NAMES_MAX
         return has_room and not self._locks.is_held_in(directory)
 
@@ -118,6 +124,7 @@ class Drafts:
                     is_online = pending and not self._state.source.outage_s()
                     with ignoring(errno.EFBIG if pending else 0, errno.ENOSPC if is_online else 0):
                         change(draft)
+                        node.unverified = None
                         node.attr = node.attr._replace(ctime_ns=self._state.time_ns())
                         self._backlog.unsaved.setdefault(node, self._state.now_s())
                         return True

@@ -11,6 +11,7 @@ import math
 import stat
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from ctdbpy.cache.core import reads, rights
@@ -44,8 +45,10 @@ class FileSystem:
         await self._writes.flush(node.current)  # size and times are the server's
         if not self.state.is_fresh(node.current):
             # The readers of a removed file go on with what is cached.
-            with self.state.or_stale(), ignoring(errno.ESTALE if node.opens else 0):
-                await self.names.refresh(node.current, who.no_wait)
+            with ignoring(errno.ESTALE if node.opens else 0):
+                await self.state.ask_or_stale(
+                    node.parent, node, who, partial(self.names.refresh, node.current)
+                )
         if node.successor and node.opens and not node.is_live:
             await reads.follow(self.state, node, who)
             return node.attr
@@ -65,7 +68,9 @@ class FileSystem:
         await self._writes.flush(node)
         await self.names.setattr(node.current, who, new)
 
-    async def make(self, parent: Node, name: bytes, who: User, new: NewFile) -> Node:
+    async def make(
+        self, parent: Node, name: bytes, who: User, new: NewFile, *, for_draft: bool = False
+    ) -> Node:
         """Create a name exclusively. Programs use names of all types as locks."""
         await self._backlog.drain([parent.pending.get(name)], who)
         if stat.S_ISREG(new.mode):
@@ -73,7 +78,8 @@ class FileSystem:
         node = await self.names.create(parent, name, who, new)
         self.state.barrier(parent)
         if new.verifier:  # the server has kept it in the file's times
-            await self.names.setattr(node, who, NewAttr(new.mode, atime_ns=NOW, mtime_ns=NOW))
+            with ignoring(errno.EHOSTDOWN if for_draft else 0):
+                await self.names.setattr(node, who, NewAttr(new.mode, atime_ns=NOW, mtime_ns=NOW))
         return node
 
     async def link(self, node: Node, parent: Node, name: bytes, who: User) -> None:
@@ -105,11 +111,11 @@ class FileSystem:
         self, parent: Node, name: bytes, who: User, mode: int, *, is_exclusive: bool
     ) -> OpenFile:
         """Create a file and open it. After EEXIST, the name has been looked up again."""
-        node, writes_back = None, await self._drafts.accepts(parent, who)
-        if is_exclusive:  # even with a journal the server reserves the name, if it answers
-            with ignoring(errno.EHOSTDOWN if writes_back else 0):
-                node = await self.make(parent, name, who.no_wait if writes_back else who, NewFile(mode))
-        if writes_back:
+        node = None
+        if await self._drafts.accepts(parent, name, who):
+            if is_exclusive:  # the server reserves the name, if it answers
+                with ignoring(errno.EHOSTDOWN):
+                    node = await self.make(parent, name, who.no_wait, NewFile(mode), for_draft=True)
             if not node and (entry := parent.find(name)) and entry.node:
                 raise failure(errno.EEXIST)
             node = self._drafts.create(parent, name, who, mode) or node
@@ -118,7 +124,10 @@ class FileSystem:
         elif not node:
             await self._backlog.drain([parent.pending.get(name)], who)
             node = await self.names.create(parent, name, who, NewFile(mode))
-        return self._begin(node, who, may_write=True)
+        file = self._begin(node.current, who, may_write=True)
+        if is_exclusive and not self.state.source.outage_s():
+            self.state.lockers[file] = self.state.now_s()
+        return file
 
     async def open(self, node: Node, who: User, wanted: int, *, truncates: bool = False) -> OpenFile:
         """Open with these rights. After ESTALE, the kernel looks the name up again and retries."""
@@ -133,18 +142,19 @@ class FileSystem:
                 if error.errno != errno.EHOSTDOWN:
                     raise
                 await rights.check(state, node, who, wanted)
-                if not self._drafts.adopt(node, who, 0 if truncates else None):
+                if self._drafts.adopt(node, who, 0 if truncates else None):
+                    node.unverified = node.attr
+                else:
                     await self.names.revalidate(node, who)
         elif not node.draft and not node.successor:
             rights.prefetch(state, node, who)
             entry = node.parent.find(node.name) if node.parent else None
             is_named = entry and entry.node is node
             if not (node.parent and is_named and state.is_current(node.parent, node.name)):
-                with state.or_stale():
-                    await self.names.revalidate(node, who.no_wait)
+                await state.ask_or_stale(node.parent, node, who, partial(self.names.revalidate, node))
             await reads.prepare(state, node, who)
         await rights.check(state, node, who, wanted)
-        if node.successor:
+        if node.successor or (node.draft and not node.draft.pending and not node.opens):
             raise failure(errno.ESTALE)
         file = self._begin(node, who, may_write=may_write)
         try:
@@ -174,8 +184,11 @@ class FileSystem:
         if await self._drafts.write(node, file.who, offset, data):
             return
         is_recent = node.asked_s > node.invalid_s and state.now_s() - node.answered_s < _SIZE_AGE_S_MAX
-        if offset is None and not node.is_dirty and not is_recent:
+        if node.unverified or (offset is None and not node.is_dirty and not is_recent):
             await self.names.refresh(node, file.who)
+        if node.unverified and offset is not None and not node.attr.has_content_of(node.unverified):
+            raise failure(errno.ESTALE)
+        node.unverified = None
         if not node.draft or not await self._drafts.write(node, file.who, offset, data):
             await self._writes.write(node, file.who, offset, data)
 
@@ -207,11 +220,12 @@ class FileSystem:
             with suppress(OSError):
                 await self._before_unlock(file)
             self._locks.release(holder)
+        self.state.lockers.pop(file, None)
         node.opens -= 1
         if not node.opens:
             node.epoch += bool(node.spare[1])
             node.is_live = node.was_empty = False
-            node.content, node.spare, node.samples = None, (0, b""), ()
+            node.content, node.spare, node.samples, node.unverified = None, (0, b""), (), None
             await self.names.remove_hidden(node, file.who)
 
     async def lock(
@@ -225,10 +239,12 @@ class FileSystem:
             await self._before_unlock(file)
         conflict = await self._locks.request(verb, file, owner, span, waits)
         if verb == "lock":  # the last holder may have changed the file, even without changing its times
-            node.is_live = True
+            node.is_live, node.unverified, self.state.lockers[file] = True, None, self.state.now_s()
             await self._writes.flush(node.current)
             self.state.outdate(node.current).invalid_s = self.state.now_s()
             self.state.barrier(node.parent or node)
+        elif verb == "unlock" and not any(each.ranges for each in self._locks.on(node)):
+            self.state.lockers.pop(file, None)
         return conflict
 
     def statistics(self) -> dict[str, float]:

@@ -108,7 +108,8 @@ class File(NamedTuple):
     attr: Attr = Attr()
 
     def is_same(self, other: File) -> bool:
-        return self.handle == other.handle and self.attr.has_content_of(other.attr)
+        are_empty = not self.attr.size and not other.attr.size
+        return self.handle == other.handle and (are_empty or self.attr.has_content_of(other.attr))
 
 
 class Range(NamedTuple):
@@ -148,6 +149,11 @@ class Row(NamedTuple):
     serial: int = 0  # grows with each change; 0 if there is nothing to deliver
     sent: File = File()  # uploaded under the temporary name, and perhaps renamed already
     sent_serial: int = 0
+
+    @property
+    def is_edit(self) -> bool:
+        """True if the row changes an existing file, and does not replace it."""
+        return bool(self.base.handle) and self.attr.fileid == self.base.attr.fileid
 
 
 class Source(Protocol):

@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import errno
+from functools import partial
+from typing import Final
 
 from ctdbpy.cache.core import retries, rights
 from ctdbpy.cache.core.listings import Listings
@@ -11,6 +13,10 @@ from ctdbpy.cache.core.model import NAME_MAX, SEARCH, NewAttr, NewFile, User, fa
 from ctdbpy.cache.core.nodes import Node
 from ctdbpy.cache.core.retries import retry
 from ctdbpy.cache.core.state import State
+from ctdbpy.core.procedures import Cancelled
+
+#: Nearly all calls are answered within this time.
+_IN_FLIGHT_S: Final = 2.0
 
 
 class Names:
@@ -25,8 +31,8 @@ class Names:
         if not state.is_current(parent, name):
             rights.prefetch(state, parent, who)
             self._listings.count_miss(parent, who)
-            with state.or_stale():
-                await self.ask(parent, name, who.no_wait)
+            old = entry.node if (entry := parent.find(name)) else None
+            await state.ask_or_stale(parent, old, who, partial(self.ask, parent, name))
         await rights.check(state, parent, who, SEARCH)
         if not (node := await self.known(parent, name, who)):
             raise failure(errno.ENOENT)
@@ -83,6 +89,7 @@ class Names:
             state.outdate(node)
         state.update(node, after, asked_s, is_own=True)
         node.rights.clear()
+        node.unverified = None
 
     async def create(self, parent: Node, name: bytes, who: User, new: NewFile) -> Node:
         state = self._state
@@ -143,17 +150,34 @@ class Names:
         keeps_name: For the target of a rename, which may still fail, and which other hosts must always find.
         """
         hidden, node.is_live = b".nfs" + self._state.token(), True
-        if keeps_name:
-            with ignoring(errno.EPERM, errno.EACCES, errno.EOPNOTSUPP, errno.EMLINK):
-                await self.link(node, parent, hidden, who)
-                node.hidden = parent, hidden
-        if not node.hidden:
-            await self.rename(parent, name, node, parent, hidden, who)
+        try:
+            if keeps_name:
+                with ignoring(errno.EPERM, errno.EACCES, errno.EOPNOTSUPP, errno.EMLINK):
+                    await self.link(node, parent, hidden, who)
+                    node.hidden = parent, hidden
+            if not node.hidden:
+                await self.rename(parent, name, node, parent, hidden, who)
+        except (OSError, Cancelled):
+            self._state.spawn(self._find_hidden(parent, hidden, node, who))
+            raise
         node.hidden = parent, hidden
         await self.remove_hidden(node, who)
+
+    async def _find_hidden(self, parent: Node, name: bytes, node: Node, who: User) -> None:
+        """A call that has failed or was cancelled may have made the name, or may still be in flight."""
+        await self._state.runner.sleep(_IN_FLIGHT_S)
+        if await self.ask(parent, name, who := who._replace(waits=True)):
+            if node.hidden:
+                return await self.remove(parent, name, node, who)
+            node.hidden = parent, name
+            await self.remove_hidden(node, who)
 
     async def remove_hidden(self, node: Node, who: User) -> None:
         if node.hidden and not node.opens:
             (parent, name), node.hidden = node.hidden, None
             self._state.learn(parent, name, None, self._state.now_s())
-            await self.remove(parent, name, node, who)
+            # The removal outlasts an outage and a killed program. A program may remove the directory next.
+            removal = self._state.spawn(self.remove(parent, name, node, who._replace(waits=True)))
+            waited = self._state.runner.sleep(_IN_FLIGHT_S)
+            removal.when_done(lambda: waited.resolve(None))
+            await waited

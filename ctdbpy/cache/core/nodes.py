@@ -77,6 +77,7 @@ class Node:
     is_live: bool = False  # written or locked since it was opened, so its readers see changes
     is_dirty: bool = False  # it has unsent writes
     was_empty: bool = False  # when the programs that have it open began to write
+    unverified: Attr | None = None  # what a writer has opened during an outage, until it is changed
     failures: int = 0  # counts refused writes
     error: int = 0
     epoch: int = 0  # grows whenever the content changes

@@ -6,14 +6,14 @@ from __future__ import annotations
 import errno
 import math
 from collections import Counter, defaultdict
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 from weakref import WeakValueDictionary
 
-from ctdbpy.cache.core.model import Attr, Content, File, Journal, Source, Store, ignoring
-from ctdbpy.cache.core.nodes import Entry, Node
+from ctdbpy.cache.core.model import Attr, Content, File, Journal, Source, Store, User, ignoring
+from ctdbpy.cache.core.nodes import Entry, Node, OpenFile
 from ctdbpy.core.procedures import Cancelled, Procedure, Runner
 
 T = TypeVar("T")
@@ -26,6 +26,8 @@ STREAM_LAG_S_MAX: Final = 3.0
 AGE_S_MAX: Final = 3600.0
 #: Reports are matched by these bits of a fileid. The others may tell file systems apart.
 REPORTED_BITS: Final = 0xFFFFFFFF
+#: A program reads what a lock protects within this time after it has got the lock.
+_LOCKED_READ_S: Final = 3.0
 _TRAFFIC_PATHS_MAX: Final = 10_000
 
 
@@ -54,6 +56,8 @@ class State:
         self.recent: dict[int, tuple[Node, float]] = {}
         #: Directories whose listing on the disk is outdated, and since when.
         self.unsaved: dict[Node, float] = {}
+        #: Open files that are locked or were created exclusively, and since when.
+        self.lockers: dict[OpenFile, float] = {}
         self.traffic: defaultdict[bytes, Counter[str]] = defaultdict(Counter)
         self.traffic_until_s = 0.0
         self._shared: dict[object, Procedure[Any]] = {}
@@ -118,6 +122,21 @@ class State:
             return
         self.counters["stale_answers"] += 1
 
+    async def ask_or_stale(
+        self, parent: Node | None, node: Node | None, who: User, query: Callable[[User], Awaitable[object]]
+    ) -> None:
+        """Ask about a file or an absent name. During an outage the old answer will do.
+
+        It will not for a user who got a lock just before, and would later overwrite the last holder's work.
+        """
+        with self.or_stale():
+            await query(who.no_wait)
+            return
+        since_s = self.now_s() - self.source.outage_s() - _LOCKED_READ_S
+        locked = [file.node for file, s in self.lockers.items() if s > since_s and file.who.uid == who.uid]
+        if not (node and node.is_directory) and any(parent in each.lineage() for each in locked):
+            await query(who)
+
     @contextmanager
     def asking(self, node: Node) -> Iterator[float]:
         """Surrounds a query, and gives its time. After ESTALE, the file's name is looked up again."""
@@ -153,8 +172,8 @@ class State:
     def update(self, node: Node, attr: Attr | None, asked_s: float, *, is_own: bool = False) -> None:
         """Take attributes from a reply. `is_own`: this host has changed them, and not the content."""
         node = node.current
-        if attr is None:
-            node.asked_s = LONG_AGO_S
+        if attr is None:  # the reply was lost, so the outcome is only inferred
+            node.invalid_s = self.now_s()
         if attr is None or node.is_dirty or node.draft:
             return
         # Of two calls that were in flight together, the server may have answered the later one first.

@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""An outage that begins or ends in the middle of a program's work."""
+
+from __future__ import annotations
+
+import errno
+
+import pytest
+
+from tests.unit.cache.scene import fails, lose_reply, scene
+
+
+@scene(waits=False)
+async def test_the_holder_of_a_new_lock_file_gets_no_old_content(world, office):
+    await world.main.write(b"f", b"newer")
+    async with office.open(b"f.lock", "x"):
+        office.link.cut()
+        with fails(errno.EHOSTDOWN):
+            await office.read(b"f")
+    await world.sleep(1)
+    assert await office.read(b"f") == b"old"
+
+
+@scene(waits=False)
+async def test_an_old_lock_file_does_not_stop_readers(world, office):
+    async with office.open(b"f.swp", "x"):
+        await world.sleep(10)
+        office.link.cut()
+        assert await office.read(b"f") == b"old"
+
+
+@scene(waits=False)
+async def test_the_holder_of_a_new_lock_gets_no_old_size(world, office):
+    async with office.open(b"f", "r+") as file:
+        await office.lock(file)
+        office.link.cut()
+        with fails(errno.EHOSTDOWN):
+            await office.fs.getattr(file.node, office.who)
+
+
+@scene(writes_back=True)
+async def test_a_writer_that_opened_an_old_version_does_not_overwrite_the_new_one(world, office):
+    await office.go_offline()
+    await world.main.write(b"f", b" theirs", "a")
+    async with office.open(b"f", "r+") as file:
+        office.link.restore()
+        await world.sleep(3)
+        with fails(errno.ESTALE):
+            await office.fs.write(file, 3, b" ours")
+
+
+@scene(writes_back=True)
+async def test_a_reserved_name_does_not_conflict_with_its_own_draft(world, office):
+    lose_reply(office, "setattr", for_s=10)
+    await office.write(b"g", b"new", "x")
+    await world.sleep(20)
+    assert world.server.files() == {b"f": b"old", b"g": b"new"}
+
+
+@pytest.mark.parametrize("is_reply_lost", [False, True])
+@scene(waits=False)
+async def test_the_hidden_name_of_an_open_file_is_removed_afterwards(world, office, is_reply_lost):
+    async with office.open(b"f"):
+        if is_reply_lost:
+            lose_reply(office, "rename", for_s=10)
+            with fails(errno.EHOSTDOWN):
+                await office.remove(b"f")
+        else:
+            await office.remove(b"f")
+            await office.go_offline()
+    await world.sleep(3)
+    office.link.restore()
+    await world.sleep(10)
+    assert not world.server.files()
+
+
+@scene()
+async def test_a_removal_whose_reply_is_lost_neither_removes_nor_hides_a_new_file(world, office):
+    lose_reply(office, "remove", lambda: world.main.write(b"f", b"next"))
+    await office.remove(b"f")
+    assert await office.read(b"f") == b"next"
