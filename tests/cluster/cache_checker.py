@@ -26,6 +26,7 @@ class Checker:
         self.notes, self.faults, self.share = notes, faults, share
         self.done = [each for each in notes if "error" not in each]
         self.reads = [each for each in self.done if each["kind"] == "read"]
+        self.appends = [each for each in notes if each["kind"] == "append"]
         #: By path: versions, and a time by which the main site had each.
         self.arrivals: dict[str, dict[int, float]] = defaultdict(dict)
         for each in self.done:
@@ -45,6 +46,7 @@ class Checker:
         return (
             f"faults: {dict(Counter(each['kind'] for each in self.faults))}\n"
             f"done: {dict(actions)}\nerrors: {dict(errors)}\n"
+            f"appends in turn: {sum(map(self._is_in_turn, self.done))} of {len(self.appends)}\n"
             f"copies of conflicts: {len(list(self.share.rglob('*.conflict-*')))}\n"
             f"of {len(told)} reads with the stream, {sum(map(bool, told))} were outdated: "
             f"by {late[len(late) // 2]:.2f} s in the median, {late[-1]:.2f} s at most"
@@ -56,6 +58,17 @@ class Checker:
         newer_s = [at_s for version, at_s in self.arrivals[read["path"]].items() if version > seen]
         return max(0.0, float(read["began_s"]) - min(newer_s, default=math.inf))
 
+    def _is_in_turn(self, note: Note) -> bool:
+        """True for an append while no other site had the file open. NFS promises nothing for the others."""
+        return note["kind"] == "append" and not any(
+            each["path"] == note["path"]
+            and each["site"] != note["site"]
+            and each["began_s"] < note["ended_s"]
+            # The last write of a killed cache may still be in flight.
+            and note["began_s"] < each["ended_s"] + ("error" in each)
+            for each in self.appends
+        )
+
     def _lost(self) -> Iterator[str]:
         tried = {each["path"]: each for each in self.notes if each["kind"] == "write"}
         for path, last in {each["path"]: each for each in self.done if each["kind"] == "write"}.items():
@@ -66,10 +79,7 @@ class Checker:
             if not found["is_whole"] or found["versions"][0] < last["version"]:
                 yield f"lost: {last}; the main site has {found}"
         for each in self.done:
-            # The journal replaces files. A program at the main site that keeps one open for a round trip
-            # may write to the old file, as docs/cache.md says. Here only a busy machine makes it so slow.
-            is_slow = each["site"] == "main" and each["ended_s"] - each["began_s"] >= ROUND_TRIP_S
-            if each["kind"] == "add" and not is_slow:
+            if each["kind"] == "add" or self._is_in_turn(each):
                 copies = [*self.share.glob(each["path"]), *self.share.glob(f"{each['path']}.conflict-*")]
                 if not any(content(each["version"], 1) in file.read_bytes() for file in copies):
                     yield f"lost: {each}"

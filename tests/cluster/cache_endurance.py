@@ -37,7 +37,8 @@ class Run:
             lab.limit_disk(host, 100)
             lab.power_on(host)
         self.stage = ClusterStage(lab)
-        (self.stage.share / "both").mkdir()
+        for name in ("both", "logs"):
+            (self.stage.share / name).mkdir()
         for site in SITES:
             (self.stage.share / site / "messages").mkdir(parents=True)
             for name in NAMES:

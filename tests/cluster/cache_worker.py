@@ -3,7 +3,8 @@
 
 Each site has a directory that only it changes, with files that are replaced by renaming, files that are
 rewritten in place, and messages that are written once. All sites read all of them. In `both`, the main site
-and the office with --write-back write to different places of the same files.
+and the office with --write-back write to different places of the same files. In `logs`, all sites append to
+the same files.
 """
 
 from __future__ import annotations
@@ -70,8 +71,10 @@ class Worker:
         for version in itertools.count(1):
             if self.is_over.wait(self.random.uniform(0.1, 1.0)):
                 return
-            name = self.random.choice((*NAMES, "message", "both"))
-            if name == "both" and self.site != "through":
+            name = self.random.choice((*NAMES, "message", "both", "log", "log"))
+            if name == "log":
+                self.append(version)
+            elif name == "both" and self.site != "through":
                 self.write_both(version)
             elif name in NAMES:
                 self.write_file(name, version, self.random.choice(_RECORDS))
@@ -95,6 +98,12 @@ class Worker:
             open(os.open(self.top / path, os.O_WRONLY | os.O_CREAT), "wb") as file,
         ):
             file.seek(number % (1000 * len(SITES)) * _RECORD)  # two sites never share a place
+            file.write(content(number, 1))
+
+    def append(self, version: int) -> None:
+        path = f"logs/{int(time.monotonic() / 60)}-{self.random.randrange(2)}"
+        number = version * len(SITES) + SITES.index(self.site)
+        with self.action("append", path, version=number), open(self.top / path, "ab") as file:
             file.write(content(number, 1))
 
     def promise(self) -> str:

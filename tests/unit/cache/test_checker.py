@@ -31,12 +31,20 @@ def read(seen, at_s=5, promise="told"):
         (read(b"") | {"error": "ENOTCONN"}, "error:"),
         (WRITE | {"version": 3}, "lost:"),
         (WRITE | {"path": "missing"}, "lost:"),
-        (WRITE | {"kind": "add", "ended_s": 0.01}, "lost:"),
         (WRITE | {"kind": "add", "site": "back"}, "lost:"),
-        (WRITE | {"kind": "add"}, ""),
+        (WRITE | {"kind": "add"}, "lost:"),
+        (WRITE | {"kind": "append"}, "lost:"),
     ],
 )
 def test_the_checker_complains_of_mistakes_and_of_nothing_else(tmp_path, note, complaint):
     (tmp_path / "replaced").write_bytes(content(2, 4))
     complaints = Checker([WRITE, note], [KILL], tmp_path).complaints()
     assert [each.split()[0] for each in complaints] == complaint.split()
+
+
+@pytest.mark.parametrize(("began_s", "is_lost"), [(0.5, False), (1.5, True)])
+def test_an_append_may_overwrite_only_a_concurrent_one(tmp_path, began_s, is_lost):
+    first = WRITE | {"kind": "append", "path": "log"}
+    second = first | {"site": "through", "version": 3, "began_s": began_s, "ended_s": 2}
+    (tmp_path / "log").write_bytes(content(3, 1))
+    assert len(Checker([first, second], [], tmp_path).complaints()) == is_lost
