@@ -29,7 +29,10 @@ def run(event: ScriptEvent) -> None:
     match event.name:
         case "check":
             # Sent by `ctdbctl config check`, not by a daemon.
-            event.output.extend(_configuration_warnings(event, configured_server(event)))
+            server = configured_server(event)
+            event.output.extend(_configuration_warnings(event, server))
+            if isinstance(server, Ganesha):
+                event.output.extend(server.configuration().stale_cache_warnings(_watched_directories()))
         case "startup":
             _start(event, configured_server(event))
         case "shutdown":
@@ -86,6 +89,19 @@ def _configuration_warnings(event: ScriptEvent, server: NfsServer) -> Iterator[s
     if not all(_can_check(server, check) for check in rpc_checks.load_checks(event)):
         yield "rquotad is not checked: rpc.rquotad is not installed, or NFS-Ganesha answers for quotas itself"
     yield from server.configuration_warnings()
+
+
+def _watched_directories() -> list[str]:
+    """The directories whose changes this host reports to branch caches."""
+    import psutil  # It would delay the events of a failover.
+
+    found = []
+    for process in psutil.process_iter(["cmdline"]):
+        words = process.info["cmdline"] or []
+        for index, word in enumerate(words):
+            if word.endswith("/ctdbpy-watch"):
+                found += words[index + 1 :]
+    return found
 
 
 def _start_helpers(event: ScriptEvent) -> None:

@@ -131,6 +131,23 @@ class GaneshaConfiguration:
             found.append("clients cannot reclaim their locks without a grace period: set 'Graceless = false'")
         return found
 
+    def stale_cache_warnings(self, watched: Iterable[str]) -> list[str]:
+        """Settings that give old answers to a branch cache after a reported change in these directories."""
+        directories, fixes = [Path(each) for each in watched], []
+        for export in _blocks(self._text, "EXPORT"):
+            path = Path(next(iter(_values(export, "Path")), "."))
+            # It is unknown where a node has mounted the storage of another FSAL.
+            is_remote = not _is_local(export) and _fsals(export) - _MEMORY_FSALS
+            if any(is_remote or path.is_relative_to(d) or d.is_relative_to(path) for d in directories):
+                own = _values(export, "Attr_Expiration_Time")
+                if (own or _values(self._defaults, "Attr_Expiration_Time")) != ["0"]:
+                    block = f"the export of '{path}'" if own else "the block EXPORT_DEFAULTS"
+                    fixes.append(f"'Attr_Expiration_Time = 0' in {block}")
+                if self.value("Dir_Chunk") != "0":
+                    fixes.append("'Dir_Chunk = 0' in the block MDCACHE")
+        effect = "branch caches can show old data for an hour, because NFS-Ganesha answers from its own cache"
+        return [f"{effect}: set {each}" for each in dict.fromkeys(fixes)]
+
     def _v4_warnings(self) -> list[str]:
         found = []
         if self._backend != "fs":

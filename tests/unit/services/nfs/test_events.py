@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 import socket
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -140,6 +141,29 @@ def test_the_kernels_server_is_restarted_when_its_grace_period_gets_old(
     kernel.renew_grace()
     assert [call.split()[0] for call in nfs.units()] == ["start", "stop", "start"]
     assert kernel.incarnation() == life, "another life would begin another epoch, and another wait"
+
+
+@pytest.mark.parametrize(
+    ("export", "rest", "blocks"),
+    [
+        ("", "", ["EXPORT_DEFAULTS", "MDCACHE"]),
+        ("attr_expiration_time=0;", "# MDCACHE { Dir_Chunk = 0; }", ["MDCACHE"]),
+        (
+            "Attr_Expiration_Time = 9;",
+            "EXPORT_DEFAULTS { Attr_Expiration_Time = 0; }",
+            ["'/told/a'", "MDCACHE"],
+        ),
+        ("", "EXPORT_DEFAULTS { Attr_Expiration_Time = 0; } CacheInode { Dir_Chunk = 0; }", []),
+    ],
+)
+def test_ganeshas_own_cache_is_reported_only_for_watched_exports(nfs, export, rest, blocks):
+    def advised() -> list[str]:
+        return [line.split()[-1] for line in nfs.event("check").said.splitlines() if "branch caches" in line]
+
+    nfs.configure(f"EXPORT {{ Path = /told/a; {export} }} EXPORT {{ Path = /other; }}\n{rest}")
+    assert not advised()
+    with subprocess.Popen(["sh", "-c", "read line", "/usr/bin/ctdbpy-watch", "/told"], stdin=subprocess.PIPE):
+        assert advised() == blocks
 
 
 def test_a_short_grace_period_is_advised(nfs: Nfs) -> None:
