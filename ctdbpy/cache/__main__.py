@@ -13,6 +13,7 @@ import os
 import re
 import signal
 import sys
+import threading
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -126,6 +127,10 @@ def _detach(mounted: int) -> None:
     with suppress(OSError):
         handler = logging.handlers.SysLogHandler("/dev/log", logging.handlers.SysLogHandler.LOG_DAEMON)
         logging.basicConfig(level=logging.INFO, format=_LOG_FORMAT, handlers=[handler], force=True)
+    # Exceptions in threads and in callbacks of libfuse would go to the closed standard error.
+    threading.excepthook = sys.unraisablehook = lambda e: logging.critical(
+        "internal error", exc_info=e.exc_value
+    )
     with open(os.devnull, "r+b") as devnull:
         for stream in range(3):
             os.dup2(devnull.fileno(), stream)

@@ -37,13 +37,14 @@ from ctdbpy.cache.shell.journal import DiskJournal
 from ctdbpy.cache.shell.loop import Loop
 from ctdbpy.cache.shell.nfs import Nfs
 from ctdbpy.cache.shell.store import Descriptor, DiskStore, pack_attr, unpack_attr
-from ctdbpy.errors import ServiceError
+from ctdbpy.errors import CtdbpyError, ServiceError
 
 log = logging.getLogger("ctdbpy.cache")
 
 _FLUSH_TIMEOUT_S: Final = 60.0
 #: The first change notification invalidates all cached metadata, so programs should start after it.
 _FIRST_NOTICE_S: Final = 3.0
+_DISK_FAULTS: Final = errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO, errno.EUCLEAN, errno.EBADMSG
 _TOP_FILES: Final = 15
 _TRAFFIC: Final = ("read_bytes", "fetched_bytes", "written_bytes")
 _COUNTERS: Final = (
@@ -57,7 +58,13 @@ def serve(args: Namespace, on_mounted: Callable[[], object]) -> int:
     hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     with ExitStack() as stack:
-        return (loop := Loop()).run_until(_Mount(loop, args, stack).run(on_mounted))
+        try:
+            return (loop := Loop()).run_until(_Mount(loop, args, stack).run(on_mounted))
+        except CtdbpyError:
+            raise
+        except Exception:
+            log.critical("the cache of '%s' has crashed; mount it again", args.place, exc_info=True)
+            os._exit(1)  # an orderly exit would wait for threads that wait for the loop
 
 
 class _Mount:
@@ -66,6 +73,7 @@ class _Mount:
         self._source = ":".join(filter(None, args.source))
         self._counters = Counter(dict.fromkeys([*_TRAFFIC, *_COUNTERS.split()], 0))
         self._stream_error = "the API has not answered yet" if args.api else ""
+        self._disk_error = ""
 
     async def run(self, on_mounted: Callable[[], object]) -> int:
         args, loop, is_abandoned = self._args, self._loop, _check_mount_point(self._args.place)
@@ -106,17 +114,39 @@ class _Mount:
         log.info("unmounted '%s'", args.place)
         return 0
 
+    def _open_disk(self, directory: Path, source: bytes, keep_free_percent: float) -> None:
+        directory.mkdir(parents=True, exist_ok=True)
+        # The process of the last mount ends a moment after `umount` has returned.
+        self._lock = Descriptor(directory / "lock", os.O_RDWR | os.O_CREAT)
+        if subprocess.run(["flock", "--wait", "5", "0"], stdin=self._lock, check=False).returncode:
+            raise ServiceError("another mount uses it; give each mount a directory of its own")
+        self._store = DiskStore(self._loop, directory, self._args.size, keep_free_percent)
+        self._journal = DiskJournal(self._loop, self._store, source)
+
+    def _resolve(self, host: str) -> list[str]:
+        """During an outage the name server may be unreachable, too."""
+        fact = b"addresses " + os.fsencode(host)
+        with ignoring(socket.EAI_AGAIN if self._store.fact(fact) else 0):
+            found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+            self._store.set_fact(fact, " ".join(str(each[4][0]) for each in found).encode())
+        return self._store.fact(fact).decode().split()
+
     async def _open(self) -> None:
         args, loop, (host, path) = self._args, self._loop, self._args.source
-        os.makedirs(args.cache, exist_ok=True)
-        # The process of the last mount ends a moment after `umount` has returned.
-        self._lock = Descriptor(f"{args.cache}/lock", os.O_RDWR | os.O_CREAT)
-        if subprocess.run(["flock", "--wait", "5", "0"], stdin=self._lock, check=False).returncode:  # noqa: ASYNC221
-            raise ServiceError("another mount uses it; give each mount a directory of its own")
-        store = self._store = DiskStore(loop, Path(args.cache), args.size, args.keep_free)
-        self._journal = DiskJournal(loop, store, name := os.fsencode(f"{host}:{path}"))
-        await loop.sleep(0)
-        source = Nfs(loop, host, args.port, self._counters) if host else Directory(loop, path, self._counters)
+        name = os.fsencode(f"{host}:{path}")
+        try:
+            self._open_disk(Path(args.cache), name, args.keep_free)
+        except (OSError, sqlite3.Error) as error:
+            if args.write_back or (isinstance(error, OSError) and error.errno not in _DISK_FAULTS):
+                raise
+            self._disk_error = (
+                f"cannot use '{args.cache}', so nothing is cached or delivered from it: {error}"
+            )
+            log.error("%s", self._disk_error)
+            self._open_disk(socket_path(args.place).with_suffix(".cache"), name, keep_free_percent=100)
+        store, counters, addresses = self._store, self._counters, self._resolve(host) if host else []
+        await loop.sleep(0)  # the loop's clock has stood still meanwhile
+        source = Nfs(loop, addresses, args.port, counters) if host else Directory(loop, path, counters)
         source.root, saved = source.root or store.fact(b"handle " + name), store.fact(b"attributes " + name)
         with ignoring(errno.EHOSTDOWN if saved else 0):  # what is on the disk can be read without the server
             if isinstance(source, Nfs):
@@ -171,11 +201,12 @@ class _Mount:
     def _status(self) -> Message:
         store, numbers = self._store, self._fs.statistics()
         numbers |= {"cached_bytes": store.used_bytes, "cached_files": len(store.sizes)}
-        numbers |= {"limit_bytes": store.limit_bytes, "conflicts": len(self._journal.conflicts())}
+        numbers |= {"limit_bytes": store.limit_bytes, "conflicts": len(self._journal.conflicts)}
         is_told = numbers["is_told"] = numbers["is_told"] and not self._stream_error
         trouble = self._stream_error or ("the reports are late" if self._args.api and not is_told else "")
-        texts = {"source": self._source, "news_trouble": trouble, "pinned": self._pins.paths}
-        return {**texts, "pid": os.getpid(), **{name: float(each) for name, each in numbers.items()}}
+        texts: Message = {"source": self._source, "news_trouble": trouble, "pinned": self._pins.paths}
+        texts |= {"pid": os.getpid(), "disk_trouble": self._disk_error}
+        return {**texts, **{name: float(each) for name, each in numbers.items()}}
 
     def _top(self, for_s: float) -> Message:
         state = self._fs.state
@@ -190,7 +221,7 @@ class _Mount:
             case {"command": "warm" | "pin" | "unpin" | "drop" as command, "path": str(path)}:
                 yield from self._pins.run(command, path)
             case {"command": "conflicts", "clears": bool(clears)}:
-                yield from self._loop.call(lambda: self._journal.conflicts(clears=clears))
+                yield from self._loop.call(lambda: self._journal.list_conflicts(clears=clears))
             case {"command": "top", "for_s": float(for_s)}:
                 yield self._loop.call(lambda: self._top(for_s))
             case _:

@@ -34,7 +34,11 @@ class Pins:
     def __init__(self, loop: Loop, fs: FileSystem, store: DiskStore) -> None:
         self._loop, self._fs, self._store, self._file = loop, fs, store, store.directory / "pins.json"
         self._lock, self._pause = threading.Lock(), loop.sleep(0)
-        self.paths: list[str] = json.loads(self._file.read_bytes()) if self._file.exists() else []
+        self.paths: list[str] = []
+        try:
+            self.paths = json.loads(self._file.read_bytes()) if self._file.exists() else []
+        except (OSError, ValueError) as error:
+            log.error("cannot read '%s', so nothing is pinned any more: %s", self._file, error)
         loop.spawn("pins", self._refresh())
 
     def run(self, command: str, path: str) -> Replies:

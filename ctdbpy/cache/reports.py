@@ -44,6 +44,8 @@ def status_lines(status: Message, mount_point: str) -> Iterator[str]:
         )
     elif status.get("writes_back"):
         yield "journal  empty"
+    if status.get("disk_trouble"):
+        yield f"warning  {status['disk_trouble']}"
     yield from (f"warning  {text}" for text in _warnings(status).values())
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A main site with NFS-Ganesha, and a branch office with the cache, at a distance."""
+"""A main site with an NFS server, and a branch office with the cache, at a distance."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from ctdbpy.cache.control import socket_path
 from ctdbpy.errors import LabError
 from ctdbpy.lab import HostProcess, Lab, wait_until
 from ctdbpy.lab.services import Cluster
+from tests.cluster.guest import KERNEL, Guest
 from tests.cluster.nfs_stage import ROOT, for_this_release
 
 SERVER: Final = "n0"
@@ -41,10 +42,30 @@ EXPORT {
 }
 """
 _MOUNTS: Final = "cluster /cluster ext4 rw 0 0\n"
+#: Kinds of exports: what is replaced in NFS-Ganesha's configuration and by what, and the kernel's options.
+_EXPORTS: Final = {
+    "usual": ("", "", "rw,no_root_squash"),
+    "root squash": ("No_Root_Squash", "Root_Squash", "rw,root_squash"),
+    "read-only": ("= RW", "= RO", "ro,no_root_squash"),
+    "refused": ("= RW", "= None", ""),
+    "no READDIRPLUS": ("FSAL", "DisableReaddirPlus = true; FSAL", "rw,no_root_squash,nordirplus"),
+    "cookie verifier": ("FSAL", "UseCookieVerifier = true; FSAL", "rw,no_root_squash"),
+    "submounts": ("Filesystem_Id = 77.1;", "", "rw,no_root_squash,crossmnt"),
+}
+_START_NFSD: Final = f"""
+set -e; cp {KERNEL}/nfsd/usr/sbin/* /usr/sbin/; modprobe -d {KERNEL}/image nfsd
+mount -t nfsd nfsd /proc/fs/nfsd
+mkdir -p {SHARE}; mount -t tmpfs share {SHARE}; touch /var/lib/nfs/etab /var/lib/nfs/rmtab
+mkdir /run/freezer; mount -t cgroup -o freezer none /run/freezer; mkdir /run/freezer/nfsd
+sysctl fs.nfs.nlm_grace_period=1; rpcbind; rpc.statd -L; rpc.mountd -N 4; rpc.nfsd -N 4 8
+"""
 
 
 class Stage:
     """One server and one mount."""
+
+    #: The server's network interface.
+    interface = "pub0"
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
@@ -54,13 +75,15 @@ class Stage:
         self.tree = ROOT
         self._pids: dict[tuple[str, str], int] = {}
 
-    def start_server(self, host: str = SERVER) -> None:
+    def start_server(self, host: str = SERVER, kind: str = "usual") -> None:
+        configuration = for_this_release(_CONFIGURATION.replace(*_EXPORTS[kind][:2]))
         etc = self.lab.path(host, "/etc")
         (etc / "ganesha").mkdir(exist_ok=True)
-        (etc / "ganesha" / "ganesha.conf").write_text(for_this_release(_CONFIGURATION), encoding="ascii")
+        (etc / "ganesha" / "ganesha.conf").write_text(configuration, encoding="ascii")
         # Ganesha finds file systems there. The machine's own file is a link to the kernel's table.
         (etc / "mtab").unlink(missing_ok=True)
-        (etc / "mtab").write_text(_MOUNTS, encoding="ascii")
+        below = self.lab.shell(host, f"grep ' {SHARE}/' /proc/mounts | sed 's/ tmpfs / ext4 /'")
+        (etc / "mtab").write_text(_MOUNTS + below, encoding="ascii")
         self.share.mkdir(exist_ok=True)
         self.share.chmod(0o1777)
         self.lab.run(
@@ -82,6 +105,21 @@ class Stage:
             pause_s=0.2,
         )
 
+    def export(self, kind: str) -> None:
+        """Serve the directory as one of `_EXPORTS`."""
+        if self.server:
+            self.server.kill()
+        self.start_server(kind=kind)
+
+    def pause_server(self, seconds: float) -> None:
+        """Its host still acknowledges the calls."""
+        assert self.server is not None
+        self.main(f"kill -STOP {self.server.pid}; sleep {seconds}; kill -CONT {self.server.pid}")
+
+    def main(self, script: str) -> str:
+        """The output of a shell script that runs in the exported directory, without the last newline."""
+        return self.lab.shell(SERVER, f"cd {SHARE}; {script}", timeout_s=5 * LIMIT_S).rstrip("\n")
+
     @property
     def share(self) -> Path:
         """The exported directory, as this machine sees it."""
@@ -91,10 +129,12 @@ class Stage:
         """The output of a shell script that runs in the mounted directory."""
         return self.lab.run(host, ["sh", "-ec", f"cd {PLACE}; {script}"], timeout_s=LIMIT_S).stdout
 
-    def tool(self, *words: str, host: str = OFFICE, check: bool = True) -> subprocess.CompletedProcess[str]:
+    def tool(
+        self, *words: str, host: str = OFFICE, check: bool = True, timeout_s: float = LIMIT_S
+    ) -> subprocess.CompletedProcess[str]:
         """Run `ctdbpy-cache`."""
         environment = {"PYTHONPATH": str(self.tree), "PYTHONSAFEPATH": "1"}
-        return self.lab.run(host, [*CACHE, *words], timeout_s=LIMIT_S, env=environment, check=check)
+        return self.lab.run(host, [*CACHE, *words], timeout_s=timeout_s, env=environment, check=check)
 
     def mount(
         self,
@@ -172,6 +212,32 @@ class Stage:
     @property
     def log(self) -> Path:
         return self.lab.path(OFFICE, "/var/log/program.log")
+
+
+class KernelStage(Stage):
+    """The server is the kernel's, in a guest. Only `main` sees its files."""
+
+    interface = "eth0"
+
+    def __init__(self, lab: Lab) -> None:
+        super().__init__(lab)
+        self.guest = Guest(lab, SERVER, ADDRESS)
+        self.source = f"{ADDRESS}:{SHARE}"
+        self.guest.run(_START_NFSD, timeout_s=5 * LIMIT_S)
+
+    def export(self, kind: str) -> None:
+        self.main("exportfs -ua; exportfs -f")
+        if options := _EXPORTS[kind][2]:
+            self.main(f"exportfs -i -o {options},no_subtree_check,fsid=77 '*:{SHARE}'")
+
+    def pause_server(self, seconds: float) -> None:
+        self.main(
+            "cd /run/freezer/nfsd; for each in $(pgrep -x nfsd); do echo $each >tasks; done;"
+            f"echo FROZEN >freezer.state; sleep {seconds}; echo THAWED >freezer.state"
+        )
+
+    def main(self, script: str) -> str:
+        return self.guest.run(f"set -e; cd {SHARE}; {script}", timeout_s=5 * LIMIT_S)
 
 
 class ClusterStage(Stage):

@@ -17,7 +17,7 @@ from typing import IO, Final
 from ctdbpy.lab import HostProcess, Lab
 
 _ROOT: Final = Path(__file__).resolve().parents[2]
-_KERNEL: Final = _ROOT / ".dev" / "guest"
+KERNEL: Final = _ROOT / ".dev" / "guest"
 _BOOT_LIMIT_S: Final = 300.0
 _BUILD_LIMIT_S: Final = 300.0
 _SIDES: Final = {"priv0": "private", "pub0": "public"}
@@ -38,7 +38,7 @@ class Guest:
         """
         self._disk = disk
         subprocess.run(
-            [str(Path(__file__).with_name("guest_kernel.sh")), str(_KERNEL)],
+            [str(Path(__file__).with_name("guest_kernel.sh")), str(KERNEL)],
             check=True,
             timeout=_BUILD_LIMIT_S,
         )
@@ -89,7 +89,7 @@ class Guest:
             # The guest always uses CPU time, on a machine that the nodes need, too.
             *("nice", "-n", "19", "qemu-system-x86_64"),
             *("-accel", "tcg", "-cpu", "qemu64", "-nodefaults", "-display", "none", "-no-reboot"),
-            *("-kernel", str(_KERNEL / "vmlinuz"), "-initrd", str(_KERNEL / "initrd")),
+            *("-kernel", str(KERNEL / "vmlinuz"), "-initrd", str(KERNEL / "initrd")),
             # With random addresses, qemu would translate each library again for each process.
             # On a busy host the kernel would find its timer too slow, and panic.
             "-append",
@@ -136,7 +136,7 @@ class NodeGuest(Guest):
             "-m",
             "1024",
             *_share("host", self._image),
-            *_share("modules", _KERNEL / "image/lib/modules"),
+            *_share("modules", KERNEL / "image/lib/modules"),
         ]
         devices += _share("log", "/var/log/ctdb", is_read_only=False)
         for name, side in _SIDES.items():

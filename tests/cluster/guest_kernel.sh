@@ -1,7 +1,8 @@
 #!/bin/bash
 # SPDX-License-Identifier: GPL-3.0-or-later
 # guest_kernel.sh DIR: put Debian's kernel and a first file system for guests into DIR, as vmlinuz and initrd.
-# The kernel is downloaded and unpacked, never installed. Files that exist already are kept.
+# The kernel and the programs of its NFS server are downloaded and unpacked, never installed.
+# Files that exist already are kept.
 set -eu
 here=$(dirname "$(readlink -f "$0")")
 mkdir -p "$1"
@@ -24,6 +25,12 @@ if ! [ -d image ]; then
     # Since Debian 13, modules are only below /usr.
     [ -e image.new/lib ] || ln -s usr/lib image.new/lib
     mv image.new image
+fi
+if ! [ -d nfsd ]; then
+    apt-get -q download nfs-kernel-server >&2
+    dpkg-deb -x nfs-kernel-server_*.deb nfsd.new
+    rm nfs-kernel-server_*.deb
+    mv nfsd.new nfsd
 fi
 version=$(ls image/lib/modules)
 [ -s "image/lib/modules/$version/modules.dep" ] || depmod -b image "$version"

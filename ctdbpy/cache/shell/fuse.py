@@ -178,7 +178,7 @@ class Session:
 
     async def on_readdirplus(self, req: Any, parent: Node, size: int, offset: int, info: Any) -> Any:
         if not offset or info.fh not in self._directories:
-            if not parent.listed_s:
+            if not parent.listed_s or info.fh in self._directories:  # forgotten, or rewound
                 await self._fs.listings.open(parent, self._who(req))
             self._directories[info.fh] = [b".", b"..", *{**parent.entries, **parent.pending}]
         names, buffer, used = self._directories[info.fh], ffi.new("char[]", size), 0

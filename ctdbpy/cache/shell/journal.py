@@ -46,8 +46,12 @@ class DiskJournal:
         saved = self._database.executescript(_SETUP).execute("SELECT source, mark FROM owner").fetchone()
         owner, mark = saved or (b"", os.urandom(4).hex().encode())
         self.prefix = b".ctdbpy-%s-" % mark
+        rows = self._database.execute("SELECT * FROM conflicts ORDER BY rowid")
+        #: By token: path, reason, copy and time.
+        self.conflicts = {token: rest for token, *rest in rows}
+        changes = self.load()
         if owner != source:
-            if self.load():
+            if changes:
                 raise ServiceError(
                     f"it has changes for '{os.fsdecode(owner)}'; mount that first, or use another --cache"
                 )
@@ -105,13 +109,13 @@ class DiskJournal:
     def add_conflict(self, row: Row, reason: str, copy: bytes = b"") -> None:
         values = row.token + copy, row.path, reason.encode(), copy, int(time.time())
         self._commit(("REPLACE INTO conflicts VALUES (?, ?, ?, ?, ?)", *values))
+        self.conflicts[values[0]] = list(values[1:])
 
-    def conflicts(self, *, clears: bool = False) -> list[dict[str, Any]]:
-        rows = list(self._database.execute("SELECT at_s, path, reason, copy FROM conflicts ORDER BY rowid"))
+    def list_conflicts(self, *, clears: bool) -> list[dict[str, Any]]:
+        texts = [(at_s, *map(os.fsdecode, rest)) for *rest, at_s in self.conflicts.values()]
         if clears:
-            with suppress(OSError):
-                self._commit(("DELETE FROM conflicts",))
-        texts = ((at_s, *map(os.fsdecode, rest)) for at_s, *rest in rows)
+            self._commit(("DELETE FROM conflicts",))
+            self.conflicts.clear()
         return [dict(zip(("at_s", "path", "reason", "copy"), each, strict=True)) for each in texts]
 
     def _commit(self, *statements: tuple[Any, ...]) -> None:

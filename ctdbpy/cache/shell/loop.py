@@ -54,8 +54,15 @@ class Loop(Runner):
 
     def call(self, function: Callable[[], T]) -> T:
         """For other threads: run a function in the loop, and wait for its result."""
+
+        def run() -> None:
+            try:
+                result.set_result(function())
+            except OSError as error:
+                result.set_exception(error)
+
         result: Future[T] = Future()
-        self.call_soon(lambda: result.set_result(function()))
+        self.call_soon(run)
         return result.result()
 
     async def in_thread(self, function: Callable[[], T], pool: ThreadPoolExecutor | None = None) -> T:

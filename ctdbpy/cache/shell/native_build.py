@@ -24,7 +24,8 @@ _FUNCTIONS: Final = r"""(?mx)^[\w ]+[ *](?: libnfs_authunix
 #: The compiler completes these. Lists initialise the fields in the order that they have here.
 _SYSTEM: Final = """
 typedef int... off_t; typedef int... dev_t; typedef int... time_t; typedef int... nlink_t;
-typedef int... blksize_t; typedef int pid_t; typedef unsigned mode_t, uid_t, gid_t; typedef char *caddr_t;
+typedef int... blksize_t; typedef int pid_t; typedef char *caddr_t;
+typedef unsigned u_int, mode_t, uid_t, gid_t;
 struct timespec { time_t tv_sec; long tv_nsec; ...; };
 struct stat { mode_t st_mode; nlink_t st_nlink; uid_t st_uid; gid_t st_gid; dev_t st_rdev; off_t st_size;
     off_t st_blocks; uint64_t st_ino; struct timespec st_atim, st_mtim, st_ctim; blksize_t st_blksize; ...; };

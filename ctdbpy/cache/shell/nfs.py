@@ -38,10 +38,9 @@ _MOUNT, _NLM = (oncrpc.MOUNT, 3), (oncrpc.LOCK_MANAGER, 4)
 
 
 class Nfs:
-    def __init__(self, loop: Loop, host: str, port: int, counters: Counter[str]) -> None:
-        addresses = [str(each[4][0]) for each in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
+    def __init__(self, loop: Loop, addresses: list[str], port: int, counters: Counter[str]) -> None:
         self._nfs = RpcClient(loop, addresses, port, (oncrpc.NFS, 3), model.STRIPES + 1)
-        self._loop, self._nfs.counters = loop, counters
+        self._loop, self._addresses, self._nfs.counters = loop, addresses, counters
         self._nlm: RpcClient | None = None
         self.outage_s, self.has_acls, self.root = self._nfs.outage_s, True, b""
         self._has_plus, self._read_max, self._write_max = True, 0, 0
@@ -57,6 +56,8 @@ class Nfs:
 
         await self._nfs.connected(User())
         if not (port := port or await self._find_port(_MOUNT)):
+            if self.root:  # of an earlier mount; the server may be starting, or an outage has just begun
+                return self.root
             raise ServiceError("its port mapper names no mount service for TCP; see --mount-port")
         with closing(RpcClient(self._loop, [self._nfs.address], port, _MOUNT)) as client:
             return await retry(client.call, User(), lib.rpc_mount3_mnt_async, path, decode)
@@ -197,7 +198,7 @@ class Nfs:
         if not (self._nlm and self._nlm.is_up):  # a restarted server may have another port
             if not (port := await self._find_port(_NLM)):
                 raise failure(errno.EHOSTDOWN if self._nlm else errno.ENOLCK)
-            self._nlm = self._nlm or RpcClient(self._loop, [self._nfs.address], port, _NLM)
+            self._nlm = self._nlm or RpcClient(self._loop, [self._nfs.address, *self._addresses], port, _NLM)
             self._nlm.port = port
         host, name = socket.gethostname().encode(), "lock" if verb == "reclaim" else verb
         caller, holder = ffi.new("char[]", host), ffi.new("char[]", b"%d@%s" % (owner, host))

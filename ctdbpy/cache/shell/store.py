@@ -24,8 +24,10 @@ from ctdbpy.cache.shell.loop import Loop
 from ctdbpy.errors import ServiceError
 from ctdbpy.wire.xdr import XdrReader, opaque
 
+# An exclusive database needs no file of shared memory, so it can be opened on a full disk.
 _SETUP: Final = """
-PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA journal_size_limit = 1000000;
+PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
+PRAGMA journal_size_limit = 1000000;
 CREATE TABLE IF NOT EXISTS facts (name TEXT PRIMARY KEY, value BLOB) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS files (id INTEGER PRIMARY KEY AUTOINCREMENT, handle BLOB UNIQUE, size INTEGER,
     mtime INTEGER, ctime INTEGER, sums BLOB, bytes INTEGER DEFAULT 0, used INTEGER);
@@ -119,21 +121,23 @@ class DiskStore:
         self.limit_bytes, self._keep_free = limit_bytes, keep_free_percent / 100
         self.contents: WeakValueDictionary[bytes, DiskContent] = WeakValueDictionary()
         self.unsaved: set[DiskContent] = set()
+        self._disk = Descriptor(directory)  # a cleaner of /var/cache may remove the path
+        self._refused_facts: dict[bytes, bytes] = {}  # ACLs must hold on a full disk, too
         self.sizes: dict[int, int] = {}
         self.used_bytes, self.pin_round = 0, time.time_ns()
         try:
             ids = self._connect()
-        except sqlite3.DatabaseError:  # only copies are lost
+        except sqlite3.OperationalError:
+            raise
+        except sqlite3.DatabaseError:  # it is damaged, and only copies are lost
             for each in directory.glob("index.db*"):
                 each.unlink()
             ids = self._connect()
-        for folder in (self.path(each).parent for each in range(256)):
-            folder.mkdir(parents=True, exist_ok=True)
-            for each in folder.iterdir():
-                if each.name in ids:
-                    self.measure(int(each.name), each.stat())
-                else:
-                    each.unlink()
+        for each in directory.glob("data/[0-9a-f][0-9a-f]/*"):
+            if each.name in ids:
+                self.measure(int(each.name), each.stat())
+            else:
+                each.unlink()
 
     def open(self, handle: bytes, version: Version) -> DiskContent:
         if (known := self.contents.get(handle)) and known.version == version:
@@ -162,18 +166,23 @@ class DiskStore:
         """True if so many more bytes fit, after evicting what was not used for longest."""
 
         def fits(spare: int) -> bool:
-            disk = os.statvfs(self.directory)
+            disk = os.statvfs(self._disk)
             free = (disk.f_bavail - disk.f_blocks * self._keep_free) * disk.f_frsize
             allowed = self.limit_bytes - self.used_bytes if is_cached else free
             return min(free, allowed) >= count + spare and disk.f_favail >= disk.f_files * self._keep_free
 
-        if not fits(0):
+        with suppress(OSError):
+            if fits(0):
+                return True
             self.save()
             unpinned = "SELECT handle FROM files WHERE handle NOT IN (SELECT handle FROM pins)"
             for (handle,) in self.sql(f"{unpinned} ORDER BY used LIMIT 1000"):
-                if handle not in self.contents and not fits(self.limit_bytes // 50):
+                if fits(self.limit_bytes // 50):
+                    break
+                if handle not in self.contents:
                     self.forget(handle)
-        return fits(0)
+            return fits(0)
+        return False
 
     def listing(self, handle: bytes) -> dict[bytes, File] | None:
         for (packed,) in self.sql("SELECT listing FROM directories WHERE handle = ?", handle):
@@ -194,11 +203,15 @@ class DiskStore:
         self.sql("REPLACE INTO pins VALUES (?, ?)", handle, self.pin_round)
 
     def fact(self, name: bytes) -> bytes:
-        return b"".join(value for (value,) in self.sql("SELECT value FROM facts WHERE name = ?", name))
+        rows = self.sql("SELECT value FROM facts WHERE name = ?", name)
+        return self._refused_facts.get(name, rows[0][0] if rows else b"")
 
     def set_fact(self, name: bytes, value: bytes) -> None:
         if value != self.fact(name):
-            self.sql("REPLACE INTO facts VALUES (?, ?)", name, value)
+            self._refused_facts[name] = value
+            with suppress(sqlite3.Error):
+                self._database.execute("REPLACE INTO facts VALUES (?, ?)", (name, value))
+                del self._refused_facts[name]
 
     async def sync(self) -> None:
         self.save()
@@ -219,7 +232,9 @@ class DiskStore:
         return []
 
     def insert(self, handle: bytes) -> int:
-        return self._database.execute("REPLACE INTO files (handle) VALUES (?)", [handle]).lastrowid or 0
+        number = self._database.execute("REPLACE INTO files (handle) VALUES (?)", [handle]).lastrowid or 0
+        self.path(number).parent.mkdir(parents=True, exist_ok=True)
+        return number
 
     def path(self, number: int) -> Path:
         return self.directory / f"data/{number & 255:02x}/{number}"
