@@ -51,7 +51,8 @@ def extensions() -> list[object]:
     if result.returncode or "rpc_nfs3_read_async" not in result.stdout:
         return []
     ffi, own = FFI(), "".join(re.findall(_OWN, result.stdout))
-    ffi.cdef("\n".join([_SYSTEM, *re.findall(_TYPES, own), *re.findall(_FUNCTIONS, own)]))
+    declarations = [_SYSTEM, *re.findall(_TYPES, own), *re.findall(_FUNCTIONS, own)]
+    ffi.cdef("\n".join(declarations), override=True)  # libnfs 4 declares u_int, too
     ffi.set_source(
         "ctdbpy.cache.shell.native", _HEADERS, libraries=["fuse3", "nfs"], extra_compile_args=_FLAGS
     )
