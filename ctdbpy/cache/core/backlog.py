@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Final
 
 from ctdbpy.cache.core.delivery import Delivery
-from ctdbpy.cache.core.model import CHUNK, Attr, File, Name, Row, User, failure
+from ctdbpy.cache.core.model import CHUNK, Attr, File, Name, NewFile, Row, User, failure, ignoring
 from ctdbpy.cache.core.nodes import Draft, Node, Pending
 from ctdbpy.cache.core.state import LONG_AGO_S, State
 
@@ -108,6 +108,7 @@ class Backlog:
             self._state.spawn(self.save(node), ("save", node))
         self.drafts = {node: d for node, d in self.drafts.items() if node.draft and (d.pending or node.opens)}
         rows = [*(each.row for each in self.queue.values()), *self._in_flight.values()]
+        rows += [each.unfinished for each in self.queue.values() if each.unfinished]
         used = {row.content for row in rows} | {draft.content for draft in self.drafts.values()}
         self._state.counters["journal_bytes"] = self._state.journal.keep_only(used)
 
@@ -144,10 +145,15 @@ class Backlog:
         try:
             if pending.node and (pending.waiters or pending.node not in self.unsaved):
                 await self.save(pending.node)
+            if pending.reservation:
+                await self._reserve(pending, pending.reservation)
+            if pending.row.sent_serial or (pending.error and not pending.row.content):
+                pending.unfinished = None
             if pending.row.serial:
-                self._in_flight[pending] = pending.row
-                await self._attempt(pending, pending.row)
-            pending.error = 0
+                row = self._in_flight[pending] = pending.unfinished or pending.row
+                pending.unfinished = row if (row.is_edit or not row.content) and not row.sent_serial else None
+                await self._attempt(pending, row)
+            pending.error, pending.unfinished = 0, None
         except OSError as error:
             is_transient = error.errno in (errno.EHOSTDOWN, errno.ECONNRESET, errno.EAGAIN)
             pending.error = 0 if is_transient else error.errno or errno.EIO
@@ -158,6 +164,14 @@ class Backlog:
             self._retire(pending)
         self._progress.resolve(None)
         self.start_deliveries()
+
+    async def _reserve(self, pending: Pending, new: NewFile) -> None:
+        """The server recognises the verifier if the empty file under the name is this host's."""
+        with ignoring(errno.EEXIST, *_REFUSALS):
+            file, _ = await self._state.source.create(pending.row.who, pending.row.name, new)
+            if not file.attr.size:
+                self._store(pending, pending.row._replace(base=file))
+        pending.reservation = None
 
     async def _attempt(self, pending: Pending, row: Row) -> None:
         """Deliver a row. Programs may change `pending.row` meanwhile."""
@@ -209,6 +223,7 @@ class Backlog:
         with suppress(OSError):
             now = File(sent.handle, await state.source.getattr(row.who, sent.handle))
             sent = now if now.is_same(sent) else sent
+        with suppress(OSError):
             content = state.store.open(sent.handle, sent.attr.version)
             for at in range(0, row.attr.size, CHUNK):
                 content.put(at // CHUNK, state.journal.read(row.content, at, min(CHUNK, row.attr.size - at)))

@@ -13,7 +13,7 @@ from ctdbpy.cache.core import reads, rights
 from ctdbpy.cache.core.backlog import Backlog
 from ctdbpy.cache.core.delivery import without_group_rights
 from ctdbpy.cache.core.locks import Locks
-from ctdbpy.cache.core.model import EXTEND, MODIFY, NOW, Attr, NewAttr, User, failure, ignoring
+from ctdbpy.cache.core.model import EXTEND, MODIFY, NOW, Attr, NewAttr, NewFile, User, failure, ignoring
 from ctdbpy.cache.core.nodes import Draft, Node
 from ctdbpy.cache.core.state import State
 
@@ -34,7 +34,9 @@ class Drafts:
                 return self._is_open(directory, name)
         return False
 
-    def create(self, parent: Node, name: bytes, who: User, mode: int) -> Node | None:
+    def create(
+        self, parent: Node, name: bytes, who: User, mode: int, reservation: NewFile | None
+    ) -> Node | None:
         content, now_ns = self._state.token(), self._state.time_ns()
         with suppress(OSError):
             self._journal.resize(content, 0, 0)
@@ -43,6 +45,8 @@ class Drafts:
             node = Node(b"", Attr(mode, 1, who.uid, gid, 0, 0, 0, fileid, now_ns, now_ns, now_ns))
             self._backlog.add(parent, name, node, Draft(content, who.no_wait))
             self._backlog.unsaved[node] = self._state.now_s()
+            if reservation:
+                parent.pending[name].reservation, parent.pending[name].was_tried = reservation, True
             return node
         return None
 

@@ -74,7 +74,7 @@ class FileSystem:
         """Create a name exclusively. Programs use names of all types as locks."""
         await self._backlog.drain([parent.pending.get(name)], who)
         if stat.S_ISREG(new.mode):
-            new = new._replace(verifier=self.state.token()[:8])
+            new = new._replace(verifier=new.verifier or self.state.token()[:8])
         node = await self.names.create(parent, name, who, new)
         self.state.barrier(parent)
         if new.verifier:  # the server has kept it in the file's times
@@ -111,16 +111,18 @@ class FileSystem:
         self, parent: Node, name: bytes, who: User, mode: int, *, is_exclusive: bool
     ) -> OpenFile:
         """Create a file and open it. After EEXIST, the name has been looked up again."""
-        node = None
+        node, new = None, NewFile(mode, verifier=self.state.token()[:8])
         if await self._drafts.accepts(parent, name, who):
-            if is_exclusive:  # the server reserves the name, if it answers
+            unanswered = None
+            if is_exclusive and not self.state.source.outage_s():  # the server reserves the name
                 with ignoring(errno.EHOSTDOWN):
-                    node = await self.make(parent, name, who.no_wait, NewFile(mode), for_draft=True)
+                    node = await self.make(parent, name, who.no_wait, new, for_draft=True)
+                unanswered = None if node or name in parent.pending else new
             if not node and (entry := parent.find(name)) and entry.node:
                 raise failure(errno.EEXIST)
-            node = self._drafts.create(parent, name, who, mode) or node
+            node = self._drafts.create(parent, name, who, mode, unanswered) or node
         if not node and is_exclusive:
-            node = await self.make(parent, name, who, NewFile(mode))
+            node = await self.make(parent, name, who, new)
         elif not node:
             await self._backlog.drain([parent.pending.get(name)], who)
             node = await self.names.create(parent, name, who, NewFile(mode))
@@ -181,7 +183,7 @@ class FileSystem:
         state, node = self.state, file.node
         if file.failures != node.failures or any(each.is_lost for each in self._locks.on(node)):
             raise failure(node.error or errno.EIO)
-        if await self._drafts.write(node, file.who, offset, data):
+        if not data or await self._drafts.write(node, file.who, offset, data):
             return
         is_recent = node.asked_s > node.invalid_s and state.now_s() - node.answered_s < _SIZE_AGE_S_MAX
         if node.unverified or (offset is None and not node.is_dirty and not is_recent):

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from ctdbpy.cache.core.model import Attr, Content, File, Row, User, Version
+from ctdbpy.cache.core.model import Attr, Content, File, NewFile, Row, User, Version
 from ctdbpy.core.procedures import Semaphore
 
 
@@ -31,6 +31,10 @@ class Pending:
     delivered: File
     node: Node | None = None
     was_tried: bool = False
+    unfinished: Row | None = (
+        None  # has changed the server's file, which a newer row would take for a conflict
+    )
+    reservation: NewFile | None = None  # an exclusive create whose reply was lost
     error: int = 0
     waiters: int = 0
 

@@ -33,7 +33,7 @@ class Server:
 
     def __init__(self):
         self.inodes, self.changes, self.refused_uids = {}, [], set()
-        self.has_pre_op, self.is_full, self.is_in_grace = True, False, False
+        self.has_pre_op, self.full_gids, self.is_in_grace = True, set(), False
         self._numbers = itertools.count(1)
         self.root = self._new(User(), NewFile(stat.S_IFDIR | 0o777))
 
@@ -77,7 +77,7 @@ class Server:
         return inode.data[offset : offset + count], inode.attr
 
     def write(self, who, handle, offset, data):
-        if self.is_full:
+        if who.gid in self.full_gids:
             raise failure(errno.ENOSPC)
         inode, before = self._inode(handle), self._before(handle)
         inode.data = patched(inode.data, offset, data)

@@ -5,13 +5,14 @@ from __future__ import annotations
 
 import errno
 import itertools
+import math
 import stat
 from collections import Counter, defaultdict
 from contextlib import asynccontextmanager, nullcontext
 from random import Random
 
 from ctdbpy.cache.core.filesystem import FileSystem
-from ctdbpy.cache.core.model import CHUNK, MODIFY, READ, NewFile, Range, User, failure, ignoring
+from ctdbpy.cache.core.model import CHUNK, MODIFY, READ, Attr, NewFile, Range, User, failure, ignoring
 from ctdbpy.cache.core.state import State
 from ctdbpy.core.procedures import Runner, Semaphore
 from tests.simulation.cache.disk import Journal, Store
@@ -27,7 +28,7 @@ class World(Runner):
 
     def log(self, *words):
         if self.is_verbose:
-            print(f"{self.now_s:8.3f}", *(str(each)[:160] for each in words))
+            print(f"{self.now_s:8.3f}", *(_brief(each) for each in words))
 
     def make_ready(self, procedure):
         self._steps += 1
@@ -37,6 +38,7 @@ class World(Runner):
     def complete(self, work, timeout_s=600):
         """Run the work to its end, and then stop all hosts."""
         procedure, end_s = self.spawn("work", work), self.now_s + timeout_s
+        procedure.when_done(lambda: None)  # keeps its exception for `result`
         try:
             self.run()
             while not procedure.done:
@@ -92,11 +94,12 @@ class Host:
         has_stream=False,
         waits=True,
     ):
-        self.world, self.name, self.who = world, name, User(1000, 1000, (), waits)
+        self.world, self.name, self.who = world, name, User(1000, len(world.hosts), (), waits)
         self.max_age_s, self.writes_back, self.has_stream = max_age_s, writes_back, has_stream
         self.link, self.store = Link(world, name, delay_s), Store()
         self.journal, self.counters = Journal(world, self.store, name), Counter()
         self._clock = itertools.count(10**9 * (1 + len(world.hosts)))
+        self.troubled_s = -math.inf  # when it last had a fault
         world.hosts.append(self)
         self._mount()
 
@@ -220,3 +223,11 @@ class Host:
         if self.world.random.random() < 0.3:
             await self.world.sleep(0.001)
         await fs.release(file)
+
+
+def _brief(value):
+    if isinstance(value, Attr):
+        return str(value.version)
+    if isinstance(value, tuple):
+        return " ".join(map(_brief, value))
+    return repr(value[:40])[1:] if isinstance(value, bytes) else str(value)[:110]

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.core.procedures import Cancelled, Promise, Runner
+from ctdbpy.core.procedures import Cancelled, Promise, Runner, Semaphore
 from ctdbpy.errors import StoreError
 
 
@@ -140,3 +140,36 @@ def test_gather_gives_results_in_order_and_cancels_the_rest_when_one_fails() -> 
     bad = runner.spawn("bad", outer())
     runner.run()
     assert (bad.result(), seen) == ("failed", ["cancelled"])
+
+
+def _contend(semaphore, count):
+    """Start procedures that each hold the semaphore for a second."""
+
+    async def hold(number):
+        async with semaphore:
+            entered.append(number)
+            await runner.sleep(1)
+
+    runner, entered = Runner(), []
+    procedures = [runner.spawn("hold", hold(number)) for number in range(count)]
+    runner.run()
+    return runner, procedures, entered
+
+
+def test_a_semaphore_admits_its_count_in_the_order_of_arrival():
+    runner, _procedures, entered = _contend(semaphore := Semaphore(2), 5)
+    assert (entered, semaphore.is_taken, semaphore.waiting) == ([0, 1], True, 3)
+    runner.wake(1)
+    runner.run()
+    assert entered == [0, 1, 2, 3]
+
+
+@pytest.mark.parametrize("order", [(1, 0), (0, 1)], ids=["while it waits", "when its turn has come"])
+def test_a_cancelled_procedure_passes_the_semaphore_on(order):
+    runner, procedures, entered = _contend(semaphore := Semaphore(), 3)
+    for each in order:
+        procedures[each].cancel()
+    runner.run()
+    runner.wake(1)
+    runner.run()
+    assert (entered, semaphore.is_taken, semaphore.waiting) == ([0, 2], False, 0)

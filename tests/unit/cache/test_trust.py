@@ -1,0 +1,101 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Which answers need the server: by age, stream, barrier and rights."""
+
+from __future__ import annotations
+
+import errno
+
+from ctdbpy.cache.core.model import READ
+from tests.unit.cache.scene import fails, scene
+
+
+@scene(max_age_s=10)
+async def test_readers_need_no_call_until_the_maximum_age(world, office):
+    await world.main.write(b"f", b"new")
+    assert await office.read(b"f") == b"old"
+    assert not await office.exists(b"g")
+    assert not office.link.calls
+    await world.sleep(10)
+    assert await office.read(b"f") == b"new"
+
+
+@scene(max_age_s=1, has_stream=True)
+async def test_with_the_stream_an_answer_holds_until_a_change_is_reported(world, office):
+    await world.sleep(20)
+    assert await office.read(b"f") == b"old"
+    assert not office.link.calls
+    await world.main.write(b"f", b"new")
+    await world.sleep(0.6)
+    assert await office.read(b"f") == b"new"
+
+
+@scene(has_stream=True)
+async def test_a_gap_in_the_stream_invalidates_all_answers(world, office):
+    await office.go_offline()
+    await world.main.write(b"f", b"new")
+    office.link.restore()
+    await world.sleep(1)
+    assert await office.read(b"f") == b"new"
+
+
+@scene(max_age_s=1, waits=False)
+async def test_cached_files_can_be_read_after_a_restart_during_an_outage(world, office):
+    await office.go_offline()
+    office.crash()
+    assert await office.read(b"f") == b"old"
+
+
+@scene()
+async def test_a_writer_opens_the_file_that_has_the_name_now(world, office):
+    await world.main.rename(b"f", b"f.1")
+    await world.main.write(b"f", b"theirs")
+    await office.write(b"f", b" ours", "a")
+    assert world.server.files() == {b"f.1": b"old", b"f": b"theirs ours"}
+
+
+@scene()
+async def test_an_empty_write_does_not_keep_a_file_trusted(world, office):
+    await office.write(b"f", b"", "a")
+    await world.main.write(b"f", b"new")
+    await world.sleep(30)
+    assert await office.read(b"f") == b"new"
+
+
+@scene()
+async def test_after_an_exclusive_create_the_directories_above_are_current(world, office):
+    await office.mkdir(b"d")
+    await office.listdir(b"")
+    await world.main.write(b"f", b"new")
+    await world.main.write(b"g", b"made")
+    await office.write(b"d/lock", b"", "x")
+    assert (await office.read(b"f"), await office.read(b"g")) == (b"new", b"made")
+
+
+@scene(max_age_s=0)
+async def test_a_reader_keeps_its_version(world, office):
+    async with office.open(b"f") as file:
+        await world.main.write(b"f", b"rewritten")
+        assert await office.read(b"f") == b"rewritten"
+        assert await office.read_all(file) == b"old"
+
+
+@scene(max_age_s=0)
+async def test_a_reader_at_the_end_sees_what_is_appended(world, office):
+    async with office.open(b"f") as file:
+        await office.read_all(file)
+        await world.main.write(b"f", b" more", "a")
+        assert await office.read_all(file) == b"old more"
+
+
+@scene()
+async def test_a_cached_file_is_refused_to_a_user_for_as_long_as_the_server_refuses(world, office):
+    node, office.who = await office.find(b"f"), office.who._replace(uid=7)
+    world.server.refused_uids.add(7)
+    with fails(errno.EACCES):
+        await office.fs.open(node, office.who, READ)
+    await office.go_offline()
+    with fails(errno.EACCES):
+        await office.fs.open(node, office.who, READ)
+    office.link.restore()
+    world.server.refused_uids.clear()
+    assert await office.read(b"f") == b"old"
