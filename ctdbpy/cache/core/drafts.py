@@ -84,11 +84,14 @@ class Drafts:
             given = {key: now_ns if v == NOW else v for key, v in new._asdict().items() if v is not None}
             node.attr = node.attr._replace(**given)
 
+        is_given_away = new.uid not in (None, node.attr.uid) or new.gid not in (None, node.attr.gid)
+        if is_given_away and node.draft and self._may_be_squashed(who):
+            await self._backlog.drain([node.draft.pending], who)
         is_draft = bool(node.draft) if new.size is None else self.adopt(node, who, new.size)
         return is_draft and await self._change(node, who, setattr)
 
     async def remove(self, parent: Node, name: bytes, node: Node, who: User) -> bool:
-        if can := await self.accepts(parent, name, who) and _can_lose_name(node):
+        if can := await self.accepts(parent, name, who) and self._can_lose_name(parent, node, who):
             self._backlog.remove(parent, name, who)
         return can
 
@@ -102,7 +105,11 @@ class Drafts:
             may_hide_acl = not state.source.has_acls and mode != without_group_rights(mode)
             if may_hide_acl or state.store.fact(b"acl " + node.handle) or not self.adopt(node, who):
                 return False
-        if not node.draft or node.draft.who.uid != who.uid or (replaced and not _can_lose_name(replaced)):
+        if (
+            not node.draft
+            or node.draft.who.uid != who.uid
+            or (replaced and not self._can_lose_name(to, replaced, who))
+        ):
             return False
         self._backlog.unsaved.setdefault(node, self._state.now_s())
         await self._backlog.save(node, (to, name))
@@ -117,6 +124,16 @@ class Drafts:
             return False  # a call waits for the delivery, and further changes could keep it waiting forever
         has_room = self._state.writes_back and len(self._backlog.queue) < _NAMES_MAX
         return has_room and not self._locks.is_held_in(directory)
+
+    def _may_be_squashed(self, who: User) -> bool:
+        """The kernel allows root everything. So the server decides, if it answers."""
+        return not who.uid and not self._state.source.outage_s()
+
+    def _can_lose_name(self, parent: Node, node: Node, who: User) -> bool:
+        """True if no program needs the server's file any more. The readers of a small one have all of it."""
+        is_needed = node.opens and (node.is_live or node.attr.size > reads.SMALL)
+        is_protected = parent.attr.mode & stat.S_ISVTX and self._may_be_squashed(who)
+        return bool(node.draft) or (_is_plain(node) and not is_needed and not is_protected)
 
     async def _change(self, node: Node, who: User, change: Callable[[Draft], None]) -> bool:
         """Change a draft. If the journal cannot take the change, deliver the draft instead."""
@@ -154,9 +171,3 @@ class Drafts:
 
 def _is_plain(node: Node) -> bool:
     return node.is_file and node.attr.nlink == 1 and not node.is_dirty and not node.hidden
-
-
-def _can_lose_name(node: Node) -> bool:
-    """True if no program needs the server's file any more. The readers of a small one have all of it."""
-    is_needed = node.opens and (node.is_live or node.attr.size > reads.SMALL)
-    return bool(node.draft) or (_is_plain(node) and not is_needed)

@@ -22,7 +22,7 @@ from ctdbpy.cache.core.locks import Locks
 from ctdbpy.cache.core.model import MODIFY, NOW, Attr, File, NewAttr, NewFile, Range, User, failure, ignoring
 from ctdbpy.cache.core.names import Names
 from ctdbpy.cache.core.nodes import Node, OpenFile
-from ctdbpy.cache.core.state import LONG_AGO_S, STREAM_LAG_S_MAX, State
+from ctdbpy.cache.core.state import LONG_AGO_S, State
 from ctdbpy.cache.core.writes import Writes
 
 #: An append asks for the file's size if that is older.
@@ -259,7 +259,7 @@ class FileSystem:
             "writes_back": state.writes_back,
             "is_cut": bool(state.source.outage_s()),
             "cut_s": state.source.outage_s(),
-            "is_told": now_s < state.stream_until_s + STREAM_LAG_S_MAX,
+            "is_told": state.has_stream,
             "known_names": len(state.nodes),
             "journal_names": len(names),
             "journal_failing": sum(bool(each.error) for each in names),

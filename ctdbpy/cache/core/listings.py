@@ -65,12 +65,14 @@ class Listings:
                 if not self._is_fresh(node):
                     await self._read(node, who.no_wait)
             if depth:
+                node.descended_s = self._state.now_s()
                 self.read_ahead(node.children[:_AHEAD], who, depth - 1)
 
         for node in nodes:
             is_wanted = node.is_directory and node.attr.size <= _AHEAD_BYTES_MAX
             is_wanted &= self._ahead.waiting < _MANY
-            if is_wanted and not (self._is_fresh(node) and who.no_wait in node.rights):
+            is_done = who.no_wait in node.rights and (not depth or node.descended_s > node.listed_s)
+            if is_wanted and not (is_done and self._is_fresh(node)):
                 self._state.spawn(read(node), ("ahead", node, depth))
 
     def count_miss(self, node: Node, who: User) -> None:

@@ -17,6 +17,7 @@ from ctdbpy.core.procedures import Cancelled
 
 #: Nearly all calls are answered within this time.
 _IN_FLIGHT_S: Final = 2.0
+_POLL_S: Final = 1.0
 
 
 class Names:
@@ -37,6 +38,10 @@ class Names:
         if not (node := await self.known(parent, name, who)):
             raise failure(errno.ENOENT)
         node.parent, node.name = parent, name
+        # The kernel refuses an exclusive create after this answer, so a polled name is asked again.
+        is_polled, parent.last_lookup = parent.last_lookup == name and not node.entries, name
+        if is_polled and not node.draft and not state.has_stream and state.now_s() - node.asked_s > _POLL_S:
+            state.spawn(self.ask(parent, name, who.no_wait), ("poll", node))
         return node
 
     async def known(self, parent: Node, name: bytes, who: User) -> Node | None:

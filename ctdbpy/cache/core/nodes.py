@@ -75,7 +75,9 @@ class Node:
     listed_version: Version | None = None
     barrier_s: float = 0  # when a program here last got a lock or a lock file in it or below it
     misses: int = 0
+    last_lookup: bytes = b""
     ahead_s: float = 0  # when it was last read ahead
+    descended_s: float = 0  # when its subdirectories were last read ahead
     # Of a file.
     opens: int = 0
     is_live: bool = False  # written or locked since it was opened, so its readers see changes

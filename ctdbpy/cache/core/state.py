@@ -51,6 +51,8 @@ class State:
         #: All changes between these two times are in `reported_s`.
         self.stream_from_s = self._now_s = self.runner.now_s
         self.stream_until_s = -math.inf
+        #: When a name turned out to be another host's new file, which may refer to new files anywhere.
+        self.surprised_s = 0.0
         self.reported_s: dict[int, float] = {}
         #: Files that were just fetched, and directories that were just changed here.
         self.recent: dict[int, tuple[Node, float]] = {}
@@ -87,6 +89,10 @@ class State:
         if self.traffic_until_s > self.runner.now_s and len(self.traffic) < _TRAFFIC_PATHS_MAX:
             self.traffic[node.path()][counter] += size
 
+    @property
+    def has_stream(self) -> bool:
+        return self.now_s() < self.stream_until_s + STREAM_LAG_S_MAX
+
     def trusts(self, node: Node, asked_s: float) -> bool:
         """True if readers may get an answer about this node that was asked for at that time."""
         reported_s = self.reported_s.get(node.attr.fileid & REPORTED_BITS, 0)
@@ -105,7 +111,7 @@ class State:
         if not (entry := parent.find(name)) or not self.trusts(parent, entry.asked_s):
             return False
         if not (node := entry.node):
-            return entry.asked_s > parent.barrier_s
+            return entry.asked_s > max(parent.barrier_s, self.surprised_s)
         is_behind_barrier = not node.is_directory and min(entry.asked_s, node.asked_s) < parent.barrier_s
         return self.is_fresh(node) and not is_behind_barrier
 
@@ -214,5 +220,7 @@ class State:
             parent.entries[name] = Entry(node, asked_s, self.now_s() if is_own else asked_s)
             if node:
                 node.parent, node.name = parent, name
+                if known and known.node is not node and not is_own and not self.has_stream:
+                    self.surprised_s = max(self.surprised_s, asked_s)
             if not known or known.node is not node:
                 self.unsaved.setdefault(parent, asked_s)

@@ -41,6 +41,9 @@ class Walk:
                 node = await fs.names.lookup(node, name, _owner(node))
             if node.is_directory:
                 await fs.listings.open(node, _owner(node))
+                if self.command == "drop":
+                    fs.state.unsaved.pop(node, None)
+                    fs.state.store.forget(node.handle)
                 return [(node, name) for name in node.entries]
             if stat.S_ISLNK(node.attr.mode):
                 await fs.names.readlink(node, _owner(node))

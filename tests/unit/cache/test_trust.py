@@ -6,6 +6,7 @@ from __future__ import annotations
 import errno
 
 from ctdbpy.cache.core.model import READ
+from ctdbpy.cache.core.trees import Walk
 from tests.unit.cache.scene import fails, scene
 
 
@@ -99,3 +100,49 @@ async def test_a_cached_file_is_refused_to_a_user_for_as_long_as_the_server_refu
     office.link.restore()
     world.server.refused_uids.clear()
     assert await office.read(b"f") == b"old"
+
+
+@scene()
+async def test_a_program_that_polls_for_a_lock_file_gets_it_soon(world, office):
+    await world.main.remove(b"f")
+    with fails(errno.EEXIST):
+        await office.write(b"f", b"", "x")
+    await world.sleep(1)
+    await office.write(b"f", b"", "x")
+
+
+@scene()
+async def test_a_new_file_of_another_host_may_refer_to_other_new_files(world, office):
+    await office.mkdir(b"objects")
+    await world.main.write(b"objects/1", b"")
+    await world.main.write(b"ref", b"objects/1")
+    assert await office.exists(await office.read(b"ref"))
+
+
+@scene(max_age_s=10)
+async def test_a_cold_walk_waits_for_few_round_trips(world, office):
+    async def make(path, depth):
+        await world.main.mkdir(path)
+        for number in range(5 if depth else 0):
+            await make(b"%s/%d" % (path, number), depth - 1)
+
+    async def walk(path):
+        for name in sorted(await office.listdir(path)):
+            await walk(path + b"/" + name)
+
+    async def travel():
+        await world.sleep(0.05)
+        return True
+
+    await make(b"tree", 3)
+    await world.sleep(10)
+    office.link.travel, began_s = travel, world.now_s
+    await walk(b"tree")
+    assert round((world.now_s - began_s) / 0.1) <= 9  # for 156 directories
+
+
+@scene()
+async def test_drop_removes_content_and_listings_from_the_disk(world, office):
+    await Walk(office.fs, "drop").run([b""])
+    await world.sleep(2)
+    assert not office.store.contents and not office.store.listings

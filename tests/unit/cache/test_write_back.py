@@ -7,7 +7,7 @@ import errno
 
 import pytest
 
-from ctdbpy.cache.core.model import READ
+from ctdbpy.cache.core.model import READ, NewAttr, User
 from tests.unit.cache.scene import fails, lose_reply, scene
 
 
@@ -140,3 +140,16 @@ async def test_a_reservation_whose_reply_is_lost_is_no_conflict(world, office):
     await office.write(b"g", b"new", "x")
     await world.sleep(20)
     assert world.server.files() == {b"f": b"old", b"g": b"new"}
+
+
+@scene(writes_back=True, max_age_s=0)
+async def test_the_server_decides_what_only_root_may_do(world, office):
+    office.who = User()
+    await office.fs.setattr(office.fs.root, office.who, NewAttr(0o41777))
+    await save_by_rename(office)
+    assert world.server.files() == {b"f": b"new"}
+    await office.remove(b"f")
+    assert not world.server.files()
+    await office.write(b"g", b"new")
+    await office.fs.setattr(await office.find(b"g"), office.who, NewAttr(uid=7))
+    assert (await world.main.find(b"g")).attr.uid == 7
