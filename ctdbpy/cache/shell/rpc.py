@@ -34,6 +34,8 @@ _PING_S: Final = 1.0
 _DROPPED_S: Final = 120.0
 _SMALL_BYTES: Final = 8192
 _GROUPS_MAX: Final = 16
+#: libnfs tells RPC errors only as text.
+_REFUSALS: Final = {b"Program": errno.EOPNOTSUPP, b"Procedure": errno.EOPNOTSUPP, b"accepted": errno.EACCES}
 
 
 @ffi.def_extern()  # type: ignore[untyped-decorator]
@@ -98,8 +100,8 @@ class RpcClient:
             sent_s, connection.load = connection.calls.pop(reply)[0], connection.load - size
             if status:  # libnfs reports a broken connection in the same way as a refusal
                 text = ffi.string(ffi.cast("char *", data)) if data else b""
-                is_unknown = b"Program" in text or b"Procedure" in text
-                return connection.refused.append((reply, errno.EOPNOTSUPP if is_unknown else errno.EACCES))
+                code = next((code for word, code in _REFUSALS.items() if word in text), errno.EIO)
+                return connection.refused.append((reply, code))
             connection.is_up, connection.answered_s = True, max(connection.answered_s, sent_s)
             try:
                 reply.resolve(decode(data))
@@ -150,7 +152,7 @@ class RpcClient:
                 self._check(self._loop.now_s)
                 if not self._all:
                     self.address = next(self._addresses)
-                for _ in range(count - len(self._all)):
+                for _ in range(count - len(self._all) if self.is_up or not self._all else 0):
                     self._connect()
                 await self._loop.sleep(_PING_S / 4)
         finally:
