@@ -209,7 +209,21 @@ def test_a_keytab_follows_a_password_that_another_node_changes(member: BootedLab
     first.shell("wbinfo --change-secret")
     wait_until("the keytab changes", lambda: second.shell("klist -k") != keys, timeout_s=300, pause_s=2)
     wait_for(second, "kinit -k 'NAS$@LAB.TEST'")
+    if "sync machine password to keytab" in second.shell("testparm -sv"):
+        check_listed_keytabs(first, second)
     second.shell("ctdbctl script disable 46.update-keytabs; net conf delparm global 'kerberos method'")
+
+
+def check_listed_keytabs(first: Host, second: Host) -> None:
+    items = (
+        '"/etc/a b:account_name:sync_kvno:machine_password" "/etc/c:spn_prefixes=nfs,ftp:machine_password"'
+    )
+    second.shell("install -o nobody -m 640 /etc/krb5.keytab '/etc/a b'")
+    second.shell(f"net conf setparm global 'sync machine password to keytab' '{items}'")
+    first.shell("wbinfo --change-secret")
+    wait_for(second, "kinit -kt '/etc/a b' 'NAS$@LAB.TEST' && klist -k /etc/c | grep ftp/")
+    assert second.shell("stat -c '%U %a' '/etc/a b' /etc/c") == "nobody 640\nroot 600\n"
+    second.shell("net conf delparm global 'sync machine password to keytab'")
 
 
 def test_a_stopped_node_prevents_a_leave_but_no_repair(member: BootedLab) -> None:
