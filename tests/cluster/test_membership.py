@@ -304,7 +304,7 @@ def test_a_host_that_was_paused_for_five_seconds_comes_back(begin: Begin) -> Non
     scene.lose(lost, began_ns, thawed_ns + 1_000_000_000)
     scene.check()
     scene.tells(lost, "this node leads no more")
-    scene.tells(lost, "suspended .*: no lease", "resumed service after a suspension")
+    scene.tells(lost, "suspended .*: this host was paused", "resumed service after a suspension")
     scene.tells(
         scene.leader(),
         f"node {lost[1:]} is silent: no heartbeat",

@@ -62,9 +62,7 @@ class NodeLease:
         if text and state.own.is_remote:
             text = "no leader of the main site has renewed it in time"
         if text and state.lease.suspended == _NO_LEASE:
-            state.lease.suspended = f"no lease: {text}"
-            if state.recovery_reason == _NO_LEASE:
-                state.recovery_reason = state.lease.suspended
+            self._explain_suspension(f"no lease: {text}")
         else:
             self.suspend(f"no lease: {text}" if text else _NO_LEASE)
         if text:
@@ -86,6 +84,9 @@ class NodeLease:
         else:
             self._state.lease.presumed_dead = text
             self._state.lease.last_pause_s = self._state.now_s
+            if self._state.lease.suspended == _NO_LEASE:
+                # The daemon woke before its guard, and found the lease expired.
+                self._explain_suspension(text)
             self.suspend(text)
 
     def on_addresses_silenced(self, dropped: str) -> None:
@@ -131,6 +132,13 @@ class NodeLease:
         lease = self._state.lease
         assert service in SERVICE_TRANSITIONS[lease.service], f"{lease.service} cannot become {service}"
         lease.service, lease.suspended = service, reason
+
+    def _explain_suspension(self, reason: str) -> None:
+        """Replace `_NO_LEASE` with the cause that the guard reports."""
+        state = self._state
+        state.lease.suspended = reason
+        if state.recovery_reason == _NO_LEASE:
+            state.recovery_reason = reason
 
     def _log_suspension(self) -> None:
         if self._log_deadline_s is not None and self._state.lease.suspended:

@@ -294,6 +294,14 @@ def test_a_lease_that_ends_with_the_first_recovery_leads_to_another_one() -> Non
     assert state.is_recovering
 
 
+def test_a_pause_is_the_reason_for_a_suspension_even_if_the_daemon_wakes_before_its_guard() -> None:
+    harness = running().nodes[1]
+    for happened in (LeaseLost(""), Paused(2.0), LeaseLost("no node confirms")):
+        harness.give(happened)
+    state = harness.node.state
+    assert state.lease.suspended == state.recovery_reason == "this host was paused for 2.00 s"
+
+
 def test_a_node_seen_silent_is_disconnected_until_its_link_is_back() -> None:
     cluster = running()
     cluster.give(0, PeerStateChanged(1, PeerState.SILENT, "no heartbeat for 0.51 s"))
