@@ -6,7 +6,7 @@ from libcpp cimport bool as cbool
 from libcpp.deque cimport deque
 from libcpp.vector cimport vector
 
-from ctdbpy.engine.engine_types cimport Db, Header, PendingCall, QueuedPacket
+from ctdbpy.engine.engine_types cimport Conn, Db, Header, PendingCall, QueuedPacket
 from ctdbpy.engine.queues cimport PacketQueues
 
 cdef enum:
@@ -21,6 +21,7 @@ cdef enum:
     CALL_IMMEDIATE_MIGRATION = 1
     CALL_VACUUM = 2
     CALL_WANT_READONLY = 4
+    CALL_READ_IN_PLACE = 0x10000
 
 cdef enum CallId:
     CALL_NULL = 0xFF000001
@@ -38,6 +39,7 @@ cdef class PendingCalls(PacketQueues):
                         size_t n) noexcept nogil
     cdef void send_call(self, Db *db, uint32_t dmaster, uint32_t client_id, const char *p, size_t n,
                         const char *key, uint32_t keylen) noexcept nogil
+    cdef cbool may_read_in_place(self, Conn *conn, PendingCall *pending) noexcept nogil
     cdef void migrate_here(self, Db *db, uint32_t dmaster, const char *key, uint32_t keylen) noexcept nogil
     cdef uint32_t choose_target(self, Db *db, PendingCall *pending, uint32_t dmaster) noexcept nogil
     cdef uint8_t *miss_counter(self, PendingCall *pending) noexcept nogil

@@ -59,7 +59,7 @@ cdef class PendingCalls(PacketQueues):
 
         client_id: the client that made the call; 0 if the engine itself did.
         """
-        cdef uint32_t slot, flags = load32(p + AT_CALL_FLAGS)
+        cdef uint32_t slot, flags = load32(p + AT_CALL_FLAGS) & ~<uint32_t>CALL_READ_IN_PLACE
         cdef PendingCall *pending
         cdef Conn *conn
         cdef char *q
@@ -88,7 +88,11 @@ cdef class PendingCalls(PacketQueues):
         if conn != NULL:
             conn.waiting += 1
             conn.waiting_bytes += n
-        if self.fetch_collapse:
+        pending.in_place = not self.remote.empty() and self.may_read_in_place(conn, pending)
+        if pending.in_place:
+            # The answer may be too old for a later call, so queueing behind this one would gain nothing.
+            flags |= CALL_READ_IN_PLACE
+        elif self.fetch_collapse:
             self.keybuf.assign(key, keylen)
             db.in_flight[self.keybuf]
         q = self.begin_node_packet(self.choose_target(db, pending, dmaster), OP_REQ_CALL, n,
@@ -101,7 +105,25 @@ cdef class PendingCalls(PacketQueues):
         if pending.readonly:
             store32(q + AT_CALL_ID, CALL_FETCH_WITH_HEADER)
         else:
-            store32(q + AT_CALL_FLAGS, flags & ~<uint32_t>CALL_WANT_READONLY)
+            flags &= ~<uint32_t>CALL_WANT_READONLY
+        store32(q + AT_CALL_FLAGS, flags)
+
+    cdef cbool may_read_in_place(self, Conn *conn, PendingCall *pending) noexcept nogil:
+        """True if this node is remote, and the call can do with the data while the record stays where it is.
+
+        A client that also locks records needs the record here: smbd caches the locks and leases of its open
+        files until the local TDB changes. It lists directories on a second connection, which only reads.
+        FETCH_WITH_HEADER needs the record, too, because smbd ignores an answer that names another dmaster.
+
+        Source: docs/decisions/020.
+        """
+        cdef uint32_t lmaster
+        if conn == NULL or conn.locks_records or pending.readonly \
+                or load32(pending.packet.data() + AT_CALL_ID) != CALL_FETCH:
+            return False
+        # All lmasters are at the main site.
+        lmaster = self.lmaster(pending.key.data(), <uint32_t>pending.key.size())
+        return lmaster < self.remote.size() and self.remote[lmaster]
 
     cdef void migrate_here(self, Db *db, uint32_t dmaster, const char *key, uint32_t keylen) noexcept nogil:
         """Migrate a record to this node on the engine's own behalf."""
@@ -239,7 +261,7 @@ cdef class PendingCalls(PacketQueues):
         self.keybuf.assign(pending.key)
         db = self.db(pending.db_id)
         self.free_pending(reqid & SLOT_MASK)
-        if db == NULL:
+        if db == NULL or pending.in_place:
             return
         it = db.in_flight.find(self.keybuf)
         if it == db.in_flight.end():
@@ -251,7 +273,7 @@ cdef class PendingCalls(PacketQueues):
     # -- replies -----------------------------------------------------------------------
 
     cdef int handle_reply_call(self, char *p, size_t n) noexcept nogil:
-        """Handle an answer that does not move the record here: a read-only copy, or an error."""
+        """Handle an answer that does not move the record here: its data, a read-only copy, or an error."""
         cdef PendingCall *pending
         cdef uint32_t reqid = load32(p + AT_REQID), datalen
         cdef int32_t status

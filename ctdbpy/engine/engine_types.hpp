@@ -106,6 +106,7 @@ struct Conn {
     bool dirty = false;          // `out` has bytes that this turn of the loop has not written yet
     bool blocked = false;        // the last write was short; wait for EPOLLOUT
     bool closing = false;        // no more input; freed at the end of the turn
+    bool locks_records = false;  // this client has asked for a record in order to lock it
     std::string reason;
     std::vector<uint64_t> srvids;
     std::vector<uint64_t> tunnels;
@@ -141,6 +142,7 @@ struct PendingCall {
     uint32_t db_id = 0;
     uint64_t start_us = 0;
     bool readonly = false;       // asked for a read-only copy
+    bool in_place = false;       // asked for the data alone; no other call queues behind it
     // The last known dmaster. This node's own pnn if the reply is not to be counted as a hit or miss.
     uint32_t expected_dmaster = 0;
     std::string key;

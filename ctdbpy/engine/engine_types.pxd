@@ -47,7 +47,7 @@ cdef extern from "engine_types.hpp" namespace "ctdbpy" nogil:
         # Its name in C++ is `in`, a keyword in Python.
         Buffer inbound "in"
         Buffer out
-        cbool dirty, blocked, closing
+        cbool dirty, blocked, closing, locks_records
         string reason
         vector[uint64_t] srvids
         vector[uint64_t] tunnels
@@ -68,7 +68,7 @@ cdef extern from "engine_types.hpp" namespace "ctdbpy" nogil:
         cbool holding, has_waiter, in_timers
 
     cppclass PendingCall:
-        cbool used, readonly
+        cbool used, readonly, in_place
         uint32_t serial, client_id, db_id, expected_dmaster
         uint64_t start_us
         string key, packet

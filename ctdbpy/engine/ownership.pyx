@@ -22,8 +22,8 @@ from libcpp cimport bool as cbool
 from libcpp.string cimport string
 
 from ctdbpy.engine.calls cimport (
-    CALL_DATA, CALL_FETCH_WITH_HEADER, CALL_VACUUM, CALL_WANT_READONLY, HEADER_BYTES, OP_REPLY_CALL,
-    OP_REPLY_DMASTER, OP_REPLY_ERROR, OP_REQ_CALL, OP_REQ_DMASTER, REPLY_CALL_DATA,
+    CALL_DATA, CALL_FETCH_WITH_HEADER, CALL_NULL, CALL_READ_IN_PLACE, CALL_VACUUM, CALL_WANT_READONLY,
+    OP_REPLY_CALL, OP_REPLY_DMASTER, OP_REPLY_ERROR, OP_REQ_CALL, OP_REQ_DMASTER, REPLY_CALL_DATA,
 )
 from ctdbpy.engine.delegation cimport NOT_HANDLED, OP_INTERNAL, Delegation
 from ctdbpy.engine.engine_types cimport (
@@ -68,6 +68,8 @@ cdef class Ownership(Delegation):
             self.close_conn(conn, b"call shorter than its fields")
         elif self.check_queue_limits(conn, n):
             self.counters.total_calls += 1
+            if load32(p + AT_CALL_ID) == CALL_NULL:
+                conn.locks_records = True
             self.handle(conn.id, p, n, False)
 
     cdef void handle_node_packet(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
@@ -161,7 +163,7 @@ cdef class Ownership(Delegation):
         return DONE
 
     cdef int handle_node_call(self, char *p, size_t n, cbool queued) noexcept nogil:
-        """Handle a node's call: migrate the record to it, send a read-only copy, or forward the call."""
+        """Handle a node's call: migrate the record, send its data or a read-only copy, or forward it."""
         cdef uint32_t keylen, requester = load32(p + AT_SRCNODE), reqid = load32(p + AT_REQID)
         cdef const char *key = p + CALL_DATA
         cdef Db *db
@@ -208,6 +210,9 @@ cdef class Ownership(Delegation):
                 self.answer_pending(pending, 0, &header, self.data(), self.datalen())
                 self.call_answered = True
             return DONE
+        if load32(p + AT_CALL_FLAGS) & CALL_READ_IN_PLACE:
+            self.send_data(requester, reqid)
+            return DONE
         if load32(p + AT_CALL_FLAGS) & CALL_VACUUM and self.datalen() > 0:
             # The record is in use again. If it moved now, a traverse could miss it on both nodes.
             self.refuse(requester, OP_REPLY_CALL, reqid)
@@ -229,6 +234,18 @@ cdef class Ownership(Delegation):
         if db.flags & DB_STICKY and hopcount >= self.hopcount_make_sticky:
             self.make_sticky(db, key, keylen, self.sticky_us)
         return self.migrate_to(db, key, keylen, &header, requester, reqid)
+
+    cdef void send_data(self, uint32_t requester, uint32_t reqid) noexcept nogil:
+        """Answer a node's call with the data in self.record. That node keeps no copy."""
+        cdef uint32_t datalen = self.datalen()
+        cdef char *q = self.begin_node_packet(requester, OP_REPLY_CALL, <size_t>REPLY_CALL_DATA + datalen,
+                                              reqid, self.pnn)
+        if q == NULL:
+            return
+        store32(q + AT_REPLY_STATUS, 0)
+        store32(q + AT_REPLY_DATALEN, datalen)
+        if datalen > 0:
+            memcpy(q + REPLY_CALL_DATA, self.data(), datalen)
 
     cdef void refuse(self, uint32_t requester, uint32_t operation, uint32_t reqid) noexcept nogil:
         """Answer a node's call with status -1. The node retries after REPLY_ERROR, not after REPLY_CALL."""

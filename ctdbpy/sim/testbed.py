@@ -19,7 +19,12 @@ from ctdbpy.sim.checkers.fencing import (
 )
 from ctdbpy.sim.checkers.history import Generation, RecordChange, ReplacedCopy, RunHistory, counters_in
 from ctdbpy.sim.checkers.invariants import Checker
-from ctdbpy.sim.checkers.sites import FreshTransactions, LostChangesStayLost, MonotonicReads
+from ctdbpy.sim.checkers.sites import (
+    FreshTransactions,
+    LinearizableReads,
+    LostChangesStayLost,
+    MonotonicReads,
+)
 from ctdbpy.sim.checkers.workloads import NoDeadlock, NoLostPushes
 from ctdbpy.sim.machine.addresses import INTERFACE
 from ctdbpy.sim.machine.disks import SimSharedDisk
@@ -32,6 +37,7 @@ from ctdbpy.sim.machine.services import ServiceFaults
 from ctdbpy.sim.workloads.clients import OWN_THINK_S, CounterClient, SimClient, own_key
 from ctdbpy.sim.workloads.nesting import NestingClient, NestingTransactor
 from ctdbpy.sim.workloads.pushes import Pusher
+from ctdbpy.sim.workloads.reads import ReadingClient
 from ctdbpy.sim.workloads.transactions import PERSISTENT, LockingTransactor, TransactionLock, Transactor
 from ctdbpy.sim.world import World
 from ctdbpy.wire import packets
@@ -155,6 +161,7 @@ class Testbed:
         self.no_lost_pushes = NoLostPushes(self.history)
         self._no_deadlock = NoDeadlock(self.history, self.world)
         self._no_lost_writes = invariants.NoLostWrites(self.history)
+        self._reads = LinearizableReads(self.history, self._no_lost_writes)
         durable = invariants.DurableTransactions(self.history)
         self.checkers: tuple[Checker, ...] = (
             invariants.OneDmaster(self.history),
@@ -188,6 +195,7 @@ class Testbed:
                 MonotonicReads(self.history, durable),
                 FreshTransactions(self.history, durable),
                 LostChangesStayLost(self.history),
+                self._reads,
             )
         self._on_change = self._broadcast(Checker.on_change)
         self._on_commit = self._broadcast(Checker.on_commit)
@@ -307,6 +315,8 @@ class Testbed:
             self._clients.append(CounterClient(node, DATABASE, own, self._on_record_change, OWN_THINK_S))
             for _ in range(self._clients_per_node - 1):
                 self._clients.append(CounterClient(node, DATABASE, self.keys, self._on_record_change))
+            if node.is_remote:
+                self._clients.append(ReadingClient(node, DATABASE, self.keys, self._reads))
             common = (node, PERSISTENT, self._transaction_lock, self._on_commit)
             if self.network.remote:
                 self._clients.append(

@@ -141,6 +141,8 @@ class CallFlag(_Flags):
     IMMEDIATE_MIGRATION = 0x1
     VACUUM_MIGRATION = 0x2
     WANT_READONLY = 0x4
+    #: Only between ctdbpy's nodes: the dmaster answers a FETCH with the data, and keeps the record.
+    READ_IN_PLACE = 0x10000
 
 
 class CallId(IntEnum):

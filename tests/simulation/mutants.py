@@ -411,8 +411,9 @@ TABLE: tuple[Mutant, ...] = (
         for patch, checkers, faults, first in (
             (site_mistakes.remote_records_are_not_merged, ("NoLostWrites",), ("recover",), 1),
             (site_mistakes.a_remote_lease_is_not_waited_for, ("MinorityStops",), ("reject_line",), 1),
-            (site_mistakes.commits_are_not_announced, ("FreshTransactions",), ("slow",), 4),
+            (site_mistakes.commits_are_not_announced, ("FreshTransactions",), ("slow",), 5),
             (site_mistakes.a_remote_client_is_answered_early, ("MonotonicReads",), ("slow",), 1),
+            (site_mistakes.a_read_is_answered_from_the_local_copy, ("LinearizableReads",), ("slow",), 1),
             (site_mistakes.lost_calls_are_not_repeated, ("ClientsAnswered",), ("cut_line",), 1),
             (
                 site_mistakes.a_returning_node_keeps_its_packets,

@@ -11,6 +11,9 @@ from ctdbpy.core.recovery.rebuild import Rebuild
 from ctdbpy.core.sites import remote_nodes
 from ctdbpy.core.sites.remote_nodes import RemoteNodes
 from ctdbpy.sim.machine.records import MemoryRecords
+from ctdbpy.sim.workloads.reads import ReadingClient
+from ctdbpy.wire import packets
+from ctdbpy.wire.records import RecordHeader
 
 
 async def _done(*_arguments: object) -> bool:
@@ -35,6 +38,22 @@ def commits_are_not_announced(patch: pytest.MonkeyPatch) -> None:
 
 def a_remote_client_is_answered_early(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Commits, "_wait_for_commit", _done)
+
+
+def a_read_is_answered_from_the_local_copy(patch: pytest.MonkeyPatch) -> None:
+    """The engine cannot be patched, so the copy claims for a moment that its node is the dmaster."""
+    right = ReadingClient.send
+
+    def send(self, packet):
+        tdb = self.node.records.tdb(self.db_id) if isinstance(packet, packets.ReqCall) else None
+        if tdb is None or not (stored := tdb.fetch(packet.key)):
+            right(self, packet)
+            return
+        tdb.store(packet.key, RecordHeader(1, self.node.pnn).pack() + stored[RecordHeader.SIZE :])
+        right(self, packet)
+        tdb.store(packet.key, stored)
+
+    patch.setattr(ReadingClient, "send", send)
 
 
 def lost_calls_are_not_repeated(patch: pytest.MonkeyPatch) -> None:

@@ -3,10 +3,12 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from ctdbpy.sim.checkers.history import Generation, RecordChange, RunHistory
-from ctdbpy.sim.checkers.invariants import Checker, DurableTransactions, persistent_value
+from ctdbpy.sim.checkers.invariants import Checker, DurableTransactions, NoLostWrites, persistent_value
 from ctdbpy.sim.machine.node import SimNode
-from ctdbpy.sim.workloads.clients import number_in, own_key
+from ctdbpy.sim.workloads.clients import SimClient, number_in, own_key
 
 
 class MonotonicReads(Checker):
@@ -78,6 +80,52 @@ class LostChangesStayLost(Checker):
         before = self._reclaimed.pop(change.key, change.counter)
         if change.counter > before + 1:
             raise self.fail(f"{change.key!r} was taken back at {before}, and counts {change.counter} now")
+
+
+@dataclass(slots=True)
+class _Read:
+    """A read in progress, with the lowest and the highest counter that its record has had meanwhile."""
+
+    record: tuple[int, bytes]
+    least: int
+    most: int
+
+
+class LinearizableReads(Checker):
+    """A read at a remote node returns a counter that the record had between the request and the answer."""
+
+    def __init__(self, history: RunHistory, writes: NoLostWrites) -> None:
+        super().__init__(history)
+        self._writes = writes
+        self._reads: dict[SimClient, _Read] = {}
+
+    def on_read_start(self, client: SimClient, key: bytes) -> None:
+        record, writes = (client.db_id, key), self._writes
+        self._reads[client] = _Read(
+            record, writes.lower_bounds.get(record, 0), writes.upper_bounds.get(record, 0)
+        )
+
+    def on_read_end(self, client: SimClient, counter: int) -> None:
+        read, node = self._reads.pop(client), client.node
+        if node.is_remote and not self.history.is_excluded(node) and not read.least <= counter <= read.most:
+            raise self.fail(
+                f"n{node.pnn} reads {counter} in {read.record[1]!r}, not {read.least} to {read.most}"
+            )
+
+    def on_change(self, change: RecordChange) -> None:
+        for read in self._reads.values():
+            if read.record == (change.db_id, change.key):
+                read.most = max(read.most, change.counter)
+
+    def on_new_generation(self, generation: Generation) -> None:
+        self._allow_for_lost_changes()
+
+    def on_shut_out(self, node: SimNode) -> None:
+        self._allow_for_lost_changes()
+
+    def _allow_for_lost_changes(self) -> None:
+        for read in self._reads.values():
+            read.least = min(read.least, self._writes.lower_bounds.get(read.record, 0))
 
 
 def _is_readable(node: SimNode) -> bool:
