@@ -37,6 +37,8 @@ _POLL_S: Final = 0.05
 _RETRY_S: Final = 0.5
 #: How many records of a database other nodes may ask this one to fetch. They ask again for the rest.
 FETCHES_MAX: Final = 100_000
+#: Per database: how many keys a remote node remembers in order to notice that clients use them again.
+RETURNED_MAX: Final = 10_000
 # Plain numbers, because testing an IntFlag costs more than reading the record.
 _READ_ONLY: Final = int(RecordFlag.RO_FLAGS)
 _HAS_COPIES: Final = int(RecordFlag.MIGRATED_WITH_DATA)
@@ -72,6 +74,8 @@ class Vacuum:
         self._running: dict[int, Procedure[ControlReply]] = {}
         # By database: keys to fetch, in the order in which they were named.
         self._fetches: dict[int, dict[bytes, None]] = {}
+        #: On a remote node, by database: keys that it has returned to lmasters since the last full run.
+        self._returned: dict[int, set[bytes]] = {}
         #: Databases from which records were deleted since their free areas were counted.
         self._fragmented: set[int] = set()
 
@@ -96,6 +100,7 @@ class Vacuum:
             del self._due_s[db_id]
             self._fast_runs.pop(db_id, None)
             self._fetches.pop(db_id, None)
+            self._returned.pop(db_id, None)
             self._fragmented.discard(db_id)
         self.deadline_s = min(self._due_s.values(), default=None)
 
@@ -173,6 +178,7 @@ class Vacuum:
     async def _run(self, database: Database, full: bool) -> ControlReply:
         if full:
             self._fast_runs[database.db_id] = -1
+            self._returned.pop(database.db_id, None)
             await self._scan(database)
         # Take only as many records as are queued now, so that the run ends while clients continue deleting.
         state = self._state
@@ -281,7 +287,8 @@ class Vacuum:
             if lmaster < 0:
                 break
             if lmaster != pnn:
-                todo.by_lmaster.setdefault(lmaster, []).append(RecData(pnn, key, stored))
+                if not self._retain(db_id, key):
+                    todo.by_lmaster.setdefault(lmaster, []).append(RecData(pnn, key, stored))
             elif flags & _READ_ONLY:
                 continue
             elif flags & _HAS_COPIES:
@@ -289,6 +296,22 @@ class Vacuum:
             else:
                 todo.delete_now.append(RecData(0, key, stored))
         return todo
+
+    def _retain(self, db_id: int, key: bytes) -> bool:
+        """Note that an empty record is due to return to its lmaster. True if it stays here instead.
+
+        The records of a closed file are empty, and a remote node needs an RTT to get each one back. So it
+        keeps those that clients use again, until the next full run. It returns a record that was used only
+        once, so that the main site need not wait for it.
+        """
+        if not self._state.own.is_remote or not self._state.tunables.vacuum_fast_path_count:
+            return False
+        returned = self._returned.setdefault(db_id, set())
+        if key in returned:
+            return True
+        if len(returned) < RETURNED_MAX:
+            returned.add(key)
+        return False
 
     def _delete(self, database: Database, candidate: RecData) -> None:
         if self._state.records.delete_if_unchanged(database.db_id, candidate.key, candidate.data):
