@@ -13,7 +13,7 @@ from ctdbpy.core.records.remote_commits import RemoteCommits
 from ctdbpy.core.sites.reclaims import RecordReclaimer
 from ctdbpy.sim.checkers.invariants import persistent_value
 from ctdbpy.sim.cluster import SimCluster
-from ctdbpy.sim.machine import network
+from ctdbpy.sim.machine import locks, network
 from ctdbpy.sim.runs import run
 from ctdbpy.sim.testbed import DATABASE, LOSSLESS_FAULTS
 from ctdbpy.sim.workloads.clients import CounterClient, SimClient
@@ -23,7 +23,7 @@ from ctdbpy.wire.constants import CallFlag, CallId, RecordFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader, db_id_of
 from ctdbpy.wire.srvids import SRVID_LIVING
-from ctdbpy.wire.structures import PidSrvid
+from ctdbpy.wire.structures import DbVacuum, PidSrvid
 
 
 def working(nodes: int = 3, remote: int = 1) -> SimCluster:
@@ -158,6 +158,24 @@ def test_the_liveness_hint_of_an_earlier_build_changes_nothing(
     assert generations(cluster) == before
 
 
+def test_an_empty_record_that_is_used_again_stays_at_the_remote_site_until_a_full_vacuum_run() -> None:
+    cluster = SimCluster(1, nodes=3, remote=1, clients=1)
+    cluster.boot()
+    asker = Asker(cluster, 2, "locking.tdb")
+
+    def remaining() -> list[bytes]:
+        cluster.world.run(3 * asker.node.node.state.tunables.vacuum_interval)
+        return [key for key, _ in asker.node.records.tdb(asker.db_id).traverse()]
+
+    asker.fetch_s(b"twice")
+    assert not remaining()
+    asker.fetch_s(b"twice")
+    asker.fetch_s(b"once")
+    assert remaining() == [b"twice"]
+    cluster.send_control(asker.node, Control.DB_VACUUM, DbVacuum(asker.db_id, True).pack())
+    assert not remaining()
+
+
 @pytest.mark.parametrize(("key_bytes", "searches"), [(24, False), (1000, True)])
 def test_records_are_back_soon_after_a_cut(
     key_bytes: int, searches: bool, monkeypatch: pytest.MonkeyPatch
@@ -200,6 +218,39 @@ def test_a_site_that_lacks_commits_is_not_promoted_beside_a_whole_main_site() ->
     cluster.send_control(cluster.nodes[2], Control.PROMOTE)
     cluster.world.run(1.0)
     assert cluster.nodes[2].is_remote
+
+
+@pytest.mark.parametrize("check_s", [0.02, 3.0])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_an_old_main_site_serves_only_with_the_cluster_lock_of_the_promoted_one(
+    restarts: bool, check_s: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = SimCluster(1, nodes=4, remote=1)
+    cluster.lock.is_used_with_majority = True
+    *old, promoted = cluster.nodes
+    # Both sites serve during the cut, which the checkers forbid.
+    cluster.checkers = ()
+    for node in cluster.nodes:
+        node.boot()
+    cluster.converge()
+    cluster.network.cut_wan()
+    cluster.world.run(2.0)
+    cluster.lock.rename(promoted)
+    cluster.send_control(promoted, Control.PROMOTE)
+    assert cluster.world.run_until(lambda: not promoted.node.state.is_recovering, 10.0)
+    monkeypatch.setattr(locks, "HELPER_S", (check_s, check_s))
+    for node in old if restarts else ():
+        node.crash()
+        node.boot()
+    cluster.network.heal()
+
+    def serving() -> list[bool]:
+        return [node.is_remote and not node.node.state.is_recovering for node in old]
+
+    assert not cluster.world.run_until(lambda: any(serving()), 15.0)
+    for node in old:
+        cluster.lock.rename(node)
+    assert cluster.world.run_until(lambda: all(serving()), 40.0)
 
 
 def test_a_missed_commit_is_made_up_without_a_recovery(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,12 +14,13 @@ from ctdbpy.core.effects import JobKind
 from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
 from ctdbpy.core.records.commit_numbers import decode_commit_number
 from ctdbpy.core.records.transaction_locks import abort_transactions, record_lock_owners
+from ctdbpy.core.sites.main_site import PROMOTION_STEP
 from ctdbpy.core.state import Database, State
 from ctdbpy.errors import StoreError
 from ctdbpy.wire.codecs import U32, U64
 from ctdbpy.wire.constants import INVALID_GENERATION, LMASTER_ANY, RecoveryMode
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.profiles import is_free
+from ctdbpy.wire.profiles import NO_LOCK, is_free
 from ctdbpy.wire.records import SEQNUM_KEY
 from ctdbpy.wire.sites import Reclaim, ReclaimStep, RemoteCopies, RemoteCopy
 from ctdbpy.wire.structures import VnnMap
@@ -137,8 +138,20 @@ def _why_not_serve(components: Components, request: ControlRequest, members: Vnn
     for database in state.databases.values():
         if database.generation != state.generation:
             return f"{database.name!r} was attached meanwhile"
-    # A node that sees a different cluster lock may have a different cluster file system, too.
-    return (is_free(state.lock.view) and state.lock.doubt) or components.lease.obstacle_to_serving()
+    return _lock_problem(state) or components.lease.obstacle_to_serving()
+
+
+def _lock_problem(state: State) -> str:
+    """A node that sees a different cluster lock may have a different cluster file system, too."""
+    lock, leader = state.lock, state.profiles.get(state.leader)
+    if is_free(lock.view) and lock.doubt:
+        return lock.doubt
+    # A promotion may have split the file system. After one, a check without a result is not enough.
+    was_promoted = state.quorum_config.version >= PROMOTION_STEP
+    both_have_one = state.cluster_lock and (leader is None or leader.lock != NO_LOCK)
+    if was_promoted and both_have_one and (lock.seen_under is None or lock.seen_under in state.sites.remote):
+        return f"node {state.pnn} has not yet seen that site '{state.sites.main}' holds its cluster lock"
+    return ""
 
 
 def _is_from_leader(state: State, request: ControlRequest) -> bool:

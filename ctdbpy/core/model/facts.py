@@ -87,6 +87,8 @@ class LockFacts:
     disk: str = ""
     #: Such a file system, on which two nodes have seen one and the same lock: they run on one host.
     shared_disk: str = ""
+    #: The node that led when a check last found the lock held. None if no check has.
+    seen_under: int | None = None
     #: The last attempt or check has failed. It is no failure if the lock is held elsewhere, or hangs.
     is_failing: bool = False
     #: This node wants the lock, and its last attempt has found it held elsewhere.

@@ -372,6 +372,7 @@ class ClusterLock:
             state.lock.view = seen(state.leader) if is_same_leader else ""
             if is_same_leader:
                 state.lock.shared_disk = answer.disk
+                state.lock.seen_under = state.leader
         else:
             why = answer.text or "no reason was given"
             self._log(LogLevel.WARNING, f"checking {self.name} failed: {why}")
