@@ -113,7 +113,13 @@ def _format_status(answer: Answer) -> str:
             fields["quorum_waits"] = answer["quorum"]["waits"]
     if answer["run_state"] != RunState.RUNNING.name:
         fields = {"run_state": answer["run_state"], **fields}
-    nodes = f"{format_nodes(answer['nodes'])}* this node\n"
+    rows = answer["nodes"]
+    if answer["verdict"]["is_cut_off"]:
+        # No flag shows that a node is suspended.
+        rows = [
+            row | {"state": "SUSPENDED"} if row["this_node"] and row["state"] == "OK" else row for row in rows
+        ]
+    nodes = f"{format_nodes(rows)}* this node\n"
     nodes += _format_addresses(answer)
     notes = "".join(f"\n{note}\n" for note in answer["notes"])
     return f"{_format_verdict(answer)}\n{nodes}\n{tables.format_fields(fields, colourize)}{notes}"
