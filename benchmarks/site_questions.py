@@ -2,6 +2,8 @@
 """The questions of `benchmarks/sites`: two nodes at the main site, one 200 ms away with jitter and 1 % loss.
 
 speed      records and SMB opens at the main site, beside the same two nodes without a remote one
+listing    opens at the main site, while a remote client lists their directory
+opens      opens at the remote site, of files that only this site uses
 locks      a lock through one site keeps the other out; how long the other then needs to get it
 commits    transactions of the remote node; passwords from one site to the other
 cuts       the line is cut and mended during transactions; then a node of the main site dies
@@ -14,7 +16,7 @@ import argparse
 import time
 from collections.abc import Mapping
 from contextlib import ExitStack
-from statistics import median, quantiles
+from statistics import mean, median, quantiles
 
 from benchmarks.questions import RECORD_BYTES, Figures, percentile, waits_of
 from benchmarks.report import Bound, Table, Target, machine
@@ -37,6 +39,9 @@ ALONE = "one site"
 ROUND_TRIP_S = (ROUND_TRIP_MS + JITTER_MS) / 1000
 #: How long a client keeps a lock for which another one waits.
 HOLD_S = 0.6
+FILES = 20
+#: Vacuuming returns an empty record to its lmaster within two runs.
+VACUUMED_S = 22.0
 PASSWORDS = 7
 #: A password that has not arrived after this time will not arrive.
 PASSWORD_LIMIT_S = 5.0
@@ -97,6 +102,38 @@ def ask_speed(stages: Mapping[str, SiteStage], options: argparse.Namespace) -> T
     return table
 
 
+def ask_listing(stage: SiteStage, options: argparse.Namespace) -> Figures:
+    """Each round gives the mean time of an open and close. A median would hide a few waits for the WAN."""
+    near, far = stage.smb_worker(MAIN[0]), stage.smb_worker(REMOTE)
+    names = [f"listed-{number}" for number in range(FILES)]
+    alone, listed, listings = [], [], []
+    for _ in range(options.rounds):
+        near.ask("open_files", names=names)
+        alone.append(near.ask("open_files", names=names, seconds=options.seconds)["took_ms"])
+        far.tell("list_share", repeats=True)
+        listed.append(near.ask("open_files", names=names, seconds=options.seconds)["took_ms"])
+        listings += finish(far)["took_ms"]
+    alone_ms, listed_ms = median(map(mean, alone)), median(map(mean, listed))
+    return {
+        "alone ms": alone_ms,
+        "listed ms": listed_ms,
+        "listed / alone": listed_ms / alone_ms,
+        "listed max ms": max(map(max, listed)),
+        "listing ms": median(listings),
+    }
+
+
+def ask_opens(stage: SiteStage, _options: argparse.Namespace) -> Figures:
+    """Round trips for an open and close. Vacuuming runs before the second and the third use of each file."""
+    far, names = stage.smb_worker(REMOTE), [f"remote-{number}" for number in range(FILES)]
+    figures = {}
+    for use, pause_s in (("first", 0.0), ("second", VACUUMED_S), ("third", VACUUMED_S), ("leased", 0.0)):
+        time.sleep(pause_s)
+        took_ms = far.ask("open_files", names=names, leased=use == "leased")["took_ms"]
+        figures[use] = median(took_ms) / 1000 / ROUND_TRIP_S
+    return figures
+
+
 def ask_locks(stage: SiteStage, options: argparse.Namespace) -> Figures:
     """Round trips from the end of an unlock until the other site has the lock.
 
@@ -104,9 +141,7 @@ def ask_locks(stage: SiteStage, options: argparse.Namespace) -> Figures:
     unlock: The time for the unlock itself, which fetches the records back from the other site.
     whole: From the start of the unlock until the queued client has the lock.
     """
-    near, far = stage.workers[MAIN[0]], stage.workers[REMOTE]
-    for worker in (near, far):
-        worker.ask("open", address=stage.lab.address(worker.host), login=LOGIN)
+    near, far = stage.smb_worker(MAIN[0]), stage.smb_worker(REMOTE)
     near.ask("lock", flags=smb.LOCK_NOW)
     took_s: dict[str, list[float]] = {}
     for kind in ("to", "queued") * options.rounds:
@@ -225,6 +260,8 @@ def ask_endure(stage: SiteStage, options: argparse.Namespace) -> Figures:
 
 #: Each question but `speed`, with the most that its figures may be.
 QUESTIONS = {
+    "listing": (ask_listing, {"listed / alone": 1.5}),
+    "opens": (ask_opens, {}),
     "locks": (ask_locks, {}),
     "commits": (ask_commits, {"median s": 0.5, "password out s": 1.0, "password in s": 1.0}),
     "endure": (ask_endure, {"false deaths": 0.0}),
@@ -237,10 +274,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("questions", nargs="*", default=["speed", "locks", "commits", "cuts"])
+    parser.add_argument(
+        "questions", nargs="*", default=["speed", "listing", "opens", "locks", "commits", "cuts"]
+    )
     parser.add_argument("--only", choices=("debian", "ctdbpy"), help="ask one daemon alone")
     parser.add_argument("--rounds", type=int, default=9)
-    parser.add_argument("--seconds", type=float, default=2.0, help="how long each run of 'speed' lasts")
+    parser.add_argument("--seconds", type=float, default=2.0, help="length of a run of 'speed' and 'listing'")
     parser.add_argument("--cuts", type=int, default=20)
     parser.add_argument("--minutes", type=float, default=60.0)
     parser.add_argument("--no-priority", action="store_true", help="daemons get no real-time priority")

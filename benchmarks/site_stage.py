@@ -45,6 +45,11 @@ class SiteStage:
         for host in self.lab.nodes[1:]:
             self.samba.start(host)
 
+    def smb_worker(self, host: str) -> Node:
+        """The worker of a node, with a new connection to that node's smbd."""
+        self.workers[host].ask("open", address=self.lab.address(host), login=LOGIN)
+        return self.workers[host]
+
     def cut(self) -> None:
         self.lab.delay(REMOTE, ROUND_TRIP_MS, loss_percent=100)
 

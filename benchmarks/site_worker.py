@@ -17,7 +17,9 @@ from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError, LabError
 from ctdbpy.lab.clients import smb
 from ctdbpy.wire.constants import DbFlag
+from ctdbpy.wire.records import RecordHeader
 
+LIST_DIRECTORY = 0x1
 PAUSE_S = 0.005
 HOLD_LIMIT_S = 300.0
 #: Twice the time after which Debian's daemon takes a node for dead.
@@ -107,6 +109,47 @@ class Worker:
         self._smb = smb.SmbConnection(address, "share", *login)
         self._handle = self._smb.call(smb.create("both", smb.READ_AND_WRITE, smb.OPEN_IF)).handle
         return {}
+
+    def open_files(
+        self, names: Sequence[str], seconds: float = 0.0, *, leased: bool = False
+    ) -> dict[str, Any]:
+        """Open and close each file, and repeat that for so many seconds."""
+        assert self._smb is not None, "open comes first"
+        took_ms: list[float] = []
+        until_s = time.monotonic() + seconds
+        while not took_ms or time.monotonic() < until_s:
+            for name in names:
+                began_s = time.monotonic()
+                opened = self._smb.call(smb.create(name, smb.READ_AND_WRITE, smb.OPEN_IF, leased=leased))
+                self._smb.call(smb.close(opened.handle))
+                took_ms.append(1000 * (time.monotonic() - began_s))
+        return {"took_ms": took_ms}
+
+    def list_share(self, *, repeats: bool = False) -> dict[str, Any]:
+        """List the share's top directory."""
+        assert self._smb is not None, "open comes first"
+        took_ms: list[float] = []
+        while not took_ms or (repeats and not _is_told(PAUSE_S)):
+            began_s = time.monotonic()
+            handle = self._smb.call(smb.create("", LIST_DIRECTORY, smb.OPEN, smb.DIRECTORY)).handle
+            self._smb.call(smb.list_directory(handle, first=True))
+            self._smb.call(smb.close(handle))
+            took_ms.append(1000 * (time.monotonic() - began_s))
+        return {"took_ms": took_ms}
+
+    def write(self) -> dict[str, Any]:
+        """Write the byte that `lock` locks."""
+        assert self._smb is not None, "open comes first"
+        try:
+            return {"status": self._smb.call(smb.write(self._handle, 0, b"x")).status}
+        except smb.SmbError as error:
+            return {"status": error.status}
+
+    def owned(self, name: str) -> dict[str, Any]:
+        """The number of records in a volatile database that have this node as their dmaster."""
+        with Connection() as connection, open_file(connection, attach(connection, name, DbFlag(0))) as tdb:
+            dmasters = [RecordHeader.unpack(record).dmaster for _key, record in tdb.traverse()]
+            return {"records": dmasters.count(connection.pnn)}
 
     def lock(self, flags: int) -> dict[str, Any]:
         """Lock or unlock the file's first byte."""

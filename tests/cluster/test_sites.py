@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
 from benchmarks.site_stage import LOGIN, MAIN, REMOTE, SiteStage, finish, site_stage
 from ctdbpy.lab.clients import smb
@@ -69,6 +70,20 @@ def test_passwords_and_locks_hold_at_both_sites(stage: SiteStage) -> None:
     stage.wait_whole()
 
 
+@pytest.mark.long
+def test_a_remote_listing_moves_no_record_of_a_file_and_writes_still_see_each_lock(stage: SiteStage) -> None:
+    stage.start_samba()
+    far, near = stage.smb_worker(REMOTE), stage.smb_worker(MAIN[0])
+    near.ask("open_files", names=[f"file-{number}" for number in range(20)])
+    far.ask("list_share")
+    assert far.ask("owned", name="locking.tdb")["records"] <= 1, "only that of the directory"
+    for _ in range(3):
+        assert far.ask("write")["status"] == smb.OK
+        assert near.ask("lock", flags=smb.LOCK_NOW)["status"] == smb.OK
+        assert far.ask("write")["status"] != smb.OK
+        near.ask("lock", flags=smb.UNLOCK)
+
+
 def test_a_site_that_is_cut_off_says_so_and_returns_without_losing_a_commit(stage: SiteStage) -> None:
     answers = [append(stage, REMOTE, "cut.tdb", "before")]
     stage.workers[MAIN[0]].ask("change", key="held")
@@ -79,6 +94,7 @@ def test_a_site_that_is_cut_off_says_so_and_returns_without_losing_a_commit(stag
     answers.append(append(stage, MAIN[0], "cut.tdb", "alone"))
     cut_off = "site 'branch' is cut off from the main site 'home'"
     wait_until("it says so", lambda: cut_off in ctdbctl(stage, REMOTE, "status"), timeout_s=LIMIT_S)
+    assert " OK " not in ctdbctl(stage, REMOTE, "status")
     stage.mend()
     stage.wait_whole()
     assert not finish(stage.workers[REMOTE])["is_committed"], "it has read before the last commits"
@@ -109,3 +125,24 @@ def test_a_promoted_site_goes_on_alone_and_gives_its_role_back(stage: SiteStage)
     assert main_site(stage, REMOTE) == "home"
     stage.check_history("promoted.tdb", answers)
     assert "lost0" not in stage.workers[MAIN[0]].ask("words", name="promoted.tdb")["words"]
+
+
+@pytest.mark.long
+def test_a_promoted_site_deletes_the_nodes_that_are_lost_for_good(stage: SiteStage) -> None:
+    for host in MAIN:
+        stage.cluster.kill(host)
+    wait_until("it is cut off", lambda: "cut off" in ctdbctl(stage, REMOTE, "status"), timeout_s=LIMIT_S)
+    ctdbctl(stage, REMOTE, "cluster", "promote", "branch", "--yes")
+    directory = stage.lab.path(REMOTE, "/etc/ctdbpy")
+    settings = yaml.safe_load((directory / "cluster.yaml").read_text()) | {"main site": "branch"}
+
+    def apply() -> None:
+        (directory / "new.yaml").write_text(yaml.safe_dump(settings))
+        ctdbctl(stage, REMOTE, "config", "apply", "/etc/ctdbpy/new.yaml", "--skip-unreachable", "--yes")
+
+    apply()
+    for node in settings["nodes"][: len(MAIN)]:
+        node["deleted"] = True
+    apply()
+    append(stage, REMOTE, "promoted.tdb", "alone")
+    assert "DISCONNECTED" not in ctdbctl(stage, REMOTE, "status")
