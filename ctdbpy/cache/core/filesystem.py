@@ -110,7 +110,7 @@ class FileSystem:
     async def create(
         self, parent: Node, name: bytes, who: User, mode: int, *, is_exclusive: bool
     ) -> OpenFile:
-        """Create a file and open it. After EEXIST, the name has been looked up again."""
+        """Create a file and open it. After EEXIST, the next lookup asks the server."""
         node, new = None, NewFile(mode, verifier=self.state.token()[:8])
         if await self._drafts.accepts(parent, name, who):
             unanswered = None
@@ -148,14 +148,16 @@ class FileSystem:
                     node.unverified = node.attr
                 else:
                     await self.names.revalidate(node, who)
+            await rights.check(state, node, who, wanted)
         elif not node.draft and not node.successor:
             rights.prefetch(state, node, who)
             entry = node.parent.find(node.name) if node.parent else None
             is_named = entry and entry.node is node
             if not (node.parent and is_named and state.is_current(node.parent, node.name)):
                 await state.ask_or_stale(node.parent, node, who, partial(self.names.revalidate, node))
-            await reads.prepare(state, node, who)
-        await rights.check(state, node, who, wanted)
+            await reads.prepare(state, node, who, wanted)
+        else:
+            await rights.check(state, node, who, wanted)
         if node.successor or (node.draft and not node.draft.pending and not node.opens):
             raise failure(errno.ESTALE)
         file = self._begin(node, who, may_write=may_write)
@@ -242,6 +244,8 @@ class FileSystem:
         conflict = await self._locks.request(verb, file, owner, span, waits)
         if verb == "lock":  # the last holder may have changed the file, even without changing its times
             node.is_live, node.unverified, self.state.lockers[file] = True, None, self.state.now_s()
+            if node.draft:  # another program has opened the file in an outage, while this one waited
+                await self._backlog.drain([node.draft.pending], file.who)
             await self._writes.flush(node.current)
             self.state.outdate(node.current).invalid_s = self.state.now_s()
             self.state.barrier(node.parent or node)

@@ -116,6 +116,7 @@ class Listings:
             if node.listed_s:
                 nodes = {name: each.node.current for name, each in node.entries.items() if each and each.node}
                 files = {name: each.file for name, each in nodes.items() if not each.draft}
+                files |= {name: each.row.base for name, each in node.pending.items() if each.row.base.handle}
                 state.store.set_listing(node.handle, files)
         if len(state.nodes) > self._nodes_max:
             for node in [each for each in state.nodes.values() if each.entries and each not in state.unsaved]:

@@ -98,8 +98,12 @@ class Names:
 
     async def create(self, parent: Node, name: bytes, who: User, new: NewFile) -> Node:
         state = self._state
-        with state.changing(parent) as asked_s:
-            file, after = await retries.create(self._source, who, (parent.handle, name), new)
+        try:
+            with state.changing(parent) as asked_s:
+                file, after = await retries.create(self._source, who, (parent.handle, name), new)
+        except FileExistsError:
+            parent.entries[name] = None  # not even during an outage may the name count as absent
+            raise
         state.update(parent, after, asked_s, is_own=True)
         node = state.node_of(file, asked_s)
         state.learn(parent, name, node, asked_s)

@@ -67,7 +67,7 @@ class Node:
     name: bytes = b""
     place: int = 0  # in its parent's `children`
     rights: dict[User, tuple[int, int, float]] = field(default_factory=dict)  # bits, ctime, when asked
-    # Of a directory. An entry of None was listed without its handle.
+    # Of a directory. An entry of None exists, but its handle is unknown.
     entries: dict[bytes, Entry | None] = field(default_factory=dict)
     pending: dict[bytes, Pending] = field(default_factory=dict)
     children: Sequence[Node] = ()

@@ -26,9 +26,12 @@ _SAMPLE: Final = 4096
 _PAUSE_S: Final = 0.05
 
 
-async def prepare(state: State, node: Node, who: User) -> None:
-    """Fetch a small file, or the start of a large one. An open can take a newer version; a read cannot."""
-    fetches = fetch(state, node, who, 0, SMALL if node.attr.size <= SMALL else CHUNK)
+async def prepare(state: State, node: Node, who: User, wanted: int) -> None:
+    """Check a reader's rights, and fetch a small file or the start of a large one.
+
+    An open can take a newer version; a read cannot. So the caller must not wait before it counts the reader.
+    """
+    epoch, fetches = node.epoch, fetch(state, node, who, 0, SMALL if node.attr.size <= SMALL else CHUNK)
     now_s = node.ahead_s = state.now_s()
     siblings = [each.current for each in node.siblings(_SIBLINGS)]
     if any(now_s - each.read_s < 2 for each in siblings if each is not node):
@@ -37,8 +40,15 @@ async def prepare(state: State, node: Node, who: User) -> None:
                 each.ahead_s = now_s
                 rights.prefetch(state, each, who)
                 fetch(state, each, who, 0, CHUNK)
-    if any([await each for each in fetches]) and node.attr.size <= SMALL and not node.successor:
-        await _fetch_spare(state, node, who, 0)
+    failures = [await each for each in fetches]
+    await rights.check(state, node, who, wanted)
+    if (any(failures) or node.epoch != epoch) and not node.successor and not node.draft:
+        if node.attr.size <= SMALL:
+            await _fetch_spare(state, node, who, 0)
+        else:
+            start, attr = await _ask(state, node, who, 0, _SAMPLE)
+            if attr.version == node.attr.version and not node.samples:
+                node.samples = [(0, start)]
 
 
 async def read(state: State, node: Node, file: OpenFile, offset: int, size: int) -> bytes:
@@ -125,6 +135,8 @@ async def _check_prefix(state: State, snapshot: Node, who: User, attr: Attr) -> 
     if attr.size <= snapshot.attr.size:
         raise failure(errno.ESTALE)
     for offset, sample in snapshot.samples or [(0, cached(state, snapshot, 0, _SAMPLE) or b"")]:
+        if not sample and snapshot.attr.size:
+            raise failure(errno.ESTALE)
         if sample and (await _ask(state, snapshot, who, offset, len(sample)))[0] != sample:
             raise failure(errno.ESTALE)
 

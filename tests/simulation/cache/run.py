@@ -66,7 +66,7 @@ class Run:
 
     async def use(self, host):
         while self.world.now_s < self.end_s:
-            pause_s = self.choose([1, 5] if host is self.world.main else [0.01, 0.5, 4])
+            pause_s = self.choose([0.5, 3] if host is self.world.main else [0.01, 0.5, 4])
             await self.world.sleep(pause_s * self.world.random.random())
             await self.workload.turn(host, partial(self.run_program, host))
 
@@ -87,9 +87,9 @@ class Run:
         finally:
             del self.programs[program]
         # What a failed program has written may still arrive, so its turn lasts until then.
-        while not all(each.done for each in host.releases):
-            await world.sleep(0.25)
         await world.sleep(4 * host.link.delay_s)
+        while host.link.held or not all(each.done for each in host.releases):
+            await world.sleep(0.25)
         return False
 
     async def disturb(self):
@@ -98,7 +98,7 @@ class Run:
 
     async def disturb_office(self, host):
         world = self.world
-        faults = world.random.sample(["cut", "cut", "cut", "loss", "crash", "kill", "disk", "server"], 4)
+        faults = world.random.sample(["cut", "cut", "pause", "loss", "crash", "kill", "disk", "server"], 4)
         while world.now_s < _FAULTS_S:
             await world.sleep(self.choose([0, 1, 6]) * world.random.random())
             for _ in range(world.random.randrange(8)):  # most faults begin between a call and its reply
@@ -119,6 +119,9 @@ class Run:
         match fault:
             case "cut":
                 host.link.cut()
+            case "pause":
+                host.link.cut()
+                host.link.held = host.link.held or []
             case "loss":
                 host.link.loss = 0.15
             case "crash":

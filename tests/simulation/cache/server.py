@@ -164,6 +164,8 @@ class Link:
     """Delays, reorders and loses calls. `after_call` runs between a call's effect and its reply."""
 
     has_acls = False
+    #: While this is a list, a cut holds requests back in it, as a paused server does.
+    held = None
 
     def __init__(self, world, name, delay_s):
         self.world, self.delay_s, self.loss, self.cut_s = world, delay_s, 0, None
@@ -176,7 +178,9 @@ class Link:
         self.cut_s = self.cut_s or self.world.now_s
 
     def restore(self):
-        self.cut_s = None
+        for call in self.held or ():
+            call()
+        self.cut_s = self.held = None
 
     def outage_s(self):
         silent_s = self.world.now_s - self.cut_s if self.cut_s else 0
@@ -199,8 +203,14 @@ class Link:
         raise failure(errno.ECONNRESET)
 
     async def _exchange(self, name, who, args):
-        if not await self.travel():
-            return None
+        if await self.travel():
+            reply = self._execute(name, who, args)
+            return reply if await self.travel() else None
+        if self.held is not None:
+            self.held.append(partial(self._execute, name, who, args))
+        return None
+
+    def _execute(self, name, who, args):
         reply = Promise()
         try:
             reply.resolve(result := getattr(self.world.server, name)(who, *args))
@@ -209,7 +219,7 @@ class Link:
         self.world.log(self.name, "   ", name, *args, "->", result)
         self.calls.append(name)
         self.after_call(name)
-        return reply if await self.travel() else None
+        return reply
 
     async def _until_restored(self, who):
         while self.cut_s:

@@ -6,7 +6,7 @@ from __future__ import annotations
 import errno
 import itertools
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 
 from ctdbpy.cache.core.model import CHUNK, NewAttr, ignoring
 from ctdbpy.core.procedures import Semaphore
@@ -75,17 +75,23 @@ class Appends(Workload):
 class Git(Workload):
     """The new version is written to a lock file, which then replaces the old one."""
 
-    errors, programs_per_host, active = (errno.EEXIST,), 2, 0
+    errors, programs_per_host = (errno.EEXIST, errno.ESTALE), 2
+
+    def __init__(self, world):
+        super().__init__(world)
+        self.active = Counter()
 
     async def turn(self, host, run):
-        if host is self.main and not self.active and not self.is_in_journal(*self.world.hosts):
-            with ignoring(errno.ENOENT):  # left by a program that has failed
-                await host.remove(self.path + b".lock")
-        self.active += 1
+        with ignoring(errno.ENOENT):  # a program that has failed leaves its lock file
+            owner = self.world.hosts[(await self.main.find(self.path + b".lock")).attr.gid]
+            if not self.active[owner] and not self.is_in_journal(owner):
+                await self.main.remove(self.path + b".lock")
+        self.active[host] += 1
         await run(self.step(host))
-        self.active -= 1
+        self.active[host] -= 1
 
     async def step(self, host):
+        await host.read(self.path)
         async with host.open(lock := self.path + b".lock", "x") as file:
             # During an outage, O_EXCL excludes only the programs of one host.
             if is_locked := not host.link.outage_s():
@@ -115,6 +121,10 @@ class Sqlite(Workload):
             await host.remove(journal)
             self.confirmed.append(line)
             await host.lock(file, "unlock")
+
+    def kept(self, path):
+        """Under a lock, there are no conflict copies."""
+        return [self.world.server.files()[path]]
 
 
 class Spool(Workload):
@@ -188,7 +198,7 @@ class Readers(Workload):
 
     async def change(self):
         data, how = (
-            self.line() * self.random.choice([1, 2, 5000, CHUNK // 3, CHUNK + 1]),
+            self.line() * self.random.choice([1, 2, 5000, CHUNK // 3, CHUNK + 1, CHUNK + 9]),
             self.random.random(),
         )
         if how < 0.2 and self.current:
@@ -207,7 +217,7 @@ class Readers(Workload):
             age_s = 0.2 + 8 * host.link.delay_s
         if self.random.random() < 0.7 or b"file" in await host.listdir(self.directory):
             with ignoring(errno.ENOENT):
-                data = await host.read(self.path, self.random.choice([0, 0, 0.5]))
+                data = await host.read(self.path, self.random.choice([0, 0, 1]))
         assert data in self.ended_s, f"mixed: {len(data)} bytes, from {data[:8]} to {data[-8:]}"
         if stale == host.counters["stale_answers"]:
             assert began_s - self.ended_s[data] <= age_s, f"old: {began_s - self.ended_s[data]:.2f} s"
@@ -230,15 +240,14 @@ class Private(Workload):
         while len(model) < 3:
             model[self.path + b"%d" % next(self._numbers)] = None
         path, other = self.random.sample(list(model), 2)
+        self.check_conflicts(host)
         verb = choose(["w", "x"] if model[path] is None else ["r", "r", "w", "a", "r+", "rename", "remove"])
         self.world.log(host.name, verb, path, other)
         if verb == "r":
             data = await host.read(path)
-            assert data == model[path] or self.has_conflict(host, path), f"lost: {path} reads as {data[:40]}"
+            assert data == model[path], f"lost: {path} reads as {data[:40]}"
             return
         data = model.pop(path)
-        if self.has_conflict(host, path):
-            return
         if verb == "rename":
             del model[other]
             await host.rename(path, other)
@@ -269,12 +278,14 @@ class Private(Workload):
                 await self.world.sleep(choose([0, 0, 0, 0.7, 2]))
         return data
 
-    def has_conflict(self, host, path):
-        return any(each == path for each, _copy in host.journal.conflicts)
+    def check_conflicts(self, host):
+        assert not dict(host.journal.conflicts).keys() & self.models[host], (
+            f"conflict: {host.journal.conflicts}"
+        )
 
     def check(self):
         for host, model in self.models.items():
-            assert not [p for p in model if self.has_conflict(host, p)], f"conflict: {host.journal.conflicts}"
+            self.check_conflicts(host)
             for path, data in model.items():
                 assert self.world.server.files().get(path) == data, f"lost: {path}"
 

@@ -127,7 +127,7 @@ class Host:
 
     async def listdir(self, path):
         await self.fs.listings.open(node := await self.find(path), self.who)
-        return {name for name in [*node.entries, *node.pending] if node.find(name).node}
+        return {name for name in [*node.entries, *node.pending] if not (e := node.find(name)) or e.node}
 
     async def mkdir(self, path):
         await self.fs.make(*await self._split(path), self.who, NewFile(stat.S_IFDIR | 0o755))

@@ -82,3 +82,16 @@ async def test_a_program_that_saves_all_the_time_does_not_hold_up_an_unlock(worl
         await office.lock(file)
         await world.sleep(2)
     assert world.now_s < 20
+
+
+@scene(writes_back=True, delay_s=0.01)
+async def test_a_lock_that_was_awaited_during_an_outage_shows_the_servers_file(world, office):
+    async with office.open(b"f", "r+") as file:
+        await office.go_offline()
+        locked = office.process.spawn("lock", office.lock(file))
+        await world.main.write(b"f", b"newer")
+        await world.sleep(0.3)
+        async with office.open(b"f", "r+"):
+            office.link.restore()
+            await locked
+            assert await office.read_all(file) == b"newer"

@@ -79,3 +79,21 @@ async def test_a_removal_whose_reply_is_lost_neither_removes_nor_hides_a_new_fil
     lose_reply(office, "remove", lambda: world.main.write(b"f", b"next"))
     await office.remove(b"f")
     assert await office.read(b"f") == b"next"
+
+
+@scene()
+async def test_a_name_that_a_create_has_found_does_not_count_as_absent(world, office):
+    await world.main.write(b"g", b"theirs")
+    lose_reply(office, "lookup", for_s=10)
+    await office.write(b"g", b" ours", "a")
+    assert world.server.files()[b"g"] == b"theirs ours"
+
+
+@scene(writes_back=True)
+async def test_a_file_that_was_only_opened_for_writing_stays_in_the_saved_listing(world, office):
+    await office.go_offline()
+    await office.write(b"f", b"", "a")
+    office.fs.state.unsaved[office.fs.root] = 0
+    await world.sleep(1)
+    office.crash()
+    assert await office.read(b"f") == b"old"

@@ -5,7 +5,9 @@ from __future__ import annotations
 
 import errno
 
-from ctdbpy.cache.core.model import READ
+import pytest
+
+from ctdbpy.cache.core.model import READ, ignoring
 from ctdbpy.cache.core.trees import Walk
 from tests.unit.cache.scene import fails, scene
 
@@ -146,3 +148,21 @@ async def test_drop_removes_content_and_listings_from_the_disk(world, office):
     await Walk(office.fs, "drop").run([b""])
     await world.sleep(2)
     assert not office.store.contents and not office.store.listings
+
+
+@pytest.mark.parametrize("size", [10, 2 << 20])
+@pytest.mark.parametrize("is_appended", [False, True])
+@scene(max_age_s=0)
+async def test_a_file_that_changes_while_it_is_opened_is_not_cut_off(world, office, size, is_appended):
+    async def slow_access(*args):
+        await world.sleep(1)
+        office.fs.listings.on_changed([node.attr.fileid])
+        return world.server.access(*args)
+
+    await world.main.write(b"f", first := b"1" * size)
+    node = await office.find(b"f")
+    office.link.access = slow_access
+    file = await office.fs.open(node, office.who, READ)
+    await world.main.write(b"f", b"2" * (size + 1), "a" if is_appended else "w")
+    with ignoring(0 if is_appended or size == 10 else errno.ESTALE):
+        assert set(await office.read_all(file)) == set(first)
