@@ -72,7 +72,7 @@ class Walk:
             if self.command == "pin":
                 state.store.pin(node.handle)
             if state.source.has_acls:
-                rights.prefetch(state, node, _owner(node))
+                await rights.check(state, node, _owner(node), 0)
             for starts in batches(range(0, size, CHUNK), _PARALLEL):
                 await state.runner.gather("fetch", map(fetch, starts))
         self.progress["files"] += 1

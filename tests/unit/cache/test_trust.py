@@ -166,3 +166,12 @@ async def test_a_file_that_changes_while_it_is_opened_is_not_cut_off(world, offi
     await world.main.write(b"f", b"2" * (size + 1), "a" if is_appended else "w")
     with ignoring(0 if is_appended or size == 10 else errno.ESTALE):
         assert set(await office.read_all(file)) == set(first)
+
+
+@scene(max_age_s=0)
+async def test_a_walk_ends_after_the_acls_are_saved(world, office):
+    office.link.has_acls = True
+    await world.main.write(b"f", b"")
+    office.store.facts.clear()
+    await Walk(office.fs, "warm").run([b"f"])
+    assert b"acl " + office.fs.root.find(b"f").node.handle in office.store.facts
