@@ -96,7 +96,7 @@ class Semaphore:
         if self._free:
             self._free -= 1
             return
-        self._waiters.append(turn := Promise())
+        self._waiters.append(turn := Promise[None]())
         try:
             await turn
         except Cancelled:

@@ -135,13 +135,15 @@ class State:
 
         It will not for a user who got a lock just before, and would later overwrite the last holder's work.
         """
-        with self.or_stale():
+        with ignoring(errno.EHOSTDOWN):
             await query(who.no_wait)
             return
         since_s = self.now_s() - self.source.outage_s() - _LOCKED_READ_S
         locked = [file.node for file, s in self.lockers.items() if s > since_s and file.who.uid == who.uid]
         if not (node and node.is_directory) and any(parent in each.lineage() for each in locked):
             await query(who)
+        else:
+            self.counters["stale_answers"] += 1
 
     @contextmanager
     def asking(self, node: Node) -> Iterator[float]:
