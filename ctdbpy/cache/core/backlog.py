@@ -37,6 +37,7 @@ class Backlog:
             parent = state.nodes.setdefault(row.name[0], Node(row.name[0], Attr()))
             pending = self._pending(parent, row.name[1])
             pending.row, pending.was_tried, self._serial = row, True, row.serial
+            pending.unfinished = row if row.is_in_place else None
             if row.content:
                 draft = Draft(row.content, row.who, row.sets_owner, row.attr.size)
                 self.add(parent, row.name[1], Node(row.base.handle if row.is_edit else b"", row.attr), draft)
@@ -151,7 +152,7 @@ class Backlog:
                 pending.unfinished = None
             if pending.row.serial:
                 row = self._in_flight[pending] = pending.unfinished or pending.row
-                pending.unfinished = row if (row.is_edit or not row.content) and not row.sent_serial else None
+                pending.unfinished = row if row.is_in_place else None
                 await self._attempt(pending, row)
             pending.error, pending.unfinished = 0, None
         except OSError as error:

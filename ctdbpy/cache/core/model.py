@@ -155,6 +155,11 @@ class Row(NamedTuple):
         """True if the row changes an existing file, and does not replace it."""
         return bool(self.base.handle) and self.attr.fileid == self.base.attr.fileid
 
+    @property
+    def is_in_place(self) -> bool:
+        """True if a delivery changes or removes the server's file, and the row does not record that."""
+        return (self.is_edit or not self.content) and not self.sent_serial
+
 
 class Source(Protocol):
     """The procedures of NFSv3 and NLM. Those that change a directory return its new attributes.

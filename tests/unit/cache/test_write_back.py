@@ -29,7 +29,8 @@ CHANGES = {
 
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.parametrize(
-    "then", ["nothing", "crash", "main site appends", "office rewrites", "office removes"]
+    "then",
+    ["nothing", "crash", "main site appends", "office rewrites", "office removes", "crash, office rewrites"],
 )
 def test_a_delivery_can_be_interrupted_after_each_call(change, then):
     make, name, expected = CHANGES[change]
@@ -44,11 +45,11 @@ def test_a_delivery_can_be_interrupted_after_each_call(change, then):
         office.link.after_call = lambda _name: None
         was_interrupted = bool(office.link.cut_s)
         wanted = dict(expected)
-        if then == "crash":
+        if "crash" in then:
             office.crash()
-        elif then == "main site appends":
+        if then == "main site appends":
             await world.main.write(name, b"theirs", "a")
-        elif then == "office rewrites":
+        elif "office rewrites" in then:
             await office.write(name, b"second")
             wanted[name] = b"second"
         elif then == "office removes" and wanted.pop(name, None):
