@@ -213,9 +213,12 @@ class Session:
     async def on_setlk(self, req: Any, node: Node, info: Any, lock: Any, sleeps: int) -> None:
         verb = "unlock" if lock.l_type == fcntl.F_UNLCK else "lock"
         waits = (lambda: not lib.fuse_req_interrupted(req)) if sleeps else None
+        # This also writes the dirty pages of mappings. It waits for requests that the loop has to serve.
+        drop_pages = partial(lib.fuse_lowlevel_notify_inval_inode, self._session, id(node), 0, 0)
+        if verb == "unlock" and self._files[info.fh].may_write:
+            await self._loop.in_thread(drop_pages)
         await self._fs.lock(verb, self._files[info.fh], info.lock_owner, _range(lock), waits)
-        if verb == "lock":  # dropping pages waits for reads, which the loop has to serve
-            drop_pages = partial(lib.fuse_lowlevel_notify_inval_inode, self._session, id(node), 0, 0)
+        if verb == "lock":
             await self._loop.in_thread(drop_pages)
 
     async def on_flock(self, req: Any, node: Node, info: Any, how: int) -> None:
