@@ -13,7 +13,7 @@ nodes:
     name: gamma
     address: 10.0.0.3
 #    settings: {cluster: {leader capability: false}}
-# What switches the node off if it is lost, see docs/fencing.md. If one node has it, all need it.
+# What switches the node off if it is lost, see docs/how-to/fencing.md. If one node has it, all need it.
 #    fence: [{ipmi: 10.0.9.3, username: fencer, password file: /etc/ctdbpy/secrets/ipmi}]
 
 # A lock that only one side of a split cluster can hold: a file in the cluster file system, or "!/program argument".

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Part of `./dev deb --prove`: follows "First start" of docs/operations.md word by word, on two new hosts.
+"""Part of `./dev deb --prove`: follows "First start" of docs/how-to/operations.md word by word, on new hosts.
 
 Usage, as root: packaging/first_start.py PACKAGE.deb [DEBIAN]. DEBIAN is a directory with a Debian on which
 the package is installed already; without it, a new one is downloaded. The hosts are booted in containers, on
@@ -23,7 +23,7 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-MANUAL = Path(__file__).resolve().parents[1] / "docs/operations.md"
+MANUAL = Path(__file__).resolve().parents[1] / "docs/how-to/operations.md"
 HOSTS = {"alpha": 1, "beta": 2}
 NETWORKS = {"eth0": "10.0.0", "eth1": "192.0.2"}
 CLIENT = "192.0.2.100/24"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The typed Python clients of the API: `Client` blocks, `AsyncClient` is for asyncio. See docs/api.md.
+"""Typed clients of the API: `Client` blocks, `AsyncClient` is for asyncio. See docs/reference/api.md.
 
 They live in `ctdbpy.admin.remote`, because `ctdbctl --api` uses them, too.
 """

@@ -2,7 +2,7 @@
 """`ctdbpy-api`: the gRPC API and the web UI of this node's cluster, an ordinary client of the daemon.
 
 Both listen on Unix sockets for root. On the network they listen only if `--listen` names an address, and then
-with TLS 1.3 for callers with credentials. docs/api.md explains how to use the API.
+with TLS 1.3 for callers with credentials. docs/reference/api.md explains how to use the API.
 """
 
 from __future__ import annotations

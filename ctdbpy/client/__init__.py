@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Client library: how programs talk to a daemon, over its Unix socket, as Samba and the tools do.
 
-Start with `connection.Connection`, `nodes.Cluster` and `databases`. docs/client.md has an example and a list.
+Start with `connection.Connection`, `nodes.Cluster` and `databases`. See docs/reference/python.md.
 """
 
 import sys

@@ -325,7 +325,7 @@ class Components:
         self.rtt.reconcile()
 
     def validate_membership(self) -> None:
-        """Assert the invariants of docs/membership.md that one node can check."""
+        """Assert the invariants of docs/internals/membership.md that one node can check."""
         self.election.validate()
         self.lease.validate()
         self.cluster_lock.validate()

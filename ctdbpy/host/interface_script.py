@@ -44,7 +44,9 @@ _FUNCTIONS: Final = (
     "|tickle_tcp_connections|flush_route_cache)"
 )
 _DEFINITION: Final = re.compile(rf"\b{_FUNCTIONS}\s*\(\s*\)|\bfunction\s+{_FUNCTIONS}\b")
-_REMEDY: Final = "move that code to an event script of your own, such as '10.site.script' (docs/events.md)"
+_REMEDY: Final = (
+    "move that code to an event script of your own, such as '10.site.script' (docs/reference/events.md)"
+)
 
 
 def skipped_code_warnings(etc: Path, scripts: Path) -> Iterator[str]:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """What the watcher of a directory reports to the APIs of all nodes.
 
-Source: docs/protocol.md, "Own controls and messages".
+Source: docs/internals/protocol.md, "Own controls and messages".
 """
 
 from __future__ import annotations

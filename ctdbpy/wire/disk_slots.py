@@ -3,7 +3,7 @@
 
 Node N has block N. Only that node writes it, so that writes never conflict.
 
-Source: docs/protocol.md, "Disk heartbeat".
+Source: docs/internals/protocol.md, "Disk heartbeat".
 """
 
 from __future__ import annotations

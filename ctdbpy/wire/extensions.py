@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Structures of our own controls and messages. Upstream's daemons refuse or ignore them.
 
-Source: docs/protocol.md, "Own controls and messages".
+Source: docs/internals/protocol.md, "Own controls and messages".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 
 `core.records.ancestry` compares them.
 
-Source: docs/protocol.md, "Own controls and messages"; docs/decisions/024.
+Source: docs/internals/protocol.md, "Own controls and messages"; docs/decisions/024.
 """
 
 from __future__ import annotations

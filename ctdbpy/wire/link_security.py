@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Whether links between nodes are secure (TLS) or plain (unencrypted): the setting, and each link's state.
 
-Source: docs/protocol.md, "Secure links".
+Source: docs/internals/protocol.md, "Secure links".
 """
 
 from __future__ import annotations

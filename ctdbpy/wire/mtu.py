@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """What nodes send each other to find paths that lose large packets.
 
-Source: docs/protocol.md, "Packets of full size".
+Source: docs/internals/protocol.md, "Packets of full size".
 """
 
 from __future__ import annotations

@@ -2,11 +2,11 @@
 """Profiles: what nodes tell each other about themselves, as key-value pairs.
 
 A new field needs no new layout. Set it in `own_profile` (core.membership.profiles), give `Profile` a property
-that reads it, and add it to the table in docs/protocol.md. The meaning of a name never changes, and no name
+that reads it, and add it to docs/internals/protocol.md. The meaning of a name never changes, and no name
 is used again. Readers ignore names that they do not know, and a missing name reads as "". Upstream's daemons
 and our first release send no profiles.
 
-Source: docs/protocol.md, "Own controls and messages".
+Source: docs/internals/protocol.md, "Own controls and messages".
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """What the main site and remote nodes tell each other.
 
-Source: docs/protocol.md.
+Source: docs/internals/protocol.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 # A clustered Samba server on three machines of a Kubernetes cluster. sambacc configures it and starts the daemons.
-# docs/containers.md explains the choices. Before `kubectl apply -f nas.yaml`
+# docs/how-to/containers.md explains the choices. Before `kubectl apply -f nas.yaml`
 #   - build the image (Containerfile), and write its name in place of IMAGE
 #   - write names of storage classes: in place of SHARED one with ReadWriteMany volumes and fcntl locks between pods,
 #     such as CephFS; in place of LOCAL one with volumes on the machines' own disks

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A lost cluster is restored on other hosts from its backup, with the commands of docs/operations.md."""
+"""A lost cluster is restored on other hosts from its backup, as in docs/how-to/operations.md."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ctdbpy.lab.services import Cluster, Samba
 from tests.cluster.logins import allow_logins
 
 LIMIT_S = 60.0
-MANUAL = Path(__file__).resolve().parents[2] / "docs/operations.md"
+MANUAL = Path(__file__).resolve().parents[2] / "docs/how-to/operations.md"
 BACKUPS, KEY, COPY = "/cluster/backups", "/etc/backup.key", "/etc/cluster.tar.gz"
 SHARE = ("docs", "/cluster/docs", "writeable=y", "guest_ok=n", "from the registry")
 OLD, NEW = ["n0", "n1", "n2"], ["n3", "n4"]

@@ -47,7 +47,9 @@ def test_no_lock_is_lost_or_stolen_with_ganesha(release, fs, contested):
         assert len(result.figures) == 4
 
 
-@pytest.mark.xfail(raises=StolenLock, strict=True, reason="faults of the FSAL GLUSTER; see docs/nfs.md")
+@pytest.mark.xfail(
+    raises=StolenLock, strict=True, reason="faults of the FSAL GLUSTER; see docs/how-to/nfs.md"
+)
 @pytest.mark.parametrize("release", [4, 6])
 def test_on_glusterfs_an_nfsv4_lock_counts_on_other_nodes(release):
     with ganesha_nas(release, "gluster", TUNABLES) as nas, closing(Clients(nas, ["4.2"])) as clients:

@@ -121,7 +121,8 @@ def test_an_smbd_that_hangs_loses_its_addresses_until_it_continues(served: Serve
 def test_a_kernel_client_keeps_copying_while_its_address_moves(served: Served) -> None:
     """If a request was lost with the connection, a file would be missing: cp does not try again.
 
-    Linux 6.1 does not resend a request that meets the move, so about one run in 25 fails (docs/addresses.md).
+    Linux 6.1 does not resend a request that meets the move, so about one run in 25 fails
+    (docs/internals/addresses.md).
     """
     address, copied = ADDRESSES[0], served.lab.path("n0", "/cluster/share/copy")
     served.samba.add_user("clerk", "secret")

@@ -3,8 +3,9 @@
 
     CTDBPY_TAKEOVER_TESTS=.../ctdb/bin/ctdb_takeover_tests python -m tests.interop.allocation --tables 5000
 
-The program is built with upstream's other tests: docs/upstream-tests.md. It supports neither NoIPFailback nor
-nodes to be rebalanced. At the first difference, the run prints the table in the format of upstream's
+The program is built with upstream's other tests: docs/internals/upstream-tests.md.
+It supports neither NoIPFailback nor nodes to be rebalanced.
+At the first difference, the run prints the table in the format of upstream's
 program and ends with 1. `--record` prints the tables with upstream's answers, as in
 tests/unit/core/allocations.txt.
 """

@@ -28,7 +28,7 @@ _MASKS = [
     (r"time=\d+\.\d+ sec  \(\d+ clients\)", "time=<duration> sec  (<count> clients)"),
     # If a database has no sequence number and a tool asks for it, upstream's daemon stores an empty record
     # with flags AUTOMATIC, and commits keep these flags. Ours writes nothing for a question
-    # (docs/protocol.md).
+    # (docs/internals/protocol.md).
     (rf"({_SEQNUM_KEY}dmaster: \d+\nrsn: \d+\nflags: )0x00040000 AUTOMATIC\n", r"\g<1>0x00000000\n"),
     # The same in a dump of the file: the flags are the header's bytes 16 to 19.
     (rf'({_SEQNUM_KEY}data\(\d+\) = "{_DUMPED_BYTE}{{16}})\\00\\00\\04\\00', r"\g<1>\\00\\00\\00\\00"),

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Upstream's INTEGRATION suites and test clients, unmodified, against our daemon (docs/upstream-tests.md)."""
+"""Upstream's INTEGRATION suites and test clients, unmodified (docs/internals/upstream-tests.md)."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The code paths of docs/architecture.md name files and functions that exist."""
+"""The code paths of docs/internals/architecture.md name files and functions that exist."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from tests.tidy import tree
 
-_SECTION = tree.text(Path("docs/architecture.md")).split("\n## Code paths\n")[1].split("\n## ")[0]
+_SECTION = tree.text(Path("docs/internals/architecture.md")).split("\n## Code paths\n")[1].split("\n## ")[0]
 CODE_PATHS = dict(code_path.split("\n", 1) for code_path in _SECTION.split("\n### ")[1:])
 
 
@@ -29,4 +29,4 @@ def test_each_step_of_a_code_path_is_where_the_page_says(title: str) -> None:
     assert steps
     for _, file, functions, *_ in steps:
         missing = set(functions.strip().split(", ")) - _functions(file.strip())
-        assert not missing, f"docs/architecture.md: {file.strip()} has no {missing}"
+        assert not missing, f"docs/internals/architecture.md: {file.strip()} has no {missing}"

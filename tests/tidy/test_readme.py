@@ -13,7 +13,7 @@ from tests.tidy import tree
 
 README = Path("README.md")
 DEMO = Path("ctdbpy/lab/demo")
-GUIDES = [README, Path("CONTRIBUTING.md"), *(path for path in tree.files() if path.parent == Path("docs"))]
+GUIDES = [README, Path("CONTRIBUTING.md"), *(path for path in tree.files() if path.match("docs/[!dm]*/*.md"))]
 
 
 def _example(text: str, after: str) -> list[str]:
@@ -76,7 +76,7 @@ def test_the_demo_prints_the_lines_that_the_readme_shows() -> None:
 def test_every_figure_of_the_readme_was_measured() -> None:
     measured = {
         float(number.replace(",", ""))
-        for number in re.findall(r"\d[\d,]*(?:\.\d+)?", tree.text(Path("docs/performance.md")))
+        for number in re.findall(r"\d[\d,]*(?:\.\d+)?", tree.text(Path("docs/reference/performance.md")))
     }
     rows = re.findall(
         r"^\| [^|]+ \| ([\d.,]+)(?: s|/s) \| ([\d.,]+)(?: s|/s) \|$", tree.text(README), re.MULTILINE
@@ -89,7 +89,7 @@ def test_every_figure_of_the_readme_was_measured() -> None:
 
 
 def test_every_page_is_in_the_table_of_the_readme() -> None:
-    pages = {str(path) for path in tree.files() if path.parent == Path("docs") and path.suffix == ".md"}
+    pages = {str(path) for path in tree.files() if path.match("docs/[!dm]*/*.md") and path.suffix == ".md"}
     assert not {page for page in pages if f"]({page})" not in tree.text(README)}
 
 

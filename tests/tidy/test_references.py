@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.tidy import tree
 
-REFERENCE = Path("docs/reference")
+REFERENCE = Path("docs/reference/ctdb")
 
 # `docs/reference 7.10`, `docs/reference 5.4 (open flags) and 7.6`; text in parentheses is removed first.
 _CITED = re.compile(r"docs/reference((?:(?:,| and)? \d+(?:\.\d+)?\b)+)")

@@ -2,5 +2,5 @@
 """The commands of `ctdbctl`, the API and the web UI, each defined once as a blocking function.
 
 `definition.command` registers a function. Its parameters and the fields of its answer are also those of the
-gRPC messages and of `ctdbctl --json`. docs/architecture.md explains how to add one.
+gRPC messages and of `ctdbctl --json`. docs/internals/architecture.md explains how to add one.
 """

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The program `onnode`, for scripts that were written for upstream's. People use `ctdbctl node exec`.
 
-Upstream's own tests of `onnode` check it (docs/upstream-tests.md).
+Upstream's own tests of `onnode` check it (docs/internals/upstream-tests.md).
 """
 
 from __future__ import annotations

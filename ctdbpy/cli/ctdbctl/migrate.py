@@ -33,8 +33,8 @@ def migrate(session: Session, package: Path, dry_run: bool, verify_timeout: int)
     PACKAGE is ctdbpy's .deb file. The command lists what will behave differently, prepares all nodes,
     switches them together, and verifies the result. If that fails, all nodes go back to ctdb.
 
-    Run it as root on one node, from the unpacked package: docs/coming-from-ctdb.md shows how. Root must be
-    able to log in on the other nodes by ssh without a password.
+    Run it as root on one node, from the unpacked package: docs/how-to/coming-from-ctdb.md shows how. Root
+    must be able to log in on the other nodes by ssh without a password.
     """
 
     def progress(text: str) -> None:
@@ -71,5 +71,5 @@ def _format_result(answer: Answer) -> str:
         f"all nodes run ctdbpy; they served again after {answer['outage_s']:g} s\n"
         f"each node keeps ctdb's package and a copy of its databases in '{answer['backup']}'\n"
         "do not purge the package ctdb: that would delete the cluster's databases\n"
-        "next: 'ctdbctl status', and 'After the switch' in docs/coming-from-ctdb.md\n"
+        "next: 'ctdbctl status', and 'After the switch' in docs/how-to/coming-from-ctdb.md\n"
     )

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Generates documentation from the tables of settings and tunables.
 
-`python -m ctdbpy.config.manuals.reference settings.md` prints docs/settings.md. With `ctdbpy.conf.5` it
-prints the manual page.
+`python -m ctdbpy.config.manuals.reference settings.md` prints docs/reference/settings.md. With
+`ctdbpy.conf.5` it prints the manual page.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ SECTIONS = {
 
 
 def settings_markdown() -> str:
-    """Return docs/settings.md."""
+    """Return docs/reference/settings.md."""
     lines = [
         "<!-- SPDX-License-Identifier: GPL-3.0-or-later -->",
         "<!-- Made by `python -m ctdbpy.config.manuals.reference settings.md`: change the tables only. -->",
@@ -95,7 +95,7 @@ def settings_manual() -> str:
         ".PP",
         "If there is a",
         ".IR /etc/ctdbpy/cluster.yaml ,",
-        "it is read instead of these files, with the same names: see docs/configuration.md.",
+        "it is read instead of these files, with the same names: see docs/reference/configuration.md.",
     ]
     for section, rows in _by_section():
         lines += [f".SH SETTINGS IN [{section}]", _escape_roff(SECTIONS[section])]

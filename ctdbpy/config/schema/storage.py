@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The setting `storage driver`: how the cluster file system is told that a node is lost.
 
-Source: docs/storage.md.
+Source: docs/how-to/storage.md.
 """
 
 from __future__ import annotations

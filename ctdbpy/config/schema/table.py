@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The table of settings. ctdb.conf is read with it; docs/settings.md and the manual page are made from it.
+"""The table of settings: it reads ctdb.conf, and makes docs/reference/settings.md and the manual page.
 
 Rows marked `is_extension` exist only in this daemon. Debian's ctdbd ignores unknown options, so both daemons
 can use the same file. Source: ctdb.conf(5) of 4.17 and of newest master.
@@ -79,7 +79,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         (
             "Format of lines in a log file and on standard error. text is upstream's format. With json, each "
             "line is a JSON object with time, host, program, pid, level, text and incident "
-            "(docs/operations.md). It has no effect on syslog."
+            "(docs/how-to/operations.md). It has no effect on syslog."
         ),
         values.read_log_format,
         is_extension=True,
@@ -324,7 +324,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "Whether links between nodes may be unencrypted. Two nodes that have the cluster key always use "
             "TLS. allow: a link starts unencrypted, and upgrades to TLS if both nodes support it. prefer: "
             "a link is unencrypted only if the peer cannot use TLS. require: unencrypted links are refused "
-            "(docs/security.md)."
+            "(docs/how-to/security.md)."
         ),
         values.read_link_security,
         is_extension=True,

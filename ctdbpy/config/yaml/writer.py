@@ -27,7 +27,7 @@ _NULL_WORDS: Final = frozenset({"null", "Null", "NULL"})
 
 HEADING: Final = (
     "# Configuration of the whole cluster, the same on every node. `ctdbctl config check` finds errors,",
-    "# `ctdbctl config apply` copies the file to all nodes. Its format: docs/configuration.md.",
+    "# `ctdbctl config apply` copies the file to all nodes. Its format: docs/reference/configuration.md.",
 )
 
 

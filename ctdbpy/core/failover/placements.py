@@ -8,7 +8,7 @@ can answer `ctdbctl why ADDRESS`, also after the leader has failed.
 The owner is the node that has the address, or that had to give it up and gets it back when it returns. A new
 leader may have just started, so the other nodes tell it of addresses that are not on their owner.
 
-Source: docs/protocol.md, "Own controls and messages".
+Source: docs/internals/protocol.md, "Own controls and messages".
 """
 
 from __future__ import annotations

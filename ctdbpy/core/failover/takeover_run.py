@@ -3,7 +3,7 @@
 
 Addresses do not wait for each other: a node takes one as soon as the nodes that had it have released it.
 
-Source: docs/reference 7.14; docs/allocation.md.
+Source: docs/reference 7.14; docs/internals/allocation.md.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 
 `leader.monitor` collects the view and executes the action.
 
-Source: docs/membership.md; docs/reference 7.9, steps 15 to 22.
+Source: docs/internals/membership.md; docs/reference 7.9, steps 15 to 22.
 """
 
 from __future__ import annotations

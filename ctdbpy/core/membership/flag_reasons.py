@@ -8,7 +8,7 @@ goes to every connected node when it changes, and to a node whose link has come 
 Upstream's daemons send neither and ignore both. This node knows about them what its own links show, and what
 their leader says.
 
-Source: docs/protocol.md, "Own controls and messages".
+Source: docs/internals/protocol.md, "Own controls and messages".
 """
 
 from __future__ import annotations

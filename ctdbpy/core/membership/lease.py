@@ -5,7 +5,7 @@ To serve, a node needs a leader that it can reach, and a lease: enough other nod
 heartbeats. If it loses either, it suspends itself at once: it freezes every database and keeps the records.
 Only a recovery by a leader with a quorum ends the suspension.
 
-Source: docs/membership.md; docs/decisions/005.
+Source: docs/internals/membership.md; docs/decisions/005.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@
 The vnnmap names only lmasters. A node without that role owns records and holds a lease like any other. A
 follower cannot tell it from a node that the recovery has left out, so the leader announces it.
 
-Source: docs/protocol.md, "Own controls and messages".
+Source: docs/internals/protocol.md, "Own controls and messages".
 """
 
 from __future__ import annotations

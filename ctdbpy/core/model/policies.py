@@ -3,7 +3,7 @@
 
 The rest of the core asks `state.policy`, and does not test for the kind of quorum.
 
-Source: docs/membership.md.
+Source: docs/internals/membership.md.
 """
 
 from __future__ import annotations

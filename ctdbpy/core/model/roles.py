@@ -4,7 +4,7 @@
 A node has a role, which says what it knows about the leader, and a service state, which says whether it may
 serve. `membership.election` changes the first, `membership.lease` the second.
 
-Source: docs/membership.md.
+Source: docs/internals/membership.md.
 """
 
 from __future__ import annotations

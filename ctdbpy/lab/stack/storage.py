@@ -16,7 +16,7 @@ from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.namespaces.state_dirs import ClusterMount
 
 #: By default GlusterFS caches data on each node, and delays writes. With these settings and mount options,
-#: all nodes see changes at once. docs/qualification.md has them for administrators.
+#: all nodes see changes at once. docs/how-to/qualification.md has them for administrators.
 GLUSTER_COHERENT: Final = {
     "performance.write-behind": "off",
     "performance.quick-read": "off",
@@ -26,7 +26,7 @@ GLUSTER_COHERENT: Final = {
 }
 GLUSTER_MOUNT: Final = "direct-io-mode=enable,attribute-timeout=0,entry-timeout=0,acl"
 _REPLICAS: Final = 3
-#: One file has the keys of all daemons and users. `client.ctdbpy` has the rights that docs/storage.md names.
+#: One file has the keys of all daemons and users. `client.ctdbpy` has the rights of docs/how-to/storage.md.
 _CEPH_KEYS: Final = "/etc/ceph/keyring"
 
 

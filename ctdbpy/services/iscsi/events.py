@@ -241,7 +241,7 @@ def _load(event: ScriptEvent) -> IscsiConfig | None:
         if event.option(_UPSTREAM_OPTION):
             raise event.option_error(
                 _UPSTREAM_OPTION,
-                f"it is not supported; declare the targets in '{path}' (docs/iscsi.md), and remove it",
+                f"it is not supported; declare the targets in '{path}' (docs/how-to/iscsi.md), and remove it",
             )
         return None
     known = addresses.public(event)

@@ -7,7 +7,7 @@
     continuous try SHARE      print the kind of handles that the share can have, or fail with the reason
     continuous on|off SHARE   the same, and change the settings
 
-Source: docs/transparent-failover.md.
+Source: docs/how-to/transparent-failover.md.
 """
 
 from __future__ import annotations

@@ -39,6 +39,6 @@ def test_a_password_file_may_come_from_windows(encoding):
 
 
 def test_the_manual_has_all_options_of_a_join():
-    manual = (ROOT / "docs" / "domain.md").read_text()
+    manual = (ROOT / "docs/how-to/domain.md").read_text()
     options = {(each.secondary_opts or each.opts)[0] for each in domain.commands["join"].params}
     assert {each for each in options if each not in manual} <= {"--yes", "-y", "--json", "--only"}

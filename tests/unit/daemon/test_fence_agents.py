@@ -30,7 +30,7 @@ from tests.unit.daemon.helpers.fencer.conftest import SECRET, free_port, run_con
 
 ROOT = Path(__file__).resolve().parents[3]
 AGENTS = ROOT / ".dev" / "agents"
-RECIPES = re.findall(r"`(\{agent: .*?\})`", (ROOT / "docs" / "fencing.md").read_text())
+RECIPES = re.findall(r"`(\{agent: .*?\})`", (ROOT / "docs/how-to/fencing.md").read_text())
 #: sbd waits so long until its message counts as delivered.
 DELIVERY_S = 1
 

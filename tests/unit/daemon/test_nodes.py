@@ -237,7 +237,7 @@ def test_twenty_databases_are_recovered_at_the_same_time(make: Cluster) -> None:
             wait_until(lambda: all(sees(node, 3) for node in nodes), "it is over")
             taken.append(last_duration())
     # One after the other, they would take minutes, because each would wait for the control timeout. The exact
-    # speed is in docs/performance.md: the machine that runs these tests is busy.
+    # speed is in docs/reference/performance.md: the machine that runs these tests is busy.
     assert min(taken) < 20
 
 

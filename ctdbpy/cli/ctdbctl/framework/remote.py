@@ -27,7 +27,7 @@ def supports_api(callback: _F) -> _F:
 def local_only_error() -> ClientError:
     """The error for a command or an option that does not work with `--api`."""
     return ClientError(
-        "cannot do this over the API: run it on a node; docs/api.md lists what works with --api"
+        "cannot do this over the API: run it on a node; docs/reference/api.md lists what works with --api"
     )
 
 

@@ -4,7 +4,7 @@
 `allocate(addresses, rules)` is a sliced calculation (see `failover.slices`). The algorithms are upstream's,
 and without `Rules.owners` so are their results.
 
-Source: docs/reference 7.17; docs/allocation.md.
+Source: docs/reference 7.17; docs/internals/allocation.md.
 """
 
 from ctdbpy.core.failover.allocation.plans import AllocationPlan, PlannedAddress, allocate

@@ -8,7 +8,7 @@ from the most imbalanced nodes, as long as each move improves the balance. They 
 (`owners`), then those of absent nodes, and all others last.
 
 Upstream calculates all sums again in each step. Here each step only adds its changes, with the same results.
-Upstream's sums overflow at 32 bits, these do not: see docs/allocation.md.
+Upstream's sums overflow at 32 bits, these do not: see docs/internals/allocation.md.
 
 Source: docs/reference 7.17.
 """

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Acquires and releases the cluster lock, and checks whether another node holds it.
 
-Source: docs/membership.md; docs/reference 7.8, 7.11.
+Source: docs/internals/membership.md; docs/reference 7.8, 7.11.
 """
 
 from __future__ import annotations

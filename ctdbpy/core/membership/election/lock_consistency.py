@@ -11,7 +11,7 @@ free has the wrong one.
 A node with the wrong lock never leads. It takes part in one more recovery, because it may have records that
 no other node has. Then it is excluded, as a banned node is, until its lock is right.
 
-Source: docs/membership.md; docs/decisions/006.
+Source: docs/internals/membership.md; docs/decisions/006.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ they send in their profiles.
 
 Each role has one timer, and only `_enter` changes the role.
 
-Source: docs/membership.md; docs/reference 7.11.
+Source: docs/internals/membership.md; docs/reference 7.11.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 
 DOCS = Path(__file__).resolve().parents[4] / "docs"
-PLACES = {"settings.md": DOCS / "settings.md", "ctdbpy.conf.5": DOCS / "man" / "ctdbpy.conf.5"}
+PLACES = {"settings.md": DOCS / "reference/settings.md", "ctdbpy.conf.5": DOCS / "man" / "ctdbpy.conf.5"}
 
 
 @pytest.mark.parametrize("name", DOCUMENTS)

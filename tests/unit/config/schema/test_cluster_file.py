@@ -368,7 +368,7 @@ def test_any_text_is_a_cluster_or_a_mistake_with_a_line(text: str) -> None:
 
 
 def test_the_documented_example_is_a_cluster(tmp_path: Path) -> None:
-    document = Path(__file__).resolve().parents[4] / "docs" / "configuration.md"
+    document = Path(__file__).resolve().parents[4] / "docs/reference/configuration.md"
     text = document.read_text().partition("```yaml\n")[2].partition("```")[0]
     configuration = configure(tmp_path, text, number=3)
     assert configuration.settings.leader_capability is False
