@@ -128,15 +128,17 @@ def _detach(mounted: int) -> None:
         handler = logging.handlers.SysLogHandler("/dev/log", logging.handlers.SysLogHandler.LOG_DAEMON)
         logging.basicConfig(level=logging.INFO, format=_LOG_FORMAT, handlers=[handler], force=True)
     # Exceptions in threads and in callbacks of libfuse would go to the closed standard error.
-    threading.excepthook = sys.unraisablehook = lambda e: logging.critical(
-        "internal error", exc_info=e.exc_value
-    )
+    threading.excepthook = sys.unraisablehook = _log_exception
     with open(os.devnull, "r+b") as devnull:
         for stream in range(3):
             os.dup2(devnull.fileno(), stream)
     with suppress(BrokenPipeError):
         os.write(mounted, b"+")
     os.close(mounted)
+
+
+def _log_exception(caught: Any) -> None:
+    logging.critical("internal error", exc_info=caught.exc_value)
 
 
 def _status(args: argparse.Namespace) -> int:

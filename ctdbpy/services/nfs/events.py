@@ -95,7 +95,7 @@ def _watched_directories() -> list[str]:
     """The directories whose changes this host reports to branch caches."""
     import psutil  # It would delay the events of a failover.
 
-    found = []
+    found: list[str] = []
     for process in psutil.process_iter(["cmdline"]):
         words = process.info["cmdline"] or []
         for index, word in enumerate(words):
