@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Part of `./dev deb --prove`: follows "First start" of docs/how-to/operations.md word by word, on new hosts.
+"""Part of `./dev deb --prove`: follows docs/start/first-cluster.md word by word, on new hosts.
 
 Usage, as root: packaging/first_start.py PACKAGE.deb [DEBIAN]. DEBIAN is a directory with a Debian on which
 the package is installed already; without it, a new one is downloaded. The hosts are booted in containers, on
-networks that reach nothing else. Every command of the section runs as it stands there, on a terminal.
+networks that reach nothing else. Every command of the page runs as it stands there, on a terminal.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-MANUAL = Path(__file__).resolve().parents[1] / "docs/how-to/operations.md"
-HOSTS = {"alpha": 1, "beta": 2}
+MANUAL = Path(__file__).resolve().parents[1] / "docs/start"
+HOSTS = {"n0": 1, "n1": 2, "n2": 3}
 NETWORKS = {"eth0": "10.0.0", "eth1": "192.0.2"}
 CLIENT = "192.0.2.100/24"
 PASSWORD = "secret"
 LIMIT_S = 600.0
 #: Downloading and installing a Debian takes long on a slow line or a busy machine.
 INSTALL_S = 1800.0
-#: What the programs ask, and what a reader of the section answers.
+#: What the programs ask, and what a reader of the page answers.
 ANSWERS = {
     "continue connecting": "yes",
     "Private address of this host": "",
-    "The other nodes": "10.0.0.2",
-    "Public addresses": "192.0.2.11/24 192.0.2.12/24",
+    "The other nodes": "10.0.0.2 10.0.0.3",
+    "Public addresses": "192.0.2.11/24 192.0.2.12/24 192.0.2.13/24",
     "Cluster lock": "/clusterfs/.ctdb/lock",
     "may be paused": "",
     "Go on": "y",
@@ -60,10 +60,10 @@ def fail(text: str) -> None:
 
 
 def blocks() -> list[str]:
-    """The indented blocks of the section, in their order."""
-    section = MANUAL.read_text(encoding="utf-8").split("\n## First start\n")[1].split("\n## ")[0]
-    found = re.findall(r"(?:^    .*\n)+", section, re.MULTILINE)
-    return [re.sub("^    ", "", block, flags=re.MULTILINE) for block in found]
+    """The commands for the nodes. tests/cluster/test_manual.py has those for CephFS and GlusterFS."""
+    text = "".join((MANUAL / page).read_text(encoding="utf-8") for page in ("install.md", "first-cluster.md"))
+    text = re.sub(r"### On CephFS.*### On another file system", "", text, flags=re.DOTALL)
+    return re.findall(r"```sh\n# on (?:n0|each node)[^\n]*\n(.*?)```", text, re.DOTALL)
 
 
 def run(argv: Sequence[str], **options: object) -> subprocess.CompletedProcess[str]:
@@ -87,11 +87,11 @@ def until(what: str, *argv: str, limit_s: float = 120.0) -> None:
         time.sleep(0.2)
 
 
-# -- the Debian that both hosts begin with ------------------------------------------------------------
+# -- the Debian that all hosts begin with -------------------------------------------------------------
 
 
 def install(package: Path, base: Path, command: str) -> None:
-    """Install the package with the command of the section. Here the machine's network can be used."""
+    """Install the package with the command of the page. Here the machine's network can be used."""
     shutil.copy(package, base / "root")
     shutil.copy("/etc/resolv.conf", base / "etc/resolv.conf")
     inside = ["unshare", "--mount", "--pid", "--fork", "--kill-child", f"--root={base}", "--wd=/root"]
@@ -101,7 +101,7 @@ def install(package: Path, base: Path, command: str) -> None:
     must([*inside, command.replace("apt-get install", "apt-get -q -y install")])
 
 
-# -- two hosts ----------------------------------------------------------------------------------------
+# -- the hosts ----------------------------------------------------------------------------------------
 
 
 def control_groups() -> Iterator[Path]:
@@ -218,7 +218,7 @@ def booted(work: Path, base: Path) -> Iterator[list[Host]]:
 
 
 def follow(hosts: Sequence[Host], steps: Sequence[str]) -> None:
-    """Do what the section says."""
+    """Do what the page says."""
     first, *others = hosts
     for block in steps:
         for line in block.splitlines():
@@ -226,14 +226,14 @@ def follow(hosts: Sequence[Host], steps: Sequence[str]) -> None:
             if line.endswith(".pub"):
                 for host in others:
                     host.type(f"mkdir -p .ssh && echo '{screen.strip()}' >>.ssh/authorized_keys")
-            if line == "ctdbctl cluster init" and "OK: 2 nodes serve, and 2 public addresses" not in screen:
+            if line == "ctdbctl cluster init" and "OK: 3 nodes serve, and 3 public addresses" not in screen:
                 fail(f"the cluster is not healthy:\n{screen}")
 
 
 def main() -> None:
     if os.geteuid() != 0:
         fail("only root can boot containers")
-    steps = [block for block in blocks() if not block.startswith("nodes:")]
+    steps = blocks()
     if sys.argv[1] == "--boot":
         work, base = map(Path, sys.argv[2:])
         with booted(work, base) as hosts:
@@ -261,7 +261,7 @@ def main() -> None:
         argv = ["unshare", "--net", "--mount", sys.executable, __file__, "--boot", str(work), str(base)]
         if code := subprocess.run(argv, check=False).returncode:
             sys.exit(code)
-    say("a reader of the section reaches a healthy cluster, and its clients a share")
+    say("a reader of the page reaches a healthy cluster, and its clients a share")
 
 
 if __name__ == "__main__":

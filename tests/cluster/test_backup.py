@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A lost cluster is restored on other hosts from its backup, as in docs/how-to/operations.md."""
+"""A lost cluster is restored on other hosts from its backup, as in docs/how-to/backup.md."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ctdbpy.lab.services import Cluster, Samba
 from tests.cluster.logins import allow_logins
 
 LIMIT_S = 60.0
-MANUAL = Path(__file__).resolve().parents[2] / "docs/how-to/operations.md"
+MANUAL = Path(__file__).resolve().parents[2] / "docs/how-to/backup.md"
 BACKUPS, KEY, COPY = "/cluster/backups", "/etc/backup.key", "/etc/cluster.tar.gz"
 SHARE = ("docs", "/cluster/docs", "writeable=y", "guest_ok=n", "from the registry")
 OLD, NEW = ["n0", "n1", "n2"], ["n3", "n4"]
@@ -30,8 +30,8 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
 
 
 def steps(lab: Lab) -> list[list[str]]:
-    """The commands of the manual's section about backups, with the paths and addresses of this lab."""
-    section = MANUAL.read_text(encoding="utf-8").split("\n## Backups\n")[1].split("\n## ")[0]
+    """The commands of the manual's page about backups, with the paths and addresses of this lab."""
+    page = MANUAL.read_text(encoding="utf-8")
     words = {
         "/clusterfs/backups": BACKUPS,
         "/root/backup.key": KEY,
@@ -39,7 +39,7 @@ def steps(lab: Lab) -> list[list[str]]:
         "10.1.0.1,10.1.0.2": ",".join(lab.address(host, "private") for host in NEW),
         "eth0=ens3": "10.78.0.201=10.78.0.211",
     }
-    found = re.findall(r"^ +(\(umask .*|ctdbctl .*)$", section, re.MULTILINE)
+    found = re.findall(r"^ *(\(umask .*|ctdbctl .*)$", page, re.MULTILINE)
     pattern = re.compile("|".join(map(re.escape, words)))
     return [["sh", "-c", pattern.sub(lambda each: words[each.group()], line)] for line in found]
 

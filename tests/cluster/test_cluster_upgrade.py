@@ -21,7 +21,7 @@ from tests.cluster.test_upgrade import _RELEASE_WITHOUT_TERMS, build_release
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 ROOT = Path(__file__).resolve().parents[2]
-#: The way of docs/how-to/operations.md for a release that lacks the command.
+#: The way of docs/how-to/upgrade.md for a release that lacks the command.
 UNPACKED = "PYTHONPATH=new/usr/lib/python3/dist-packages new/usr/bin/ctdbctl"
 SMB_CONF = "[global]\nclustering = yes\nnetbios name = NAS\n[docs]\npath = /clusterfs/docs\nread only = no\n"
 #: Writes numbered blocks to an open file, and prints each number when the server has acknowledged it.

@@ -156,7 +156,7 @@ def build_release(commit: str) -> Path:
 
 
 class Rolling:
-    """Nodes change to another release one by one, as in docs/how-to/operations.md, while clients write."""
+    """Nodes change to another release one by one, as in docs/how-to/upgrade.md, while clients write."""
 
     def __init__(self, lab: Lab, release: str) -> None:
         self.lab = lab
@@ -295,7 +295,7 @@ class Mixed:
         self._start_all(release)
 
     def change(self, host: str, release: Path) -> None:
-        """Restart one node with this release, as in docs/how-to/operations.md."""
+        """Restart one node with this release, as in docs/how-to/upgrade.md."""
         self._control(host, "node", "drain", "--wait", "--yes")
         self.cluster.stop(host)
         self.commits.wait_for_commits(*self._others(host))

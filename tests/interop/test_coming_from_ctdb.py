@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Every line of docs/how-to/coming-from-ctdb.md works, in either spelling, on a cluster of three nodes."""
+"""Every line of docs/reference/ctdb-commands.md works, in either spelling, on a cluster of three nodes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.interop.programs import in_process
 from tests.interop.test_program import clusters
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
 
-_DOC = Path(__file__).resolve().parents[2] / "docs/how-to/coming-from-ctdb.md"
+_DOC = Path(__file__).resolve().parents[2] / "docs/reference/ctdb-commands.md"
 _ADDRESSES = "192.0.2.9/24 lo\n192.0.2.10/24 lo\n"
 #: Commands that Debian's program does not have yet.
 _NEWER = {"pushrecord"}

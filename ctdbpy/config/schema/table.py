@@ -79,7 +79,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         (
             "Format of lines in a log file and on standard error. text is upstream's format. With json, each "
             "line is a JSON object with time, host, program, pid, level, text and incident "
-            "(docs/how-to/operations.md). It has no effect on syslog."
+            "(docs/how-to/monitoring.md). It has no effect on syslog."
         ),
         values.read_log_format,
         is_extension=True,

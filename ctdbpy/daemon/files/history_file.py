@@ -18,7 +18,7 @@ log = logging.getLogger("ctdbpy.daemon")
 
 _MODE: Final = 0o600
 _HEADER: Final = (
-    "# Kept by ctdbpyd: the history of the databases in this directory. See docs/how-to/operations.md.\n"
+    "# Kept by ctdbpyd: the history of the databases here. See docs/troubleshooting/databases.md.\n"
 )
 
 

@@ -14,7 +14,7 @@ log = logging.getLogger("ctdbpy.daemon")
 
 _MODE: Final = 0o644
 _HEADER: Final = (
-    "# Written by ctdbpyd: the quorum configuration. See docs/how-to/operations.md before you remove it.\n"
+    "# Written by ctdbpyd: the quorum configuration. See docs/how-to/nodes.md before you remove it.\n"
 )
 
 

@@ -16,7 +16,7 @@ import shlex
 import signal
 import subprocess
 import uuid
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -29,7 +29,7 @@ from ctdbpy.errors import LabError
 from ctdbpy.lab.namespaces import state_dirs
 from ctdbpy.lab.namespaces.state_dirs import Layout, Ownership, ProcessIdentity
 from ctdbpy.lab.services import PASSWORD, USER
-from ctdbpy.lab.stack import domain, images
+from ctdbpy.lab.stack import domain, images, storage
 from ctdbpy.lab.waiting import wait_until
 
 #: One list for all tests, because each new package makes new images.
@@ -59,9 +59,9 @@ rm -rf --one-file-system "$directory"
 """
 
 
-def image(samba: str, flavour: str = "ctdbpy") -> Path:
+def image(samba: str, flavour: str = "ctdbpy", packages: Sequence[str] = ()) -> Path:
     """Return a bootable root directory. The arguments are those of `images.prepare`."""
-    return images.prepare(samba, flavour, PACKAGES)
+    return images.prepare(samba, flavour, [*PACKAGES, *packages])
 
 
 class Host:
@@ -134,12 +134,25 @@ class BootedLab:
 
     domain: `controller` serves the domain of `lab.stack.domain`, and is the name server of all hosts.
     ssh: root can log in from each node on each node.
+    shared: if false, the nodes have no /clusterfs, and can mount a file system by FUSE.
+    ceph: the host `ceph` serves CephFS on the private network. The image needs `CephFs.packages`.
     """
 
-    def __init__(self, image: Path, nodes: int = 3, *, domain: bool = False, ssh: bool = True) -> None:
+    def __init__(
+        self,
+        image: Path,
+        nodes: int = 3,
+        *,
+        domain: bool = False,
+        ssh: bool = True,
+        shared: bool = True,
+        ceph: bool = False,
+    ) -> None:
         self._image = image
         self._has_domain = domain
         self._has_ssh = ssh
+        self._is_shared = shared
+        self._has_ceph = ceph
         self._name = f"booted-{uuid.uuid4().hex[:8]}"
         self._cgroups = [each / self._name for each in _own_cgroups()]
         self._cleanup = ExitStack()
@@ -147,6 +160,7 @@ class BootedLab:
         self._switch = Host("switch", 0, self._cleanup)
         self.nodes = [Host(f"n{number}", number + 1, self._cleanup) for number in range(nodes)]
         self.controller = Host("dc", 50, self._cleanup)
+        self.ceph = Host("ceph", 60, self._cleanup)
         self.client = Host("client", 100, self._cleanup)
 
     def __enter__(self) -> Self:
@@ -203,11 +217,14 @@ class BootedLab:
             ip link add net-eth1 up type bridge
             """
         )
-        for host in (*([self.controller] if self._has_domain else ()), *self.nodes, self.client):
+        servers = ([self.controller] if self._has_domain else []) + ([self.ceph] if self._has_ceph else [])
+        for host in (*servers, *self.nodes, self.client):
             self._install(host)
             self._boot(host)
         if self._has_domain:
             self._create_domain()
+        if self._has_ceph:
+            self._create_cephfs()
         for node in self.nodes:
             node.wait_for("systemctl is-active multi-user.target")
         if self._has_ssh:
@@ -241,7 +258,9 @@ class BootedLab:
         self._switch.shell(script)
 
     def _connect(self, host: Host) -> None:
-        interfaces = {"eth1": host.public} | ({"eth0": host.private} if host in self.nodes else {})
+        interfaces = {"eth1": host.public}
+        if host in (*self.nodes, self.ceph):
+            interfaces["eth0"] = host.private
         script = f"ip netns add {host.name}; ip -n {host.name} link set lo up"
         for name, address in interfaces.items():
             script += f"""
@@ -259,7 +278,9 @@ class BootedLab:
         argv += [f"--machine={host.name}", f"--directory={self._directory}/{host.name}/root"]
         argv += [f"--network-namespace-path=/run/netns/{host.name}"]
         if host in self.nodes:
-            argv += [f"--bind={self._directory}/cluster:/clusterfs"]
+            argv += [
+                f"--bind={self._directory}/cluster:/clusterfs" if self._is_shared else "--bind=/dev/fuse"
+            ]
         argv += ["--as-pid2", "sleep", "infinity"] if host is self.client else ["--boot"]
         # In one cgroup, each host's systemd would wait for the others' processes when it stops a unit.
         script = f"""
@@ -295,6 +316,11 @@ class BootedLab:
         )
         self.client.wait_for(f"host -t srv _ldap._tcp.{domain.REALM}")
         self.client.wait_for(f"smbclient -L {controller.public} -U Administrator%{domain.ADMIN_PASSWORD}")
+
+    def _create_cephfs(self) -> None:
+        self.ceph.wait_for("systemctl is-active multi-user.target")
+        self.ceph.shell(f"systemctl start ssh\n{storage.ceph_script(self.ceph.private)}")
+        self.ceph.wait_for("ceph mds stat | grep up:active")
 
     def _allow_ssh(self) -> None:
         keys = self.on_nodes(

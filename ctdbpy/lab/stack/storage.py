@@ -16,7 +16,7 @@ from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.namespaces.state_dirs import ClusterMount
 
 #: By default GlusterFS caches data on each node, and delays writes. With these settings and mount options,
-#: all nodes see changes at once. docs/how-to/qualification.md has them for administrators.
+#: all nodes see changes at once. docs/start/first-cluster.md has them for administrators.
 GLUSTER_COHERENT: Final = {
     "performance.write-behind": "off",
     "performance.quick-read": "off",
@@ -26,8 +26,9 @@ GLUSTER_COHERENT: Final = {
 }
 GLUSTER_MOUNT: Final = "direct-io-mode=enable,attribute-timeout=0,entry-timeout=0,acl"
 _REPLICAS: Final = 3
-#: One file has the keys of all daemons and users. `client.ctdbpy` has the rights of docs/how-to/storage.md.
+#: One file has the keys of all daemons and users. `client.ctdbpy` has the rights that the manual names.
 _CEPH_KEYS: Final = "/etc/ceph/keyring"
+_CEPH_CONF: Final = "/etc/ceph/ceph.conf"
 
 
 class ClusterFileSystem(ABC):
@@ -86,6 +87,41 @@ class SharedDirectory(ClusterFileSystem):
         self._lab.resume_cluster_directory()
 
 
+def ceph_script(address: str) -> str:
+    """Return the shell commands that make the host at `address` a Ceph cluster with the file system `nas`."""
+    cluster_id, osd_id = uuid.uuid4(), uuid.uuid4()
+    settings = {
+        "fsid": cluster_id,
+        "mon host": f"v2:{address}:3300",
+        "public network": f"{address}/24",
+        "keyring": _CEPH_KEYS,
+        "osd objectstore": "memstore",
+        "memstore device bytes": 4 << 30,
+        "osd pool default size": 1,
+        "osd crush chooseleaf type": 0,
+    }
+    lines = "".join(f"{name} = {value}\n" for name, value in settings.items())
+    return f"""
+        echo '[global]\n{lines}' >{_CEPH_CONF}
+        mkdir -p /run/ceph /var/log/ceph /var/lib/ceph/mon/ceph-a /var/lib/ceph/osd/ceph-0
+        key() {{ ceph-authtool {_CEPH_KEYS} --gen-key --name "$@"; }}
+        key mon. --create-keyring --cap mon 'allow *'
+        for name in client.admin osd.0 mds.a; do
+            key $name --cap mon 'allow *' --cap osd 'allow *' --cap mds 'allow *'
+        done
+        monmaptool --create --fsid {cluster_id} --addv a '[v2:{address}:3300]' /tmp/monmap
+        ceph-mon --id a --mkfs --monmap /tmp/monmap
+        ceph-mon --id a
+        ceph osd new {osd_id}
+        ceph-osd --id 0 --mkfs --osd-uuid {osd_id}
+        ceph-osd --id 0
+        ceph osd pool create metadata 1
+        ceph osd pool create data 1
+        ceph fs new nas metadata data
+        ceph-mds --id a
+        """
+
+
 class CephFs(ClusterFileSystem):
     """One host with a monitor, an OSD in memory and an MDS. The nodes mount it with ceph-fuse.
 
@@ -98,45 +134,12 @@ class CephFs(ClusterFileSystem):
     servers = ("ceph",)
 
     def create(self) -> None:
-        cluster_id, osd_id = uuid.uuid4(), uuid.uuid4()
-        address = self._lab.address("ceph", "private")
-        settings = {
-            "fsid": cluster_id,
-            "mon host": f"v2:{address}:3300",
-            "public network": f"{address}/24",
-            "keyring": _CEPH_KEYS,
-            "osd objectstore": "memstore",
-            "memstore device bytes": 4 << 30,
-            "osd pool default size": 1,
-            "osd crush chooseleaf type": 0,
-        }
-        lines = "".join(f"{name} = {value}\n" for name, value in settings.items())
-        for host in (*self._lab.nodes, "ceph"):
-            self._lab.path(host, "/etc/ceph/ceph.conf").write_text(f"[global]\n{lines}", encoding="ascii")
-        self._lab.shell(
-            "ceph",
-            f"""
-            mkdir -p /run/ceph /var/log/ceph /var/lib/ceph/mon/ceph-a /var/lib/ceph/osd/ceph-0
-            key() {{ ceph-authtool {_CEPH_KEYS} --gen-key --name "$@"; }}
-            key mon. --create-keyring --cap mon 'allow *'
-            for name in client.admin osd.0 mds.a; do
-                key $name --cap mon 'allow *' --cap osd 'allow *' --cap mds 'allow *'
-            done
-            key client.ctdbpy --cap mds 'allow *' --cap mon 'allow r, allow command "osd blocklist"'
-            monmaptool --create --fsid {cluster_id} --addv a '[v2:{address}:3300]' /tmp/monmap
-            ceph-mon --id a --mkfs --monmap /tmp/monmap
-            ceph-mon --id a
-            ceph osd new {osd_id}
-            ceph-osd --id 0 --mkfs --osd-uuid {osd_id}
-            ceph-osd --id 0
-            ceph osd pool create metadata 1
-            ceph osd pool create data 1
-            ceph fs new nas metadata data
-            ceph-mds --id a
-            """,
-        )
+        self._lab.shell("ceph", ceph_script(self._lab.address("ceph", "private")))
+        rights = """mds 'allow *' mon 'allow r, allow command "osd blocklist"'"""
+        self._lab.shell("ceph", f"ceph auth get-or-create client.ctdbpy {rights} >>{_CEPH_KEYS}")
         for host in self._lab.nodes:
-            shutil.copy(self._lab.path("ceph", _CEPH_KEYS), self._lab.path(host, _CEPH_KEYS))
+            for name in (_CEPH_CONF, _CEPH_KEYS):
+                shutil.copy(self._lab.path("ceph", name), self._lab.path(host, name))
         self.wait_healthy()
 
     def mount(self, host: str) -> None:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The program `ctdb`: parse the options, which may appear anywhere, connect, and run the command.
 
-Source: tables of docs/how-to/coming-from-ctdb.md; checked against Debian's program on the same daemon.
+Source: tables of docs/reference/ctdb-commands.md; checked against Debian's program on the same daemon.
 """
 
 from __future__ import annotations

@@ -33,9 +33,7 @@ from ctdbpy.services.smb.managed_shares import check_new_name
 from ctdbpy.services.storage.shared_directory import normalize
 
 _SHARE_HINT: Final = "'ctdbctl domain join' for the users of a domain, and 'ctdbctl share add' for a share"
-_USERS_HINT: Final = (
-    "add users: see 'First start' in docs/how-to/operations.md, on Debian in /usr/share/doc/ctdbpy"
-)
+_USERS_HINT: Final = "add users: see docs/start/first-cluster.md, on Debian in /usr/share/doc/ctdbpy"
 _UNHEALTHY_HINT: Final = (
     "repair the above, then run 'ctdbctl cluster init' again: it waits until all nodes are healthy, and "
     "changes nothing else"

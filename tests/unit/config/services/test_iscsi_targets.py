@@ -70,10 +70,10 @@ def test_the_keeper_gets_the_same_targets() -> None:
 
 
 def test_the_example_of_the_manual_is_valid() -> None:
-    lines = (ROOT / "docs/how-to/iscsi.md").read_text(encoding="utf-8").splitlines()
-    example = "\n".join(line[4:] for line in lines if line.startswith("    "))
+    page = (ROOT / "docs/how-to/iscsi.md").read_text(encoding="utf-8")
+    example = page.split("<<'END'\n")[1].split("END\n")[0]
     assert [lun.file for target in parse(example, "docs/how-to/iscsi.md").targets for lun in target.luns] == [
-        "/cluster/disks/mail"
+        "/clusterfs/disks/mail"
     ]
 
 

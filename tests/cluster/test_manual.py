@@ -1,0 +1,54 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The manual's commands work as they stand, and print what it shows: Debian 13, real CephFS and GlusterFS."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from ctdbpy.lab.stack import booted
+from ctdbpy.lab.stack.storage import CephFs
+from tests.cluster import manual
+
+FILE_SYSTEMS = ("CephFS", "GlusterFS")
+HOW_TOS = ("domain", "nfs", "iscsi", "monitoring", "backup", "virtual-machines", "maintenance")
+PAGES = ("start/first-cluster.md", *(f"how-to/{name}.md" for name in HOW_TOS))
+
+
+def steps_for(file_system: str) -> list[manual.Step]:
+    """packaging/first_start.py follows the first cluster's section about other file systems."""
+    skipped = {f"On {name}" for name in (*FILE_SYSTEMS, "another file system") if name != file_system}
+    return [step for page in PAGES for step in manual.read_steps(page, skipped)]
+
+
+@contextmanager
+def new_hosts(file_system: str) -> Iterator[booted.BootedLab]:
+    """What the first page asks for. The nodes know nothing of each other's keys, of Ceph or of the domain."""
+    packages = manual.packages([step for name in FILE_SYSTEMS for step in steps_for(name)])
+    image = booted.image("4.22", packages=["curl", "gpg", *CephFs.packages, *packages])
+    with booted.BootedLab(image, domain=True, ssh=False, shared=False, ceph=file_system == "CephFS") as lab:
+        for host in (*lab.nodes, lab.client):
+            host.shell("rm -rf /var/lib/apt/lists/*")  # Otherwise apt would try to fetch updates.
+        lab.on_nodes("echo nameserver 127.0.0.1 >/etc/resolv.conf; sed -i 's/ winbind//' /etc/nsswitch.conf")
+        lab.on_nodes("mkdir /bricks; mount -t tmpfs tmpfs /bricks")
+        yield lab
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("file_system", FILE_SYSTEMS)
+def test_a_reader_gets_a_cluster_with_smb_a_domain_and_nfs(file_system: str) -> None:
+    with new_hosts(file_system) as lab:
+        for step in steps_for(file_system):
+            manual.follow(lab, step)
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_each_output_of_a_page_is_compared(page: str) -> None:
+    shown = [step for step in manual.read_steps(page) if step.output]
+    assert len(shown) == (manual.DOCS / page).read_text(encoding="utf-8").count("```text")
+    for step in shown:
+        assert step.matches(step.output.replace("...", "any\nthing"))
+        assert not step.matches("ERROR: no node serves")
