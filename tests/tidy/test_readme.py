@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The README is correct: its commands exist, the demo prints the quoted lines, its figures were measured."""
+"""README and manual are correct: commands and pages exist, quoted lines are printed, figures measured."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from tests.tidy import tree
 
 README = Path("README.md")
 DEMO = Path("ctdbpy/lab/demo")
-GUIDES = [README, Path("CONTRIBUTING.md"), *(path for path in tree.files() if path.match("docs/[!dm]*/*.md"))]
+PAGES = [path for path in tree.files() if path.parts[0] == "docs" and path.suffix == ".md"]
+GUIDES = [README, Path("CONTRIBUTING.md"), *(path for path in PAGES if path.parent.name != "ctdb")]
 
 
 def _example(text: str, after: str) -> list[str]:
@@ -64,8 +65,8 @@ def _demo_texts() -> list[re.Pattern[str]]:
     return patterns
 
 
-def test_the_demo_prints_the_lines_that_the_readme_shows() -> None:
-    shown = _example(tree.text(README), "The demo ends with:")
+def test_the_demo_prints_the_lines_that_the_manual_shows() -> None:
+    shown = _example(tree.text(Path("docs/start/lab.md")), "The demo ends with:")
     assert len(shown) > 5
     texts = _demo_texts()
     for line in shown:
@@ -88,9 +89,13 @@ def test_every_figure_of_the_readme_was_measured() -> None:
         assert any(float(f"{number:.{digits}g}") == value for number in measured), figure
 
 
-def test_every_page_is_in_the_table_of_the_readme() -> None:
-    pages = {str(path) for path in tree.files() if path.match("docs/[!dm]*/*.md") and path.suffix == ".md"}
-    assert not {page for page in pages if f"]({page})" not in tree.text(README)}
+def test_every_page_is_in_the_nearest_index() -> None:
+    def is_listed(page: Path) -> bool:
+        indexes = (folder / README for folder in page.parents)
+        index = next(path for path in indexes if path != page and path in tree.files())
+        return f"]({page.relative_to(index.parent)})" in tree.text(index)
+
+    assert [page for page in PAGES if not is_listed(page)] == []
 
 
 def test_headings_that_links_lead_to_exist() -> None:

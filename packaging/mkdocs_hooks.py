@@ -1,0 +1,54 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Hooks with which MkDocs builds pages that are written for a git host."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+
+from mkdocs.config.defaults import MkDocsConfig
+from mkdocs.structure.files import File, Files
+from mkdocs.structure.pages import Page
+
+ROOT = Path(__file__).resolve().parents[1]
+DOCS = ROOT / "docs"
+#: Files outside the manual's folder that pages link to.
+OUTSIDE = [ROOT / "CHANGELOG.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "etc").rglob("*"))]
+
+
+def _uri(path: Path) -> str:
+    """Return the place of a file in the site. A folder stands for its README."""
+    path = (path / "README.md" if path.is_dir() else path).resolve()
+    return os.path.relpath(path, DOCS if path.is_relative_to(DOCS) else ROOT)
+
+
+def _anchor(heading: str, separator: str) -> str:
+    return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", separator)
+
+
+def on_config(config: MkDocsConfig) -> None:
+    """Make the menu from the index, and name anchors as git hosts do."""
+    config.mdx_configs["toc"] = {"slugify": _anchor}
+    config.nav = [{"Contents": "README.md"}]
+    for section in (DOCS / "README.md").read_text(encoding="utf-8").split("\n## ")[1:]:
+        links = re.findall(r"\[([^]]+)\]\(([^)]+)\)", section)
+        config.nav.append({section.splitlines()[0]: [{title: _uri(DOCS / to)} for title, to in links]})
+
+
+def on_files(files: Files, config: MkDocsConfig) -> None:
+    """Add the outside files."""
+    for path in filter(Path.is_file, OUTSIDE):
+        files.append(File(_uri(path), str(ROOT), config.site_dir, config.use_directory_urls))
+
+
+def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
+    """Point relative links at their targets' places in the site."""
+    folder = Path(page.file.abs_src_path).parent
+
+    def relocate(link: re.Match[str]) -> str:
+        return os.path.relpath(_uri(folder / link[0]), Path(page.file.src_uri).parent)
+
+    # MkDocs finds a page's title only if no comment precedes it.
+    markdown = re.sub(r"\A(<!--.*-->\n)+", "", markdown)
+    return re.sub(r"(?<=\]\()[^):#\s]+(?=[)#])", relocate, markdown)
