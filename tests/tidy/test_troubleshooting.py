@@ -11,8 +11,8 @@ from pathlib import Path
 from tests.tidy import tree
 
 PAGE = Path("docs/troubleshooting/log-messages.md")
-#: These only match the messages of other modules, and would hide a reworded one.
-_READERS = ("ctdbpy/lab/", "ctdbpy/sim/")
+#: These imitate or match the product's messages, and would hide a reworded one.
+_TEST_TOOLS = ("ctdbpy/lab/", "ctdbpy/sim/")
 
 
 def _texts(node: ast.AST) -> Iterator[str]:
@@ -38,6 +38,6 @@ def test_every_quoted_message_is_in_the_source() -> None:
     cells = re.findall(r"^\| ([^|]+) \|", tree.text(PAGE), re.MULTILINE)
     quoted = [message for cell in cells for message in re.findall(r"`([^`]+)`", cell)]
     assert len(quoted) > 30
-    modules = [path for path in tree.modules("ctdbpy") if not str(path).startswith(_READERS)]
+    modules = [path for path in tree.modules("ctdbpy") if not str(path).startswith(_TEST_TOOLS)]
     texts = "\n".join(text for path in modules for text in _texts(tree.syntax(path)))
     assert [message for message in quoted if message not in texts] == []
