@@ -9,7 +9,7 @@ from typing import Final, NamedTuple, Protocol
 
 #: Content is fetched, checksummed and stored in chunks of this size.
 CHUNK: Final = 256 << 10
-#: How many connections carry content.
+#: How many connections share a small transfer.
 STRIPES: Final = 5
 NAME_MAX: Final = 255
 _END: Final = 1 << 63

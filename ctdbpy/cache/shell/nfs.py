@@ -21,7 +21,7 @@ from ctdbpy.cache.core.model import Attr, Change, File, Name, NewAttr, NewFile, 
 from ctdbpy.cache.core.retries import retry
 from ctdbpy.cache.shell.loop import Loop
 from ctdbpy.cache.shell.native import ffi, lib
-from ctdbpy.cache.shell.rpc import OUTAGE_S, RpcClient
+from ctdbpy.cache.shell.rpc import BULK_CONNECTIONS, OUTAGE_S, RpcClient
 from ctdbpy.core.procedures import batches
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
@@ -39,7 +39,7 @@ _MOUNT, _NLM = (oncrpc.MOUNT, 3), (oncrpc.LOCK_MANAGER, 4)
 
 class Nfs:
     def __init__(self, loop: Loop, addresses: list[str], port: int, counters: Counter[str]) -> None:
-        self._nfs = RpcClient(loop, addresses, port, (oncrpc.NFS, 3), model.STRIPES + 1)
+        self._nfs = RpcClient(loop, addresses, port, (oncrpc.NFS, 3), model.STRIPES + BULK_CONNECTIONS)
         self._loop, self._addresses, self._nfs.counters = loop, addresses, counters
         self._nlm: RpcClient | None = None
         self.outage_s, self.has_acls, self.root = self._nfs.outage_s, True, b""

@@ -32,7 +32,10 @@ _CONNECT_TIMEOUT_S: Final = 3.0
 _PING_S: Final = 1.0
 #: If the server answers calls that are this much younger than an unanswered one, it has dropped that one.
 _DROPPED_S: Final = 120.0
-_SMALL_BYTES: Final = 8192
+#: Large calls have connections of their own. Small calls would wait behind them, and after small calls the
+#: server's TCP underestimates the WAN link.
+BULK_CONNECTIONS: Final = 3
+_SMALL_BYTES: Final = 128 << 10
 _GROUPS_MAX: Final = 16
 #: libnfs tells RPC errors only as text.
 _REFUSALS: Final = {b"Program": errno.EOPNOTSUPP, b"Procedure": errno.EOPNOTSUPP, b"accepted": errno.EACCES}
@@ -48,6 +51,7 @@ class _Connection:
     rpc: Any
     fd: int
     heard_s: float
+    is_bulk: bool
     is_up: bool = False
     answered_s: float = 0  # when the youngest answered call was sent
     load: int = 0
@@ -81,9 +85,8 @@ class RpcClient:
     ) -> T:
         """Send a call once. `decode` gets libnfs's result, and `size` is about how many bytes it moves."""
         await self.connected(who)
-        up = [each for each in self._all if each.is_up]
-        # The first connection is kept free for small calls.
-        connection = min(up[size > _SMALL_BYTES :] or up, key=lambda each: each.load)
+        up, is_bulk = [each for each in self._all if each.is_up], size > _SMALL_BYTES
+        connection = min(up, key=lambda each: (each.is_bulk != is_bulk, each.load))
         self.counters["calls"] += 1
         try:
             return await self._send(
@@ -180,7 +183,8 @@ class RpcClient:
         def connect(rpc: object, *callback: object) -> int:
             return int(lib.rpc_connect_async(rpc, self.address.encode(), self.port, *callback))
 
-        self._all.append(connection := _Connection(lib.rpc_init_context(), -1, self._loop.now_s))
+        is_bulk = sum(each.is_bulk for each in self._all) < BULK_CONNECTIONS
+        self._all.append(connection := _Connection(lib.rpc_init_context(), -1, self._loop.now_s, is_bulk))
         with suppress(OSError):  # without a route it times out; without BBR it is only slower
             self._send(connection, User(), connect, bool, 0)
             with socket.fromfd(connection.fd, socket.AF_INET, socket.SOCK_STREAM) as tcp:
