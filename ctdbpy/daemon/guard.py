@@ -12,7 +12,6 @@ import logging
 import mmap
 import os
 import socket
-import struct
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
@@ -24,6 +23,7 @@ from ctdbpy.core.membership.lease_watch import LeaseWatch
 from ctdbpy.core.state import NOBODY
 from ctdbpy.daemon.loop.poller import Poller
 from ctdbpy.daemon.processes.helper_process import HelperProcess, RestartBackoff
+from ctdbpy.host.atomics import load_acquire
 from ctdbpy.host.process.children import Children
 from ctdbpy.host.watchdog import disarm
 from ctdbpy.net.heartbeats import guard_ipc
@@ -40,7 +40,7 @@ START_TIMEOUT_S: Final = 60
 #: `when_running` waits this long for the first guard.
 READY_WAIT_S: Final = 2.0
 #: The position of that timestamp in the page that guard and daemon share.
-_TIMESTAMP: Final = struct.Struct("<16xq")
+_TIMESTAMP_OFFSET: Final = 16
 #: Lower limits for the tunables. Below them, ordinary network delays would look like failed nodes.
 INTERVAL_MS_MIN: Final = 10
 HEARTBEAT_LIMIT_MIN: Final = 2
@@ -277,7 +277,7 @@ class Guard:
     def _check_for_hang(self) -> None:
         """Kill a hung guard. Counts calls instead of time, because the whole host may have been paused."""
         self._hang_timer = self._loop.call_later(1.0, self._check_for_hang)
-        (timestamp_us,) = _TIMESTAMP.unpack_from(self._page)
+        timestamp_us = load_acquire(self._page, _TIMESTAMP_OFFSET)
         self._hung_s = self._hung_s + 1 if timestamp_us == self._timestamp_us else 0
         self._timestamp_us = timestamp_us
         if not timestamp_us and self._watchdog_fd >= 0:

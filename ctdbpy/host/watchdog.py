@@ -19,15 +19,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import HostError
+from ctdbpy.host import ioctls
 
-#: The bit in an ioctl's number that means "read". Source: asm/ioctl.h of each architecture.
-_IOC_READ: Final = 1 << (
-    30 if os.uname().machine.startswith(("ppc", "mips", "sparc", "alpha", "parisc")) else 31
-)
-_SET_TIMEOUT: Final = 0xC0045706
-_GET_TIMEOUT: Final = _IOC_READ | 0x45707
-_SET_PRETIMEOUT: Final = 0xC0045708
-_GET_PRETIMEOUT: Final = _IOC_READ | 0x45709
 #: /dev/watchdog. It stands for the first watchdog, or for IPMI's, which has no number of its own.
 _DEFAULT_DEVICE: Final = os.makedev(10, 130)
 _SYSFS: Final = "/sys"
@@ -97,22 +90,22 @@ def disarm(fd: int) -> None:
 def _clear_pretimeout(fd: int) -> None:
     """A pretimeout makes the kernel panic before the timeout: by default 9 s before, on HPE servers."""
     try:
-        pretimeout_s = _ioctl(fd, _GET_PRETIMEOUT)
+        pretimeout_s = _ioctl(fd, ioctls.WDIOC_GETPRETIMEOUT)
     except OSError:
         # The driver has no pretimeout.
         return
     if pretimeout_s:
         with suppress(OSError):
-            _ioctl(fd, _SET_PRETIMEOUT, 0)
-            pretimeout_s = _ioctl(fd, _GET_PRETIMEOUT)
+            _ioctl(fd, ioctls.WDIOC_SETPRETIMEOUT, 0)
+            pretimeout_s = _ioctl(fd, ioctls.WDIOC_GETPRETIMEOUT)
     if pretimeout_s:
         raise HostError(f"it keeps its pretimeout of {pretimeout_s} s; load its driver without one")
 
 
 def _set_timeout(fd: int, timeout_s: int) -> int:
     try:
-        _ioctl(fd, _SET_TIMEOUT, timeout_s)
-        return _ioctl(fd, _GET_TIMEOUT)
+        _ioctl(fd, ioctls.WDIOC_SETTIMEOUT, timeout_s)
+        return _ioctl(fd, ioctls.WDIOC_GETTIMEOUT)
     except OSError as error:
         raise HostError(f"it does not take a time of {timeout_s} s: {error.strerror}") from None
 

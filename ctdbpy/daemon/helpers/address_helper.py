@@ -52,6 +52,7 @@ from contextlib import suppress
 from typing import Final
 
 from ctdbpy.errors import HostError
+from ctdbpy.host.atomics import load_acquire
 from ctdbpy.host.ip.addresses import HostAddresses
 from ctdbpy.host.ip.announcements import Announcer, Endpoints, format_address, pack_address
 from ctdbpy.host.ip.connection_drain import ConnectionDrainer
@@ -70,8 +71,8 @@ REPORT_RETRY_S: Final = 1.0
 UNSENT_BYTES_MAX: Final = 1 << 20
 #: At most this many connections are reported in one line.
 CONNECTIONS_PER_LINE: Final = 100
-#: The index of the lease's expiry time in the shared page, in 8-byte words.
-_HOLD_UNTIL: Final = 3
+#: The position of the lease's expiry time in the shared page.
+_HOLD_UNTIL_OFFSET: Final = 24
 _US_PER_S: Final = 1_000_000
 
 
@@ -79,17 +80,16 @@ class AddressLease:
     """The time until which addresses may be held, as the guard writes it: CLOCK_BOOTTIME in microseconds."""
 
     def __init__(self) -> None:
-        self._page: memoryview | None = None
+        self._page: mmap.mmap | None = None
         self._is_required = False
         self._grace_until_us = 0
 
     def attach(self, fd: int) -> None:
         """Read the lease from this memory. Takes over the descriptor. Raises OSError."""
         try:
-            page = mmap.mmap(fd, mmap.PAGESIZE, prot=mmap.PROT_READ)
+            self._page = mmap.mmap(fd, mmap.PAGESIZE, prot=mmap.PROT_READ)
         finally:
             os.close(fd)
-        self._page = memoryview(page).cast("q")
 
     def require(self, grace_us: int | None) -> None:
         """Require a lease, or none if `grace_us` is None. The guard has `grace_us` to write the first."""
@@ -100,7 +100,7 @@ class AddressLease:
     @property
     def remaining_s(self) -> float | None:
         """Seconds until the lease ends, 0 or less if it has ended; None if there is no limit."""
-        until_us = self._page[_HOLD_UNTIL] if self._page is not None else 0
+        until_us = load_acquire(self._page, _HOLD_UNTIL_OFFSET) if self._page is not None else 0
         if until_us == 0 and self._is_required:
             until_us = self._grace_until_us
         return (until_us - _now_us()) / _US_PER_S if until_us else None

@@ -16,7 +16,7 @@ from types import SimpleNamespace
 import pytest
 
 from ctdbpy.errors import HostError
-from ctdbpy.host import watchdog
+from ctdbpy.host import ioctls, watchdog
 from ctdbpy.host.watchdog import Watchdog, arm
 
 
@@ -30,7 +30,7 @@ def test_a_file_is_refused_and_keeps_its_data(tmp_path: Path) -> None:
 
 def test_the_numbers_of_the_ioctls_are_those_of_the_kernel() -> None:
     source = "#include <linux/watchdog.h>\n" + "".join(
-        f'_Static_assert(WDIOC_{verb}{what} == {getattr(watchdog, f"_{verb}_{what}")}u, "{verb} {what}");\n'
+        f'_Static_assert(WDIOC_{verb}{what} == {getattr(ioctls, f"WDIOC_{verb}{what}")}u, "{verb}{what}");\n'
         for verb in ("SET", "GET")
         for what in ("TIMEOUT", "PRETIMEOUT")
     )
@@ -44,10 +44,10 @@ class Driver:
         self.timeout, self.pretimeout, self.is_fixed = 30, pretimeout, is_fixed
 
     def ioctl(self, _fd: int, request: int, data: bytes) -> bytes:
-        name = "timeout" if request in (watchdog._SET_TIMEOUT, watchdog._GET_TIMEOUT) else "pretimeout"
-        if getattr(self, name) is None or (self.is_fixed and request == watchdog._SET_PRETIMEOUT):
+        name = "timeout" if request in (ioctls.WDIOC_SETTIMEOUT, ioctls.WDIOC_GETTIMEOUT) else "pretimeout"
+        if getattr(self, name) is None or (self.is_fixed and request == ioctls.WDIOC_SETPRETIMEOUT):
             raise OSError(errno.ENOTTY, "unknown")
-        if request in (watchdog._SET_TIMEOUT, watchdog._SET_PRETIMEOUT):
+        if request in (ioctls.WDIOC_SETTIMEOUT, ioctls.WDIOC_SETPRETIMEOUT):
             setattr(self, name, *struct.unpack("i", data))
         return struct.pack("i", getattr(self, name))
 

@@ -12,7 +12,6 @@ import mmap
 import os
 import select
 import signal
-import struct
 import sys
 import time
 from typing import Final
@@ -26,13 +25,14 @@ from ctdbpy.daemon.helpers.fencer.handshake import DaemonChannel, receive
 from ctdbpy.daemon.helpers.fencer.ipc import FenceReply, LogLine
 from ctdbpy.daemon.helpers.fencer.memory import reserve
 from ctdbpy.errors import HostError
+from ctdbpy.host.atomics import load_acquire
 from ctdbpy.host.process.realtime import URGENT, lock_memory, raise_priority, set_io_flusher
 
 #: After the daemon was killed, this process confirms fence requests of other nodes for this long.
 LINGER_S: Final = 30.0
 _PR_SET_PDEATHSIG: Final = 1
 #: The end of this node's lease, on the page that daemon and guard share (`net.lease_page`).
-_LEASE: Final = struct.Struct("<8xq")
+_LEASE_OFFSET: Final = 8
 #: The power state that is reported for each state of a peer.
 _POWER: Final = {
     DiskPeerState.ALIVE: "on",
@@ -124,7 +124,7 @@ class DiskHeartbeatLoop:
                 self._daemon.send(ipc.DiskIoResult())
 
     def _has_lease(self) -> bool:
-        (until_us,) = _LEASE.unpack_from(self._lease)
+        until_us = load_acquire(self._lease, _LEASE_OFFSET)
         return bool(until_us == 0 or until_us > time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1000)
 
     def _handle_event(self, event: disk_heartbeat.Event) -> None:

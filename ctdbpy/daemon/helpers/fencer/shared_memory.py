@@ -9,17 +9,17 @@ from __future__ import annotations
 
 import mmap
 import os
-import struct
 from typing import Final
+
+from ctdbpy.host.atomics import load_acquire, store_release
 
 #: The buffer size for each direction. A request has about 100 bytes.
 RING_BYTES: Final = 1 << 15
 MEMORY_BYTES: Final = 2 * RING_BYTES
-#: Counters of all bytes written and read so far. Only the writer changes the first, only the reader the
-#: second.
-_COUNTERS: Final = struct.Struct("=QQ")
-_COUNTER: Final = struct.Struct("=Q")
-_CAPACITY: Final = RING_BYTES - _COUNTERS.size
+#: A ring begins with counters of all bytes written and read so far. Only the writer changes the first, only
+#: the reader the second.
+_COUNTER_BYTES: Final = 8
+_CAPACITY: Final = RING_BYTES - 2 * _COUNTER_BYTES
 
 
 class Mailbox:
@@ -28,12 +28,12 @@ class Mailbox:
     def __init__(self, memory: mmap.mmap, direction: int, wake_fd: int) -> None:
         self._memory = memory
         self._start = direction * RING_BYTES
-        self._data_start = self._start + _COUNTERS.size
+        self._data_start = self._start + 2 * _COUNTER_BYTES
         self.wake_fd = wake_fd
 
     def write(self, data: bytes) -> bool:
         """Append bytes, and wake the reader. Returns False if the buffer is full."""
-        written, read = _COUNTERS.unpack_from(self._memory, self._start)
+        written, read = self._counters()
         if written - read + len(data) > _CAPACITY:
             return False
         offset = written % _CAPACITY
@@ -41,7 +41,7 @@ class Mailbox:
         self._memory[self._data_start + offset : self._data_start + offset + len(first)] = first
         rest = data[len(first) :]
         self._memory[self._data_start : self._data_start + len(rest)] = rest
-        _COUNTER.pack_into(self._memory, self._start, written + len(data))
+        store_release(self._memory, self._start, written + len(data))
         os.eventfd_write(self.wake_fd, 1)
         return True
 
@@ -51,12 +51,16 @@ class Mailbox:
             os.eventfd_read(self.wake_fd)
         except BlockingIOError:
             pass
-        written, read = _COUNTERS.unpack_from(self._memory, self._start)
+        written, read = self._counters()
         offset, length = read % _CAPACITY, written - read
         first = self._memory[self._data_start + offset : self._data_start + min(offset + length, _CAPACITY)]
         rest = self._memory[self._data_start : self._data_start + length - len(first)]
-        _COUNTER.pack_into(self._memory, self._start + _COUNTER.size, written)
+        store_release(self._memory, self._start + _COUNTER_BYTES, written)
         return first + rest
+
+    def _counters(self) -> tuple[int, int]:
+        written = load_acquire(self._memory, self._start)
+        return written, load_acquire(self._memory, self._start + _COUNTER_BYTES)
 
 
 def make_memory() -> tuple[int, mmap.mmap]:
