@@ -12,9 +12,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 from enum import Enum
-from hashlib import blake2b
 from typing import Final
 
+from ctdbpy.core.records.blake2 import blake2b_64
 from ctdbpy.wire.histories import FINAL, REPLACED, SEALED, VERIFIED, Content, Copy, Epoch, History
 
 #: A longer history drops an old epoch, if possible one without commits.
@@ -212,4 +212,4 @@ def _rank(copy: Copy, copies: Mapping[int, Copy]) -> tuple[int, ...]:
 
 
 def _hash(*numbers: int) -> int:
-    return int.from_bytes(blake2b(repr(numbers).encode(), digest_size=8).digest(), "little") or 1
+    return blake2b_64(repr(numbers).encode()) or 1

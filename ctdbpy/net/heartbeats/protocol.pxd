@@ -52,6 +52,8 @@ cdef struct Peer:
     uint32_t seen_sequence
     # The peer's heartbeats have a key id, so it can read signed ones.
     cbool has_key
+    # The signature algorithm that the peer asks for.
+    uint8_t wanted_algorithm
     # Whether the last accepted heartbeat was signed, and what was last reported to the daemon:
     # REPORTED_SIGNED, REPORTED_UNSIGNED, or 0 for nothing yet.
     cbool is_signed

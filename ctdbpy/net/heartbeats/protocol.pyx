@@ -25,7 +25,9 @@ from ctdbpy.net.heartbeats.notices import decode
 from ctdbpy.net.heartbeats.rejections cimport (
     REJECTED_STALE, REJECTED_INVALID, UNKNOWN_SENDER, RejectionCounter, RejectionCounters,
 )
-from ctdbpy.net.heartbeats.signing cimport KEYS, SECRET_BYTES, SIGNED, SIGNED_BYTES, KeyEntry, Keyring
+from ctdbpy.net.heartbeats.signing cimport (
+    AES_CMAC, BLAKE2S, KEYS, SECRET_BYTES, SIGNED, SIGNED_BYTES, KeyEntry, Keyring,
+)
 
 cdef extern from "<algorithm>" namespace "std" nogil:
     void nth_element(int64_t *first, int64_t *nth, int64_t *last)
@@ -106,7 +108,9 @@ cdef packed struct Datagram:
     uint8_t flags
     uint16_t sender
     uint16_t target
-    uint16_t reserved
+    # The algorithm of this signature, and the one that the sender asks for. Older releases send 0, BLAKE2S.
+    uint8_t algorithm
+    uint8_t wanted_algorithm
     # Length of the lease that a confirmation by the sender gives.
     uint32_t lease_ms
     uint64_t boot
@@ -135,16 +139,19 @@ cdef struct SignedDatagram:
 cdef class Heartbeats:
     """The heartbeats between one node and the others, and the lease that follows from them."""
 
-    def __cinit__(self):
+    def __cinit__(self, *_arguments, bint fips_only=False, **_options):
         memset(self.peers, 0, sizeof(self.peers))
         self.reported_lease = -1
         self.leader = NOBODY
         self.peer_slots = 0
-        self.keyring = Keyring()
+        self.keyring = Keyring(fips_only)
         self.rejections = RejectionCounters()
 
-    def __init__(self, uint32_t pnn, uint64_t boot_id):
-        """boot_id: a number that no earlier guard of this node has used, and not 0."""
+    def __init__(self, uint32_t pnn, uint64_t boot_id, *, bint fips_only=False):
+        """boot_id: a number that no earlier guard of this node has used, and not 0.
+
+        fips_only: do without BLAKE2s, even if OpenSSL has it.
+        """
         if pnn >= PEERS or boot_id == 0:
             raise ValueError(f"no heartbeats for node {pnn} with boot id {boot_id}")
         self.pnn = pnn
@@ -200,7 +207,7 @@ cdef class Heartbeats:
             entries[i].id = number
             memcpy(entries[i].secret, <const char *>secret, SECRET_BYTES)
         if not self.c_set_keys(entries, len(keys), only_signed):
-            raise ValueError("cannot sign heartbeats: this host's OpenSSL has no BLAKE2s")
+            raise ValueError("cannot sign heartbeats: this host's OpenSSL has neither BLAKE2s nor AES-CMAC")
 
     def update(self, uint32_t needed, uint32_t leader, tuple linked, bint is_quiesced, uint32_t generation,
                bint keeps_addresses=False):
@@ -263,7 +270,7 @@ cdef class Heartbeats:
 
     @property
     def can_sign(self):
-        """False if this host's OpenSSL has no BLAKE2s, because it allows only FIPS algorithms."""
+        """False if this host's OpenSSL has neither BLAKE2s nor AES-CMAC."""
         return self.keyring.can_sign()
 
     @property
@@ -635,7 +642,11 @@ cdef class Heartbeats:
             datagram.flags |= URGENT
             peer.urgent_sent_us = now_us
         if datagram.key and (peer.has_key or self.only_signed):
-            self.keyring.sign(<const char *>datagram, packet.signature)
+            if self.keyring.has(BLAKE2S):
+                datagram.algorithm = peer.wanted_algorithm
+            else:
+                datagram.algorithm = datagram.wanted_algorithm = AES_CMAC
+            self.keyring.sign(datagram.algorithm, <const char *>datagram, packet.signature)
             size = HEARTBEAT_BYTES
         memcpy(&self.out[self.out_count * HEARTBEAT_BYTES], &packet, size)
         self.out_bytes[self.out_count] = size
@@ -657,6 +668,7 @@ cdef class Heartbeats:
         cdef const Datagram *datagram = <const Datagram *>data
         cdef Peer *peer
         cdef uint8_t state, verification
+        cdef cbool wants_algorithm
         now_us = self.advance_clock(now_us)
         if (n < SIGNED_BYTES or pnn >= PEERS or not self.peers[pnn].used or datagram.magic != MAGIC
                 or datagram.version == 0 or datagram.version > VERSION or datagram.sender != pnn
@@ -669,14 +681,22 @@ cdef class Heartbeats:
             # The link has closed since this heartbeat arrived.
             self.ignored += 1
             return
-        verification = self.keyring.check(datagram.key, data, n)
+        verification = self.keyring.check(datagram.algorithm, datagram.key, data, n)
         if verification != SIGNED and self.only_signed:
             self.untrusted += 1
+            if datagram.algorithm == BLAKE2S and not self.keyring.has(BLAKE2S) and not peer.linked:
+                # No cause for a warning: the sender has yet to learn that this node is in FIPS mode.
+                verification = REJECTED_STALE
             self.c_reject(pnn, verification)
             return
         peer.seen_boot = datagram.boot
         peer.seen_sequence = datagram.sequence
         peer.has_key = peer.has_key or datagram.key != 0
+        # A node cannot prove that its heartbeats are fresh before it can verify ours. For a live node only
+        # fresh ones count, or a replay could select an algorithm that the node no longer has.
+        wants_algorithm = verification == SIGNED and self.keyring.has(datagram.wanted_algorithm)
+        if wants_algorithm and not PEER_LIVE <= peer.state <= PEER_STALLED:
+            peer.wanted_algorithm = datagram.wanted_algorithm
         if datagram.echo_boot != self.boot and datagram.seen_boot != self.boot:
             # The heartbeat is forged, or its sender has received none of ours yet. Reply, so that a genuine
             # sender can echo our boot id.
@@ -729,6 +749,8 @@ cdef class Heartbeats:
         peer.received_us = now_us
         if by_link and peer.tunneled_us <= peer.datagram_us:
             peer.tunneled_us = now_us
+        if wants_algorithm:
+            peer.wanted_algorithm = datagram.wanted_algorithm
         peer.is_signed = verification == SIGNED
         self.report_signing(pnn)
         if peer.linked and not peer.seen_since_link_up:

@@ -14,6 +14,10 @@ cdef enum:
     SIGNATURE_BYTES = 16
     KEYS = 3
     SECRET_BYTES = 32
+    # Algorithms, as heartbeats number them.
+    BLAKE2S = 0
+    AES_CMAC = 1
+    ALGORITHMS = 2
     # Results of `check`.
     SIGNED = 0
     UNSIGNED = 1
@@ -26,11 +30,13 @@ cdef packed struct KeyEntry:
 
 cdef class Keyring:
     cdef uint32_t count
-    cdef uint32_t ids[KEYS]
-    cdef EVP_MAC_CTX *contexts[KEYS]
+    cdef KeyEntry keys[KEYS]
+    # NULL for an algorithm that OpenSSL does not offer.
+    cdef EVP_MAC_CTX *contexts[ALGORITHMS]
 
     cdef cbool c_set(self, const KeyEntry *entries, uint32_t count) noexcept nogil
+    cdef cbool has(self, uint8_t algorithm) noexcept nogil
     cdef cbool can_sign(self) noexcept nogil
     cdef uint32_t signing_key_id(self) noexcept nogil
-    cdef void sign(self, const char *heartbeat, char *signature) noexcept nogil
-    cdef uint8_t check(self, uint32_t id, const char *data, size_t n) noexcept nogil
+    cdef void sign(self, uint8_t algorithm, const char *heartbeat, char *signature) noexcept nogil
+    cdef uint8_t check(self, uint8_t algorithm, uint32_t id, const char *data, size_t n) noexcept nogil

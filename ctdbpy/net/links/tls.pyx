@@ -4,9 +4,9 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
 """TLS 1.3 between two nodes that have the same cluster key, without sockets: bytes in, bytes out.
 
-The key is an external PSK, so there are no certificates to expire. X25519 provides forward secrecy. The PSK
-identity is `ID FROM TO`: the key id and both pnns. A node accepts it only from FROM's address and only if it
-is TO, which prevents reflection attacks.
+The key is an external PSK, so there are no certificates to expire. X25519 provides forward secrecy, or P-256
+in FIPS mode. The PSK identity is `ID FROM TO`: the key id and both pnns. A node accepts it only from FROM's
+address and only if it is TO, which prevents reflection attacks.
 
 `TlsConnection` performs the handshake. Afterwards the poller uses the functions of tls.pxd.
 """
@@ -52,7 +52,7 @@ cdef extern from "<openssl/ssl.h>" nogil:
     void SSL_CTX_set_psk_use_session_callback(SSL_CTX *ctx, use_session callback)
     void SSL_CTX_set_psk_find_session_callback(SSL_CTX *ctx, find_session callback)
     int TLS1_3_VERSION, SSL_SESS_CACHE_OFF, SSL_VERIFY_PEER, SSL_KEY_UPDATE_NOT_REQUESTED
-    int SSL_ERROR_WANT_READ, SSL_RECEIVED_SHUTDOWN, SSL_R_BINDER_DOES_NOT_VERIFY
+    int SSL_ERROR_WANT_READ, SSL_RECEIVED_SHUTDOWN, SSL_R_BINDER_DOES_NOT_VERIFY, SSL_R_NO_SUITABLE_KEY_SHARE
     int SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE, SSL_R_SSLV3_ALERT_ILLEGAL_PARAMETER
     int SSL_R_TLSV1_ALERT_DECRYPT_ERROR, SSL_R_TLSV1_ALERT_UNKNOWN_PSK_IDENTITY
 
@@ -225,11 +225,13 @@ cdef SSL_CTX *new_context(const SSL_METHOD *method) except NULL:
         SSL_CTX_set_min_proto_version(ctx, TLS1_3_VERSION)
         and SSL_CTX_set_max_proto_version(ctx, TLS1_3_VERSION)
         and SSL_CTX_set_ciphersuites(ctx, b"TLS_AES_128_GCM_SHA256")
-        and SSL_CTX_set1_groups_list(ctx, b"X25519")
+        # OpenSSL refuses a list with a group that it lacks, such as X25519 in FIPS mode.
+        and (SSL_CTX_set1_groups_list(ctx, b"X25519:P-256") or SSL_CTX_set1_groups_list(ctx, b"P-256"))
         and SSL_CTX_set_num_tickets(ctx, 0)
     ):
         SSL_CTX_free(ctx)
-        raise HostError("cannot make secure links: OpenSSL here has no TLS 1.3 with AES-128-GCM and X25519")
+        raise HostError("cannot make secure links: OpenSSL here has no TLS 1.3 with AES-128-GCM and P-256")
+    ERR_clear_error()
     SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF)
     SSL_CTX_set_psk_use_session_callback(ctx, offer_key)
     SSL_CTX_set_psk_find_session_callback(ctx, find_key)
@@ -423,6 +425,8 @@ cdef class TlsConnection:
             return HandshakeError("it does not answer as a node with a cluster key")
         if reason == SSL_R_BINDER_DOES_NOT_VERIFY:
             return HandshakeError(f"its {key} has another secret: copy the key file to all nodes again")
+        if reason == SSL_R_NO_SUITABLE_KEY_SHARE:
+            return HandshakeError("it offers no key exchange that OpenSSL allows here (FIPS): upgrade it")
         if tls.fault == FAULT_KEY:
             return HandshakeError("it has a cluster key that this node does not have")
         if tls.fault == FAULT_NODES:

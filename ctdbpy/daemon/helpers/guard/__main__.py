@@ -52,7 +52,7 @@ def main(descriptor: int) -> int:
     )
     if not heartbeats.can_sign:
         guard_ipc.send_log_line(
-            control, False, "heartbeats are not signed: OpenSSL on this host has no BLAKE2s"
+            control, False, "heartbeats are not signed: OpenSSL on this host has neither BLAKE2s nor AES-CMAC"
         )
     gc.collect()
     gc.freeze()

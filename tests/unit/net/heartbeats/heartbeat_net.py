@@ -52,8 +52,8 @@ class Net:
         self.numbers = itertools.count(1)
         self.watch: Callable[[], None] = lambda: None
 
-    def born(self, pnn: int, count: int) -> Heartbeats:
-        heartbeats = Heartbeats(pnn, next(boots))
+    def born(self, pnn: int, count: int, *, fips_only: bool = False) -> Heartbeats:
+        heartbeats = Heartbeats(pnn, next(boots), fips_only=fips_only)
         heartbeats.set_peers(tuple(range(count)))
         return heartbeats
 

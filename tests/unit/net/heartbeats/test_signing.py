@@ -6,6 +6,8 @@ from __future__ import annotations
 import hashlib
 
 import pytest
+from cryptography.hazmat.primitives.ciphers.algorithms import AES
+from cryptography.hazmat.primitives.cmac import CMAC
 
 from ctdbpy.net.heartbeats.protocol import Heartbeats
 from tests.unit.net.heartbeats.heartbeat_net import MS, NOBODY, START_US, Net, S
@@ -151,6 +153,61 @@ def test_a_new_guard_is_heard_within_a_round_trip(pair: Net) -> None:
     while not (pair.holds(0) and pair.holds(1)):
         pair.run(100)
     assert pair.now_us - began_us <= 2 * 5 * MS
+
+
+# -- FIPS mode ------------------------------------------------------------------------------------
+
+
+def restart(net: Net, pnn: int, *, fips_only: bool, only_signed: bool = True) -> None:
+    net.nodes[pnn].daemon_gone()
+    net.run(100 * MS)
+    net.nodes[pnn] = net.born(pnn, 2, fips_only=fips_only)
+    net.nodes[pnn].set_keys((OLD,), only_signed)
+    net.link(0, 1, False)
+    net.link(0, 1, True)
+    net.run(S)
+    assert net.holds(0) and net.holds(1)
+
+
+@pytest.mark.parametrize("only_signed", [True, False])
+def test_nodes_change_to_fips_mode_and_back_one_by_one(only_signed: bool) -> None:
+    pair = signed(only_signed=only_signed)
+    for pnn, fips_only in ((0, True), (1, True), (0, False)):
+        restart(pair, pnn, fips_only=fips_only, only_signed=only_signed)
+        for source in (0, 1):
+            mac = CMAC(AES(OLD[1]))
+            mac.update(last(pair, source)[:HEAD_BYTES])
+            mac.verify(last(pair, source)[HEAD_BYTES:])
+            assert signers(pair, source)[-1] == ("signatures", 1 - source, True)
+    restart(pair, 1, fips_only=False, only_signed=only_signed)
+    for data in (last(pair, 0), last(pair, 1)):
+        assert data[10:12] == bytes(2) and data[HEAD_BYTES:] == signature(data, OLD[1])
+
+
+def test_a_node_in_fips_mode_reports_blake2s_only_from_a_linked_node(pair: Net) -> None:
+    node = pair.born(0, 2, fips_only=True)
+    node.set_keys((OLD,), True)
+    for now_us, linked, reason in ((START_US, (), "old"), (START_US + 5 * S, (1,), "unsigned")):
+        node.update(1, NOBODY, linked, False, 7)
+        node.receive(now_us, 1, last(pair, 1))
+        node.tick(now_us + 2 * S)
+        assert [event[2] for event in node.pop_events() if event[0] == "refused"] == [reason]
+
+
+def test_neither_replay_nor_forgery_changes_the_algorithm(pair: Net) -> None:
+    recorded = last(pair, 1)
+    restart(pair, 1, fips_only=True)
+    for _ in range(100):
+        pair.nodes[0].receive(pair.clock(0), 1, recorded)
+        for pnn, node in enumerate(pair.nodes):
+            true, untrusted = last(pair, 1 - pnn), node.untrusted
+            for algorithms in (b"\0\0", b"\0\1", b"\1\2", b"\xff\xff"):
+                node.receive(pair.clock(pnn), 1 - pnn, true[:10] + algorithms + true[12:])
+            node.receive(pair.clock(pnn), 1 - pnn, true[:HEAD_BYTES])
+            assert node.untrusted == untrusted + 5
+        pair.run(20 * MS)
+        assert last(pair, 0)[10] == 1
+        assert pair.holds(0) and pair.holds(1)
 
 
 # -- nodes with and without keys ------------------------------------------------------------------
