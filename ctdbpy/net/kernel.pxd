@@ -19,10 +19,27 @@ cdef extern from "<sys/epoll.h>" nogil:
     int epoll_create1(int flags)
     int epoll_ctl(int epfd, int op, int fd, epoll_event *event)
     int epoll_wait(int epfd, epoll_event *events, int maxevents, int timeout)
-    int epoll_pwait2(int epfd, epoll_event *events, int maxevents, const timespec *timeout,
-                     const void *sigmask)
     int EPOLL_CLOEXEC, EPOLL_CTL_ADD, EPOLL_CTL_DEL, EPOLL_CTL_MOD
     uint32_t EPOLLIN, EPOLLOUT, EPOLLERR, EPOLLHUP, EPOLLET
+
+cdef extern from * nogil:
+    """
+    #include <errno.h>
+    #include <sys/syscall.h>
+    #include <unistd.h>
+
+    /* glibc has a wrapper only since 2.35. The kernel's timespec has 64-bit fields on all architectures. */
+    static inline int sys_epoll_pwait2(int epfd, void *events, int maxevents, const struct timespec *ts) {
+    #ifdef SYS_epoll_pwait2
+        long long timeout[2] = {ts->tv_sec, ts->tv_nsec};
+        return syscall(SYS_epoll_pwait2, (long)epfd, events, (long)maxevents, timeout, (void *)0, 0L);
+    #else
+        errno = ENOSYS;
+        return -1;
+    #endif
+    }
+    """
+    int epoll_pwait2 "sys_epoll_pwait2"(int epfd, epoll_event *events, int maxevents, const timespec *timeout)
 
 cdef extern from "<sys/timerfd.h>" nogil:
     cdef struct itimerspec:

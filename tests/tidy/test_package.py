@@ -35,7 +35,7 @@ def test_the_package_is_built_at_a_relative_path(tmp_path: Path) -> None:
         "./usr/share/man/man8/ctdbpyd.8.gz",
     ):
         assert name in inside, name
-    assert any("/ctdbpy/store/engine." in name and name.endswith(".so") for name in inside)
+    assert any("/ctdbpy/engine/engine." in name and name.endswith(".so") for name in inside)
     needs = subprocess.run(
         ["dpkg-deb", "--field", package, "Depends"],
         capture_output=True,

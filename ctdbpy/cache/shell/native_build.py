@@ -5,7 +5,9 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import subprocess
+import sys
 from typing import Final
 
 from cffi import FFI
@@ -46,9 +48,11 @@ extern "Python" void on_reply(struct rpc_context *, int, void *, void *);
 
 
 def extensions() -> list[object]:
-    command = [*os.environ.get("CC", "cc").split(), *_FLAGS, "-E", "-"]
+    flags = [os.environ.get(name, "") for name in ("CFLAGS", "CPPFLAGS")]
+    command = [*shlex.split(" ".join([os.environ.get("CC", "cc"), *flags])), *_FLAGS, "-E", "-"]
     result = subprocess.run(command, input=_HEADERS, text=True, capture_output=True, check=False)
     if result.returncode or "rpc_nfs3_read_async" not in result.stdout:
+        print("building without the cache: it needs headers of libfuse 3 and libnfs 4 or 5", file=sys.stderr)
         return []
     ffi, own = FFI(), "".join(re.findall(_OWN, result.stdout))
     declarations = [_SYSTEM, *re.findall(_TYPES, own), *re.findall(_FUNCTIONS, own)]

@@ -392,7 +392,7 @@ cdef class Poller:
         else:
             ts.tv_sec = timeout_us // 1000000
             ts.tv_nsec = (timeout_us % 1000000) * 1000
-            n = epoll_pwait2(self.epfd, self.events, EVENTS_PER_TURN, &ts, NULL)
+            n = epoll_pwait2(self.epfd, self.events, EVENTS_PER_TURN, &ts)
             if n < 0 and errno == ENOSYS:
                 n = epoll_wait(self.epfd, self.events, EVENTS_PER_TURN, <int>((timeout_us + 999) // 1000))
         return n
