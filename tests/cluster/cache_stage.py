@@ -57,7 +57,7 @@ set -e; cp {KERNEL}/nfsd/usr/sbin/* /usr/sbin/; modprobe -d {KERNEL}/image nfsd
 mount -t nfsd nfsd /proc/fs/nfsd
 mkdir -p {SHARE}; mount -t tmpfs share {SHARE}; touch /var/lib/nfs/etab /var/lib/nfs/rmtab
 mkdir /run/freezer; mount -t cgroup -o freezer none /run/freezer; mkdir /run/freezer/nfsd
-sysctl fs.nfs.nlm_grace_period=1; rpcbind; rpc.statd -L; rpc.mountd -N 4; rpc.nfsd -N 4 8
+sysctl fs.nfs.nlm_grace_period=1; rpcbind; rpc.statd -L; rpc.mountd -N 4; rpc.nfsd --grace-time 10 -N 4 8
 """
 
 

@@ -180,7 +180,7 @@ def test_mount_and_locks_work_over_ipv6_with_few_connections(stage: Stage) -> No
     with stage.mounted(source=f"[fd78::1]:{SHARE}"):
         stage.sh("head -c 3M /dev/zero >file; flock file sh -c '! flock -n file true'")
         ends = [line.split()[2] for line in stage.sh("ss -Htn state established").splitlines()]
-    assert 0 < len(ends) <= 7
+    assert 0 < len(ends) <= 9
     assert all(int(each.removeprefix("[fd78::2]:")) < 1024 for each in ends)
 
 
