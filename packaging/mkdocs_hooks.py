@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from pathlib import Path
@@ -52,3 +53,18 @@ def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
     # MkDocs finds a page's title only if no comment precedes it.
     markdown = re.sub(r"\A(<!--.*-->\n)+", "", markdown)
     return re.sub(r"(?<=\]\()[^):#\s]+(?=[)#])", relocate, markdown)
+
+
+def on_post_build(config: MkDocsConfig) -> None:
+    """Shrink the search index, which the browser builds: whole pages only repeat their sections.
+
+    CTDB's behaviour and the decisions are left out, too. They would bury an administrator's results.
+    """
+    path = Path(config.site_dir, "search/search_index.json")
+    index = json.loads(path.read_text(encoding="utf-8"))
+    index["docs"] = [
+        entry
+        for entry in index["docs"]
+        if "#" in entry["location"] and not entry["location"].startswith(("reference/ctdb/", "decisions/"))
+    ]
+    path.write_text(json.dumps(index), encoding="utf-8")
