@@ -391,3 +391,12 @@ def test_public_addresses_from_an_editor_on_windows_mean_the_same(stand: Stand) 
     assert stand.shell("get_public_ifaces; printf '<%s>' $public_ifaces").said == "<eth0><eth1>"
     dropped = stand.shell("drop_ip() { printf '<%s>' \"$1\"; }; drop_all_public_ips").said
     assert dropped == "<10.0.0.1/24><2001:db8::1/64>"
+
+
+def test_the_lock_forwarder_gets_the_options_of_the_nfs_server(stand: Stand) -> None:
+    (stand.base / "events/legacy/60.nfs.options").write_text("CTDB_NFS_SERVER=ganesha\n")
+    python = stand.directory / "python"
+    python.write_text('#!/bin/sh\necho "$CTDB_NFS_SERVER"\n')
+    python.chmod(0o755)
+    script = Path(__file__).parents[3] / "eventscripts/61.nlm-forward.script"
+    assert stand.shell(f"CTDBPY_PYTHON='{python}' '{script}' monitor").said == "ganesha\n"
