@@ -67,7 +67,8 @@ def read_steps(page: str, skipped: Collection[str] = ()) -> list[Step]:
 
 def packages(steps: Collection[Step]) -> list[str]:
     """What the steps install. It has to be in the image, because the hosts reach no mirror."""
-    return " ".join(re.findall(r"apt-get install (.+)", "".join(step.script for step in steps))).split()
+    lists = re.findall(r"apt-get install (.+)", "".join(step.script for step in steps))
+    return sorted(set(" ".join(lists).split()))
 
 
 def follow(lab: BootedLab, step: Step) -> None:

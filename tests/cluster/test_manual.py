@@ -33,6 +33,8 @@ def new_hosts(file_system: str) -> Iterator[booted.BootedLab]:
             host.shell("rm -rf /var/lib/apt/lists/*")  # Otherwise apt would try to fetch updates.
         lab.on_nodes("echo nameserver 127.0.0.1 >/etc/resolv.conf; sed -i 's/ winbind//' /etc/nsswitch.conf")
         lab.on_nodes("mkdir /bricks; mount -t tmpfs tmpfs /bricks")
+        # systemd-nspawn makes the settings of a host's own network read-only; 61.nlm-forward changes them.
+        lab.on_nodes("mount --bind /proc/sys/net /proc/sys/net; mount -o remount,bind,rw /proc/sys/net")
         yield lab
 
 
