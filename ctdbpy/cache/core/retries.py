@@ -26,46 +26,56 @@ async def retry(call: Callable[P, Awaitable[T]], *args: P.args, **kwargs: P.kwar
             return await call(*args, **kwargs)
 
 
+async def _checked(call: Callable[[], Awaitable[T]], is_done: Callable[[], Awaitable[bool]]) -> T | None:
+    """Make a call that is not idempotent. Returns None if its reply was lost, and `is_done` says so."""
+    with suppress(ConnectionResetError):
+        return await call()
+    while not await is_done():
+        try:
+            with suppress(ConnectionResetError):
+                return await call()
+        except (FileExistsError, FileNotFoundError):
+            if await is_done():  # the node that had the address has carried out the first call late
+                break
+            raise
+    return None
+
+
 async def create(source: Source, who: User, name: Name, new: NewFile) -> tuple[File, Attr | None]:
+    async def is_done() -> bool:
+        """NFS cannot tell who made it. The server may squash root, and add the set-group-ID bit."""
+        nonlocal found
+        handle, attr = found = await retry(source.lookup, who, name)
+        if not handle or who.uid not in (0, attr.uid) or (attr.mode ^ new.mode) & ~0o7000 or attr.nlink > 2:
+            return False
+        return not new.target or await retry(source.readlink, who, handle) == new.target
+
     if stat.S_ISREG(new.mode):  # a retry has the verifier, or gets EEXIST and opens the file
         return await retry(source.create, who, name, new)
     found = File()
-    while not found.handle:
-        with suppress(ConnectionResetError):
-            return await source.create(who, name, new)
-        found = await retry(source.lookup, who, name)
-    # NFS cannot tell who made it. The server may map root to another user, and add the set-group-ID bit.
-    attr = found.attr
-    is_ours = who.uid in (0, attr.uid) and not (attr.mode ^ new.mode) & ~0o7000 and attr.nlink <= 2
-    if not is_ours or (new.target and await retry(source.readlink, who, found.handle) != new.target):
-        raise failure(errno.EEXIST)
-    return found, None
+    return await _checked(lambda: source.create(who, name, new), is_done) or (found, None)
 
 
 async def link(source: Source, who: User, name: Name, handle: bytes) -> Attr | None:
-    while True:
-        with suppress(ConnectionResetError):
-            return await source.link(who, name, handle)
-        if (await retry(source.lookup, who, name)).handle == handle:
-            return None
+    return await _checked(lambda: source.link(who, name, handle), lambda: _has(source, who, name, handle))
 
 
 async def remove(source: Source, who: User, name: Name, file: File) -> Attr | None:
-    while True:
-        with suppress(ConnectionResetError):
-            return await source.remove(who, name, stat.S_ISDIR(file.attr.mode))
-        if (await retry(source.lookup, who, name)).handle != file.handle:
-            return None
+    async def is_done() -> bool:
+        return not await _has(source, who, name, file.handle)
+
+    return await _checked(lambda: source.remove(who, name, stat.S_ISDIR(file.attr.mode)), is_done)
 
 
 async def rename(source: Source, who: User, old: Name, new: Name, handle: bytes) -> tuple[Attr | None, ...]:
-    while True:
-        with suppress(ConnectionResetError):
-            return await source.rename(who, old, new)
-        if (await retry(source.lookup, who, old)).handle != handle:
-            if (await retry(source.lookup, who, new)).handle == handle:
-                return None, None
-            raise failure(errno.EIO)
+    async def is_done() -> bool:
+        if await _has(source, who, old, handle):
+            return False
+        if await _has(source, who, new, handle):
+            return True
+        raise failure(errno.EIO)
+
+    return await _checked(lambda: source.rename(who, old, new), is_done) or (None, None)
 
 
 async def setattr(source: Source, who: User, file: File, new: NewAttr) -> Change:
@@ -78,3 +88,7 @@ async def setattr(source: Source, who: User, file: File, new: NewAttr) -> Change
         elif not now.has_content_of(file.attr):
             raise failure(errno.EIO)
     return await retry(source.setattr, who, file.handle, new)
+
+
+async def _has(source: Source, who: User, name: Name, handle: bytes) -> bool:
+    return (await retry(source.lookup, who, name)).handle == handle

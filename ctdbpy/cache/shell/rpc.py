@@ -30,6 +30,8 @@ _Send = Callable[..., int]
 OUTAGE_S: Final = 5.0
 _CONNECT_TIMEOUT_S: Final = 3.0
 _PING_S: Final = 1.0
+#: A node that gives up its address still carries out the calls that it has. They must not overtake retries.
+_SETTLE_S: Final = 1.0
 #: If the server answers calls that are this much younger than an unanswered one, it has dropped that one.
 _DROPPED_S: Final = 120.0
 #: Large calls have connections of their own. Small calls would wait behind them, and after small calls the
@@ -94,6 +96,7 @@ class RpcClient:
             )
         except ConnectionResetError:
             self.counters["repeated_calls"] += 1
+            await self._loop.sleep(_SETTLE_S)
             raise
 
     def _send(

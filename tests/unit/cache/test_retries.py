@@ -40,3 +40,20 @@ async def test_a_truncation_fails_if_another_host_has_written_since(world, offic
     with fails(errno.EIO):
         await office.write(b"f", b"ours")
     assert world.server.files() == {b"f": b"theirs"}
+
+
+@scene()
+async def test_a_rename_succeeds_if_its_first_call_is_carried_out_after_the_check(world, office):
+    rename = office.link.rename
+
+    async def delayed(*args):
+        office.link.rename = overtaken
+        raise ConnectionResetError(errno.ECONNRESET, "")
+
+    async def overtaken(*args):
+        world.server.rename(*args)
+        return await rename(*args)
+
+    office.link.rename = delayed
+    await office.rename(b"f", b"g")
+    assert world.server.files() == {b"g": b"old"}
