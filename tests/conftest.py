@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import faulthandler
 import gc
+import logging
 import os
 import signal
 from pathlib import Path
@@ -143,3 +144,13 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
     )
     if session.exitstatus == pytest.ExitCode.OK:
         session.exitstatus = pytest.ExitCode.TESTS_FAILED
+
+
+@pytest.fixture
+def caplog(caplog, monkeypatch):
+    """Also captures after an earlier test has set up the daemon's log, which keeps its records to itself."""
+    logger = logging.getLogger("ctdbpy")
+    monkeypatch.setattr(logger, "propagate", True)
+    monkeypatch.setattr(logger, "handlers", [])
+    caplog.set_level(logging.NOTSET, "ctdbpy")
+    return caplog
