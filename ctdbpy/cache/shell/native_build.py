@@ -3,14 +3,16 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import re
 import shlex
 import subprocess
-import sys
 from typing import Final
 
 from cffi import FFI
+
+log = logging.getLogger("ctdbpy.cache")
 
 _INCLUDED: Final = """sys/fsuid sys/stat sys/syscall sys/time sched unistd fuse3/fuse_lowlevel
     nfsc/libnfs nfsc/libnfs-raw nfsc/libnfs-raw-mount nfsc/libnfs-raw-nfs nfsc/libnfs-raw-nlm"""
@@ -52,7 +54,7 @@ def extensions() -> list[object]:
     command = [*shlex.split(" ".join([os.environ.get("CC", "cc"), *flags])), *_FLAGS, "-E", "-"]
     result = subprocess.run(command, input=_HEADERS, text=True, capture_output=True, check=False)
     if result.returncode or "rpc_nfs3_read_async" not in result.stdout:
-        print("building without the cache: it needs headers of libfuse 3 and libnfs 4 or 5", file=sys.stderr)
+        log.warning("building without the cache: it needs headers of libfuse 3 and libnfs 4 or 5")
         return []
     ffi, own = FFI(), "".join(re.findall(_OWN, result.stdout))
     declarations = [_SYSTEM, *re.findall(_TYPES, own), *re.findall(_FUNCTIONS, own)]

@@ -54,7 +54,7 @@ def test_it_depends_on_the_libraries_that_the_project_needs(package: Path) -> No
     asked = {
         name.replace("-", "_").lower() for name in re.findall(r"python3-(\S+)", _control(package)["Depends"])
     }
-    in_debian = {"pyyaml": "yaml", "pyopenssl": "openssl"}
+    in_debian = {"pyyaml": "yaml", "pyopenssl": "openssl", "cffi": "cffi_backend"}
     assert {in_debian.get(name, name) for name in _names(wanted)} == asked
     # Debian counts protobuf's releases for Python as those for C++.
     minima = {{"4.21": "3.21"}.get(least, least) for least in re.findall(r">=([\d.]+)", " ".join(wanted))}
