@@ -111,7 +111,8 @@ class NfsCluster:
             scripts=("60.nfs", "61.nlm-forward"),
             options={"CTDB_NFS_SERVER": "ganesha", **options},
             public_addresses=[f"{address}/24" for address in ADDRESSES],
-            tunables={"MonitorInterval": 2},
+            # On a busy machine the scripts outlast the default timeout, and the leader would be banned.
+            tunables={"MonitorInterval": 2, "TakeoverTimeout": 30},
             patient=True,
         )
         self.clients: list[NfsClient] = []
