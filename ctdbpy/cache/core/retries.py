@@ -42,6 +42,8 @@ async def _checked(call: Callable[[], Awaitable[T]], is_done: Callable[[], Await
 
 
 async def create(source: Source, who: User, name: Name, new: NewFile) -> tuple[File, Attr | None]:
+    found = File()
+
     async def is_done() -> bool:
         """NFS cannot tell who made it. The server may squash root, and add the set-group-ID bit."""
         nonlocal found
@@ -52,7 +54,6 @@ async def create(source: Source, who: User, name: Name, new: NewFile) -> tuple[F
 
     if stat.S_ISREG(new.mode):  # a retry has the verifier, or gets EEXIST and opens the file
         return await retry(source.create, who, name, new)
-    found = File()
     return await _checked(lambda: source.create(who, name, new), is_done) or (found, None)
 
 
