@@ -111,8 +111,7 @@ class NfsCluster:
             scripts=("60.nfs", "61.nlm-forward"),
             options={"CTDB_NFS_SERVER": "ganesha", **options},
             public_addresses=[f"{address}/24" for address in ADDRESSES],
-            # On a busy machine the scripts outlast the default timeout, and the leader would be banned.
-            tunables={"MonitorInterval": 2, "TakeoverTimeout": 30},
+            tunables={"MonitorInterval": 2},
             patient=True,
         )
         self.clients: list[NfsClient] = []
