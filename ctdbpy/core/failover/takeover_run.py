@@ -311,8 +311,9 @@ class TakeoverRun:
     # -- helpers ------------------------------------------------------------------------------------------
 
     def _call(self, pnn: int, opcode: Control, data: bytes = b"", *, flags: int = 0) -> Promise[ControlReply]:
-        # All steps of the run share one timeout.
-        remaining_s = max(self._deadline_s - self._state.now_s, 0.1)
+        # All steps of the run share one timeout. If a slow node uses it up, the others still get time.
+        floor_s = 0.1 if pnn in self.failures else max(self._state.tunables.takeover_timeout, 1)
+        remaining_s = max(self._deadline_s - self._state.now_s, floor_s)
         promise = self._routing.call(pnn, opcode, data, flags=flags, timeout_s=remaining_s)
         # The timeout applies to this node's own scripts, too.
         return self._runner.with_timeout(promise, remaining_s, ControlReply(-1, b"", TIMED_OUT))
@@ -338,11 +339,13 @@ class TakeoverRun:
         """The node that made the run fail and gets ban credits for it, or None.
 
         A node that only refused individual addresses is not blamed: a ban would also drop the addresses it
-        serves.
+        serves. If the run failed on all active nodes, none is blamed: no node would serve them better.
         """
-        if self.was_stopped or self._state.is_recovering:
+        state = self._state
+        failed = [pnn for pnn in self.failures if pnn not in self._partly_failed]
+        if self.was_stopped or state.is_recovering or set(failed) >= set(state.main_active()):
             return None
-        return next((pnn for pnn in self.failures if pnn not in self._partly_failed), None)
+        return next(iter(failed), None)
 
     def _log_moves(self, urgent: Iterable[Transfer]) -> None:
         state = self._state

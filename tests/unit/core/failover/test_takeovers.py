@@ -10,6 +10,7 @@ import pytest
 from ctdbpy.core.effects import Exit, Log, LogLevel, RemoveAddress, SendMessage
 from ctdbpy.core.failover import slices
 from ctdbpy.core.inputs import (
+    EventEnded,
     HomeNodesRead,
     MessageArrived,
     NodeControlArrived,
@@ -214,6 +215,37 @@ def test_a_node_that_fails_runs_gets_ban_credits() -> None:
     cluster.advance(0.1)
     assert cluster.counts()[node] == 0
     cluster.check_hosted()
+
+
+@pytest.mark.parametrize("fault", ["fail", "hang"])
+def test_scripts_that_fail_a_run_on_all_nodes_ban_none_and_move_nothing(fault: str) -> None:
+    cluster = Addressed()
+    before = cluster.holders()
+    for harness in cluster.nodes:
+        harness.verdicts["ipreallocated"] = (errno.ENOEXEC, "60.nfs failed")
+        harness.hold_events = fault == "hang"
+    cluster.message(SRVID_TAKEOVER_RUN, SrvidMessage(0, 0).pack())
+    for _ in range(70):
+        cluster.advance(1)
+        assert not any(harness.node.state.own.flags & NodeFlag.BANNED for harness in cluster.nodes)
+        assert cluster.holders() == before
+    assert any(
+        "takeover run failed" in log.text for log in of_kind(cluster.nodes[cluster.leader].effects, Log)
+    )
+
+
+def test_a_node_that_uses_up_the_time_of_a_run_is_blamed_although_the_others_take_a_moment() -> None:
+    cluster = Addressed()
+    leader = cluster.leader
+    slow, drained = (leader + 1) % 3, (leader + 2) % 3
+    cluster.nodes[slow].hold_events = True
+    cluster.ask(drained, Control.DISABLE_NODE)
+    for harness in cluster.nodes:
+        harness.hold_events = True
+    cluster.advance(3 * Tunables().takeover_timeout + 1)
+    for pnn in (leader, drained):
+        cluster.give(pnn, EventEnded(cluster.nodes[pnn].events[-1].event_id, 0))
+    assert cluster.nodes[leader].node.components.bans.credits_of(slow) == 3
 
 
 def test_an_address_that_a_host_cannot_add_goes_to_another_node_and_the_others_stay() -> None:
