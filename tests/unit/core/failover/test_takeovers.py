@@ -17,6 +17,7 @@ from ctdbpy.core.inputs import (
     ShutdownRequested,
     TimeElapsed,
 )
+from ctdbpy.core.messaging.routing import TIMED_OUT
 from ctdbpy.wire.codecs import I32, U32
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
@@ -235,16 +236,23 @@ def test_scripts_that_fail_a_run_on_all_nodes_ban_none_and_move_nothing(fault: s
 
 
 def test_a_node_that_uses_up_the_time_of_a_run_is_blamed_although_the_others_take_a_moment() -> None:
-    cluster = Addressed()
+    cluster = Addressed(scripts_first=True)
     leader = cluster.leader
     slow, drained = (leader + 1) % 3, (leader + 2) % 3
     cluster.nodes[slow].hold_events = True
     cluster.ask(drained, Control.DISABLE_NODE)
-    for harness in cluster.nodes:
+    cluster.advance(1)
+    others = [cluster.nodes[leader], cluster.nodes[drained]]
+    for harness in others:
         harness.hold_events = True
-    cluster.advance(3 * Tunables().takeover_timeout + 1)
-    for pnn in (leader, drained):
-        cluster.give(pnn, EventEnded(cluster.nodes[pnn].events[-1].event_id, 0))
+        harness.events.clear()
+    for _ in range(2 * (3 * Tunables().takeover_timeout + 10)):
+        cluster.advance(0.5)
+        for harness in others:
+            if harness.events:
+                cluster.give(harness.config.pnn, EventEnded(harness.events.pop(0).event_id, 0))
+    logs = [log.text for log in of_kind(cluster.nodes[leader].effects, Log)]
+    assert f"takeover run failed: node {slow}: START_IPREALLOCATE: {TIMED_OUT}" in logs
     assert cluster.nodes[leader].node.components.bans.credits_of(slow) == 3
 
 
