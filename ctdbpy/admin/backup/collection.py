@@ -33,6 +33,8 @@ _PRIVATE: Final = "/var/lib/samba/private"
 _USERSHARES: Final = "/var/lib/samba/usershares"
 _KEYTAB: Final = "/etc/krb5.keytab"
 _GANESHA: Final = "/etc/ganesha/ganesha.conf"
+#: The options of its unit, such as EPOCH_EXEC, on Debian and on RHEL.
+_GANESHA_OPTIONS: Final = ("/etc/ganesha/nfs-ganesha", "/etc/sysconfig/ganesha")
 _ISCSI: Final = "iscsi.yaml"
 _NFS: Final = ("/etc/exports", "/etc/exports.d/*.exports", "/etc/nfs.conf", "/etc/nfs.conf.d/*.conf")
 _DOMAIN: Final = ("/etc/krb5.conf", "/etc/krb5.conf.d/*", "/etc/nsswitch.conf")
@@ -42,7 +44,7 @@ _SAMBA_FILES: Final = frozenset({"include", "config file", "username map"})
 _SAMBA_KEYTAB: Final = "dedicated keytab file"
 _SAMBA_PRIVATE: Final = ("private dir", "private directory")
 _MACRO: Final = re.compile(r"%.")
-_GANESHA_INCLUDE: Final = re.compile(r"^[ \t]*%include[ \t]+\"?([^\s\";]+)", re.MULTILINE)
+_GANESHA_INCLUDE: Final = re.compile(r"^[ \t]*%(include|dir)[ \t]+\"?([^\s\";]+)", re.MULTILINE)
 _PASSWORD_FILE: Final = re.compile(r"password file[\"']?[ \t]*:[ \t]*[\"']?([^\"'\s,}#]+)")
 #: Options of fence agents that name a file with a key or a password.
 _AGENT_SECRETS: Final = frozenset(
@@ -94,9 +96,9 @@ def collect_files(
     collector.add_samba()
     for tree in dict.fromkeys((str(paths.etc), str(paths.cluster.parent))):
         collector.add_tree(tree)
-    for pattern in (*_NFS, *_DOMAIN):
+    for pattern in (*_NFS, *_GANESHA_OPTIONS, *_DOMAIN):
         collector.add_glob(pattern)
-    collector.add_with_includes(options.get("CTDB_GANESHA_CONF") or _GANESHA, _GANESHA_INCLUDE.findall)
+    collector.add_with_includes(options.get("CTDB_GANESHA_CONF") or _GANESHA, _ganesha_includes)
     for name, value in settings:
         for word in value.removeprefix("!").split():
             if word.startswith("/"):
@@ -111,6 +113,12 @@ def samba_options(text: str) -> Iterator[tuple[str, str]]:
         name, equals, value = line.strip().partition("=")
         if equals and not name.startswith(("#", ";")):
             yield " ".join(name.lower().split()), value.strip().strip('"')
+
+
+def _ganesha_includes(text: str) -> Iterator[str]:
+    """The paths and patterns that a file of NFS-Ganesha includes. A `%dir` may end in a pattern."""
+    for kind, path in _GANESHA_INCLUDE.findall(text):
+        yield path if kind == "include" or set(path) & set("*?[") else f"{path}/*"
 
 
 def _options(paths: Paths, root: Path, missing: list[str]) -> Iterator[tuple[str, str]]:

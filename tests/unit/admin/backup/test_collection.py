@@ -67,6 +67,16 @@ def test_all_files_that_the_configuration_names_are_included(tmp_path: Path) -> 
     ]
 
 
+def test_the_directories_and_options_of_ganesha_are_included(tmp_path: Path) -> None:
+    files = {
+        "/etc/ganesha/ganesha.conf": '%dir "exports"\n%dir /srv/more/*.conf\n',
+        "/etc/ganesha/exports/a": "EXPORT { }",
+        "/etc/ganesha/nfs-ganesha": "EPOCH_EXEC=/bin/true",
+        "/srv/more/b.conf": "EXPORT { }",
+    }
+    assert found(host(tmp_path, files | {"/srv/more/b.old": ""})).keys() == files.keys()
+
+
 def test_what_switches_hosts_off_is_secret(tmp_path: Path) -> None:
     cluster = """
 nodes:
