@@ -32,6 +32,8 @@ from ctdbpy.wire.structures import (
 
 #: At most this many changes are listed for one node.
 CHANGES_LISTED_MAX: Final = 5
+#: Clients need these event scripts on every node that can host their address.
+_SERVICE_SCRIPTS: Final = ("49.winbind", "50.samba", "60.nfs", "61.nlm-forward", "70.iscsi")
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +89,31 @@ def _check_links(cluster: NodeReports) -> Iterator[Finding]:
                     f"node {pnn}: it has no link to node {node.pnn} ({node.address.host}), this node has; "
                     f"look for a firewall or a cable: run 'ctdbctl config check' on node {pnn}"
                 )
+
+
+@check(NodeReports, Scope.CONFIG | Scope.CONFIG_API)
+def _check_services(cluster: NodeReports) -> Iterator[Finding]:
+    """Nodes that can take over an address, but do not run a service that its clients use elsewhere."""
+    # The last `monitor` of other nodes is old, or has ended at the script that failed.
+    healthy = [node.pnn for node in cluster.nodes if not node.flags and node.pnn in cluster.reports]
+    runs = cluster.connection.ask_each(Control.GET_SCRIPTS, "monitor", nodes=healthy)
+    scripts = {
+        pnn: {each.name for each in run.scripts if not each.result}
+        for pnn, run in sorted(runs.items())
+        if not run.summary
+    }
+    addresses = {
+        pnn: {name for name in parse_facts(cluster.reports[pnn].running) if name.startswith(ADDRESS)}
+        for pnn in scripts
+    }
+    for script in _SERVICE_SCRIPTS:
+        having = [pnn for pnn in scripts if script in scripts[pnn]]
+        served = {address for pnn in having for address in addresses[pnn]}
+        if lacking := [pnn for pnn in scripts if pnn not in having and addresses[pnn] & served]:
+            yield warning(
+                f"{format_nodes(lacking)}: {script} does not run, unlike on {format_nodes(having)}, so "
+                f"clients lose that service in a failover; run 'ctdbctl script enable {script}' there"
+            )
 
 
 def reported_warnings(connection: Connection) -> Iterator[Finding]:

@@ -142,6 +142,8 @@ def make_plan(
     if replaces:
         _stored_file_ids(cluster, reachable, replaces)
     changed, quorum = _dry_run(cluster, text, source, reachable)
+    if quorum is Quorum.NONE and len(members) > 1:
+        _check_split_brain(new_file, changed, source)
     new_nodes = tuple(pnn for pnn in members if pnn not in known)
     warnings = tuple(_quorum_warnings(new_file, quorum, reachable, new_nodes))
     return RolloutPlan(
@@ -269,6 +271,17 @@ def _quorum_warnings(
         yield (
             f"from now on nodes need {rule}: until node {format_pnns(missing)} runs, the cluster stops if "
             f"any of node {format_pnns(voters)} fails; start the new node right after this"
+        )
+
+
+def _check_split_brain(new_file: ClusterFile, changed: _Changes, source: Path) -> None:
+    """Raise ClientError if a cluster would lose its quorum as a side effect, as of deleting a node."""
+    is_new = any(name == facts.QUORUM for each in changed.values() for name, _before, _after in each)
+    is_chosen = any(each.option == "quorum" and each.text.lower() == "none" for each in new_file.settings)
+    if is_new and not is_chosen:
+        raise ClientError(
+            f"cannot apply '{source}', nothing was changed: two nodes without a cluster lock cannot prevent "
+            "a split brain; set 'cluster lock' first, or accept the risk with 'quorum: none'"
         )
 
 

@@ -363,6 +363,37 @@ def test_a_file_that_one_node_cannot_use_changes_no_node(
     assert (second.base / "cluster.yaml").read_text() == before
 
 
+def test_deleting_a_node_does_not_silently_end_the_quorum(
+    make: Cluster, config: Config, tmp_path: Path
+) -> None:
+    first, _second, third = daemons = make(3)
+    start_all(daemons)
+    third.end()
+    own, wanted = (first.base / "cluster.yaml").read_text(), tmp_path / "wanted.yaml"
+    wanted.write_text(own.replace(f"address: {addresses_of(first)[2]}{PATIENT_NODE}", "deleted: true"))
+    done = config(first, "apply", "--yes", str(wanted))
+    assert (done.returncode, "cannot prevent a split brain" in done.stderr) == (1, True), done.stderr
+    assert (first.base / "cluster.yaml").read_text() == own
+    wanted.write_text(wanted.read_text() + "quorum: none\n")
+    done = config(first, "apply", "--dry-run", str(wanted))
+    assert done.returncode == 0, done.stderr
+
+
+def test_check_names_a_node_that_could_take_an_address_without_its_service(
+    make: Cluster, config: Config
+) -> None:
+    daemons = make(3)
+    for daemon, name in zip(daemons, ("70.iscsi", "99.other", "99.other"), strict=True):
+        script = daemon.base / f"events/legacy/{name}.script"
+        script.parent.mkdir(parents=True, exist_ok=True)
+        script.write_text("#!/bin/sh\n")
+        script.chmod(0o755)
+    addresses = "addresses: [{address: 192.0.2.9/24, interfaces: lo, nodes: [0, 1]}]\n"
+    start_all(daemons, f"  failover: {{disabled: true}}\n{addresses}")
+    (line,) = [each for each in config(daemons[2], "check").stdout.splitlines() if "does not run" in each]
+    assert "node 1: 70.iscsi does not run, unlike on node 0" in line
+
+
 def test_a_file_that_one_node_cannot_keep_is_applied_again(make: Cluster, config: Config) -> None:
     daemons = make(2)
     first, second = daemons
