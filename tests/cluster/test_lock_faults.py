@@ -189,7 +189,7 @@ def test_a_leader_with_all_cables_cut_gives_the_lock_to_the_other_node() -> None
         assert site.cluster.leader(other) == other
         site.wait_verdict(other, rf"^WARNING: node {old[1:]} cannot be reached")
         said = site.wait_verdict(old, r"^ERROR: node . does not serve, .* neither other nodes nor clients")
-        assert "cables" in said
+        assert "check the cable and the switch port of priv0" in said
         assert "neither other nodes nor clients" in site.control(old, "why")
         site.lab.mend(old)
         site.wait_all_well()
@@ -294,7 +294,7 @@ def test_two_nodes_that_lose_each_other_while_their_lock_hangs_wait_for_the_lock
             site.lab.cut(other, "private", manner="silent")
             for host in site.lab.nodes:
                 said = site.wait_verdict(
-                    host, r"^ERROR: no node serves(?s:.*)cluster lock .* does not answer"
+                    host, r"^ERROR: node . does not serve(?s:.*)cluster lock .* does not answer"
                 )
                 assert CHECK_THE_LOCK in said.splitlines()[1]
                 assert "one file" not in said
