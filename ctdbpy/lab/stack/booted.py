@@ -47,7 +47,7 @@ _ENVIRONMENT: Final = (
     *("LANG=C.UTF-8", "HOME=/root", "DEBIAN_FRONTEND=noninteractive"),
 )
 #: Other units are disabled: an image also has the servers that other labs have asked for.
-_NODE_UNITS: Final = ("ssh", "smbd", "nmbd", "winbind", "ctdb")
+_NODE_UNITS: Final = ("ssh", "smbd", "nmbd", "winbind", "ctdb", "remote-fs")
 #: Its arguments are the lab's directory and its cgroups. When `cat` exits, the kernel kills all hosts.
 _SUPERVISOR: Final = """
 trap : HUP INT TERM
@@ -238,7 +238,7 @@ class BootedLab:
         if self._has_domain:
             files["resolv.conf"] = f"search {dns_name}\nnameserver {self.controller.public}\n"
         if host in self.nodes:
-            enabled = " ".join(f"! -name {unit}.service" for unit in _NODE_UNITS)
+            enabled = " ".join(f"! -name '{unit}.*'" for unit in _NODE_UNITS)
         else:
             enabled = ""
             hosts.append(f"{host.public} {host.name}.{dns_name} {host.name}")
