@@ -82,6 +82,9 @@ def firewall_problems(port: int, interface: str = "", protocols: Sequence[str] =
             f"the firewall of this host blocks {protocol.upper()} port {port}: {blocked}"
             for protocol in protocols
             for blocked in blocking_rules(ruleset, Packet(protocol, port, interface))
+        ] or [
+            f"the firewall of this host blocks replies from TCP port {port}: {blocked}"
+            for blocked in blocking_rules(ruleset, Packet("tcp", port, interface, is_reply=True))
         ]
     except (KeyError, TypeError, ValueError, AttributeError) as error:
         raise HostError(
@@ -113,11 +116,19 @@ class _Chain:
 
 @dataclass(frozen=True, slots=True)
 class Packet:
-    """The first packet of a new connection from another node. `interface` is "" if it is not known."""
+    """The first packet of a new connection from another node. `interface` is "" if it is not known.
+
+    is_reply: Instead, the answer from another node's port to a connection of this host.
+    """
 
     protocol: str
     port: int
     interface: str = ""
+    is_reply: bool = False
+
+    @property
+    def port_field(self) -> str:
+        return "sport" if self.is_reply else "dport"
 
 
 class _Chains(dict[tuple[str, str, str], _Chain]):
@@ -146,7 +157,7 @@ def blocking_rules(ruleset: list[Mapping[str, Any]], packet: Packet) -> Iterator
         if verdict is None and chain.policy == "drop":
             verdict = f"the policy of chain {chain} is drop, and no rule accepts it"
         if verdict:
-            yield f"{verdict}; open it with '{_open_port_command(chain, packet.protocol, packet.port)}'"
+            yield f"{verdict}; open it with {_open_port_advice(chain, packet)}"
 
 
 def _evaluate_chain(chains: _Chains, chain: _Chain, packet: Packet, depth: int) -> str | None:
@@ -163,7 +174,7 @@ def _evaluate_chain(chains: _Chains, chain: _Chain, packet: Packet, depth: int) 
                 break
             for word, verb in (("drop", "drops"), ("reject", "rejects")):
                 if word in expression and matches:
-                    return f"rule {rule.handle} of chain {chain} {verb} it"
+                    return f"the rule with handle {rule.handle} of chain {chain} {verb} it"
             if "accept" in expression:
                 return ""
             for word in ("jump", "goto"):
@@ -186,7 +197,7 @@ def _match(match: Mapping[str, Any], packet: Packet) -> bool | None:
         if payload["protocol"] in ("tcp", "udp", "th"):
             if payload["protocol"] not in (packet.protocol, "th"):
                 return False
-            matches = _contains(right, packet.port) if payload["field"] == "dport" else None
+            matches = _contains(right, packet.port) if payload["field"] == packet.port_field else None
         elif payload.get("field") in ("protocol", "nexthdr"):
             matches = _contains(right, packet.protocol)
         else:
@@ -196,7 +207,7 @@ def _match(match: Mapping[str, Any], packet: Packet) -> bool | None:
     elif (meta := left.get("meta")) is not None and meta["key"] in ("iif", "iifname"):
         matches = _matches_interface(right, packet.interface)
     elif (ct := left.get("ct")) is not None and ct["key"] == "state":
-        matches = _contains(right, "new")
+        matches = _contains(right, "established" if packet.is_reply else "new")
     else:
         matches = None
     if matches is None:
@@ -232,11 +243,15 @@ def _contains(right: Any, value: int | str) -> bool | None:
     return bool(right == value)
 
 
-def _open_port_command(chain: _Chain, protocol: str, port: int) -> str:
+def _open_port_advice(chain: _Chain, packet: Packet) -> str:
     for manager, command in _MANAGERS.items():
         if chain.table == manager or chain.name.startswith(f"{manager}-") or _is_managed_by(chain, manager):
-            return command.format(port=port)
-    return f"nft insert rule {chain.family} {chain.table} {chain.name} {protocol} dport {port} accept"
+            return f"'{command.format(port=packet.port)}'"
+    rule = f"{packet.protocol} {packet.port_field} {packet.port} accept"
+    return (
+        f"'nft insert rule {chain.family} {chain.table} {chain.name} {rule}'; that admits all hosts until "
+        "the next boot, so then admit only the nodes in the firewall's configuration"
+    )
 
 
 def _is_managed_by(chain: _Chain, manager: str) -> bool:

@@ -46,7 +46,7 @@ def check_fencing_owner(devices: Sequence[FenceDevice], stonith_enabled: bool | 
             f"Pacemaker decides which nodes are fenced. ctdbpyd does not wait for it: {WAIT_PROGRAM} does"
         )
     elif devices:
-        yield note("ctdbpyd decides which nodes are fenced")
+        yield note("ctdbpyd decides which nodes are fenced; no action is needed")
     elif stonith_enabled is not None:
         yield note("neither Pacemaker nor ctdbpyd fences nodes")
 

@@ -73,10 +73,10 @@ def node_states(
     planned = maintenance_of(connection, nodes)
     states = []
     for node in nodes:
-        # The current state began with the most recent flag change.
-        reasons = [
-            each for each in standing if each.pnn == node.pnn and each.kind not in (SUSPENDED, TROUBLE)
-        ]
+        # The current state began with the most recent flag change. No flag shows a suspension.
+        own = [each for each in standing if each.pnn == node.pnn]
+        reasons = [each for each in own if each.kind == SUSPENDED and not node.flags]
+        reasons = reasons or [each for each in own if each.kind not in (SUSPENDED, TROUBLE)]
         newest = max(reasons, key=lambda each: each.wall_us, default=None)
         states.append(
             NodeState(

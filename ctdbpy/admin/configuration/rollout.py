@@ -100,11 +100,15 @@ class RolloutPlan:
 
 @dataclass(frozen=True, slots=True)
 class RolloutResult:
-    """rolled_back: The reason for a rollback, "" if the change stays. failures: Other errors."""
+    """rolled_back: The reason for a rollback, "" if the change stays. failures: Other errors.
+
+    copied: Nodes without a daemon whose file was replaced.
+    """
 
     failures: list[str]
     warnings: list[str]
     rolled_back: str = ""
+    copied: tuple[int, ...] = ()
 
     @property
     def failed(self) -> tuple[str, ...]:
@@ -211,6 +215,8 @@ def apply_with_ssh(
         assert node is not None, "only nodes of the file are absent"
         if error := run_script(node.address, script, plan.text.encode(), via=via, name=node.name or pnn):
             result.failures.append(f"node {pnn}: cannot copy the file there with '{via}': {error}")
+        else:
+            result = replace(result, copied=(*result.copied, pnn))
     return result
 
 

@@ -16,6 +16,7 @@ from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.settings import Settings
 from ctdbpy.errors import ClientError, ConfigError
 
 _TAIL_TIMEOUT_S: Final = 2.0
@@ -37,7 +38,11 @@ log = group("The daemon's log.")
 @click.pass_obj
 def show(session: Session, lines: int, follow: bool) -> int:
     """Show the log of this node's daemon."""
-    location = load(Paths.from_environment(os.environ)).settings.log_location
+    try:
+        location = load(Paths.from_environment(os.environ)).settings.log_location
+    except ConfigError as error:
+        default = Settings().log_location.removeprefix("file:")
+        raise ConfigError(f"{error}; for the log, see 'journalctl -u ctdbpyd' and {default}") from error
     argv = _reader_argv(location, lines, follow)
     sys.stdout.flush()
     try:

@@ -183,7 +183,9 @@ def _format_nodes(session: Session, answer: Answer) -> str:
         own = " (this node)" if node["this_node"] else ""
         link = f", {node['link']} link" if node["link"] else ""
         site = f" at {node['site']}" if node["site"] else ""
-        lines.append(f"node {node['pnn']} {node['address']}{site}{own}: {node['state']}{link}")
+        is_suspended = node["state"] == "OK" and any(each["what"] == "SUSPENDED" for each in node["reasons"])
+        state = "SUSPENDED" if is_suspended else node["state"]
+        lines.append(f"node {node['pnn']} {node['address']}{site}{own}: {state}{link}")
         lines += [
             f"    {reason['what']} since {format_local_time(reason['since'])}: {reason['reason']}"
             for reason in node["reasons"]

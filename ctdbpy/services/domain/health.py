@@ -88,7 +88,9 @@ def _check_member(event: ScriptEvent, parameters: Mapping[str, str], report: Rep
     if record and record["is_complete"]:
         # A DHCP client may have rewritten resolv.conf.
         host_files.set_dns_servers(record["realm"], record["dns_servers"])
-    join_command = "ctdbctl domain join" if record else "net ads join"
+    join_command = (
+        f"ctdbctl domain join {record['realm']} --name {record['name']}" if record else "net ads join"
+    )
     if error := _find_login_error(parameters, join_command, report):
         report["error"] = error
     elif record and record["is_complete"] and record["registers_dns"]:

@@ -474,6 +474,8 @@ def test_a_node_without_a_daemon_is_reached_another_way(make: Cluster, config: C
     (second.base / "reach").chmod(0o755)
     done = config(first, "apply", "--yes", "--via", via)
     assert done.returncode == 0, done.stderr
+    assert "node 1 cannot be asked, and gets this file in place of its own" in done.stderr
+    assert "node 1: the file was copied there; start ctdbpyd" in done.stdout
     assert (second.base / "cluster.yaml").read_text() == (first.base / "cluster.yaml").read_text()
     assert (second.base / "cluster.yaml").stat().st_mode & 0o777 == 0o640, "it has a password"
     failed = config(first, "apply", "--yes", "--via", "false")

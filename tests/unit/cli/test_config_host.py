@@ -53,7 +53,7 @@ def test_nothing_is_asked_where_nothing_changes(run: Run, make: Cluster) -> None
     done = run("config", "apply", socket=daemon.socket, **where)
     assert (done.returncode, done.stdout.splitlines()[0]) == (
         0,
-        "every node has this configuration already",
+        "every reachable node has this configuration",
     ), done.stderr
 
 

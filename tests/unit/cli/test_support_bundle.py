@@ -177,8 +177,9 @@ def test_it_works_without_a_daemon_and_overwrites_no_file(run: Run, tmp_path: Pa
     assert os.path.getsize(bundle) == size
 
 
-def test_log_show_names_the_journal_if_the_daemon_writes_to_standard_error(run: Run, tmp_path: Path) -> None:
-    (tmp_path / "ctdb.conf").write_text("[logging]\nlocation = file:\n")
+@pytest.mark.parametrize("line", ["location = file:", "log level = none such"])
+def test_log_show_names_the_journal_if_it_finds_no_log(run: Run, tmp_path: Path, line: str) -> None:
+    (tmp_path / "ctdb.conf").write_text(f"[logging]\n{line}\n")
     (tmp_path / "nodes").write_text("127.0.0.1\n")
     said = run("log", "show", CTDB_BASE=str(tmp_path), CTDB_TEST_MODE="yes")
     assert (said.returncode, "journalctl -u ctdbpyd" in said.stderr) == (1, True)

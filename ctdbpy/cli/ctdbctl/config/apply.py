@@ -72,7 +72,9 @@ def apply_text(
         skips = options.skip_unreachable or options.via is not None
         plan = rollout.make_plan(cluster, text, source, skip_unreachable=skips, made_from=made_from)
         changes = plan.told()
-        _show_changes(session, changes, plan.warnings, options)
+        fate = "keeps its file" if options.via is None else "gets this file in place of its own"
+        absent = [f"node {pnn} cannot be asked, and {fate}" for pnn in plan.absent]
+        _show_changes(session, changes, [*plan.warnings, *absent], options)
         if options.dry_run:
             return 0
         if changes:
@@ -81,7 +83,7 @@ def apply_text(
     _warn(result.warnings)
     if result.rolled_back:
         return _report(session, (), (), {}, result.failed, result.rolled_back)
-    return _report(session, plan.reachable, plan.fresh, plan.restarts(), result.failed)
+    return _report(session, plan.reachable, plan.fresh, plan.restarts(), result.failed, copied=result.copied)
 
 
 def _apply_by_api(session: Session, text: str, source: Path, options: ApplyOptions) -> int:
@@ -104,7 +106,7 @@ def _apply_by_api(session: Session, text: str, source: Path, options: ApplyOptio
 def _show_changes(
     session: Session, changes: Sequence[str], warnings: Sequence[str], options: ApplyOptions
 ) -> None:
-    click.echo("\n".join(changes) or "every node has this configuration already", err=session.as_json)
+    click.echo("\n".join(changes) or "every reachable node has this configuration", err=session.as_json)
     _warn(warnings)
     if options.dry_run and session.as_json:
         session.show({"changes": changes, "warnings": warnings})
@@ -122,20 +124,29 @@ def _report(
     restarts: Mapping[int, list[str]],
     failures: Sequence[str],
     rolled_back: str = "",
+    copied: Collection[int] = (),
 ) -> int:
     answer = {"kept": sorted(stored), "new": list(new_nodes), "failed": failures, "restart": restarts}
-    text = _ROLLED_BACK if rolled_back else _format_result(stored, new_nodes, restarts)
-    session.show({**answer, "rolled_back": rolled_back}, lambda _answer: text)
+    text = _ROLLED_BACK if rolled_back else _format_result(stored, new_nodes, restarts, copied)
+    session.show({**answer, "rolled_back": rolled_back, "copied": list(copied)}, lambda _answer: text)
     for failure in failures:
         print_note(f"ctdbctl: {failure}")
     return 1 if failures else 0
 
 
 def _format_result(
-    stored: Collection[int], new_nodes: Collection[int], restarts: Mapping[int, list[str]]
+    stored: Collection[int],
+    new_nodes: Collection[int],
+    restarts: Mapping[int, list[str]],
+    copied: Collection[int],
 ) -> str:
     lines = [f"stored on node {format_pnns(stored)}"]
-    lines += [f"node {pnn} is new: copy the file there, then start ctdbpyd" for pnn in new_nodes]
+    lines += [
+        f"node {pnn} is new: copy the file there, then start ctdbpyd"
+        for pnn in new_nodes
+        if pnn not in copied
+    ]
+    lines += [f"node {pnn}: the file was copied there; start ctdbpyd" for pnn in copied]
     lines += [f"node {pnn}: restart ctdbpyd there for {', '.join(names)}" for pnn, names in restarts.items()]
     if any(name in rollout.NEED_FULL_RESTART for names in restarts.values() for name in names):
         lines.append(

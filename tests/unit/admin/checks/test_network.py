@@ -71,18 +71,27 @@ def test_a_firewall_that_accepts_nodes_is_not_reported(rules: list[Expressions])
 @pytest.mark.parametrize(
     ("rules", "named"),
     [
-        ([[port(22), ACCEPT], [port(4379), COUNTER, DROP]], "rule 6 of chain 'inet filter input' drops it"),
-        ([[PRIVATE, port(4379), DROP]], "rule 5 of chain 'inet filter input' drops it"),
-        ([[TCP, NEW, REJECT]], "rule 5 of chain 'inet filter input' rejects it"),
-        ([[port({"set": [1, {"range": [4000, 5000]}]}, "th"), DROP]], "rule 5 "),
-        ([[OLD, ACCEPT], [{"jump": {"target": "more"}}]], "rule 99 of chain 'inet filter more' drops it"),
-        ([[OLD, ACCEPT], [port(22, op="!="), {"goto": {"target": "more"}}]], "rule 99 "),
+        ([[port(22), ACCEPT], [port(4379), COUNTER, DROP]], "handle 6 of chain 'inet filter input' drops it"),
+        ([[PRIVATE, port(4379), DROP]], "handle 5 of chain 'inet filter input' drops it"),
+        ([[TCP, NEW, REJECT]], "handle 5 of chain 'inet filter input' rejects it"),
+        ([[port({"set": [1, {"range": [4000, 5000]}]}, "th"), DROP]], "handle 5 "),
+        ([[OLD, ACCEPT], [{"jump": {"target": "more"}}]], "handle 99 of chain 'inet filter more' drops it"),
+        ([[OLD, ACCEPT], [port(22, op="!="), {"goto": {"target": "more"}}]], "handle 99 "),
     ],
 )
 def test_the_blocking_rule_is_named_with_a_repair(rules: list[Expressions], named: str) -> None:
     (said,) = blocking_rules(ruleset(*rules), Packet("tcp", 4379, "priv0"))
-    assert said.startswith(named)
-    assert said.endswith("; open it with 'nft insert rule inet filter input tcp dport 4379 accept'")
+    assert said.startswith(f"the rule with {named}")
+    assert "; open it with 'nft insert rule inet filter input tcp dport 4379 accept'; that admits" in said
+
+
+def test_a_rule_that_drops_replies_is_named_unless_established_connections_pass() -> None:
+    rule = [match({"payload": {"protocol": "tcp", "field": "sport"}}, {"range": [4000, 4999]}), DROP]
+    reply = Packet("tcp", 4379, "priv0", is_reply=True)
+    (said,) = blocking_rules(ruleset(rule), reply)
+    assert "'nft insert rule inet filter input tcp sport 4379 accept'" in said
+    assert not list(blocking_rules(ruleset([OLD, ACCEPT], rule, policy="drop"), reply))
+    assert not list(blocking_rules(ruleset([port(4379), DROP], [NEW, DROP]), reply))
 
 
 @pytest.mark.parametrize(
