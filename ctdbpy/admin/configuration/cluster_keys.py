@@ -83,10 +83,7 @@ def rotate(
     cluster: Cluster, path: Path, confirm: Callable[[str], None], via: str | None, *, now: bool
 ) -> tuple[str, list[NodeKeys]]:
     """Replace the key on all nodes. Returns the new key's id, and the nodes that are missing."""
-    keys = require_keys(path)
-    nodes = keys_of(cluster.connection)
-    if newer := newer_than(_ids(keys), nodes):
-        raise ClientError(f"cannot replace the key: node {newer.pnn} has a newer one; run this command there")
+    keys = _newest_keys(cluster, path)
     confirm(f"all nodes replace key {keys[0].id}")
     # Another rotation may have begun or ended before the confirmation.
     keys = require_keys(path)
@@ -97,6 +94,21 @@ def rotate(
     if now:
         _renew_links(cluster)
     return key_id, missing
+
+
+def _newest_keys(cluster: Cluster, path: Path) -> tuple[ClusterKey, ...]:
+    """This node's keys. During another node's rotation, its daemon needs a moment to fetch the newest."""
+    nodes, deadline_s = keys_of(cluster.connection), time.monotonic() + _PROPAGATION_S
+
+    def poll() -> tuple[ClusterKey, ...] | None:
+        keys = require_keys(path)
+        if not (newer := newer_than(_ids(keys), nodes)):
+            return keys
+        if time.monotonic() < deadline_s:
+            return None
+        raise ClientError(f"cannot replace the key: node {newer.pnn} has a newer one; run this command there")
+
+    return cluster.until("this node has the newest key", poll)
 
 
 def _complete_rotation(
