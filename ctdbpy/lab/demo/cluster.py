@@ -114,14 +114,20 @@ class DemoCluster(ABC):
 
 
 class StackDemoCluster(DemoCluster):
-    """The cluster on a stack: the Debian package with default settings, with the chosen Samba and storage."""
+    """The cluster on a stack: the Debian package, the chosen Samba, and the storage with its driver."""
 
     quorum = "a majority has chosen it, and the cluster lock is on the file system"
 
     def __init__(self, spec: StackSpec, name: str, *, stays_up: bool) -> None:
         self.is_continuous = spec.has_persistent_handles
         self._stack = Stack(
-            spec, "ctdbpy", name=name, stays_up=stays_up, share=SHARE, continuous=self.is_continuous
+            spec,
+            "ctdbpy",
+            name=name,
+            stays_up=stays_up,
+            share=SHARE,
+            continuous=self.is_continuous,
+            storage_driver=True,
         )
         super().__init__(self._stack.cluster, self._stack.user)
         self.title = f"{spec}; clients log in as {self._stack.user}"
