@@ -43,7 +43,7 @@ FULL_S = 900.0
 #: FUSE has no leases and no notification between its clients.
 FUSE_LACKS = {"hints.leases", "hints.notify"}
 #: With the page cache, MooseFS loses one of some thousand additions on a busy machine.
-MOOSEFS_MOUNT = "mfscachemode=DIRECT"
+MOOSEFS_MOUNT = "mfscachemode=DIRECT,mfsdirentrycacheto=0"
 _SUITES = ("smb2.lock", "smb2.oplock")
 #: These suites connect to one address. Each connection to this one goes to the next node, so that the two
 #: clients of a test meet through the cluster.
@@ -171,7 +171,7 @@ def test_samba_with_the_advice_gives_the_verdicts_of_a_local_file_system() -> No
         lab = stand.lab
         stand.cluster.wait_healthy()
         shell(lab, "n0", "mkdir -m 1777 /cluster/share /cluster/local")
-        start_moosefs(lab, place="/cluster/share")
+        start_moosefs(lab, place="/cluster/share", options=MOOSEFS_MOUNT)
         shell(lab, "n0", "chmod 1777 /cluster/share")
         advice = look(lab, "/cluster/share").advice
         assert advice["fileid:algorithm"]
@@ -226,6 +226,7 @@ def test_ocfs2_is_refused_for_local_locks(tmp_path: Path) -> None:
         finally:
             for machine in machines:
                 machine.close()
+        print(said)
         same, locks = json.loads(said[said.index("{") :])["results"]
         assert same["outcome"] == "passed"
         assert locks["outcome"] == "failed" and "locks count on one node only" in locks["text"]

@@ -34,7 +34,11 @@ _REMEDIES: Final[tuple[tuple[str, str, str], ...]] = (
     ("fuse.glusterfs", "data.", _GLUSTER_DATA),
     ("fuse.glusterfs", "names.rename", _GLUSTER_DATA),
     ("fuse.glusterfs", "files.acl", "mount it with the option acl"),
-    ("fuse.mfs", "data.counter", "mount it with -o mfscachemode=DIRECT on all nodes, and test with --full"),
+    (
+        "fuse.mfs",
+        "data.counter",
+        "mount it with -o mfscachemode=DIRECT,mfsdirentrycacheto=0 on all nodes, and test with --full",
+    ),
     ("ocfs2", "locks.", _OCFS2_LOCKS),
     ("nfs", "", "nodes must not share files by NFS: use a cluster file system"),
     ("nfs4", "", "nodes must not share files by NFS: use a cluster file system"),
