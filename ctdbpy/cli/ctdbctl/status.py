@@ -117,7 +117,10 @@ def _format_status(answer: Answer) -> str:
     if answer["verdict"]["is_cut_off"]:
         # No flag shows that a node is suspended.
         rows = [
-            row | {"state": "SUSPENDED"} if row["this_node"] and row["state"] == "OK" else row for row in rows
+            row | {"state": "SUSPENDED"}
+            if row["this_node"] and row["state"] in ("OK", "PARTIALLYONLINE")
+            else row
+            for row in rows
         ]
     nodes = f"{format_nodes(rows)}* this node\n"
     nodes += _format_addresses(answer)
