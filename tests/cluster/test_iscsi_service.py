@@ -115,7 +115,7 @@ class Initiator:
 class Stage:
     """The cluster, and the initiators of one test."""
 
-    def __init__(self, lab: Lab) -> None:
+    def __init__(self, lab: Lab, *, patient: bool = True) -> None:
         self.lab = lab
         self.cluster = Cluster(
             lab,
@@ -125,7 +125,7 @@ class Stage:
             public_addresses=[f"{address}/{64 if ':' in address else 24}" for address in ADDRESSES],
             tunables={"MonitorInterval": 2},
             cluster_lock=False,
-            patient=True,
+            patient=patient,
         )
         self._initiators: list[Initiator] = []
 
