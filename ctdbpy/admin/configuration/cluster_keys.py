@@ -90,7 +90,8 @@ def rotate(
     if len(keys) == 1:
         keys = (*keys, generate_key(keys))
         _write(path, keys)
-    key_id, missing = _complete_rotation(cluster, path, max(_ids(keys)), via, now=now)
+    *_, old_id, _new_id = sorted(_ids(keys))
+    key_id, missing = _complete_rotation(cluster, path, old_id, via, now=now)
     if now:
         _renew_links(cluster)
     return key_id, missing
@@ -112,13 +113,13 @@ def _newest_keys(cluster: Cluster, path: Path) -> tuple[ClusterKey, ...]:
 
 
 def _complete_rotation(
-    cluster: Cluster, path: Path, key_id: str, via: str | None, *, now: bool
+    cluster: Cluster, path: Path, old_id: str, via: str | None, *, now: bool
 ) -> tuple[str, list[NodeKeys]]:
     """Wait until all nodes use the new key alone; if some are missing, until the others have it.
 
     The leader advances the rotation. If it does not, as with `--now`, this function does. Returns the new
-    key's id, and the missing nodes. The key is newer than `key_id` if another node has begun a rotation at
-    the same time.
+    key's id, and the missing nodes. If another node has begun a rotation at the same time, its key
+    may win, even with a lower id than this node's. So any key that is newer than `old_id` will do.
     """
     stuck_since_s = time.monotonic()
     seen: object = None
@@ -136,7 +137,7 @@ def _complete_rotation(
             stuck_since_s, seen = time.monotonic(), state
         outdated = [node for node in nodes if node.ids != ids]
         if not outdated:
-            if len(ids) == 1 and ids[0] >= key_id:
+            if len(ids) == 1 and ids[0] > old_id:
                 return ids[0], missing if now else []
             if missing and not now:
                 return max(ids), missing
@@ -153,7 +154,7 @@ def _complete_rotation(
                     )
         return None
 
-    return cluster.until(f"all nodes have key {key_id}", poll)
+    return cluster.until(f"all nodes have replaced key {old_id}", poll)
 
 
 def _without_secure_link(nodes: Collection[NodeKeys], own: int) -> list[NodeKeys]:

@@ -12,9 +12,12 @@ from typing import Any
 import pytest
 
 from ctdbpy.admin.backup.collection import collect_files
+from ctdbpy.admin.configuration import cluster_keys
 from ctdbpy.admin.support_bundle.masking import MASK, mask_text
+from ctdbpy.client.nodes import Cluster as Nodes
 from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.paths import Paths
+from ctdbpy.wire.cluster_keys import ClusterKey
 from tests.unit.cli.conftest import Run
 from tests.unit.daemon.conftest import Cluster, Daemon, wait_until
 from tests.unit.daemon.test_nodes import sees
@@ -106,6 +109,21 @@ def test_a_missing_node_is_named_and_the_old_key_stays_in_use(pair: list[Daemon]
     assert "node 1 is missing; before it starts again, copy the key there" in forced.stdout
     (new,) = read_keys(first.base / "cluster.key")
     assert new.id != old
+
+
+def test_a_rotation_that_another_one_overtakes_ends_with_that_key(
+    make: Cluster, key: Key, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (daemon,) = make()
+    daemon.start()
+    old = told(key(daemon, "make", "--json"))["key"]
+    winner, loser = (ClusterKey(f"{int(old, 16) + more:08x}", bytes(32)) for more in (1, 2))
+    write = cluster_keys._write
+    monkeypatch.setattr(cluster_keys, "generate_key", lambda _known: loser)
+    monkeypatch.setattr(cluster_keys, "_write", lambda path, _keys: write(path, (winner,)))
+    with daemon.connect() as connection:
+        cluster, path = Nodes(connection, limit_s=20), daemon.base / "cluster.key"
+        assert cluster_keys.rotate(cluster, path, print, "false", now=False) == (winner.id, [])
 
 
 def test_a_host_that_cannot_be_reached_is_named(pair: list[Daemon], key: Key) -> None:
