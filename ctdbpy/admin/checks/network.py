@@ -247,7 +247,9 @@ def _open_port_advice(chain: _Chain, packet: Packet) -> str:
     for manager, command in _MANAGERS.items():
         if chain.table == manager or chain.name.startswith(f"{manager}-") or _is_managed_by(chain, manager):
             return f"'{command.format(port=packet.port)}'"
-    rule = f"{packet.protocol} {packet.port_field} {packet.port} accept"
+    # Any host can choose its source port, and would reach all ports of this one.
+    state = " ct state established" if packet.is_reply else ""
+    rule = f"{packet.protocol} {packet.port_field} {packet.port}{state} accept"
     return (
         f"'nft insert rule {chain.family} {chain.table} {chain.name} {rule}'; that admits all hosts until "
         "the next boot, so then admit only the nodes in the firewall's configuration"
