@@ -6,11 +6,12 @@ from __future__ import annotations
 import errno
 import os
 import threading
+import time
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
-from ctdbpy.client.connection import Connection, Refused
+from ctdbpy.client.connection import Connection, Refused, TimeUp
 from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.errors import ClientError
 from ctdbpy.store import bulk
@@ -26,6 +27,7 @@ from ctdbpy.wire.srvids import SRVID_TOOL_RANGE
 REPLICATED = DbFlag.PERSISTENT | DbFlag.REPLICATED
 
 _SRVID_PUSH = SRVID_TOOL_RANGE | 2 << 48
+_LOCK_POLL_S = 0.01
 
 #: libtdb can open a file only once per process, so threads have to serialize their access.
 TDB_LOCK = threading.Lock()
@@ -122,6 +124,27 @@ def open_file(connection: Connection, database: Database) -> Tdb:
     path = connection.ask(Control.GETDBPATH, database.db_id)
     flags = connection.ask(Control.DB_OPEN_FLAGS, database.db_id)
     return Tdb.open(path, flags=flags, open_flags=os.O_RDWR)
+
+
+@contextmanager
+def read_locked(connection: Connection, database: Database) -> Iterator[Tdb]:
+    """Open this node's copy of a persistent database, with a read lock on all records.
+
+    libtdb's own reads have no timeout, and a database is frozen for as long as its node is banned or stopped.
+    Raises TimeUp after the connection's timeout; also Refused, StoreError.
+    """
+    deadline_s = time.monotonic() + connection.timeout_s
+    with open_file(connection, database) as tdb:
+        while not tdb.lockall_read_nonblock():
+            if time.monotonic() >= deadline_s:
+                raise TimeUp(
+                    f"cannot read '{database.name}': it is still locked after {connection.timeout_s:g} s"
+                )
+            time.sleep(_LOCK_POLL_S)
+        try:
+            yield tdb
+        finally:
+            tdb.unlockall_read()
 
 
 def read_all(database: Database, tdb: Tdb) -> Iterator[RecData]:

@@ -60,6 +60,7 @@ cdef extern from "<tdb.h>" nogil:
     int tdb_lockall_nonblock(tdb_context *tdb)
     int tdb_unlockall(tdb_context *tdb)
     int tdb_lockall_read(tdb_context *tdb)
+    int tdb_lockall_read_nonblock(tdb_context *tdb)
     int tdb_unlockall_read(tdb_context *tdb)
     int tdb_lockall_mark(tdb_context *tdb)
     int tdb_lockall_unmark(tdb_context *tdb)

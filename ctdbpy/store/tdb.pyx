@@ -424,6 +424,20 @@ cdef class Tdb:
         self.run(libtdb.tdb_unlockall, "unlock all chains of")
         self.lockalls -= 1
 
+    def lockall_read_nonblock(self):
+        """Read-lock every chain; False if another process has a write lock. Raises StoreError."""
+        cdef tdb_context *ctx = self.handle()
+        clear_errno()
+        if libtdb.tdb_lockall_read_nonblock(ctx) == 0:
+            return True
+        if errno in _BUSY:
+            return False
+        raise self.make_error("read-lock")
+
+    def unlockall_read(self):
+        """Release `lockall_read_nonblock`; `close` does not. Raises StoreError."""
+        self.run(libtdb.tdb_unlockall_read, "release the read lock of")
+
     def lockall_mark(self):
         """Behave as if this process had every chain: another process holds them on our behalf."""
         self.run(libtdb.tdb_lockall_mark, "mark all chains as locked in")

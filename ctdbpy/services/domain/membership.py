@@ -6,7 +6,6 @@ from __future__ import annotations
 import ipaddress
 import json
 import re
-from contextlib import closing
 from typing import Final, TypedDict
 
 from ctdbpy.client import databases
@@ -81,7 +80,7 @@ def read(event: ScriptEvent) -> Membership | None:
             database = databases.find_database(connection, _DATABASE)
         except databases.Unknown:
             return None
-        with closing(databases.open_file(connection, database)) as tdb:
+        with databases.read_locked(connection, database) as tdb:
             return _parse((tdb.fetch(_KEY) or b"")[RecordHeader.SIZE :])
 
 

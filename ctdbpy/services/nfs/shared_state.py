@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Final, Self
 
 from ctdbpy.client.connection import Connection
-from ctdbpy.client.databases import Database, attach, open_file, read_all
+from ctdbpy.client.databases import Database, attach, read_all, read_locked
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError
@@ -171,7 +171,7 @@ class SharedState:
     def holders(self) -> list[LockingClient]:
         """Every recorded client, also those of earlier epochs."""
         found = []
-        with open_file(self._connection, self._database) as tdb:
+        with read_locked(self._connection, self._database) as tdb:
             for record in read_all(self._database, tdb):
                 if record.key.startswith(_HOLDER) and record.value.isdigit():
                     name = record.key.removeprefix(_HOLDER).decode(errors="replace")
@@ -208,7 +208,7 @@ class SharedState:
     def v4_clients(self) -> dict[int, set[str]]:
         """The NFSv4 clients of each node, by NFS-Ganesha's names."""
         found: dict[int, set[str]] = {}
-        with open_file(self._connection, self._database) as tdb:
+        with read_locked(self._connection, self._database) as tdb:
             for key, data in tdb.traverse():
                 pnn = key.removeprefix(_VERSION_4)
                 if key.startswith(_VERSION_4) and pnn.isdigit():
@@ -230,7 +230,7 @@ class SharedState:
     # -- private -----------------------------------------------------------------------------
 
     def _fetch(self, key: bytes) -> bytes:
-        with open_file(self._connection, self._database) as tdb:
+        with read_locked(self._connection, self._database) as tdb:
             data = tdb.fetch(key)
         return b"" if data is None else data[RecordHeader.SIZE :]
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from ctdbpy.client.connection import Connection
-from ctdbpy.client.databases import attach, open_file, read_all
+from ctdbpy.client.databases import attach, read_all, read_locked
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.services.runtime import configured
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -35,5 +35,5 @@ def fetch(event: ScriptEvent, key: bytes) -> bytes:
         return b""
     with Connection(paths.socket, timeout_s=_READ_TIMEOUT_S) as connection:
         database = attach(connection, DATABASE, DbFlag.PERSISTENT)
-        with open_file(connection, database) as tdb:
+        with read_locked(connection, database) as tdb:
             return {each.key: each.value for each in read_all(database, tdb)}.get(key, b"")

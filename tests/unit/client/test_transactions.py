@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 from ctdbpy.client.connection import Connection, TimeUp
-from ctdbpy.client.databases import Database, attach, open_file
+from ctdbpy.client.databases import Database, attach, open_file, read_all, read_locked
 from ctdbpy.client.records import locked
 from ctdbpy.client.transactions import LOCK_DATABASE, Transaction
 from ctdbpy.errors import ClientError
@@ -108,3 +108,14 @@ def test_volatile_databases_have_no_transactions(connection: Connection) -> None
     volatile = attach(connection, "locking.tdb", DbFlag(0))
     with pytest.raises(ClientError, match="it is volatile"):
         Transaction(connection, volatile)
+
+
+def test_a_read_of_a_frozen_database_times_out(connection: Connection, database: Database) -> None:
+    with Transaction(connection, database) as transaction:
+        transaction.store(b"a", b"1")
+    with read_locked(connection, database) as tdb:
+        assert {each.key: each.value for each in read_all(database, tdb)}[b"a"] == b"1"
+    connection.ask(Control.DB_FREEZE, database.db_id)
+    connection.timeout_s = 2
+    with pytest.raises(TimeUp, match="is still locked after 2 s"), read_locked(connection, database):
+        pass
