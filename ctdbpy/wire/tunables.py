@@ -152,7 +152,7 @@ class Tunables(Structure):
         "TakeoverTimeout",
         9,
         "s",
-        "timeout for each step of moving public addresses; a whole takeover run may take three times as long",
+        "a node has three times this long for each step of moving public addresses, with its event scripts",
     )
     monitor_interval: int = _tunable(
         "MonitorInterval", 15, "s", "interval between health checks (monitor events)"

@@ -171,8 +171,21 @@ async def _run_startipreallocate(components: Components) -> str:
     return error
 
 
-async def _ipreallocated(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
-    """The takeover run has moved all addresses: wait for the `takeip` events, then run `ipreallocated`.
+def _ipreallocated(components: Components, _request: ControlRequest, _value: None) -> HandlerResult:
+    """The takeover run has moved all addresses.
+
+    A node that still starts its services answers at once: it has no addresses, and its event has to wait for
+    `startup`. Another run follows when the node is healthy.
+    """
+    work = _run_ipreallocated(components)
+    if components.state.runstate >= RunState.RUNNING:
+        return work
+    components.runner.spawn("ipreallocated", work)
+    return OK
+
+
+async def _run_ipreallocated(components: Components) -> ControlReply:
+    """Wait for the `takeip` events, then run `ipreallocated`.
 
     If one of these events has failed, the reply is an error and the run counts as failed. Local clients are
     notified in any case: Samba's witness service then redirects SMB clients.

@@ -82,7 +82,7 @@ class TakeoverRun:
     _verify_only: bool
 
     def __post_init__(self) -> None:
-        self._deadline_s = self._state.now_s + 3 * max(self._state.tunables.takeover_timeout, 1)
+        self._began_s = self._state.now_s
         self._notifications: list[tuple[int, Control, Promise[ControlReply]]] = []
         #: The first error of each node that failed.
         self.failures: dict[int, str] = {}
@@ -311,12 +311,14 @@ class TakeoverRun:
     # -- helpers ------------------------------------------------------------------------------------------
 
     def _call(self, pnn: int, opcode: Control, data: bytes = b"", *, flags: int = 0) -> Promise[ControlReply]:
-        # All steps of the run share one timeout. If a slow node uses it up, the others still get time.
-        floor_s = 0.1 if pnn in self.failures else max(self._state.tunables.takeover_timeout, 1)
-        remaining_s = max(self._deadline_s - self._state.now_s, floor_s)
-        promise = self._routing.call(pnn, opcode, data, flags=flags, timeout_s=remaining_s)
+        # Each request has the whole timeout, so that no node is blamed for the time that others took.
+        timeout_s = 3.0 * max(self._state.tunables.takeover_timeout, 1)
+        if pnn in self.failures:
+            # A node that hangs delays a run only once.
+            timeout_s = max(self._began_s + timeout_s - self._state.now_s, 0.1)
+        promise = self._routing.call(pnn, opcode, data, flags=flags, timeout_s=timeout_s)
         # The timeout applies to this node's own scripts, too.
-        return self._runner.with_timeout(promise, remaining_s, ControlReply(-1, b"", TIMED_OUT))
+        return self._runner.with_timeout(promise, timeout_s, ControlReply(-1, b"", TIMED_OUT))
 
     def _check_continue(self) -> bool:
         if not self._may_continue():

@@ -228,6 +228,8 @@ class Harness:
         #: Every event that was run. With `hold_events`, they do not end.
         self.events: list[RunEvent] = []
         self.hold_events = False
+        #: Events with these names do not end either.
+        self.held_events: set[str] = set()
         #: For tests about defects. In all other tests a defect raises.
         self.keeps_defects = False
         self._reqid = 0
@@ -384,7 +386,7 @@ class Harness:
                 self.held = [job for job in self.held if job.job_id != job_id]
             case RunEvent(event_id, name):
                 self.events.append(effect)
-                if not self.hold_events:
+                if not self.hold_events and name not in self.held_events:
                     return [EventEnded(event_id, *self.verdicts.get(name, (0, "")))]
             case AddAddress() | RemoveAddress():
                 return self.host.take(effect)

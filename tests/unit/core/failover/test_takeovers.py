@@ -256,6 +256,39 @@ def test_a_node_that_uses_up_the_time_of_a_run_is_blamed_although_the_others_tak
     assert cluster.nodes[leader].node.components.bans.credits_of(slow) == 3
 
 
+def failed_runs(cluster):
+    logs = of_kind(cluster.nodes[cluster.leader].effects, Log)
+    return [log.text for log in logs if "takeover run failed" in log.text]
+
+
+def test_a_node_is_not_blamed_for_the_time_that_another_took_in_an_earlier_step() -> None:
+    cluster = Addressed(scripts_first=True)
+    drained, taker = (cluster.nodes[(cluster.leader + offset) % 3] for offset in (1, 2))
+    drained.held_events, taker.held_events = {"startipreallocate"}, {"takeip"}
+    drained.events.clear()
+    taker.events.clear()
+    cluster.ask(drained.config.pnn, Control.DISABLE_NODE)
+    for harness in (drained, taker):
+        cluster.advance(2 * Tunables().takeover_timeout)
+        held = [event for event in harness.events if event.name in harness.held_events]
+        assert held
+        harness.held_events.clear()
+        cluster.give_all(harness.config.pnn, [EventEnded(event.event_id, 0) for event in held])
+    cluster.check_hosted()
+    assert failed_runs(cluster) == []
+
+
+def test_a_slow_startup_fails_no_run() -> None:
+    cluster = Addressed(scripts_first=True)
+    node = (cluster.leader + 1) % 3
+    cluster.kill(node)
+    cluster.advance(5)
+    cluster.restart(node, lambda harness: harness.held_events.update({"startup", "ipreallocated"}))
+    cluster.advance(8 * Tunables().takeover_timeout)
+    assert {"startup", "ipreallocated"} <= {event.name for event in cluster.nodes[node].events}
+    assert failed_runs(cluster) == []
+
+
 def test_an_address_that_a_host_cannot_add_goes_to_another_node_and_the_others_stay() -> None:
     cluster = Addressed()
     node = (cluster.leader + 1) % 3
