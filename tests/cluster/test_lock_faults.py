@@ -192,7 +192,7 @@ def test_a_leader_with_all_cables_cut_gives_the_lock_to_the_other_node() -> None
         assert "check the cable and the switch port of priv0" in said
         why = site.control(old, "why")
         assert "neither other nodes nor clients" in why and "(this node): SUSPENDED" in why
-        assert re.search(r"\* .* SUSPENDED .* (no node leads|lost contact)", site.control(old, "status"))
+        assert re.search(r"\* .* SUSPENDED .* neither other nodes nor clients", site.control(old, "status"))
         site.lab.mend(old)
         site.wait_all_well()
         site.assert_one_host_for_each_address()
