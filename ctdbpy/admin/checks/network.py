@@ -25,6 +25,8 @@ _MANAGERS: Final = {
     "ufw": "ufw allow {port}",
 }
 _FAMILIES: Final = ("ip", "ip6", "inet")
+#: Stands for the port of a connection's other end, which Linux chooses from 32768 to 60999.
+_EPHEMERAL_PORT: Final = 45000
 
 
 def diagnose_port(own_address: str, address: str, port: int) -> str:
@@ -33,12 +35,12 @@ def diagnose_port(own_address: str, address: str, port: int) -> str:
         with socket.create_connection((address, port), CONNECT_TIMEOUT_S, source_address=(own_address, 0)):
             return (
                 f"TCP port {port} of {address} can be reached from here, so a daemon is there; "
-                "it hangs, or refuses this node: run 'ctdbctl config check' there too"
+                "it hangs, refuses this node, or cannot connect back: run 'ctdbctl config check' there too"
             )
     except TimeoutError:
         return (
             f"TCP port {port} of {address} does not answer within {CONNECT_TIMEOUT_S:g} s: the host is down, "
-            "or a firewall there or on the way drops it; run 'ctdbctl config check' there, it names the rule"
+            "or a firewall here, there or on the way drops it; 'ctdbctl config check' names a host's own rule"
         )
     except ConnectionRefusedError:
         return (
@@ -197,7 +199,7 @@ def _match(match: Mapping[str, Any], packet: Packet) -> bool | None:
         if payload["protocol"] in ("tcp", "udp", "th"):
             if payload["protocol"] not in (packet.protocol, "th"):
                 return False
-            matches = _contains(right, packet.port) if payload["field"] == packet.port_field else None
+            matches = _matches_port(payload["field"], right, packet)
         elif payload.get("field") in ("protocol", "nexthdr"):
             matches = _contains(right, packet.protocol)
         else:
@@ -213,6 +215,14 @@ def _match(match: Mapping[str, Any], packet: Packet) -> bool | None:
     if matches is None:
         return None
     return not matches if match.get("op") == "!=" else matches
+
+
+def _matches_port(field: str, right: Any, packet: Packet) -> bool | None:
+    if field == packet.port_field:
+        return _contains(right, packet.port)
+    if packet.protocol == "tcp" and field in ("sport", "dport"):
+        return _contains(right, _EPHEMERAL_PORT)
+    return None
 
 
 def _matches_interface(right: Any, interface: str) -> bool | None:

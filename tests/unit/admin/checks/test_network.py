@@ -90,6 +90,7 @@ def test_a_rule_that_drops_replies_is_named_unless_established_connections_pass(
     reply = Packet("tcp", 4379, "priv0", is_reply=True)
     (said,) = blocking_rules(ruleset(rule), reply)
     assert "'nft insert rule inet filter input tcp sport 4379 ct state established accept'" in said
+    assert list(blocking_rules(ruleset([port(4379), ACCEPT], rule), reply)), "an open port admits no reply"
     assert not list(blocking_rules(ruleset([OLD, ACCEPT], rule, policy="drop"), reply))
     assert not list(blocking_rules(ruleset([port(4379), DROP], [NEW, DROP]), reply))
 
