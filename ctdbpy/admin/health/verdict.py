@@ -505,7 +505,14 @@ _HINTS: Final = (
         r"what nodes need to serve",
         "make nodes and quorum the same in all files, start or delete the node, then 'ctdbctl node reload'",
     ),
-    (r"could not be fenced|a fence device of", "repair the device; 'ctdbctl fence status' shows its state"),
+    (
+        r"CephFS is mounted, but has no session",
+        "'umount -l' and 'mount' CephFS there, and restart NFS-Ganesha; this warning lasts up to 5 minutes",
+    ),
+    (
+        r"could not be fenced|a fence device of",
+        "repair the device ('ctdbctl fence status'); 'ctdbctl fence test NODE' checks it again",
+    ),
     (
         rf"{WAITING_FOR}the .*directory",
         "the file system does not answer: check its servers and their network",

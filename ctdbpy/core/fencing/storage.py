@@ -83,7 +83,7 @@ class StorageRelease:
         """The driver's state has changed."""
         state = self._state
         state.storage.addresses, state.storage.delay_reason = prepared.addresses, prepared.delay_reason
-        text = f"the storage driver could not release a lost node: {prepared.error}"
+        text = f"the storage driver would be unable to release a lost node: {prepared.error}"
         state.set_warning("storage driver", text if prepared.error else "")
 
     # -- other nodes --------------------------------------------------------------------------------

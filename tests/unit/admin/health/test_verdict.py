@@ -268,6 +268,12 @@ FULL = "50.samba: clients cannot work: cannot write to the share directory '/a':
         ("50.samba: cannot reach '/clients cannot work: '", "WARNING", "trouble", ""),
         ("node 2 could not be fenced if it were lost: pdu: timeout", "WARNING", "trouble", "fence status"),
         (
+            "node 2 could not be fenced if it were lost: CephFS is mounted, but has no session",
+            "WARNING",
+            "trouble",
+            "umount -l",
+        ),
+        (
             "changes may be missing from databases; replaced copies are kept: a",
             "WARNING",
             "trouble",
