@@ -140,7 +140,8 @@ def read_locked(connection: Connection, database: Database) -> Iterator[Tdb]:
                 raise TimeUp(
                     f"cannot read '{database.name}': it is still locked after {connection.timeout_s:g} s"
                 )
-            time.sleep(_LOCK_POLL_S)
+            # There is no message when a lock is released. This wait also ends if the daemon exits.
+            connection.message_to(timeout_s=_LOCK_POLL_S)
         try:
             yield tdb
         finally:
