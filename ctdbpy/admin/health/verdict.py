@@ -507,7 +507,7 @@ _HINTS: Final = (
     ),
     (
         r"CephFS is mounted, but has no session",
-        "'umount -l' and 'mount' CephFS there, and restart NFS-Ganesha; this warning lasts up to 5 minutes",
+        "on the host with that address, 'umount -l' and 'mount' CephFS, and restart NFS-Ganesha",
     ),
     (
         r"could not be fenced|a fence device of",
