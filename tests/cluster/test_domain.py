@@ -159,15 +159,20 @@ def test_dns_follows_the_public_addresses_even_if_dhcp_rewrites_resolv_conf(memb
         )
 
 
+@pytest.mark.parametrize("has_reconnected", [False, True], ids=["connected", "reconnected"])
 @pytest.mark.parametrize(
     "fault",
     ["user setpassword 'NAS$' --newpassword=Other-Pass-1", "computer delete NAS"],
     ids=["reset", "deleted"],
 )
-def test_the_verdict_names_a_broken_trust_and_a_second_join_repairs_it(member: BootedLab, fault: str) -> None:
+def test_the_verdict_names_a_broken_trust_and_a_second_join_repairs_it(
+    member: BootedLab, fault: str, has_reconnected: bool
+) -> None:
     first = member.nodes[0]
     placement = first.shell("ctdb ip all")
     member.controller.shell(f"samba-tool {fault}")
+    if has_reconnected:  # winbindd's login fails, and Samba then takes the controller for dead.
+        member.on_nodes("systemctl restart winbind; wbinfo --ping-dc || true")
     with pytest.raises(LabError, match="NT_STATUS"):
         write_with_kerberos(member)
     member.on_nodes(EXPIRE)

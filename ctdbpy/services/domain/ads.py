@@ -5,7 +5,9 @@ from __future__ import annotations
 
 import importlib
 import re
+import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, TypedDict
 
@@ -16,6 +18,8 @@ from ctdbpy.services.smb.smb_conf import SambaConfiguration
 TIMEOUT_S: Final = 12.0
 #: Kerberos refuses clocks that differ by more.
 _CLOCK_SKEW_MAX_S: Final = 300
+#: Samba's gencache.tdb has the key NEG_CONN_CACHE/DOMAIN,SERVER for each controller that has just failed.
+_NEGATIVE_CACHE: Final = "NEG_CONN_CACHE/"
 #: How `net` reports a wrong password, or an account that is unknown, disabled or locked.
 _REFUSALS: Final = re.compile(
     r"invalid.credentials|logon.failure|logon is invalid|preauthentication failed|client.*not found"
@@ -74,13 +78,13 @@ def run(
     environ: Mapping[str, str] | None = None,
     timeout_s: float = TIMEOUT_S,
 ) -> str:
-    """Run `net ads`, and return its output. `overrides` take the place of parameters in smb.conf."""
-    argv = [
-        "net",
-        "ads",
-        *arguments,
-        *(f"--option={key}={value}" for key, value in (overrides or {}).items()),
-    ]
+    """Run `net ads`, and return its output. `overrides` take the place of parameters in smb.conf.
+
+    winbindd puts a controller that rejects the machine account into Samba's negative connection cache, as if
+    it were dead. `net` then skips it unless it is named, so after a failure these controllers are tried, too.
+    """
+    deadline_s, overrides = time.monotonic() + timeout_s, overrides or {}
+    argv = ["net", "ads", *arguments, *(f"--option={key}={value}" for key, value in overrides.items())]
     # With a cache in memory, no ticket is left behind, and root's own tickets are not used.
     variables = {**(environ or {}), "LC_ALL": "C.UTF-8", "KRB5CCNAME": "MEMORY:ctdbpy"}
     if login:
@@ -89,12 +93,32 @@ def run(
         variables["PASSWD"] = login["password"]
     title = f"net ads {arguments[0]}"
     result = commands.run(argv, timeout_s=timeout_s, check=False, environ=variables, title=title)
+    if result.status and not _is_refusal(result):
+        with suppress(ServiceError):  # The first failure says more than a timeout of a retry.
+            for server in _skipped_controllers(
+                overrides.get("realm") or configured_realm(global_parameters())
+            ):
+                left_s = deadline_s - time.monotonic()
+                retry = commands.run(
+                    [*argv, f"--server={server}"], timeout_s=left_s, check=False, environ=variables
+                )
+                if not retry.status or _is_refusal(retry):
+                    result = retry
+                    break
     if result.status:
         summary = re.search(r"^Failed to (?:join|leave) domain: (.*)", result.output, re.MULTILINE)
         reason = summary[1] if summary else result.last_line or f"exit status {result.status}"
-        kind = Refused if _REFUSALS.search(result.stderr + result.output) else ServiceError
-        raise kind(f"'{title}' failed: {reason}")
+        raise (Refused if _is_refusal(result) else ServiceError)(f"'{title}' failed: {reason}")
     return result.output
+
+
+def clear_negative_cache() -> None:
+    """Let Samba on this node retry all controllers now, instead of in a minute."""
+    for domain, server in _negative_cache():
+        # This fails if Samba has removed the entry meanwhile.
+        commands.run(
+            ["net", "cache", "del", f"{_NEGATIVE_CACHE}{domain},{server}"], timeout_s=TIMEOUT_S, check=False
+        )
 
 
 def find_controller(overrides: Mapping[str, str] | None = None) -> Controller:
@@ -138,3 +162,19 @@ def delete_dns_tombstone(name: str, login: Login) -> None:
             directory.delete(entry.dn)
     except Exception as error:  # The bindings' errors have no common class.
         raise ServiceError(f"cannot free the name {name!r} in DNS: {error}") from None
+
+
+def _is_refusal(result: commands.CommandResult) -> bool:
+    return bool(_REFUSALS.search(result.stderr + result.output))
+
+
+def _skipped_controllers(realm: str) -> list[str]:
+    """The host names that the negative connection cache has for a realm. Kerberos cannot use addresses."""
+    servers = {server.lower() for domain, server in _negative_cache() if domain.upper() == realm.upper()}
+    return sorted(each for each in servers if not re.fullmatch(r"[\d.]*|.*:.*", each))
+
+
+def _negative_cache() -> list[tuple[str, str]]:
+    """The domain and the server of each entry."""
+    output = commands.run(["net", "cache", "search", f"{_NEGATIVE_CACHE}*"], timeout_s=TIMEOUT_S).output
+    return re.findall(rf"^Key: {_NEGATIVE_CACHE}([^,]+),(\S+)", output, re.MULTILINE)

@@ -182,6 +182,7 @@ def follow(event: ScriptEvent) -> None:
 @action("domain.reconnect", script=WINBIND)
 def reconnect(event: ScriptEvent) -> None:
     """Restart winbindd, which may have given up on the domain. SMB clients stay connected."""
+    ads.clear_negative_cache()
     node.restart(event, [WINBIND])
 
 
