@@ -202,7 +202,8 @@ def _check_private_address(host: Host) -> Iterator[Finding]:
 
 @check(Host, Scope.CONFIG | Scope.INIT)
 def _check_firewall(host: Host) -> Iterator[Finding]:
-    return map(error, firewall_problems(host.configuration.port, host.private_interface))
+    addresses = [node.address for node in host.configuration.nodes if not node.deleted]
+    return map(error, firewall_problems(host.configuration.port, host.private_address, addresses))
 
 
 @check(Host, Scope.CONFIG)

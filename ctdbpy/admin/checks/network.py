@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import errno
+import ipaddress
 import socket
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
@@ -28,6 +29,8 @@ _FAMILIES: Final = ("ip", "ip6", "inet")
 #: Stands for the port of a connection's other end, which Linux chooses from 32768 to 60999.
 _EPHEMERAL_PORT: Final = 45000
 
+_Address = ipaddress.IPv4Address | ipaddress.IPv6Address
+
 
 def diagnose_port(own_address: str, address: str, port: int) -> str:
     """Try to connect to a node's port, and explain the result."""
@@ -40,7 +43,8 @@ def diagnose_port(own_address: str, address: str, port: int) -> str:
     except TimeoutError:
         return (
             f"TCP port {port} of {address} does not answer within {CONNECT_TIMEOUT_S:g} s: the host is down, "
-            "or a firewall here, there or on the way drops it; 'ctdbctl config check' names a host's own rule"
+            "or a firewall drops the packets or their replies; run 'ctdbctl config check' on both hosts, "
+            "and if it names no rule, read 'nft list ruleset' and check the network between them"
         )
     except ConnectionRefusedError:
         return (
@@ -70,23 +74,33 @@ def assigned_addresses() -> list[tuple[bytes, netlink.Link]]:
         return [(each.address, links[each.index]) for each in netlink.addresses(route) if each.index in links]
 
 
-def firewall_problems(port: int, interface: str = "", protocols: Sequence[str] = ("tcp", "udp")) -> list[str]:
+def firewall_problems(
+    port: int, own_address: str, addresses: Sequence[str], protocols: Sequence[str] = ("tcp", "udp")
+) -> list[str]:
     """Find rules of this host's packet filter that block the port for other nodes.
 
-    interface: Where packets of other nodes arrive, "" if that is not known.
+    own_address: Where packets of other nodes arrive, "" if that is not known.
+    addresses: Those of all nodes.
 
     nft lists the rules, including those of iptables. Without nft nothing is found. Raises HostError if nft
     fails, or if its output is not understood.
     """
+    interface = own_address and interface_of(own_address)
+    sources = [each for each in addresses if each != own_address] or [""]
     try:
         ruleset = nftables.list_ruleset(_FAMILIES, skip_table=OWN_TABLE)
+
+        def find(protocol: str, *, is_reply: bool) -> list[str]:
+            packets = (Packet(protocol, port, interface, is_reply, each, own_address) for each in sources)
+            return list(dict.fromkeys(rule for each in packets for rule in blocking_rules(ruleset, each)))
+
         return [
             f"the firewall of this host blocks {protocol.upper()} port {port}: {blocked}"
             for protocol in protocols
-            for blocked in blocking_rules(ruleset, Packet(protocol, port, interface))
+            for blocked in find(protocol, is_reply=False)
         ] or [
             f"the firewall of this host blocks replies from TCP port {port}: {blocked}"
-            for blocked in blocking_rules(ruleset, Packet("tcp", port, interface, is_reply=True))
+            for blocked in find("tcp", is_reply=True)
         ]
     except (KeyError, TypeError, ValueError, AttributeError) as error:
         raise HostError(
@@ -118,7 +132,7 @@ class _Chain:
 
 @dataclass(frozen=True, slots=True)
 class Packet:
-    """The first packet of a new connection from another node. `interface` is "" if it is not known.
+    """The first packet of a new connection from another node. Interface and addresses are "" if unknown.
 
     is_reply: Instead, the answer from another node's port to a connection of this host.
     """
@@ -127,6 +141,12 @@ class Packet:
     port: int
     interface: str = ""
     is_reply: bool = False
+    source: str = ""
+    destination: str = ""
+
+    def has_family(self, family: str) -> bool:
+        """Whether tables and matches of this nftables family may apply."""
+        return not self.source or family in ("inet", "ip6" if ":" in self.source else "ip")
 
     @property
     def port_field(self) -> str:
@@ -140,7 +160,7 @@ class _Chains(dict[tuple[str, str, str], _Chain]):
 def blocking_rules(ruleset: list[Mapping[str, Any]], packet: Packet) -> Iterator[str]:
     """For each chain of incoming packets: the rule that blocks the packet, and a command that opens the port.
 
-    A rule may have conditions that are not known here, such as a source address or a set. If such a rule
+    A rule may have conditions that are not known here, such as a named set. If such a rule
     accepts, it counts as one that lets nodes in. If it drops, it counts as one for other hosts.
     """
     chains = _Chains()
@@ -153,7 +173,7 @@ def blocking_rules(ruleset: list[Mapping[str, Any]], packet: Packet) -> Iterator
             key = (rule["family"], rule["table"], rule["chain"])
             chains[key].rules.append(_Rule(rule["handle"], tuple(rule["expr"])))
     for chain in chains.values():
-        if not chain.is_input:
+        if not (chain.is_input and packet.has_family(chain.family)):
             continue
         verdict = _evaluate_chain(chains, chain, packet, depth=0)
         if verdict is None and chain.policy == "drop":
@@ -172,6 +192,8 @@ def _evaluate_chain(chains: _Chains, chain: _Chain, packet: Packet, depth: int) 
             if "match" in expression:
                 result = _match(expression["match"], packet)
                 matches = False if result is False or matches is False else (result and matches)
+            elif _is_unknown_condition(expression):
+                matches = None
             if matches is False:
                 break
             for word, verb in (("drop", "drops"), ("reject", "rejects")):
@@ -190,6 +212,13 @@ def _evaluate_chain(chains: _Chains, chain: _Chain, packet: Packet, depth: int) 
     return None
 
 
+def _is_unknown_condition(expression: Mapping[str, Any]) -> bool:
+    """True for a rate limit, or a module of iptables, of which nft does not list the options."""
+    if "xt" in expression:
+        return (expression["xt"] or {}).get("name") != "comment"
+    return "limit" in expression
+
+
 def _match(match: Mapping[str, Any], packet: Packet) -> bool | None:
     """Whether the packet matches. None if that depends on something not known here."""
     left, right = match["left"], match["right"]
@@ -200,8 +229,10 @@ def _match(match: Mapping[str, Any], packet: Packet) -> bool | None:
             if payload["protocol"] not in (packet.protocol, "th"):
                 return False
             matches = _matches_port(payload["field"], right, packet)
-        elif payload.get("field") in ("protocol", "nexthdr"):
-            matches = _contains(right, packet.protocol)
+        elif payload["protocol"] in ("ip", "ip6"):
+            if not packet.has_family(payload["protocol"]):
+                return False
+            matches = _matches_ip_header(payload["field"], right, packet)
         else:
             matches = None
     elif (meta := left.get("meta")) is not None and meta["key"] == "l4proto":
@@ -225,6 +256,13 @@ def _matches_port(field: str, right: Any, packet: Packet) -> bool | None:
     return None
 
 
+def _matches_ip_header(field: str, right: Any, packet: Packet) -> bool | None:
+    if field in ("protocol", "nexthdr"):
+        return _contains(right, packet.protocol)
+    address = {"saddr": packet.source, "daddr": packet.destination}.get(field)
+    return _contains(right, ipaddress.ip_address(address)) if address else None
+
+
 def _matches_interface(right: Any, interface: str) -> bool | None:
     """Whether the packet arrives on an interface that a rule names, perhaps as "eth*"."""
     if right == "lo":
@@ -236,12 +274,17 @@ def _matches_interface(right: Any, interface: str) -> bool | None:
     return _contains(right, interface)
 
 
-def _contains(right: Any, value: int | str) -> bool | None:
-    """Whether a value, list, range or set contains `value`. None for a named set: its content is unknown."""
+def _contains(right: Any, value: int | str | _Address) -> bool | None:
+    """Whether a value, list, range, prefix or set contains `value`. None for a named set."""
     if isinstance(right, Mapping):
+        if "range" in right and isinstance(value, _Address):
+            first, last = (int(ipaddress.ip_address(each)) for each in right["range"])
+            return first <= int(value) <= last
         if "range" in right:
             low, high = right["range"]
             return low <= value <= high if isinstance(low, int) and isinstance(value, int) else None
+        if "prefix" in right and isinstance(value, _Address):
+            return value in ipaddress.ip_network((right["prefix"]["addr"], right["prefix"]["len"]), False)
         if "set" in right:
             return _contains(right["set"], value)
         return None
@@ -250,7 +293,7 @@ def _contains(right: Any, value: int | str) -> bool | None:
         return True if True in found else (None if None in found else False)
     if isinstance(right, str) and right.startswith("@"):
         return None
-    return bool(right == value)
+    return value == (ipaddress.ip_address(right) if isinstance(value, _Address) else right)
 
 
 def _open_port_advice(chain: _Chain, packet: Packet) -> str:

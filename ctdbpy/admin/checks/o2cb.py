@@ -11,7 +11,7 @@ from typing import Final
 
 from ctdbpy.admin.checks.findings import Finding, error, warning
 from ctdbpy.admin.checks.multipath import DiskStall, disk_stalls, shared_disks
-from ctdbpy.admin.checks.network import firewall_problems, interface_of
+from ctdbpy.admin.checks.network import firewall_problems
 from ctdbpy.admin.checks.programs import read_or_empty
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.schema.mounts import mounts_of_type
@@ -76,7 +76,9 @@ def port_notes(cluster: StackCluster) -> Iterator[str]:
     """Rules of this host's firewall that block the other OCFS2 nodes."""
     own = own_node(cluster)
     if own is not None:
-        yield from firewall_problems(own.port, interface_of(own.address), ("tcp",))
+        yield from firewall_problems(
+            own.port, own.address, [node.address for node in cluster.nodes], ("tcp",)
+        )
 
 
 def own_node(cluster: StackCluster) -> o2cb.StackNode | None:

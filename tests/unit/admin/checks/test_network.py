@@ -15,12 +15,18 @@ from ctdbpy.wire.structures import ConfigurationReport
 Expressions = list[dict[str, Any]]
 
 
-def ruleset(*rules: Expressions, policy: str = "accept", chain: str = "input", table: str = "filter") -> Any:
+def ruleset(
+    *rules: Expressions,
+    policy: str = "accept",
+    chain: str = "input",
+    table: str = "filter",
+    family: str = "inet",
+) -> Any:
     """Output of `nft -j list ruleset`: a chain for incoming packets, and a second one called `more`."""
-    place = {"family": "inet", "table": table}
+    place = {"family": family, "table": table}
     listed: list[dict[str, Any]] = [
         {"metainfo": {"version": "1"}},
-        {"table": {"family": "inet", "name": table}},
+        {"table": {"family": family, "name": table}},
         {"chain": {**place, "name": chain, "hook": "input", "policy": policy}},
         {"chain": {**place, "name": "more"}},
         {"rule": {**place, "chain": "more", "handle": 99, "expr": [port(4379), {"drop": None}]}},
@@ -62,6 +68,9 @@ COUNTER = {"counter": {"packets": 0, "bytes": 0}}
         [[PUBLIC, port(4379), DROP]],
         [[port(4379, op="!="), DROP]],
         [[TCP, {"return": None}], [DROP]],
+        [[{"xt": {"type": "match", "name": "conntrack"}}, COUNTER, DROP]],  # iptables: --ctstate INVALID
+        [[{"xt": None}, COUNTER, DROP]],
+        [[TCP, NEW, {"limit": {"rate": 500, "per": "second", "inv": True}}, DROP]],
     ],
 )
 def test_a_firewall_that_accepts_nodes_is_not_reported(rules: list[Expressions]) -> None:
@@ -73,6 +82,7 @@ def test_a_firewall_that_accepts_nodes_is_not_reported(rules: list[Expressions])
     [
         ([[port(22), ACCEPT], [port(4379), COUNTER, DROP]], "handle 6 of chain 'inet filter input' drops it"),
         ([[PRIVATE, port(4379), DROP]], "handle 5 of chain 'inet filter input' drops it"),
+        ([[port(4379), {"xt": {"type": "match", "name": "comment"}}, DROP]], "handle 5 "),
         ([[TCP, NEW, REJECT]], "handle 5 of chain 'inet filter input' rejects it"),
         ([[port({"set": [1, {"range": [4000, 5000]}]}, "th"), DROP]], "handle 5 "),
         ([[OLD, ACCEPT], [{"jump": {"target": "more"}}]], "handle 99 of chain 'inet filter more' drops it"),
@@ -83,6 +93,36 @@ def test_the_blocking_rule_is_named_with_a_repair(rules: list[Expressions], name
     (said,) = blocking_rules(ruleset(*rules), Packet("tcp", 4379, "priv0"))
     assert said.startswith(f"the rule with {named}")
     assert "; open it with 'nft insert rule inet filter input tcp dport 4379 accept'; that admits" in said
+
+
+def address(right: Any, field: str = "saddr", protocol: str = "ip", op: str = "==") -> dict[str, Any]:
+    return match({"payload": {"protocol": protocol, "field": field}}, right, op)
+
+
+@pytest.mark.parametrize(
+    ("condition", "matches"),
+    [
+        (SOURCE, True),
+        (address({"prefix": {"addr": "10.0.0.8", "len": 29}}), False),
+        (address("10.0.0.2"), True),
+        (address("10.0.0.2", op="!="), False),
+        (address("10.0.0.1", "daddr"), True),
+        (address("10.0.0.2", "daddr"), False),
+        (address({"set": ["10.0.0.9", {"range": ["10.0.0.2", "10.0.0.4"]}]}), True),
+        (address({"range": ["10.0.0.3", "10.0.0.20"]}), False),
+        (address("fd00::2", protocol="ip6", op="!="), False),
+    ],
+)
+def test_a_rule_with_addresses_counts_for_the_nodes_that_it_matches(condition, matches):
+    packet = Packet("tcp", 4379, source="10.0.0.2", destination="10.0.0.1")
+    assert bool(list(blocking_rules(ruleset([condition, DROP]), packet))) == matches
+    assert bool(list(blocking_rules(ruleset([condition, ACCEPT], [DROP]), packet))) != matches
+
+
+@pytest.mark.parametrize(("source", "is_blocked"), [("10.0.0.2", False), ("fd00::2", True)])
+def test_a_table_for_ipv6_blocks_only_nodes_with_ipv6(source, is_blocked):
+    listed = ruleset(policy="drop", family="ip6")
+    assert bool(list(blocking_rules(listed, Packet("tcp", 4379, source=source)))) == is_blocked
 
 
 def test_a_rule_that_drops_replies_is_named_unless_established_connections_pass() -> None:
