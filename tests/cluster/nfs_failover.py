@@ -12,6 +12,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
+from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.lab import DAEMON_LOG
 from ctdbpy.lab.services import Cluster
@@ -176,6 +177,13 @@ class KernelNas(Nas):
             self.wait_for(host, f"grep -E 'own flags| starts, pid' {DAEMON_LOG} | tail -n 1 | grep '> OK'")
         super().wait_healthy()
 
+    def print_services(self):
+        """The guests have no journal: systemd and the kernel report crashes in the kernel's log."""
+        script = "systemctl status rpcbind rpc-statd nfs-server; rpcinfo -s; dmesg | tail -n 60"
+        for host, guest in self._guests.items():
+            if guest.is_running:
+                print(f"--- {host}\n{guest.run(script, timeout_s=TIMEOUT_S, check=False)}")
+
     def close(self):
         for guest in self._guests.values():
             guest.close()
@@ -204,7 +212,11 @@ def kernel_nas():
     packages = [*PACKAGES, "systemd", "kmod", "nfs-kernel-server", "ceph-common"]
     image = images.prepare(images.default_samba(), "ctdbpy", packages)
     with Lab(nodes=3, clients=2, servers=CephFs.servers) as lab, closing(KernelNas(lab, image)) as nas:
-        yield nas
+        try:
+            yield nas
+        except (AssertionError, LabError):
+            nas.print_services()
+            raise
 
 
 class StolenLock(AssertionError):

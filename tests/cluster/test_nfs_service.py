@@ -281,6 +281,16 @@ def test_a_lock_outlives_the_lock_node(nfs: NfsCluster, held: Held) -> None:
 
 
 @pytest.mark.long
+def test_a_lock_outlives_the_lock_node_if_the_successors_statd_has_died(nfs: NfsCluster, held: Held) -> None:
+    for host in (held.b, held.c):
+        nfs.cluster.tool(host, "setvar", "MonitorInterval", "600")  # `monitor` must not restart it first.
+        nfs.lab.run(host, ["pkill", "-KILL", "-x", "rpc.statd"], timeout_s=LIMIT_S)
+    nfs.lab.power_off(held.lock_node)
+    held.told()
+    assert held.holder.ask(*held.claim()) == "granted"
+
+
+@pytest.mark.long
 def test_a_node_that_returns_is_a_forwarder(nfs: NfsCluster, held: Held) -> None:
     nfs.lab.power_off(held.lock_node)
     held.told()

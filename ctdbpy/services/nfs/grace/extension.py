@@ -20,7 +20,7 @@ from typing import Final, Literal
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
-from ctdbpy.errors import CheckError, CtdbpyError
+from ctdbpy.errors import CheckError, CtdbpyError, ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.services.nfs import grace_requests
 from ctdbpy.services.nfs.grace_requests import LOCK_NODE
@@ -198,6 +198,10 @@ class ReclaimCoordinator:
         with SharedState(event) as shared:
             if any(holder.server == ("" if role == LOCK_NODE else role) for holder in shared.holders()):
                 grace_requests.hold(event, "storage", grace_requests.HOLD_TIMEOUT_S)
+                try:
+                    self._server.repair_status_monitor()
+                except ServiceError as error:
+                    event.warnings.append(f"{error}: clients may lose their locks")
                 if role == LOCK_NODE or self._server.has_online_grace:
                     self._server.renew_grace()
                 if not is_over:

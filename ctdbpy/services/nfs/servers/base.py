@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, ClassVar, Final, TypedDict
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.net.rpc import oncrpc
 from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -30,6 +31,8 @@ DEFAULT_LEASE_S: Final = 60.0
 COMMAND_TIMEOUT_S: Final = 10.0
 #: The lock manager's procedure that the status monitor calls when a client has restarted.
 NLM_SM_NOTIFY: Final = 16
+_STATUS_MONITOR: Final = oncrpc.RpcService("status", oncrpc.STATUS, 1)
+_PING_TIMEOUT_S: Final = 1.0
 _RPCBIND: Final = Daemon(("rpcbind",), ("rpcbind", "-w"), "rpcbind")
 _RQUOTAD: Final = Daemon(("quotarpc", "rpc-rquotad"), ("rpc.rquotad",), "rpc.rquotad")
 
@@ -120,6 +123,19 @@ class NfsServer(ABC):
                 commands.run(_RQUOTAD.command, timeout_s=COMMAND_TIMEOUT_S)
         else:
             self._restart_nfs()
+
+    def repair_status_monitor(self) -> None:
+        """Restart rpc.statd if it is gone, without waiting for `monitor`. Raises ServiceError.
+
+        Without it the lock manager refuses each reclaim, and clients do not retry.
+        """
+        try:
+            oncrpc.null(LOCALHOST, _STATUS_MONITOR, timeout_s=_PING_TIMEOUT_S)
+        except (oncrpc.RpcTimeoutError, oncrpc.RpcRefusedError):
+            pass  # It runs, and may be waiting for its callout.
+        except ServiceError as error:
+            self.event.warnings.append(f"{error}; status is restarted")
+            service_control.restart(self.event, self._statd)
 
     def _restart_nfs(self) -> None:
         if not shares.is_stopped(self.event, "nfs"):
