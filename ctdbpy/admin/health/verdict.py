@@ -541,7 +541,7 @@ _HINTS: Final = (
     (r"UDP port \d+ is blocked", "open that UDP port between the private addresses of the nodes"),
     (
         r" 4379|blocked",
-        "start ctdbpyd there, or open TCP and UDP port 4379; 'ctdbctl config check' names a firewall's rule",
+        "start ctdbpyd there; if it runs, 'ctdbctl config check' on both nodes names a firewall's rule",
     ),
     (r"interface \S+ .*has no link", "check its cable and switch"),
     (

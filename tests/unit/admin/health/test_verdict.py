@@ -134,7 +134,7 @@ CAUSES = {
     "a port is closed": (
         sight(NodeFlag(0), GONE, reasons=(said(1, "ETIMEDOUT (is TCP port 4379 blocked?)", GONE),)),
         "WARNING: node 1 cannot be reached: ETIMEDOUT (is TCP port 4379 blocked?)",
-        "start ctdbpyd there, or open TCP and UDP port 4379",
+        "start ctdbpyd there; if it runs, 'ctdbctl config check' on both nodes",
     ),
     "only the port of heartbeats is closed": (
         sight(reasons=(said(1, "UDP port 4379 is blocked", kind=TROUBLE),)),
