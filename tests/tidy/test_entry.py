@@ -118,14 +118,16 @@ def _pytest_below(folder: Path, test: str) -> subprocess.Popen[str]:
 def test_a_run_that_leaves_a_process_behind_fails_and_ends_it(tmp_path: Path) -> None:
     run = _pytest_below(
         tmp_path,
-        "import subprocess\n"
+        # A process has no environment, and so no mark, while it is still in exec. Wait until it runs.
+        "import subprocess, sys\n"
         "def test_it():\n"
-        "    subprocess.Popen(['sleep', '600'], start_new_session=True, stdout=subprocess.DEVNULL)\n",
+        "    argv = [sys.executable, '-uc', 'import time; print(); time.sleep(600)']\n"
+        "    subprocess.Popen(argv, start_new_session=True, stdout=subprocess.PIPE).stdout.readline()\n",
     )
     output, _ = run.communicate(timeout=60)
     assert run.returncode == 1
     assert "left processes behind" in output
-    assert "sleep 600" in output
+    assert "time.sleep(600)" in output
     assert leftovers.find(f"below-{tmp_path}") == []
 
 
