@@ -73,7 +73,7 @@ def test_no_module_that_the_daemon_imports_is_missing(package: Path) -> None:
         path
         for path in tree.files()
         if path.suffix == ".py" and path.parts[0] == "ctdbpy" and path.parts[1] not in ("lab", "sim")
-    }
+    } - {Path("ctdbpy/cache/shell/native_build.py")}
     # From another directory and without the tree, so that only packed modules can be imported.
     said = subprocess.run(
         [

@@ -94,14 +94,15 @@ def test_keytabs_are_updated_without_delaying_the_event_and_a_failure_is_reporte
     stand.program(
         "testparm", "echo security = ADS; echo realm = LAB.TEST; echo sync machine password script = x"
     )
-    stand.program("net", f'read _ <"{stand.directory}/go"; echo disk full; exit 1')
+    stand.program("net", f'[ "$1" = ads ] || exit 0; read _ <"{stand.directory}/go"; echo disk full; exit 1')
     assert stand.run("46.update-keytabs", "monitor") == Ended(0, "")
     (stand.directory / "go").write_text("\n")
     with checks.locked(stand.state / "keytabs" / "lock"):
         warning = "TROUBLE: cannot update the keytabs: 'net ads keytab' failed: disk full\n"
         assert stand.run("46.update-keytabs", "monitor") == Ended(0, warning)
     assert stand.calls("net") == [
-        "net ads keytab create --machine-pass --option=sync machine password script="
+        "net ads keytab create --machine-pass --option=sync machine password script=",
+        "net cache search NEG_CONN_CACHE/*",
     ]
 
 
