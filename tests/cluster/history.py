@@ -2,7 +2,8 @@
 """What happened to records: clients that note every change they make, and a checker for these notes.
 
 A client behaves as smbd does. It locks the chain and checks whether this node owns the record; only then it
-changes the record. If the node does not own it, the client unlocks, asks the daemon and tries again.
+changes the record. If the node does not own it, the client unlocks, asks the daemon and tries again. Like
+smbd, it watches its connection and exits when the daemon has, even if it needs nothing from it.
 
 A change adds one to the counter in the record. While the client holds the record, it notes key, counter and
 time before the change, and the time again after it. All hosts of a lab share one clock, so the notes of all
@@ -15,6 +16,7 @@ from __future__ import annotations
 import argparse
 import mmap
 import random
+import select
 import signal
 import socket
 import struct
@@ -46,6 +48,7 @@ _TIME: Final = struct.Struct("=Q")
 _RUN_MAX: Final = 8
 _HAS_COPIES: Final = 0x01000000
 _IS_COPY: Final = 0x02000000
+_NO_DAEMON: Final = "the daemon closed the connection"
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -236,9 +239,8 @@ class Client:
     """Changes records at random until it has made enough changes, or is killed.
 
     A `reader` only looks at records, and accepts read-only copies. A `careless` client changes records
-    without
-    checking that its node owns them: the checker has to catch it. A client with `freeze` stops for ever in
-    the middle of its last change, with the record locked.
+    without checking that its node owns them: the checker has to catch it. A client with `freeze` stops for
+    ever in the middle of its last change, with the record locked.
     """
 
     def __init__(
@@ -249,6 +251,8 @@ class Client:
         self._pnn = connection.pnn
         self._tdb = Tdb.open(path, flags=flags)
         self._socket = socket.socket(fileno=connection.detach_fd())
+        self._hangup = select.poll()
+        self._hangup.register(self._socket, select.POLLRDHUP)
         self._reqid = 1000
         self._changes = changes
         self._careless = careless
@@ -291,6 +295,7 @@ class Client:
             if not self._careless and (dmaster != self._pnn or flags & _HAS_COPIES):
                 return False
             at, begin_ns = self._noted * NOTE.size, time.monotonic_ns()
+            self._exit_without_daemon()
             (before,) = _COUNTER.unpack_from(record, HEADER.size) if len(record) > HEADER.size else (0,)
             self._note(at, _CHANGE, key, before, begin_ns, 0)
             if freeze:
@@ -308,6 +313,7 @@ class Client:
         tdb.chainlock(name)
         try:
             begin_ns, record = time.monotonic_ns(), tdb.fetch(name)
+            self._exit_without_daemon()
             if record is None:
                 return False
             _rsn, dmaster, _reserved, flags = HEADER.unpack_from(record)
@@ -318,6 +324,11 @@ class Client:
         finally:
             tdb.chainunlock(name)
         return True
+
+    def _exit_without_daemon(self) -> None:
+        """Called after the time for a note is taken, so that no note begins after the daemon's end."""
+        if self._hangup.poll(0):
+            raise SystemExit(_NO_DAEMON)
 
     def _note_look(self, key: int, counter: int, begin_ns: int, end_ns: int) -> None:
         """Of several looks that see the same counter, note only the first and the latest."""
@@ -344,7 +355,7 @@ class Client:
         while len(received) < 4 or len(received) < int.from_bytes(received[:4], "little"):
             data = self._socket.recv(65536)
             if not data:
-                raise SystemExit("the daemon closed the connection")
+                raise SystemExit(_NO_DAEMON)
             received += data
         _length, _magic, _version, _generation, operation, _to, _from, reqid = struct.unpack_from(
             "=8I", received

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -182,6 +183,18 @@ def test_copies_show_the_value_of_the_record(cluster: Cluster) -> None:
     assert len(changes) == _NODES * 10_000
     seen = {(look.key, look.counter) for look in looks}
     assert len(seen) > 1_000, "copies were handed out and taken back while the records changed"
+
+
+def test_a_client_whose_node_owns_all_records_ends_with_its_daemon(cluster: Cluster) -> None:
+    """The leader's clients are in this state right after a recovery, which gives it all records."""
+    run = Run(cluster, "orphan.tdb", keys=2)
+    client = run.start("n0", 10_000_000)
+    run.wait_for_changes(10_000)
+    cluster.kill("n0")
+    killed_ns = time.monotonic_ns()
+    assert client.wait(timeout_s=30) == 1
+    assert run.said("the daemon closed the connection")
+    assert max(change.begin_ns for change in run.changes()) < killed_ns
 
 
 def test_clients_that_do_not_check_the_owner_are_caught(cluster: Cluster) -> None:

@@ -78,10 +78,7 @@ def test_a_shutdown_and_a_new_start_say_the_same(fresh_pair, transcripts):
 def test_an_smbd_killed_while_it_holds_a_record_lock_leaves_the_database_usable(fresh: Stand) -> None:
     fresh.serve()
     fresh.keep_busy("busy.txt")
-    status = fresh.lab.run("n0", ["smbstatus", "-p"], timeout_s=LIMIT_S).stdout
-    session = re.search(rf"^(?:0:)?(\d+) +{USER} ", status, re.MULTILINE)
-    assert session, status
-    pid = session[1]
+    pid = _session_pid(fresh)
     _stop_while_holding(fresh, pid)
     # A paused process holds the lock: the daemon has to answer nevertheless.
     assert fresh.cluster.tool("n0", "ping").stdout.startswith("response from 0 ")
@@ -121,6 +118,19 @@ def test_a_daemon_killed_amid_commits_keeps_every_commit_it_confirmed(fresh: Sta
     assert fresh.cluster.tool("n0", "getdbseqnum", "still.tdb").stdout == "0x1\n"
     fresh.cluster.tool("n0", "pstore", "counter.tdb", "count", "done")
     assert fresh.cluster.tool("n0", "pfetch", "counter.tdb", "count").stdout == "done\n"
+
+
+def test_an_smbd_that_asks_its_daemon_for_nothing_ends_with_it(fresh: Stand) -> None:
+    """A node whose daemon has exited is not fenced, so its smbd must not go on alone."""
+    fresh.serve()
+    fresh.hold("held.txt")
+    pid = _session_pid(fresh)
+    fresh.cluster.kill("n0")
+    fresh.cluster.wait_gone("n0", int(pid))
+    fresh.cluster.start("n0")
+    fresh.cluster.wait_healthy()
+    fresh.samba.start("n0")
+    fresh.smbclient("put /etc/hosts held.txt")
 
 
 @pytest.mark.long
@@ -175,6 +185,13 @@ def _stop_while_holding(stand: Stand, pid: str) -> None:
             return
         stand.lab.run("n0", ["kill", "-CONT", pid], timeout_s=LIMIT_S)
     pytest.fail(f"smbd was never caught with a record locked, in {_HOLDING_TRIES} tries")
+
+
+def _session_pid(stand: Stand) -> str:
+    status = stand.lab.run("n0", ["smbstatus", "-p"], timeout_s=LIMIT_S).stdout
+    session = re.search(rf"^(?:0:)?(\d+) +{USER} ", status, re.MULTILINE)
+    assert session, status
+    return session[1]
 
 
 def _holders(stand: Stand) -> set[str]:
