@@ -89,6 +89,8 @@ def _mount(args: argparse.Namespace) -> int:
     args.place, args.cache = os.path.realpath(args.place), os.path.realpath(args.cache)
     args.credentials = args.credentials and os.path.abspath(args.credentials)
     _check(args)
+    # libfuse forks to run mount(8). gRPC's fork handlers can abort that child while a call is in progress.
+    os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     try:
         from ctdbpy.cache import mount_process
     except ImportError as error:
