@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.lab import Lab, wait_until
 from tests.cluster import cache_endurance
-from tests.cluster.cache_stage import LIMIT_S, PLACE, ClusterStage
+from tests.cluster.cache_stage import LIMIT_S, OFFICE, PLACE, ClusterStage
 
 LOOK = "cd told; ls . below; cat rewritten replaced new moved/file 2>&1 || true; stat -c %a mode"
 WORK = """
@@ -69,6 +69,18 @@ def test_each_kind_of_change_is_seen_and_so_is_one_that_no_watcher_saw(stage: Cl
     for host in stage.lab.nodes:
         stage.watch(host)
     _change_and_see(stage, "true")
+
+
+def test_grpc_stays_out_of_the_fork_of_libfuse() -> None:
+    """gRPC's fork handlers abort the child now and then. They print a line whenever they run."""
+    with Lab(nodes=1, clients=1) as lab:
+        stage = ClusterStage(lab)
+        # libfuse 3.14 runs mount(8) only if this is a regular file.
+        mtab = lab.path(OFFICE, "/etc/mtab")
+        mtab.unlink(missing_ok=True)
+        mtab.touch()
+        said = stage.tool("mount", stage.source, "/mnt", "--cache", "/var/lib/ctdb/cache", *stage.TOLD)
+    assert said.stderr.startswith("ctdbpy-cache: mounted ")
 
 
 def test_no_program_sees_an_error_when_the_address_moves_or_its_node_dies(stage: ClusterStage) -> None:
