@@ -23,6 +23,7 @@ from ctdbpy.core.failover.witness import WitnessNotifier
 from ctdbpy.core.fencing.device_monitor import FenceDeviceMonitor
 from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.fencing.indirect_isolation import IndirectIsolation
+from ctdbpy.core.fencing.mounts import MountMonitor
 from ctdbpy.core.fencing.shared_disk import SharedDisk
 from ctdbpy.core.fencing.storage import StorageRelease
 from ctdbpy.core.fencing.watchdogs import Watchdogs
@@ -174,7 +175,8 @@ class Components:
             state, self.runner, self.watchdogs, self.indirect_isolation, self.fence_monitor
         )
         self.shared_disk = SharedDisk(state)
-        self.storage = StorageRelease(state, self.runner, self.routing, self.indirect_isolation)
+        self.storage = StorageRelease(state, self.routing, self.indirect_isolation)
+        self.mounts = MountMonitor(state, self.runner)
         self.joint_quorum = JointQuorum(state, self.cluster_lock)
         self.step_down = StepDown(state, self.bans)
         self.sites = MainSite(state, self.quorum_store, self.lease)
@@ -297,6 +299,7 @@ class Components:
         self.fencing.reconcile()
         self.shared_disk.reconcile()
         self.storage.reconcile()
+        self.mounts.reconcile()
         self.monitor.reconcile()
         if self._has_sites:
             # The leader may just have ended the leases of a remote node.

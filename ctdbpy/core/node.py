@@ -176,7 +176,7 @@ class Node:
             case inputs.StorageDisconnected():
                 components.storage.on_disconnected(event)
             case inputs.StorageProbed():
-                components.storage.on_probed(event)
+                components.mounts.on_probed(event)
             case inputs.DiskChanged():
                 components.shared_disk.on_path_changed(event)
             case inputs.DiskPeerChanged():
@@ -302,6 +302,7 @@ class Node:
         components.election.begin()
         components.fence_monitor.begin()
         components.storage.begin()
+        components.mounts.begin()
         self._has_joined = True
         state.runstate = RunState.FIRST_RECOVERY
         state.emit(effects.NotifyServiceManager("first recovery", True))

@@ -128,7 +128,7 @@ async def _set_vnnmap(components: Components, request: ControlRequest, vnnmap: V
     state.sites.members = frozenset()
     was_left_out = state.lease.suspended and state.lease.exclusion_reason
     if was_left_out:
-        components.storage.on_left_out()
+        components.mounts.on_left_out()
     was_inactive = any(each.is_invalid for each in state.databases.values())
     # A remote node has done this at STAND_BY.
     if not state.own.is_remote and (was_inactive or was_left_out):

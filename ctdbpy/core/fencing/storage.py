@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Releases (evicts) lost nodes from the cluster file system; keeps such a node from serving a dead mount.
+"""Releases (evicts) lost nodes from the cluster file system. `mounts` has the side of the evicted node.
 
 The leader decides, when all members have installed a map without the node: it has a quorum then, and the
 node's lease has ended. A driver whose release also stops the node's writes is a fence device, too
@@ -13,39 +13,30 @@ Source: docs/decisions/029.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from ctdbpy.core.effects import DisconnectStorage, LogLevel, ProbeStorage, ReleaseNode
+from ctdbpy.core.effects import DisconnectStorage, LogLevel, ReleaseNode
 from ctdbpy.core.fencing.fencing import is_unclean
 from ctdbpy.core.fencing.indirect_isolation import IndirectIsolation
-from ctdbpy.core.inputs import DiskPeerState, StorageDisconnected, StoragePrepared, StorageProbed
+from ctdbpy.core.inputs import DiskPeerState, StorageDisconnected, StoragePrepared
 from ctdbpy.core.messaging.routing import ControlRouter
-from ctdbpy.core.procedures import PendingRequests, Promise, Runner
+from ctdbpy.core.procedures import PendingRequests
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_RELEASE_NODE
 
-#: The mounts are probed at this interval, and sooner while this node may have been released.
-PROBE_INTERVAL_S: Final = 5.0
-RETRY_S: Final = 1.0
-#: A release that the leader has cancelled may still happen, up to this time after this node's suspension.
-LATE_RELEASE_S: Final = 10.0
 #: A release is announced again if it has not happened within this time, because grace periods end.
 ANNOUNCEMENT_TTL_S: Final = 5.0
-UNVERIFIED_MOUNTS: Final = (
-    "the other nodes went on without this one, and its file system has not answered since"
-)
 
 
 @dataclass(eq=False, repr=False)
 class StorageRelease:
-    """Keeps `state.storage`."""
+    """Keeps `state.storage`, except for its `fault`."""
 
     _state: State
-    _runner: Runner
     _routing: ControlRouter
     _isolation: IndirectIsolation
 
@@ -54,25 +45,15 @@ class StorageRelease:
         self._announced_until_s: dict[int, float] = {}
         self._disconnects: PendingRequests[str] = PendingRequests()
         self._profile_changes = 0
-        self._suspect_until_s = 0.0
-        #: The mounts that worked at each of the last two probes before a release was suspected. Other mounts
-        #: do not count.
-        self._working_mounts: tuple[set[str], set[str]] = (set(), set())
-        self._probe: Promise[StorageProbed] = Promise()
-        #: Done if this node was left out since the last probe began.
-        self._left_out: Promise[None] = Promise()
 
     def begin(self) -> None:
-        """Listen to the leader, and probe this host's mounts."""
+        """Listen to the leader."""
         if self._state.config.has_storage_driver:
             self._state.listen(SRVID_RELEASE_NODE, self._on_release_request)
-            self._runner.spawn("probe the storage", self._probe_loop())
 
     def reconcile(self) -> None:
-        """Track suspensions. Save the peers' storage addresses, since a profile is dropped with its link."""
+        """Save the peers' storage addresses, since a profile is dropped with its link."""
         state = self._state
-        if state.lease.suspended:
-            self._suspect_until_s = state.now_s + LATE_RELEASE_S
         if self._profile_changes != state.profile_changes:
             self._profile_changes = state.profile_changes
             for pnn, profile in state.profiles.items():
@@ -85,8 +66,6 @@ class StorageRelease:
         state.storage.addresses, state.storage.delay_reason = prepared.addresses, prepared.delay_reason
         text = f"the storage driver would be unable to release a lost node: {prepared.error}"
         state.set_warning("storage driver", text if prepared.error else "")
-
-    # -- other nodes --------------------------------------------------------------------------------
 
     async def release_lost(self, members: Collection[int]) -> None:
         """As leader, start the release of lost nodes once `members` have the new map. Does not wait."""
@@ -146,40 +125,3 @@ class StorageRelease:
             DiskPeerState.QUIESCED,
             DiskPeerState.GONE,
         )
-
-    # -- this node ----------------------------------------------------------------------------------
-
-    def on_left_out(self) -> None:
-        """The other nodes may have released this one. It is unhealthy until a new probe succeeds."""
-        state = self._state
-        if state.config.has_storage_driver:
-            state.storage.fault = state.storage.fault or UNVERIFIED_MOUNTS
-            self._left_out.resolve(None)
-
-    def on_probed(self, probed: StorageProbed) -> None:
-        """Handle the result of a probe."""
-        self._probe.resolve(probed)
-
-    async def _probe_loop(self) -> None:
-        state = self._state
-        while True:
-            self._probe, self._left_out = Promise(), Promise()
-            state.emit(ProbeStorage())
-            mounts = (await self._probe).mounts
-            is_suspect = bool(state.storage.fault) or state.now_s < self._suspect_until_s
-            if mounts is not None and not self._left_out.done:
-                working = {mount_point for mount_point, error in mounts if error == ""}
-                if is_suspect:
-                    self._working_mounts[1].update(working)
-                    state.storage.fault = self._fault_of(dict(mounts))
-                else:
-                    self._working_mounts = (self._working_mounts[1], working)
-            await self._runner.with_timeout(self._left_out, RETRY_S if is_suspect else PROBE_INTERVAL_S, None)
-
-    def _fault_of(self, mounts: Mapping[str, str | None]) -> str:
-        needed = sorted(self._working_mounts[0] | self._working_mounts[1])
-        errors = [
-            mounts.get(mount_point, f"'{mount_point}' is not mounted any more; mount it again")
-            for mount_point in needed
-        ]
-        return next(filter(None, errors), self._state.storage.fault if None in errors else "")

@@ -187,7 +187,7 @@ class Membership:
 
 @dataclass(slots=True)
 class StorageFacts:
-    """What the storage driver has found. `fencing.storage` changes it."""
+    """What the storage driver has found. `fencing.storage` and `fencing.mounts` change it."""
 
     #: The IP addresses by which the file system knows this host, and by pnn those of the other nodes.
     addresses: tuple[str, ...] = ()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The file system releases only lost nodes, only with a quorum; and they serve only with mounts that work."""
+"""The file system releases only lost nodes, and only with a quorum."""
 
 from __future__ import annotations
 
@@ -9,14 +9,11 @@ from ctdbpy.core.effects import DisconnectStorage, Fence, ReleaseNode
 from ctdbpy.core.inputs import (
     EventEnded,
     Fenced,
-    Paused,
     PeerState,
     StorageDisconnected,
     StoragePrepared,
-    StorageProbed,
 )
 from ctdbpy.core.state import Quorum
-from ctdbpy.wire.constants import NodeFlag
 from tests.unit.core.clusters import Cluster
 from tests.unit.core.fakes import of_kind
 from tests.unit.core.fencing.test_fencing import lose
@@ -35,10 +32,6 @@ def running(**changes):
 
 def releases(cluster):
     return [each for node in cluster.nodes for each in of_kind(node.effects, ReleaseNode)]
-
-
-def is_healthy(cluster, pnn):
-    return not cluster.nodes[2].node.state.nodes[pnn].flags & NodeFlag.UNHEALTHY
 
 
 @pytest.mark.parametrize("lost", [0, 2], ids=["member", "leader"])
@@ -86,42 +79,6 @@ def test_an_eviction_counts_as_fencing_although_heartbeats_arrive():
     cluster.give(2, Fenced(0, device="CephFS", keeps_running=True))
     cluster.advance(1)
     agree(cluster, 1, 2)
-
-
-def probed(cluster, **mounts):
-    """Node 0's probe answers, and the next one begins. The mount /backup never works."""
-    found = {"/backup": "it is stopped"} | {f"/{name}": error for name, error in mounts.items()}
-    cluster.give(0, StorageProbed(tuple(found.items())))
-    cluster.advance(5)
-
-
-def test_a_node_that_was_left_out_is_unhealthy_until_its_mounts_work_again():
-    cluster = running()
-    probed(cluster, nas="")
-    for change in (cluster.cut, cluster.link):
-        change(0, 1)
-        change(0, 2)
-        cluster.advance(20)
-    assert cluster.nodes[0].node.state.lmasters == (0, 1, 2)
-    # The first answer is that of the probe from before the loss.
-    for mounts in ({"nas": ""}, {"nas": None}, {"nas": "it was evicted"}, {}, {"nas": ""}):
-        assert not is_healthy(cluster, 0)
-        probed(cluster, **mounts)
-    assert is_healthy(cluster, 0)
-
-
-@pytest.mark.parametrize(
-    ("was_suspended", "error", "stays_healthy"),
-    [(True, "it was evicted", False), (True, None, True), (False, "the volume is stopped", True)],
-)
-def test_without_being_left_out_only_an_error_after_a_suspension_counts(was_suspended, error, stays_healthy):
-    cluster = running()
-    probed(cluster, nas="")
-    if was_suspended:
-        cluster.give(0, Paused(1.0))
-        cluster.advance(2)
-    probed(cluster, nas=error)
-    assert is_healthy(cluster, 0) is stays_healthy
 
 
 def disconnect(cluster, pnn):
