@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The cluster file systems of a stack. Each is mounted at /cluster on every node, with its default timeouts.
 
-Their traffic uses the private network. Their daemons and mounts end with their hosts.
+Nodes mount by a line in /etc/fstab. The traffic uses the private network. Daemons and mounts end with their
+hosts.
 """
 
 from __future__ import annotations
@@ -26,9 +27,15 @@ GLUSTER_COHERENT: Final = {
 }
 GLUSTER_MOUNT: Final = "direct-io-mode=enable,attribute-timeout=0,entry-timeout=0,acl"
 _REPLICAS: Final = 3
+_GLUSTER_DIRECTORIES: Final = "mkdir -p /var/log/glusterfs /run/gluster"
+_START_GLUSTERD: Final = f"{_GLUSTER_DIRECTORIES}; pgrep -x glusterd || glusterd"
+#: The mount helpers of both file systems may exit with 0 after a failure.
+_MOUNT: Final = "mountpoint -q /cluster || mount /cluster; mountpoint /cluster"
 #: One file has the keys of all daemons and users. `client.ctdbpy` has the rights that the manual names.
 _CEPH_KEYS: Final = "/etc/ceph/keyring"
 _CEPH_CONF: Final = "/etc/ceph/ceph.conf"
+#: A new mount may wait for the session of the node's previous boot, which CephFS closes after 300 s.
+_MOUNT_TIMEOUT_S: Final = 400.0
 
 
 class ClusterFileSystem(ABC):
@@ -49,8 +56,12 @@ class ClusterFileSystem(ABC):
         """Create the file system, and start its servers."""
 
     @abstractmethod
+    def boot_script(self, host: str) -> str:
+        """Return the lines of shell by which a booting node mounts. They may be repeated if they fail."""
+
     def mount(self, host: str) -> None:
         """Mount the file system on a node that has just booted."""
+        self._lab.wait_for(host, self.boot_script(host), timeout_s=_MOUNT_TIMEOUT_S)
 
     @abstractmethod
     def wait_healthy(self) -> None:
@@ -64,6 +75,11 @@ class ClusterFileSystem(ABC):
     def resume(self) -> None:
         """End the stall."""
 
+    def _write_fstab(self, source: str, kind: str, options: str) -> None:
+        for host in self._lab.nodes:
+            line = f"{source} /cluster {kind} {options},_netdev 0 0\n"
+            self._lab.path(host, "/etc/fstab").write_text(line, encoding="ascii")
+
 
 class SharedDirectory(ClusterFileSystem):
     """One directory that all nodes see. It releases the locks of a dead node at once, as no real one does."""
@@ -74,8 +90,9 @@ class SharedDirectory(ClusterFileSystem):
     def create(self) -> None:
         """Nothing to do: the lab has created the directory."""
 
-    def mount(self, host: str) -> None:
-        """Nothing to do: a node mounts it at boot."""
+    def boot_script(self, host: str) -> str:
+        """Nothing to do: the lab mounts it when it powers a node on."""
+        return ":"
 
     def wait_healthy(self) -> None:
         """It has nothing to recover."""
@@ -140,12 +157,11 @@ class CephFs(ClusterFileSystem):
         for host in self._lab.nodes:
             for name in (_CEPH_CONF, _CEPH_KEYS):
                 shutil.copy(self._lab.path("ceph", name), self._lab.path(host, name))
+        self._write_fstab("none", "fuse.ceph", "ceph.id=admin,ceph.client_fs=nas")
         self.wait_healthy()
 
-    def mount(self, host: str) -> None:
-        # The session of the node's previous boot would keep its capabilities for up to five minutes.
-        self._lab.shell("ceph", f"ceph tell mds.a client evict client_metadata.hostname={host}")
-        self._lab.shell(host, "mkdir -p /run/ceph /var/log/ceph; ceph-fuse /cluster")
+    def boot_script(self, host: str) -> str:
+        return f"mkdir -p /run/ceph /var/log/ceph; {_MOUNT}"
 
     def wait_healthy(self) -> None:
         self._lab.wait_for("ceph", "ceph mds stat | grep -v laggy | grep up:active")
@@ -172,7 +188,7 @@ class Gluster(ClusterFileSystem):
     def create(self) -> None:
         first, *others = self._brick_hosts
         for host in self._brick_hosts:
-            self._start_glusterd(host)
+            self._lab.shell(host, _START_GLUSTERD)
         for host in others:
             self._lab.wait_for(first, f"gluster --mode=script peer probe {host}")
         for host in self._brick_hosts:
@@ -189,15 +205,12 @@ class Gluster(ClusterFileSystem):
             gluster --mode=script volume start nas
             """,
         )
-
-    def mount(self, host: str) -> None:
-        if host in self._brick_hosts:
-            self._start_glusterd(host)
-        first, *others = self._brick_hosts
         backups = f",backup-volfile-servers={':'.join(others)}" if others else ""
         # The source has the same name on all nodes, because Samba's module fileid makes file ids from it.
-        mount = f"mount -t glusterfs -o {GLUSTER_MOUNT}{backups} {first}:/nas /cluster"
-        self._lab.wait_for(host, f"mkdir -p /var/log/glusterfs /run/gluster; {mount}; mountpoint /cluster")
+        self._write_fstab(f"{first}:/nas", "glusterfs", GLUSTER_MOUNT + backups)
+
+    def boot_script(self, host: str) -> str:
+        return f"{_START_GLUSTERD if host in self._brick_hosts else _GLUSTER_DIRECTORIES}; {_MOUNT}"
 
     def wait_healthy(self) -> None:
         first, *others = self._brick_hosts
@@ -210,9 +223,6 @@ class Gluster(ClusterFileSystem):
 
     def resume(self) -> None:
         self._lab.shell(self._brick_hosts[-1], "pkill -CONT -x glusterfsd")
-
-    def _start_glusterd(self, host: str) -> None:
-        self._lab.shell(host, "mkdir -p /var/log/glusterfs /run/gluster; pgrep -x glusterd || glusterd")
 
 
 class GlusterServers(Gluster):
