@@ -42,6 +42,7 @@ from ctdbpy.core.membership.graceful_leave import GracefulLeave
 from ctdbpy.core.membership.lease import NodeLease
 from ctdbpy.core.membership.links import PeerLinks
 from ctdbpy.core.membership.notifications import MembershipNotifier
+from ctdbpy.core.membership.older_releases import OlderReleases
 from ctdbpy.core.membership.profiles import NodeProfiles
 from ctdbpy.core.membership.quorum_config import QuorumStore
 from ctdbpy.core.membership.rejected_heartbeats import RejectedHeartbeats
@@ -105,6 +106,7 @@ class Components:
             lambda: self.addresses.is_releasing,
         )
         self.profiles = NodeProfiles(state)
+        self.older_releases = OlderReleases(state, self.runner, self.routing)
         self.keys = ClusterKeys(state, self.runner, self.routing)
         self.rejected_heartbeats = RejectedHeartbeats(state)
         self.quorum_store = QuorumStore(state)
@@ -286,6 +288,7 @@ class Components:
         self.histories.reconcile()
         self.stale_copies.reconcile()
         self.profiles.reconcile()
+        self.older_releases.reconcile()
         self.keys.reconcile()
         self.freezes.reconcile()
         self.cluster_lock.reconcile()

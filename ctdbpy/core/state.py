@@ -253,6 +253,8 @@ class State:
         #: As the administrator has set them, and as they are in effect (`wire.timeouts`).
         self.configured_tunables = config.tunables
         self.tunables = extended(config.tunables)
+        #: The PauseTolerance in effect is at most this (`membership.older_releases`). None: no limit.
+        self.tolerance_limit_s: int | None = None
         #: An earlier, longer `heartbeat_timeout_s`, and until when leases of that length may last.
         self._previous_timeout = (0.0, 0.0)
         self.log_level = config.log_level
@@ -513,7 +515,10 @@ class State:
     def set_tunables(self, tunables: Tunables) -> None:
         """Use these tunables from now on."""
         before_s = self.heartbeat_timeout_s
-        self.configured_tunables, self.tunables = tunables, extended(tunables)
+        self.configured_tunables = tunables
+        if self.tolerance_limit_s is not None and self.tolerance_limit_s < tunables.pause_tolerance:
+            tunables = tunables.replaced("PauseTolerance", self.tolerance_limit_s)
+        self.tunables = extended(tunables)
         if self._configured_timeout_s < before_s:
             self._previous_timeout = (before_s, self.now_s + before_s)
         self.records.set_tunables(self.tunables.pairs())

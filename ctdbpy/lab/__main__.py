@@ -39,7 +39,12 @@ def _up(arguments: argparse.Namespace) -> int:
     if arguments.flavour in services.FLAVOURS:
         remote = lab.nodes[max(len(lab.nodes) - arguments.remote, 1) :]
         cluster = services.Cluster(
-            lab, arguments.flavour, fencing=arguments.fencing, priority=True, remote=remote
+            lab,
+            arguments.flavour,
+            fencing=arguments.fencing,
+            priority=True,
+            tolerates_pauses=True,
+            remote=remote,
         )
     elif arguments.fencing:
         raise LabError("cannot fence bare hosts: only the cluster daemon can do that; add --flavour ctdbpy")

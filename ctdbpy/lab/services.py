@@ -56,6 +56,8 @@ class Cluster:
       without, because several clusters share a test machine.
     - patient: a node counts as lost only after seconds of silence, so a busy machine causes no failover. For
       tests that are not about failure detection. Debian's daemon is patient anyway.
+    - tolerates_pauses: PauseTolerance keeps its default. Otherwise it is 0, unless `tunables` sets it, so
+      that a test need not wait ten seconds for each failover.
     """
 
     def __init__(
@@ -76,6 +78,7 @@ class Cluster:
         environ: Mapping[str, str] | None = None,
         priority: bool = False,
         patient: bool = False,
+        tolerates_pauses: bool = False,
         secure: bool = False,
         remote: Sequence[str] = (),
     ) -> None:
@@ -95,7 +98,8 @@ class Cluster:
         self._scripts = list(scripts)
         self._options = dict(options or {})
         self._public_addresses = list(public_addresses)
-        self._tunables = {**(PATIENT if patient and flavour == "ctdbpy" else {}), **(tunables or {})}
+        timeouts = {**({} if tolerates_pauses else {"PauseTolerance": 0}), **(PATIENT if patient else {})}
+        self._tunables = {**(timeouts if flavour == "ctdbpy" else {}), **(tunables or {})}
         self._log_level = log_level
         self._cluster_lock = cluster_lock
         self._fencing = fencing

@@ -314,10 +314,10 @@ class Tunables(Structure):
     # Ours.
     pause_tolerance: int = _tunable(
         "PauseTolerance",
-        0,
+        10,
         "s",
         "how long a host may be paused, or the private network down, without a failover; it extends the "
-        "other timeouts, and delays the failover of a dead host",
+        "other timeouts, and delays the failover of a dead host unless its fence device reports it off",
     )
     heartbeat_interval: int = _tunable(
         "HeartbeatInterval", 100, "ms", "interval between heartbeats to each node"

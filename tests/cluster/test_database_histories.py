@@ -26,7 +26,7 @@ class Pair:
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
-        self.cluster = Cluster(lab, "ctdbpy", scripts=["00.ctdb"], patient=True)
+        self.cluster = Cluster(lab, "ctdbpy", scripts=["00.ctdb"], patient=True, tolerates_pauses=True)
         self.cluster.configure()
         Samba(lab).configure()
         for host in lab.nodes:

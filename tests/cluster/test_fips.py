@@ -80,7 +80,7 @@ def test_a_release_that_knows_only_x25519_and_blake2s_joins_ordinary_nodes():
     release = upgrade.build_release(upgrade._RELEASE_WITHOUT_TERMS)
     with Lab(nodes=3, clients=0) as lab:
         upgrade._install(release, lab.path("n0", "/cluster/old"))
-        cluster = Cluster(lab, "ctdbpy", secure=True, patient=True)
+        cluster = Cluster(lab, "ctdbpy", secure=True, patient=True, tolerates_pauses=True)
         cluster.configure()
         cluster.install("n1", "/cluster/old")
         for host in lab.nodes:

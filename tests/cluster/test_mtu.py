@@ -238,7 +238,7 @@ def test_other_daemons_get_no_link_over_such_a_path(
     daemon: str, older: tuple[str, ...], request: pytest.FixtureRequest
 ) -> None:
     release: Path | None = None if daemon == "ctdbd" else request.getfixturevalue(daemon)
-    with configured(patient=False, priority=True) as scene:
+    with configured(patient=False, priority=True, tolerates_pauses=True) as scene:
         lab = scene.lab
         others = Cluster(lab, "ctdbpy" if release else "debian")
         clusters = {host: others if host in older else scene.cluster for host in lab.nodes}

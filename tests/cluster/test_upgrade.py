@@ -44,7 +44,11 @@ class Site:
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
         self.cluster = Cluster(
-            lab, "ctdbpy", public_addresses=[f"{each}/24" for each in _ADDRESSES], patient=True
+            lab,
+            "ctdbpy",
+            public_addresses=[f"{each}/24" for each in _ADDRESSES],
+            patient=True,
+            tolerates_pauses=True,
         )
         self.cluster.configure()
         for host in lab.nodes:

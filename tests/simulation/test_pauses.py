@@ -8,6 +8,8 @@ from itertools import combinations
 import pytest
 
 from ctdbpy.core import state as core_state
+from ctdbpy.core.leader import monitor
+from ctdbpy.core.membership import profiles
 from ctdbpy.core.membership.election.lock_consistency import LockConsistency
 from ctdbpy.core.state import State
 from ctdbpy.sim.cluster import SimCluster
@@ -124,6 +126,91 @@ def test_a_killed_daemon_is_not_waited_for() -> None:
     leader.crash()
     cluster.world.run(1)
     assert not other.is_recovering and leader.pnn not in other.lmasters
+
+
+@pytest.mark.parametrize("trouble", ["switch", "pause"])
+def test_a_node_that_returns_after_the_others_keeps_its_sessions(trouble: str) -> None:
+    cluster = running(3)
+    world, network, late = cluster.world, cluster.network, cluster.nodes[0]
+    if trouble == "pause":
+        for node in cluster.nodes:
+            node.pause(20 + 6 * (node is late))
+        world.run(27)
+    else:
+        for node in cluster.nodes:
+            network.split([node.pnn])
+        world.run(20)
+        network.heal()
+        network.split([late.pnn])
+        assert world.run_until(lambda: cluster.nodes[1].node.state.has_majority, 30)
+        world.run(6)
+        network.heal()
+    cluster.converge()
+    assert not [line for line in world.trace if "drops public" in line]
+
+
+def restart_beside_an_isolated_leader(nodes: int) -> None:
+    """The isolated node serves on the lease from a daemon that no longer exists."""
+    cluster = running(nodes)
+    leader = cluster.nodes[cluster.nodes[0].node.state.leader]
+    isolated = leader if nodes == 3 else cluster.nodes[leader.pnn - 1]
+    cluster.network.split([isolated.pnn])
+    others = [node for node in cluster.nodes if node is not isolated]
+    for node in others:
+        node.crash()
+        node.boot_later(1.0)
+    cluster.world.run(4)
+    for node in others:
+        node.node.components.stale_copies.accept("a test")
+    cluster.world.run(TOLERANCE_S + 8)
+    assert not others[0].node.state.is_recovering
+    cluster.heal_and_verify()
+
+
+@pytest.mark.parametrize("nodes", [2, 3])
+def test_leases_from_before_a_restart_are_waited_for(nodes: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    restart_beside_an_isolated_leader(nodes)
+    monkeypatch.setattr(monitor, "waits_for_missing", lambda *_: False)
+    with pytest.raises(AssertionError, match=r"MinorityStops|OneHost"):
+        restart_beside_an_isolated_leader(nodes)
+
+
+def test_a_node_that_was_left_out_before_is_not_waited_for() -> None:
+    cluster = running(5)
+    leader = cluster.nodes[cluster.nodes[0].node.state.leader]
+    cluster.nodes[leader.pnn - 1].power_off()
+    cluster.world.run(TOLERANCE_S + 3)
+    cluster.nodes[leader.pnn - 2].crash()
+    cluster.world.run(1)
+    assert not leader.node.state.is_recovering
+
+
+def test_nodes_use_the_tolerance_of_an_older_release_until_it_is_upgraded(monkeypatch) -> None:
+    cluster = running(3)
+    old, *new = cluster.nodes
+    own_profile = profiles.own_profile
+
+    def older_profile(state: State):
+        with monkeypatch.context() as patch:
+            if state.pnn == old.pnn:
+                patch.setattr(
+                    profiles, "FEATURES", tuple(set(profiles.FEATURES) - {profiles.TOLERANT_DEFAULT})
+                )
+            return own_profile(state)
+
+    def tolerances_after_a_restart(seconds: int) -> set[int]:
+        old.crash()
+        old.boot()
+        cluster.send_control(old, Control.SET_TUNABLE, TunableValue("PauseTolerance", seconds).pack())
+        cluster.world.run(8)
+        return {node.node.state.tunables.pause_tolerance for node in new}
+
+    monkeypatch.setattr(profiles, "own_profile", older_profile)
+    assert tolerances_after_a_restart(0) == {0}
+    assert tolerances_after_a_restart(20) == {TOLERANCE_S}
+    assert tolerances_after_a_restart(3) == {3}
+    monkeypatch.undo()
+    assert tolerances_after_a_restart(0) == {TOLERANCE_S}
 
 
 def lower_tolerance_and_lose_a_node() -> None:

@@ -208,7 +208,7 @@ def _check_firewall(host: Host) -> Iterator[Finding]:
 
 @check(Host, Scope.CONFIG)
 def _check_pause_tolerance(host: Host) -> Iterator[Finding]:
-    return map(warning, pause_warnings(host.configuration, host.private_interface))
+    return map(warning, pause_warnings(host.configuration))
 
 
 @check(Host, Scope.CONFIG)

@@ -14,6 +14,7 @@ from typing import Final
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.leader import recovery_triggers
+from ctdbpy.core.leader.missing_nodes import waits_for_missing
 from ctdbpy.core.leader.reachability import Reachability, reconnect_wait_s
 from ctdbpy.core.leader.recovery_triggers import ClusterView, NodeView
 from ctdbpy.core.membership.flap_damping import FlapDamping
@@ -187,6 +188,7 @@ class ClusterMonitor:
     def _cluster_view(self, nodes: tuple[NodeView, ...]) -> ClusterView:
         state = self._state
         flapping = self._flap_damping.required_waits([node.pnn for node in nodes if node.is_active])
+        serving = self._possibly_serving(nodes)
         return ClusterView(
             leader=state.pnn,
             nodes=tuple(
@@ -201,10 +203,11 @@ class ClusterMonitor:
             quorum_reason=self._joint_quorum.recovery_reason() if self.recoveries_enabled else "",
             mesh_wait_s=0.0 if flapping else self._reachability.check(nodes),
             relink_wait_s=reconnect_wait_s(state),
+            waits_for_missing=waits_for_missing(state, nodes, serving),
             remotes_are_stopped=self._remote.are_stopped,
             remote_lease_s=self._remote.lease_wait_s(),
             reclaim_reason=self._remote.reclaim_reason(),
-            unfenced=self._fencing.lost(self._possibly_serving(nodes)),
+            unfenced=self._fencing.lost(serving),
             # Upstream's ctdbd does not report its lock test; only a recovery can verify the lock there.
             lock_is_unverified=state.lock_is_unverified and state.profiles.keys() >= set(state.main_active()),
             may_be_stale=bool(self._recovery.stale.why_wait()),

@@ -62,6 +62,8 @@ class ClusterView:
     #: How long to wait for missing links: between other nodes, and from the leader to live nodes.
     mesh_wait_s: float = 0.0
     relink_wait_s: float = 0.0
+    #: The leader has only just gained its quorum, and missing nodes still have time to return.
+    waits_for_missing: bool = False
     #: The remote nodes that the leader reaches are stopped; and how long the leases of the others may last.
     remotes_are_stopped: bool = True
     remote_lease_s: float = 0.0
@@ -143,7 +145,7 @@ def next_action(view: ClusterView) -> Action:
         return RetryAfter(wait_s)
     if not reason:
         return Idle()
-    if view.lock_is_unverified or view.may_be_stale:
+    if view.waits_for_missing or view.lock_is_unverified or view.may_be_stale:
         return RetryAfter(POLL_S)
     if not view.remotes_are_stopped:
         return StopRemoteNodes(reason)

@@ -57,6 +57,7 @@ class PeerLinks:
             return
         state = self._state
         state.liveness.was_ever_linked = True
+        state.liveness.linked_since_s[pnn] = state.now_s
         state.liveness.link_broken_since_s.pop(pnn, None)
         if state.liveness.peers.get(pnn) in DEAD:
             # What the guard saw before is out of date: the node was restarted, or the network was repaired.

@@ -25,6 +25,8 @@ EMPTY_COPIES: Final = "empty-copies"
 HISTORIES: Final = "histories"
 #: Feature: as holder of a lock file that is the quorum, the node writes the generation into it.
 LOCK_VALUE: Final = "lock-value"
+#: Feature: PauseTolerance is 10 s unless it is set.
+TOLERANT_DEFAULT: Final = "tolerant-default"
 #: What this release can do and older ones cannot, one word each.
 FEATURES: Final = (
     QUORUM_CONFIGS,
@@ -34,6 +36,7 @@ FEATURES: Final = (
     LOCK_VALUE,
     HEALTH_CHECKS,
     PERSISTENT_HANDLES,
+    TOLERANT_DEFAULT,
 )
 
 

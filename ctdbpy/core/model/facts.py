@@ -46,6 +46,10 @@ class PeerLiveness:
     has_wrong_mtu: bool = False
     #: By pnn: since when the guard has received its heartbeats without a break.
     live_since_s: dict[int, float] = field(default_factory=dict)
+    #: By pnn: when its link last came up.
+    linked_since_s: dict[int, float] = field(default_factory=dict)
+    #: Nodes that a fence device has reported as off, and that have not been heard since.
+    powered_off: set[int] = field(default_factory=set)
     #: By pnn: since when its link has been broken. This node has not confirmed its lease since then.
     link_broken_since_s: dict[int, float] = field(default_factory=dict)
     #: This node has had a link to another one: other nodes may have copies of its records, or own them.

@@ -92,6 +92,7 @@ class Stack:
             fencing=fencing,
             storage_driver=kind.driver if storage_driver else "",
             priority=True,
+            tolerates_pauses=True,
             secure=flavour == "ctdbpy",
         )
         self._domain = Domain(self.lab) if spec.domain else None

@@ -16,14 +16,6 @@ from ctdbpy.errors import ClientError
 from tests.unit.admin.bootstrap.test_plan import TWO, host
 from tests.unit.cli.conftest import Run
 
-NODES = """\
-quorum: majority
-nodes:
-  - {number: 0, address: 127.0.0.1, fence: [{command: /bin/true}]}
-  - {number: 1, address: 192.0.2.2, fence: [{command: /bin/false}]}
-  - {number: 2, address: 192.0.2.3, fence: [{command: /bin/echo}]}
-"""
-
 
 def write(root: Path, name: str, text: str) -> None:
     (root / name).parent.mkdir(parents=True, exist_ok=True)
@@ -40,19 +32,6 @@ def test_virtual_machines_and_bonds_below_other_interfaces_are_found(tmp_path: P
     assert "'vlan7' uses a bond" in pause_causes("vlan7", tmp_path)[0]
     write(tmp_path, "proc/cpuinfo", "flags\t\t: fpu hypervisor lahf_lm\n")
     assert "virtual machine" in pause_causes("", tmp_path)[0]
-
-
-@pytest.mark.parametrize(
-    ("tunables", "warns"),
-    [("", True), ("PauseTolerance: 5 s", False), ("PauseTolerance: 0", False), ("HeartbeatLimit: 50", False)],
-)
-def test_power_fencing_is_warned_of_until_an_administrator_decides(
-    run: Run, tmp_path: Path, tunables: str, warns: bool
-) -> None:
-    write(tmp_path, "cluster.yaml", f"{NODES}tunables: {{{tunables}}}\n")
-    said = run("config", "check", "--local", CTDB_BASE=str(tmp_path), CTDB_TEST_MODE="1").stdout
-    text = "0.5 s of silence: fencing powers a lost host off; run 'ctdbctl config set PauseTolerance 10s'"
-    assert (text in said) is warns, said
 
 
 def test_keepalives_of_ctdbd_are_warned_of_and_imported(run: Run, tmp_path: Path) -> None:

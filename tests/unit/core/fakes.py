@@ -432,7 +432,7 @@ def one_node(**changes: Any) -> NodeConfig:
     settings: dict[str, Any] = {
         "pnn": 0,
         "nodes": (NodesFileEntry(0, "10.0.0.1"),),
-        "tunables": Tunables(),
+        "tunables": Tunables(pause_tolerance=0),
         "pid": 123,
         "wall_offset_s": 1_700_000_000.0,
     }

@@ -211,7 +211,7 @@ def test_a_daemon_that_ends_leaves_no_guard_and_its_peer_is_told(pair: list[Daem
 def test_limits_follow_the_tunables(make: Cluster) -> None:
     nodes = make(2)
     for node in nodes:
-        (node.base / "ctdb.tunables").write_text("HeartbeatInterval=50\nHeartbeatLimit=4\n")
+        (node.base / "ctdb.tunables").write_text("HeartbeatInterval=50\nHeartbeatLimit=4\nPauseTolerance=0\n")
         node.spawn()
     for node in nodes:
         node.wait_serving()

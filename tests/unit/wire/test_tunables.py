@@ -109,7 +109,7 @@ def test_the_list_is_upstreams() -> None:
 def test_our_tunables_are_available_by_name_only() -> None:
     tunables = Tunables().replaced("SpinUs", 300)
     assert {spec.name: tunables.get(spec.name) for spec in OWN_TUNABLES} == {
-        "PauseTolerance": 0,
+        "PauseTolerance": 10,
         "HeartbeatInterval": 100,
         "HeartbeatLimit": 5,
         "StallLimit": 2000,

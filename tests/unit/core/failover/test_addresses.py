@@ -361,7 +361,7 @@ def test_an_address_that_the_host_refuses_is_not_served() -> None:
 
 
 def test_a_hanging_host_fails_the_order_after_a_time_limit() -> None:
-    harness = alone(tunables=Tunables(takeover_timeout=2))
+    harness = alone(tunables=Tunables(takeover_timeout=2, pause_tolerance=0))
     harness.host.is_held = True
     reqid, effects = harness.send(harness.connect(), Control.TAKEOVER_IP, PublicIp(0, SockAddr(ONE)).pack())
     assert harness.replies(effects, reqid) == []
@@ -398,7 +398,10 @@ def test_two_clients_that_order_the_same_release_both_get_a_reply() -> None:
 
 @pytest.mark.parametrize("reason", ["stopped", "banned", "left out", "shutdown", "no recovery"])
 def test_a_node_that_must_not_serve_drops_everything(reason: str) -> None:
-    changes: dict[str, Any] = {"scripts_first": True, "tunables": Tunables(recovery_drop_all_ips=7)}
+    changes: dict[str, Any] = {
+        "scripts_first": True,
+        "tunables": Tunables(recovery_drop_all_ips=7, pause_tolerance=0),
+    }
     harness = alone(**changes)
     for address in (ONE, TWO, SIX):
         take(harness, address)

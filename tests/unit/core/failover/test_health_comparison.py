@@ -79,7 +79,7 @@ def end_check(cluster: Addressed, pnn: int, *verdict: object) -> None:
 def test_a_fault_that_all_nodes_share_moves_nothing_when_it_begins_or_ends(
     first: int, algorithm: int
 ) -> None:
-    cluster = settled(tunables=Tunables(ip_alloc_algorithm=algorithm))
+    cluster = settled(tunables=Tunables(pause_tolerance=0, ip_alloc_algorithm=algorithm))
     fail(cluster, *ALL)
     check(cluster, first)
     assert unhealthy(cluster) == [0, 1, 2]
@@ -164,7 +164,7 @@ def test_a_node_whose_check_hangs_neither_gets_addresses_nor_holds_up_the_others
 
 
 def test_checks_that_time_out_everywhere_move_nothing() -> None:
-    cluster = settled(tunables=Tunables(monitor_timeout_count=3))
+    cluster = settled(tunables=Tunables(pause_tolerance=0, monitor_timeout_count=3))
     fail(cluster, *ALL, verdict=SLOW)
     for _ in range(3):
         check(cluster, 0)

@@ -63,7 +63,9 @@ def test_a_bystander_gives_an_address_if_balance_needs_it(algorithm: Algorithm) 
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
 @pytest.mark.parametrize("count", [3, 12])
 def test_each_restarted_node_gets_its_own_addresses_back(algorithm: Algorithm, count: int) -> None:
-    cluster = Addressed(public_addresses=LINES[:count], tunables=Tunables(ip_alloc_algorithm=algorithm))
+    cluster = Addressed(
+        public_addresses=LINES[:count], tunables=Tunables(pause_tolerance=0, ip_alloc_algorithm=algorithm)
+    )
     before = cluster.holders()
     for pnn in range(3):
         cluster.kill(pnn)

@@ -41,7 +41,7 @@ def test_addresses_are_spread_over_healthy_nodes() -> None:
 
 
 def test_an_address_with_a_home_goes_there_by_the_deterministic_algorithm() -> None:
-    cluster = Addressed(tunables=Tunables(ip_alloc_algorithm=0))
+    cluster = Addressed(tunables=Tunables(pause_tolerance=0, ip_alloc_algorithm=0))
     leader = cluster.leader
     turn = cluster.holders()[ADDRESSES[0]][0]
     home = (turn + 1) % 3
@@ -106,7 +106,7 @@ def test_survivors_keep_their_addresses_while_there_is_no_leader() -> None:
 
 @pytest.mark.parametrize("enable_bans", [0, 1])
 def test_if_only_the_leader_cannot_reach_a_node_no_address_is_on_two_nodes(enable_bans: int) -> None:
-    cluster = Addressed(tunables=Tunables(enable_bans=enable_bans))
+    cluster = Addressed(tunables=Tunables(pause_tolerance=0, enable_bans=enable_bans))
     node = (cluster.leader + 1) % 3
     leader = cluster.leader
     cluster.cut(leader, node)
@@ -382,7 +382,7 @@ def test_a_long_plan_lets_other_work_run_and_starts_again_if_something_changes(
 
 
 def test_an_address_that_cannot_be_released_stays_and_delays_no_other() -> None:
-    cluster = Addressed(tunables=Tunables(takeover_timeout=1))
+    cluster = Addressed(tunables=Tunables(pause_tolerance=0, takeover_timeout=1))
     node = (cluster.leader + 1) % 3
     stuck = sorted(cluster.nodes[node].host.carried)[0]
     host = cluster.nodes[node].host
@@ -481,7 +481,7 @@ def test_an_address_that_a_tool_left_on_no_node_is_taken_when_runs_are_enabled_a
 def test_an_address_that_a_tool_has_moved_stays_when_runs_are_enabled_again(
     algorithm: int, ends_it: bool
 ) -> None:
-    cluster = Addressed(tunables=Tunables(ip_alloc_algorithm=algorithm))
+    cluster = Addressed(tunables=Tunables(pause_tolerance=0, ip_alloc_algorithm=algorithm))
     (holder,) = cluster.holders()[ADDRESSES[0]]
     taker = (holder + 1) % 3
     cluster.message(SRVID_DISABLE_TAKEOVER_RUNS, DisableMessage(0, 0, 20).pack())

@@ -22,7 +22,7 @@ def tolerate(harness: Harness, seconds: int) -> None:
 
 
 def test_without_a_tolerance_all_timeouts_are_as_given() -> None:
-    given = Tunables(heartbeat_limit=50, keepalive_interval=0)
+    given = Tunables(heartbeat_limit=50, keepalive_interval=0, pause_tolerance=0)
     assert extended(given) == given
 
 
