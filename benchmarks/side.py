@@ -104,7 +104,7 @@ class Side:
         addresses: Sequence[str] = (),
     ) -> None:
         self.flavour = f"{flavour}, secure links" if secure else flavour
-        self.lab = Lab(nodes=nodes, clients=clients, on_disk=on_disk)
+        self.lab = Lab(nodes=nodes, clients=clients, on_disk=on_disk, disk="directory")
         self.cluster = Cluster(
             self.lab, flavour, log_level="NOTICE", priority=True, secure=secure, public_addresses=addresses
         )

@@ -102,7 +102,7 @@ def finish(worker: Node) -> dict[str, Any]:
 @contextmanager
 def site_stage(flavour: str, *, has_remote: bool = True, **options: Any) -> Iterator[SiteStage]:
     """Start the line and the daemons, but not smbd. options: for `Cluster`."""
-    with Lab(nodes=len(MAIN) + has_remote, clients=0) as lab, ExitStack() as stack:
+    with Lab(nodes=len(MAIN) + has_remote, clients=0, disk="directory") as lab, ExitStack() as stack:
         cluster = Cluster(lab, flavour, remote=[REMOTE] if has_remote else [], **options)
         cluster.configure()
         stage = SiteStage(cluster, stack)

@@ -22,8 +22,8 @@ from types import TracebackType
 from typing import IO, Any
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab.namespaces import kernel, state_dirs
-from ctdbpy.lab.namespaces.state_dirs import ClusterMount, Layout, StateDir
+from ctdbpy.lab.namespaces import host_init, kernel, state_dirs
+from ctdbpy.lab.namespaces.state_dirs import ClusterMount, DiskKind, Layout, StateDir
 from ctdbpy.lab.waiting import read_to_end
 
 _BUILD_TIMEOUT_S = 60.0
@@ -37,12 +37,6 @@ _EXIT_TIMEOUT_S = 20.0
 _SHELL_TIMEOUT_S = 180.0
 _RETRY_S = 0.3
 _MESSAGE_BYTES_MAX = 1 << 17
-_HOST_ENVIRONMENT = {
-    "PATH": f"/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:{state_dirs.TOOLS}",
-    "HOME": "/tmp",
-    "LANG": "C.UTF-8",
-    "TZ": "UTC",
-}
 _serial = itertools.count()
 
 
@@ -108,7 +102,8 @@ class Lab:
 
     As a context manager, the lab is up inside the block. It is taken down when its owner (this process) ends
     for any reason, unless it was made with `stays_up`. The hosts' files are in memory, or with `on_disk`
-    in the directory for temporary files. `state_dirs.Layout` explains `servers`, `image` and `cluster`.
+    in the directory for temporary files. `state_dirs.Layout` explains `servers`, `image`, `cluster` and
+    `disk`. With `on_disk` the latter is always a directory, so that benchmarks measure the machine's disk.
     """
 
     def __init__(
@@ -122,11 +117,12 @@ class Lab:
         servers: Sequence[str] = (),
         image: str = "/",
         cluster: ClusterMount = "directory",
+        disk: DiskKind = "ext4",
     ) -> None:
         self.name = name or f"lab-{os.getpid()}-{next(_serial)}"
         self.nodes = [f"n{number}" for number in range(nodes)]
         self.clients = [f"c{number}" for number in range(clients)]
-        self.layout = Layout(nodes, clients, servers, image, cluster)
+        self.layout = Layout(nodes, clients, servers, image, cluster, "directory" if on_disk else disk)
         self.stays_up = stays_up
         self._is_on_disk = on_disk
         self._state_dir: StateDir | None = None
@@ -226,7 +222,7 @@ class Lab:
         state_dirs.remove(state_dir)
 
     def status(self) -> list[dict[str, Any]]:
-        """One row per host: name, power (on, off, frozen), addresses and cuts by side, processes."""
+        """One row per host: name, power (on, off, frozen), addresses and cuts by side, processes, disk."""
         rows: list[dict[str, Any]] = self._request("status")
         return rows
 
@@ -294,7 +290,7 @@ class Lab:
         stay: bool = False,
     ) -> HostProcess:
         """Start a command on a host with this stdin, stdout and stderr. The caller has to close it."""
-        request = {"argv": list(argv), "env": {**_HOST_ENVIRONMENT, **(env or {})}, "stay": stay}
+        request = {"argv": list(argv), "env": {**host_init.ENVIRONMENT, **(env or {})}, "stay": stay}
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         try:
             connection.settimeout(_REQUEST_TIMEOUT_S)
@@ -347,6 +343,9 @@ class Lab:
         """Return where a host's own file (`inside`: /etc/…, /run/…, /cluster/…) is seen from outside."""
         if (inside == "/cluster" or inside.startswith("/cluster/")) and self.layout.cluster != "empty":
             return self._require_up().cluster / inside[len("/cluster") :].lstrip("/")
+        if Path(inside).is_relative_to(state_dirs.DATABASE_DIR):
+            state_dir = self._require_up()
+            return state_dir.inside / state_dir.disk(host).relative_to("/") / inside[1:]
         for part in state_dirs.PERSISTENT_DIRS + state_dirs.VOLATILE_DIRS:
             if inside == part or inside.startswith(f"{part}/"):
                 return self._require_up().disk(host) / inside[1:]
@@ -371,11 +370,14 @@ class Lab:
     # --- faults -----------------------------------------------------------------------------------
 
     def power_off(self, host: str) -> None:
-        """Kill all processes of the host at once; its peers get no packet. /run and /tmp are lost."""
+        """Kill all processes of the host at once; its peers get no packet.
+
+        /run and /tmp are lost, and so is what a node had not synced in /var/lib/ctdb (`Layout.disk`).
+        """
         self._request("power-off", host=host)
 
     def power_on(self, host: str) -> None:
-        """Boot the host with the disk that it had. Nothing runs on it yet."""
+        """Boot the host with the disk that it had. It runs nothing but its `state_dirs.BOOT_SCRIPT`."""
         self._request("power-on", host=host)
 
     def cut(self, host: str, side: str = "all", *, manner: str = "pulled") -> None:
@@ -405,14 +407,23 @@ class Lab:
 
     def mend(self, host: str) -> None:
         """Undo all `cut` and `silence` calls for the host."""
-        self._request("mend", host=host)
+        self.uncut(host)
+        self.unsilence(host)
 
-    def freeze(self, host: str) -> None:
-        """Pause the host: stop all its processes."""
-        self._request("freeze", host=host)
+    def uncut(self, host: str, side: str = "all") -> None:
+        """Undo `cut` for one cable of the host, or for all of them."""
+        self._request("uncut", host=host, side=side)
+
+    def unsilence(self, host: str, peer: str = "", side: str = "all") -> None:
+        """Undo `silence` for one peer of the host, or for all of them."""
+        self._request("unsilence", host=host, peer=peer, side=side)
+
+    def freeze(self, host: str, *, silent: bool = False) -> None:
+        """Pause all processes of the host. With `silent` its kernel answers nothing either, as in a VM."""
+        self._request("freeze", host=host, silent="yes" * silent)
 
     def thaw(self, host: str) -> None:
-        """Resume a paused host."""
+        """Resume a paused host. Processes that its own programs have stopped stay stopped."""
         self._request("thaw", host=host)
 
     def pause_cluster_directory(self) -> None:
@@ -424,7 +435,7 @@ class Lab:
         self._request("resume-cluster")
 
     def limit_disk(self, host: str, megabytes: int) -> None:
-        """Give a host without power a separate file system for /var/lib/ctdb, which can then be full."""
+        """Give a host without power a small disk for /var/lib/ctdb, which can then be full."""
         self._request("limit-disk", host=host, megabytes=str(megabytes))
 
     # --- private ----------------------------------------------------------------------------------

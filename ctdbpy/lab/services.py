@@ -19,7 +19,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab import power
+from ctdbpy.lab import power, unit
 from ctdbpy.lab.lab import DAEMON_LOG, HostProcess, Lab
 from ctdbpy.lab.waiting import wait_until
 
@@ -28,12 +28,14 @@ FLAVOURS = ("debian", "ctdbpy")
 USER, PASSWORD = "clara", "Lab-Pass-1"
 #: A failure detector that waits 5 s for a heartbeat, and 30 s for a daemon that makes no progress.
 PATIENT = {"HeartbeatLimit": 50, "StallLimit": 30000}
-
+#: What a daemon in the foreground prints, and its unit.
+DAEMON_OUTPUT = "/var/log/ctdb/ctdbpyd.out"
 #: Debian's ctdbd uses the second directory from 4.25 on.
-_RUN_DIRECTORIES = ("/run/ctdb", "/run/samba/ctdb")
+RUN_DIRECTORIES = ("/run/ctdb", "/run/samba/ctdb")
 _FENCE_PROGRAM = "/etc/ctdb/power.py"
-#: Runs the packaged daemon as its systemd unit does, with a restart one second after a failure.
-_RESTART_LOOP = "until ctdbpyd; do sleep 1; done"
+_UNIT_PROGRAM = "/etc/lab/unit.py"
+_UNIT_FILE = "/etc/lab/ctdbpyd.service"
+_TREE = Path(__file__).resolve().parents[2]
 _START_TIMEOUT_S = 180.0
 _STOP_TIMEOUT_S = 20.0
 _TOOL_TIMEOUT_S = 120.0
@@ -50,6 +52,8 @@ class Cluster:
     - fencing: a lost node is fenced before the others take over. Debian's daemon cannot do that.
     - members: only this many hosts are nodes. The others are configured, and can join later.
     - environ: for the daemon.
+    - cluster_lock: True for a file on /cluster, or the setting `cluster lock`.
+    - cluster_file: ctdbpyd reads its settings from cluster.yaml, as after `ctdbctl cluster init`.
     - secure: all nodes have a cluster key, and refuse unencrypted links.
     - remote: these hosts are at the site `branch`, all others at `home`. `Lab.delay` adds the latency.
     - priority: the daemons run with high scheduling priority, as they do in production. Most tests go
@@ -71,7 +75,8 @@ class Cluster:
         public_addresses: Sequence[str] = (),
         tunables: Mapping[str, int] | None = None,
         log_level: str = "NOTICE",
-        cluster_lock: bool = True,
+        cluster_lock: bool | str = True,
+        cluster_file: bool = False,
         fencing: bool = False,
         storage_driver: str = "",
         members: int | None = None,
@@ -101,13 +106,16 @@ class Cluster:
         timeouts = {**({} if tolerates_pauses else {"PauseTolerance": 0}), **(PATIENT if patient else {})}
         self._tunables = {**(timeouts if flavour == "ctdbpy" else {}), **(tunables or {})}
         self._log_level = log_level
-        self._cluster_lock = cluster_lock
+        self._cluster_lock = "/cluster/.ctdb/lock" if cluster_lock is True else cluster_lock
+        self._has_cluster_file = flavour == "ctdbpy" and (cluster_file or bool(remote))
         self._fencing = fencing
         self._storage_driver = storage_driver
         self._secure = secure
         self._remote = list(remote)
         self._priority = priority and _is_realtime_allowed()
         self._is_packaged = lab.layout.image != "/"
+        #: `start` runs the daemon under its unit, which restarts it (`service_command`).
+        self.is_supervised = self._is_packaged and flavour == "ctdbpy"
         self._packages: dict[str, str] = {}
         self._daemons: dict[str, HostProcess] = {}
         self._stale_pids: dict[str, int | None] = {}
@@ -127,12 +135,15 @@ class Cluster:
             (etc / "nodes").write_text(nodes, encoding="ascii")
             (etc / "public_addresses").write_text(addresses, encoding="ascii")
             (etc / "ctdb.tunables").write_text(tunables, encoding="ascii")
-            if self._remote and self.flavour == "ctdbpy":
+            if self._has_cluster_file:
                 self._write_cluster_file(host)
             if self._secure:
                 self._make_key(host)
             if self._fencing:
                 shutil.copy(power.__file__, self.lab.path(host, _FENCE_PROGRAM))
+            self.lab.path(host, _UNIT_PROGRAM).parent.mkdir(exist_ok=True)
+            shutil.copy(unit.__file__, self.lab.path(host, _UNIT_PROGRAM))
+            shutil.copy(_TREE / "etc/ctdbpyd.service", self.lab.path(host, _UNIT_FILE))
             if not self._events:
                 for script in etc.glob("events/legacy/*"):
                     script.unlink()
@@ -140,7 +151,7 @@ class Cluster:
                 self._install_scripts(etc)
 
     def _write_cluster_file(self, host: str) -> None:
-        """Convert the files in /etc/ctdb into a cluster file, because only that format supports sites."""
+        """Convert the files in /etc/ctdb into a cluster file. Only that format supports sites."""
         sections = configparser.ConfigParser(interpolation=None)
         sections.read_string(self._configuration())
         settings = {name: dict(sections[name]) for name in sections.sections()}
@@ -149,11 +160,11 @@ class Cluster:
                 {
                     "number": number,
                     "address": self.lab.address(node, "private"),
-                    "site": "branch" if node in self._remote else "home",
+                    **({"site": "branch" if node in self._remote else "home"} if self._remote else {}),
                 }
                 for number, node in enumerate(self.hosts)
             ],
-            "main site": "home",
+            "main site": "home" if self._remote else "",
             "cluster lock": settings.get("cluster", {}).pop("cluster lock", ""),
             "addresses": [{"address": each, "interfaces": ["pub0"]} for each in self._public_addresses],
             "settings": {name: options for name, options in settings.items() if options},
@@ -181,15 +192,25 @@ class Cluster:
 
     def start(self, host: str) -> None:
         """Start the daemon. It is not ready yet when this returns (see `wait_healthy`)."""
-        self.lab.run(host, ["mkdir", "-p", *_RUN_DIRECTORIES], timeout_s=_TOOL_TIMEOUT_S)
+        self.lab.run(host, ["mkdir", "-p", *RUN_DIRECTORIES], timeout_s=_TOOL_TIMEOUT_S)
         self._stale_pids[host] = self._read_pidfile(host)
         argv, environment = self._daemon_command(host)
-        if self.flavour == "debian":
+        if self.is_supervised:
+            argv, environment = self.service_command(host), {}
+        if self.flavour == "debian" and not self.is_supervised:
             self.lab.run(host, argv, timeout_s=_START_TIMEOUT_S, env=environment)
         else:
             # It stays in the foreground, and writes to stderr until it has opened its log.
-            out = self.log(host).with_name("ctdbpyd.out")
+            out = self.lab.path(host, DAEMON_OUTPUT)
             self._daemons[host] = self.lab.spawn(host, argv, out, env=environment, stay=self.lab.stays_up)
+
+    def service_command(self, host: str) -> list[str]:
+        """Return the command that runs the daemon as etc/ctdbpyd.service says, with restarts (`lab.unit`)."""
+        argv, environment = self._daemon_command(host)
+        variables = [f"{name}={value}" for name, value in environment.items()]
+        foreground = ["--interactive"] if self.flavour == "debian" else []
+        python = "/usr/bin/python3" if self._is_packaged else sys.executable
+        return [python, "-IS", _UNIT_PROGRAM, _UNIT_FILE, "env", *variables, *argv, *foreground]
 
     def enable_script(self, host: str, name: str) -> None:
         """Enable an event script of the installed package on a running node, and start its service."""
@@ -285,7 +306,7 @@ class Cluster:
 
     def log_end(self, host: str, lines: int = 20) -> str:
         """Return the last lines that the daemon has written."""
-        paths = [self.log(host), self.log(host).with_name("ctdbpyd.out")]
+        paths = [self.log(host), self.lab.path(host, DAEMON_OUTPUT)]
         texts = [path.read_text(encoding="utf-8", errors="replace") for path in paths if path.exists()]
         return "\n".join("\n".join(text.splitlines()[-lines:]) for text in texts)
 
@@ -301,7 +322,7 @@ class Cluster:
     # --- private ----------------------------------------------------------------------------------
 
     def _install_scripts(self, etc: Path) -> None:
-        own = Path(__file__).resolve().parents[2] / "eventscripts"
+        own = _TREE / "eventscripts"
         legacy = etc / "events" / "legacy"
         legacy.mkdir(parents=True, exist_ok=True)
         shutil.copy(own / "functions", etc / "functions")
@@ -315,14 +336,14 @@ class Cluster:
 
     def _daemon_command(self, host: str) -> tuple[list[str], dict[str, str]]:
         if self.flavour == "debian":
-            return ["ctdbd"], {}
+            return ["ctdbd"], self._environ
         if self._is_packaged:
-            return ["sh", "-c", _RESTART_LOOP], self._environ
-        package = self._packages.get(host) or str(Path(__file__).resolve().parents[2])
+            return ["ctdbpyd"], self._environ
+        package = self._packages.get(host) or str(_TREE)
         return [sys.executable, "-m", "ctdbpy.daemon"], {"PYTHONPATH": package, **self._environ}
 
     def _configuration(self, host: str = "") -> str:
-        cluster = "cluster lock = /cluster/.ctdb/lock\n" if self._cluster_lock else ""
+        cluster = f"cluster lock = {self._cluster_lock}\n" if self._cluster_lock else ""
         legacy = "" if self._priority else "realtime scheduling = false\n"
         if host in self._remote:
             cluster += "leader capability = false\n"
@@ -341,7 +362,7 @@ class Cluster:
         )
 
     def _read_pidfile(self, host: str) -> int | None:
-        for directory in _RUN_DIRECTORIES:
+        for directory in RUN_DIRECTORIES:
             with contextlib.suppress(FileNotFoundError, ValueError):
                 return int(self.lab.path(host, f"{directory}/ctdbd.pid").read_text(encoding="ascii"))
         return None

@@ -291,6 +291,28 @@ def test_a_paused_host_does_nothing_until_it_continues(lab: Lab) -> None:
     ticking.kill()
 
 
+def test_a_pause_does_not_continue_a_process_that_the_host_has_stopped(lab: Lab) -> None:
+    stopped = lab.spawn("n1", ["sleep", "1000"], lab.path("n1", "/tmp/out"))
+    stopped.signal(signal.SIGSTOP)
+    state = f"ps -o state= -p {stopped.pid} | grep"
+    lab.wait_for("n1", f"{state} T")
+    lab.freeze("n1", silent=True)
+    assert not _hears(lab, "n0", "n1")
+    lab.thaw("n1")
+    lab.wait_for("n1", "ping -c1 -W1 n0")
+    lab.shell("n1", f"{state} T")
+    stopped.signal(signal.SIGCONT)
+    lab.wait_for("n1", f"{state} S")
+
+
+def test_a_host_runs_its_boot_script_at_each_boot(lab: Lab) -> None:
+    lab.path("n1", state_dirs.BOOT_SCRIPT).write_text("echo booted >>/var/log/boots")
+    for boots in (1, 2):
+        lab.power_off("n1")
+        lab.power_on("n1")
+        lab.wait_for("n1", f"test $(wc -l </var/log/boots) = {boots}")
+
+
 def _ask_strip(lab: Lab, host: str, *arguments: str) -> subprocess.CompletedProcess[str]:
     argv = [sys.executable, "-IS", power.__file__, *arguments]
     return lab.run(host, argv, timeout_s=30, check=False)

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab.demo import clock
+from ctdbpy.lab import clock
 from ctdbpy.lab.demo.client import SHARE
 from ctdbpy.lab.demo.programs import ClientProcess
 from ctdbpy.lab.lab import Lab

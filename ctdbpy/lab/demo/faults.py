@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab.demo import clock
+from ctdbpy.lab import clock
 from ctdbpy.lab.demo.cluster import NODES, TIMEOUT_S, LocalDemoCluster
 
 #: An address that exists only between two reloads.

@@ -29,9 +29,23 @@ from typing import cast
 from ctdbpy.errors import LabError
 from ctdbpy.lab import power
 from ctdbpy.lab.namespaces import kernel
-from ctdbpy.lab.namespaces.state_dirs import PERSISTENT_DIRS, VOLATILE_DIRS, HostKind, StateDir
+from ctdbpy.lab.namespaces.state_dirs import (
+    BOOT_SCRIPT,
+    DATABASE_DIR,
+    PERSISTENT_DIRS,
+    TOOLS,
+    VOLATILE_DIRS,
+    HostKind,
+    StateDir,
+)
 
 REQUEST_BYTES_MAX = 1 << 17
+ENVIRONMENT = {
+    "PATH": f"/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:{TOOLS}",
+    "HOME": "/tmp",
+    "LANG": "C.UTF-8",
+    "TZ": "UTC",
+}
 _OWN_TREES = frozenset(("proc", "sys", "dev", "etc", "run", "tmp", "cluster", "power"))
 
 
@@ -53,7 +67,14 @@ def main() -> None:
         sys.exit(1)
     os.write(ready, b"ok")
     os.close(ready)
+    if os.path.exists(BOOT_SCRIPT):
+        _run_boot_script()
     console.serve()
+
+
+def _run_boot_script() -> None:
+    with open(os.devnull, "rb") as nothing, open("/var/log/boot.log", "ab") as log:
+        _spawn(["sh", BOOT_SCRIPT], ENVIRONMENT, [nothing.fileno(), log.fileno(), log.fileno()])
 
 
 def _build_root(state_dir: StateDir, host: str, kind: HostKind) -> None:
@@ -63,6 +84,10 @@ def _build_root(state_dir: StateDir, host: str, kind: HostKind) -> None:
     disk = state_dir.disk(host)
     for part in VOLATILE_DIRS:
         _empty(disk / part[1:])
+    # The trees of the machine may contain the lab. This host must not keep the disks of others mounted.
+    for other in disk.parents[1].glob(f"*/disk{DATABASE_DIR}"):
+        while not other.is_relative_to(disk) and other.is_mount():
+            kernel.detach(str(other))
     new = str(state_dir.new_root(host))
     kernel.mount("tmpfs", new, "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV, "mode=755")
     for entry in os.scandir(image):

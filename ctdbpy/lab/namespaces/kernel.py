@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The few Linux calls for namespaces and mounts that the lab needs, and that Python 3.11 does not have.
+"""The few Linux calls for namespaces, mounts and pauses that the lab needs, and that Python 3.11 lacks.
 
-All of them act only on the calling process, and raise `LabError` with the system's error text.
+All of them raise `LabError` with the system's error text.
 """
 
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import struct
 
@@ -30,6 +31,9 @@ _MOUNT_ATTR_RDONLY = 0x1
 _AT_FDCWD = -100
 _AT_RECURSIVE = 0x8000
 _PR_SET_PDEATHSIG = 1
+_PTRACE_SEIZE = 0x4206
+_PTRACE_INTERRUPT = 0x4207
+_PTRACE_NEW_CHILDREN = 0x2 | 0x4 | 0x8  # Those made by fork, vfork and clone.
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc.mount.argtypes = [
@@ -68,6 +72,20 @@ def bind(source: str, target: str, *, read_only: bool = False) -> None:
         _check(result, f"make '{target}' read-only", "mount_setattr, Linux 5.12 or newer")
 
 
+def detach(target: str) -> None:
+    """Unmount `target`. Its file system lives on until its last file is closed."""
+    _check(_libc.umount2(target.encode(), _MNT_DETACH), f"unmount '{target}'", "umount2")
+
+
+def sync_file_system(path: str) -> None:
+    """Sync the file system that holds `path`, and no other."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        _check(_libc.syncfs(descriptor), f"sync '{path}'", "syncfs")
+    finally:
+        os.close(descriptor)
+
+
 def make_mounts_private() -> None:
     """Separate this mount namespace: what is mounted from now on is not seen outside."""
     mount("none", "/", flags=MS_REC | MS_PRIVATE)
@@ -87,6 +105,15 @@ def die_with_parent(signal_number: int) -> None:
     _check(
         _libc.prctl(_PR_SET_PDEATHSIG, signal_number, 0, 0, 0), "ask for the parent's death signal", "prctl"
     )
+
+
+def hold_thread(thread: int) -> bool:
+    """Stop a thread and its new children until this process ends. False if it is ending, or traced."""
+    if _libc.ptrace(_PTRACE_SEIZE, thread, None, ctypes.c_void_p(_PTRACE_NEW_CHILDREN)) != 0:
+        if ctypes.get_errno() in (errno.ESRCH, errno.EPERM):
+            return False
+        _check(-1, f"pause thread {thread}", "ptrace")
+    return bool(_libc.ptrace(_PTRACE_INTERRUPT, thread, None, None) == 0)
 
 
 def _check(result: int, action: str, detail: str) -> None:

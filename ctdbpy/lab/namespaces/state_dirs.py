@@ -6,6 +6,7 @@ A lab named NAME is one directory:
     layout.json        the lab's hosts, and what they are made of
     keeper.json        pid and start time of the supervisor, and of the owner if the lab has one
     keeper.log         messages of the supervisor, the switch and the hosts
+    inside             link to the root directory of the switch, which sees the mounts of the lab
     control            Unix socket of the switch
     power/switch       Unix socket for fencing, /power/switch on every node
     cluster/           stands in for the cluster file system, /cluster on every node
@@ -47,11 +48,16 @@ PERSISTENT_DIRS = (
     "/var/local",
 )
 VOLATILE_DIRS = ("/run", "/tmp", "/var/tmp")
+#: On nodes this is a file system of its own, which only the lab's namespaces have mounted.
+DATABASE_DIR = "/var/lib/ctdb"
+#: If a host has this shell script, the host runs it at each boot.
+BOOT_SCRIPT = "/etc/lab/boot"
 #: A host's directory for programs that a package of this tree would install. It comes last in PATH.
 TOOLS = "/etc/lab/bin"
 
 HostKind = Literal["node", "client", "server"]
 ClusterMount = Literal["directory", "fuse", "empty"]
+DiskKind = Literal["ext4", "xfs", "directory"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +68,8 @@ class Layout:
     - image: the root directory of nodes and servers. Clients always have the machine's.
     - cluster: what nodes find at /cluster. "directory": one directory that all of them share. "fuse": the
       same behind one FUSE server, which can be paused. "empty": a mount point for a cluster file system.
+    - disk: what nodes find at /var/lib/ctdb. "ext4", "xfs": a file system that loses unsynced data in a power
+      cut. "directory" loses nothing, and takes their place on a machine without loop devices.
     """
 
     nodes: int
@@ -69,6 +77,7 @@ class Layout:
     servers: Sequence[str] = ()
     image: str = "/"
     cluster: ClusterMount = "directory"
+    disk: DiskKind = "ext4"
 
     def root_of(self, kind: HostKind) -> Path:
         """Return the root directory that a host of this kind is made from."""
@@ -126,6 +135,10 @@ class StateDir:
     @property
     def control(self) -> Path:
         return self.root / "control"
+
+    @property
+    def inside(self) -> Path:
+        return self.root / "inside"
 
     @property
     def power(self) -> Path:

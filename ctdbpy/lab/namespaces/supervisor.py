@@ -35,6 +35,7 @@ def main() -> None:
             Ownership(ProcessIdentity.of(os.getpid()), ProcessIdentity.of(owner) if owner else None)
         )
         switch_pid = _start_switch(state_dir, ready)
+        state_dir.inside.symlink_to(f"/proc/{switch_pid}/root")
         os.close(ready)
         # Wait until the switch has gone down, because it was told to, or until the owner dies.
         select.select([os.pidfd_open(switch_pid), *watched], [], [])

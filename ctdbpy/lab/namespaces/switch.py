@@ -17,16 +17,18 @@ import signal
 import socket
 import subprocess
 import sys
-import time
+import tempfile
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab import power
-from ctdbpy.lab.namespaces import disks, kernel
-from ctdbpy.lab.namespaces.state_dirs import HostKind, Layout, StateDir
+from ctdbpy.lab.namespaces import disks, kernel, pauses
+from ctdbpy.lab.namespaces.loop_disks import DEFAULT_MEGABYTES, LoopDisk, NoLoopDevice
+from ctdbpy.lab.namespaces.state_dirs import DATABASE_DIR, HostKind, Layout, StateDir
 from ctdbpy.lab.namespaces.wan_emulator import WanLink, WanProfile
 from ctdbpy.lab.waiting import read_to_end, wait_until
 
@@ -39,7 +41,6 @@ _NODES_MAX = 100
 _CLIENTS_MAX = 50
 _BOOT_TIMEOUT_S = 20.0
 _COMMAND_TIMEOUT_S = 10.0
-_FREEZE_TIMEOUT_S = 5.0
 _REQUEST_BYTES_MAX = 1 << 16
 _UNUSED_MAC = "02:00:00:ff:ff:ff"
 _HOST_NAMESPACES = (
@@ -55,7 +56,10 @@ class LabHost:
     number: int
     kind: HostKind
     pid: int | None = None
-    is_frozen: bool = False
+    pause: pauses.Pause | None = None
+    #: The pause also keeps the host's kernel from answering.
+    is_pause_silent: bool = False
+    disk: LoopDisk | None = None
     cuts: dict[str, str] = field(default_factory=dict)
     #: (side, address) of each peer that does not get this host's packets.
     silenced: set[tuple[str, str]] = field(default_factory=set)
@@ -112,13 +116,18 @@ class Switch:
             "silence": lambda request: self.silence(
                 self._host(request), self._host({"host": request["peer"]}), request["side"]
             ),
-            "mend": lambda request: self.reconnect(self._host(request)),
+            "unsilence": lambda request: self.unsilence(
+                self._host(request),
+                request["side"],
+                self._host({"host": request["peer"]}) if request["peer"] else None,
+            ),
+            "uncut": lambda request: self.uncut(self._host(request), request["side"]),
             "delay": lambda request: self.delay(
                 [self._host({"host": name}) for name in request["hosts"].split()],
                 request["side"],
                 WanProfile(*(float(request[name]) for name in ("ms", "jitter", "loss"))),
             ),
-            "freeze": lambda request: self.freeze(self._host(request)),
+            "freeze": lambda request: self.freeze(self._host(request), is_silent=bool(request["silent"])),
             "thaw": lambda request: self.thaw(self._host(request)),
             "limit-disk": lambda request: self.limit_disk(self._host(request), int(request["megabytes"])),
             "pause-cluster": lambda _request: self.signal_fuse_server(signal.SIGSTOP),
@@ -143,6 +152,9 @@ class Switch:
             addresses[f"{host.name}-pub"] = host.address("public")
         for host in self._hosts.values():
             disks.prepare(self._state_dir, host.name, addresses, self._layout.root_of(host.kind))
+            if host.kind == "node" and self._layout.disk != "directory":
+                with suppress(NoLoopDevice):
+                    self._change_disk(host, self._layout.disk, DEFAULT_MEGABYTES)
         if self._layout.cluster == "fuse":
             self._start_fuse_server()
         self.power_on(list(self._hosts.values()))
@@ -172,6 +184,8 @@ class Switch:
         for host in hosts:
             if host.pid is not None:
                 raise LabError(f"cannot power on '{host.name}': it has power")
+            if host.disk is not None:
+                host.disk.sync()  # The lab's user may have changed its files.
             ready = self._boot(host)
             booting.append((host, ready))
         for host, _ready in booting:
@@ -187,45 +201,55 @@ class Switch:
         # Cables first: the kernel closes the sockets of a killed process properly, but a dead machine sends
         # nothing. The cables may be gone already, if an earlier attempt has failed half-way.
         _ip([f"link delete {host.port(side)}" for side in host.sides], keep_going=True)
-        os.kill(pid, signal.SIGKILL)
+        # Not only process 1: the others would run on until it has been scheduled.
+        for other in pauses.processes(pid):
+            with suppress(ProcessLookupError):
+                os.kill(other, signal.SIGKILL)
+        if host.pause is not None:
+            host.pause.end()
         os.waitpid(pid, 0)
-        host.pid = None
-        host.is_frozen = False
+        self._on_power_lost(host)
 
-    def freeze(self, host: LabHost) -> None:
-        """Pause a host: stop all its processes. Its kernel still answers pings and acknowledges TCP."""
-        pid = self._pid(host)
-        deadline_s = time.monotonic() + _FREEZE_TIMEOUT_S
-        # Process 1 first, so that no new command starts. The others may fork until all of them are stopped.
-        os.kill(pid, signal.SIGSTOP)
-        signalled: set[int] = set()
-        while running := [
-            other for other, state in _processes(pid) if not _is_stopped(state, other in signalled)
-        ]:
-            if time.monotonic() > deadline_s:
-                raise LabError(f"cannot freeze '{host.name}': processes {running} still run")
-            for other in running:
-                _signal(other, signal.SIGSTOP)
-                signalled.add(other)
-            time.sleep(0.001)
-        host.is_frozen = True
+    def freeze(self, host: LabHost, *, is_silent: bool) -> None:
+        """Pause a host. Unless the pause is silent, its kernel still answers pings and acknowledges TCP."""
+        host.pause = host.pause or pauses.Pause(self._pid(host))
+        if is_silent:
+            host.is_pause_silent = True
+            self._set_cables(host)
 
     def thaw(self, host: LabHost) -> None:
-        """Resume all processes of a paused host."""
-        for other, _state in _processes(self._pid(host)):
-            _signal(other, signal.SIGCONT)
-        host.is_frozen = False
+        """Resume a paused host."""
+        self._pid(host)
+        if host.is_pause_silent:
+            host.is_pause_silent = False
+            self._set_cables(host)
+        if host.pause is not None:
+            host.pause.end()
+            host.pause = None
 
     def limit_disk(self, host: LabHost, megabytes: int) -> None:
-        """Give a host without power a separate file system for /var/lib/ctdb. Power cuts do not empty it."""
+        """Give a host without power a disk of this size for /var/lib/ctdb, with the files of the old one."""
         if host.pid is not None:
             raise LabError(f"cannot change the disks of '{host.name}': it has power")
-        part, new = self._state_dir.disk(host.name) / "var/lib/ctdb", self._state_dir.new_root(host.name)
-        options = f"size={megabytes}m,mode=755"
-        kernel.mount("tmpfs", str(new), "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV, options)
-        shutil.copytree(part, new, dirs_exist_ok=True)
-        # From now on hosts find it in place of the directory, which is still seen outside of the lab.
-        kernel.bind(str(new), str(part))
+        self._change_disk(host, host.disk.kind if host.disk else "tmpfs", megabytes)
+
+    def _change_disk(self, host: LabHost, kind: str, megabytes: int) -> None:
+        place = self._state_dir.disk(host.name) / DATABASE_DIR[1:]
+        with tempfile.TemporaryDirectory(dir=place.parent) as files:
+            shutil.copytree(place, f"{files}/old", symlinks=True)
+            if host.disk is not None:
+                host.disk.close()
+                host.disk = None
+            if kind == "tmpfs":
+                kernel.mount(kind, str(place), kind, kernel.MS_NOSUID | kernel.MS_NODEV, f"size={megabytes}m")
+            else:
+                host.disk = LoopDisk(place, kind, megabytes)
+            shutil.copytree(f"{files}/old", place, symlinks=True, dirs_exist_ok=True)
+
+    def _on_power_lost(self, host: LabHost) -> None:
+        host.pid, host.pause, host.is_pause_silent = None, None, False
+        if host.disk is not None:
+            host.disk.lose_power()
 
     # --- the shared directory ---------------------------------------------------------------------
 
@@ -261,15 +285,25 @@ class Switch:
         if host.pid is not None:
             self._set_neighbours(host)
 
-    def reconnect(self, host: LabHost) -> None:
-        """Undo all `cut` and `silence` calls for a host."""
-        host.cuts.clear()
+    def uncut(self, host: LabHost, side: str) -> None:
+        """Undo `cut`."""
+        for each in self._sides(host, side):
+            host.cuts.pop(each, None)
         if host.pid is not None:
             self._set_cables(host)
+
+    def unsilence(self, host: LabHost, side: str, peer: LabHost | None) -> None:
+        """Undo `silence` for one peer, or for all."""
+        ended = {
+            (each, address)
+            for each, address in host.silenced
+            if each in self._sides(host, side) and (peer is None or address == peer.address(each))
+        }
+        host.silenced -= ended
+        if host.pid is not None and ended:
             # When these entries are gone, the host asks for the true hardware addresses again.
-            lines = [f"neigh del {address} dev {host.interface(side)}" for side, address in host.silenced]
+            lines = [f"neigh del {address} dev {host.interface(each)}" for each, address in ended]
             _ip(lines, into=host.pid, keep_going=True)
-        host.silenced.clear()
 
     def delay(self, hosts: list[LabHost], side: str, profile: WanProfile) -> None:
         """Put these hosts together behind one WAN link."""
@@ -315,7 +349,7 @@ class Switch:
     def _set_cables(self, host: LabHost) -> None:
         lines = []
         for side in host.sides:
-            manner = host.cuts.get(side)
+            manner = host.cuts.get(side, "silent" if host.is_pause_silent else None)
             bridge = host.wan_links[side].name if side in host.wan_links else side
             lines.append(
                 f"link set {host.port(side)} {'nomaster' if manner == 'silent' else f'master {bridge}'}"
@@ -330,12 +364,13 @@ class Switch:
         return [
             {
                 "name": host.name,
-                "power": "off" if host.pid is None else "frozen" if host.is_frozen else "on",
+                "power": "off" if host.pid is None else "frozen" if host.pause else "on",
                 "addresses": {side: host.address(side) for side in host.sides},
                 "cuts": dict(host.cuts),
                 "silenced": sorted(host.silenced),
                 "distances": {side: str(link.profile) for side, link in host.wan_links.items()},
-                "processes": 0 if host.pid is None else len(_processes(host.pid)),
+                "processes": 0 if host.pid is None else len(pauses.processes(host.pid)),
+                "disk": host.disk.kind if host.disk else "directory",
             }
             for host in self._hosts.values()
         ]
@@ -398,8 +433,7 @@ class Switch:
         for host in self._hosts.values():
             if host.pid is not None and os.waitpid(host.pid, os.WNOHANG) != (0, 0):
                 # Another program has killed its process 1. What is left of its cables would prevent a boot.
-                host.pid = None
-                host.is_frozen = False
+                self._on_power_lost(host)
                 _ip([f"link delete {host.port(side)}" for side in host.sides], keep_going=True)
 
     def _host(self, request: dict[str, str]) -> LabHost:
@@ -515,37 +549,6 @@ def _read_report(descriptor: int) -> str:
     """Read the report of a starting process until that closes its end."""
     report = read_to_end(descriptor, timeout_s=_BOOT_TIMEOUT_S)
     return f"no report within {_BOOT_TIMEOUT_S:g} s" if report is None else report
-
-
-def _processes(init: int) -> list[tuple[int, str]]:
-    """Return the processes of the host with this process 1, each with its state letter."""
-    space = os.readlink(f"/proc/{init}/ns/pid")
-    found = []
-    for entry in Path("/proc").iterdir():
-        if entry.name.isdigit():
-            try:
-                if os.readlink(entry / "ns" / "pid") == space:
-                    stat = (entry / "stat").read_text(encoding="ascii", errors="replace")
-                    found.append((int(entry.name), stat.rpartition(")")[2].split()[0]))
-            except OSError:
-                pass  # The process has just exited.
-    return found
-
-
-def _is_stopped(state: str, is_signalled: bool) -> bool:
-    """Return whether a process can no longer run its own code.
-
-    A process in the kernel (state D) stops before it returns to its own code. One that waits in vfork for a
-    stopped child stays there until both continue.
-    """
-    return state in "TtZX" or (state == "D" and is_signalled)
-
-
-def _signal(pid: int, number: signal.Signals) -> None:
-    try:
-        os.kill(pid, number)
-    except ProcessLookupError:
-        pass
 
 
 def _ip(lines: list[str], *, into: int | None = None, keep_going: bool = False) -> None:

@@ -12,6 +12,7 @@ from typing import Final, Self
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab.lab import Lab
+from ctdbpy.lab.namespaces.state_dirs import DiskKind
 from ctdbpy.lab.services import PASSWORD, USER, Cluster, Samba
 from ctdbpy.lab.stack import domain, images
 from ctdbpy.lab.stack.domain import Domain
@@ -34,10 +35,11 @@ _CONTINUOUS: Final = {
 
 
 class Stack:
-    """Nodes with a public address each, which serve one share to one user. The cluster lock is a file.
+    """Nodes with a public address each, which serve one share to one user.
 
     Making the object downloads and builds what is missing (`images.prepare`). As a context manager, the NAS
-    serves inside the block. `flavour`, `tunables` and `fencing` are those of `Cluster`. With ctdbpyd the
+    serves inside the block. `flavour`, `tunables`, `fencing`, `cluster_lock`, `cluster_file` and `environ`
+    are those of `Cluster`, and `on_disk` and `disk` those of `Lab`. With ctdbpyd the
     links between nodes use TLS, as after `ctdbctl cluster init`. `storage_driver`: ctdbpyd uses the one for
     the file system. `smb_options` are added to smb.conf's global section, and `packages` to the nodes.
     `continuous`: the share is continuously available from the start, which needs Samba 4.25.
@@ -59,6 +61,10 @@ class Stack:
         smb_options: Mapping[str, str] | None = None,
         packages: Sequence[str] = (),
         on_disk: bool = False,
+        disk: DiskKind = "ext4",
+        cluster_lock: bool | str = True,
+        cluster_file: bool = False,
+        environ: Mapping[str, str] | None = None,
     ) -> None:
         if not 1 <= spec.nodes <= _NODES_MAX:
             raise LabError(f"cannot build a stack of {spec.nodes} nodes: give 1 to {_NODES_MAX}")
@@ -81,6 +87,7 @@ class Stack:
             servers=servers,
             image=str(image),
             cluster=kind.cluster,
+            disk=disk,
         )
         self.storage = kind(self.lab)
         self.cluster = Cluster(
@@ -90,6 +97,9 @@ class Stack:
             public_addresses=[f"{address}/24" for address in self.addresses],
             tunables=tunables,
             fencing=fencing,
+            cluster_lock=cluster_lock,
+            cluster_file=cluster_file,
+            environ=environ,
             storage_driver=kind.driver if storage_driver else "",
             priority=True,
             tolerates_pauses=True,

@@ -1,0 +1,134 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Runs a daemon on a lab host as systemd runs a service: with restarts, a start limit and a watchdog.
+
+    unit.py UNIT_FILE COMMAND...
+
+The times and limits are those of the unit file. Each start and end is a line of output, which `read_events`
+parses. This is a program of its own that imports only the standard library, because a stack's nodes do not
+have the lab.
+
+Source: systemd.service(5), systemd.unit(5), sd_notify(3).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import re
+import select
+import signal
+import socket
+import subprocess
+import sys
+import time
+
+#: Events. An end is STOPPED if a request has caused it.
+STARTED, ENDED, STOPPED, START_LIMIT = "started", "ended", "stopped", "start-limit"
+#: Requests, which stand for `systemctl kill --signal=KILL` and `systemctl restart`. They are datagrams to
+#: NOTIFY_SOCKET, so they can be sent from outside the host.
+KILL, RESTART = "LAB_KILL=1", "LAB_RESTART=1"
+NOTIFY_SOCKET = "/run/lab-notify"
+_WATCHDOG = "watchdog"
+#: With `Restart=on-failure`, a daemon stays down after these exit codes.
+_CLEAN = (0, -signal.SIGHUP, -signal.SIGINT, -signal.SIGTERM, -signal.SIGPIPE)
+
+
+def main() -> int:
+    """Run the daemon until it ends for good. Returns 0 if it has ended cleanly."""
+    with open(sys.argv[1], encoding="utf-8") as file:
+        unit = dict(re.findall(r"^(\w+)=(.*)$", file.read(), re.MULTILINE))
+    interval_s = _seconds(unit.get("StartLimitIntervalSec", "10"))
+    burst = int(unit.get("StartLimitBurst", "5"))
+    interval_began_s, starts, restarts = -math.inf, 0, 0
+    while True:
+        if time.monotonic() - interval_began_s > interval_s:
+            interval_began_s, starts = time.monotonic(), 0
+        starts += 1
+        if interval_s and burst and starts > burst:
+            _report(START_LIMIT, burst)
+            return 1
+        code, cause = _run(sys.argv[2:], unit)
+        _report(
+            STOPPED
+            if (cause, code) in ((KILL, -signal.SIGKILL), (RESTART, 0), (RESTART, -signal.SIGTERM))
+            else ENDED,
+            code,
+        )
+        if cause == RESTART:
+            continue
+        is_clean = code in _CLEAN and cause != _WATCHDOG
+        is_restarted = unit.get("Restart") == "always" or (
+            unit.get("Restart") == "on-failure" and not is_clean
+        )
+        if not is_restarted or str(code) in unit.get("RestartPreventExitStatus", "").split():
+            return int(not is_clean)
+        time.sleep(_restart_delay_s(unit, restarts))
+        restarts += 1
+
+
+def read_events(output: str) -> list[tuple[float, str, int]]:
+    """Return the events in this program's output: monotonic time, kind, and pid, exit code or limit."""
+    lines = re.findall(r"^unit: at ([\d.]+): ([\w-]+) (-?\d+)$", output, re.MULTILINE)
+    return [(float(at_s), kind, int(number)) for at_s, kind, number in lines]
+
+
+def _run(argv: list[str], unit: dict[str, str]) -> tuple[int, str]:
+    """Run the daemon once. Returns its exit code, and why it was told to end: "" if it was not."""
+    watchdog_s = _seconds(unit.get("WatchdogSec", "0"))
+    environment = {**os.environ, "NOTIFY_SOCKET": NOTIFY_SOCKET}
+    if watchdog_s:
+        environment["WATCHDOG_USEC"] = str(round(watchdog_s * 1e6))
+    if os.path.exists(NOTIFY_SOCKET):
+        os.unlink(NOTIFY_SOCKET)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notices:
+        notices.bind(NOTIFY_SOCKET)
+        daemon = subprocess.Popen(argv, env=environment, start_new_session=True)
+        _report(STARTED, daemon.pid)
+        with open(os.pidfd_open(daemon.pid), "rb") as end:
+            cause = _watch(notices, end.fileno(), watchdog_s)
+    if cause in (_WATCHDOG, RESTART):
+        daemon.send_signal(signal.SIGTERM if cause == RESTART else signal.SIGABRT)
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            daemon.wait(_seconds(unit.get("TimeoutStopSec" if cause == RESTART else "TimeoutAbortSec", "90")))
+    daemon.kill()
+    return daemon.wait(), cause
+
+
+def _watch(notices: socket.socket, end: int, watchdog_s: float) -> str:
+    """Wait for the daemon's end, the watchdog's timeout, or a request. Returns the cause for `_run`."""
+    is_watched, fed_s = False, time.monotonic()
+    while True:
+        left_s = max(0.0, fed_s + watchdog_s - time.monotonic()) if is_watched and watchdog_s else None
+        ready = select.select([notices.fileno(), end], [], [], left_s)[0]
+        if end in ready or not ready:
+            return "" if ready else _WATCHDOG
+        for line in notices.recv(4096).decode(errors="replace").splitlines():
+            if line in (KILL, RESTART):
+                return line
+            name, _equals, value = line.partition("=")
+            if name == "WATCHDOG_USEC":
+                watchdog_s = int(value) / 1e6
+            if name in ("READY", "WATCHDOG", "WATCHDOG_USEC"):
+                fed_s = time.monotonic()
+            is_watched = (is_watched or name == "READY") and name != "STOPPING"
+
+
+def _restart_delay_s(unit: dict[str, str], restarts: int) -> float:
+    first_s, steps = _seconds(unit.get("RestartSec", "100ms")), int(unit.get("RestartSteps", "0"))
+    if not steps or "RestartMaxDelaySec" not in unit:
+        return first_s
+    return first_s * math.pow(_seconds(unit["RestartMaxDelaySec"]) / first_s, min(1, restarts / steps))
+
+
+def _seconds(text: str) -> float:
+    number = text.rstrip("mins")
+    return float(number) * {"ms": 0.001, "": 1, "s": 1, "min": 60}[text[len(number) :]]
+
+
+def _report(kind: str, number: int) -> None:
+    print(f"unit: at {time.monotonic():.3f}: {kind} {number}", flush=True)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
