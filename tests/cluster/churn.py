@@ -24,8 +24,8 @@ from typing import Final
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.clients.arp_watch import Answer, longest_double_s, longest_silence_s, read_answers
 from ctdbpy.lab.services import Cluster
-from tests.cluster.arp_watch import Answer, longest_double_s, longest_silence_s, read_answers
 
 #: The cluster must be well within this time after each fault and each repair. If a node dies just after its
 #: link was made, the others notice only after the keepalive limit.
@@ -98,7 +98,7 @@ class Churn:
             self._meet(host)
             self.cluster.start(host)
         self.cluster.wait_healthy()
-        argv = [sys.executable, "-m", "tests.cluster.arp_watch", str(self._watch_s), "pub0"]
+        argv = [sys.executable, "-m", "ctdbpy.lab.clients.arp_watch", str(self._watch_s), "pub0"]
         argv += [self.lab.address("c0"), *self.addresses]
         root = str(Path(__file__).resolve().parents[2])
         self.lab.spawn("c0", argv, self._watch_log, env={"PYTHONPATH": root})

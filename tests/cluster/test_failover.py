@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.lab import HostProcess, Lab, wait_until
+from ctdbpy.lab.clients.arp_watch import INTERVAL_S, Answer, longest_double_s, longest_silence_s, read_answers
 from ctdbpy.lab.services import Cluster
-from tests.cluster.arp_watch import INTERVAL_S, Answer, longest_double_s, longest_silence_s, read_answers
 
 ADDRESSES = [f"10.78.0.{number}" for number in range(200, 206)]
 #: Two hosts may answer for one address this long, and an address that stays may go unanswered this long.
@@ -61,7 +61,7 @@ class Watched:
         for host in self.lab.nodes:
             self.start(host)
         self.cluster.wait_healthy()
-        argv = [sys.executable, "-m", "tests.cluster.arp_watch", str(INTERVAL_S), "pub0"]
+        argv = [sys.executable, "-m", "ctdbpy.lab.clients.arp_watch", str(INTERVAL_S), "pub0"]
         argv += [self.lab.address("c0"), *ADDRESSES]
         root = str(Path(__file__).resolve().parents[2])
         self.lab.spawn("c0", argv, self._watch_log, env={"PYTHONPATH": root})

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.clients.arp_watch import Answer, longest_double_s, read_answers
 from ctdbpy.lab.services import Cluster
-from tests.cluster.arp_watch import Answer, longest_double_s, read_answers
 from tests.cluster.committer import Committers
 
 #: Far longer than any step here takes on a loaded machine.
@@ -118,7 +118,7 @@ class Site:
         return [line for log in logs for line in re.findall(r".*(?:election|recovery|suspended).*", log)]
 
     def watch_addresses(self) -> None:
-        argv = [sys.executable, "-m", "tests.cluster.arp_watch", str(ARP_INTERVAL_S), "pub0"]
+        argv = [sys.executable, "-m", "ctdbpy.lab.clients.arp_watch", str(ARP_INTERVAL_S), "pub0"]
         argv += [self.lab.address("c0"), *ADDRESSES]
         self.lab.spawn("c0", argv, self.lab.path("c0", "/tmp/answers"), env=ENVIRONMENT)
         wait_until("the client hears the addresses", self._answers, timeout_s=LIMIT_S)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A connection to an SMB server, with just the requests that the demo, tests and benchmarks need.
+"""A connection to an SMB server, with just the requests that the demo, the soak, tests and benchmarks need.
 
 It costs the client a few microseconds a request, so that measurements show the server and not the client.
 There is no signing and no encryption: the lab's servers do not ask for them.
@@ -34,6 +34,9 @@ OK = 0
 PENDING = 0x103
 MORE_PROCESSING = 0xC0000016
 NO_MORE_FILES = 0x80000006
+END_OF_FILE = 0xC0000011
+SHARING_VIOLATION = 0xC0000043
+LOCK_CONFLICT, LOCK_NOT_GRANTED, RANGE_NOT_LOCKED = 0xC0000054, 0xC0000055, 0xC000007E
 
 READ_ATTRIBUTES = 0x80
 READ_AND_WRITE = 0x12019F
@@ -59,6 +62,7 @@ class SmbCommand(IntEnum):
     CREATE = 5
     CLOSE = 6
     FLUSH = 7
+    READ = 8
     WRITE = 9
     LOCK = 10
     QUERY_DIRECTORY = 14
@@ -126,11 +130,12 @@ class SmbConnection:
         password: str,
         *,
         connect_timeout_s: float = RESPONSE_TIMEOUT_S,
+        timeout_s: float = RESPONSE_TIMEOUT_S,
         previous: int = 0,
         guid: bytes = b"",
     ) -> None:
         self._socket = socket.create_connection((address, PORT), connect_timeout_s)
-        self._socket.settimeout(RESPONSE_TIMEOUT_S)
+        self._socket.settimeout(timeout_s)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._buffer = b""
         self._next_id = 0
@@ -208,6 +213,19 @@ class SmbConnection:
                     raise SmbError(request[0], answer.status)
                 return answer
 
+    def read(self, handle: bytes, offset: int, length: int = 1 << 16) -> bytes:
+        """Read up to 64 KiB; no bytes at the end of the file. Raises as `call` does."""
+        try:
+            body = self.call(
+                (SmbCommand.READ, struct.pack("<HBBIQ16s17x", 49, 0, 0, length, offset, handle))
+            ).body
+        except SmbError as error:
+            if error.status != END_OF_FILE:
+                raise
+            return b""
+        start, size = struct.unpack_from("<BxI", body, 2)
+        return body[start - _HEADER.size :][:size]
+
     def _negotiate(self, guid: bytes) -> None:
         dialect, capabilities = (_SMB_3_0_2, _LEASES_AND_PERSISTENT_HANDLES) if guid else (_SMB_2_1, 0)
         body = struct.pack("<HHHHI16sQH", 36, 1, 1, 0, capabilities, guid or os.urandom(16), 0, dialect)
@@ -280,10 +298,10 @@ def _chain(contexts: dict[bytes, bytes]) -> bytes:
     return chain
 
 
-def write(handle: bytes, offset: int, data: bytes) -> Request:
-    """Write up to 64 KiB."""
+def write(handle: bytes, offset: int, data: bytes, *, through: bool = False) -> Request:
+    """Write up to 64 KiB. With `through` the server syncs the data before it answers."""
     return SmbCommand.WRITE, struct.pack(
-        "<HHIQ16s16x", 49, _HEADER.size + 48, len(data), offset, handle
+        "<HHIQ16s12xI", 49, _HEADER.size + 48, len(data), offset, handle, through
     ) + data
 
 

@@ -7,10 +7,11 @@ import argparse
 import sys
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab.demo import endurance, steps
+from ctdbpy.lab.demo import steps
 from ctdbpy.lab.demo.cluster import NODES, LocalDemoCluster, StackDemoCluster
-from ctdbpy.lab.demo.screen import Screen
 from ctdbpy.lab.namespaces import state_dirs
+from ctdbpy.lab.screen import Screen
+from ctdbpy.lab.soak import __main__ as soak
 from ctdbpy.lab.stack import spec
 
 _NAME = "demo"
@@ -18,13 +19,10 @@ _NAME = "demo"
 
 def main() -> int:
     """Run the demo and return its exit code."""
-    parser = _parser()
-    args = parser.parse_args()
+    args = _parser().parse_args()
+    if args.minutes:
+        return soak.main(_soak_options(args))
     stack_spec = spec.from_options(args, NODES)
-    if stack_spec and args.minutes:
-        parser.error(
-            "--minutes does not go with --samba, --fs or --domain: ./dev bench clients has their faults"
-        )
     screen = Screen()
     name: str = args.name
     if state_dirs.find(name) is not None:
@@ -37,14 +35,11 @@ def main() -> int:
         demo = (
             StackDemoCluster(stack_spec, name, stays_up=args.keep)
             if stack_spec
-            else LocalDemoCluster(name, stays_up=args.keep, for_endurance=bool(args.minutes))
+            else LocalDemoCluster(name, stays_up=args.keep)
         )
         demo.lab.up()
         try:
-            if isinstance(demo, LocalDemoCluster) and args.minutes:
-                result = endurance.run(demo, screen, args.minutes * 60.0, args.seed)
-            else:
-                result = steps.run(demo, screen, args.mailboxes)
+            result = steps.run(demo, screen, args.mailboxes)
             screen.step("Results")
         except (LabError, KeyboardInterrupt) as error:
             screen.log(f"cannot go on: {error if isinstance(error, LabError) else 'interrupted'}")
@@ -68,6 +63,12 @@ def main() -> int:
     return 0 if result.passed else 1
 
 
+def _soak_options(args: argparse.Namespace) -> list[str]:
+    names = ("minutes", "seed", "name", "samba", "fs")
+    options = [f"--{name}={getattr(args, name)}" for name in names if getattr(args, name)]
+    return options + [f"--{name}" for name in ("keep", "domain") if getattr(args, name)]
+
+
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="./dev demo", description=__doc__)
     parser.add_argument("--keep", action="store_true", help="leave the cluster up, and say what to try on it")
@@ -84,10 +85,10 @@ def _parser() -> argparse.ArgumentParser:
         type=float,
         default=0,
         metavar="N",
-        help="endurance test: constant load, with a fault or an administrator's action every 30 s",
+        help="run ./dev soak for this time instead",
     )
     parser.add_argument(
-        "--seed", type=int, default=0, metavar="N", help="for the order of faults (default: random)"
+        "--seed", type=int, default=0, metavar="N", help="for the faults of --minutes (default: random)"
     )
     spec.add_options(parser)
     return parser

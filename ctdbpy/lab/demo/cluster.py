@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab import clock
 from ctdbpy.lab.demo.client import SHARE
 from ctdbpy.lab.demo.programs import ClientProcess
 from ctdbpy.lab.lab import Lab
@@ -24,8 +23,6 @@ ADDRESSES: Final = tuple(f"10.78.0.{200 + number}" for number in range(NODES))
 TIMEOUT_S: Final = 60.0
 #: On the shared directory, no address may be without service for longer than this.
 OUTAGE_MAX_S: Final = 2.0
-#: The size of /var/lib/ctdb on each machine that has a disk of limited size.
-DISK_MB: Final = 160
 _CLIENT: Final = "ctdbpy.lab.demo.client"
 
 
@@ -143,37 +140,26 @@ class StackDemoCluster(DemoCluster):
 
 
 class LocalDemoCluster(DemoCluster):
-    """The cluster on this machine's Samba and one shared directory, run from the source tree.
-
-    With `for_endurance` there is one more machine, which can join the cluster. Then every machine has a
-    disk that can be full and a clock that can jump.
-    """
+    """The cluster on this machine's Samba and one shared directory, run from the source tree."""
 
     title = "Debian's Samba, and one shared directory"
     quorum = "a majority has chosen it; there is no lock file"
     wait_max_s = OUTAGE_MAX_S
 
-    def __init__(self, name: str | None, *, stays_up: bool, for_endurance: bool = False) -> None:
-        self._for_endurance = for_endurance
-        lab = Lab(name, nodes=NODES + for_endurance, clients=1, stays_up=stays_up)
+    def __init__(self, name: str | None, *, stays_up: bool) -> None:
+        lab = Lab(name, nodes=NODES, clients=1, stays_up=stays_up)
         # Without a cluster lock: the majority of three nodes decides.
         cluster = Cluster(
             lab,
             "ctdbpy",
-            scripts=("05.system", "50.samba") if for_endurance else ("50.samba",),
-            options={
-                "CTDB_SAMBA_SKIP_SHARE_CHECK": "no",
-                "CTDB_MONITOR_FILESYSTEM_USAGE": "/var/lib/ctdb:80:95",
-            },
+            scripts=("50.samba",),
+            options={"CTDB_SAMBA_SKIP_SHARE_CHECK": "no"},
             public_addresses=[f"{address}/24" for address in ADDRESSES],
             cluster_lock=False,
-            members=NODES,
-            environ=clock.ENVIRON if for_endurance else None,
             priority=True,
         )
         super().__init__(cluster, USER)
         self._samba = Samba(lab)
-        self._without_smbd: set[str] = set()
 
     @property
     def store(self) -> Path:
@@ -181,12 +167,6 @@ class LocalDemoCluster(DemoCluster):
         return self.lab.path("n0", f"/cluster/{SHARE}")
 
     def start(self) -> None:
-        if self._for_endurance:
-            clock.install(self.lab)
-            for host in self.lab.nodes:
-                self.lab.power_off(host)
-                self.lab.limit_disk(host, DISK_MB)
-                self.lab.power_on(host)
         self.cluster.configure()
         self._samba.configure()
         self.store.mkdir(exist_ok=True)
@@ -207,23 +187,3 @@ class LocalDemoCluster(DemoCluster):
 
     def share_contents(self, host: str) -> Path:
         return self.store
-
-    def kill_smbd(self, host: str) -> None:
-        """Kill Samba on a node. 50.samba restarts it, unless that has happened too often."""
-        self.lab.run(host, ["pkill", "-KILL", "-x", "smbd"], timeout_s=TIMEOUT_S, check=False)
-        self._without_smbd.add(host)
-
-    def repair(self, host: str) -> None:
-        """Repair everything that has happened to a node, and wait until the cluster works as before."""
-        power = self.lab.power(host)
-        if power == "off":
-            self.lab.power_on(host)
-        elif power == "frozen":
-            self.lab.thaw(host)
-        self.lab.mend(host)
-        if not self.cluster.runs(host):
-            self.cluster.start(host)
-        if host in self._without_smbd:
-            self._without_smbd.remove(host)
-            self._samba.start(host)  # A second smbd ends by itself.
-        self.wait_balanced()

@@ -16,7 +16,7 @@ from ctdbpy.lab.demo import voicemail
 from ctdbpy.lab.demo.client import SHARE
 from ctdbpy.lab.demo.cluster import ADDRESSES, DemoCluster
 from ctdbpy.lab.demo.programs import ClientProcess, acknowledged_messages
-from ctdbpy.lab.demo.screen import Screen
+from ctdbpy.lab.screen import Screen
 from ctdbpy.lab.waiting import wait_until
 
 _COPY_TIMEOUT_S: Final = 900.0

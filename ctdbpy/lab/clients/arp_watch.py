@@ -1,14 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Asks the public network again and again which network card has an address, and writes down every answer.
 
-Run on a client host as `python -m tests.cluster.arp_watch INTERVAL_S INTERFACE OWN_ADDRESS ADDRESS...`. A
-line of output is the number of the question, the address, and the card that answered.
+Run on a client host as `python -m ctdbpy.lab.clients.arp_watch INTERVAL_S INTERFACE OWN_ADDRESS ADDRESS...`.
+A line of output is the number of the question, the address, and the card that answered.
 """
 
 from __future__ import annotations
 
 import contextlib
-import select
 import socket
 import struct
 import sys
@@ -69,15 +68,13 @@ def _questions(own_card: bytes, own: str, addresses: list[str]) -> Iterator[byte
         yield _FRAME.pack(*head, own_card, socket.inet_aton(own), bytes(6), target)
 
 
-def main(argv: list[str]) -> None:
-    """Ask until killed."""
-    interval_s = float(argv[0])
-    interface, own, *addresses = argv[1:]
+def ask(interval_s: float, interface: str, own: str, addresses: list[str]) -> Iterator[list[Answer]]:
+    """Ask for all addresses again and again, and yield the answers to each round of questions."""
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ARP)) as wire:
         wire.bind((interface, _ARP))
         wire.setblocking(False)
         # All answers to a question come at once.
-        wire.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, len(addresses) << 13)
+        wire.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, max(len(addresses), 32) << 13)
         own_card = wire.getsockname()[4]
         frames = list(_questions(own_card, own, addresses))
         for question in count():
@@ -85,20 +82,29 @@ def main(argv: list[str]) -> None:
                 # The cable may be out for a moment.
                 with contextlib.suppress(OSError):
                     wire.send(frame)
-            until_s = time.monotonic() + interval_s
-            while (left_s := until_s - time.monotonic()) > 0:
-                if select.select([wire], [], [], left_s)[0]:
-                    _note(question, wire.recv(2048), addresses)
-            sys.stdout.flush()
+            time.sleep(interval_s)
+            answers = []
+            with contextlib.suppress(BlockingIOError):
+                while True:
+                    answers += _parse(question, wire.recv(2048), addresses)
+            yield answers
 
 
-def _note(question: int, data: bytes, addresses: list[str]) -> None:
+def _parse(question: int, data: bytes, addresses: list[str]) -> list[Answer]:
     if len(data) < _FRAME.size:
-        return
+        return []
     fields = _FRAME.unpack_from(data)
     address = socket.inet_ntoa(fields[9])
-    if fields[7] == 2 and fields[0] != _EVERYBODY and address in addresses:
-        sys.stdout.write(f"{question} {address} {fields[8].hex(':')}\n")
+    is_answer = fields[7] == 2 and fields[0] != _EVERYBODY and address in addresses
+    return [Answer(question, address, fields[8].hex(":"))] if is_answer else []
+
+
+def main(argv: list[str]) -> None:
+    """Ask until killed."""
+    interval, interface, own, *addresses = argv
+    for answers in ask(float(interval), interface, own, addresses):
+        sys.stdout.writelines(f"{each.question} {each.address} {each.card}\n" for each in answers)
+        sys.stdout.flush()
 
 
 if __name__ == "__main__":

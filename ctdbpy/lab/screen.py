@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The demo's output: steps, a line of progress on a terminal, and a table at the end."""
+"""The output of the demo and the soak: steps, a line of progress on a terminal, and a table at the end."""
 
 from __future__ import annotations
 

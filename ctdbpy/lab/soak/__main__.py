@@ -1,0 +1,163 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`./dev soak`: bursts of overlapping faults on one cluster. Only the hardware is repaired.
+
+The exit code is 0 if no check has found anything, and no human was needed.
+"""
+
+from __future__ import annotations
+
+import argparse
+import math
+import secrets
+import shlex
+import signal
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.errors import LabError
+from ctdbpy.lab.screen import Screen
+from ctdbpy.lab.services import FLAVOURS
+from ctdbpy.lab.soak import report
+from ctdbpy.lab.soak.nas import Nas, NasSpec
+from ctdbpy.lab.soak.plan import Kind
+from ctdbpy.lab.soak.run import Campaign, Soak, clock_time
+from ctdbpy.lab.stack import spec
+
+_DEFAULT_FAULTS: Final = 40
+#: Longer than a ban, and than the time for which CephFS keeps the session of a dead client.
+_DEFAULT_PATIENCE_S: Final = 400.0
+_LOGS: Final = Path(__file__).resolve().parents[3] / ".dev/soak"
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run a soak and return its exit code."""
+    parser = _parser()
+    args = parser.parse_args(argv)
+    args.seed = args.seed or secrets.randbelow(1_000_000) + 1
+    nas_spec = NasSpec(
+        args.nodes, spec.from_options(args, args.nodes), args.flavour, args.fencing, args.lock, args.tolerance
+    )
+    kinds = set(map(Kind, args.only or Kind)) - set(args.without)
+    kinds -= set() if nas_spec.stack else {Kind.STORAGE_STALL}
+    kinds -= set() if args.flavour == "ctdbpy" else {Kind.HELPER_KILL}
+    if not kinds:
+        parser.error("no fault is left that this cluster can have")
+    if args.nodes < 2:
+        parser.error("--nodes must be at least 2")
+    campaign = Campaign(
+        args.seed,
+        args.from_burst,
+        kinds,
+        args.faults or (math.inf if args.minutes else _DEFAULT_FAULTS),
+        args.minutes * 60 if args.minutes else math.inf,
+        args.patience,
+        args.keep_going,
+    )
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        nas = Nas(nas_spec, args.name, stays_up=args.keep)
+        nas.lab.up()
+        try:
+            return _soak(nas, campaign, args)
+        finally:
+            if args.keep:
+                print(f"soak: the cluster is still up: ./dev lab sh --name {nas.lab.name} n0")
+            else:
+                nas.lab.down()
+    except LabError as error:
+        print(f"soak: {error}", file=sys.stderr)
+    except KeyboardInterrupt:
+        print("soak: interrupted", file=sys.stderr)
+    return 1
+
+
+def _soak(nas: Nas, campaign: Campaign, args: argparse.Namespace) -> int:
+    screen, lines = Screen(), []
+
+    def log(text: str) -> None:
+        lines.append(f"{clock_time(time.monotonic())}  {text}")
+        sys.stdout.write(f"{lines[-1]}\n")
+        sys.stdout.flush()
+
+    screen.step(f"{nas.spec}; seed {campaign.seed}")
+    soak, problem = Soak(nas, campaign, log), ""
+    try:
+        nas.start()
+        soak.run()
+    except (LabError, KeyboardInterrupt) as error:
+        problem = str(error) or "interrupted"
+        log(f"cannot go on: {problem}")
+    if soak.history.bursts:
+        screen.step("Results")
+        screen.table(list(report.results(soak)))
+    if not problem and not soak.violations:
+        return 0
+    bursts = [burst for _name, burst, _each in soak.violations] or [
+        each.number for each in soak.history.bursts[-1:]
+    ]
+    burst = min(bursts, default=campaign.first_burst)
+    directory = args.logs / f"seed-{campaign.seed}-burst-{burst}-{time.strftime('%Y%m%d-%H%M%S')}"
+    replay, diagnosis = _replay_command(args, burst), report.diagnose(soak)
+    report.save(soak, directory, {"soak.log": "\n".join([replay, *lines]), "status.txt": diagnosis})
+    print(f"\n{diagnosis}\n\nThe logs are in {directory}. To replay from burst {burst}:\n\n    {replay}")
+    return 1
+
+
+def _replay_command(args: argparse.Namespace, burst: int) -> str:
+    """Return the command with the options that decide the cluster and its faults."""
+    words = ["./dev", "soak", "--seed", str(args.seed), "--from-burst", str(burst)]
+    defaults = _parser().parse_args([])
+    for name in ("nodes", "samba", "fs", "flavour", "lock", "tolerance"):
+        if getattr(args, name) != getattr(defaults, name):
+            words += [f"--{name}", str(getattr(args, name))]
+    words += [f"--{name}" for name in ("domain", "fencing") if getattr(args, name)]
+    words += [f"--{name}={kind}" for name in ("only", "without") for kind in getattr(args, name)]
+    return shlex.join(words)
+
+
+def _positive(text: str) -> float:
+    with suppress(ValueError):
+        if float(text) > 0:
+            return float(text)
+    raise argparse.ArgumentTypeError(f"'{text}' is not a number above 0")
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog="./dev soak", description=__doc__)
+    add = parser.add_argument
+    add("--faults", type=_positive, metavar="N", help=f"end after this many (default: {_DEFAULT_FAULTS})")
+    add("--minutes", type=_positive, metavar="N", help="begin no burst after this time")
+    add("--seed", type=int, default=0, metavar="N", help="decides the faults (default: random)")
+    add("--from-burst", type=int, default=1, metavar="N", help="begin with this burst of the seed")
+    kinds = [each.value for each in Kind]
+    add("--only", action="append", default=[], choices=kinds, metavar="FAULT", help=f"of: {', '.join(kinds)}")
+    add("--without", action="append", default=[], choices=kinds, metavar="FAULT", help="leave this one out")
+    add(
+        "--patience",
+        type=_positive,
+        default=_DEFAULT_PATIENCE_S,
+        metavar="SECONDS",
+        help="a cluster that is not whole after this time needs a human (default: %(default)g)",
+    )
+    add("--keep-going", action="store_true", help="go on after a violation, unless a human is needed")
+    add("--keep", action="store_true", help="leave the cluster up")
+    add("--name", help="lab name (default: a new one)")
+    add("--logs", type=Path, default=_LOGS, metavar="DIRECTORY", help="for a failure (default: .dev/soak)")
+    add = parser.add_argument_group(
+        "the cluster", "By default it is as `ctdbctl cluster init` makes it."
+    ).add_argument
+    add("--nodes", type=int, default=3, metavar="N", help="two have a cluster lock (default: %(default)s)")
+    add("--flavour", choices=FLAVOURS, default="ctdbpy", help="debian runs Samba's ctdbd, for comparison")
+    add("--fencing", action="store_true", help="fence lost nodes with the lab's power switch")
+    add("--lock", help="the cluster lock: a file below /cluster, '!PROGRAM ARGUMENTS', or none")
+    add("--tolerance", type=int, metavar="SECONDS", help="PauseTolerance; the faults' times follow it")
+    spec.add_options(parser)
+    return parser
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,178 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What must hold in a soak. Each checker is a pure function of the history, and yields the violations."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import groupby, pairwise
+from typing import Final, TypeVar
+
+from ctdbpy.lab.soak.history import History, Hold, Level, Size
+
+#: The verdict may lag by a MonitorInterval and the time until a check counts as hung. This has a margin.
+VERDICT_LAG_S: Final = 35.0
+#: A client works if it never waits for longer than this.
+_WAIT_MAX_S: Final = 3.0
+#: By field of `Size`: how much it may grow while one daemon runs.
+_GROWTH_MAX: Final = {
+    "memory_kb": 8 << 10,
+    "descriptors": 8,
+    "processes": 12,
+    "databases": 4,
+    "databases_kb": 16 << 10,
+}
+_SIZES_MIN: Final = 9
+
+_T = TypeVar("_T")
+
+
+@dataclass(frozen=True, slots=True)
+class Violation:
+    """Something that must not happen, and when it began."""
+
+    at_s: float
+    text: str
+
+
+def two_holders(history: History) -> Iterator[Violation]:
+    """No two clients hold a lock or an exclusive open at once, and no client loses a lock in its session."""
+    for holds in _holds_by_file(history):
+        longest: Hold | None = None
+        for hold in holds:
+            if hold.is_taken:
+                yield Violation(hold.granted_s, f"'{hold.file}' was taken from its holder at {hold.address}")
+            if not hold.written:
+                continue  # Its grant may have reached it late, from a node that was lost by then.
+            if longest is not None and hold.granted_s < longest.confirmed_s:
+                seconds = min(hold.confirmed_s, longest.confirmed_s) - hold.granted_s
+                both = f"clients at {longest.address} and {hold.address}"
+                yield Violation(hold.granted_s, f"{both} both held '{hold.file}' for {seconds:.2f} s")
+            if longest is None or hold.confirmed_s > longest.confirmed_s:
+                longest = hold
+
+
+def lost_updates(history: History) -> Iterator[Violation]:
+    """Each holder reads what the holder before it has written."""
+    for hold, expected, is_late in _stale_reads(history):
+        if history.stops_late_writes or not is_late:
+            yield _stale_read(hold, expected, is_late)
+
+
+def late_writes(history: History) -> Iterator[Violation]:
+    """Yield the unanswered writes that have replaced newer data. Only fencing can prevent them."""
+    return (_stale_read(hold, expected, True) for hold, expected, is_late in _stale_reads(history) if is_late)
+
+
+def lost_writes(history: History) -> Iterator[Violation]:
+    """Each acknowledged write and commit can be read back."""
+    for each in history.read_backs:
+        if lost := sorted(each.acknowledged - each.found):
+            count = f"{len(lost)} of {len(each.acknowledged)} {each.subject}"
+            yield Violation(each.at_s, f"{count} are missing at {each.place}: {', '.join(lost[:5])}")
+
+
+def two_hosts(history: History) -> Iterator[Violation]:
+    """No two hosts answer two ARP requests in a row for one address."""
+    for rounds in _grouped(history.arp_rounds, lambda each: each.address):
+        for hosts, same in groupby(rounds, lambda each: each.hosts):
+            first, *others = same
+            if len(hosts) > 1 and others:
+                yield Violation(first.at_s, f"{' and '.join(hosts)} both answered for {first.address}")
+
+
+def false_verdicts(history: History) -> Iterator[Violation]:
+    """No node says OK while an address is unusable, or ERROR while nothing is broken and all clients work."""
+    for each in history.verdicts:
+        since_s = each.began_s - VERDICT_LAG_S
+        if each.level is Level.OK:
+            for address in each.unusable:
+                if not _between(history.progress[history.writers[address]], since_s, each.ended_s):
+                    text = f"no client could write at {address} for {VERDICT_LAG_S:g} s"
+                    yield Violation(each.began_s, f"{each.host} said OK, but {text}")
+        elif each.level is Level.ERROR and _is_undisturbed(history, since_s, each.ended_s):
+            text = f"all clients had worked for {VERDICT_LAG_S:g} s"
+            yield Violation(each.began_s, f"{text}, but {each.host} said: {each.text.splitlines()[0]}")
+
+
+def leaks(history: History) -> Iterator[Violation]:
+    """Nothing keeps growing while a daemon runs: its last sizes are not all far above its first ones."""
+    for sizes in _grouped(history.sizes, lambda each: (each.host, each.started_s)):
+        for name, allowed in _GROWTH_MAX.items() if len(sizes) >= _SIZES_MIN else ():
+            if (grown := growth(sizes, name)) > allowed:
+                yield Violation(sizes[0].at_s, f"{name} of {sizes[0].host} grew by {grown}")
+
+
+def crashes(history: History) -> Iterator[Violation]:
+    """No daemon ends by itself, and no program prints a traceback."""
+    return (Violation(each.at_s, f"{each.host}: {each.text}") for each in history.crashes)
+
+
+CHECKERS: Final[dict[str, Callable[[History], Iterator[Violation]]]] = {
+    "two holders": two_holders,
+    "lost updates": lost_updates,
+    "lost writes and commits": lost_writes,
+    "an address on two hosts": two_hosts,
+    "false verdicts": false_verdicts,
+    "leaks": leaks,
+    "exits and tracebacks": crashes,
+}
+
+
+def growth(sizes: Sequence[Size], name: str) -> int:
+    """Return by how much the smallest of the last third of sizes exceeds the largest of the first third."""
+    values: list[int] = [getattr(each, name) for each in sizes]
+    third = max(1, len(values) // 3)
+    return min(values[-third:]) - max(values[:third])
+
+
+def longest_wait_s(progress: Sequence[float], since_s: float, until_s: float) -> float:
+    """Return the longest time without progress between two moments."""
+    return max(b - a for a, b in pairwise([since_s, *_between(progress, since_s, until_s), until_s]))
+
+
+def _stale_reads(history: History) -> Iterator[tuple[Hold, int, bool]]:
+    """Yield each holder that has read a wrong number, the right one, and whether a late write explains it."""
+    for holds in _holds_by_file(history):
+        expected = 0
+        # Writes without an answer: those since the last acknowledged write, and those before it.
+        pending: set[int] = set()
+        overtaken: set[int] = set()
+        for hold in holds:
+            if hold.written:
+                if hold.found != expected and hold.found not in pending:
+                    yield hold, expected, hold.found in overtaken
+                overtaken = (overtaken | pending) - {hold.found or 0}
+                expected, pending = hold.written[-1], set()
+            if hold.unanswered is not None:
+                pending.add(hold.unanswered)
+
+
+def _stale_read(hold: Hold, expected: int, is_late: bool) -> Violation:
+    cause = ", an unanswered write of an earlier holder" if is_late else ""
+    read = f"read {hold.found}{cause}, instead of {expected}"
+    return Violation(hold.granted_s, f"the holder of '{hold.file}' at {hold.address} {read}")
+
+
+def _is_undisturbed(history: History, since_s: float, until_s: float) -> bool:
+    """Return whether there was no fault between two moments, and each client has worked all the time."""
+    if any(each.began_s < until_s and (each.healed_s or until_s) > since_s for each in history.bursts):
+        return False
+    return all(longest_wait_s(each, since_s, until_s) <= _WAIT_MAX_S for each in history.progress.values())
+
+
+def _holds_by_file(history: History) -> Iterable[list[Hold]]:
+    return _grouped(sorted(history.holds, key=lambda each: each.granted_s), lambda each: each.file)
+
+
+def _grouped(items: Iterable[_T], key: Callable[[_T], Hashable]) -> Iterable[list[_T]]:
+    groups = defaultdict(list)
+    for item in items:
+        groups[key(item)].append(item)
+    return groups.values()
+
+
+def _between(times: Sequence[float], since_s: float, until_s: float) -> Sequence[float]:
+    return times[bisect_left(times, since_s) : bisect_left(times, until_s)]

@@ -1,0 +1,138 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Causes the faults of a plan. Each ends after its time, with the repair of the hardware and nothing more."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager, ExitStack
+from random import Random
+from typing import Final
+
+from ctdbpy.lab import unit
+from ctdbpy.lab.soak.hardware import Hardware
+from ctdbpy.lab.soak.nas import FIND_DAEMON, Nas
+from ctdbpy.lab.soak.plan import Fault, Kind
+
+_CLOCK_JUMPS_S: Final = (-86400, -3600, -90, 90, 3600, 86400)
+_HELPERS: Final = ("guard", "address_helper")
+_DRAIN_TIMEOUT_S: Final = 20.0
+
+
+class Injector:
+    """Any thread may call it. Faults end early once `stopping` is set."""
+
+    def __init__(self, nas: Nas, stopping: threading.Event) -> None:
+        self._nas = nas
+        self._stopping = stopping
+        self.hardware = Hardware(nas)
+        #: Nodes for which the administrator's drain still has to be followed by its resume.
+        self.drained: set[str] = set()
+
+    def inject(self, fault: Fault) -> None:
+        """Cause a fault, and return when it is over. Raises `LabError` if the lab fails."""
+        nas, hardware, host, random = self._nas, self.hardware, fault.host, Random(fault.seed)
+        manner = random.choice(("silent", "pulled"))
+        match fault.kind:
+            case Kind.POWER_LOSS | Kind.QUICK_REBOOT:
+                self._hold(fault.duration_s, hardware.without_power(host))
+            case Kind.BLACKOUT:
+                self._hold_on_all(fault, random, hardware.without_power)
+            case Kind.PAUSE:
+                self._hold(fault.duration_s, hardware.paused(host, silent=True))
+            case Kind.STARVATION:
+                # A busy hypervisor gives the host a tenth of a second now and then.
+                self._repeat(
+                    fault,
+                    lambda: (random.uniform(0.3, 1.5), 0.1),
+                    lambda: hardware.paused(host, silent=False),
+                )
+            case Kind.UNPLUGGED:
+                self._hold(
+                    fault.duration_s, *(hardware.cut(host, each, manner) for each in ("private", "public"))
+                )
+            case Kind.PRIVATE_CUT:
+                self._hold(fault.duration_s, hardware.cut(host, "private", manner))
+            case Kind.PUBLIC_CUT:
+                self._hold(fault.duration_s, hardware.cut(host, "public", "pulled"))
+            case Kind.ONE_WAY_CUT:
+                self._hold(fault.duration_s, hardware.unheard(host, fault.peer))
+            case Kind.LINK_CUT:
+                self._hold(
+                    fault.duration_s, hardware.unheard(host, fault.peer), hardware.unheard(fault.peer, host)
+                )
+            case Kind.FLAPPING:
+                self._repeat(
+                    fault,
+                    lambda: (random.uniform(0.3, fault.duration_s / 2 + 1), random.uniform(0.3, 2)),
+                    lambda: hardware.cut(host, "private", "pulled"),
+                )
+            case Kind.SWITCH_OUTAGE:
+                self._hold_on_all(fault, random, lambda each: hardware.cut(each, "private", "silent"))
+            case Kind.STORAGE_STALL:
+                self._hold(fault.duration_s, hardware.storage_stalled())
+            case Kind.FULL_DISK:
+                self._hold(fault.duration_s, hardware.disk_full(host))
+            case Kind.CLOCK_JUMP:
+                self._hold(fault.duration_s, hardware.clock_ahead(host, random.choice(_CLOCK_JUMPS_S)))
+            case Kind.DAEMON_KILL:
+                nas.ask_unit(host, unit.KILL)
+            case Kind.RESTART:
+                nas.ask_unit(host, unit.RESTART)
+            case Kind.HELPER_KILL:
+                helper = f"$(pgrep --parent $pid --full ctdbpy.daemon.helpers.{random.choice(_HELPERS)})"
+                nas.run(host, f'{FIND_DAEMON}; test -n "$pid" && kill -KILL {helper}')
+            case Kind.SMBD_KILL:
+                nas.run(host, "kill -KILL $(cat /run/samba/smbd.pid)")
+            case Kind.DRAIN:
+                self._drain(fault)
+
+    def resume_drained_nodes(self) -> None:
+        """Try to end each drain. Like any administrator, the soak repeats this command until it succeeds."""
+        for host in sorted(self.drained):
+            done = self._nas.run(
+                host, "ctdbctl node resume --no-wait" if self._nas.is_ours else "ctdb continue"
+            )
+            if done is not None and done.returncode == 0:
+                self.drained.discard(host)
+
+    def _drain(self, fault: Fault) -> None:
+        until_s = time.monotonic() + fault.duration_s
+        drain = f"ctdbctl node drain {fault.host[1:]} --yes --clients-limit 3"
+        self._nas.run(
+            fault.peer, drain if self._nas.is_ours else f"ctdb -n {fault.host[1:]} stop", _DRAIN_TIMEOUT_S
+        )
+        self._stopping.wait(until_s - time.monotonic())
+        self.drained.add(fault.host)
+
+    def _hold(self, duration_s: float, *faults: AbstractContextManager[None]) -> None:
+        with ExitStack() as stack:
+            for fault in faults:
+                stack.enter_context(fault)
+            self._stopping.wait(duration_s)
+
+    def _hold_on_all(
+        self, fault: Fault, random: Random, fail: Callable[[str], AbstractContextManager[None]]
+    ) -> None:
+        """Break something on all nodes at once. They get it back together, or one after the other."""
+        interval_s = random.choice((0, 0, 1, 3))
+        with ExitStack() as stack:
+            for index, host in enumerate(random.sample(self._nas.hosts, len(self._nas.hosts))):
+                if index:
+                    stack.callback(self._stopping.wait, interval_s)
+                stack.enter_context(fail(host))
+            self._stopping.wait(fault.duration_s)
+
+    def _repeat(
+        self,
+        fault: Fault,
+        times_s: Callable[[], tuple[float, float]],
+        fail: Callable[[], AbstractContextManager[None]],
+    ) -> None:
+        """Break something again and again. `times_s` gives the time with the fault, and the time without."""
+        until_s = time.monotonic() + fault.duration_s
+        while time.monotonic() < until_s and not self._stopping.is_set():
+            broken_s, working_s = times_s()
+            self._hold(broken_s, fail())
+            self._stopping.wait(working_s)

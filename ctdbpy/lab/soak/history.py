@@ -1,0 +1,131 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What clients and observers have seen in a soak. Times are those of `time.monotonic`.
+
+Threads only append to the lists, and change only the `Hold` that they have made.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import IntEnum
+
+
+@dataclass(slots=True)
+class Hold:
+    """A client has got a lock or an exclusive open. It reads the file, and writes numbers that are unique.
+
+    The client is certainly the holder from `granted_s`, when the answer arrived, to `confirmed_s`, when it
+    sent the last write that succeeded. `found`: the number that it has read, 0 in an empty file.
+    `unanswered`: a write that may or may not happen. `is_taken`: the server said that the lock is not the
+    client's.
+    """
+
+    file: str
+    address: str
+    granted_s: float
+    confirmed_s: float = 0.0
+    found: int | None = None
+    written: list[int] = field(default_factory=list)
+    unanswered: int | None = None
+    is_taken: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ReadBack:
+    """The records or commits that were acknowledged before a read, and those that it has found at `place`."""
+
+    at_s: float
+    subject: str
+    place: str
+    acknowledged: frozenset[str]
+    found: frozenset[str]
+
+
+@dataclass(frozen=True, slots=True)
+class ArpRound:
+    """The hosts that have answered one ARP request."""
+
+    at_s: float
+    address: str
+    hosts: tuple[str, ...]
+
+
+class Level(IntEnum):
+    """The exit codes of `ctdbctl status --check`."""
+
+    OK = 0
+    WARNING = 1
+    ERROR = 2
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """What a node has said of the cluster, with a line of `text` for each problem.
+
+    `unusable`: addresses at which a new client failed right after.
+    """
+
+    began_s: float
+    ended_s: float
+    host: str
+    level: Level
+    text: str
+    unusable: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Size:
+    """A node while the cluster is whole. `started_s` tells the lives of its daemon apart."""
+
+    at_s: float
+    host: str
+    started_s: float
+    memory_kb: int
+    descriptors: int
+    processes: int
+    databases: int
+    databases_kb: int
+
+
+@dataclass(frozen=True, slots=True)
+class Crash:
+    """An end of a daemon that the soak has not asked for, or a traceback."""
+
+    at_s: float
+    host: str
+    text: str
+
+
+@dataclass(slots=True)
+class Burst:
+    """A burst: from its first fault, to the end of its last one, to a cluster that is whole again."""
+
+    number: int
+    began_s: float
+    healed_s: float | None = None
+    whole_s: float | None = None
+    faults: list[str] = field(default_factory=list)
+    faults_at_recoveries: int = 0
+
+
+@dataclass(slots=True)
+class History:
+    """All that the checkers need.
+
+    `progress`: by client, when its requests succeeded. `writers`: by address, the name of its writer.
+    `read_backs`: those of the latest burst. `stops_late_writes`: fencing or the file system keeps a lost node
+    from writing.
+    """
+
+    stops_late_writes: bool = True
+    bursts: list[Burst] = field(default_factory=list)
+    recoveries_s: list[float] = field(default_factory=list)
+    writers: dict[str, str] = field(default_factory=dict)
+    progress: dict[str, list[float]] = field(default_factory=dict)
+    errors: list[tuple[float, str, str]] = field(default_factory=list)
+    holds: list[Hold] = field(default_factory=list)
+    read_backs: list[ReadBack] = field(default_factory=list)
+    arp_rounds: list[ArpRound] = field(default_factory=list)
+    verdicts: list[Verdict] = field(default_factory=list)
+    sizes: list[Size] = field(default_factory=list)
+    crashes: list[Crash] = field(default_factory=list)

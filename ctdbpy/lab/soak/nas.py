@@ -1,0 +1,237 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The cluster of a soak, with the settings of `ctdbctl cluster init`. Its nodes boot by themselves."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+import socket
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from subprocess import CompletedProcess
+from typing import Final, TypeVar
+
+from ctdbpy.errors import LabError
+from ctdbpy.lab import clock, unit
+from ctdbpy.lab.lab import Lab
+from ctdbpy.lab.namespaces.state_dirs import BOOT_SCRIPT, DATABASE_DIR
+from ctdbpy.lab.services import DAEMON_OUTPUT, PASSWORD, RUN_DIRECTORIES, USER, Cluster, Samba
+from ctdbpy.lab.soak.history import Crash, Size
+from ctdbpy.lab.stack import Stack, StackSpec
+from ctdbpy.lab.stack.storage import ClusterFileSystem
+from ctdbpy.wire.tunables import Tunables
+
+#: On the first share only the cluster's databases keep two clients apart. The second has the same files, and
+#: Samba's default: it also takes the file system's locks.
+SHARE, POSIX_SHARE = "share", "posix"
+#: The size of each node's /var/lib/ctdb. XFS needs 300 MB.
+DISK_MB: Final = 320
+#: The scripts that the package enables, and Samba's.
+_SCRIPTS: Final = ("00.ctdb", "01.reclock", "05.system", "10.interface", "50.samba", "95.database")
+_SMB_OPTIONS: Final = {"posix locking": "no"}
+_POSIX_SECTION: Final = (
+    f"[{POSIX_SHARE}]\n\tpath = /cluster/{SHARE}\n\tread only = no\n\tposix locking = yes\n"
+)
+#: systemd waits this long for a mount, and then starts the daemon without it.
+_MOUNT_TIMEOUT_S: Final = 90
+_COMMAND_TIMEOUT_S: Final = 30.0
+#: Sets the shell variable `pid` to the process id of the daemon.
+FIND_DAEMON: Final = f"pid=$(cat {' '.join(f'{each}/ctdbd.pid' for each in RUN_DIRECTORIES)} 2>/dev/null)"
+_MEASURE: Final = f"""{FIND_DAEMON}
+    grep RssAnon /proc/$pid/status | tr -dc '0-9\\n'
+    ls /proc/$pid/fd | wc -l
+    ls -d /proc/[0-9]* | wc -l
+    find {DATABASE_DIR} -type f | wc -l
+    du -sk {DATABASE_DIR} | cut -f1"""
+_TRACEBACK: Final = re.compile(
+    r"Traceback \(most recent call last\)(?:.*\n)+?.*?(\w+(?:Error|Exception)\b.*)"
+)
+
+_T = TypeVar("_T")
+
+
+@dataclass(frozen=True, slots=True)
+class NasSpec:
+    """`stack`: None for this machine's Samba and a shared directory.
+
+    `lock`: the setting `cluster lock`, "none", or None for a file if the cluster cannot do without.
+    `tolerance_s`: None for the default of `PauseTolerance`.
+    """
+
+    nodes: int
+    stack: StackSpec | None
+    flavour: str
+    fencing: bool = False
+    lock: str | None = None
+    tolerance_s: int | None = None
+
+    @property
+    def lost_s(self) -> float:
+        """A little more than the time after which ctdbpyd gives up a silent node."""
+        return (Tunables().pause_tolerance if self.tolerance_s is None else self.tolerance_s) + 2.0
+
+    def __str__(self) -> str:
+        daemon = "ctdbpyd" if self.flavour == "ctdbpy" else "Debian's ctdbd"
+        return f"{self.stack or f'{self.nodes} nodes, a shared directory'}, {daemon}"
+
+
+class Nas:
+    """The nodes, a host for SMB clients (c0), and one that watches the addresses (c1)."""
+
+    def __init__(self, spec: NasSpec, name: str | None, *, stays_up: bool) -> None:
+        self.spec = spec
+        self.is_ours = spec.flavour == "ctdbpy"
+        needs_lock = spec.nodes == 2 or not self.is_ours
+        lock = needs_lock if spec.lock is None else spec.lock != "none" and spec.lock
+        tunables = (
+            {"PauseTolerance": spec.tolerance_s} if self.is_ours and spec.tolerance_s is not None else {}
+        )
+        self.addresses = [f"10.78.0.{200 + number}" for number in range(spec.nodes)]
+        self.user = USER
+        self.storage: ClusterFileSystem | None = None
+        self._stack: Stack | None = None
+        if spec.stack:
+            self._stack = stack = Stack(
+                spec.stack,
+                spec.flavour,
+                name=name,
+                clients=2,
+                stays_up=stays_up,
+                share=SHARE,
+                tunables=tunables,
+                fencing=spec.fencing,
+                storage_driver=self.is_ours,
+                smb_options=_SMB_OPTIONS,
+                cluster_lock=lock,
+                cluster_file=True,
+                environ=clock.ENVIRON,
+            )
+            self.cluster, self.storage, self.user = stack.cluster, stack.storage, stack.user
+        else:
+            self.cluster = Cluster(
+                Lab(name, spec.nodes, 2, stays_up=stays_up),
+                spec.flavour,
+                scripts=_SCRIPTS,
+                public_addresses=[f"{address}/24" for address in self.addresses],
+                tunables=tunables,
+                fencing=spec.fencing,
+                cluster_lock=lock,
+                cluster_file=True,
+                environ=clock.ENVIRON,
+                priority=True,
+                secure=self.is_ours,
+            )
+        self.cluster.is_supervised = True
+        self.lab = self.cluster.lab
+        self.hosts = self.lab.nodes
+        self._logs_read: dict[Path, int] = {}
+
+    @property
+    def stops_late_writes(self) -> bool:
+        """Whether something keeps a lost node from writing: a power switch, or the eviction of CephFS."""
+        return self.spec.fencing or bool(self.is_ours and self.spec.stack and self.spec.stack.fs == "cephfs")
+
+    def start(self) -> None:
+        """Set the cluster up in its lab, which is up. Raises `LabError`."""
+        clock.install(self.lab)
+        for host in self.hosts:
+            self.lab.power_off(host)
+            self.lab.limit_disk(host, DISK_MB)
+            self.lab.power_on(host)
+        if self._stack:
+            self._stack.start()
+        else:
+            samba = Samba(self.lab, options=_SMB_OPTIONS)
+            samba.configure()
+            self.cluster.configure()
+            self.on_all_nodes(self.cluster.start)
+            self.cluster.wait_healthy()
+            samba.add_user(USER, PASSWORD)
+        for host in self.hosts:
+            with self.lab.path(host, "/etc/samba/smb.conf").open("a", encoding="ascii") as file:
+                file.write(_POSIX_SECTION)
+            self.lab.path(host, BOOT_SCRIPT).write_text(self._boot_script(host), encoding="utf-8")
+
+    def run(
+        self, host: str, script: str, timeout_s: float = _COMMAND_TIMEOUT_S
+    ) -> CompletedProcess[str] | None:
+        """Run lines of shell on a node. Returns None if the node is off or paused, or they do not end."""
+        try:
+            if self.lab.power(host) == "on":
+                argv = ["sh", "-c", script]
+                done = self.lab.run(host, argv, timeout_s=timeout_s, check=False, env=clock.ENVIRON)
+                return done if done.returncode >= 0 else None
+        except LabError:
+            pass
+        return None
+
+    def on_all_nodes(self, action: Callable[[str], _T]) -> list[_T]:
+        """Call a function for all nodes at once."""
+        with ThreadPoolExecutor(len(self.hosts)) as pool:
+            return list(pool.map(action, self.hosts))
+
+    def ask_unit(self, host: str, request: str) -> None:
+        """Send a request to the unit of a node's daemon, if that runs (`lab.unit`)."""
+        with (
+            socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender,
+            suppress(OSError),
+        ):
+            sender.sendto(request.encode(), str(self.lab.path(host, unit.NOTIFY_SOCKET)))
+
+    def measure(self, host: str) -> Size | None:
+        """Return the present size of a node; None if its daemon does not run."""
+        done = self.run(host, _MEASURE)
+        if done is None or len(numbers := done.stdout.split()) != 5:
+            return None
+        started_s = max(at_s for at_s, kind, _pid in self._unit_events(host) if kind == unit.STARTED)
+        return Size(time.monotonic(), host, started_s, *map(int, numbers))
+
+    def crashes(self) -> Iterator[Crash]:
+        """Yield the exits that nobody has asked for, and the tracebacks, since the last call."""
+        for host in self.hosts:
+            for path in sorted(self.cluster.log(host).parent.iterdir()):
+                text = self._read_new(path)
+                for at_s, kind, number in unit.read_events(text):
+                    if kind == unit.ENDED:
+                        yield Crash(at_s, host, f"the daemon ended with status {number}")
+                    elif kind == unit.START_LIMIT:
+                        yield Crash(at_s, host, f"the daemon stays down after {number} starts")
+                for error in dict.fromkeys(_TRACEBACK.findall(text)):
+                    yield Crash(time.monotonic(), host, f"a traceback in {path.name}: {error}")
+
+    def samba_panics(self) -> list[str]:
+        """Return the reason of each panic in Samba's logs."""
+        logs = [path for host in self.hosts for path in self.lab.path(host, "/var/log/samba").glob("log.*")]
+        texts = (path.read_text(encoding="utf-8", errors="replace") for path in logs)
+        return [reason for text in texts for reason in re.findall(r"PANIC \(pid \d+\): (.*) in \d", text)]
+
+    def save_logs(self, directory: Path) -> None:
+        """Copy /var/log of the nodes and servers."""
+        for host in (*self.hosts, *self.lab.layout.servers):
+            with suppress(shutil.Error):  # Sockets cannot be copied, and files come and go.
+                shutil.copytree(self.lab.path(host, "/var/log"), directory / host, dirs_exist_ok=True)
+
+    def _boot_script(self, host: str) -> str:
+        mount = shlex.join(["sh", "-ec", self.storage.boot_script(host)]) if self.storage else ":"
+        attempts = shlex.quote(f"until {mount}; do sleep 1; done")
+        return (
+            f"timeout --foreground {_MOUNT_TIMEOUT_S} sh -c {attempts}\n"
+            f"mkdir -p {' '.join(RUN_DIRECTORIES)}\n"
+            f"exec {shlex.join(self.cluster.service_command(host))} >>{DAEMON_OUTPUT} 2>&1\n"
+        )
+
+    def _unit_events(self, host: str) -> list[tuple[float, str, int]]:
+        return unit.read_events(self.lab.path(host, DAEMON_OUTPUT).read_text("utf-8", "replace"))
+
+    def _read_new(self, path: Path) -> str:
+        with path.open("rb") as file:
+            file.seek(self._logs_read.get(path, 0))
+            data = file.read()
+        lines = data[: data.rfind(b"\n") + 1]
+        self._logs_read[path] = self._logs_read.get(path, 0) + len(lines)
+        return lines.decode(errors="replace")

@@ -1,0 +1,111 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Watches a soak's cluster from outside: who answers for its addresses, its recoveries, and its verdict."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import re
+import threading
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from typing import Final
+
+from ctdbpy.lab.clients import arp_watch
+from ctdbpy.lab.services import DAEMON_OUTPUT
+from ctdbpy.lab.soak.checkers import VERDICT_LAG_S
+from ctdbpy.lab.soak.history import ArpRound, History, Level, Verdict
+from ctdbpy.lab.soak.nas import Nas
+
+_ARP_INTERVAL_S: Final = 0.2
+#: A recovery may take only some tens of milliseconds.
+_LOG_INTERVAL_S: Final = 0.01
+_RECOVERY: Final = re.compile(rb"recovery begins:|Starting do_recovery")
+_STATUS_INTERVAL_S: Final = 5.0
+
+
+class Observers:
+    """Each `watch_` method runs until the soak stops. `is_usable` tries an address as a new client."""
+
+    def __init__(
+        self, nas: Nas, history: History, stopping: threading.Event, is_usable: Callable[[str], bool]
+    ) -> None:
+        self._nas = nas
+        self._history = history
+        self._stopping = stopping
+        self._is_usable = is_usable
+        self._recovery = threading.Condition()
+        #: By address: the hosts that have answered the last request.
+        self.hosts: dict[str, tuple[str, ...]] = dict.fromkeys(nas.addresses, ())
+
+    def watch_addresses(self) -> None:
+        """Ask by ARP, from a host whose cache no client uses."""
+        lab, addresses = self._nas.lab, self._nas.addresses
+        with lab.network("c1"):
+            for answers in arp_watch.ask(_ARP_INTERVAL_S, "pub0", lab.address("c1"), addresses):
+                if self._stopping.is_set():
+                    return
+                for address in addresses:
+                    # The last byte of a card's address is the number of its node.
+                    found = {f"n{int(each.card[-2:], 16)}" for each in answers if each.address == address}
+                    self.hosts[address] = tuple(sorted(found))
+                    self._history.arp_rounds.append(ArpRound(time.monotonic(), address, self.hosts[address]))
+
+    def watch_recoveries(self) -> None:
+        """Follow the daemons' logs."""
+        nas = self._nas
+        paths = [
+            nas.cluster.log(host) if nas.is_ours else nas.lab.path(host, DAEMON_OUTPUT) for host in nas.hosts
+        ]
+        with ExitStack() as stack:
+            logs = [stack.enter_context(path.open("rb", buffering=0)) for path in paths]
+            for log in logs:
+                log.read()
+            while not self._stopping.wait(_LOG_INTERVAL_S):
+                if _RECOVERY.search(b"".join(log.read() for log in logs)):
+                    with self._recovery:
+                        self._history.recoveries_s.append(time.monotonic())
+                        self._recovery.notify_all()
+
+    def wait_for_recoveries(self, count: int, timeout_s: float) -> bool:
+        """Return True as soon as this many recoveries have begun in the whole soak."""
+        with self._recovery:
+            return self._recovery.wait_for(lambda: len(self._history.recoveries_s) >= count, timeout_s)
+
+    def watch_verdicts(self) -> None:
+        """Ask the nodes in turn while a writer has waited for long. `run` asks when all clients work."""
+        for host in itertools.cycle(self._nas.hosts):
+            if self._stopping.wait(_STATUS_INTERVAL_S):
+                return
+            if self._waiting_writers():
+                self.ask_verdict(host)
+
+    def ask_verdict(self, host: str) -> Verdict | None:
+        """Return and record what a node says of the cluster; None if it does not answer."""
+        began_s = time.monotonic()
+        is_ours = self._nas.is_ours
+        done = self._nas.run(host, "ctdbctl status --check --json" if is_ours else "ctdb nodestatus all")
+        if done is None:
+            return None
+        ended_s = time.monotonic()
+        if is_ours and done.stdout:
+            answer = json.loads(done.stdout)["verdict"]
+            level = Level[answer["level"]]
+            text = (
+                "\n".join(f"{each['level']}: {each['text']}" for each in answer["findings"]) or answer["text"]
+            )
+        else:
+            # ctdbd has no verdict. Its tool only says whether all nodes are healthy.
+            level = Level.ERROR if is_ours else Level.WARNING if done.returncode else Level.OK
+            text = " ".join((done.stdout + done.stderr).split()) or "nothing"
+        doubted = self._waiting_writers() if level is Level.OK else []
+        unusable = tuple(address for address in doubted if not self._is_usable(address))
+        verdict = Verdict(began_s, ended_s, host, level, text, unusable)
+        self._history.verdicts.append(verdict)
+        return verdict
+
+    def _waiting_writers(self) -> list[str]:
+        since_s = time.monotonic() - VERDICT_LAG_S
+        progress = {address: self._history.progress[name] for address, name in self._history.writers.items()}
+        return [address for address, times in progress.items() if times and times[-1] < since_s]

@@ -1,0 +1,112 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Chooses the faults of a burst. They depend on the seed and its number, not on what the cluster does."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from random import Random
+from typing import Final
+
+
+class Kind(StrEnum):
+    """What goes wrong. `faults` says what each of them does."""
+
+    POWER_LOSS = "power-loss"
+    QUICK_REBOOT = "quick-reboot"
+    BLACKOUT = "blackout"
+    PAUSE = "pause"
+    STARVATION = "starvation"
+    UNPLUGGED = "unplugged"
+    PRIVATE_CUT = "private-cut"
+    PUBLIC_CUT = "public-cut"
+    ONE_WAY_CUT = "one-way-cut"
+    LINK_CUT = "link-cut"
+    FLAPPING = "flapping"
+    SWITCH_OUTAGE = "switch-outage"
+    STORAGE_STALL = "storage-stall"
+    FULL_DISK = "full-disk"
+    CLOCK_JUMP = "clock-jump"
+    DAEMON_KILL = "daemon-kill"
+    HELPER_KILL = "helper-kill"
+    SMBD_KILL = "smbd-kill"
+    RESTART = "restart"
+    DRAIN = "drain"
+
+
+_WEIGHTS: Final = dict.fromkeys(Kind, 2) | {
+    Kind.POWER_LOSS: 4,
+    Kind.QUICK_REBOOT: 4,
+    Kind.PAUSE: 5,
+    Kind.SWITCH_OUTAGE: 3,
+    Kind.ONE_WAY_CUT: 3,
+    Kind.BLACKOUT: 0,
+}
+#: A burst begins with one of these, for longer than the tolerance, so that the others can hit its recovery.
+_OPENERS: Final = (
+    *(Kind.POWER_LOSS, Kind.QUICK_REBOOT, Kind.PAUSE, Kind.UNPLUGGED),
+    *(Kind.PRIVATE_CUT, Kind.LINK_CUT, Kind.SWITCH_OUTAGE, Kind.DAEMON_KILL),
+)
+_ENDS_DAEMON: Final = (Kind.POWER_LOSS, Kind.QUICK_REBOOT, Kind.DAEMON_KILL, Kind.RESTART)
+_HITS_ALL: Final = (Kind.BLACKOUT, Kind.SWITCH_OUTAGE, Kind.STORAGE_STALL)
+#: Leaks show only in a daemon that lives long. So one daemon is spared for this many bursts. The last of them
+#: has a blackout, and then it is the next daemon's turn.
+SPARED_BURSTS: Final = 16
+#: Durations, as multiples of the time after which a silent node is lost.
+_SHORT, _LONG = (0.3, 0.7), (1.05, 1.3, 2.0)
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """One fault of a burst.
+
+    It begins with the burst's recovery number `recovery`, or after `delay_s` if that comes first or
+    `recovery` is 0. `peer` is the other end of a link. `seed` decides the details.
+    """
+
+    kind: Kind
+    host: str
+    peer: str
+    duration_s: float
+    delay_s: float
+    recovery: int
+    seed: int
+
+    def __str__(self) -> str:
+        place = "" if self.kind in _HITS_ALL else f" {self.host}"
+        if self.kind in (Kind.ONE_WAY_CUT, Kind.LINK_CUT):
+            place += f" to {self.peer}"
+        return f"{self.kind}{place}" + (f" for {self.duration_s:g} s" if self.duration_s else "")
+
+
+def plan_burst(
+    seed: int, number: int, hosts: Sequence[str], kinds: Collection[Kind], lost_s: float
+) -> list[Fault]:
+    """Return the three to five faults of a burst. `lost_s`: after this time a silent node is lost."""
+    random = Random(f"{seed}/{number}")
+    spared = hosts[(number - 1) // SPARED_BURSTS % len(hosts)]
+    count = random.randint(3, 5)
+    chosen = [_choose(random, [each for each in _OPENERS if each in kinds] or kinds)]
+    chosen += [_choose(random, kinds) for _ in range(count - 1)]
+    if number % SPARED_BURSTS == 0 and Kind.BLACKOUT in kinds:
+        chosen[-1] = Kind.BLACKOUT
+    faults: list[Fault] = []
+    for kind in chosen:
+        host = random.choice([each for each in hosts if each != spared or kind not in _ENDS_DAEMON])
+        peer = random.choice([each for each in hosts if each != host])
+        duration_s = lost_s * random.choice(_SHORT + _LONG if faults else _LONG) + random.random()
+        if kind in (Kind.QUICK_REBOOT, Kind.DAEMON_KILL, Kind.HELPER_KILL, Kind.SMBD_KILL, Kind.RESTART):
+            duration_s = 0
+        recovery = random.choice((0, 0, 1, 1, 1, 2)) if faults else 0
+        delay_s = (recovery + 0.3) * lost_s if recovery else random.uniform(0, lost_s) * bool(faults)
+        faults.append(
+            Fault(kind, host, peer, round(duration_s, 1), delay_s, recovery, random.getrandbits(32))
+        )
+    return faults
+
+
+def _choose(random: Random, kinds: Collection[Kind]) -> Kind:
+    ordered = sorted(kinds)
+    weights = [_WEIGHTS[each] for each in ordered]
+    return random.choices(ordered, weights if any(weights) else None)[0]

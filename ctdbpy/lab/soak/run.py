@@ -1,0 +1,236 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Runs a soak: bursts of faults, each followed by the wait for a whole cluster and by the checks."""
+
+from __future__ import annotations
+
+import re
+import threading
+import time
+from collections.abc import Callable, Collection, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import Final
+
+from ctdbpy.errors import LabError
+from ctdbpy.lab.soak.checkers import CHECKERS, Violation, longest_wait_s
+from ctdbpy.lab.soak.faults import Injector
+from ctdbpy.lab.soak.history import Burst, History, Level, ReadBack
+from ctdbpy.lab.soak.nas import Nas
+from ctdbpy.lab.soak.observers import Observers
+from ctdbpy.lab.soak.plan import Fault, Kind, plan_burst
+from ctdbpy.lab.soak.workloads import CONTESTED, Workloads
+
+#: The name of the one check that the history does not decide.
+NEEDS_A_HUMAN: Final = "need of a human"
+#: A client counts as working if a request has succeeded within this time.
+_RECENT_S: Final = 5.0
+_POLL_S: Final = 0.2
+#: Commands on the nodes cost CPU time, which a cluster that is not whole yet needs itself.
+_RETRY_S: Final = 3.0
+_PROGRESS_S: Final = 60.0
+#: Such a warning counts past events, and says itself when it ends.
+_EXPIRING: Final = re.compile(r"WARNING: .* in the last \d+ minutes")
+
+
+@dataclass(frozen=True, slots=True)
+class Campaign:
+    """Which faults a soak has, and when it ends: after `faults` faults or `duration_s`, whichever is first.
+
+    `patience_s`: a cluster that is not whole this long after the repair of its hardware needs a human.
+    `keep_going`: only that ends the soak early, and no other violation.
+    """
+
+    seed: int
+    first_burst: int
+    kinds: Collection[Kind]
+    faults: float
+    duration_s: float
+    patience_s: float
+    keep_going: bool = False
+
+
+class Soak:
+    """One soak of a cluster that has started. `violations`: by name of the check, with the burst's number."""
+
+    def __init__(self, nas: Nas, campaign: Campaign, log: Callable[[str], None]) -> None:
+        self.nas = nas
+        self.history = History(nas.stops_late_writes)
+        self.violations: list[tuple[str, int, Violation]] = []
+        self.fenced = 0
+        self._campaign = campaign
+        self._log = log
+        self._stopping = threading.Event()
+        self._failures: list[Exception] = []
+        self.workloads = Workloads(nas, self.history, self._stopping)
+        self._observers = Observers(nas, self.history, self._stopping, self.workloads.is_usable)
+        self._injector = Injector(nas, self._stopping)
+
+    def run(self) -> None:
+        """Run the campaign. Raises `LabError` if the lab fails, or the cluster does not begin to serve."""
+        observers = self._observers
+        try:
+            with self.nas.lab.network("c0"):
+                watchers = (observers.watch_addresses, observers.watch_recoveries, observers.watch_verdicts)
+                for loop in [*self.workloads.loops(), *watchers]:
+                    threading.Thread(target=self._guard, args=(loop,), daemon=True).start()
+                if lacks := self._wait_whole(Level.OK):
+                    raise LabError(f"cannot begin: {'; '.join(lacks)}")
+                self._run_bursts()
+        finally:
+            self._stopping.set()
+
+    def _run_bursts(self) -> None:
+        campaign, bursts = self._campaign, self.history.bursts
+        until_s = time.monotonic() + campaign.duration_s
+        while sum(len(each.faults) for each in bursts) < campaign.faults and time.monotonic() < until_s:
+            burst = Burst(campaign.first_burst + len(bursts), time.monotonic())
+            bursts.append(burst)
+            self._log(f"burst {burst.number}")
+            self._inject(burst)
+            burst.healed_s = time.monotonic()
+            lacks = self._wait_whole(Level.WARNING)
+            if not lacks:
+                self._record_whole(burst)
+            self._check(burst, lacks)
+            if lacks or (self.violations and not campaign.keep_going):
+                return
+        # A warning may outlast the next burst's beginning, but it has to end by itself, too.
+        self._check(bursts[-1], self._wait_whole(Level.OK))
+
+    def _inject(self, burst: Burst) -> None:
+        """Cause the faults of a burst, and return when all hardware works again."""
+        campaign, recoveries = self._campaign, len(self.history.recoveries_s)
+        faults = plan_burst(campaign.seed, burst.number, self.nas.hosts, campaign.kinds, self.nas.spec.lost_s)
+
+        def inject(fault: Fault) -> None:
+            is_at_recovery = False
+            if fault.recovery:
+                is_at_recovery = self._observers.wait_for_recoveries(
+                    recoveries + fault.recovery, fault.delay_s
+                )
+            else:
+                self._stopping.wait(fault.delay_s)
+            burst.faults.append(str(fault))
+            burst.faults_at_recoveries += is_at_recovery
+            self._log(f"  {fault}{', as a recovery begins' * is_at_recovery}")
+            self._injector.inject(fault)
+
+        with ThreadPoolExecutor(len(faults)) as pool:
+            try:
+                list(pool.map(inject, faults))
+            except BaseException:
+                self._stopping.set()
+                raise
+        if any(fault.kind is Kind.STORAGE_STALL for fault in faults):
+            self._injector.hardware.resume_storage()
+        self._log("  the hardware works again")
+
+    def _wait_whole(self, worst: Level) -> list[str]:
+        """Wait until the cluster is whole, with no worse verdict than this. Returns what it still lacks."""
+        since_s = reported_s = time.monotonic()
+        self.workloads.hurry.set()
+        try:
+            while True:
+                if self._failures:
+                    raise self._failures[0]
+                for host in self._injector.hardware.power_on_fenced_nodes() if self.nas.spec.fencing else ():
+                    self.fenced += 1
+                    self._log(f"  {host} was fenced, and gets its power back")
+                self._injector.resume_drained_nodes()
+                lacks = list(self._lacks_for_clients(since_s))
+                has_asked_nodes = not lacks or bool(self._injector.drained)
+                lacks = lacks or list(self._lacks_in_verdicts(worst)) or list(self._read_back())
+                if not lacks or time.monotonic() - since_s > self._campaign.patience_s:
+                    return lacks
+                if time.monotonic() - reported_s > _PROGRESS_S:
+                    reported_s = time.monotonic()
+                    self._log(f"  not whole yet: {'; '.join(lacks[:3])}")
+                time.sleep(_RETRY_S if has_asked_nodes else _POLL_S)
+        finally:
+            self.workloads.hurry.clear()
+
+    def _lacks_for_clients(self, since_s: float) -> Iterator[str]:
+        recent_s = max(since_s, time.monotonic() - _RECENT_S)
+        answers = dict(self._observers.hosts)
+        yield from (f"the drain of {host} cannot be ended" for host in sorted(self._injector.drained))
+        for address, hosts in answers.items():
+            if len(hosts) != 1:
+                yield f"{address} is on {' and '.join(hosts) or 'no host'}"
+        yield from (f"{host} has no address" for host in self.nas.hosts if (host,) not in answers.values())
+        for name, times in self.history.progress.items():
+            if not times or times[-1] < recent_s:
+                errors = (
+                    text
+                    for at_s, each, text in reversed(self.history.errors)
+                    if each == name and at_s > since_s
+                )
+                yield f"{name} does not work ({next(errors, 'no answer')})"
+        granted = {
+            each.file for each in self.history.holds[-200:] if each.granted_s > recent_s and each.written
+        }
+        yield from (f"no client gets '{file}'" for file in CONTESTED if file not in granted)
+
+    def _lacks_in_verdicts(self, worst: Level) -> Iterator[str]:
+        for host, verdict in zip(
+            self.nas.hosts, self.nas.on_all_nodes(self._observers.ask_verdict), strict=True
+        ):
+            if verdict is None:
+                yield f"{host} gives no verdict"
+            elif verdict.level > worst:
+                lines = verdict.text.splitlines()
+                yield from (f"{host} says: {line}" for line in lines if not _EXPIRING.match(line))
+
+    def _read_back(self) -> Iterator[str]:
+        """Read all records, each writer's at another address, and all commits on each node."""
+        addresses = self.nas.addresses
+        results: dict[str, ReadBack | None] = {
+            f"the records of {address}": self.workloads.read_records(address, addresses[index - 1])
+            for index, address in enumerate(addresses)
+        }
+        commits = self.nas.on_all_nodes(self.workloads.read_commits)
+        results |= {
+            f"the commits on {host}": each for host, each in zip(self.nas.hosts, commits, strict=True)
+        }
+        self.history.read_backs = [each for each in results.values() if each]
+        yield from (f"{name} cannot be read" for name, each in results.items() if each is None)
+
+    def _record_whole(self, burst: Burst) -> None:
+        assert burst.healed_s is not None, "a burst is healed before it is whole"
+        history, burst.whole_s = self.history, time.monotonic()
+        history.sizes += filter(None, self.nas.on_all_nodes(self.nas.measure))
+        waits = (
+            longest_wait_s(history.progress[each], burst.began_s, burst.whole_s)
+            for each in history.writers.values()
+        )
+        self._log(
+            f"  whole after {burst.whole_s - burst.healed_s:.0f} s; "
+            f"the writers have waited for {', '.join(f'{each:.0f}' for each in waits)} s"
+        )
+        for line in history.verdicts[-1].text.splitlines():
+            if line.startswith(Level.WARNING.name) and not _EXPIRING.match(line):
+                self._log(f"  {line}")
+
+    def _check(self, burst: Burst, lacks: list[str]) -> None:
+        self.history.crashes += self.nas.crashes()
+        found = [(name, each) for name, checker in CHECKERS.items() for each in checker(self.history)]
+        if lacks:
+            text = f"not whole after {self._campaign.patience_s:g} s: {'; '.join(lacks)}"
+            found.append((NEEDS_A_HUMAN, Violation(time.monotonic(), text)))
+        known = {(name, each.at_s) for name, _burst, each in self.violations}
+        for name, each in found:
+            if (name, each.at_s) not in known:
+                self.violations.append((name, burst.number, each))
+                self._log(f"  VIOLATION, {name}, at {clock_time(each.at_s)}: {each.text}")
+
+    def _guard(self, loop: Callable[[], None]) -> None:
+        """Run a thread's loop. Its failure ends the soak, which would otherwise check less than it claims."""
+        try:
+            loop()
+        except Exception as error:
+            self._failures.append(error)
+
+
+def clock_time(at_s: float) -> str:
+    """Return a monotonic time as the nodes' logs show it."""
+    wall_s = time.time() - time.monotonic() + at_s
+    return f"{time.strftime('%H:%M:%S', time.gmtime(wall_s))}.{int(wall_s % 1 * 100):02}"

@@ -1,0 +1,193 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The clients of a soak. They work all the time, reconnect after any error, and record what they are told.
+
+Each address has a writer, and a contender for each of `CONTESTED`. Each node commits to a persistent database
+with Samba's dbwrap_tool. No client caches anything, so each answer is the server's.
+"""
+
+from __future__ import annotations
+
+import itertools
+import re
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from functools import partial
+from random import Random
+from typing import Final
+
+from ctdbpy.lab.clients import smb
+from ctdbpy.lab.services import PASSWORD
+from ctdbpy.lab.soak.history import History, Hold, ReadBack
+from ctdbpy.lab.soak.nas import POSIX_SHARE, SHARE, Nas
+
+#: The files for which clients compete, with their shares. "open" is opened exclusively, others are locked.
+CONTESTED: Final = {"open": SHARE, "lock": SHARE, "posix-lock": POSIX_SHARE}
+#: Long holds last into the next fault, and short ones make records move between the nodes.
+_HOLDS_S: Final = (0, 0, 0, 0.5, 2, 8, 25, 60)
+_INTERVAL_S: Final = 0.4
+_COMMIT_INTERVAL_S: Final = 2.0
+_COMMIT_TIMEOUT_S: Final = 60.0
+_CONNECT_TIMEOUT_S: Final = 1.0
+_PROBE_TIMEOUT_S: Final = 10.0
+_RECORD_BYTES: Final = 16
+_DBWRAP_TOOL: Final = "dbwrap_tool --persistent soak.tdb"
+_BUSY: Final = (smb.SHARING_VIOLATION, smb.LOCK_NOT_GRANTED, smb.LOCK_CONFLICT)
+
+
+class Workloads:
+    """The clients. While `hurry` is set, holders let go at once, so that each contender gets its turn."""
+
+    def __init__(self, nas: Nas, history: History, stopping: threading.Event) -> None:
+        self._nas = nas
+        self._history = history
+        self._stopping = stopping
+        self.hurry = threading.Event()
+        self._numbers = itertools.count(1)
+        #: By address: how many records its writer has had acknowledged.
+        self.records = dict.fromkeys(nas.addresses, 0)
+        self.commits: list[str] = []
+
+    def loops(self) -> Iterator[Callable[[], None]]:
+        """Yield one function for each client. They run until the soak stops, in the clients' network."""
+        for address in self._nas.addresses:
+            name = self._history.writers[address] = f"the writer at {address}"
+            yield self._client(name, address, SHARE, self._write)
+            for file, share in CONTESTED.items():
+                name = f"the contender for '{file}' at {address}"
+                yield self._client(name, address, share, partial(self._contend, file))
+        for host in self._nas.hosts:
+            yield partial(
+                self._commit, host, self._history.progress.setdefault(f"the committer on {host}", [])
+            )
+
+    def is_usable(self, address: str) -> bool:
+        """Return whether a new client can log in at an address, and write a new file."""
+        try:
+            with closing(self._connect(address, SHARE, _PROBE_TIMEOUT_S)) as connection:
+                name, access = f"probe-{next(self._numbers)}", smb.READ_AND_WRITE | smb.DELETE
+                file = connection.call(smb.create(name, access, smb.OPEN_IF, smb.DELETE_ON_CLOSE)).handle
+                connection.call(smb.write(file, 0, b"probe", through=True))
+        except (OSError, smb.SmbError):
+            return False
+        return True
+
+    def read_records(self, address: str, place: str) -> ReadBack | None:
+        """Read one writer's records at the address `place`. Returns None if that fails."""
+        acknowledged = frozenset(map(str, range(self.records[address])))
+        try:
+            with closing(self._connect(place, SHARE, _PROBE_TIMEOUT_S)) as connection:
+                file, data = _open(connection, f"records-{address}"), b""
+                while part := connection.read(file, len(data)):
+                    data += part
+        except (OSError, smb.SmbError):
+            return None
+        count = len(data) // _RECORD_BYTES
+        found = (each for each in range(count) if data.startswith(_record(each), each * _RECORD_BYTES))
+        subject = f"records of the writer at {address}"
+        return ReadBack(time.monotonic(), subject, place, acknowledged, frozenset(map(str, found)))
+
+    def read_commits(self, host: str) -> ReadBack | None:
+        """List the committed keys on a node. Returns None if that fails."""
+        acknowledged = frozenset(self.commits)
+        done = self._nas.run(host, f"{_DBWRAP_TOOL} listkeys")
+        if done is None or done.returncode != 0:
+            return None
+        found = frozenset(re.findall(r"n\d+-\d+", done.stdout))
+        return ReadBack(time.monotonic(), "commits", host, acknowledged, found)
+
+    def _client(
+        self, name: str, address: str, share: str, work: Callable[[smb.SmbConnection, str, list[float]], None]
+    ) -> Callable[[], None]:
+        progress = self._history.progress[name] = []
+
+        def loop() -> None:
+            while not self._stopping.wait(_INTERVAL_S):
+                try:
+                    with closing(self._connect(address, share)) as connection:
+                        work(connection, address, progress)
+                except (OSError, smb.SmbError) as error:
+                    self._history.errors.append((time.monotonic(), name, str(error)))
+
+        return loop
+
+    def _connect(
+        self, address: str, share: str, timeout_s: float = smb.RESPONSE_TIMEOUT_S
+    ) -> smb.SmbConnection:
+        return smb.SmbConnection(
+            address,
+            share,
+            self._nas.user,
+            PASSWORD,
+            connect_timeout_s=_CONNECT_TIMEOUT_S,
+            timeout_s=timeout_s,
+        )
+
+    def _write(self, connection: smb.SmbConnection, address: str, progress: list[float]) -> None:
+        file = _open(connection, f"records-{address}")
+        while not self._stopping.wait(_INTERVAL_S):
+            number = self.records[address]
+            connection.call(smb.write(file, number * _RECORD_BYTES, _record(number), through=True))
+            self.records[address] += 1
+            progress.append(time.monotonic())
+
+    def _contend(self, name: str, connection: smb.SmbConnection, address: str, progress: list[float]) -> None:
+        random = Random(next(self._numbers))
+        locked = None if name == "open" else _open(connection, name)
+        while not self._stopping.wait(_INTERVAL_S * random.uniform(0.5, 1.5)):
+            try:
+                file = locked or _open(connection, name, sharing=0)
+                if locked:
+                    connection.call(smb.lock(file, 0, _RECORD_BYTES, smb.LOCK_NOW))
+            except smb.SmbError as refusal:
+                if refusal.status not in _BUSY:
+                    raise
+                progress.append(time.monotonic())
+                continue
+            hold = Hold(name, address, time.monotonic())
+            self._history.holds.append(hold)
+            try:
+                self._update(connection, file, hold, random.choice(_HOLDS_S), progress)
+                connection.call(smb.lock(file, 0, _RECORD_BYTES, smb.UNLOCK) if locked else smb.close(file))
+            except smb.SmbError as error:
+                hold.is_taken = error.status in (smb.LOCK_CONFLICT, smb.RANGE_NOT_LOCKED)
+                raise
+
+    def _update(
+        self, connection: smb.SmbConnection, file: bytes, hold: Hold, duration_s: float, progress: list[float]
+    ) -> None:
+        """Read the file, and write to it for as long as the hold lasts."""
+        text = connection.read(file, 0, _RECORD_BYTES).strip(b"\0\n") or b"0"
+        hold.found = int(text) if text.isdigit() else -1
+        while not self._stopping.is_set():
+            number = hold.unanswered = next(self._numbers)
+            sent_s = time.monotonic()
+            connection.call(smb.write(file, 0, _record(number), through=True))
+            hold.confirmed_s = sent_s
+            hold.written.append(number)
+            hold.unanswered = None
+            progress.append(time.monotonic())
+            if progress[-1] - sent_s > _INTERVAL_S and len(hold.written) > 1:
+                continue  # The write has waited. Only the next one shows whether the hold has lasted.
+            if self.hurry.is_set() or progress[-1] - hold.granted_s >= duration_s:
+                return
+            self.hurry.wait(_INTERVAL_S)
+
+    def _commit(self, host: str, progress: list[float]) -> None:
+        while True:
+            key = f"{host}-{next(self._numbers)}"
+            done = self._nas.run(host, f"exec {_DBWRAP_TOOL} store {key} string value", _COMMIT_TIMEOUT_S)
+            if done is not None and done.returncode == 0:
+                self.commits.append(key)
+                progress.append(time.monotonic())
+            if self._stopping.wait(_COMMIT_INTERVAL_S):
+                return
+
+
+def _open(connection: smb.SmbConnection, name: str, sharing: int = smb.SHARE_ALL) -> bytes:
+    return connection.call(smb.create(name, smb.READ_AND_WRITE, smb.OPEN_IF, sharing=sharing)).handle
+
+
+def _record(number: int) -> bytes:
+    return b"%015d\n" % number

@@ -1,0 +1,114 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Each checker of the soak notices its fault, and accepts what only looks like it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from ctdbpy.lab.soak import checkers
+from ctdbpy.lab.soak.history import ArpRound, Burst, Crash, History, Hold, Level, ReadBack, Size, Verdict
+
+A, B = "10.78.0.200", "10.78.0.201"
+SIZE = Size(0, "n0", 0, memory_kb=50_000, descriptors=40, processes=20, databases=20, databases_kb=9000)
+
+
+def complaints(history):
+    return {name for name, checker in checkers.CHECKERS.items() if list(checker(history))}
+
+
+def held(*holds, **fields):
+    return History(holds=list(holds), **fields)
+
+
+def judged(verdict, working_until_s=200, healed_s=10.0):
+    progress = {"writer": [float(each) for each in range(working_until_s)]}
+    return History(
+        verdicts=[verdict], writers={A: "writer"}, progress=progress, bursts=[Burst(1, 0, healed_s)]
+    )
+
+
+def answered(*rounds):
+    return History(arp_rounds=[ArpRound(index, A, hosts) for index, hosts in enumerate(rounds)])
+
+
+def grown(name, values, **fields):
+    return History(sizes=[replace(SIZE, **{name: value}, **fields) for value in values])
+
+
+def read_back(acknowledged, found):
+    return History(read_backs=[ReadBack(0, "commits", "n0", frozenset(acknowledged), frozenset(found))])
+
+
+FIRST = Hold("lock", A, 1, 5, found=0, written=[1, 2])
+INTERRUPTED = replace(FIRST, unanswered=3)
+SECOND = Hold("lock", B, 6, 7, found=2, written=[4])
+THIRD = Hold("lock", A, 8, 9, found=4, written=[5])
+LATE_WRITE = (INTERRUPTED, SECOND, replace(THIRD, found=3))
+OK = Verdict(100, 101, "n0", Level.OK, "OK", unusable=(A,))
+ERROR = Verdict(100, 101, "n0", Level.ERROR, "ERROR: no node serves")
+
+WRONG = {
+    "overlapping holds": ("two holders", held(FIRST, replace(SECOND, granted_s=4))),
+    "a hold within a long one": (
+        "two holders",
+        held(replace(FIRST, confirmed_s=20), Hold("lock", B, 2), SECOND),
+    ),
+    "a lock that is gone": ("two holders", held(replace(FIRST, is_taken=True))),
+    "an old number": ("lost updates", held(FIRST, replace(SECOND, found=1))),
+    "an empty file": ("lost updates", held(FIRST, replace(SECOND, found=0))),
+    "a late write despite fencing": ("lost updates", held(*LATE_WRITE)),
+    "an old number without fencing": (
+        "lost updates",
+        held(INTERRUPTED, SECOND, replace(THIRD, found=2), stops_late_writes=False),
+    ),
+    "a missing commit": ("lost writes and commits", read_back("abc", "ac")),
+    "two hosts twice": ("an address on two hosts", answered(("n0",), ("n0", "n1"), ("n0", "n1"))),
+    "OK without service": ("false verdicts", judged(OK, working_until_s=50)),
+    "ERROR with service": ("false verdicts", judged(ERROR)),
+    "descriptors": ("leaks", grown("descriptors", range(40, 70, 3))),
+    "memory": ("leaks", grown("memory_kb", range(50_000, 80_000, 3000))),
+    "processes": ("leaks", grown("processes", range(20, 60, 4))),
+    "database files": ("leaks", grown("databases", range(20, 40, 2))),
+    "database sizes": ("leaks", grown("databases_kb", range(9000, 99_000, 9000))),
+    "an exit": ("exits and tracebacks", History(crashes=[Crash(0, "n0", "the daemon ended with status 75")])),
+}
+RIGHT = {
+    "holders in turn": held(THIRD, FIRST, SECOND),
+    "holders of two files": held(FIRST, replace(FIRST, file="open", address=B)),
+    "a late grant of a lost node": held(FIRST, Hold("lock", B, 3)),
+    "an unanswered write that happened": held(INTERRUPTED, replace(SECOND, found=3), THIRD),
+    "an unanswered write that did not": held(INTERRUPTED, SECOND, THIRD),
+    "a late write without fencing": held(*LATE_WRITE, stops_late_writes=False),
+    "an unacknowledged commit": read_back("ab", "abc"),
+    "a move during one request": answered(("n0",), ("n0", "n1"), ("n1",), (), ("n0", "n1")),
+    "OK just after a failure": judged(OK, working_until_s=90),
+    "OK while only an old connection waits": judged(replace(OK, unusable=()), working_until_s=50),
+    "ERROR without service": judged(ERROR, working_until_s=90),
+    "ERROR during a fault": judged(ERROR, healed_s=None),
+    "ERROR just after a fault": judged(ERROR, healed_s=95.0),
+    "a peak": grown("descriptors", [40] * 8 + [90]),
+    "warming up": grown("memory_kb", [20_000, 40_000] + [50_000] * 8),
+    "a new daemon": History(sizes=[SIZE] * 5 + [replace(SIZE, started_s=9, descriptors=90)] * 5),
+}
+
+
+@pytest.mark.parametrize("case", WRONG)
+def test_a_fault_is_noticed_by_its_checker_and_by_no_other(case):
+    checker, history = WRONG[case]
+    assert complaints(history) == {checker}
+
+
+@pytest.mark.parametrize("case", RIGHT)
+def test_a_right_history_has_no_violation(case):
+    assert not complaints(RIGHT[case])
+
+
+def test_each_checker_has_a_fault_here():
+    assert {checker for checker, _history in WRONG.values()} == set(checkers.CHECKERS)
+
+
+def test_late_writes_are_counted_where_they_are_no_violation():
+    (late,) = checkers.late_writes(held(*LATE_WRITE, stops_late_writes=False))
+    assert late.at_s == THIRD.granted_s

@@ -1,0 +1,45 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The bursts of a soak can be replayed, and are as hard as the manual says."""
+
+from __future__ import annotations
+
+from ctdbpy.lab.soak.plan import SPARED_BURSTS, Kind, plan_burst
+
+HOSTS = ("n0", "n1", "n2")
+LOST_S = 12.0
+
+
+def bursts(numbers, kinds=frozenset(Kind), seed=7):
+    return [plan_burst(seed, number, HOSTS, kinds, LOST_S) for number in numbers]
+
+
+def test_a_burst_depends_only_on_the_seed_and_its_number():
+    assert bursts([5]) == bursts(range(1, 6))[-1:]
+    assert bursts([5]) != bursts([5], seed=8)
+
+
+def test_each_burst_begins_with_a_fault_that_the_cluster_cannot_wait_out():
+    for first, *others in bursts(range(1, 100)):
+        assert 2 <= len(others) <= 4
+        assert (first.delay_s, first.recovery) == (0, 0)
+        assert first.duration_s > LOST_S or first.kind in (Kind.QUICK_REBOOT, Kind.DAEMON_KILL)
+
+
+def test_a_campaign_has_every_kind_of_fault_and_many_at_recoveries():
+    faults = [fault for burst in bursts(range(1, 100)) for fault in burst]
+    assert {fault.kind for fault in faults} == set(Kind)
+    assert sum(bool(fault.recovery) for fault in faults) > len(faults) / 3
+
+
+def test_one_daemon_lives_until_the_blackout():
+    ending = {Kind.POWER_LOSS, Kind.QUICK_REBOOT, Kind.DAEMON_KILL, Kind.RESTART}
+    for turn, spared in enumerate(HOSTS):
+        planned = bursts(range(turn * SPARED_BURSTS + 1, (turn + 1) * SPARED_BURSTS + 1))
+        *faults, last = (fault for burst in planned for fault in burst)
+        assert last.kind is Kind.BLACKOUT
+        assert {fault.host for fault in faults if fault.kind in ending} == set(HOSTS) - {spared}
+
+
+def test_only_the_given_kinds_are_chosen():
+    for kind in (Kind.DRAIN, Kind.BLACKOUT):
+        assert {fault.kind for burst in bursts(range(1, 20), {kind}) for fault in burst} == {kind}
