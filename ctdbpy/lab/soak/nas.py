@@ -124,6 +124,7 @@ class Nas:
                 cluster_file=True,
                 environ=clock.ENVIRON,
                 priority=True,
+                tolerates_pauses=True,
                 secure=self.is_ours,
             )
         self.cluster.is_supervised = True
