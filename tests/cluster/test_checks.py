@@ -92,6 +92,21 @@ def test_a_share_is_never_served_from_the_local_disk_and_comes_back_with_its_mou
 
 
 @pytest.mark.long
+def test_the_verdict_follows_a_stopped_server_without_waiting_for_the_next_check(lab: Lab) -> None:
+    node = Node(lab, "50.samba", interval_s=3600)
+    node.start()
+    # Checks begin at short intervals. From this one on, only the watcher can cause one within the limit.
+    count = lab.path("n0", "/etc/ctdb/events/legacy/01.count.script")
+    count.write_text('#!/bin/sh\n[ "$1" != monitor ] || echo >>/run/checks\n')
+    count.chmod(0o755)
+    lab.wait_for("n0", "test $(wc -l </run/checks) -ge 3", timeout_s=LIMIT_S)
+    node.lose_the_mount()
+    lab.wait_for("n0", "ctdbctl status | grep '^ERROR.*smbd is stopped'", timeout_s=15)
+    node.mount_again()
+    node.cluster.wait_healthy()
+
+
+@pytest.mark.long
 def test_a_renamed_share_is_a_warning_and_a_read_only_one_a_fault(lab: Lab) -> None:
     node = Node(lab, "50.samba")
     node.start()

@@ -62,13 +62,18 @@ class Mount:
     options: str = ""
 
     @property
+    def is_disk(self) -> bool:
+        """True for a kind of file system that only one host can mount."""
+        return self.kind in _LOCAL_TYPES
+
+    @property
     def is_local(self) -> bool:
         """True if certainly no other host can see it.
 
         False for a directory that is mounted from elsewhere, such as a container's volume: another container
         may have it, too.
         """
-        if self.kind not in _LOCAL_TYPES:
+        if not self.is_disk:
             return False
         is_whole = self.root == "/" or f"subvol={self.root}" in self.options.split(",")
         return is_whole or self.mount_point == "/"

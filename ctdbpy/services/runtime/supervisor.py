@@ -93,12 +93,17 @@ def handle_exit(event: ScriptEvent, service: SupervisedService) -> None:
     A service that was stopped on purpose gets no early check: an administrator or a package's upgrade may be
     about to start it again, and the check would move its addresses.
     """
-    from ctdbpy.wire.controls import Control
-
     restarts = _recent_restarts(event, service)
     if _supervise(event, service) or set(_recent_restarts(event, service)) - set(restarts):
-        with _connect(event) as daemon:
-            daemon.control(Control.CHECK_HEALTH)
+        request_check(event)
+
+
+def request_check(event: ScriptEvent) -> None:
+    """Have the daemon run a `monitor` event now, without waiting for it. Raises ClientError."""
+    from ctdbpy.wire.controls import Control
+
+    with _connect(event) as daemon:
+        daemon.tell(Control.CHECK_HEALTH)
 
 
 def _error_of(check: Callable[[], object]) -> str:

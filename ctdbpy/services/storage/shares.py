@@ -4,7 +4,7 @@
 An unhealthy node keeps its addresses if no other node is better. So failing the check does not keep clients
 from writing to the local disk below an empty mount point: the server is stopped until the mount is back.
 
-A share is expected on a mount if /etc/fstab says so, or if this node has ever seen a share on that mount.
+A share is expected on a mount if /etc/fstab says so, or if the last check has found a share on that mount.
 All other shares may lie on the local disk.
 """
 
@@ -15,7 +15,7 @@ import os
 import select
 import socket
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -23,7 +23,7 @@ from typing import Final
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, CtdbpyError, ServiceError
-from ctdbpy.services.runtime import checks, commands, configured, directories, state
+from ctdbpy.services.runtime import checks, commands, configured, directories, state, supervisor
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import space
 from ctdbpy.services.storage.space import Space
@@ -71,10 +71,11 @@ def before_start(event: ScriptEvent, file_server: FileServer) -> None:
     """Raise ServiceError, and stop the server, if it must not run because a file system is not mounted."""
     with checks.locked(_state_dir(event, file_server) / "mounts.lock"):
         reason, must_stop = _find_unmounted(event, file_server)
-        state.delete(_state_dir(event, file_server) / "stopped")
         if must_stop:
+            _mark_stopped(event, file_server)
             file_server.stop()
             raise ServiceError(f"{file_server.name} is not started: {reason}")
+        _clear_stopped(event, file_server)
 
 
 def start_if_mounted(event: ScriptEvent, file_server: FileServer, start: Callable[[], None]) -> None:
@@ -91,20 +92,18 @@ def enforce_mounts(event: ScriptEvent, file_server: FileServer) -> None:
 
     Raises ServiceError while it is not mounted. Does not touch a cluster file system, so it cannot hang.
     """
-    stopped = _state_dir(event, file_server) / "stopped"
     with checks.locked(_state_dir(event, file_server) / "mounts.lock"):
         reason, must_stop = _find_unmounted(event, file_server)
         if must_stop:
-            with suppress(OSError):  # The node's own disk may be full.
-                stopped.touch()
+            _mark_stopped(event, file_server)
             try:
                 file_server.stop()
                 reason = f"{file_server.name} is stopped: {reason}"
             except ServiceError as error:
                 reason = f"{reason}; {error}"
-        elif stopped.exists():
+        elif is_stopped(event, file_server.service):
             file_server.restart()
-            state.delete(stopped)
+            _clear_stopped(event, file_server)
             event.warnings.append(f"{file_server.name} is started again")
     if reason:
         raise ServiceError(reason)
@@ -140,6 +139,7 @@ def check(
     ):
         found = directories.probe_in_child([share.directory for share in shares], _probe, state=state_dir)
     errors, warnings, mount_points = [], [], {}
+    known = state.read_dict(_mounts_file(event, file_server))
     state_file = state.persistent_path(event, f"{file_server.service}.writable")
     was_writable, writable = set(state.read(state_file) or ()), set()
     table = mounts.read_mounts()
@@ -151,8 +151,12 @@ def check(
             continue
         nearest, missing_reason, usage, is_bare = each
         mount = mounts.containing_mount(nearest, table)
+        if mount is not None and not _is_shared(mount, known):
+            # A mount that has gone since `enforce_mounts` must not be forgotten.
+            paths = (Path(share.directory), Path(nearest))
+            mount_points |= {at: known[at] for at in known if any(p.is_relative_to(at) for p in paths)}
         if mount is not None and mount.mount_point != "/":
-            mount_points[mount.mount_point] = mount.is_local
+            mount_points[mount.mount_point] = mount_points.get(mount.mount_point, mount.is_local)
         if missing_reason and mount is not None and (mount.kind == "autofs" or (mount.is_local and is_bare)):
             errors.append(f"cannot reach {name}: '{nearest}' is empty; is its file system mounted?")
         elif missing_reason and not share.is_parent:
@@ -197,12 +201,15 @@ def watch_mounts(event: ScriptEvent, file_server: FileServer) -> None:
         poll.register(daemon, select.POLLRDHUP)
         poll.register(table, select.POLLPRI)
         while os.access(script, os.X_OK):
-            timeout_ms = None
+            timeout_ms, was_stopped = None, is_stopped(event, file_server.service)
             try:
                 enforce_mounts(event, file_server)
             except CtdbpyError:
                 # `monitor` reports it. A program may yet create the share's directory on the local disk.
                 timeout_ms = None if is_stopped(event, file_server.service) else _RETRY_MS
+            if is_stopped(event, file_server.service) is not was_stopped:
+                with suppress(CtdbpyError):
+                    supervisor.request_check(event)
             if daemon.fileno() in dict(poll.poll(timeout_ms)):
                 return
 
@@ -298,10 +305,10 @@ def _find_unmounted(event: ScriptEvent, file_server: FileServer) -> tuple[str, b
             raise
         # The configuration itself may lie on the file system that is gone.
         return f"'{next(iter(lost))}' is not mounted; {error}", True
-    reason = ""
+    reason, known = "", state.read_dict(_mounts_file(event, file_server))
     for share in shares:
         mount = mounts.mount_of(share.directory)
-        if mount is None or mount.kind == "autofs":
+        if mount is None or mount.kind == "autofs" or _is_shared(mount, known):
             continue
         # Only a local disk is certain to answer.
         path = os.path.realpath(share.directory) if mount.is_local else os.path.normpath(share.directory)
@@ -315,6 +322,20 @@ def _find_unmounted(event: ScriptEvent, file_server: FileServer) -> tuple[str, b
                 if not is_refused or os.path.isdir(path):
                     return reason, True
     return reason, False
+
+
+def _is_shared(mount: mounts.Mount, known: Collection[str]) -> bool:
+    """Whether other nodes see this mount. A directory bound from a disk counts only if it has had shares."""
+    return not mount.is_local and (not mount.is_disk or mount.mount_point in known)
+
+
+def _mark_stopped(event: ScriptEvent, file_server: FileServer) -> None:
+    with suppress(OSError):  # The node's own disk may be full.
+        (_state_dir(event, file_server) / "stopped").touch()
+
+
+def _clear_stopped(event: ScriptEvent, file_server: FileServer) -> None:
+    state.delete(_state_dir(event, file_server) / "stopped")
 
 
 def _lost_mounts(event: ScriptEvent, file_server: FileServer) -> Iterator[tuple[str, Path]]:
@@ -331,10 +352,9 @@ def _lost_mounts(event: ScriptEvent, file_server: FileServer) -> Iterator[tuple[
 
 
 def _save_mounts(event: ScriptEvent, file_server: FileServer, mount_points: dict[str, bool]) -> None:
-    """Save the mount points of shares, each with `Mount.is_local`, and start the mount watcher."""
-    known = state.read_dict(_mounts_file(event, file_server))
-    if not mount_points.items() <= known.items():
-        state.write(_mounts_file(event, file_server), known | mount_points)
+    """Save the mount points that shares use now, each with `Mount.is_local`, and start the mount watcher."""
+    if mount_points != state.read_dict(_mounts_file(event, file_server)):
+        state.write(_mounts_file(event, file_server), mount_points)
     watcher_lock = _state_dir(event, file_server) / WATCH_EVENT
     if mount_points and configured.paths(event).socket.exists() and not checks.is_locked(watcher_lock):
         commands.spawn_event(file_server.service, WATCH_EVENT)

@@ -4,11 +4,13 @@
 from __future__ import annotations
 
 import os
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock, patch
 
 import pytest
 
+from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import state
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -71,3 +73,42 @@ def test_the_watcher_follows_an_option_that_is_set_after_its_start(tmp_path: Pat
     shares.check(event(tmp_path), sharing)
     with pytest.raises(ServiceError, match="smbd is stopped"):
         shares.enforce_mounts(watcher, sharing)
+
+
+@pytest.fixture
+def table(tmp_path, monkeypatch):
+    """The host's mounts: a local root, and a cluster file system with another mount inside."""
+    found = {"/": mounts.Mount("/", "ext4", "/dev/sda")}
+    for directory in (tmp_path / "cluster", tmp_path / "cluster/projects"):
+        directory.mkdir()
+        found[str(directory)] = mounts.Mount(str(directory), "ceph", "nas")
+    monkeypatch.setattr(mounts, "read_mounts", lambda *_table: found)
+    return found
+
+
+def test_a_mount_is_forgotten_when_no_share_uses_it(tmp_path, table) -> None:
+    projects = tmp_path / "cluster/projects"
+    sharing = replace(sharing_of(tmp_path), shares=lambda: [Share(str(projects))])
+    shares.check(event(tmp_path), sharing)
+    shares.check(event(tmp_path), replace(sharing, shares=list))
+    del table[str(projects)], table[str(projects.parent)]
+    shares.enforce_mounts(event(tmp_path), sharing)
+    sharing.stop.assert_not_called()
+
+
+def test_a_server_is_stopped_only_while_a_share_lies_on_the_local_disk(tmp_path, table) -> None:
+    projects = tmp_path / "cluster/projects"
+    sharing = replace(sharing_of(tmp_path), shares=lambda: [Share(str(projects))])
+    shares.check(event(tmp_path), sharing)
+    del table[str(projects)]
+    shares.enforce_mounts(event(tmp_path), sharing)
+    sharing.stop.assert_not_called()
+    cluster = table.pop(str(projects.parent))
+    # A check that began before the unmount must not forget the mount.
+    shares.check(event(tmp_path), sharing)
+    with pytest.raises(ServiceError, match="smbd is not started"):
+        shares.before_start(event(tmp_path), sharing)
+    sharing.stop.assert_called_once()
+    table[cluster.mount_point] = cluster
+    shares.enforce_mounts(event(tmp_path), sharing)
+    sharing.restart.assert_called_once()
