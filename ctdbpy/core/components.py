@@ -178,7 +178,7 @@ class Components:
         )
         self.shared_disk = SharedDisk(state)
         self.storage = StorageRelease(state, self.routing, self.indirect_isolation)
-        self.mounts = MountMonitor(state, self.runner)
+        self.mounts = MountMonitor(state, self.runner, self.events.run)
         self.joint_quorum = JointQuorum(state, self.cluster_lock)
         self.step_down = StepDown(state, self.bans)
         self.sites = MainSite(state, self.quorum_store, self.lease)

@@ -103,6 +103,8 @@ class HostPort(Protocol):
 
     def probe_storage(self) -> None: ...
 
+    def remount(self, effect: effects.Remount) -> None: ...
+
     def run_event(self, effect: effects.RunEvent) -> None: ...
 
     def stop_event(self, event_id: int) -> None: ...
@@ -195,6 +197,8 @@ def execute_effect(effect: effects.Effect, engine: EnginePort, host: HostPort) -
             host.release_node(effect)
         case effects.ProbeStorage():
             host.probe_storage()
+        case effects.Remount():
+            host.remount(effect)
         case effects.RunEvent():
             host.run_event(effect)
         case effects.StopEvent(event_id):

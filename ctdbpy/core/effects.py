@@ -491,6 +491,13 @@ class ProbeStorage:
 
 
 @dataclass(frozen=True, slots=True)
+class Remount:
+    """Replace these dead mounts, and mount what an earlier attempt has left. `inputs.Remounted` answers."""
+
+    mount_points: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class RunEvent:
     """Run an event's scripts one after the other, by name. `inputs.EventEnded` with this id answers.
 
@@ -693,6 +700,7 @@ Effect = (
     | DisconnectStorage
     | ReleaseNode
     | ProbeStorage
+    | Remount
     | RunEvent
     | StopEvent
     | RunNotifyScript

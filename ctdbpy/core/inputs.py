@@ -554,14 +554,47 @@ class StorageDisconnected:
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class StorageProbed:
-    """The answer to `effects.ProbeStorage`; `mounts` is None if the driver has failed.
+class MountState(Enum):
+    """What a probe has found out about a mount of the cluster file system.
 
-    mounts: each mount point, and why it does not work: "" if it does, None if it does not answer.
+    WORKS        it answers
+    SILENT       it has not answered, which says nothing: it may only be slow
+    UNREACHABLE  its client runs, but reaches too few servers; it recovers by itself
+    EVICTED      the file system has ended its session
+    CRASHED      its FUSE process has ended
+    UNMOUNTED    `effects.Remount` has removed it, and has not finished
     """
 
-    mounts: tuple[tuple[str, str | None], ...] | None
+    WORKS = "works"
+    SILENT = "silent"
+    UNREACHABLE = "unreachable"
+    EVICTED = "evicted"
+    CRASHED = "crashed"
+    UNMOUNTED = "unmounted"
+
+
+@dataclass(frozen=True, slots=True)
+class ProbedMount:
+    """error: why the mount does not work. obstacle: why a dead one cannot be replaced, "" if it can."""
+
+    mount_point: str
+    state: MountState
+    error: str = ""
+    obstacle: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class StorageProbed:
+    """The answer to `effects.ProbeStorage`; `mounts` is None if the driver has failed."""
+
+    mounts: tuple[ProbedMount, ...] | None
+
+
+@dataclass(frozen=True, slots=True)
+class Remounted:
+    """`effects.Remount` has ended. If it failed, `error` says why."""
+
+    error: str = ""
 
 
 class DiskState(Enum):
@@ -752,6 +785,7 @@ Input = (
     | StoragePrepared
     | StorageDisconnected
     | StorageProbed
+    | Remounted
     | DiskChanged
     | DiskPeerChanged
     | EventEnded

@@ -177,6 +177,8 @@ class Node:
                 components.storage.on_disconnected(event)
             case inputs.StorageProbed():
                 components.mounts.on_probed(event)
+            case inputs.Remounted():
+                components.mounts.on_remounted(event)
             case inputs.DiskChanged():
                 components.shared_disk.on_path_changed(event)
             case inputs.DiskPeerChanged():
@@ -284,7 +286,8 @@ class Node:
     async def _start_up(self) -> None:
         """Run the events `init` and `setup`, then connect to the other nodes."""
         state, components = self.state, self.components
-        if not await self._run_required_event("init"):
+        await components.mounts.prepare_start()
+        if state.runstate is RunState.SHUTDOWN or not await self._run_required_event("init"):
             return
         state.runstate = RunState.SETUP
         components.attaches.attach_existing()

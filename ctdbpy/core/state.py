@@ -107,6 +107,8 @@ class NodeConfig:
     lock_timeout_s: float = 120.0
     has_fence_devices: bool = False
     has_storage_driver: bool = False
+    #: Dead mounts of the driver's file system are replaced.
+    remounts: bool = False
     watchdog_ms: int = 0
     watchdog_problem: str = ""
     errors: tuple[str, ...] = ()

@@ -167,6 +167,9 @@ class NodeHost:
     def probe_storage(self) -> None:
         self.storage.probe()
 
+    def remount(self, effect: effects.Remount) -> None:
+        self.storage.remount(effect)
+
     # -- databases ------------------------------------------------------------------------------
 
     def start_job(self, job: effects.StartJob) -> None:

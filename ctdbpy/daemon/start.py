@@ -28,7 +28,8 @@ import ctdbpy
 from ctdbpy.config.configuration import Configuration, load
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.storage import driver_of, failover_delay_note
+from ctdbpy.config.schema.settings import Settings
+from ctdbpy.config.schema.storage import FILE_SYSTEMS, driver_of, failover_delay_note
 from ctdbpy.config.validation.plausibility import configuration_errors
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.node import Node
@@ -377,6 +378,7 @@ class _Daemon:
             tasks.spawn,
             setting=settings.storage_driver,
             timeout_s=settings.fence_timeout_s,
+            remount_journal=str(self.configuration.paths.run / "remount") if _remounts(settings) else "",
             failover_cost=lambda: failover_delay_note(
                 settings.storage_driver, node.state.cluster_lock if node.state.policy.lock_is_quorum else ""
             ),
@@ -561,6 +563,7 @@ class _Daemon:
             lock_timeout_s=float(settings.lock_timeout_s),
             has_fence_devices=bool(configuration.fences),
             has_storage_driver=bool(driver_of(settings.storage_driver)),
+            remounts=_remounts(settings),
             errors=tuple(configuration_errors(configuration)),
             databases=tuple(
                 FoundDatabase(name, health.reason(name) or "")
@@ -620,3 +623,7 @@ def _version(paths: Paths, environ: Mapping[str, str]) -> tuple[int, int]:
     if paths.test_mode and override.isdecimal() and 0 < int(override) <= 0xFFFFFFFF:
         return int(override) >> 16, int(override) & 0xFFFF
     return SAMBA_VERSION
+
+
+def _remounts(settings: Settings) -> bool:
+    return settings.remount and driver_of(settings.storage_driver) in FILE_SYSTEMS

@@ -10,7 +10,7 @@ import os
 import re
 from collections import deque
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -60,6 +60,8 @@ class Mount:
     source: str
     root: str = "/"
     options: str = ""
+    #: "MAJOR:MINOR". A bind mount has that of its source.
+    device: str = field(default="", compare=False)
 
     @property
     def is_disk(self) -> bool:
@@ -143,8 +145,11 @@ def read_mounts(mounts: Path = MOUNTS) -> dict[str, Mount]:
         return {}
 
 
-def fstab_mount_points(fstab: Path) -> list[str]:
-    """The directories on which this file, in the format of fstab(5), mounts something at boot."""
+def fstab_mount_points(fstab: Path, *, with_noauto: bool = False) -> list[str]:
+    """The directories on which this file, in the format of fstab(5), mounts something at boot.
+
+    with_noauto: also those that are mounted only on request.
+    """
     try:
         lines = fstab.read_text(encoding="utf-8", errors="surrogateescape").splitlines()
     except OSError:
@@ -153,7 +158,9 @@ def fstab_mount_points(fstab: Path) -> list[str]:
     return [
         _unescape(row[1])
         for row in rows
-        if len(row) > 2 and row[1].startswith("/") and "noauto" not in "".join(row[3:4]).split(",")
+        if len(row) > 2
+        and row[1].startswith("/")
+        and (with_noauto or "noauto" not in "".join(row[3:4]).split(","))
     ]
 
 
@@ -177,7 +184,12 @@ def _parse_mountinfo(text: str) -> dict[str, Mount]:
         if dash and len(words) >= 6 and len(fs_fields) >= 3:
             mount_point = _unescape(words[4])
             found[mount_point] = Mount(
-                mount_point, fs_fields[0], _unescape(fs_fields[1]), _unescape(words[3]), fs_fields[2]
+                mount_point,
+                fs_fields[0],
+                _unescape(fs_fields[1]),
+                _unescape(words[3]),
+                fs_fields[2],
+                words[2],
             )
     return found
 

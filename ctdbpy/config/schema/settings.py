@@ -37,6 +37,7 @@ class Settings:
     fence_command: str | None = None
     fence_timeout_s: int = 20
     storage_driver: str | None = None
+    remount: bool = True
     watchdog: str | None = None
     watchdog_timeout_s: int = 10
     disk_heartbeat: str | None = None

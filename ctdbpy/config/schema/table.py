@@ -233,6 +233,17 @@ SETTINGS: tuple[SettingSpec, ...] = (
     ),
     SettingSpec(
         "cluster",
+        "remount",
+        "remount",
+        _BOOL,
+        "true",
+        "With the storage driver cephfs or glusterfs: whether a node that was evicted, or whose FUSE process "
+        "has ended, kills its servers and mounts again, by its mount unit or /etc/fstab.",
+        values.read_boolean,
+        is_extension=True,
+    ),
+    SettingSpec(
+        "cluster",
         "watchdog",
         "watchdog",
         "FILE",

@@ -48,7 +48,11 @@ def _get_public_ips(components: Components, request: ControlRequest, _value: Non
 def _get_fallback_ips(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
     if components.state.lease.suspended:
         return refuse(IN_RECOVERY)
-    may_take = components.health.was_healthy and not components.state.storage.fault
+    health, storage = components.health, components.state.storage
+    # A dead mount that no server needs may be on all nodes, and must not end the service then.
+    may_take = health.was_healthy and (
+        not storage.fault or (storage.keeps_dead_mount and health.scripts_pass)
+    )
     entries = components.addresses.last_resort_addresses(may_take=may_take)
     return ControlReply(data=components.addresses.table.public_ips(entries).pack())
 

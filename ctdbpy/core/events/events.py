@@ -36,6 +36,7 @@ EVENTS: Final = {
     "startup": EventSpec(),
     "startrecovery": EventSpec(in_recovery=True, ignores_timeout=True),
     "startrelease": EventSpec(in_recovery=True),
+    "storagelost": EventSpec(in_recovery=True),
     "recovered": EventSpec(ignores_timeout=True),
     "takeip": EventSpec(args=3, ignores_timeout=True),
     "releaseip": EventSpec(args=3, in_recovery=True, ignores_timeout=True),

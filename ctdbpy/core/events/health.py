@@ -70,6 +70,8 @@ class HealthMonitor:
         self._slow_since_s: float | None = None
         #: The node has been healthy at some time since its start.
         self.was_healthy = False
+        #: No script has failed in the last `monitor` event.
+        self.scripts_pass = False
         #: How long the last good check took.
         self._usual_duration_s = 0.0
         #: The result that `check_now` has promised, and when it was last asked for.
@@ -109,7 +111,7 @@ class HealthMonitor:
             self._disk_lost, self._storage_fault = state.disk.lost, state.storage.fault
             if state.storage.fault:
                 # At once, because the leader would give this node addresses before a `monitor` ends.
-                self._interval_s = FIRST_INTERVAL_S
+                self._interval_s, self.scripts_pass = FIRST_INTERVAL_S, False
                 self._mark_unhealthy(state.storage.fault)
             if state.runstate is RunState.RUNNING and not self._is_busy:
                 self._due_s = state.now_s
@@ -136,7 +138,7 @@ class HealthMonitor:
     def _may_run(self) -> bool:
         state = self._state
         if state.runstate is RunState.STARTUP:
-            return not state.is_recovering
+            return not state.is_recovering and not state.storage.holds_servers
         return state.runstate is RunState.RUNNING
 
     @property
@@ -145,7 +147,8 @@ class HealthMonitor:
         state = self._state
         databases = state.databases.values()
         is_frozen = bool(databases) and all(database.is_frozen for database in databases)
-        return state.is_recovering or state.is_inactive or bool(state.lease.suspended) or is_frozen
+        is_held = is_frozen or state.storage.holds_servers
+        return state.is_recovering or state.is_inactive or bool(state.lease.suspended) or is_held
 
     def _spawn(self, name: str, procedure: Coroutine[Any, Any, None]) -> None:
         self._due_s = None
@@ -167,7 +170,7 @@ class HealthMonitor:
             self._due_s = state.now_s + STARTUP_RETRY_S
             text = f"cannot start up, trying again in {STARTUP_RETRY_S:g} s: {result.text}"
             state.log(LogLevel.ERROR, text)
-            self._update_reason(text)
+            self._update_reason(state.storage.fault or text)
             return
         state.runstate = RunState.RUNNING
         state.log(LogLevel.INFO, "runstate RUNNING")
@@ -202,6 +205,7 @@ class HealthMonitor:
             self._due_s = state.now_s + CANCELLED_RETRY_S
             return
         self.reports.on_result(result)
+        self.scripts_pass = result.is_good
         if self._update_health(result):
             self._interval_s = CHANGED_INTERVAL_S
             # Upstream's leader moves addresses at this request. Ours also reacts to the changed flag.

@@ -198,5 +198,11 @@ class StorageFacts:
     peers: dict[int, tuple[str, ...]] = field(default_factory=dict)
     #: Why this node cannot use the file system, "" if it can.
     fault: str = ""
+    #: The servers were killed for a dead mount. No event that starts them runs until it is replaced.
+    holds_servers: bool = False
+    #: A mount is being replaced, so a path may lead to the local disk at any moment.
+    is_mounting: bool = False
+    #: The fault is a dead mount that this node cannot replace. No write reaches a local disk through it.
+    keeps_dead_mount: bool = False
     #: Why the file system will delay a failover, "" if no reason is known.
     delay_reason: str = ""

@@ -11,10 +11,19 @@ from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final
 
 from ctdbpy.config.schema.storage import GLUSTERFS, driver_of
-from ctdbpy.core.effects import DisconnectStorage, ReleaseNode
-from ctdbpy.core.inputs import Input, StorageDisconnected, StoragePrepared, StorageProbed
+from ctdbpy.core.effects import DisconnectStorage, ReleaseNode, Remount
+from ctdbpy.core.inputs import (
+    Input,
+    MountState,
+    ProbedMount,
+    Remounted,
+    StorageDisconnected,
+    StoragePrepared,
+    StorageProbed,
+)
 from ctdbpy.daemon.loop.tasks import Spawn
 from ctdbpy.daemon.processes.helper_process import HelperProcess
+from ctdbpy.daemon.processes.spawn import helper_command
 from ctdbpy.errors import HostError
 from ctdbpy.host.process.children import Children
 
@@ -23,6 +32,9 @@ log = logging.getLogger("ctdbpy.daemon")
 #: The driver is prepared again after this time, and sooner if it has failed.
 INTERVAL_S: Final = 30.0
 RETRY_S: Final = 5.0
+_REMOUNT_MODULE: Final = "ctdbpy.daemon.helpers.storage_drivers.remount"
+#: Each command of that program has a shorter timeout.
+_REMOUNT_TIMEOUT_S: Final = 600.0
 
 #: An error, or "" and a result.
 _Reply = tuple[str, Any]
@@ -39,6 +51,8 @@ class StorageDriverClient:
     setting: str | None
     timeout_s: float
     failover_cost: Callable[[], str]
+    #: The file in which `helpers.storage_drivers.remount` notes its work; "" if nothing is mounted again.
+    remount_journal: str = ""
 
     def __post_init__(self) -> None:
         self._process: HelperProcess | None = None
@@ -98,10 +112,26 @@ class StorageDriverClient:
         """Probe this host's mounts. `StorageProbed` follows."""
 
         async def run() -> None:
-            error, mounts = await self._request("probe")
-            self.step(StorageProbed(None if error else tuple(mounts.items())))
+            error, mounts = await self._request("probe", self.remount_journal)
+            found = (ProbedMount(at, MountState(state), *texts) for at, state, *texts in mounts or ())
+            self.step(StorageProbed(None if error else tuple(found)))
 
         self.spawn("probe the storage", run())
+
+    def remount(self, effect: Remount) -> None:
+        """Replace dead mounts. `Remounted` follows."""
+
+        async def run() -> None:
+            argv, environ = helper_command(_REMOUNT_MODULE, self.remount_journal, *effect.mount_points)
+            try:
+                ended = await self.children.run(argv, timeout_s=_REMOUNT_TIMEOUT_S, environ=environ)
+                last = ended.output.decode(errors="replace").strip().rpartition("\n")[2]
+                error = "" if ended.is_success else last or f"cannot mount: {ended}"
+            except HostError as failure:
+                error = str(failure)
+            self.step(Remounted(error))
+
+        self.spawn("mount again", run())
 
     async def _prepare_periodically(self) -> None:
         reported = StoragePrepared()

@@ -37,6 +37,14 @@ def snapshot_package(directories: Iterable[Path]) -> Callable[[], None]:
     return snapshot.remove
 
 
+def helper_command(module: str, *arguments: str) -> tuple[tuple[str, ...], dict[str, str]]:
+    """The command and the environment that run a module of this daemon's package."""
+    # Import nothing from the working directory (-P) or from site-packages (-S): helpers need only the
+    # daemon's own package, which PYTHONPATH has.
+    argv = (sys.executable, "-S", "-P", "-m", module, *arguments)
+    return argv, {**os.environ, "PYTHONPATH": str(Path(ctdbpy.__path__[0]).parent)}
+
+
 def start_helper(
     children: Children,
     module: str,
@@ -51,10 +59,8 @@ def start_helper(
     The helper gets its end as standard input. `select` in the helper takes only descriptors below 1024, and a
     daemon with a thousand clients has none of these free.
     """
-    # Import nothing from the working directory (-P) or from site-packages (-S): helpers need only the
-    # daemon's own package, which PYTHONPATH has.
-    argv = (sys.executable, "-S", "-P", "-m", module, "0")
-    environ = {**os.environ, **(environ or {}), "PYTHONPATH": str(Path(ctdbpy.__path__[0]).parent)}
+    argv, variables = helper_command(module, "0")
+    environ = {**variables, **(environ or {}), "PYTHONPATH": variables["PYTHONPATH"]}
     try:
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
     except OSError as error:

@@ -34,6 +34,7 @@ def run(event: ScriptEvent) -> None:
         "releaseip": _release_ip,
         "ipreallocated": _ip_reallocated,
         "shutdown": _shutdown,
+        "storagelost": _shutdown,
     }.get(event.name)
     if handler is not None:
         handler(event)

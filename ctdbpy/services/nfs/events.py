@@ -55,6 +55,8 @@ def run(event: ScriptEvent) -> None:
             supervisor.monitor(event, service, lambda: _monitor(event, configured_server(event)))
         case "monitor":
             _monitor(event, configured_server(event))
+        case shares.LOST_EVENT:
+            shares.on_storage_lost(event, _file_server(configured_server(event)))
         case shares.WATCH_EVENT:
             shares.watch_mounts(event, _file_server(configured_server(event)))
         case _:
@@ -131,6 +133,7 @@ def _file_server(server: NfsServer) -> FileServer:
         shares=server.exports,
         stop=server.stop_nfs,
         restart=restart,
+        kill=server.kill_nfs,
     )
 
 

@@ -79,6 +79,25 @@ def stop(event: ScriptEvent, daemon: Daemon) -> None:
     _stop(daemon)
 
 
+def kill(event: ScriptEvent, daemon: Daemon) -> None:
+    """Send SIGKILL to all processes of the daemon. Raises ServiceError.
+
+    A process that hangs in the kernel is no failure: it runs no more code, and ends with its mount.
+    """
+    _end_supervision(event, daemon)
+    if is_systemd(event):
+        argv = ["systemctl", "kill", "--signal=KILL", _unit(daemon)]
+        commands.run(argv, timeout_s=_STOP_TIMEOUT_S, check=False)
+        # Otherwise `Restart=` could start it again.
+        commands.run(["systemctl", "stop", "--no-block", _unit(daemon)], timeout_s=_STOP_TIMEOUT_S)
+        return
+    killed: set[int] = set()
+    # A process may have forked meanwhile.
+    while found := [pid for pid in processes(daemon) if pid not in killed]:
+        _signal_and_wait(found, signal.SIGKILL, _KILL_TIMEOUT_S)
+        killed.update(found)
+
+
 def restart(event: ScriptEvent, daemon: Daemon) -> None:
     """Stop the daemon if it runs, and start it. Raises ServiceError."""
     _end_supervision(event, daemon)

@@ -47,6 +47,8 @@ def run(event: ScriptEvent) -> None:
             supervisor.monitor(event, _supervised(event, smbd), lambda: _monitor(event, smbd))
         case supervisor.EXIT_EVENT:
             supervisor.handle_exit(event, _supervised(event, smbd))
+        case shares.LOST_EVENT:
+            shares.on_storage_lost(event, _file_server(event, smbd))
         case shares.WATCH_EVENT:
             shares.watch_mounts(event, _file_server(event, smbd))
         case _:
@@ -133,6 +135,7 @@ def _file_server(event: ScriptEvent, smbd: Daemon) -> FileServer:
         shares=lambda: (_cache(event).load() or _cache(event).run_testparm()).shares(),
         stop=lambda: service_control.stop(event, smbd),
         restart=lambda: service_control.restart(event, smbd),
+        kill=lambda: service_control.kill(event, smbd),
         refuses_missing=True,
     )
 

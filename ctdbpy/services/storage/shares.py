@@ -30,6 +30,8 @@ from ctdbpy.services.storage.space import Space
 
 #: The event of the process that watches the mounts. No daemon sends it.
 WATCH_EVENT: Final = "watch-mounts"
+#: The daemon's event for a dead mount, which it is about to replace.
+LOST_EVENT: Final = "storagelost"
 _RETRY_MS: Final = 1000
 _NEARLY_FULL_PERCENT: Final = 90
 #: Asking starts a process on each node, and a snapshot stays read-only for ever.
@@ -53,6 +55,7 @@ class FileServer:
 
     service: its name in SERVICES. script: its event script. name, directory_label: for messages.
     skip_option: disables the checks. shares: reads the configuration, and raises CheckError.
+    kill: ends it like a power loss, so that it cleans up nothing that other nodes have taken over.
     refuses_missing: it refuses a share while its directory is missing, and serves it again afterwards.
     """
 
@@ -64,6 +67,7 @@ class FileServer:
     shares: Callable[[], list[Share]]
     stop: Callable[[], None]
     restart: Callable[[], None]
+    kill: Callable[[], None]
     refuses_missing: bool = False
 
 
@@ -82,8 +86,8 @@ def start_if_mounted(event: ScriptEvent, file_server: FileServer, start: Callabl
     """Start a server that has crashed. Raises ServiceError instead if `enforce_mounts` would stop it."""
     with checks.locked(_state_dir(event, file_server) / "mounts.lock"):
         reason, must_stop = _find_unmounted(event, file_server)
-        if must_stop:
-            raise ServiceError(reason)
+        if must_stop or is_stopped(event, file_server.service):
+            raise ServiceError(reason or "its file system is being mounted again")
         start()
 
 
@@ -101,7 +105,7 @@ def enforce_mounts(event: ScriptEvent, file_server: FileServer) -> None:
                 reason = f"{file_server.name} is stopped: {reason}"
             except ServiceError as error:
                 reason = f"{reason}; {error}"
-        elif is_stopped(event, file_server.service):
+        elif is_stopped(event, file_server.service) and not _waits_for_daemon(event, file_server):
             file_server.restart()
             _clear_stopped(event, file_server)
             event.warnings.append(f"{file_server.name} is started again")
@@ -109,8 +113,16 @@ def enforce_mounts(event: ScriptEvent, file_server: FileServer) -> None:
         raise ServiceError(reason)
 
 
+def on_storage_lost(event: ScriptEvent, file_server: FileServer) -> None:
+    """Kill the server. The next `monitor` or `startup` starts it: the daemon runs neither on a dead mount."""
+    with checks.locked(_state_dir(event, file_server) / "mounts.lock"):
+        _mark_stopped(event, file_server, LOST_EVENT)
+        _mark_stopped(event, file_server)
+        file_server.kill()
+
+
 def is_stopped(event: ScriptEvent, service: str) -> bool:
-    """Whether `enforce_mounts` has stopped this service's server. Then nothing else may start it."""
+    """Whether this service's server was stopped for its mounts. Then nothing else may start it."""
     return (event.state / "shares" / service / "stopped").exists()
 
 
@@ -138,7 +150,8 @@ def check(
         after_s=after_s,
     ):
         found = directories.probe_in_child([share.directory for share in shares], _probe, state=state_dir)
-    errors, warnings, mount_points = [], [], {}
+    errors, warnings = [], []
+    mount_points: dict[str, bool] = {}
     known = state.read_dict(_mounts_file(event, file_server))
     state_file = state.persistent_path(event, f"{file_server.service}.writable")
     was_writable, writable = set(state.read(state_file) or ()), set()
@@ -329,13 +342,19 @@ def _is_shared(mount: mounts.Mount, known: Collection[str]) -> bool:
     return not mount.is_local and (not mount.is_disk or mount.mount_point in known)
 
 
-def _mark_stopped(event: ScriptEvent, file_server: FileServer) -> None:
+def _waits_for_daemon(event: ScriptEvent, file_server: FileServer) -> bool:
+    """The watcher cannot tell a dead mount from a new one."""
+    return event.name == WATCH_EVENT and (_state_dir(event, file_server) / LOST_EVENT).exists()
+
+
+def _mark_stopped(event: ScriptEvent, file_server: FileServer, name: str = "stopped") -> None:
     with suppress(OSError):  # The node's own disk may be full.
-        (_state_dir(event, file_server) / "stopped").touch()
+        (_state_dir(event, file_server) / name).touch()
 
 
 def _clear_stopped(event: ScriptEvent, file_server: FileServer) -> None:
-    state.delete(_state_dir(event, file_server) / "stopped")
+    for name in ("stopped", LOST_EVENT):
+        state.delete(_state_dir(event, file_server) / name)
 
 
 def _lost_mounts(event: ScriptEvent, file_server: FileServer) -> Iterator[tuple[str, Path]]:

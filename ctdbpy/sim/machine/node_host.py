@@ -93,6 +93,9 @@ class SimNodeHost:
     def release_node(self, effect: effects.ReleaseNode) -> None:
         raise AssertionError("simulated nodes have no storage driver")
 
+    def remount(self, effect: effects.Remount) -> None:
+        raise AssertionError("simulated nodes have no storage driver")
+
     def probe_storage(self) -> None:
         raise AssertionError("simulated nodes have no storage driver")
 

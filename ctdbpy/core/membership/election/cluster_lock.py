@@ -172,6 +172,10 @@ class ClusterLock:
 
     def on_answer(self, answer: LockAnswered) -> None:
         """An attempt or a check has ended."""
+        if answer.outcome in (LockOutcome.HELD, LockOutcome.CONTENDED) and self._may_be_below_mount(answer):
+            if answer.outcome is LockOutcome.HELD:
+                self._state.emit(ReleaseLock(answer.attempt))
+            answer = LockAnswered(answer.attempt, LockOutcome.ERROR, "its file system is being mounted again")
         if self._check is not None and answer.attempt == self._check.attempt:
             self._finish_check(self._check, answer)
         elif self._lock_state is LockState.TRYING and answer.attempt == self._attempt:
@@ -446,6 +450,11 @@ class ClusterLock:
     def _new_attempt(self) -> int:
         self._last_attempt += 1
         return self._last_attempt
+
+    def _may_be_below_mount(self, answer: LockAnswered) -> bool:
+        """True if the answer may be about a file on the local disk, while a dead mount is replaced."""
+        storage = self._state.storage
+        return not self.uses_helper and (storage.is_mounting or (storage.holds_servers and bool(answer.disk)))
 
     def _record_file_system(self, answer: LockAnswered) -> None:
         """Note on which file system the lock is."""

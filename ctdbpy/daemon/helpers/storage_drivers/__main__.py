@@ -2,7 +2,7 @@
 """The daemon's helper process for the storage driver: `python -m ctdbpy.daemon.helpers.storage_drivers FD`.
 
 Both sides send lines of JSON. The daemon first sends the setting, then requests: [number, method of `Driver`,
-arguments]. The answer is [number, error, result].
+arguments]. The answer is [number, error, result]. The method "probe" is that of `MountProbes`.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS, driver_of, options_o
 from ctdbpy.daemon.helpers.storage_drivers.cephfs import CephFsDriver
 from ctdbpy.daemon.helpers.storage_drivers.driver import Driver
 from ctdbpy.daemon.helpers.storage_drivers.glusterfs import GlusterFsDriver
+from ctdbpy.daemon.helpers.storage_drivers.mount_probes import MountProbes
 from ctdbpy.daemon.helpers.storage_drivers.program import ExternalDriver
 from ctdbpy.errors import HostError
 
@@ -26,13 +27,14 @@ def main() -> None:
     """Answer requests until the daemon closes the socket."""
     daemon = socket.socket(fileno=int(sys.argv[1]))
     requests = map(json.loads, daemon.makefile("rb"))
-    driver = _driver(next(requests))
+    setting = next(requests)
+    driver, probes = _driver(setting), MountProbes(driver_of(setting))
     send_lock = threading.Lock()
 
     def answer(request_id: int, method: str, arguments: Sequence[object]) -> None:
         error, result = "", None
         try:
-            result = getattr(driver, method)(*arguments)
+            result = getattr(probes if method == "probe" else driver, method)(*arguments)
         except HostError as failure:
             error = str(failure)
         except Exception as failure:

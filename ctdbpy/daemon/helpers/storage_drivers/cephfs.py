@@ -8,7 +8,6 @@ Source: "Ceph file system client eviction" in Ceph's manual; MDSRank::apply_bloc
 
 from __future__ import annotations
 
-import errno
 import importlib
 import json
 import os
@@ -22,7 +21,6 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final, NamedTuple
 
 from ctdbpy.config.schema.storage import CEPHFS, mount_points
-from ctdbpy.daemon.helpers.storage_drivers.mount_probes import MountProbes
 from ctdbpy.errors import HostError
 
 #: The monitors store all evictions that arrive together in one round, and make about one round a second.
@@ -37,8 +35,6 @@ _POLL_S: Final = 0.05
 #: Finds the host in "v1:10.0.0.1:0/123" and in "[fd00::1]:0/123".
 _HOST: Final = re.compile(r"(?:(\d+(?:\.\d+){3})|\[([0-9a-f:.]+)\]):\d+/")
 _TIMEOUTS: Final = {"client_mount_timeout": "15", "rados_mon_op_timeout": "15"}
-#: What ceph-fuse and the kernel return after an eviction.
-_EVICTED: Final = (errno.ESHUTDOWN, errno.ENOTCONN, errno.EACCES, errno.EIO)
 
 
 class _Session(NamedTuple):
@@ -58,7 +54,6 @@ class CephFsDriver:
         self._connect_lock = threading.Lock()
         self._rados: Any = None
         self._cephfs: Any = None
-        self._probes = MountProbes(CEPHFS, _probe)
         #: The file systems in which this host has had sessions.
         self._used: frozenset[str] = frozenset()
 
@@ -88,9 +83,6 @@ class CephFsDriver:
         if self._wait_until_closed(remaining, hosts, _JOURNAL_WAIT_S):
             return f"{summary}; the MDS has not freed their locks yet, so NFSv4 clients may lose theirs"
         return summary
-
-    def probe(self) -> dict[str, str | None]:
-        return self._probes.run()
 
     def _connect(self) -> list[str]:
         """Returns this host's addresses, as the monitors see them."""
@@ -167,19 +159,6 @@ def serving_mds(dump: Any, name: str, used: Collection[str] = ()) -> list[tuple[
             raise HostError(f"rank {min(missing)} of file system {mdsmap['fs_name']!r} has no active MDS")
         gids += [(mdsmap["fs_name"], str(gid)) for gid in ready.values()]
     return gids
-
-
-def _probe(mount_point: str) -> str:
-    try:
-        # The client asks the MDS for this attribute, whatever it has cached.
-        os.getxattr(mount_point, "ceph.dir.rbytes")
-    except OSError as error:
-        if error.errno in _EVICTED:
-            return (
-                f"cannot use CephFS at '{mount_point}': {error.strerror}; it has probably evicted this node: "
-                "unmount it with 'umount -l' and mount it again, or reboot"
-            )
-    return ""
 
 
 def _import(name: str) -> Any:

@@ -21,6 +21,3 @@ class Driver(Protocol):
 
         addresses: what `prepare` has returned on that node; empty if that is not known.
         """
-
-    def probe(self) -> dict[str, str | None]:
-        """By mount point on this host: why it does not work, "" if it does, None if it does not answer."""

@@ -9,7 +9,6 @@ Source: "Arbiter volumes and quorum options in gluster" in GlusterFS's manual.
 
 from __future__ import annotations
 
-import errno
 import os
 from collections.abc import Sequence
 from contextlib import closing, suppress
@@ -18,8 +17,6 @@ from pathlib import Path
 from typing import Final
 from xml.etree import ElementTree
 
-from ctdbpy.config.schema.storage import GLUSTERFS
-from ctdbpy.daemon.helpers.storage_drivers.mount_probes import MountProbes
 from ctdbpy.daemon.helpers.storage_drivers.program import output_of
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip import connections
@@ -36,7 +33,6 @@ class GlusterFsDriver:
 
     def __init__(self) -> None:
         self._risk = "the volumes are not known yet"
-        self._probes = MountProbes(GLUSTERFS, _probe)
 
     def prepare(self) -> list[str]:
         with closing(Netlink(connections.FAMILY)) as netlink:
@@ -55,9 +51,6 @@ class GlusterFsDriver:
     def release(self, pnn: int, private: str, addresses: Sequence[str]) -> str:
         count = self._kill_connections([private, *addresses], also_incoming=True)
         return f"connections of GlusterFS ended: {count}"
-
-    def probe(self) -> dict[str, str | None]:
-        return self._probes.run()
 
     def _kill_connections(self, addresses: Sequence[str], *, also_incoming: bool) -> int:
         if self._risk:
@@ -91,16 +84,6 @@ def quorum_risk(volume_info: str) -> str:
         quorum, count = options.get("cluster.quorum-type", "auto"), options.get("cluster.quorum-count", "0")
         if quorum != "auto" and not (quorum == "fixed" and replicas / 2 < int(count) < replicas):
             return f"volume '{name}' risks a split brain; set its 'cluster.quorum-type' to 'auto'"
-    return ""
-
-
-def _probe(mount_point: str) -> str:
-    try:
-        # No cache knows this name, so the client has to ask a quorum of bricks.
-        os.stat(f"{mount_point}/.ctdbpy-{os.urandom(8).hex()}")
-    except OSError as error:
-        if error.errno == errno.ENOTCONN:
-            return f"cannot use GlusterFS at '{mount_point}': it is not connected to enough bricks"
     return ""
 
 

@@ -28,10 +28,6 @@ class ExternalDriver:
         output_of([*self._argv, "release", str(pnn), private])
         return f"'{self._argv[0]}' has succeeded"
 
-    def probe(self) -> dict[str, str | None]:
-        """Does nothing: only the event scripts check such a file system."""
-        return {}
-
 
 def output_of(argv: Sequence[str]) -> str:
     """Run a program. Raises HostError with its last line if it fails."""

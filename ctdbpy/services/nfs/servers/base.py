@@ -217,6 +217,10 @@ class NfsServer(ABC):
     @abstractmethod
     def stop_nfs(self) -> None: ...
 
+    def kill_nfs(self) -> None:
+        """Stop the server without letting it close its files, as far as that is possible."""
+        self.stop_nfs()
+
     # -- locks -------------------------------------------------------------------------------
 
     #: Whether it can begin a grace period without being restarted.

@@ -79,6 +79,9 @@ class Ganesha(NfsServer):
     def stop_nfs(self) -> None:
         service_control.stop(self.event, self.daemon)
 
+    def kill_nfs(self) -> None:
+        service_control.kill(self.event, self.daemon)
+
     @property
     def grace_s(self) -> float:
         value = self.configuration().value("Grace_Period")

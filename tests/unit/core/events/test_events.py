@@ -52,6 +52,7 @@ def test_in_a_recovery_only_some_events_run(state: State, name: str) -> None:
         "setup",
         "startrecovery",
         "startrelease",
+        "storagelost",
         "shutdown",
         "startipreallocate",
         "ipreallocated",

@@ -25,7 +25,9 @@ def event(home: Path, name: str = "monitor", **options: str) -> ScriptEvent:
 
 def sharing_of(home: Path) -> FileServer:
     served = [Share(str(home), is_writable=True)]
-    return FileServer("samba", "50.samba", "smbd", "the share", "SKIP", lambda: served, Mock(), Mock())
+    return FileServer(
+        "samba", "50.samba", "smbd", "the share", "SKIP", lambda: served, Mock(), Mock(), Mock()
+    )
 
 
 def file_system(blocks=10**6, free=10**6, inodes=0, free_inodes=0, flags=0):
@@ -112,3 +114,16 @@ def test_a_server_is_stopped_only_while_a_share_lies_on_the_local_disk(tmp_path,
     table[cluster.mount_point] = cluster
     shares.enforce_mounts(event(tmp_path), sharing)
     sharing.restart.assert_called_once()
+
+
+def test_only_the_daemons_next_event_starts_a_server_that_was_killed_for_a_dead_mount(tmp_path) -> None:
+    sharing = sharing_of(tmp_path)
+    shares.on_storage_lost(event(tmp_path, shares.LOST_EVENT), sharing)
+    sharing.kill.assert_called_once()
+    shares.enforce_mounts(event(tmp_path, shares.WATCH_EVENT), sharing)
+    with pytest.raises(ServiceError):
+        shares.start_if_mounted(event(tmp_path), sharing, sharing.restart)
+    sharing.restart.assert_not_called()
+    shares.enforce_mounts(event(tmp_path), sharing)
+    sharing.restart.assert_called_once()
+    assert not shares.is_stopped(event(tmp_path), "samba")
