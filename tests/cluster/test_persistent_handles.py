@@ -4,13 +4,23 @@
 from __future__ import annotations
 
 from contextlib import closing
+from functools import partial
 
 import pytest
 
 from ctdbpy.lab.clients import smb
+from ctdbpy.lab.stack import Stack, StackSpec
 from tests.cluster.logins import allow_logins
 from tests.cluster.sambas import NEWEST, OLDEST
-from tests.cluster.transparent import Bystander, assert_locked_and_close, client_of, nas, open_locked, reclaim
+from tests.cluster.transparent import (
+    Bystander,
+    address_of,
+    assert_locked_and_close,
+    client_of,
+    nas,
+    open_locked,
+    reclaim,
+)
 
 # The first run downloads a Debian, and builds the package for it.
 pytestmark = pytest.mark.timeout(2400)
@@ -124,6 +134,44 @@ def test_all_handles_survive_each_fault(fs, durability):
         for number, fault in enumerate((power_loss, freeze, cut_link, drain, loss_during_a_push, two_losses)):
             print(fault.__name__, flush=True)
             survive(stack, stack.lab.nodes[number % 3], fault, 100)
+
+
+@pytest.mark.long
+def test_a_handle_that_was_reclaimed_before_loses_no_acknowledged_write():
+    blocks, block = 50, b"x" * 4096
+    with nas(fs="cephfs", storage_driver=True) as stack, client_of(stack, "n2") as holder:
+        handle = holder.open("disk")
+        stack.lab.shell("n2", f"ss -K src {address_of(stack, 'n2')} sport = 445")
+        reclaim(holder, [handle])
+        for number in range(blocks):
+            holder.connection.call(smb.write(handle.file_id, number * len(block), block))
+        stack.lab.power_off("n2")
+        assert stack.lab.shell("n0", "cat /cluster/share/disk", timeout_s=120) == (block * blocks).decode()
+
+
+@pytest.mark.long
+def test_status_names_shares_that_do_not_sync_and_turning_them_off_restores_their_settings():
+    options = {"registry shares": "yes", "sync always": "no"}
+    with Stack(StackSpec(1, NEWEST), "ctdbpy", continuous=True, smb_options=options) as stack:
+        run = partial(stack.lab.shell, "n0")
+
+        def settings(share):
+            show = f"testparm -s --section-name {share} --parameter-name"
+            return run(f"{show} 'strict sync' 2>/dev/null; {show} 'sync always' 2>/dev/null").split()
+
+        run("net conf addshare machines /cluster/share; net conf setparm machines 'strict sync' no")
+        for share, before in (("share", ["Yes", "No"]), ("machines", ["No", "No"])):
+            warning = f"ctdbctl status | tr -s ' \\n' ' ' | grep \"'{share}' can lose acknowledged writes\""
+            stack.lab.wait_for("n0", warning)
+            assert f"'{share}' needs" in run("ctdbctl config check 2>&1 || true")
+            for _ in range(2):
+                run(f"ctdbctl share continuous {share} --yes")
+                assert settings(share) == ["Yes", "Yes"]
+            stack.lab.wait_for("n0", f"! {warning}")
+            run(f"ctdbctl share continuous {share} --off")
+            assert settings(share) == before
+        section = run("net conf showshare machines")
+        assert "sync always" not in section and "previous" not in section
 
 
 @pytest.mark.long

@@ -19,6 +19,7 @@ from ctdbpy.lab.stack.domain import Domain
 from ctdbpy.lab.stack.spec import StackSpec
 from ctdbpy.lab.stack.storage import FILE_SYSTEMS
 from ctdbpy.lab.waiting import wait_until
+from ctdbpy.services.smb.continuous import GLOBAL_SETTINGS, SHARE_SETTINGS
 
 #: The cluster's name in the domain and in DNS.
 NAME: Final = "nas"
@@ -26,12 +27,7 @@ NAME: Final = "nas"
 _NODES_MAX: Final = 55
 _SETTLE_TIMEOUT_S: Final = 180.0
 _COPY_TIMEOUT_S: Final = 600.0
-_CONTINUOUS: Final = {
-    "persistent handles": "yes",
-    "continuous availability": "yes",
-    "posix locking": "no",
-    "rpc start on demand helpers": "no",
-}
+_CONTINUOUS: Final = {**GLOBAL_SETTINGS, **SHARE_SETTINGS}
 
 
 class Stack:

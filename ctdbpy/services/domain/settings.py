@@ -45,7 +45,9 @@ def store(record: Membership, *, is_member: bool) -> None:
     """Set the member's parameters, or put back those that they have replaced."""
     if old := record["replaced"]:
         new = _all(record)
-        registry.update_globals({name: (new if is_member else old)[name] for name in new if name in old})
+        registry.update_section(
+            "global", {name: (new if is_member else old)[name] for name in new if name in old}
+        )
 
 
 def verify(record: Membership) -> None:

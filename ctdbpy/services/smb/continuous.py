@@ -24,11 +24,16 @@ from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import dcerpcd, smbd
-from ctdbpy.services.smb.smb_conf import ConfigurationCache, SambaConfiguration, main_file
+from ctdbpy.services.smb import dcerpcd, registry, smbd
+from ctdbpy.services.smb.smb_conf import (
+    CONTINUOUS,
+    PERSISTENT,
+    SYNCED_WRITES,
+    ConfigurationCache,
+    SambaConfiguration,
+    main_file,
+)
 
-_CONTINUOUS: Final = "continuous availability"
-_PERSISTENT: Final = "persistent handles"
 #: smbd grants no durable or persistent handle on a share whose state the kernel has, too.
 _DURABLE_SHARE: Final = {
     "durable handles": "yes",
@@ -36,9 +41,13 @@ _DURABLE_SHARE: Final = {
     "kernel share modes": "no",
     "posix locking": "no",
 }
-_GLOBAL: Final = {_PERSISTENT: "yes", "rpc start on demand helpers": "no"}
+SHARE_SETTINGS: Final = {**_DURABLE_SHARE, **SYNCED_WRITES, CONTINUOUS: "yes"}
+GLOBAL_SETTINGS: Final = {PERSISTENT: "yes", "rpc start on demand helpers": "no"}
 #: smb.conf includes this file last, so its settings win.
 _INCLUDE_FILE: Final = "ctdbpy-continuous.conf"
+#: In the registry, this prefix and a name of SYNCED_WRITES keep the section's own earlier value, or _UNSET.
+_PREVIOUS: Final = "ctdbpy:previous "
+_UNSET: Final = "unset"
 _TIMEOUT_S: Final = 20
 
 _Sections = Mapping[str, Mapping[str, str]]
@@ -54,15 +63,16 @@ def run(event: ScriptEvent) -> None:
     configuration = _read(event)
     action, name = event.arguments
     share = _find_share(configuration, name)
-    is_persistent = _PERSISTENT in configuration.sections["global"]
+    is_persistent = PERSISTENT in configuration.sections["global"]
     if action == "off":
-        _apply(event, configuration, {share: {_CONTINUOUS: "no"}} if is_persistent else {})
+        # The other settings stay: they change how smbd keeps the locks that clients hold at this moment.
+        _apply(event, configuration, {share: {CONTINUOUS: "no"}} if is_persistent else {})
     elif conflict := _nfs_conflict(event, configuration, share):
         raise ServiceError(conflict)
     elif not is_persistent and configuration.value(share, "oplocks") == "no":
         raise ServiceError("with 'oplocks = no', smbd grants no durable handles")
     elif action == "on" and is_persistent:
-        _apply(event, configuration, {"global": _GLOBAL, share: _DURABLE_SHARE | {_CONTINUOUS: "yes"}})
+        _apply(event, configuration, {"global": GLOBAL_SETTINGS, share: SHARE_SETTINGS})
     elif action == "on":
         _apply(event, configuration, {share: _DURABLE_SHARE})
     event.output.append("persistent" if is_persistent else "durable")
@@ -85,7 +95,7 @@ def _find_share(configuration: SambaConfiguration, name: str) -> str:
 
 
 def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguration) -> Iterator[str]:
-    if _PERSISTENT not in configuration.sections["global"]:
+    if PERSISTENT not in configuration.sections["global"]:
         output = commands.run(["testparm", "-s"], timeout_s=_TIMEOUT_S).stderr
         if re.search("continuous *availability|persistent *handles", output, re.IGNORECASE):
             yield "this Samba ignores the settings for persistent handles: they need Samba 4.25"
@@ -94,9 +104,9 @@ def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguratio
             continue
         if configuration.value(share, "posix locking") == "no":
             yield from filter(None, [_nfs_conflict(event, configuration, share)])
-        if configuration.value(share, _CONTINUOUS) != "yes":
+        if configuration.value(share, CONTINUOUS) != "yes":
             continue
-        needs = _missing_settings(configuration, {"global": _GLOBAL, share: _DURABLE_SHARE})
+        needs = _missing_settings(configuration, {"global": GLOBAL_SETTINGS, share: SHARE_SETTINGS})
         if not event.is_enabled(dcerpcd.SCRIPT):
             needs.append(f"the event script {dcerpcd.SCRIPT} for the witness service")
         if needs:
@@ -133,19 +143,18 @@ def _nfs_conflict(event: ScriptEvent, configuration: SambaConfiguration, share: 
 
 
 def _apply(event: ScriptEvent, before: SambaConfiguration, required: _Sections) -> None:
-    """Write settings to the registry or file that defines each section, and reload. Rolls back on error."""
+    """Write settings to the registry or file that defines each section, and reload. Rolls back on error.
+
+    A section gets its own values of SYNCED_WRITES back unless they are required.
+    """
     listed = commands.run(["net", "conf", "listshares"], timeout_s=_TIMEOUT_S).output.splitlines()
     in_registry = set(listed) - {"global"} if before.value("global", "registry shares") == "yes" else set()
     if before.value("global", "config backend") == "registry":
         in_registry = set(required)
     with ExitStack() as undo:
         for section, options in required.items():
-            if section not in in_registry:
-                _set_in_file(section, options, undo)
-                continue
-            for name, value in options.items():
-                _set_in_registry(section, name, value)
-                undo.callback(_set_in_registry, section, name, before.value(section, name))
+            set_options = _set_in_registry if section in in_registry else _set_in_file
+            set_options(section, options, undo)
         after = _read(event)
         if missing := _missing_settings(after, required):
             raise ServiceError(f"another part of Samba's configuration overrides {', '.join(missing)}")
@@ -155,8 +164,17 @@ def _apply(event: ScriptEvent, before: SambaConfiguration, required: _Sections) 
     smbd.reconfigure(event, needs_persistent_handles="global" in required)
 
 
-def _set_in_registry(section: str, name: str, value: str) -> None:
-    commands.run(["net", "conf", "setparm", "--", section, name, value], timeout_s=_TIMEOUT_S)
+def _set_in_registry(section: str, options: Mapping[str, str], undo: ExitStack) -> None:
+    old = registry.read().get(section, {})
+    changes: dict[str, str | None] = dict(options)
+    for name in SYNCED_WRITES:
+        previous = old.get(_PREVIOUS + name)
+        if name in options:
+            changes[_PREVIOUS + name] = previous or old.get(name, _UNSET)
+        elif previous:
+            changes |= {name: None if previous == _UNSET else previous, _PREVIOUS + name: None}
+    registry.update_section(section, changes)
+    undo.callback(registry.update_section, section, {name: old.get(name) for name in changes})
 
 
 def _set_in_file(section: str, options: Mapping[str, str], undo: ExitStack) -> None:
@@ -165,7 +183,8 @@ def _set_in_file(section: str, options: Mapping[str, str], undo: ExitStack) -> N
     include_file = main.with_name(_INCLUDE_FILE)
     old = include_file.read_text(encoding="utf-8-sig") if include_file.exists() else ""
     sections = dict(SambaConfiguration.parse(old).sections)
-    sections[section] = {**sections.get(section, {}), **options}
+    kept = {name: value for name, value in sections.get(section, {}).items() if name not in SYNCED_WRITES}
+    sections[section] = {**kept, **options}
     lines = ["# Written by 'ctdbctl share continuous'. When you remove a share, remove it here, too."]
     for title, values in sections.items():
         lines += [f"[{title}]", *(f"\t{name} = {value}" for name, value in values.items())]

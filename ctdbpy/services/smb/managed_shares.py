@@ -130,7 +130,8 @@ def add(event: ScriptEvent, *, share: str, path: str, settings: Settings, fileid
 def set_(event: ScriptEvent, *, share: str, settings: Settings) -> None:
     """Change these settings of a share. Its other parameters stay."""
     with share_database.transaction(event):
-        registry.replace_section(share, {**_managed_section(share), **to_parameters(settings)})
+        _managed_section(share)
+        registry.update_section(share, to_parameters(settings))
 
 
 @action("shares.remove", script=SCRIPT)

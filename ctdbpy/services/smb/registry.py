@@ -27,13 +27,13 @@ def replace_section(name: str, parameters: Mapping[str, str]) -> None:
     _import(name, parameters.items())
 
 
-def update_globals(changes: Mapping[str, str | None]) -> None:
-    """Set parameters of [global]. None deletes one."""
-    section = {**read()["global"], **changes}
+def update_section(name: str, changes: Mapping[str, str | None]) -> None:
+    """Set parameters of a section. None deletes one."""
+    section = {**read().get(name, {}), **changes}
     # `read` has only the last of several includes.
-    includes = _net_conf("getincludes", "global").splitlines() if section.pop("include", None) else []
+    includes = _net_conf("getincludes", name).splitlines() if section.pop("include", None) else []
     parameters = [(key, value) for key, value in section.items() if value is not None]
-    _import("global", [*parameters, *(line.partition(" = ")[::2] for line in includes)])
+    _import(name, [*parameters, *(line.partition(" = ")[::2] for line in includes)])
 
 
 def _import(name: str, parameters: Iterable[tuple[str, str]]) -> None:

@@ -22,6 +22,11 @@ _TESTPARM_TIMEOUT_S: Final = 10
 #: smbd reaches these file systems itself, so the paths of their shares are not directories of this host.
 _REMOTE_MODULES: Final = frozenset({"glusterfs", "ceph", "ceph_new"})
 _TRANSPORT_PORTS: Final = {"tcp": 445, "nbt": 139}
+CONTINUOUS: Final = "continuous availability"
+PERSISTENT: Final = "persistent handles"
+#: smbd opens a persistent handle with O_SYNC, but reopens it without when its client reclaims it. The client
+#: does not repeat acknowledged writes, so smbd has to sync each. Source: Samba 4.25's source3/smbd/durable.c.
+SYNCED_WRITES: Final = {"strict sync": "yes", "sync always": "yes"}
 
 # $1: the cache file. If another refresh runs, this one exits at once.
 _REFRESH_SCRIPT: Final = f"""
@@ -91,6 +96,16 @@ class SambaConfiguration:
                 is_writable = self._option(options, "read only").lower() == "no"
                 found.append(Share(directory, is_writable or bool(self._option(options, "write list"))))
         return list(dict.fromkeys(found))
+
+    def unsynced_continuous_shares(self) -> list[str]:
+        """The names of the shares that grant persistent handles, but lack `SYNCED_WRITES`."""
+        return [
+            name
+            for name in self.sections
+            if name != "global"
+            and self.value(name, CONTINUOUS) == self.value("global", PERSISTENT) == "yes"
+            and any(self.value(name, option) != value for option, value in SYNCED_WRITES.items())
+        ]
 
     def value(self, section: str, name: str) -> str:
         """A parameter's value in a section, in lower case. Empty if Samba does not know it."""

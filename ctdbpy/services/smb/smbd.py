@@ -14,7 +14,7 @@ from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.services.runtime.supervisor import SupervisedService
 from ctdbpy.services.smb import probe
-from ctdbpy.services.smb.smb_conf import ConfigurationCache, SambaConfiguration
+from ctdbpy.services.smb.smb_conf import PERSISTENT, ConfigurationCache, SambaConfiguration
 from ctdbpy.services.storage import shares
 from ctdbpy.services.storage.shares import FileServer
 
@@ -35,9 +35,7 @@ def run(event: ScriptEvent) -> None:
             service_control.restart(event, smbd)
             with suppress(CheckError):
                 used = _cache(event).load() or SambaConfiguration.parse("")
-                state.write(
-                    _persistent_handles_file(event), used.value("global", "persistent handles") == "yes"
-                )
+                state.write(_persistent_handles_file(event), used.value("global", PERSISTENT) == "yes")
         case "shutdown":
             service_control.stop(event, smbd)
         case "reload":
@@ -168,6 +166,11 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
     with checks.tolerate_check_errors(event):
         ports = _ports(event, configuration)
     if configuration is not None:
+        event.status_warnings.extend(
+            f"the continuously available share {name!r} can lose acknowledged writes with a node, because "
+            f"smbd does not sync them; run 'ctdbctl share continuous {name}'"
+            for name in configuration.unsynced_continuous_shares()
+        )
         with checks.tolerate_check_errors(event):
             shares.enforce_mounts(event, file_server)
     check_alive()

@@ -82,11 +82,13 @@ def test_the_check_names_what_a_share_that_was_set_up_by_hand_lacks(stage):
     shown = (
         "persistent handles = No\nrpc start on demand helpers = No\ndurable handles = Yes\n"
         "kernel oplocks = No\nkernel share modes = No\nposix locking = Yes\n"
+        "strict sync = Yes\nsync always = No\n"
         "[plain]\n[machines]\ncontinuous availability = Yes"
     )
     stage.stub("testparm", f"echo '{shown}'")
     (line,) = run(stage, "check")[1].splitlines()
-    assert "'machines' needs 'persistent handles = yes', 'posix locking = no', the event script 47" in line
+    needs = "'persistent handles = yes', 'posix locking = no', 'sync always = yes', the event script 47"
+    assert f"'machines' needs {needs}" in line
 
 
 def test_the_check_says_that_an_older_samba_ignores_the_setting(stage):
