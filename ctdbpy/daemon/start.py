@@ -85,7 +85,7 @@ from ctdbpy.net.heartbeats.udp_socket import bind_udp_socket
 from ctdbpy.net.links.listener import listen_on_node_address
 from ctdbpy.net.links.node_links import NodeLinks
 from ctdbpy.net.links.tcp_info import unanswered
-from ctdbpy.store.databases import HealthDatabase, persistent_files, unusable_files
+from ctdbpy.store.databases import HealthDatabase, persistent_files, remove_blank_files, unusable_files
 from ctdbpy.store.maintenance import read_maintenance
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, Capability, RunState
@@ -297,6 +297,9 @@ class _Daemon:
         tasks = Tasks(on_crash)
         udp_socket = await bind_udp_socket(configuration.nodes[self.pnn].address, configuration.port)
         children = Children()
+        for directory in (paths.state, paths.persistent):
+            for path in remove_blank_files(directory, self.pnn):
+                log.warning("removed '%s': it is blank, as after a power failure when it was new", path)
         health = HealthDatabase(paths.state, self.pnn)
         for path in unusable_files(paths.persistent, self.pnn):
             log.error(
@@ -306,7 +309,7 @@ class _Daemon:
             )
         quorum_file = QuorumFile(paths.state, self.pnn, configuration.nodes[self.pnn].address)
         watchdog, watchdog_problem = self._arm_watchdog()
-        history = HistoryFile(paths.persistent, self.pnn)
+        history = HistoryFile(paths.persistent, self.pnn, records.persistent_descriptors)
         config = replace(self._node_config(health, quorum_file.read(), loop.time()), history=history.read())
         if watchdog is not None:
             config = replace(config, watchdog_ms=watchdog.timeout_s * 1000)

@@ -9,8 +9,10 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, datetime
 from enum import Enum
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -39,6 +41,7 @@ _HANDLE_BACKUP_HASH_SIZE_MAX: Final = 10007
 # errno of an OpenError if the file is not a TDB, or has another version or hash function.
 _BAD_CONTENT: Final = (0, errno.EIO, errno.EINVAL)
 
+_READ_BYTES: Final = 1 << 16
 _HEALTH_NAME: Final = "persistent_health.tdb"
 
 
@@ -178,6 +181,26 @@ def _rename_corrupt(path: Path, name: str, reason: str, now: datetime) -> Corrup
             f"cannot move corrupt {os.fspath(path)!r} to {os.fspath(moved_to)!r}: {error.strerror}"
         ) from error
     return CorruptDatabase(name, os.fspath(path), reason, os.fspath(moved_to))
+
+
+def remove_blank_files(directory: str | os.PathLike[str], pnn: int) -> list[Path]:
+    """Remove the database files that have no byte but zeros, and return them. None may be open.
+
+    A power failure leaves such a file of a new database. It had no commit, because libtdb syncs each.
+    """
+    removed = []
+    for _name, path in _files(directory, pnn):
+        # A file that cannot be read or removed is reported when the daemon opens it.
+        with suppress(OSError):
+            if not os.path.exists(journal.path_of(os.fspath(path))) and _is_blank(path):
+                path.unlink()
+                removed.append(path)
+    return removed
+
+
+def _is_blank(path: Path) -> bool:
+    with path.open("rb") as file:
+        return not any(chunk.strip(b"\0") for chunk in iter(partial(file.read, _READ_BYTES), b""))
 
 
 def persistent_files(directory: str | os.PathLike[str], pnn: int) -> dict[str, Path]:

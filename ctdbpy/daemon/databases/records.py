@@ -51,6 +51,8 @@ class LocalRecords(Engine):
         self._layout = layout
         self._flags: dict[int, DbFlag] = {}
         self._names: dict[int, str] = {}
+        #: The files of persistent databases, which stay open until the daemon exits. Threads read this list.
+        self.persistent_descriptors: list[int] = []
         #: Called with each database that is about to be detached, so that helper processes close its file.
         self.on_detach: list[Callable[[int], None]] = []
         #: Called with SpinUs whenever tunables change.
@@ -88,6 +90,8 @@ class LocalRecords(Engine):
             directory, name, self._pnn, kind, hash_size=layout.hash_size, mutexes=layout.mutexes
         )
         self.attach_tdb(db_id, flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED), tdb)
+        if kind is DatabaseKind.PERSISTENT:
+            self.persistent_descriptors.append(tdb.fileno())
         self._names[db_id] = name
         self._flags[db_id] = DbFlag(flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED))
         self.set_db_flags(db_id, flags)

@@ -7,6 +7,8 @@ import logging
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.host.files.atomic import replace_file
+
 log = logging.getLogger("ctdbpy.daemon")
 
 #: An upper bound for the number of events between two restarts.
@@ -25,7 +27,7 @@ def first_number(state: Path, pnn: int, now_us: int) -> int:
         last = 0
     number = max(now_us, last + EVENTS_PER_RUN_MAX)
     try:
-        path.write_text(f"{number}\n")
+        replace_file(path, f"{number}\n".encode(), 0o644)
     except OSError as error:
         log.warning(
             "cannot write '%s': %s; events may be missing in the API if the clock is set back",

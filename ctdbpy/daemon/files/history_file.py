@@ -7,6 +7,8 @@ It is in the directory of the databases, so that it is lost and restored togethe
 from __future__ import annotations
 
 import logging
+import os
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -23,9 +25,15 @@ _HEADER: Final = (
 
 
 class HistoryFile:
-    """This node's history file. `write` and `list_kept` wait for the disk: call them in a thread."""
+    """This node's history file. `write` and `list_kept` wait for the disk: call them in a thread.
 
-    def __init__(self, directory: Path, pnn: int) -> None:
+    databases: descriptors of the open database files, in a list that only grows. A second descriptor would
+    not do, because closing it would release the daemon's locks.
+    """
+
+    def __init__(self, directory: Path, pnn: int, databases: Sequence[int] = ()) -> None:
+        self._databases = databases
+        self._synced = 0
         # Hidden, because scripts treat each file in this directory as a database.
         self.path = directory / f".history.{pnn}"
 
@@ -40,8 +48,11 @@ class HistoryFile:
             return ""
 
     def write(self, effect: effects.StoreHistory) -> inputs.HistoryStored:
-        """Replace the file."""
+        """Sync new databases, and replace the file. A node that lacks a listed database counts as stale."""
         try:
+            for descriptor in self._databases[self._synced :]:
+                os.fsync(descriptor)
+                self._synced += 1
             replace_file(self.path, f"{_HEADER}{effect.text}".encode(), _MODE)
         except OSError as error:
             return inputs.HistoryStored(effect.request_id, f"'{self.path}': {error.strerror}")

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from ctdbpy.errors import HostError
+from ctdbpy.host.files.atomic import sync
 
 STATE_MODE = 0o700
 RUN_MODE = 0o755
@@ -51,6 +52,7 @@ def _make(path: Path, mode: int) -> bool:
     except FileExistsError:
         return False
     path.chmod(mode)
+    sync(path.parent)
     return True
 
 

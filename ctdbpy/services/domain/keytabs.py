@@ -128,5 +128,6 @@ def _overwrite(keytab: str, data: bytes) -> None:
             fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             file.write(data)
             file.truncate()
+            os.fsync(file)
     except OSError as error:
         raise ServiceError(f"cannot write {keytab!r}: {error.strerror}") from None

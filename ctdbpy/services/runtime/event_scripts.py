@@ -13,6 +13,7 @@ from ctdbpy.client import event_socket
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
+from ctdbpy.host.files.atomic import sync
 from ctdbpy.host.scripts import enable_script, list_scripts
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control
@@ -56,6 +57,7 @@ def link(script: str) -> Path:
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.symlink_to(provided)
+            sync(path.parent)
         except OSError as error:
             raise ClientError(f"cannot enable '{script}': '{path}': {error.strerror}") from error
     elif not path.is_symlink():

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final, TypedDict
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.host.files.atomic import rewrite_file
+from ctdbpy.host.files.atomic import rewrite_file, sync
 from ctdbpy.services.runtime import checks, commands
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -135,6 +135,7 @@ def configure_node(*, netbios_name: str = "", registry_globals: bool = True) -> 
         return False
     if not _BLOCK.search(text):
         shutil.copy2(path, f"{path}.before-ctdbpy")
+        sync(Path(f"{path}.before-ctdbpy"))
     block = "\n".join(["\n", _BEGIN, "[global]", *(f"\t{line}" for line in lines), _END, ""])
     with ExitStack() as undo:
         rewrite_file(path, text + block.encode())

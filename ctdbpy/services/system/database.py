@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import ServiceError, StoreError
+from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.services.runtime import configured, state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.store import tdb
@@ -70,7 +71,7 @@ def check_files(event: ScriptEvent) -> None:
             continue  # The daemon rebuilds it (`store.journal`).
         reason = _find_corruption(event, path, deadline_s, is_persistent=True)
         if reason.startswith(_CRASHED):
-            _replace_with_empty(path)
+            _replace_with_note(path)
         if reason:
             event.warnings.append(
                 f"WARNING: persistent database '{path}' is corrupt ({reason}); "
@@ -135,11 +136,11 @@ def _check_in_child(path: Path, write: int, *, is_persistent: bool) -> None:
         os._exit(1)
 
 
-def _replace_with_empty(path: Path) -> None:
-    """Rename a persistent file. The empty file in its place tells the daemon of the damage."""
+def _replace_with_note(path: Path) -> None:
+    """Rename a persistent file. The note in its place is no TDB, which tells the daemon of the damage."""
     try:
         path.rename(f"{path}.corrupted.{datetime.now(UTC):%Y%m%d%H%M%S.%f}Z")
-        path.touch(0o600)
+        replace_file(path, b"This database was corrupt, and has been renamed.\n", 0o600)
     except OSError as error:
         raise ServiceError(f"cannot put corrupt '{path}' aside: {error.strerror}") from None
 

@@ -18,6 +18,7 @@ from ctdbpy.store.databases import (
     open_database,
     open_flags,
     persistent_files,
+    remove_blank_files,
     unusable_files,
 )
 from ctdbpy.store.tdb import OpenError, Tdb, robust_mutexes_supported
@@ -115,6 +116,16 @@ def test_only_persistent_files_of_this_node_are_found(tmp_path: Path) -> None:
         (tmp_path / name).touch()
     (tmp_path / "d.tdb.1").mkdir()
     assert persistent_files(tmp_path, 1) == {"a.tdb": tmp_path / "a.tdb.1", "b.tdb": tmp_path / "b.tdb.1"}
+
+
+def test_only_blank_files_without_a_journal_are_removed(tmp_path: Path) -> None:
+    zeros = bytes(400_000)
+    contents = {"a.tdb.1": b"", "b.tdb.1": zeros, "c.tdb.1": zeros + b"x", "d.tdb.1": b"", "e.tdb.0": b""}
+    for name, content in (contents | {".d.tdb.1.journal": b"frames"}).items():
+        (tmp_path / name).write_bytes(content)
+    open_database(tmp_path, "f.tdb", 1, PERSISTENT).close()
+    assert [each.name for each in remove_blank_files(tmp_path, 1)] == ["a.tdb.1", "b.tdb.1"]
+    assert list(persistent_files(tmp_path, 1)) == ["c.tdb", "d.tdb", "f.tdb"]
 
 
 def test_health_survives_the_daemon(tmp_path: Path) -> None:

@@ -88,6 +88,19 @@ def scramble(path: str) -> None:
     Path(path).write_bytes(data)
 
 
+def test_a_file_that_a_power_failure_has_left_blank_is_made_again(daemon):
+    with daemon.connect() as connection:
+        _db_id, path, _flags = connection.attach("new.tdb", PERSISTENT)
+    daemon.end()
+    Path(path).write_bytes(b"")
+    daemon.start()
+    with daemon.connect() as connection:
+        db_id, _path, _flags = connection.attach("new.tdb", PERSISTENT)
+        commit(connection, db_id, 1, [(b"key", b"value")])
+        assert contents(connection, db_id) == {b"key": b"value"}
+    assert not list(Path(path).parent.glob("*.corrupted.*"))
+
+
 @pytest.mark.parametrize("damage", [overwrite, scramble])
 def test_a_corrupt_database_is_refused_by_name_and_the_others_serve(daemon: Daemon, damage: object) -> None:
     assert callable(damage)

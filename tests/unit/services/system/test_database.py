@@ -103,7 +103,7 @@ def test_a_persistent_database_that_crashes_libtdb_is_moved_before_the_daemon_op
     monkeypatch.setattr(database, "_check_in_child", lambda *_arguments, **_options: os._exit(139))
     database.check_files(ScriptEvent.from_environment("init", [], {"CTDB_BASE": str(stand.base)}))
     assert [each.read_bytes() for each in kept_copies(path.parent)] == [b"crashes"]
-    assert path.read_bytes() == b""
+    assert b"was corrupt" in path.read_bytes()
 
 
 def test_corrupt_volatile_databases_are_moved_away_and_the_oldest_deleted(stand: Stand) -> None:
