@@ -15,6 +15,7 @@ the other jobs of a client's host: a port mapper, and a status monitor that keep
     granted                       waits for NLM's GRANTED call; the address that it came from
     restart ADDRESS               tell the server that this machine has restarted, as its status monitor would
     connect_4 ADDRESS             become a client of NFSv4.0 there, and keep the connection
+    find_lock_port ADDRESS        from now on use the lock manager's port that the port mapper there names
     over PROTOCOL                 from now on speak NLM by "udp" (always from one port) or "tcp"
 """
 
@@ -65,6 +66,7 @@ class Client:
         self._machine = machine
         self._credential = oncrpc.unix_credential(machine=machine)
         self._protocol = "udp"
+        self._lock_port = 599
         self._udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._udp.bind(("0.0.0.0", 0))
         self._tcp: dict[str, socket.socket] = {}
@@ -153,6 +155,10 @@ class Client:
         compound(confirm + reply.read(16))
         return True
 
+    def find_lock_port(self, address: str) -> int:
+        self._lock_port = oncrpc.port_of(address, _LOCKS, self._protocol, timeout_s=_LIMIT_S)
+        return self._lock_port
+
     def over(self, protocol: str) -> str:
         self._protocol = protocol
         return protocol
@@ -197,7 +203,7 @@ class Client:
     def _over_udp(self, address: str, message: bytes) -> XdrReader:
         deadline_s = time.monotonic() + _LIMIT_S
         while time.monotonic() < deadline_s:
-            self._udp.sendto(message, (address, 599))
+            self._udp.sendto(message, (address, self._lock_port))
             self._udp.settimeout(0.2)
             try:
                 while True:
@@ -214,7 +220,7 @@ class Client:
         while time.monotonic() < deadline_s:
             try:
                 if address not in self._tcp:
-                    self._tcp[address] = socket.create_connection((address, 599), timeout=1)
+                    self._tcp[address] = socket.create_connection((address, self._lock_port), timeout=1)
                 connection = self._tcp[address]
                 connection.sendall(oncrpc.record(message))
                 reply = oncrpc.decode_reply(self._xid, oncrpc.read_record(connection, time.monotonic() + 1))

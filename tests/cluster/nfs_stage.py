@@ -103,12 +103,14 @@ class NfsClient:
 class NfsCluster:
     """Three nodes with Ganesha and both scripts, addresses for each, and clients."""
 
-    def __init__(self, lab: Lab, **options: str) -> None:
+    def __init__(
+        self, lab: Lab, scripts: tuple[str, ...] = ("60.nfs", "61.nlm-forward"), **options: str
+    ) -> None:
         self.lab = lab
         self.cluster = Cluster(
             lab,
             "ctdbpy",
-            scripts=("60.nfs", "61.nlm-forward"),
+            scripts=scripts,
             options={"CTDB_NFS_SERVER": "ganesha", **options},
             public_addresses=[f"{address}/24" for address in ADDRESSES],
             tunables={"MonitorInterval": 2},

@@ -6,6 +6,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
 
@@ -379,3 +380,36 @@ def test_without_a_lock_node_locks_move_with_their_address(nfs: NfsCluster, held
     nfs.lab.run(nfs.places()[held.address_b], ["pkill", "-KILL", "-x", "ganesha.nfsd"], timeout_s=LIMIT_S)
     held.told()
     assert held.holder.ask(*lock, True) == "granted"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("port", ["NLM_Port = 32769;", ""], ids=["another", "none"])
+def test_locks_leave_with_their_address_at_any_lock_port_and_a_hung_server_is_restarted(port: str) -> None:
+    with Lab(nodes=3, clients=1) as lab, closing(NfsCluster(lab, ("60.nfs",))) as nfs:
+        nfs.start(("NLM_Port = 599;", port))
+        address, client = nfs.address_of("n0"), nfs.client("c0", "holder")
+        file = client.ask("create", address, client.ask("mount", address, "/share"), "held")
+
+        def server(host: str) -> str:
+            return lab.shell(host, "pgrep -x ganesha.nfsd || true").strip()
+
+        def lock_at(host: str) -> None:
+            def is_granted() -> bool:
+                client.ask("find_lock_port", address)
+                return client.ask("lock", address, file, *RANGE, False) == "granted"
+
+            wait_until(f"'{host}' grants the lock", is_granted, timeout_s=LIMIT_S, pause_s=0.5)
+            noted = f"{lab.address('c0')}@{address}"
+            wait_until("the client is noted", lambda: noted in nfs.holders(host), timeout_s=LIMIT_S)
+
+        lock_at("n0")
+        first = server("n0")
+        nfs.cluster.tool("n0", "moveip", address, "1")
+        lock_at("n1")
+        assert server("n0") == first
+        hung = server("n1")
+        release = f"/etc/ctdb/events/legacy/60.nfs.script releaseip pub0 {address} 24"
+        lab.shell("n1", f"kill -STOP {hung}; {release} >/tmp/said 2>&1 || true")
+        assert "NFS-Ganesha is killed and restarted" in lab.shell("n1", "cat /tmp/said")
+        wait_until("another server runs", lambda: server("n1") not in ("", hung), timeout_s=LIMIT_S)
+        nfs.cluster.wait_healthy()

@@ -110,6 +110,16 @@ def restart(event: ScriptEvent, daemon: Daemon) -> None:
         _start(daemon)
 
 
+def kill(daemon: Daemon) -> None:
+    """End all processes of the daemon at once. The supervisor then restarts it. Raises ServiceError."""
+    survivors = _signal_and_wait(processes(daemon), signal.SIGKILL, _KILL_TIMEOUT_S)
+    if survivors:
+        raise ServiceError(
+            f"cannot stop '{daemon.process}': "
+            f"process {survivors[0]} survived SIGKILL for {_KILL_TIMEOUT_S:g} s"
+        )
+
+
 def reload(event: ScriptEvent, daemon: Daemon) -> None:
     """Make the daemon read its configuration again. Raises ServiceError, even if it does not run."""
     if is_systemd(event):
@@ -256,12 +266,7 @@ def _start(daemon: Daemon) -> None:
 
 def _stop(daemon: Daemon) -> None:
     _signal_and_wait(processes(daemon), signal.SIGTERM, _STOP_TIMEOUT_S)
-    survivors = _signal_and_wait(processes(daemon), signal.SIGKILL, _KILL_TIMEOUT_S)
-    if survivors:
-        raise ServiceError(
-            f"cannot stop '{daemon.process}': "
-            f"process {survivors[0]} survived SIGKILL for {_KILL_TIMEOUT_S:g} s"
-        )
+    kill(daemon)
 
 
 def _wait_listening(daemon: Daemon) -> None:

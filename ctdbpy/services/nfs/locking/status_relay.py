@@ -18,6 +18,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.services.nfs.servers.base import LOCALHOST, NLM_SM_NOTIFY
+from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.xdr import XdrReader
@@ -76,8 +77,5 @@ class StatusRelay:
         for _ in ("credential", "verifier"):
             call.uint()
             call.opaque()
-        lock_manager = RpcService(
-            "the lock manager", oncrpc.LOCK_MANAGER, 4, configured_server(self._event).lock_port
-        )
-        oncrpc.call(LOCALHOST, lock_manager, NLM_SM_NOTIFY, call.rest(), timeout_s=_TIMEOUT_S)
+        Ganesha(self._event).notify_lock_manager(call.rest())
         self._socket.sendto(oncrpc.encode_empty_reply(xid), sender)

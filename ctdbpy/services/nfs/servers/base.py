@@ -67,7 +67,7 @@ class NfsServer(ABC):
 
     def __init__(self, event: ScriptEvent) -> None:
         self.event = event
-        self.lock_port = event.option_int("CTDB_NFS_LOCK_PORT", 599, minimum=1, maximum=65535)
+        self._lock_port = event.option_int("CTDB_NFS_LOCK_PORT", 599, minimum=1, maximum=65535)
         self.status_port = event.option_int("CTDB_NFS_STATUS_PORT", 595, minimum=1, maximum=65535)
         state = event.option("CTDB_NFS_STATD_DIR", "/var/lib/ctdb/nfs/statd")
         callout = event.base / "statd-callout"
@@ -79,6 +79,11 @@ class NfsServer(ABC):
         self._statd_cwd: Path | None = None
         self._restarted: set[str] = set()
         self._statd = Daemon(("rpc-statd", "nfs-statd"), tuple(command), "rpc.statd")
+
+    @property
+    def lock_port(self) -> int:
+        """The port that is configured for the lock manager. Only the port mapper knows where it listens."""
+        return self._lock_port
 
     # -- lifecycle --------------------------------------------------------------------------
 

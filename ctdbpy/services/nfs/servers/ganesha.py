@@ -6,6 +6,7 @@ from __future__ import annotations
 import random
 import re
 from contextlib import suppress
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -51,6 +52,7 @@ _OFF: Final = ("false", "no", "off")
 #: The client's state number in the call. NFS-Ganesha keeps locks that were taken in this state; clients take
 #: locks only in states with odd numbers, so none are kept.
 _RESTARTED_STATE: Final = 2
+_LOCK_MANAGER: Final = RpcService("the lock manager", oncrpc.LOCK_MANAGER, 4)
 _PRIVATE: Final = b"\0" * 16
 
 
@@ -83,6 +85,13 @@ class Ganesha(NfsServer):
         service_control.kill(self.event, self.daemon)
 
     @property
+    def lock_port(self) -> int:
+        if not self.event.option("CTDB_NFS_LOCK_PORT"):
+            with suppress(ServiceError, ValueError):
+                return int(self.configuration().value("NLM_Port")) or super().lock_port
+        return super().lock_port
+
+    @property
     def grace_s(self) -> float:
         value = self.configuration().value("Grace_Period")
         return float(value) if value.isdigit() else base.DEFAULT_GRACE_S
@@ -100,7 +109,7 @@ class Ganesha(NfsServer):
         if 3 not in profile.versions or not profile.has_lock_manager:
             return []
         return super().sentinels(role) + [
-            ServerSentinel(path, role, Nfs3Client(profile.address or LOCALHOST, profile.port, self.lock_port))
+            ServerSentinel(path, role, Nfs3Client(profile.address or LOCALHOST, profile.port))
             for path in self.configuration().remote_v3_exports()
         ]
 
@@ -252,14 +261,33 @@ class Ganesha(NfsServer):
 
     def drop_locks(self, clients: list[str]) -> None:
         """Tell NFS-Ganesha that these clients have restarted, as rpc.statd would: it frees their locks."""
-        lock_manager = RpcService("nlockmgr", oncrpc.LOCK_MANAGER, 4, self.lock_port)
         try:
             for client in clients:
-                restarted = opaque(client.encode()) + uint(_RESTARTED_STATE) + _PRIVATE
-                oncrpc.call(LOCALHOST, lock_manager, NLM_SM_NOTIFY, restarted, timeout_s=_RPC_TIMEOUT_S)
-        except ServiceError:
-            # A server that does not answer must not keep the locks.
-            service_control.stop(self.event, self.daemon)
+                self.notify_lock_manager(opaque(client.encode()) + uint(_RESTARTED_STATE) + _PRIVATE)
+        except ServiceError as error:
+            if service_control.processes(self.daemon):
+                self.event.warnings.append(
+                    f"{error}; NFS-Ganesha is killed and restarted, because it must not keep the locks "
+                    "that another node grants from now on"
+                )
+                service_control.kill(self.daemon)
+
+    def notify_lock_manager(self, arguments: bytes) -> None:
+        """Make rpc.statd's call about a client that has restarted. Raises ServiceError."""
+        profile = ServerProfile()
+        with suppress(ServiceError):
+            profile = self.profile()
+        if not profile.has_lock_manager:
+            return
+        address = profile.address or LOCALHOST
+        # NFS-Ganesha accepts this call only from a loopback address.
+        source = None if address == LOCALHOST else "::1" if ":" in address else LOCALHOST
+        port = 0
+        with suppress(ServiceError):
+            port = oncrpc.port_of(address, _LOCK_MANAGER, "tcp", timeout_s=_RPC_TIMEOUT_S)
+        # A port mapper that was restarted has forgotten the server.
+        service = replace(_LOCK_MANAGER, port=port or self.lock_port)
+        oncrpc.call(address, service, NLM_SM_NOTIFY, arguments, timeout_s=_RPC_TIMEOUT_S, source=source)
 
     def incarnation(self) -> str:
         pid = service_control.main_process(self.daemon)
