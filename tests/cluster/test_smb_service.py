@@ -205,3 +205,19 @@ def test_smbd_ends_and_starts_with_its_cluster_daemon(served: Served) -> None:
     assert served.smbds("n0") == []
     served.cluster.start("n0")
     served.settle()
+
+
+@pytest.mark.long
+def test_an_address_at_which_smbd_does_not_listen_moves_nothing() -> None:
+    with Lab(nodes=3, clients=1) as lab:
+        served = Served(lab)
+        served.samba = Samba(lab, options={"bind interfaces only": "yes", "interfaces": "lo priv0"})
+        served.check_served = lambda: None
+        served.begin()
+        places = {host: served.on_host(host) for host in lab.nodes}
+        for host, (address,) in places.items():
+            served.cluster.tool(host, "event", "run", "30", "legacy", "monitor")
+            said = served.cluster.tool(host, "scriptstatus", "monitor").stdout
+            assert f"smbd does not listen at {address}" in said
+        assert {host: served.on_host(host) for host in lab.nodes} == places
+        assert not any("cannot use smbd" in served.cluster.log(host).read_text() for host in lab.nodes)

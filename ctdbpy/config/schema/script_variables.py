@@ -10,7 +10,7 @@ from __future__ import annotations
 import difflib
 import re
 from collections.abc import Callable
-from ipaddress import IPv4Address, IPv4Interface, IPv4Network
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, ip_address
 from typing import Final, NamedTuple
 
 from ctdbpy.config.parsing.quantities import parse_bool
@@ -162,6 +162,7 @@ VARIABLES: Final = {
     "CTDB_SHARE_USAGE_WARNING": number(1, 100),
     "CTDB_SAMBA_INTERFACES_EXTRA": _TEXT,
     "CTDB_SAMBA_INTERFACES_FILE": _TEXT,
+    "CTDB_SAMBA_SKIP_ADDRESSES": ValueRule("IP addresses, separated by spaces", _list_of(ip_address)),
     "CTDB_SAMBA_SKIP_SHARE_CHECK": _FLAG,
     "CTDB_SERVICE_CLAMD": _TEXT,
     "CTDB_SERVICE_HTTPD": _TEXT,

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.config.parsing.addresses import parse_address
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.services.runtime import addresses, checks, ctdb_tool, service_control, state, supervisor
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -19,6 +20,7 @@ from ctdbpy.services.storage import shares
 from ctdbpy.services.storage.shares import FileServer
 
 _SMBD: Final = Daemon(("smbd", "smb"), ("smbd", "-D"), "smbd", Path("/run/samba/smbd.pid"), listens=True)
+_SKIP_OPTION: Final = "CTDB_SAMBA_SKIP_ADDRESSES"
 _PORT_MAX: Final = 65535
 _NETBIOS_PORT: Final = 139
 
@@ -202,7 +204,8 @@ def _check_negotiate(event: ScriptEvent, ports: list[int], configuration: SambaC
     if not event.option_bool("CTDB_SAMBA_CHECK_SESSION", default=True):
         return
     port = next((port for port in ports if port != _NETBIOS_PORT), ports[0])
-    targets = addresses.hosted(event) or [_fallback_address(addresses.listeners(port))]
+    listeners = addresses.listeners(port)
+    targets = _served_addresses(event, listeners) or [_fallback_address(listeners)]
     for address, fault in probe.find_failures(targets, port):
         reason = f"cannot use smbd at '{address}' port {port}: {fault}"
         if fault == probe.CLOSED and configuration and configuration.limits_processes:
@@ -212,12 +215,32 @@ def _check_negotiate(event: ScriptEvent, ports: list[int], configuration: SambaC
             raise ServiceError(reason)
 
 
+def _served_addresses(event: ScriptEvent, listeners: list[str]) -> list[str]:
+    """This node's public addresses at which smbd listens.
+
+    Any other one is only a warning. Its next node has the same smb.conf, so it would move for ever.
+    """
+    skipped = {parse_address(word) for word in event.option_list(_SKIP_OPTION)}
+    if None in skipped:
+        raise event.option_error(_SKIP_OPTION, "it must be IP addresses, separated by spaces")
+    hosted = [each for each in addresses.hosted(event) if each not in skipped]
+    served = [each for each in hosted if {each, "::" if ":" in each else "0.0.0.0"}.intersection(listeners)]
+    if listeners and (others := [each for each in hosted if each not in served]):
+        event.status_warnings.append(
+            f"smbd does not listen at {', '.join(others)}: change 'interfaces' or 'bind interfaces only' in "
+            f"smb.conf, or list public addresses that are not for SMB in {_SKIP_OPTION}"
+        )
+    return served
+
+
 def _fallback_address(listeners: list[str]) -> str:
-    """The address to check on a node without a public address, which gets one only when it is healthy."""
+    """The address to check if smbd serves no public address here: a node gets one only when it is healthy."""
     loopbacks = {"0.0.0.0": "127.0.0.1", "::": "::1"}
     if not listeners:
         raise ServiceError("cannot reach smbd: it has ended")
     for wildcard, loopback in loopbacks.items():
         if wildcard in listeners:
             return loopback
-    return listeners[0]
+    # A socket stays bound to a public address that has left.
+    local = addresses.local()
+    return next((each for each in listeners if each in local), listeners[0])

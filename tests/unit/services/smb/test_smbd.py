@@ -44,16 +44,16 @@ def run(stage: Stage, event: str, **options: str) -> tuple[int, str]:
 
 
 @contextmanager
-def listening() -> Iterator[tuple[socket.socket, str]]:
+def listening(address: str = "127.0.0.1") -> Iterator[tuple[socket.socket, str]]:
     """A process that only listens on a port of this machine."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
+    with socket.create_server((address, 0)) as listener:
         yield listener, str(listener.getsockname()[1])
 
 
 @contextmanager
-def answering(answer: bytes) -> Iterator[str]:
+def answering(answer: bytes, address: str = "127.0.0.1") -> Iterator[str]:
     """A server that sends `answer` after the first data that it gets, and closes. Returns its port."""
-    with listening() as (listener, port):
+    with listening(address) as (listener, port):
 
         def serve() -> None:
             try:
@@ -173,6 +173,19 @@ def test_a_server_at_its_limit_of_processes_keeps_its_clients(stage: Stage) -> N
     with answering(b"") as port:
         status, said = monitor(stage, port)
     assert (status, said.endswith("it may have reached 'max smbd processes'\n")) == (0, True)
+
+
+@pytest.mark.parametrize("skipped", ["", "192.0.2.1 127.0.0.1"])
+def test_a_public_address_at_which_smbd_does_not_listen_is_at_most_a_warning(
+    stage: Stage, skipped: str
+) -> None:
+    (stage.base / "public_addresses").write_text("127.0.0.1/8 lo\n")
+    with answering(SMB2, "127.0.0.2") as port:
+        status, said = monitor(stage, port, CTDB_SAMBA_SKIP_ADDRESSES=skipped)
+    assert (status, said.partition(": change")[0]) == (
+        0,
+        "" if skipped else "TROUBLE: smbd does not listen at 127.0.0.1",
+    )
 
 
 def test_a_server_that_denies_this_host_is_healthy(stage: Stage) -> None:
