@@ -104,6 +104,7 @@ class Components:
             self.events,
             self.flags.change_own,
             lambda: self.addresses.is_releasing,
+            lambda is_healthy: self.addresses.relapses.on_checked(is_healthy),
         )
         self.profiles = NodeProfiles(state)
         self.older_releases = OlderReleases(state, self.runner, self.routing)

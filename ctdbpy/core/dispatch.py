@@ -205,7 +205,7 @@ def execute_effect(effect: effects.Effect, engine: EnginePort, host: HostPort) -
             host.stop_event(event_id)
         case effects.RunNotifyScript(event, environment):
             host.run_notify_script(event, environment)
-        case effects.AddAddress() | effects.RemoveAddress():
+        case effects.AddAddress() | effects.RemoveAddress() | effects.ProbeInterface():
             host.change_addresses(effect)
         case effects.HoldReplies() | effects.DrainConnections() | effects.SendTickles():
             host.change_addresses(effect)

@@ -559,6 +559,15 @@ class RemoveAddress:
 
 
 @dataclass(frozen=True, slots=True)
+class ProbeInterface:
+    """Add a dummy address of this address's family to the interface, and remove it. `AddressDone` answers."""
+
+    operation_id: int
+    address: str
+    interface: str
+
+
+@dataclass(frozen=True, slots=True)
 class HoldReplies:
     """Let servers finish the pending requests at this address and these ports, but hold their replies back.
 
@@ -648,6 +657,7 @@ class Exit:
 AddressEffect = (
     AddAddress
     | RemoveAddress
+    | ProbeInterface
     | HoldReplies
     | DrainConnections
     | AnnounceAddress

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import re
 import signal
 from collections.abc import Callable, Iterable
 from typing import Final, Protocol
@@ -29,6 +30,7 @@ OPERATION_TIMEOUT_S: Final = 10.0
 _Operation = (
     effects.AddAddress
     | effects.RemoveAddress
+    | effects.ProbeInterface
     | effects.HoldReplies
     | effects.DrainConnections
     | effects.SilenceAddresses
@@ -62,12 +64,15 @@ class AddressHelper:
         on_input: Callable[[Input], None],
         *,
         realtime: bool,
+        endpoint: str = "node",
     ) -> None:
         """Prepare a helper, which `start` then starts.
 
         `lease_fds`: the memory to which the guard writes the lease, and the eventfd that it signals when the
         lease became shorter. The caller keeps and closes both.
+        `endpoint`: the node's private address and port, which no other node on this host has.
         """
+        self._owner = re.sub(r"\W", "_", endpoint)
         self._children = children
         self._lease_fds = lease_fds
         self._on_input = on_input
@@ -100,7 +105,7 @@ class AddressHelper:
         )
         self._received = b""
         self._process.listen(self._on_data, self._on_exit)
-        self._process.send_fds(f"{self._lease}\n".encode(), self._lease_fds)
+        self._process.send_fds(f"owner {self._owner}\n{self._lease}\n".encode(), self._lease_fds)
         if self._realtime:
             self._send("priority")
         for address, interface in self._held.items():
@@ -248,7 +253,7 @@ class FakeAddresses:
                     del self._assigned[address]
             case effects.HoldReplies(operation_id) | effects.DrainConnections(operation_id):
                 pass
-            case effects.SilenceAddresses(operation_id):
+            case effects.SilenceAddresses(operation_id) | effects.ProbeInterface(operation_id):
                 pass
             case _:
                 return
@@ -290,6 +295,8 @@ def _format_request(effect: Effect) -> str:
             return f"put {operation_id} {address} {prefix} {interface}"
         case effects.RemoveAddress(operation_id, address, _, interface):
             return f"remove {operation_id} {address} {interface}".rstrip()
+        case effects.ProbeInterface(operation_id, address, interface):
+            return f"probe {operation_id} {address} {interface}"
         case effects.HoldReplies(operation_id, address, ports):
             return " ".join(("hold_answers", str(operation_id), address, *map(str, ports)))
         case effects.DrainConnections(operation_id, address):

@@ -350,7 +350,10 @@ class _Daemon:
             interfaces = (name for each in configuration.public_addresses for name in each.interfaces)
             addresses = FakeAddresses(interfaces, step)
         else:
-            addresses = AddressHelper(children, (guard.memory_fd, guard.wake_fd), step, realtime=realtime)
+            endpoint = f"{configuration.nodes[self.pnn].address}:{configuration.port}"
+            addresses = AddressHelper(
+                children, (guard.memory_fd, guard.wake_fd), step, realtime=realtime, endpoint=endpoint
+            )
         guard.on_lease.append(addresses.require_lease)
         waiters = LockWaiters(records, forks, log.warning)
         records.on_detach += [workers.forget, waiters.forget]

@@ -613,6 +613,73 @@ def test_a_paused_host_uses_no_address_after_its_lease(stage: Stage, lease_s: fl
         os.close(shortened)
 
 
+def _leased_holder(stage: Stage, owner: str) -> Holder:
+    """A helper on n0 whose lease does not end."""
+    holder = stage.hold("n0")
+    page_fd, shortened = os.memfd_create("lease"), os.eventfd(0)
+    os.ftruncate(page_fd, mmap.PAGESIZE)
+    socket.send_fds(holder.ours, [f"owner {owner}\nlease 3600000000\n".encode()], [page_fd, shortened])
+    os.close(page_fd)
+    os.close(shortened)
+    return holder
+
+
+def _wait_for_filter(holder: Holder) -> None:
+    """The helper updates the packet filter between two requests."""
+    for _ in range(2):
+        assert holder.do("remove", "10.78.1.1") == ""
+
+
+def test_nodes_of_two_clusters_on_one_host_silence_only_their_own_addresses(stage: Stage) -> None:
+    addresses = (IPV4, "10.78.0.201")
+    holders = []
+    for owner, address in zip(("a", "b"), addresses, strict=True):
+        holders.append(_leased_holder(stage, owner))
+        holders[-1].take(address, 24)
+        _wait_for_filter(holders[-1])
+    for silent in holders:
+        assert silent.do("silence") == ""
+        assert [_answers(stage, each) for each in addresses] == [each is not silent for each in holders]
+        silent.say("resume")
+        _wait_for_filter(silent)
+        stage.run("c0", "ip neigh flush dev pub0")
+    for holder, left in zip(holders, (True, False), strict=True):
+        holder.say("lease -")
+        _wait_for_filter(holder)
+        rules = stage.run("n0", "nft list ruleset")
+        assert (addresses[1] in rules, "ctdbpy" in rules, IPV4 in rules) == (left, left, False)
+
+
+@pytest.mark.parametrize("has_lease", [True, False])
+def test_rules_that_an_earlier_release_has_left_drop_no_packet_of_a_new_helper(
+    stage: Stage, has_lease: bool
+) -> None:
+    rules = f"""
+        table inet ctdbpy {{
+            set held4 {{ type ipv4_addr; elements = {{ 10.78.0.9, 10.78.0.10, 10.78.0.11, {IPV4} }}; }}
+            chain in {{ type filter hook input priority -400; ip daddr @held4 drop; }}
+        }}
+    """
+    stage.lab.run("n0", ["nft", "-f", "-"], input=rules, timeout_s=LIMIT_S)
+    holder = _leased_holder(stage, "a") if has_lease else stage.hold("n0")
+    holder.take(IPV4, 24)
+    _wait_for_filter(holder)
+    assert _answers(stage, IPV4)
+    assert "10.78.0.9" in stage.run("n0", "nft list ruleset"), "another cluster may need that rule"
+    stage.run("n0", "nft flush ruleset")
+
+
+def test_a_probe_shows_whether_an_interface_accepts_addresses_and_leaves_none(stage: Stage) -> None:
+    holder = stage.hold("n0")
+    before = stage.run("n0", "ip -brief address show dev pub0")
+    assert [holder.do("probe", each, "pub0") for each in (IPV4, IPV6)] == ["", ""]
+    assert stage.run("n0", "ip -brief address show dev pub0") == before
+    stage.lab.shell("n0", "ip link add v0 type veth; echo 1 >/proc/sys/net/ipv6/conf/v0/disable_ipv6")
+    results = [holder.do("probe", each, "v0") for each in (IPV4, IPV6)]
+    stage.run("n0", "ip link del v0")
+    assert results == ["", "cannot put an address on 'v0': Permission denied"]
+
+
 @pytest.mark.long
 def test_addresses_of_a_killed_helper_are_not_used_after_its_lease(stage: Stage) -> None:
     """The daemon was killed, too, so no process removes the addresses."""

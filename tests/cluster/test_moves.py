@@ -118,3 +118,29 @@ def test_a_leader_that_returns_gets_its_own_addresses_from_the_next_leader(nodes
     wait_until("it has its addresses again", lambda: nodes.places() == places, timeout_s=LIMIT_S)
     since = [now[len(before) :] for now, before in zip(nodes.released(), released, strict=True)]
     assert set().union(*since) == own
+
+
+@pytest.mark.long
+def test_an_address_that_cannot_be_put_back_moves_with_a_warning_and_returns_by_itself() -> None:
+    addresses = ["fd00:78::200", "fd00:78::201"]
+    with Lab(nodes=2, clients=0) as lab:
+        cluster = Cluster(lab, "ctdbpy", public_addresses=[f"{each}/64" for each in addresses], patient=True)
+        cluster.configure()
+        for host in lab.nodes:
+            cluster.start(host)
+        cluster.wait_healthy()
+
+        def wait_for(counts: list[int], warning: str) -> None:
+            def is_so() -> bool:
+                found = [lab.shell(host, "ip -6 address").count("fd00:78::20") for host in lab.nodes]
+                with Nodes(lab).connect("n0") as connection:
+                    texts = "".join(each.text for each in evaluate(collect(connection)).findings)
+                return found == counts and (warning in texts if warning else "cannot serve" not in texts)
+
+            wait_until(f"the nodes have {counts} addresses", is_so, timeout_s=LIMIT_S, pause_s=0.5)
+
+        wait_for([1, 1], "")
+        lab.shell("n1", "echo 1 >/proc/sys/net/ipv6/conf/pub0/disable_ipv6")
+        wait_for([2, 0], "Permission denied")
+        lab.shell("n1", "echo 0 >/proc/sys/net/ipv6/conf/pub0/disable_ipv6")
+        wait_for([1, 1], "")

@@ -25,7 +25,7 @@ client = socket.create_connection(("127.0.0.1", port))
 server = listener.accept()[0]
 idle_since_s = time.monotonic()
 idle = socket.create_connection(("127.0.0.1", port))
-drainer = ConnectionDrainer()
+drainer = ConnectionDrainer("a")
 QUESTION, ANSWER = b"question" * 20, b"answer" * 20
 
 def wait(request_id):

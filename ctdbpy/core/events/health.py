@@ -48,6 +48,7 @@ class HealthMonitor:
     """Runs `startup` and `monitor`, and sets this node's flag UNHEALTHY.
 
     change_flags(add, remove, reason): sets and clears flags of this node.
+    on_checked(is_healthy): a `monitor` event has decided on this node's health.
     """
 
     _state: State
@@ -56,6 +57,7 @@ class HealthMonitor:
     _events: Events
     _change_flags: Callable[[NodeFlag, NodeFlag, str], bool]
     _is_releasing: Callable[[], bool]
+    _on_checked: Callable[[bool], None]
 
     def __post_init__(self) -> None:
         self.reports = ScriptReports(self._state)
@@ -211,6 +213,8 @@ class HealthMonitor:
             # Upstream's leader moves addresses at this request. Ours also reacts to the changed flag.
             run = SrvidMessage(state.pnn, 0)
             state.send_message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, run.pack())
+        if result.is_good is not bool(state.own.flags & NodeFlag.UNHEALTHY):
+            self._on_checked(result.is_good)
         self._due_s = state.now_s + self._interval_s
         self._interval_s = min(2 * self._interval_s, max(state.tunables.monitor_interval, 1))
         self._resolve_request(self._classify(result))

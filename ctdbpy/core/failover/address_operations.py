@@ -51,6 +51,12 @@ class AddressOperations:
             entry.address, lambda op_id: effects.RemoveAddress(op_id, entry.address, entry.prefix)
         )
 
+    def probe(self, entry: AddressEntry, interface: str) -> Promise[str]:
+        """Find out whether the interface would accept the address, which another node may have."""
+        return self._start(
+            _ALL_ADDRESSES, lambda op_id: effects.ProbeInterface(op_id, entry.address, interface)
+        )
+
     def hold_replies(self, entry: AddressEntry, ports: tuple[int, ...]) -> Promise[str]:
         """Let servers finish the requests received on these ports, but hold their replies back.
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.addresses import SUPERSEDED, LocalAddresses, cidr
-from ctdbpy.core.failover.table import AddressEntry
+from ctdbpy.core.failover.table import AddressEntry, name_addresses
 from ctdbpy.core.inputs import DuplicateIpDetected, InterfacesChanged
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.state import NOBODY, State
@@ -24,6 +24,10 @@ from ctdbpy.wire.structures import SrvidMessage
 REQUEST_INTERVAL_S: Final = 30.0
 #: Shortest time between two repairs of the same address. Another program may undo each repair.
 REPAIR_INTERVAL_S: Final = 1.0
+#: After this many failed repairs in a row, this node gives up an address that clients cannot reach.
+REPAIRS_MAX: Final = 5
+#: An interface that has refused an address is probed at this interval.
+PROBE_INTERVAL_S: Final = 5.0
 
 
 class AddressRepair:
@@ -43,6 +47,7 @@ class AddressRepair:
         #: Interfaces for which this node has reported a warning.
         self._faulty_interfaces: frozenset[str] = frozenset()
         self._next_request_s: float | None = None
+        self._is_probing = False
 
     # -- host and table --------------------------------------------------------------------------
 
@@ -56,7 +61,7 @@ class AddressRepair:
             self._addresses.takeover_run_reason = change
             for entry in self._table.entries.values():
                 # With changed interfaces the host may be able to assign addresses that failed before.
-                entry.failures, entry.backoff_until_s = 0, 0.0
+                entry.error, entry.failures = "", 0
         if self._state.config.moves_addresses:
             for entry in list(self._table.entries.values()):
                 self._check(entry)
@@ -108,12 +113,12 @@ class AddressRepair:
             return True
         return self._state.config.manages_interfaces and interfaces != {entry.interface}
 
-    def _schedule_repair(self, entry: AddressEntry) -> None:
+    def _schedule_repair(self, entry: AddressEntry, failures: int = 0) -> None:
         if entry.address not in self._scheduled:
             self._scheduled.add(entry.address)
-            self._runner.spawn(f"repair {entry.address}", self._repair_when_due(entry))
+            self._runner.spawn(f"repair {entry.address}", self._repair_when_due(entry, failures))
 
-    async def _repair_when_due(self, entry: AddressEntry) -> None:
+    async def _repair_when_due(self, entry: AddressEntry, failures: int) -> None:
         """Repair an address now, or REPAIR_INTERVAL_S after its last repair: other software may undo it."""
         delay_s = self._repaired_s.get(entry.address, 0.0) + REPAIR_INTERVAL_S - self._state.now_s
         if entry.address in self._repaired_s and delay_s > 0:
@@ -123,11 +128,23 @@ class AddressRepair:
             return
         self._repaired_s[entry.address] = self._state.now_s
         error = await self._repair(entry)
-        if error and error != SUPERSEDED:
+        if not error or error == SUPERSEDED:
+            if self._table.find(entry.address) is not entry:
+                self._repaired_s.pop(entry.address, None)
+        elif failures + 1 >= REPAIRS_MAX and self._is_unreachable(entry):
+            self._state.log(LogLevel.ERROR, f"{error}; leaving the address to other nodes")
+            self._addresses.give_up(entry, error)
+            self._addresses.takeover_run_reason = f"this host cannot assign {entry.address}"
+        else:
             self._state.log(LogLevel.ERROR, f"{error}; trying again")
-            self._schedule_repair(entry)
-        elif self._table.find(entry.address) is not entry:
-            self._repaired_s.pop(entry.address, None)
+            self._schedule_repair(entry, failures + 1)
+
+    def _is_unreachable(self, entry: AddressEntry) -> bool:
+        """True if this node is to serve the address, but no working interface has it."""
+        if not entry.is_assigned or entry.is_releasing:
+            return False
+        interfaces = map(self._table.interfaces.get, self._operations.interfaces_with(entry.address))
+        return not any(each is not None and each.is_up for each in interfaces)
 
     async def _repair(self, entry: AddressEntry) -> str:
         interfaces = self._operations.interfaces_with(entry.address)
@@ -154,6 +171,39 @@ class AddressRepair:
                 self._addresses.takeover_run_reason = f"{entry.address} was put back on {entry.interface}"
         return error
 
+    # -- addresses that this host has refused --------------------------------------------------------
+
+    def _report_refused(self) -> None:
+        errors = {entry.address: entry.error for entry in self._table.entries.values() if entry.error}
+        text = f"this node cannot serve {name_addresses(errors)}: {errors[min(errors)]}" if errors else ""
+        self._state.set_warning("refused addresses", text)
+        if errors and not self._is_probing:
+            self._is_probing = True
+            self._runner.spawn("probe interfaces", self._probe_until_accepted())
+
+    async def _probe_until_accepted(self) -> None:
+        """Offer refused addresses again when a probe passes. A failed takeover would cut off clients."""
+        errors: dict[tuple[str, bool], str] = {}
+        while refused := [entry for entry in self._table.entries.values() if entry.error]:
+            await self._runner.sleep(PROBE_INTERVAL_S)
+            earlier, errors, accepted = errors, {}, []
+            for entry in refused if self._addresses.may_serve else ():
+                is_due = self._table.find(entry.address) is entry and entry.error and not entry.is_local
+                if not is_due or not (interface := self._table.best_interface(entry)):
+                    continue
+                kind = (interface, ":" in entry.address)
+                if kind not in errors:
+                    errors[kind] = await self._operations.probe(entry, interface)
+                # If no probe has failed, the cause may be one that probes do not show.
+                if not errors[kind] and (earlier.get(kind) or self._state.now_s >= entry.backoff_until_s):
+                    entry.error = ""
+                    self._table.changes += 1
+                    accepted.append(entry.address)
+            if accepted:
+                self._state.log(LogLevel.NOTICE, f"this host accepts {name_addresses(accepted)} again")
+                self._addresses.request_rebalance()
+        self._is_probing = False
+
     # -- asking for takeover runs ------------------------------------------------------------------
 
     def reconcile(self) -> None:
@@ -169,6 +219,7 @@ class AddressRepair:
         if is_due or inputs != self._last_inputs:
             self._last_inputs = inputs
             self._report_interfaces()
+            self._report_refused()
             unassigned = (entry for entry in self._addresses.available() if entry.pnn == NOBODY)
             unserved = frozenset(entry.address for entry in unassigned)
             # During a run the set shrinks as addresses are taken. That is no reason for another request.

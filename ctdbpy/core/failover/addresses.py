@@ -21,6 +21,7 @@ from typing import Any, Final
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel, ReadPublicAddresses
 from ctdbpy.core.failover.address_operations import AddressOperations
+from ctdbpy.core.failover.relapses import Relapses
 from ctdbpy.core.failover.silence import AddressSilence
 from ctdbpy.core.failover.table import AddressEntry, AddressTable
 from ctdbpy.core.inputs import PublicAddressEntry, PublicAddressesRead
@@ -45,6 +46,7 @@ TAKEIP_RETRY_S: Final = 10.0
 #: further failure in a row the time doubles, up to BACKOFF_MAX_S.
 BACKOFF_S: Final = 5.0
 BACKOFF_MAX_S: Final = 300.0
+_DOUBLINGS_MAX: Final = 10
 #: Maximum number of addresses that one log line names.
 LOGGED_MAX: Final = 20
 
@@ -67,6 +69,7 @@ class LocalAddresses:
         self.table = AddressTable(state.pnn, moves_addresses=state.config.moves_addresses)
         self.operations = AddressOperations(state, runner)
         self.silence = AddressSilence(state, self.table, self.operations)
+        self.relapses = Relapses(state, self.table, self.request_rebalance)
         self._releases: dict[str, Procedure[str]] = {}
         #: By address: the event `takeip` that is still running.
         self._takeips: dict[str, Procedure[str]] = {}
@@ -135,19 +138,21 @@ class LocalAddresses:
         if entry.request_serial != request_serial:
             return SUPERSEDED
         if error:
-            self.drop(entry)
-            self._back_off(entry)
+            self.give_up(entry, error)
             return f"cannot put {cidr(entry)} on {interface}: {error}"
         entry.is_assigned = True
-        entry.failures = 0
+        entry.error, entry.failures = "", 0
+        self.table.changes += 1
         self._announce(entry, (*inherited, *entry.orphans))
         if not scripts_first:
             self._start_takeip(entry)
         return ""
 
-    def _back_off(self, entry: AddressEntry) -> None:
-        """This host could not assign an address: leave it to other nodes for a while, then retry."""
-        wait_s = min(BACKOFF_S * 2**entry.failures, BACKOFF_MAX_S)
+    def give_up(self, entry: AddressEntry, error: str) -> None:
+        """This host cannot assign an address: drop it, and leave it to other nodes for a while."""
+        self.drop(entry)
+        wait_s = min(BACKOFF_S * 2 ** min(entry.failures, _DOUBLINGS_MAX), BACKOFF_MAX_S)
+        entry.error = error
         entry.failures += 1
         entry.backoff_until_s = self._state.now_s + wait_s
 
@@ -379,7 +384,7 @@ class LocalAddresses:
             if (configured.prefix, configured.interfaces) != (entry.prefix, entry.interfaces):
                 self.table.change(entry, configured)
         if listed:
-            self._state.send_message(BROADCAST_CONNECTED, SRVID_REBALANCE_NODE, U32.pack(self._state.pnn))
+            self.request_rebalance()
         problems = [problem for each in listed.values() if (problem := self.add(each))]
         return "; ".join(problems)
 
@@ -411,15 +416,18 @@ class LocalAddresses:
         return [
             entry
             for entry in self.table.entries.values()
-            if self.table.can_host(entry) and not self._is_backing_off(entry)
+            if self.table.can_host(entry)
+            and not self._is_backing_off(entry)
+            and entry.address not in self.relapses.refused
         ]
 
     def _is_backing_off(self, entry: AddressEntry) -> bool:
         """True if this host has failed to assign the address, and should not be given it now.
 
-        That is so until `backoff_until_s`, and for as long as another node serves the address.
+        That is so until `backoff_until_s`, and for as long as another node serves the address. A probe of the
+        interface ends it (`address_repair`).
         """
-        if not entry.failures:
+        if not entry.error:
             return False
         return entry.backoff_until_s > self._state.now_s or entry.pnn not in (NOBODY, self._state.pnn)
 
@@ -448,6 +456,7 @@ class LocalAddresses:
         if self.table.local and (reason := self._reason_to_drop()):
             self.drop_all(reason)
         self.silence.reconcile()
+        self.relapses.reconcile()
         if self._takeip_retry_s and not state.is_recovering:
             self._retry_takeip()
         state.holds_addresses = (
@@ -517,6 +526,10 @@ class LocalAddresses:
             assert table.is_silent or not state.lease.presumed_dead, table.local
 
     # -- helpers -----------------------------------------------------------------------------------
+
+    def request_rebalance(self) -> None:
+        """This node can serve more addresses now: ask for a takeover run that may give it its share."""
+        self._state.send_message(BROADCAST_CONNECTED, SRVID_REBALANCE_NODE, U32.pack(self._state.pnn))
 
     def _next_serial(self, entry: AddressEntry) -> int:
         entry.request_serial += 1

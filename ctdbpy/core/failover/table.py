@@ -9,7 +9,7 @@ Source: docs/reference 3.4, 5.6 (77, 78, 90, 123, 124, 125), 7.14.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -78,8 +78,10 @@ class AddressEntry:
     #: Counts the requests to take or release it. A procedure that finds another number after an `await`
     #: stops, because a newer request has superseded it.
     request_serial: int = 0
-    #: How many times in a row this host has failed to assign it to an interface. This host then retries only
-    #: while no other node has the address, and not before `backoff_until_s`.
+    #: Why this host could not assign it to an interface. While that is set, this host retries only if no
+    #: other node has the address, and not before `backoff_until_s`.
+    error: str = ""
+    #: How many times in a row this host has given it up for such an error.
     failures: int = 0
     backoff_until_s: float = 0.0
     #: The event `takeip` for this address has not run yet, or has failed.
@@ -310,6 +312,11 @@ class AddressTable:
     def ifaces(self) -> IfaceList:
         """The reply to GET_IFACES."""
         return IfaceList(tuple(_iface(each) for each in reversed(list(self.interfaces.values()))))
+
+
+def name_addresses(addresses: Collection[str]) -> str:
+    """One of these addresses, and the number of the others."""
+    return min(addresses) + (f" and {len(addresses) - 1} more" if len(addresses) > 1 else "")
 
 
 def _iface(interface: InterfaceState) -> Iface:

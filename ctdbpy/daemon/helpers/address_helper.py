@@ -10,8 +10,10 @@ daemon cannot notice, it silences them: they stay assigned, but their packets ar
 resumes them. If this process is paused too, the kernel silences them (`host.ip.dead_man_switch`).
 
 Lines from the daemon                                   answers
+owner NAME                                              none: the first line; names this node in nftables
 put ID ADDRESS PREFIX INTERFACE                         `done ID`, or `done ID TEXT` with the error
 remove ID ADDRESS [INTERFACE]                           the same
+probe ID ADDRESS INTERFACE                              the same: add and remove a dummy of this family
 hold ADDRESS INTERFACE                                  none: an earlier helper has put this address
 hold_answers ID ADDRESS PORT…                           `done ID` when clients only wait for held answers
 release_answers ID ADDRESS                              `done ID` when the clients have got these answers
@@ -74,6 +76,7 @@ CONNECTIONS_PER_LINE: Final = 100
 #: The position of the lease's expiry time in the shared page.
 _HOLD_UNTIL_OFFSET: Final = 24
 _US_PER_S: Final = 1_000_000
+_UNNAMED: Final = "node"
 
 
 class AddressLease:
@@ -119,11 +122,11 @@ class AddressServer:
         self._host = HostAddresses(self._log)
         self._announcer = Announcer()
         self._lease = AddressLease()
-        self._dead_man = DeadManSwitch(self._log)
+        self._dead_man = DeadManSwitch(self._log, _UNNAMED)
         self._duplicates: DuplicateIpDetector | None = None
         with suppress(OSError):  # If raw sockets are not allowed, the announcer reports that.
             self._duplicates = DuplicateIpDetector()
-        self._drainer = ConnectionDrainer()
+        self._drainer = ConnectionDrainer(_UNNAMED)
         self._paused = PausedProcesses()
         #: Set exactly while the addresses are silent.
         self._listener: TakeoverListener | None = None
@@ -303,10 +306,14 @@ class AddressServer:
 
     def _dispatch(self, verb: str, words: list[str], removed: list[tuple[str, bytes]]) -> None:
         match verb, words:
+            case "owner", [name]:
+                self._dead_man, self._drainer = DeadManSwitch(self._log, name), ConnectionDrainer(name)
             case "put", [request_id, address, prefix, interface]:
                 self._add(request_id, pack_address(address), int(prefix), interface)
             case "remove", [request_id, address, *interface]:
                 self._remove(request_id, pack_address(address), "".join(interface), removed)
+            case "probe", [request_id, address, interface]:
+                self._probe(request_id, pack_address(address), interface)
             case "hold_answers", [request_id, address, *ports]:
                 self._hold_replies(request_id, pack_address(address), [int(port) for port in ports])
             case "release_answers", [request_id, address]:
@@ -380,6 +387,14 @@ class AddressServer:
             self._send(f"done {request_id}")
         # Track a partly added address too, so that it is removed with the others.
         self._held[address] = interface
+
+    def _probe(self, request_id: str, address: bytes, interface: str) -> None:
+        try:
+            self._host.probe(address, interface)
+        except HostError as error:
+            self._send(f"done {request_id} {error}")
+        else:
+            self._send(f"done {request_id}")
 
     def _remove(
         self, request_id: str, address: bytes, interface: str, removed: list[tuple[str, bytes]]

@@ -26,6 +26,8 @@ from ctdbpy.host.ip.netlink import InterfaceAddress, Link, Netlink
 LOCAL_ROUTE_TIMEOUT_S: Final = 0.1
 
 #: The only setting of the host that is changed.
+#: By length: addresses that no host uses. Source: RFC 7600 (the IPv4 dummy address), RFC 6666 (discard only).
+_DUMMIES: Final = {4: socket.inet_aton("192.0.0.8"), 16: socket.inet_pton(socket.AF_INET6, "100::1")}
 _PROMOTE_PATH: Final = "/proc/sys/net/ipv4/conf/{interface}/promote_secondaries"
 
 
@@ -118,6 +120,18 @@ class HostAddresses:
             # Without a carrier the kernel does not use an IPv6 address yet, so there is nothing to wait for.
             if len(address) == 16 and link.is_up:
                 self._wait_for_local_route(address, routes)
+
+    def probe(self, address: bytes, interface: str) -> None:
+        """Add a dummy address of the same family to an interface, and remove it. Raises HostError."""
+        dummy = InterfaceAddress(_DUMMIES[len(address)], 8 * len(address), self.link(interface).index)
+        is_present = dummy in self._assignments(dummy.address)
+        try:
+            netlink.add_address(self._route, dummy, is_deprecated=len(address) == 16)
+        except OSError as error:
+            if error.errno != errno.EEXIST:
+                raise HostError(f"cannot put an address on '{interface}': {error.strerror}") from error
+        if not is_present:
+            self._delete(dummy)
 
     def _has_fixed_ipv6(self, link: Link, public: Collection[bytes]) -> bool:
         return any(

@@ -50,10 +50,7 @@ _EMPTY_BYTES_MAX: Final = 100
 _HOLD_EXPIRY_S: Final = 10
 _SYN_BLOCK_EXPIRY_S: Final = 20
 
-_TABLE: Final = "inet ctdbpy_parting"
-_CLEAR: Final = delete_table(_TABLE)
-_RULES: Final = f"""
-table {_TABLE} {{
+_RULES: Final = f"""{{
     set held4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_HOLD_EXPIRY_S}s; }}
     set held6 {{ type ipv6_addr . inet_service; flags timeout; timeout {_HOLD_EXPIRY_S}s; }}
     set blocked4 {{ type ipv4_addr . inet_service; flags timeout; timeout {_HOLD_EXPIRY_S}s; }}
@@ -122,9 +119,13 @@ class _Drain:
 
 
 class ConnectionDrainer:
-    """Drains the addresses that are about to move. `poll` returns the finished steps."""
+    """Drains the addresses that are about to move. `poll` returns the finished steps.
 
-    def __init__(self) -> None:
+    owner: see `DeadManSwitch`.
+    """
+
+    def __init__(self, owner: str) -> None:
+        self._table = f"inet ctdbpy_parting_{owner}"
         self._drains: dict[bytes, _Drain] = {}
         self._nft: Nftables | None = None
         self._netlink: Netlink | None = None
@@ -145,8 +146,8 @@ class ConnectionDrainer:
         """Hold answers back until every request has one. Raises HostError; then none are held back."""
         if self._nft is None:
             self._nft = Nftables()
-            self._nft.run(_CLEAR + _RULES)
-        self._nft.run(_elements("add", ("held", "no_syn"), address, ports))
+            self._nft.run(f"{delete_table(self._table)}table {self._table} {_RULES}")
+        self._nft.run(_elements(self._table, "add", ("held", "no_syn"), address, ports))
         self._drains[address] = _Drain(request_id, frozenset(ports), time.monotonic() + _HOLD_TIMEOUT_S)
         self._next_poll_s = 0.0
 
@@ -167,10 +168,12 @@ class ConnectionDrainer:
             return None
         if not self._drains and self._nft is not None:
             nft, self._nft = self._nft, None
-            nft.run(_CLEAR)
+            nft.run(delete_table(self._table))
             nft.close()
         elif self._nft is not None:
-            self._nft.run(_elements("delete", ("held", "blocked", "no_syn"), address, drain.ports))
+            self._nft.run(
+                _elements(self._table, "delete", ("held", "blocked", "no_syn"), address, drain.ports)
+            )
         return drain.request_id
 
     def poll(self) -> list[str]:
@@ -209,7 +212,7 @@ class ConnectionDrainer:
 
     def _update_set(self, verb: str, name: str, address: bytes, drain: _Drain) -> None:
         assert self._nft is not None
-        self._nft.run(_elements(verb, (name,), address, drain.ports))
+        self._nft.run(_elements(self._table, verb, (name,), address, drain.ports))
 
     def _list_sockets(self) -> Iterator[_SocketState]:
         if self._netlink is None:
@@ -233,9 +236,9 @@ def _parse_socket(answer: bytes) -> _SocketState:
     return _SocketState(address, port, state == _CLOSED, unread, unsent, sent_ms, received_ms)
 
 
-def _elements(verb: str, sets: tuple[str, ...], address: bytes, ports: Collection[int]) -> str:
+def _elements(table: str, verb: str, sets: tuple[str, ...], address: bytes, ports: Collection[int]) -> str:
     """Return commands that add or delete an address and its ports. Missing elements may be deleted."""
     family = 4 if len(address) == 4 else 6
     names = ", ".join(f"{format_address(address)} . {port}" for port in sorted(ports))
     change = renew_elements if verb == "add" else delete_elements
-    return "".join(change(_TABLE, f"{each}{family}", names) for each in sets)
+    return "".join(change(table, f"{each}{family}", names) for each in sets)

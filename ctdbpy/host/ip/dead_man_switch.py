@@ -6,8 +6,11 @@ its addresses and acknowledges what clients send, while another node already ser
 drop all packets to and from held addresses unless a certain set has an element. That element expires with the
 lease, and this process renews it.
 
-The tables stay if this process is killed. If its daemon died as well, no process removes the addresses, but
-the kernel no longer uses them. The next process that holds addresses here first removes the tables.
+The rules stay if this process is killed. If its daemon died as well, no process removes the addresses, but
+the kernel no longer uses them. The next process that holds such an address here lets its packets pass again.
+
+Nodes of several clusters can share a host, so chains and sets have their owner in their names. The tables are
+common to all: an earlier release deletes them when it starts, so no rule is left to drop its packets.
 
 Source: nft(8).
 """
@@ -15,13 +18,14 @@ Source: nft(8).
 from __future__ import annotations
 
 import contextlib
+import re
 import time
 from collections.abc import Callable, Collection
 from typing import Final
 
 from ctdbpy.errors import HostError
-from ctdbpy.host.ip.announcements import format_address
-from ctdbpy.host.ip.nftables import Nftables, TimedSet, delete_table
+from ctdbpy.host.ip.announcements import format_address, pack_address
+from ctdbpy.host.ip.nftables import Nftables, TimedSet, delete_elements
 
 #: Renew the element after this fraction of its timeout, so that some renewals may come late.
 _RENEW_FRACTION: Final = 1 / 3
@@ -34,50 +38,56 @@ _CHECK_S: Final = 0.1
 _RETRY_S: Final = 60.0
 _CLEANUP_RETRY_S: Final = 0.1
 
-_CLEAR: Final = delete_table("arp ctdbpy") + delete_table("inet ctdbpy")
-_TABLES: Final = """
+#: OWNER stands for the name of the owner.
+_RULES: Final = """
 table arp ctdbpy {
-    set held4 { type ipv4_addr; }
-    set alive { type ether_type; flags timeout; }
-    chain out {
+    set held4_OWNER { type ipv4_addr; }
+    set alive_OWNER { type ether_type; flags timeout; }
+    chain out_OWNER {
         type filter hook output priority 0; policy accept;
-        arp saddr ip @held4 meta protocol != @alive drop
+        arp saddr ip @held4_OWNER meta protocol != @alive_OWNER drop
     }
 }
 table inet ctdbpy {
-    set held4 { type ipv4_addr; }
-    set held6 { type ipv6_addr; }
-    set alive { type ether_type; flags timeout; }
-    chain in {
+    set held4_OWNER { type ipv4_addr; }
+    set held6_OWNER { type ipv6_addr; }
+    set alive_OWNER { type ether_type; flags timeout; }
+    chain in_OWNER {
         type filter hook input priority -400; policy accept;
-        ip daddr @held4 meta protocol != @alive drop
-        ip6 daddr @held6 meta protocol != @alive drop
+        ip daddr @held4_OWNER meta protocol != @alive_OWNER drop
+        ip6 daddr @held6_OWNER meta protocol != @alive_OWNER drop
     }
-    chain out {
+    chain out_OWNER {
         type filter hook output priority -400; policy accept;
-        ip saddr @held4 meta protocol != @alive drop
-        ip6 saddr @held6 meta protocol != @alive drop
+        ip saddr @held4_OWNER meta protocol != @alive_OWNER drop
+        ip6 saddr @held6_OWNER meta protocol != @alive_OWNER drop
     }
 }
 """
-#: The elements that expire: the Ethernet types of ARP, IPv4 and IPv6. They are removed and added again each
-#: time, because kernels before 6.12 do not change the time of an existing element.
-_ALIVE: Final = (
-    TimedSet("arp", "ctdbpy", "alive", (b"\x08\x06",)),
-    TimedSet("inet", "ctdbpy", "alive", (b"\x08\x00", b"\x86\xdd")),
-)
-_SILENCE: Final = "".join(f"flush set {each.family} {each.table} {each.name}\n" for each in _ALIVE)
+_TABLES: Final = ("arp ctdbpy", "inet ctdbpy")
+#: By family, the elements that expire: the Ethernet types of ARP, IPv4 and IPv6. They are removed and added
+#: again each time, because kernels before 6.12 do not change the time of an existing element.
+_ALIVE: Final = {"arp": (b"\x08\x06",), "inet": (b"\x08\x00", b"\x86\xdd")}
 #: The sets for addresses of this many bytes.
 _SETS: Final = {4: ("arp ctdbpy held4", "inet ctdbpy held4"), 16: ("inet ctdbpy held6",)}
+#: In the listing of a table: a chain, or a set with its elements.
+_OBJECT: Final = re.compile(r"(chain|set) (\S+) \{(?:[^{}]*elements = \{([^}]*)\})?")
 
 
 class DeadManSwitch:
-    """Call `update` when addresses or the lease may have changed, and at `deadline_s` at the latest."""
+    """Call `update` when addresses or the lease may have changed, and at `deadline_s` at the latest.
 
-    def __init__(self, log: Callable[[str], None]) -> None:
+    owner: tells this node from others on the host; letters, digits and underscores.
+    """
+
+    def __init__(self, log: Callable[[str], None], owner: str) -> None:
         self._log = log
+        self._owner = owner
+        self._alive = tuple(TimedSet(each, "ctdbpy", f"alive_{owner}", keys) for each, keys in _ALIVE.items())
+        #: By table and set: the addresses of other owners, when this process last listed them.
+        self._foreign: dict[tuple[str, str], set[bytes]] = {}
         self._nft: Nftables | None = None
-        #: True once the tables of any earlier helper have been removed.
+        #: True once the rules of any earlier helper have been removed.
         self._is_clear = False
         self._has_rules = False
         self._retry_at_s = 0.0
@@ -98,7 +108,7 @@ class DeadManSwitch:
         try:
             if self._has_rules:
                 self._nft = self._nft or Nftables()
-                self._nft.run(_CLEAR)
+                self._remove_rules(self._nft)
                 self._has_rules = False
         except HostError:
             pass
@@ -115,6 +125,7 @@ class DeadManSwitch:
         """Let the kernel use these addresses for `remaining_s`, which may be 0. None: no limit."""
         if held and remaining_s is None and not self._is_clear:
             self._clear()
+        self._claim(held)
         now_s = time.monotonic()
         if now_s < self._retry_at_s:
             return
@@ -159,32 +170,62 @@ class DeadManSwitch:
         if self._nft is None:
             # Create the tables before the first address arrives, because that is slower than adding one.
             self._nft = Nftables()
-            self._nft.run(_CLEAR + _TABLES)
+            self._remove_rules(self._nft)
+            self._nft.run(_RULES.replace("OWNER", self._owner))
             self._is_clear = self._has_rules = True
+            self._claim(addresses)
         if timeout_s is not None:
             # Before addresses are added, or the rules would drop their packets for a moment.
-            self._nft.refill(_ALIVE, max(1, int(timeout_s * 1000)))
-        commands = _elements("add", addresses - self._watched) + _elements(
-            "delete", self._watched - addresses
-        )
+            self._nft.refill(self._alive, max(1, int(timeout_s * 1000)))
+        commands = _elements("add", self._owner, addresses - self._watched)
+        commands += _elements("delete", self._owner, self._watched - addresses)
         if addresses and timeout_s is None:
-            commands += _SILENCE
+            commands += "".join(f"flush set {each.family} {each.table} {each.name}\n" for each in self._alive)
         if commands:
             self._nft.run(commands)
         self._watched = addresses
 
     def _clear(self) -> None:
-        """Remove the tables that a killed helper has left."""
+        """Remove the rules that a killed helper has left."""
         self._is_clear = True
         # Without the library, no helper can have made any.
         with contextlib.suppress(HostError), contextlib.closing(Nftables()) as nft:
-            nft.run(_CLEAR)
+            self._remove_rules(nft)
+
+    def _remove_rules(self, nft: Nftables) -> None:
+        """Remove this owner's chains and sets, and empty tables. Note the addresses of other owners."""
+        self._foreign = {}
+        for table in _TABLES:
+            nft.run(f"add table {table}")
+            objects = _OBJECT.findall(nft.run(f"list table {table}"))
+            own = sorted((kind, name) for kind, name, _ in objects if name.partition("_")[2] == self._owner)
+            commands = [f"flush chain {table} {name}" for kind, name in own if kind == "chain"]
+            commands += [f"delete {kind} {table} {name}" for kind, name in own]
+            if len(own) == len(objects):
+                commands = [f"delete table {table}"]
+            if commands:
+                nft.run("\n".join(commands))
+            for kind, name, elements in objects:
+                if elements and name.startswith("held") and (kind, name) not in own:
+                    self._foreign[table, name] = set(map(pack_address, elements.replace(",", " ").split()))
+
+    def _claim(self, held: Collection[bytes]) -> None:
+        """Take this node's addresses out of sets that a killed helper has left under another name.
+
+        It belonged to an earlier release, or the node's private address or port has changed since.
+        """
+        for (table, name), addresses in self._foreign.items():
+            if claimed := addresses.intersection(held):
+                addresses -= claimed
+                # The set may be gone by now.
+                with contextlib.suppress(HostError), contextlib.closing(Nftables()) as nft:
+                    nft.run(delete_elements(table, name, ", ".join(map(format_address, claimed))))
 
 
-def _elements(verb: str, addresses: Collection[bytes]) -> str:
+def _elements(verb: str, owner: str, addresses: Collection[bytes]) -> str:
     lines = ""
     for length, sets in _SETS.items():
         names = ", ".join(sorted(format_address(address) for address in addresses if len(address) == length))
         if names:
-            lines += "".join(f"{verb} element {each} {{ {names} }}\n" for each in sets)
+            lines += "".join(f"{verb} element {each}_{owner} {{ {names} }}\n" for each in sets)
     return lines

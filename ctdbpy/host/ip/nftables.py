@@ -124,6 +124,7 @@ class Nftables:
             raise HostError(f"cannot use nftables (kernel module nfnetlink): {error}") from None
         library.nft_ctx_new.restype = ctypes.c_void_p
         library.nft_ctx_get_error_buffer.restype = ctypes.c_char_p
+        library.nft_ctx_get_output_buffer.restype = ctypes.c_char_p
         self._library: Any = library
         context = library.nft_ctx_new(ctypes.c_uint32(0))
         if context is None:
@@ -137,13 +138,14 @@ class Nftables:
         self._netlink.close()
         self._library.nft_ctx_free(self._context)
 
-    def run(self, commands: str) -> None:
-        """Run all these commands, or none if one fails. Raises HostError."""
+    def run(self, commands: str) -> str:
+        """Run all these commands, or none if one fails. Returns their output. Raises HostError."""
         if self._library.nft_run_cmd_from_buffer(self._context, commands.encode()):
             message = (self._library.nft_ctx_get_error_buffer(self._context) or b"").decode(errors="replace")
             raise HostError(
                 f"cannot set up nftables: {message.strip().partition(chr(10))[0] or 'no reason was given'}"
             )
+        return bytes(self._library.nft_ctx_get_output_buffer(self._context) or b"").decode(errors="replace")
 
     def refill(self, sets: tuple[TimedSet, ...], timeout_ms: int) -> None:
         """Flush the sets and add their elements with this timeout, in one transaction. Raises HostError.

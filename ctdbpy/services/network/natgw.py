@@ -171,7 +171,7 @@ def _apply(event: ScriptEvent, new: HostSetup, lifetime: Sequence[str] = ()) -> 
     for address, interface in old_addresses - {(new.address, new.interface)}:
         try_ip("addr", "del", address, "dev", interface)
     if old_addresses or new.address:
-        _replace_rules(new)
+        _replace_rules(new, [address for address, _interface in old_addresses])
     if new.address:
         iproute.set_sysctl("ipv4/ip_forward", "1")
         ip("addr", "replace", new.address, "brd", "+", "dev", new.interface, *lifetime)
@@ -183,13 +183,21 @@ def _apply(event: ScriptEvent, new: HostSetup, lifetime: Sequence[str] = ()) -> 
     state.write(state_file, [asdict(new)])
 
 
-def _replace_rules(new: HostSetup) -> None:
-    # One transaction, so that there is no moment without rules.
-    rules = nftables.delete_table(f"ip {TABLE}")
+def _replace_rules(new: HostSetup, old_addresses: list[str]) -> None:
+    # One transaction, so that there is no moment without rules. Earlier releases named the table TABLE.
+    tables = {TABLE, *map(_table, filter(None, (*old_addresses, new.address)))}
+    rules = "".join(nftables.delete_table(f"ip {each}") for each in sorted(tables))
     if new.address:
         host = new.address.partition("/")[0]
-        rules += _RULES.format(table=TABLE, network=new.network, interface=new.interface, address=host)
+        rules += _RULES.format(
+            table=_table(new.address), network=new.network, interface=new.interface, address=host
+        )
     nftables.load(commands.run, rules)
+
+
+def _table(address: str) -> str:
+    """Named after the gateway's address, because another cluster may have a gateway here, too."""
+    return f"{TABLE}_{address.partition('/')[0].replace('.', '_')}"
 
 
 def _announce(event: ScriptEvent, new: HostSetup) -> None:

@@ -28,6 +28,7 @@ NOTIFY_DELAY_S: Final = 0.01
 AddressOperation = (
     effects.AddAddress
     | effects.RemoveAddress
+    | effects.ProbeInterface
     | effects.HoldReplies
     | effects.DrainConnections
     | effects.SilenceAddresses
@@ -117,6 +118,8 @@ class SimAddresses:
             case effects.RemoveAddress(_, address):
                 self.assigned.pop(address, None)
                 self._held.discard(address)
+            case effects.ProbeInterface(_, address):
+                error = "the kernel refuses" if self.refuses(address) else ""
             case effects.HoldReplies() | effects.DrainConnections():
                 pass  # Simulated programs answer at once.
             case effects.SilenceAddresses():

@@ -17,6 +17,7 @@ from ctdbpy.core.effects import (
     JobKind,
     Listen,
     ListKeptCopies,
+    ProbeInterface,
     ReadHomeNodes,
     ReadNodes,
     ReadPublicAddresses,
@@ -390,6 +391,8 @@ class Harness:
                     return [EventEnded(event_id, *self.verdicts.get(name, (0, "")))]
             case AddAddress() | RemoveAddress():
                 return self.host.take(effect)
+            case ProbeInterface(deed_id, address):
+                return [AddressDone(deed_id, "the kernel refuses" if address in self.host.refusing else "")]
             case HoldReplies(deed_id) | DrainConnections(deed_id):
                 return [AddressDone(deed_id)]
             case SilenceAddresses(deed_id):

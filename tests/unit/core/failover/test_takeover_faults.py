@@ -9,10 +9,12 @@ from collections.abc import Callable
 
 import pytest
 
-from ctdbpy.core.failover import slices, takeover_run
+from ctdbpy.core.effects import RemoveAddress
+from ctdbpy.core.failover import relapses, slices, takeover_run
 from ctdbpy.core.failover.slices import SLICE_BUDGET
 from ctdbpy.wire.controls import Control
-from tests.unit.core.addressed import Addressed
+from tests.unit.core.addressed import ADDRESSES, Addressed
+from tests.unit.core.fakes import of_kind
 
 
 class Troubles:
@@ -131,3 +133,92 @@ def test_during_any_failure_no_address_is_on_two_nodes(
         for harness in cluster.nodes:
             harness.effects.clear()
             harness.events.clear()
+
+
+def warnings_of(cluster, pnn):
+    return [each.text for each in cluster.nodes[pnn].node.state.history.warnings]
+
+
+def removals(cluster):
+    """The addresses that have left a node since the last call."""
+    found = [each.address for node in cluster.nodes for each in of_kind(node.effects, RemoveAddress)]
+    for node in cluster.nodes:
+        node.effects.clear()
+    return found
+
+
+def test_an_address_that_cannot_be_put_back_moves_and_returns_when_the_host_accepts_it():
+    cluster, pnn = Addressed(), 1
+    host = cluster.nodes[pnn].host
+    address = min(host.carried)
+    host.refusing.update(ADDRESSES)
+    del host.carried[address]
+    cluster.give(pnn, host.seen())
+    cluster.advance(10)
+    cluster.check_hosted()
+    (warning,) = warnings_of(cluster, pnn)
+    assert warning.startswith("this node cannot serve ") and warning.endswith("the kernel refuses")
+    removals(cluster)
+    cluster.advance(320)
+    assert not removals(cluster), "no client is cut off for another try"
+    host.refusing.clear()
+    cluster.advance(10)
+    assert not warnings_of(cluster, pnn)
+    assert cluster.counts() == [4, 4, 4]
+
+
+def test_an_address_that_no_node_can_put_is_unserved_until_one_can():
+    cluster = Addressed()
+    address = min(cluster.nodes[0].host.carried)
+    for node in cluster.nodes:
+        node.host.refusing.add(address)
+    del cluster.nodes[0].host.carried[address]
+    cluster.give(0, cluster.nodes[0].host.seen())
+    cluster.advance(100)
+    for node in cluster.nodes:
+        assert not node.node.components.addresses.table.entries[address].is_local
+        assert not node.node.state.own.flags
+    cluster.nodes[2].host.refusing.clear()
+    cluster.advance(10)
+    assert cluster.holders()[address] == [2]
+
+
+def poison(cluster, address, seconds, pnns=(0, 1, 2)):
+    """For this time, the health check of these nodes fails while they have the address."""
+    for _ in range(seconds):
+        for pnn in pnns:
+            node = cluster.nodes[pnn]
+            node.verdicts["monitor"] = (errno.ENOEXEC, "failed") if address in node.host.carried else (0, "")
+        cluster.advance(1)
+
+
+@pytest.mark.parametrize("count", [2, pytest.param(3, marks=pytest.mark.long)])
+def test_an_address_that_makes_each_node_fail_comes_to_rest_until_that_ends(count, monkeypatch):
+    monkeypatch.setattr(relapses, "REFUSAL_S", 500.0)
+    cluster = Addressed(count)
+    address, pnns = ADDRESSES[0], range(count)
+    poison(cluster, address, 200, pnns)
+    removals(cluster)
+    poison(cluster, address, 100, pnns)
+    assert not removals(cluster)
+    cluster.check_hosted()
+    (holder,) = cluster.holders()[address]
+    assert all(address in "".join(warnings_of(cluster, pnn)) for pnn in pnns if pnn != holder)
+    for node in cluster.nodes:
+        node.verdicts.clear()
+    cluster.advance(70)
+    cluster.nodes[holder].verdicts["monitor"] = (errno.ENOEXEC, "another fault")
+    cluster.advance(20)
+    assert cluster.counts()[holder] == 0
+    cluster.nodes[holder].verdicts.clear()
+    cluster.advance(500)
+    assert not any(warnings_of(cluster, pnn) for pnn in pnns)
+    assert cluster.counts() == [len(ADDRESSES) // count] * count
+
+
+def test_an_address_that_makes_each_node_fail_still_leaves_a_dead_node():
+    cluster = Addressed()
+    poison(cluster, ADDRESSES[0], 130)
+    cluster.kill(cluster.holders()[ADDRESSES[0]][0])
+    cluster.advance(5)
+    cluster.check_hosted()

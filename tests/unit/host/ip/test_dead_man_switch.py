@@ -17,7 +17,7 @@ def test_without_nftables_addresses_are_held_nevertheless_and_one_warning_is_log
 ) -> None:
     monkeypatch.setattr(nftables, "_LIBRARY", "libnftables-that-is-not-there.so")
     said: list[str] = []
-    switch = DeadManSwitch(said.append)
+    switch = DeadManSwitch(said.append, "a")
     for _ in range(3):
         switch.update(HELD, 0.4)
         assert switch.deadline_s is None, "nothing is renewed"
@@ -36,9 +36,10 @@ class Balky:
     def __init__(self) -> None:
         Balky.is_open += 1
 
-    def run(self, commands: str) -> None:
+    def run(self, commands: str) -> str:
         if Balky.is_refusing:
             raise HostError("cannot have nftables watch over addresses: no memory")
+        return ""
 
     def refill(self, _sets: object, _timeout_ms: int) -> None:
         self.run("")
@@ -54,7 +55,7 @@ def test_rules_that_can_be_neither_renewed_nor_removed_are_tried_again_soon(
     monkeypatch.setattr(dead_man_switch, "time", clock)
     monkeypatch.setattr(dead_man_switch, "Nftables", Balky)
     said: list[str] = []
-    switch = DeadManSwitch(said.append)
+    switch = DeadManSwitch(said.append, "a")
     switch.update(HELD, 0.3)
     assert switch.deadline_s == pytest.approx(0.1)
     monkeypatch.setattr(Balky, "is_refusing", True)
@@ -82,16 +83,16 @@ class Clock:
 def test_without_a_lease_nothing_is_watched(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nftables, "_LIBRARY", "libnftables-that-is-not-there.so")
     said: list[str] = []
-    switch = DeadManSwitch(said.append)
+    switch = DeadManSwitch(said.append, "a")
     switch.update(HELD, None)
     assert (said, switch.deadline_s) == ([], None)
 
 
 def test_many_addresses_need_one_command_for_each_table() -> None:
     addresses = [b"\xc0\0\2\1", b"\xc0\0\2\2", bytes(15) + b"\1"]
-    assert dead_man_switch._elements("add", addresses) == (
-        "add element arp ctdbpy held4 { 192.0.2.1, 192.0.2.2 }\n"
-        "add element inet ctdbpy held4 { 192.0.2.1, 192.0.2.2 }\n"
-        "add element inet ctdbpy held6 { ::1 }\n"
+    assert dead_man_switch._elements("add", "a", addresses) == (
+        "add element arp ctdbpy held4_a { 192.0.2.1, 192.0.2.2 }\n"
+        "add element inet ctdbpy held4_a { 192.0.2.1, 192.0.2.2 }\n"
+        "add element inet ctdbpy held6_a { ::1 }\n"
     )
-    assert dead_man_switch._elements("add", []) == ""
+    assert dead_man_switch._elements("add", "a", []) == ""
