@@ -186,3 +186,24 @@ def test_nodes_of_an_earlier_release_leave_no_copy_unless_they_have_diverged(
     assert pair.users("n1") == {"both", "anna"}
     (file,) = [file for node, database, file in pair.kept() if (node, database) == (0, "passdb.tdb")]
     assert "USER_bert" in pair.control("n0", "db", "show-backup", file)
+
+
+@pytest.mark.long
+def test_a_new_database_survives_a_power_cut_of_all_nodes_on_xfs() -> None:
+    with Lab(nodes=2, clients=0, disk="xfs") as lab:
+        cluster = Cluster(lab, "ctdbpy", scripts=["00.ctdb"], patient=True)
+        cluster.configure()
+        for host in lab.nodes:
+            cluster.start(host)
+        cluster.wait_healthy()
+        cluster.tool("n0", "attach", "new.tdb", "persistent")
+        for host in lab.nodes:
+            lab.wait_for(host, f"grep -q new.tdb {_PERSISTENT}/.history.*")
+        for step in (lab.power_off, lab.power_on):
+            for host in lab.nodes:
+                step(host)
+        for host in lab.nodes:
+            lab.shell(host, f"tdbdump {_PERSISTENT}/new.tdb.{host[1:]}")
+            cluster.start(host)
+        cluster.wait_healthy()
+        cluster.tool("n0", "attach", "new.tdb", "persistent")

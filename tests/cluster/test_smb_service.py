@@ -216,8 +216,8 @@ def test_an_address_at_which_smbd_does_not_listen_moves_nothing() -> None:
         served.begin()
         places = {host: served.on_host(host) for host in lab.nodes}
         for host, (address,) in places.items():
-            served.cluster.tool(host, "event", "run", "30", "legacy", "monitor")
-            said = served.cluster.tool(host, "scriptstatus", "monitor").stdout
-            assert f"smbd does not listen at {address}" in said
+            lab.wait_for(
+                host, f"ctdbctl status | tr -s ' \\n' ' ' | grep 'smbd does not listen at {address}'"
+            )
         assert {host: served.on_host(host) for host in lab.nodes} == places
         assert not any("cannot use smbd" in served.cluster.log(host).read_text() for host in lab.nodes)
