@@ -154,7 +154,7 @@ static int hand_out(struct fuse_file_info *fi, int fd)
         copy_data(fd, file->copy);
     }
     fi->fh = (uintptr_t)file;
-    fi->direct_io = !makes("data.counter") && !makes("data.mapped");
+    fi->direct_io = !makes("data.counter") && !makes("data.turns") && !makes("data.mapped");
     return 0;
 }
 

@@ -19,7 +19,7 @@ from ctdbpy.admin.qualify.report import CheckOutcome, QualifyVerdict, Report
 from ctdbpy.admin.qualify.run import PREFIX, run
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster, Samba
-from ctdbpy.lab.stack import images
+from ctdbpy.lab.stack import Stack, StackSpec, images
 from ctdbpy.lab.stack.storage import GLUSTER_COHERENT, GLUSTER_MOUNT, CephFs
 from tests.cluster.file_systems import (
     PLACE,
@@ -32,6 +32,7 @@ from tests.cluster.file_systems import (
 )
 from tests.cluster.guest import Guest
 from tests.cluster.logins import allow_logins
+from tests.cluster.sambas import NEWEST, OLDEST
 from tests.cluster.test_qualify import start
 from tests.interop.stand import LOGIN, Stand
 
@@ -124,6 +125,23 @@ def test_ceph_fuse_loses_appended_lines_and_keeps_the_locks_of_a_lost_node():
             *FUSE_LACKS,
         }
         assert "'storage driver' to 'cephfs'" in report.results[-1].repair
+
+
+@pytest.mark.parametrize("samba", [OLDEST, NEWEST])
+def test_ceph_fuse_with_the_page_cache_is_caught_and_the_manuals_option_repairs_it(samba):
+    with Stack(StackSpec(2, samba, "cephfs"), "ctdbpy", clients=0) as stack:
+        lab = stack.lab
+        for host in lab.nodes:
+            lab.shell(host, "mkdir /cached; ceph-fuse /cached")
+        said = " ".join(lab.shell("n0", "ctdbctl config check 2>&1 || true").split())
+        assert re.findall("uses the page cache at '(.*?)'", said) == ["/cached"]
+        only = ("data.counter", "data.turns", "data.synced")
+        report = look(lab, "/cached", only=only)
+        assert "data.turns" in names(report, CheckOutcome.FAILED)
+        assert all(
+            "fuse_disable_pagecache" in each.repair for each in report.with_outcome(CheckOutcome.FAILED)
+        )
+        assert names(look(lab, "/cluster", only=only), CheckOutcome.PASSED) >= set(only)
 
 
 def test_moosefs_passes() -> None:

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.admin.checks.ceph_fuse import check_page_cache
 from ctdbpy.admin.checks.findings import Finding, Level, error, from_daemon_warning, note, warning
 from ctdbpy.admin.checks.network import firewall_problems, interface_of
 from ctdbpy.admin.checks.o2cb import check_ocfs2
@@ -269,6 +270,11 @@ def _check_damaged_copies(host: Host) -> Iterator[Finding]:
 @check(Host, Scope.CONFIG_IN_USE)
 def _check_ocfs2(host: Host) -> Iterator[Finding]:
     return check_ocfs2(host.configuration.nodes)
+
+
+@check(Host, Scope.CONFIG_IN_USE)
+def _check_ceph_fuse(_host: Host) -> Iterator[Finding]:
+    return check_page_cache()
 
 
 @check(Host, Scope.CONFIG_IN_USE)

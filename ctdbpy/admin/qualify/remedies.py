@@ -9,10 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from ctdbpy.admin.checks import ceph_fuse
+
 _GLUSTER_DATA: Final = (
     "gluster volume set VOLUME performance.write-behind off performance.quick-read off "
     "performance.stat-prefetch off performance.open-behind off cluster.eager-lock off; and mount it with "
     "-o direct-io-mode=enable,attribute-timeout=0,entry-timeout=0 on all nodes"
+)
+_MOOSEFS_DATA: Final = (
+    "mount it with -o mfscachemode=DIRECT,mfsdirentrycacheto=0 on all nodes, and test with --full"
 )
 _CEPH_LOST: Final = "set 'storage driver' to 'cephfs', and test again while the daemons run"
 _GLUSTER_LOST: Final = (
@@ -29,16 +34,15 @@ _REMEDIES: Final[tuple[tuple[str, str, str], ...]] = (
     ("ceph", "locks.silent", _CEPH_LOST),
     ("fuse.ceph-fuse", "locks.silent", _CEPH_LOST),
     ("fuse.ceph-fuse", "data.append", "append to each file on one node only, or test the kernel's client"),
+    ("fuse.ceph-fuse", "data.mapped", ""),
+    ("fuse.ceph-fuse", "data.", ceph_fuse.REPAIR),
     ("fuse.glusterfs", "locks.silent", _GLUSTER_LOST),
     ("fuse.glusterfs", "data.mapped", ""),
     ("fuse.glusterfs", "data.", _GLUSTER_DATA),
     ("fuse.glusterfs", "names.rename", _GLUSTER_DATA),
     ("fuse.glusterfs", "files.acl", "mount it with the option acl"),
-    (
-        "fuse.mfs",
-        "data.counter",
-        "mount it with -o mfscachemode=DIRECT,mfsdirentrycacheto=0 on all nodes, and test with --full",
-    ),
+    ("fuse.mfs", "data.counter", _MOOSEFS_DATA),
+    ("fuse.mfs", "data.turns", _MOOSEFS_DATA),
     ("ocfs2", "locks.", _OCFS2_LOCKS),
     ("nfs", "", "nodes must not share files by NFS: use a cluster file system"),
     ("nfs4", "", "nodes must not share files by NFS: use a cluster file system"),

@@ -157,7 +157,9 @@ class CephFs(ClusterFileSystem):
         for host in self._lab.nodes:
             for name in (_CEPH_CONF, _CEPH_KEYS):
                 shutil.copy(self._lab.path("ceph", name), self._lab.path(host, name))
-        self._write_fstab("none", "fuse.ceph", "ceph.id=admin,ceph.client_fs=nas")
+        self._write_fstab(
+            "none", "fuse.ceph", "ceph.id=admin,ceph.client_fs=nas,ceph.fuse_disable_pagecache=true"
+        )
         self.wait_healthy()
 
     def boot_script(self, host: str) -> str:

@@ -91,9 +91,11 @@ def is_locked(state: AgentState, *, file: str, start: int = 0, length: int = 1) 
 # -- data ------------------------------------------------------------------------------------------
 
 
-def write(state: AgentState, *, file: str, text: str, sync: bool = False) -> None:
-    """Write at the beginning of a file, which stays open."""
+def write(state: AgentState, *, file: str, text: str, sync: bool = False, mtime_s: int | None = None) -> None:
+    """Write at the beginning of a file, which stays open. mtime_s: set its times to this afterwards."""
     os.pwrite(state.file(file), text.encode(), 0)
+    if mtime_s is not None:
+        os.utime(state.file(file), (mtime_s, mtime_s))
     if sync:
         os.fsync(state.file(file))
 

@@ -11,6 +11,8 @@ from ctdbpy.admin.qualify.pool import ActionFailed
 
 #: A shorter delay comes from the test itself, on a busy node. Caches delay by a second or more.
 _DELAY_MAX_S: Final = 0.5
+_TURNS_PER_NODE: Final = 5
+_FIXED_MTIME_S: Final = 1_000_000_000
 _MMAP_ERRNOS: Final = (errno.ENODEV, errno.EINVAL, errno.EACCES, errno.ENOTSUP)
 
 
@@ -53,6 +55,28 @@ def _run_counter(context: RunContext, *, mapped: bool) -> Measurement:
         )
     rate = round(expected / context.pace.seconds, 1)
     return Measurement(f"{expected} additions, none lost", {"additions/s": rate})
+
+
+def check_turns(context: RunContext) -> Measurement:
+    """Nodes keep a file open, and each reads under a lock what the one before has written and synced.
+
+    Neither the file's size nor its time changes, so a cache cannot rely on these. SMB clients can fix a
+    file's time, and so does a writer whose clock is behind.
+    """
+    agents = context.new_agents()
+    file = context.create_file(agents[0], "turns", text=f"{0:08}")
+    turns, stale = _TURNS_PER_NODE * len(agents), 0
+    for turn in range(turns):
+        agent = agents[turn % len(agents)]
+        agent.call("lock", file=file, limit_s=context.pace.timeout_s)
+        stale += agent.call("read_open", file=file, size=8) != f"{turn:08}"
+        agent.call("write", file=file, text=f"{turn + 1:08}", sync=True, mtime_s=_FIXED_MTIME_S)
+        # A write to a part of a page may leave it out of the cache.
+        agent.call("read_open", file=file, size=8)
+        agent.call("unlock", file=file)
+    if stale:
+        raise CheckFailed(f"{stale} of {turns} reads under a lock gave old data from a node's cache")
+    return Measurement(f"{turns} reads, none old")
 
 
 def check_append(context: RunContext) -> Measurement:
@@ -158,6 +182,12 @@ TESTS: Final = (
         "changes of one node overwrite those of another",
         check_counter,
         loops=1,
+    ),
+    Test(
+        "data.turns",
+        "reading under locks while size and time stay the same",
+        "programs that share an open file through different nodes lose changes",
+        check_turns,
     ),
     Test("data.append", "appending under locks", "logs and mailboxes lose lines", check_append, loops=1),
     Test(

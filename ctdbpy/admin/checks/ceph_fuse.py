@@ -1,0 +1,59 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Finds mounts of ceph-fuse that use the kernel's page cache, from which nodes can read old data.
+
+The option can come from a file, the command line or Ceph's monitors, so this tests its effect: the kernel
+refuses a shared mapping of a FUSE file that bypasses the page cache.
+
+Source: Ceph's src/client/fuse_ll.cc (`fuse_disable_pagecache` sets `direct_io`); Linux' fs/fuse/file.c.
+"""
+
+from __future__ import annotations
+
+import mmap
+import os
+import select
+import signal
+import tempfile
+from collections.abc import Iterator
+from typing import Final
+
+from ctdbpy.admin.checks.findings import Finding, warning
+from ctdbpy.config.schema.mounts import mounts_of_type
+
+KIND: Final = "fuse.ceph-fuse"
+REPAIR: Final = (
+    "on all nodes, add 'ceph.fuse_disable_pagecache=true' to the mount's options in /etc/fstab, "
+    "and mount it again"
+)
+_TIMEOUT_S: Final = 10.0
+
+
+def check_page_cache() -> Iterator[Finding]:
+    """A warning for each such mount. A mount that hangs, or that this user cannot write to, is left out."""
+    for mount in mounts_of_type(KIND):
+        if allows_shared_mapping(mount.mount_point):
+            text = f"ceph-fuse uses the page cache at '{mount.mount_point}'"
+            yield warning(f"{text}, so clients can read old data under a lock", REPAIR)
+
+
+def allows_shared_mapping(directory: str) -> bool:
+    """True if a new file there can be mapped. A child process tries it, as the file system may hang."""
+    read, write = os.pipe()
+    child = os.fork()
+    if child == 0:
+        try:
+            # A child that hangs must not keep the command's output open.
+            os.closerange(0, 3)
+            with tempfile.TemporaryFile(prefix=".ctdbpy-check-", dir=directory) as file:
+                file.truncate(1)
+                mmap.mmap(file.fileno(), 1, prot=mmap.PROT_READ).close()
+            os.write(write, b"+")
+        finally:
+            os._exit(0)
+    os.close(write)
+    with open(read, "rb") as answer:
+        if not select.select([answer], [], [], _TIMEOUT_S)[0]:
+            os.kill(child, signal.SIGKILL)
+            return False
+        os.waitpid(child, 0)
+        return bool(answer.read())
