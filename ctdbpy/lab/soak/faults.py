@@ -18,6 +18,15 @@ from ctdbpy.lab.soak.plan import Fault, Kind
 _CLOCK_JUMPS_S: Final = (-86400, -3600, -90, 90, 3600, 86400)
 _HELPERS: Final = ("guard", "address_helper")
 _DRAIN_TIMEOUT_S: Final = 20.0
+_NEED_POWER: Final = (Kind.POWER_LOSS, Kind.QUICK_REBOOT, Kind.PAUSE, Kind.STARVATION)
+_SMBD_PID_FILE: Final = "/run/samba/smbd.pid"
+#: For faults that hit a program: a file that shows that it has started since the boot.
+_TARGET_FILES: Final = {
+    Kind.DAEMON_KILL: unit.NOTIFY_SOCKET,
+    Kind.RESTART: unit.NOTIFY_SOCKET,
+    Kind.HELPER_KILL: "/run/ctdb/ctdbd.socket",
+    Kind.SMBD_KILL: _SMBD_PID_FILE,
+}
 
 
 class Injector:
@@ -29,6 +38,13 @@ class Injector:
         self.hardware = Hardware(nas)
         #: Nodes for which the administrator's drain still has to be followed by its resume.
         self.drained: set[str] = set()
+
+    def can_inject(self, fault: Fault) -> bool:
+        """Return whether a fault would hit anything now: a host needs power to be paused, and so on."""
+        lab = self._nas.lab
+        if fault.kind in _TARGET_FILES:
+            return lab.power(fault.host) == "on" and lab.path(fault.host, _TARGET_FILES[fault.kind]).exists()
+        return fault.kind not in _NEED_POWER or lab.power(fault.host) != "off"
 
     def inject(self, fault: Fault) -> None:
         """Cause a fault, and return when it is over. Raises `LabError` if the lab fails."""
@@ -84,7 +100,7 @@ class Injector:
                 helper = f"$(pgrep --parent $pid --full ctdbpy.daemon.helpers.{random.choice(_HELPERS)})"
                 nas.run(host, f'{FIND_DAEMON}; test -n "$pid" && kill -KILL {helper}')
             case Kind.SMBD_KILL:
-                nas.run(host, "kill -KILL $(cat /run/samba/smbd.pid)")
+                nas.run(host, f"kill -KILL $(cat {_SMBD_PID_FILE})")
             case Kind.DRAIN:
                 self._drain(fault)
 

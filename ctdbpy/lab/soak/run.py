@@ -28,6 +28,8 @@ _POLL_S: Final = 0.2
 #: Commands on the nodes cost CPU time, which a cluster that is not whole yet needs itself.
 _RETRY_S: Final = 3.0
 _PROGRESS_S: Final = 60.0
+#: A fault waits for its host to boot for this many times `NasSpec.lost_s`.
+_TARGET_WAITS: Final = 2
 #: Such a warning counts past events, and says itself when it ends.
 _EXPIRING: Final = re.compile(r"WARNING: .* in the last \d+ minutes")
 
@@ -60,6 +62,8 @@ class Soak:
         self._campaign = campaign
         self._log = log
         self._stopping = threading.Event()
+        #: The first of the latest bursts that have all left a warning.
+        self._warned_since: Burst | None = None
         self._failures: list[Exception] = []
         self.workloads = Workloads(nas, self.history, self._stopping)
         self._observers = Observers(nas, self.history, self._stopping, self.workloads.is_usable)
@@ -95,7 +99,7 @@ class Soak:
             if lacks or (self.violations and not campaign.keep_going):
                 return
         # A warning may outlast the next burst's beginning, but it has to end by itself, too.
-        self._check(bursts[-1], self._wait_whole(Level.OK))
+        self._check(self._warned_since or bursts[-1], self._wait_whole(Level.OK))
 
     def _inject(self, burst: Burst) -> None:
         """Cause the faults of a burst, and return when all hardware works again."""
@@ -110,6 +114,12 @@ class Soak:
                 )
             else:
                 self._stopping.wait(fault.delay_s)
+            until_s = time.monotonic() + _TARGET_WAITS * self.nas.spec.lost_s
+            while not self._injector.can_inject(fault):
+                is_at_recovery = False
+                if self._stopping.wait(_POLL_S) or time.monotonic() > until_s:
+                    self._log(f"  left out, since it would hit nothing: {fault}")
+                    return
             burst.faults.append(str(fault))
             burst.faults_at_recoveries += is_at_recovery
             self._log(f"  {fault}{', as a recovery begins' * is_at_recovery}")
@@ -206,9 +216,13 @@ class Soak:
             f"  whole after {burst.whole_s - burst.healed_s:.0f} s; "
             f"the writers have waited for {', '.join(f'{each:.0f}' for each in waits)} s"
         )
-        for line in history.verdicts[-1].text.splitlines():
-            if line.startswith(Level.WARNING.name) and not _EXPIRING.match(line):
-                self._log(f"  {line}")
+        lines = history.verdicts[-1].text.splitlines()
+        warnings = [
+            each for each in lines if each.startswith(Level.WARNING.name) and not _EXPIRING.match(each)
+        ]
+        self._warned_since = (self._warned_since or burst) if warnings else None
+        for warning in warnings:
+            self._log(f"  {warning}")
 
     def _check(self, burst: Burst, lacks: list[str]) -> None:
         self.history.crashes += self.nas.crashes()
