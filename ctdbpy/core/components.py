@@ -46,6 +46,7 @@ from ctdbpy.core.membership.older_releases import OlderReleases
 from ctdbpy.core.membership.profiles import NodeProfiles
 from ctdbpy.core.membership.quorum_config import QuorumStore
 from ctdbpy.core.membership.rejected_heartbeats import RejectedHeartbeats
+from ctdbpy.core.messaging.process_checks import ProcessChecks
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.records.attaches import Attaches
@@ -117,6 +118,7 @@ class Components:
         self.links = PeerLinks(state, self.routing, self.flap_damping)
         self.lease = NodeLease(state)
         self.early_serving = EarlyServing(state, self.runner, self.lease.obstacle_to_serving)
+        self.process_checks = ProcessChecks(state, self.runner, self.routing, self.lease.obstacle_to_serving)
         self.freeze_blockers = FreezeBlockers(state)
         self.histories = Histories(state, self.runner, self.jobs)
         self.stale_copies = StaleCopies(state)
@@ -310,6 +312,7 @@ class Components:
             self.lease.reconcile()
         self.pushes.reconcile()
         self.early_serving.reconcile()
+        self.process_checks.reconcile()
         self.commits.reconcile()
         self.health.reconcile()
         self.address_repair.reconcile()

@@ -122,7 +122,10 @@ class Node:
                 self._client_gone(client_id)
             case inputs.ClientControlArrived(client_id, control):
                 client = self.state.clients.get(client_id)
-                if client is not None and not components.witness.try_defer(client, control):
+                if client is not None and not (
+                    components.witness.try_defer(client, control)
+                    or components.process_checks.try_handle(client, control)
+                ):
                     components.flag_reasons.attribute_to_client(client, control)
                     components.routing.on_client_control(client, control)
                 return control.opcode in QUIET

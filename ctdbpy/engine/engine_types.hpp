@@ -203,8 +203,8 @@ struct Db {
 // A control that a client has sent to another node.
 struct ForwardedControl {
     uint32_t pnn = 0, client_id = 0;
-    uint32_t reqid = 0;          // as the client sent it
     uint64_t due_us = 0;
+    std::string packet;          // as the client sent it
 };
 
 // A client's PUSH_RECORD that waits for the answers of other nodes.

@@ -122,8 +122,9 @@ cdef extern from "engine_types.hpp" namespace "ctdbpy" nogil:
         DbStats stats
 
     cppclass ForwardedControl:
-        uint32_t pnn, client_id, reqid
+        uint32_t pnn, client_id
         uint64_t due_us
+        string packet
 
     cppclass PendingPush:
         uint32_t client_id

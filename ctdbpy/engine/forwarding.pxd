@@ -15,5 +15,6 @@ cdef class ControlForwarding(FastControls):
 
     cdef cbool forward_control(self, Conn *conn, uint32_t pnn, const char *p, size_t n) noexcept nogil
     cdef void forward_reply(self, uint32_t pnn, const char *p, size_t n) noexcept nogil
-    cdef void fail_forwarded(self, ForwardedControl *control, const char *reason) noexcept nogil
+    cdef char *begin_answer(self, ForwardedControl *control, uint32_t status, size_t datalen,
+                            size_t errorlen) noexcept nogil
     cdef uint32_t new_reqid(self) noexcept nogil

@@ -7,14 +7,18 @@ When several nodes have a file open, smbd checks on nearly every open, close and
 processes still exist. Forwarded controls have the highest bit of their request id set. The core never sets
 it, so the replies can be told apart.
 
+smbd takes an error for "the process is dead". So a question without an answer is never refused here: if the
+link breaks, the core decides (`core.messaging.process_checks`), and after the timeout the process exists.
+
 Source: docs/reference 5.7.
 """
 
 from cython.operator cimport dereference, postincrement
 from libc.stdint cimport uint32_t, uint64_t
-from libc.string cimport memcpy, strlen
+from libc.string cimport memcpy
 from libcpp cimport bool as cbool
 
+from ctdbpy.engine.connections cimport UPCALL_CLIENT_CONTROL
 from ctdbpy.engine.fast_controls cimport FastControls
 from ctdbpy.engine.engine_types cimport CONN_CLIENT, Conn, ForwardedControl, load32, store32
 from ctdbpy.engine.fields cimport (
@@ -31,9 +35,9 @@ cdef enum:
     NODE_DISCONNECTED = 0x01
     # Controls beyond this limit go through the core.
     FORWARDED_MAX = 100000
+    FORWARDED_BYTES_MAX = 80
 
 cdef uint32_t ENGINE_REQID_BIT = 0x80000000
-cdef uint32_t FAILED = 0xFFFFFFFF
 
 
 cdef class ControlForwarding(FastControls):
@@ -54,13 +58,10 @@ cdef class ControlForwarding(FastControls):
         cdef uint32_t reqid
         cdef char *q
         if n < CONTROL_DATA or load32(p + AT_CONTROL_OPCODE) != CHECK_PID_SRVID \
-                or load32(p + AT_CONTROL_DATALEN) > n - CONTROL_DATA \
+                or load32(p + AT_CONTROL_DATALEN) > n - CONTROL_DATA or n > FORWARDED_BYTES_MAX \
                 or load32(p + AT_CONTROL_FLAGS) & CONTROL_NOREPLY \
                 or self.node_flags[pnn] & NODE_DISCONNECTED or not self.is_reachable(pnn) \
                 or self.forwarded.size() >= FORWARDED_MAX:
-            return False
-        if pnn < self.remote.size() and self.remote[pnn]:
-            # If the link to another site breaks, the core has to decide on the answer.
             return False
         reqid = self.new_reqid()
         q = self.begin_node_packet(pnn, OP_REQ_CONTROL, n, reqid, self.pnn)
@@ -71,7 +72,7 @@ cdef class ControlForwarding(FastControls):
         control = &self.forwarded[reqid]
         control.pnn = pnn
         control.client_id = conn.id
-        control.reqid = load32(p + AT_REQID)
+        control.packet.assign(p, n)
         control.due_us = self.now_us + self.control_timeout_us
         return True
 
@@ -88,39 +89,38 @@ cdef class ControlForwarding(FastControls):
 
     cdef void forward_reply(self, uint32_t pnn, const char *p, size_t n) noexcept nogil:
         """Forward a node's reply to the client, unless the control has timed out."""
-        cdef Conn *conn
         cdef char *q
         cdef uint32_t datalen = load32(p + AT_REPLY_DATALEN), errorlen = load32(p + AT_REPLY_ERRORLEN)
         it = self.forwarded.find(load32(p + AT_REQID))
         if it == self.forwarded.end() or dereference(it).second.pnn != pnn:
             return
         if <uint64_t>datalen + errorlen > n - REPLY_CONTROL_DATA:
-            self.fail_forwarded(&dereference(it).second, b"the answer is shorter than its fields")
-        else:
-            conn = self.client(dereference(it).second.client_id)
-            if conn != NULL:
-                q = self.begin_control_reply(conn, dereference(it).second.reqid, load32(p + AT_REPLY_STATUS),
-                                             datalen, errorlen)
-                if q != NULL:
-                    memcpy(q, p + REPLY_CONTROL_DATA, datalen + errorlen)
+            datalen = errorlen = 0
+        q = self.begin_answer(&dereference(it).second, load32(p + AT_REPLY_STATUS), datalen, errorlen)
+        if q != NULL:
+            memcpy(q, p + REPLY_CONTROL_DATA, datalen + errorlen)
         self.forwarded.erase(it)
 
-    cdef void fail_forwarded(self, ForwardedControl *control, const char *reason) noexcept nogil:
+    cdef char *begin_answer(self, ForwardedControl *control, uint32_t status, size_t datalen,
+                            size_t errorlen) noexcept nogil:
+        """As `begin_control_reply`, to the client that has sent this control."""
         cdef Conn *conn = self.client(control.client_id)
-        cdef char *q
-        if conn != NULL:
-            q = self.begin_control_reply(conn, control.reqid, FAILED, 0, strlen(reason))
-            if q != NULL:
-                memcpy(q, reason, strlen(reason))
+        if conn == NULL:
+            return NULL
+        return self.begin_control_reply(conn, load32(control.packet.data() + AT_REQID), status, datalen,
+                                        errorlen)
 
     cdef void cleanup_conn(self, Conn *conn) noexcept nogil:
+        cdef ForwardedControl *control
         FastControls.cleanup_conn(self, conn)
         if conn.kind == CONN_CLIENT:
             return
         it = self.forwarded.begin()
         while it != self.forwarded.end():
-            if dereference(it).second.pnn == conn.pnn:
-                self.fail_forwarded(&dereference(it).second, b"node is disconnected")
+            control = &dereference(it).second
+            if control.pnn == conn.pnn:
+                self.upcall(UPCALL_CLIENT_CONTROL, control.client_id, 0, control.packet.data(),
+                            control.packet.size())
                 it = self.forwarded.erase(it)
             else:
                 postincrement(it)
@@ -130,7 +130,7 @@ cdef class ControlForwarding(FastControls):
     cdef void run_timers(self) noexcept nogil:
         # The map is in order of sending, except when request ids wrap around.
         while not self.forwarded.empty() and dereference(self.forwarded.begin()).second.due_us <= self.now_us:
-            self.fail_forwarded(&dereference(self.forwarded.begin()).second, b"ctdb_control timed out")
+            self.begin_answer(&dereference(self.forwarded.begin()).second, 0, 0, 0)
             self.forwarded.erase(self.forwarded.begin())
         FastControls.run_timers(self)
 

@@ -62,6 +62,17 @@ def main() -> int:
     parser.add_argument("--nesting", action="store_true", help="programs hold one record and need others")
     parser.add_argument("--pushes", action="store_true", help="programs push records; also with --mixed")
     parser.add_argument(
+        "--locks", action="store_true", help="programs ask whether lock holders exist; needs --addresses"
+    )
+    parser.add_argument(
+        "--pause-tolerance",
+        type=int,
+        default=0,
+        dest="pause_tolerance_s",
+        metavar="S",
+        help="PauseTolerance (default 0)",
+    )
+    parser.add_argument(
         "--mixed", action="store_true", help="as --everyday, and the seed decides all options but --faults"
     )
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")

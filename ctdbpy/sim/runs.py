@@ -50,6 +50,8 @@ class RunSpec:
     everyday: bool = False
     nesting: bool = False
     pushes: bool = False
+    locks: bool = False
+    pause_tolerance_s: int = 0
 
     @property
     def command(self) -> str:
@@ -68,7 +70,9 @@ class RunSpec:
         nesting = " --nesting" if self.nesting else ""
         pushes = " --pushes" if self.pushes else ""
         kinds = f"{fencing}{watchdogs}{disks}{resizing}{odd_locks}{bad}{remote}{everyday}{nesting}{pushes}"
-        return f"python -m ctdbpy.sim {chosen}{addresses}{kinds} --trace"
+        locks = " --locks" if self.locks else ""
+        tolerance = f" --pause-tolerance {self.pause_tolerance_s}" if self.pause_tolerance_s else ""
+        return f"python -m ctdbpy.sim {chosen}{addresses}{kinds}{locks}{tolerance} --trace"
 
 
 @dataclass(frozen=True, slots=True)

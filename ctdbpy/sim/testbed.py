@@ -25,7 +25,7 @@ from ctdbpy.sim.checkers.sites import (
     LostChangesStayLost,
     MonotonicReads,
 )
-from ctdbpy.sim.checkers.workloads import NoDeadlock, NoLostPushes
+from ctdbpy.sim.checkers.workloads import NoDeadlock, NoLostPushes, OneLockHolder
 from ctdbpy.sim.machine.addresses import INTERFACE
 from ctdbpy.sim.machine.disks import SimSharedDisk
 from ctdbpy.sim.machine.locks import SimClusterLock
@@ -35,6 +35,7 @@ from ctdbpy.sim.machine.node_host import SimNodeHost
 from ctdbpy.sim.machine.power import PowerSwitch
 from ctdbpy.sim.machine.services import ServiceFaults
 from ctdbpy.sim.workloads.clients import OWN_THINK_S, CounterClient, SimClient, own_key
+from ctdbpy.sim.workloads.locks import LockingClient
 from ctdbpy.sim.workloads.nesting import NestingClient, NestingTransactor
 from ctdbpy.sim.workloads.pushes import Pusher
 from ctdbpy.sim.workloads.reads import ReadingClient
@@ -100,6 +101,7 @@ class Testbed:
         everyday: bool = False,
         nesting: bool = False,
         pushes: bool = False,
+        locks: bool = False,
         pause_tolerance_s: int = 0,
     ) -> None:
         """Create the machines, without starting them.
@@ -120,7 +122,8 @@ class Testbed:
             nesting: Some clients hold a record of one database while they use another.
             pushes: Some clients push records, as smbd does for persistent handles.
             long_timeouts: Bans and steps of recoveries may last as long as in production.
-            pause_tolerance_s: The tunable PauseTolerance.
+            locks: Some clients hold a lock, and ask whether the holders on other nodes exist.
+            pause_tolerance_s: The tunable PauseTolerance. With one, the "off" of fence devices is trusted.
         """
         self.world = World(seed, slow_when_idle=everyday)
         self.network = Network(self.world)
@@ -137,6 +140,7 @@ class Testbed:
         self.is_resizing = resizing
         self._is_nesting = nesting
         self._is_pushing = pushes
+        self._is_locking = locks
         self._clients: list[SimClient] = []
         self._db_id = db_id_of(DATABASE)
         self._tunables = Tunables(pause_tolerance=pause_tolerance_s)
@@ -160,6 +164,7 @@ class Testbed:
         self._availability = invariants.OthersKeepServing(self.history)
         self.no_lost_pushes = NoLostPushes(self.history)
         self._no_deadlock = NoDeadlock(self.history, self.world)
+        self._one_holder = OneLockHolder(self.history)
         self._no_lost_writes = invariants.NoLostWrites(self.history)
         self._reads = LinearizableReads(self.history, self._no_lost_writes)
         durable = invariants.DurableTransactions(self.history)
@@ -186,6 +191,7 @@ class Testbed:
             self._convergence,
             self._availability,
             self._no_deadlock,
+            self._one_holder,
             self.no_lost_pushes,
             invariants.ClientsAnswered(self.history, self._clients),
             NoHealthyClientCutOff(self.history, self.services, {each.address for each in self._public}),
@@ -308,6 +314,10 @@ class Testbed:
                 self._clients.append(NestingClient(node, DATABASE, self.keys, self._on_record_change))
             if self._is_pushing and not any(isinstance(client, Pusher) for client in running):
                 self._clients.append(Pusher(node, self.nodes, self.no_lost_pushes))
+            if self._is_locking and not any(isinstance(client, LockingClient) for client in running):
+                self._clients.append(
+                    LockingClient(node, DATABASE, self._clients, self._one_holder.on_found_dead)
+                )
             if running:
                 continue
             # One client has its own record, as smbd has for each session. It never waits for another node.

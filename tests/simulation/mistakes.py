@@ -30,6 +30,7 @@ from ctdbpy.core.membership.flap_damping import FlapDamping
 from ctdbpy.core.membership.graceful_leave import GracefulLeave
 from ctdbpy.core.membership.lease import NodeLease
 from ctdbpy.core.membership.links import PeerLinks
+from ctdbpy.core.messaging.process_checks import ProcessChecks
 from ctdbpy.core.messaging.requests import OK, ControlReply
 from ctdbpy.core.model.facts import LockFacts, Membership
 from ctdbpy.core.model.policies import Policy
@@ -240,6 +241,10 @@ def failed_commit_is_acknowledged(patch: pytest.MonkeyPatch) -> None:
 
 def stale_copies_count(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Rebuild, "_current_sources", lambda self, _db_id: list(self._nodes))
+
+
+def unreachable_means_dead(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(ProcessChecks, "_is_undecided", lambda _self, _pnn: False)
 
 
 def answer_is_lost(patch: pytest.MonkeyPatch) -> None:

@@ -52,6 +52,7 @@ class Mutant:
     remote: int = 0
     nesting: bool = False
     pushes: bool = False
+    locks: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +90,7 @@ def hunt(mutant: Mutant) -> Verdict:
                     bad=mutant.bad,
                     nesting=mutant.nesting,
                     pushes=mutant.pushes,
+                    locks=mutant.locks,
                 )
             except Violation as violation:
                 noticed = Verdict(mutant, violation.checker, seed, str(violation))
@@ -123,6 +125,14 @@ TABLE: tuple[Mutant, ...] = (
     Mutant("a push leaves out a node", mistakes.push_leaves_out_a_node, ("NoLostPushes",), pushes=True),
     Mutant(
         "a recovery ignores pushed copies", mistakes.recovery_ignores_copies, ("NoLostPushes",), pushes=True
+    ),
+    Mutant(
+        "unreachable means dead",
+        mistakes.unreachable_means_dead,
+        ("OneLockHolder",),
+        ("isolate", "cut"),
+        addresses=3,
+        locks=True,
     ),
     Mutant("an answer is lost", mistakes.answer_is_lost, ("ClientsAnswered",), ("recover",)),
     *(

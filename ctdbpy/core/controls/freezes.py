@@ -57,6 +57,11 @@ async def _freeze(components: Components, request: ControlRequest, database: Dat
     by_daemon = request.client is None and not request.control.client_id
     if by_daemon:
         components.freeze_blockers.freeze_requested(request.control.generation)
+        if (request.pnn, request.control.generation) == (
+            components.state.leader,
+            components.state.generation,
+        ):
+            components.state.membership.confirm_map()
     reply = await freezes.run_in_order(database, lambda: freezes.freeze(database))
     accepts_empty = by_daemon and components.state.has_feature(request.pnn, EMPTY_COPIES)
     if reply.is_good and freezes.is_empty(database) and accepts_empty:

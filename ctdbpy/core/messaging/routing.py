@@ -15,7 +15,6 @@ from typing import Final
 
 from ctdbpy.core.effects import LogLevel, ReplyToClient, ReplyToNode, SendControl
 from ctdbpy.core.messaging.requests import (
-    OK,
     ClientRequester,
     ControlReply,
     ControlRequest,
@@ -36,7 +35,6 @@ DISCONNECTED: Final = "node is disconnected"
 
 # A plain number, because testing an IntFlag takes ten times as long.
 _NOREPLY: Final = int(ControlFlag.NOREPLY)
-_PROCESS_CHECKS: Final = (Control.PROCESS_EXISTS, Control.CHECK_PID_SRVID)
 
 # Request ids start and wrap as upstream's do, so that network traces of mixed clusters look alike.
 _FIRST_REQID: Final = 0x7FFFFFFF - 200
@@ -199,23 +197,9 @@ class ControlRouter:
             pnn, reqid, control.opcode, control.srvid, client.client_id, control.flags, bytes(control.data)
         )
         if requester is not None:
-            on_reply = partial(self._forward_reply, pnn, control.opcode, requester)
-            self._send(request, on_reply, None, None)
+            self._send(request, partial(self.send_reply, requester), None, None)
         elif pnn in state.linked:
             state.emit(request)
-
-    def _forward_reply(self, pnn: int, opcode: int, requester: Requester, reply: ControlReply) -> None:
-        """Give a client the answer of another node.
-
-        After any error, smbd considers a process dead and removes its locks. A broken link between sites does
-        not stop both ends at once. So processes there count as alive until the leader continues without them.
-        """
-        state = self._state
-        if opcode in _PROCESS_CHECKS and reply.error in (NOT_CONNECTED, DISCONNECTED):
-            is_across_wan = state.own.is_remote and pnn in state.membership.admitted
-            if is_across_wan or pnn in state.sites.members:
-                reply = OK
-        self.send_reply(requester, reply)
 
     def _send(
         self,

@@ -139,6 +139,8 @@ class Membership:
     announced: dict[int, VnnMap] = field(default_factory=dict)
     #: Nodes that took part in the last recovery together with this one. All others have to join.
     admitted: set[int] = field(default_factory=set)
+    #: Nodes whose clients may still hold locks: no map without them is known to have reached all its members.
+    lock_owners: set[int] = field(default_factory=set)
     #: Connected nodes that the map leaves out, and since when. Their leases are not confirmed either.
     excluded_since_s: dict[int, float] = field(default_factory=dict)
 
@@ -156,9 +158,15 @@ class Membership:
         self.members = members
         self.participants = members.union(active)
         self.may_serve |= self.participants
+        self.lock_owners |= members
         if self.trusted_generations:
             self.trusted_generations.add(generation)
         self.map_is_new = True
+
+    def confirm_map(self) -> None:
+        """The leader rebuilds databases, so all members have the newest map, and other leases have ended."""
+        if self.map_is_new:
+            self.lock_owners = set(self.members)
 
     def drop_map(self) -> None:
         """The recovery that set the newest map has ended, or another one begins."""
@@ -168,7 +176,7 @@ class Membership:
         """A recovery has ended on this node: only the nodes of its map may serve now."""
         self.trusted_generations = {generation}
         self.may_serve = serving
-        self.admitted = set(self.members)
+        self.admitted, self.lock_owners = set(self.members), set(self.members)
 
     def admit(self, pnns: Iterable[int]) -> None:
         """These remote nodes may serve, too."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Invariants of the optional workloads: pushed records, and nested record locks."""
+"""Invariants of the optional workloads: pushed records, nested record locks, and the locks of files."""
 
 from __future__ import annotations
 
@@ -7,10 +7,11 @@ import itertools
 from collections.abc import Iterator
 from typing import Final
 
+from ctdbpy.core.state import Quorum
 from ctdbpy.sim.checkers.history import Generation, RunHistory
 from ctdbpy.sim.checkers.invariants import Checker
 from ctdbpy.sim.machine.node import SimNode
-from ctdbpy.sim.workloads.clients import number_in
+from ctdbpy.sim.workloads.clients import SimClient, number_in
 from ctdbpy.sim.workloads.pushes import HANDLES
 from ctdbpy.sim.world import World
 from ctdbpy.wire.records import db_id_of
@@ -96,3 +97,31 @@ class NoDeadlock(Checker):
 def _service_epoch(node: SimNode) -> tuple[int, float]:
     """Changes when the node restarts, or is suspended, banned or stopped."""
     return node.incarnation, node.out_of_service_s
+
+
+class OneLockHolder(Checker):
+    """If a client is told that a lock's holder is dead, the sessions on the holder's node do not go on.
+
+    Sessions last as long as the host keeps their public address.
+    """
+
+    def __init__(self, history: RunHistory) -> None:
+        super().__init__(history)
+        #: By pnn: addresses with sessions that have lost their locks.
+        self._robbed: dict[int, set[str]] = {}
+
+    def on_found_dead(self, asker: SimClient, holder: SimClient) -> None:
+        """The asker takes the holder's lock. That is void if the others have gone on without its node."""
+        node = holder.node
+        if holder.is_alive and not self.history.is_excluded(asker.node) and node.quorum is not Quorum.NONE:
+            self._robbed.setdefault(node.pnn, set()).update(node.host.assigned)
+
+    def on_addresses_changed(self, node: SimNode) -> None:
+        self._robbed.get(node.pnn, set()).intersection_update(node.host.assigned)
+
+    def on_recovered(self, generation: Generation) -> None:
+        for pnn in generation.members:
+            if robbed := self._robbed.pop(pnn, set()) & self.history.nodes[pnn].host.assigned.keys():
+                raise self.fail(
+                    f"the sessions of n{pnn} at {sorted(robbed)} go on, but others have their locks"
+                )

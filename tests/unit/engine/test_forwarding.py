@@ -72,22 +72,22 @@ def test_a_second_answer_and_one_for_a_client_that_is_gone_are_dropped(engine: E
     assert [kind for kind, *_ in engine.pop_upcalls()] == [upcalls.CLIENT_CLOSED]
 
 
-def test_a_lost_link_refuses_what_waits_for_that_node(engine: Engine) -> None:
+def test_the_core_decides_on_what_waits_for_a_lost_link(engine: Engine) -> None:
     client = ask(engine)
     engine.close_link(LINK_IN, "cut")
     engine.run(1.1)
-    refused = ReplyControl(GENERATION, 0, 0, 9, -1, b"", "node is disconnected")
-    assert decoded(engine.pop_client_output(client)) == [refused]
+    assert engine.pop_client_output(client) == b""
+    ((_, asker, _, packet),) = (each for each in engine.pop_upcalls() if each[0] == upcalls.CLIENT_CONTROL)
+    assert (asker, decoded(packet)) == (client, [ReqControl(GENERATION, 1, 0, 9, 151, 0, 77, 0, DATA)])
 
 
-def test_an_answer_that_never_comes_is_a_refusal_in_time(engine: Engine) -> None:
+def test_a_process_exists_if_its_node_never_answers(engine: Engine) -> None:
     client = ask(engine)
     assert engine.deadline_s == 61.0
     engine.run(60.9)
     assert engine.pop_client_output(client) == b""
     engine.run(61.0)
-    refused = ReplyControl(GENERATION, 0, 0, 9, -1, b"", "ctdb_control timed out")
-    assert decoded(engine.pop_client_output(client)) == [refused]
+    assert decoded(engine.pop_client_output(client)) == [ReplyControl(GENERATION, 0, 0, 9, 0)]
 
 
 def test_the_core_handles_what_cannot_be_passed_on(engine: Engine) -> None:

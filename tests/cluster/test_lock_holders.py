@@ -1,0 +1,114 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""smbd gives a client's open and lock to another client only if the first has lost its session."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+
+import pytest
+
+from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.clients import smb
+from ctdbpy.lab.services import PASSWORD, USER, Cluster, Samba
+
+pytestmark = pytest.mark.timeout(600)
+
+LIMIT_S = 90.0
+
+
+@pytest.fixture
+def cluster() -> Iterator[Cluster]:
+    with Lab(nodes=3, clients=1) as lab:
+        cluster = Cluster(lab, "ctdbpy", tunables={"PauseTolerance": 1}, cluster_lock=False, priority=True)
+        # Without POSIX locks, only the cluster's databases keep two clients apart.
+        samba = Samba(lab, options={"posix locking": "no"})
+        cluster.configure()
+        samba.configure()
+        for host in lab.nodes:
+            cluster.start(host)
+        cluster.wait_healthy()
+        samba.add_user(USER, PASSWORD)
+        for host in lab.nodes:
+            samba.start(host)
+        yield cluster
+
+
+def connect(lab: Lab, host: str) -> smb.SmbConnection:
+    address = lab.address(host)
+    with lab.network("c0"):
+        return smb.SmbConnection(address, "share", USER, PASSWORD)
+
+
+@contextmanager
+def contended(lab: Lab) -> Iterator[set[str]]:
+    """A client of n0 holds an open and a lock, and clients of n1 keep asking. Yields what these have got."""
+    granted: set[str] = set()
+    is_over, refusals = threading.Event(), {"open": 0, "lock": 0}
+
+    def ask(kind: str, connection: smb.SmbConnection, request: smb.Request) -> None:
+        while not is_over.wait(0.05) and kind not in granted:
+            try:
+                connection.call(request)
+                granted.add(kind)
+            except smb.SmbError:
+                refusals[kind] += 1
+
+    def await_answers() -> None:
+        before = dict(refusals)
+        wait_until(
+            "both clients have had answers",
+            lambda: all(kind in granted or refusals[kind] > before[kind] + 1 for kind in refusals),
+            timeout_s=LIMIT_S,
+        )
+
+    with (
+        closing(connect(lab, "n0")) as holder,
+        closing(connect(lab, "n1")) as opener,
+        closing(connect(lab, "n1")) as locker,
+        ThreadPoolExecutor(2) as pool,
+    ):
+        holder.call(smb.create("opened", smb.READ_AND_WRITE, smb.OPEN_IF, sharing=0))
+        holder.call(
+            smb.lock(
+                holder.call(smb.create("locked", smb.READ_AND_WRITE, smb.OPEN_IF)).handle, 0, 1, smb.LOCK_NOW
+            )
+        )
+        lock = smb.lock(
+            locker.call(smb.create("locked", smb.READ_AND_WRITE, smb.OPEN_IF)).handle, 0, 1, smb.LOCK_NOW
+        )
+        askers = [
+            pool.submit(ask, "open", opener, smb.create("opened", smb.READ_AND_WRITE, smb.OPEN_IF)),
+            pool.submit(ask, "lock", locker, lock),
+        ]
+        try:
+            await_answers()
+            assert not granted
+            yield granted
+            await_answers()
+        finally:
+            is_over.set()
+        for asker in askers:
+            asker.result()
+
+
+def test_the_holder_keeps_both_through_a_switch_outage_and_loses_them_with_its_node(cluster: Cluster) -> None:
+    lab = cluster.lab
+    with contended(lab) as granted:
+        known = len(cluster.log("n1").read_text())
+        for host in lab.nodes:
+            lab.cut(host, "private", manner="silent")
+        wait_until(
+            "n1 has given up its link to n0",
+            lambda: "node 0 is silent" in cluster.log("n1").read_text()[known:],
+            timeout_s=LIMIT_S,
+        )
+        for host in lab.nodes:
+            lab.mend(host)
+        cluster.wait_healthy()
+    assert not granted
+    with contended(lab) as granted:
+        lab.power_off("n0")
+        wait_until("the clients of n1 have both", lambda: len(granted) == 2, timeout_s=LIMIT_S)
