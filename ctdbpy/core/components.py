@@ -10,7 +10,7 @@ from ctdbpy.core.configuration.drift import ConfigurationDrift
 from ctdbpy.core.configuration.rollback import CommitConfirm
 from ctdbpy.core.diagnostics.memory import shallow_size, talloc_report
 from ctdbpy.core.diagnostics.statistics import StatisticsCollector
-from ctdbpy.core.effects import Exit, LogLevel, NotifyServiceManager
+from ctdbpy.core.effects import Disconnect, Exit, LogLevel, NotifyServiceManager
 from ctdbpy.core.events.events import Events
 from ctdbpy.core.events.health import HealthMonitor
 from ctdbpy.core.failover.address_repair import AddressRepair
@@ -24,10 +24,11 @@ from ctdbpy.core.fencing.device_monitor import FenceDeviceMonitor
 from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.fencing.indirect_isolation import IndirectIsolation
 from ctdbpy.core.fencing.mounts import MountMonitor
+from ctdbpy.core.fencing.power_status import PowerStatus
 from ctdbpy.core.fencing.shared_disk import SharedDisk
 from ctdbpy.core.fencing.storage import StorageRelease
 from ctdbpy.core.fencing.watchdogs import Watchdogs
-from ctdbpy.core.inputs import PublicAddressEntry
+from ctdbpy.core.inputs import PeerStateChanged, PublicAddressEntry
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.leader.monitor import ClusterMonitor
 from ctdbpy.core.leader.reachability import Reachability
@@ -176,6 +177,7 @@ class Components:
         self.watchdogs = Watchdogs(state, self.routing)
         self.indirect_isolation = IndirectIsolation(state, self.routing)
         self.fence_monitor = FenceDeviceMonitor(state, self.runner)
+        self.power_status = PowerStatus(state, self.runner, self.fence_monitor, self.on_peer_state)
         self.fencing = Fencing(
             state, self.runner, self.watchdogs, self.indirect_isolation, self.fence_monitor
         )
@@ -248,6 +250,29 @@ class Components:
             self.statistics_collector,
         )
 
+    def link_up(self, pnn: int) -> None:
+        """The link to a node is up."""
+        self.links.link_up(pnn)
+        self.election.link_up(pnn)
+        self.connections.link_up(pnn)
+
+    def link_down(self, pnn: int, reason: str) -> None:
+        """The link to a node has ended."""
+        self.lease.link_down(pnn, reason)
+        self.watchdogs.link_down(pnn)
+        self.links.link_down(pnn, reason)
+        self.profiles.link_down(pnn)
+        self.traverses.node_gone(pnn)
+        self.election.link_down(pnn)
+
+    def on_peer_state(self, event: PeerStateChanged) -> None:
+        """A node has a new state. If it counts as dead now, end its link."""
+        reason = self.links.on_peer_state(event)
+        self.lease.notify_change()
+        if reason:
+            self.state.emit(Disconnect(event.pnn, reason))
+            self.link_down(event.pnn, reason)
+
     async def reload_nodes(self) -> str:
         """Reload the list of nodes from the configuration. Returns an error, or ""."""
         read = await self.links.read_file()
@@ -302,6 +327,7 @@ class Components:
         self.notifications.reconcile()
         self.flags.reconcile()
         self.flap_damping.reconcile()
+        self.fence_monitor.reconcile()
         self.fencing.reconcile()
         self.shared_disk.reconcile()
         self.storage.reconcile()

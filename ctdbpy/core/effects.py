@@ -453,11 +453,15 @@ class StopFence:
 
 @dataclass(frozen=True, slots=True)
 class CheckFence:
-    """Ask all fence devices of a node whether it is on. `inputs.FenceChecked` with this id answers."""
+    """Ask the fence devices of a node whether it is on. `inputs.FenceChecked` with this id answers.
+
+    level: ask only the devices of this level. None: all.
+    """
 
     check_id: int
     pnn: int
     address: str
+    level: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -356,7 +356,7 @@ class PeerState(Enum):
     QUIESCED it reports that its databases are frozen and that it has no public address
     STALLED  its guard is alive, but its daemon has made no progress for StallLimit
     GONE     its guard reports that its daemon has exited
-    SILENT   no heartbeat for HeartbeatLimit intervals
+    SILENT   no heartbeat for HeartbeatLimit intervals, or its fence device reports it off
     """
 
     UNKNOWN = "unknown"
@@ -374,6 +374,18 @@ class PeerStateChanged:
     pnn: int
     state: PeerState
     text: str
+
+
+@dataclass(frozen=True, slots=True)
+class HeartbeatsLate:
+    """The guard with this boot id has not been heard for `seconds`, but is not SILENT yet.
+
+    The next `PeerStateChanged` for the node ends that, and comes with its next heartbeat at the latest.
+    """
+
+    pnn: int
+    boot_id: int
+    seconds: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -515,6 +527,7 @@ class DeviceState:
 
     Devices of one level are used together. Levels are tried one after the other, from 0.
     took_s: how long the answer took. timeout_s: the device's timeout.
+    is_trusted: its "off" proves that the node is off.
     """
 
     device: str
@@ -523,6 +536,7 @@ class DeviceState:
     error: str = ""
     took_s: float = 0.0
     timeout_s: float = 0.0
+    is_trusted: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -769,6 +783,7 @@ Input = (
     | ActionFinished
     | EngineFaultReported
     | PeerStateChanged
+    | HeartbeatsLate
     | HeartbeatsBlocked
     | MtuFaultChanged
     | HeartbeatsRejected

@@ -135,15 +135,13 @@ class Node:
                     listener(pnn, data)
             case inputs.LinkUp(pnn):
                 if not components.links.needs_version_check(pnn):
-                    self._link_up(pnn)
+                    components.link_up(pnn)
             case inputs.LinkDown(pnn, reason):
-                self._link_down(pnn, reason)
-            case inputs.PeerStateChanged(pnn):
-                reason = components.links.on_peer_state(event)
-                components.lease.notify_change()
-                if reason:
-                    self.state.emit(effects.Disconnect(pnn, reason))
-                    self._link_down(pnn, reason)
+                components.link_down(pnn, reason)
+            case inputs.PeerStateChanged():
+                components.on_peer_state(event)
+            case inputs.HeartbeatsLate():
+                components.power_status.on_late(event)
             case inputs.LinkSecurityChanged(states):
                 components.links.on_security_changed(states)
             case inputs.HeartbeatsBlocked():
@@ -188,9 +186,9 @@ class Node:
                 components.shared_disk.on_peer_changed(event)
             case inputs.KeepaliveArrived(pnn):
                 if reason := components.links.on_keepalive(event):
-                    self._link_down(pnn, reason)
+                    components.link_down(pnn, reason)
                 elif components.links.admit(pnn):
-                    self._link_up(pnn)
+                    components.link_up(pnn)
                 else:
                     return True
             case inputs.SessionLost():
@@ -250,21 +248,6 @@ class Node:
                 components.shut_down(reason)
         return False
 
-    def _link_up(self, pnn: int) -> None:
-        components = self.components
-        components.links.link_up(pnn)
-        components.election.link_up(pnn)
-        components.connections.link_up(pnn)
-
-    def _link_down(self, pnn: int, reason: str) -> None:
-        components = self.components
-        components.lease.link_down(pnn, reason)
-        components.watchdogs.link_down(pnn)
-        components.links.link_down(pnn, reason)
-        components.profiles.link_down(pnn)
-        components.traverses.node_gone(pnn)
-        components.election.link_down(pnn)
-
     def _start(self) -> None:
         state, components = self.state, self.components
         config = state.config
@@ -307,6 +290,7 @@ class Node:
         components.links.begin()
         components.election.begin()
         components.fence_monitor.begin()
+        components.power_status.begin()
         components.storage.begin()
         components.mounts.begin()
         self._has_joined = True

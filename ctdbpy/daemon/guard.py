@@ -229,6 +229,9 @@ class Guard:
                 if peer_state == PeerState.GONE.value:
                     self._peers_seen.discard(pnn)
                 self._on_input(inputs.PeerStateChanged(pnn, PeerState(peer_state), text))
+            case ("late", pnn, boot_id, seconds):
+                if pnn in self._addresses:
+                    self._on_input(inputs.HeartbeatsLate(pnn, boot_id, seconds))
             case ("lease_lost", text):
                 self._lease.guard_lost(text)
             case ("lease_held",):

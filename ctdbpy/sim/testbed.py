@@ -208,6 +208,7 @@ class Testbed:
         for _ in range(nodes):
             self.new_node(list(self._addresses) if resizing else self._addresses)
         if self.switch is not None:
+            self.switch.is_trusted = bool(pause_tolerance_s)
             self.switch.on_begin = self._broadcast(Checker.on_fence_start)
             self.switch.on_switch = self._broadcast(Checker.on_power_off)
             self.switch.on_confirm = self.confirm_off

@@ -68,6 +68,17 @@ class Silences(Structure):
 
 
 @dataclass(frozen=True, slots=True)
+class PoweredOff(Numbers):
+    """The fence devices of this level report a node as off, after its guard with this boot id was heard."""
+
+    LAYOUT: ClassVar[struct.Struct] = struct.Struct("=QII")
+
+    boot_id: int
+    pnn: int
+    level: int
+
+
+@dataclass(frozen=True, slots=True)
 class FenceState(Fields):
     """What a fence device of node `pnn` has answered.
 

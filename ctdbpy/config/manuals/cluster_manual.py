@@ -35,8 +35,8 @@ KEYS: Final[Mapping[str, Mapping[str, str]]] = {
         "deleted": "yes for a node that has been removed. Such an entry has only this key and the number.",
         "site": "The node's site, in a cluster with several sites; then every node has one.",
         "fence": "List of the devices that can fence the node, in the order in which they are tried. A "
-        "device has one of the keys ipmi, snmp, agent and command, and may have delay and timeout. Devices "
-        "in a list of their own are used together.",
+        "device has one of the keys ipmi, snmp, agent and command, and may have delay, timeout and trust "
+        "status. Devices in a list of their own are used together.",
         "settings": "Settings for this node only. They override those for all nodes.",
         "tunables": "Tunables for this node only. They override those for all nodes.",
     },

@@ -6,6 +6,7 @@ Source: docs/how-to/fencing.md.
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
@@ -18,6 +19,16 @@ DISK_TIMEOUT_S: Final = 5
 AGENT_TIMEOUT_S: Final = 180
 #: These agents remove a node's SCSI reservation key, and the node has to register it again at each start.
 _NEED_UNFENCING: Final = ("fence_scsi", "fence_mpath")
+#: Agents for the BMC of one host. They fence that host, whatever name they get.
+BMC_AGENTS: Final = re.compile(r"fence_(ipmilan(plus)?|idrac|ilo\d?(_ssh|_mp)?|imm|redfish|amt(_ws)?|rs[ab])")
+#: Other agents whose "off" is about the node, wherever it runs: for controllers, PDUs and managers of virtual
+#: machines. fence_pve is one of them if it searches all hosts.
+_TRUSTED_AGENTS: Final = re.compile(
+    r"fence_(drac5?|bladecenter|hpblade|cisco_ucs|apc(_snmp)?|(eaton|tripplite)_snmp|emerson|ipdu|raritan(_px3)?|wti"
+    r"|vmware_rest|rhevm)"
+)
+#: These agents ask a single hypervisor host, which also says "off" after a live migration.
+SINGLE_HOST_AGENTS: Final = ("fence_virsh", "fence_vbox", "fence_virt", "fence_xvm")
 
 
 class FenceKind(Enum):
@@ -56,6 +67,7 @@ class FenceDevice:
     target: address of a BMC or PDU, name of an agent, or a command.
     secrets: option -> file with its value.
     delay_s: wait this long before the device is used.
+    trust_status: as the administrator has set it; None if the kind of device decides (`is_trusted`).
     """
 
     kind: FenceKind
@@ -66,6 +78,23 @@ class FenceDevice:
     timeout_s: int = TIMEOUT_S
     line: int = field(default=0, compare=False)
     name: str = field(default="", compare=False)
+    trust_status: bool | None = None
+
+    @property
+    def agent(self) -> str:
+        """The name of its agent without a directory, "" for other kinds."""
+        return self.target.rpartition("/")[2] if self.kind is FenceKind.AGENT else ""
+
+    @property
+    def is_trusted(self) -> bool:
+        """True if its status "off" proves that the node is off, so that a failover need not wait."""
+        if self.trust_status is not None:
+            return self.trust_status
+        if self.agent == "fence_pve":
+            return dict(self.options).get("pve_node_auto", "").lower() in ("1", "yes", "on", "true")
+        return self.kind.is_built_in or any(
+            each.fullmatch(self.agent) for each in (BMC_AGENTS, _TRUSTED_AGENTS)
+        )
 
     @property
     def title(self) -> str:
@@ -91,7 +120,7 @@ class FenceDevice:
     @property
     def why_unsupported(self) -> str:
         """Why the cluster cannot rely on this device, "" if it can."""
-        if self.kind is FenceKind.AGENT and self.target.rpartition("/")[2] in _NEED_UNFENCING:
+        if self.agent in _NEED_UNFENCING:
             return (
                 "it needs unfencing before the cluster file system is mounted, which ctdbpyd does not do; "
                 "use a power fencing device, or let Pacemaker fence"
@@ -141,6 +170,8 @@ def format_device(device: FenceDevice) -> str:
     words = [device.kind.value, device.target]
     words += [f"{name}={value}" for name, value in device.options]
     words += [f"{name} from {file}" for name, file in device.secrets]
+    if device.trust_status is not None:
+        words.append(f"trust status {'yes' if device.trust_status else 'no'}")
     if device.delay_s:
         words.append(f"delay {device.delay_s} s")
     return " ".join((*words, f"timeout {device.timeout_s} s"))

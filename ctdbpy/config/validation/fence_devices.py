@@ -4,22 +4,17 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 from collections.abc import Iterator
 from typing import Final
 
 from ctdbpy.config.parsing.addresses import parse_address
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
-from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind
+from ctdbpy.config.schema.fence_devices import BMC_AGENTS, FenceDevice, FenceKind
 
 _PORTS: Final = {FenceKind.IPMI: "623", FenceKind.SNMP: "161"}
 #: Options that name the machine for a fence agent. Without them, the agent gets the node's address.
 _PLUG_OPTIONS: Final = frozenset({"nodename", "plug", "port", "uuid"})
-#: Agents for the BMC of one host. They fence that host, whatever name they get.
-_BMC_AGENTS: Final = re.compile(
-    r"fence_(ipmilan(plus)?|idrac|ilo\d?(_ssh|_mp)?|imm|redfish|amt(_ws)?|rs[ab])"
-)
 _LOGIN_OPTIONS: Final = frozenset({"username", "login"})
 #: Debian installs agents here, and the PATH of an ordinary user does not have it.
 _AGENT_DIRECTORY: Final = "/usr/sbin"
@@ -73,8 +68,8 @@ def _machine_key(device: FenceDevice) -> tuple[object, ...] | None:
     if device.kind.is_built_in:
         port = int(options.get("port", _PORTS[device.kind]))
         return (device.kind, parse_address(device.target), port, options.get("outlet"))
-    agent = os.path.basename(device.target)
-    is_bmc = _BMC_AGENTS.fullmatch(agent) and not options.keys().isdisjoint(("ip", "ipaddr"))
+    agent = device.agent
+    is_bmc = BMC_AGENTS.fullmatch(agent) and not options.keys().isdisjoint(("ip", "ipaddr"))
     if device.kind is FenceKind.AGENT and (is_bmc or not _PLUG_OPTIONS.isdisjoint(options)):
         return (agent, *sorted(each for each in device.options if each[0] not in _LOGIN_OPTIONS))
     return None

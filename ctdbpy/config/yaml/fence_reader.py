@@ -11,11 +11,17 @@ from typing import Final
 from ctdbpy.config.parsing.addresses import parse_address, why_not_an_address
 from ctdbpy.config.parsing.quantities import parse_bool, parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
-from ctdbpy.config.schema.fence_devices import PDU_MODELS, FenceDevice, FenceKind, FenceLevels
+from ctdbpy.config.schema.fence_devices import (
+    PDU_MODELS,
+    SINGLE_HOST_AGENTS,
+    FenceDevice,
+    FenceKind,
+    FenceLevels,
+)
 from ctdbpy.config.yaml.parser import Mapping, Sequence, Tree
 from ctdbpy.config.yaml.tree_reader import TreeReader
 
-_COMMON_KEYS: Final = ("delay", "timeout")
+_COMMON_KEYS: Final = ("delay", "timeout", "trust status")
 #: The other keys of each kind. A key that ends in " file" names a file with a secret.
 _KEYS: Final = {
     FenceKind.IPMI: ("username", "password file", "key file", "privilege", "port"),
@@ -82,7 +88,10 @@ class FenceReader(TreeReader):
             delay_s=self._seconds(fields, "delay", 0, 0, _DELAY_S_MAX),
             timeout_s=self._seconds(fields, "timeout", kind.timeout_s, 1, _TIMEOUT_S_MAX),
             line=tree.line,
+            trust_status=self._trust_status(fields),
         )
+        if device.trust_status and (problem := _trust_problem(device)):
+            self._add_error(fields["trust status"].line, f"'trust status' cannot be 'yes': {problem}")
         return device if len(self._problems) == before else None
 
     def _built_in(
@@ -129,6 +138,14 @@ class FenceReader(TreeReader):
             self._add_error(tree.line, f"'{name}': write the full path of a file that contains the secret")
         return text
 
+    def _trust_status(self, fields: dict[str, Tree]) -> bool | None:
+        text = self._text(fields.get("trust status"), "trust status")
+        try:
+            return None if text is None else parse_bool(text)
+        except InvalidValue as error:
+            self._add_error(fields["trust status"].line, f"'trust status': '{text}' is not valid: {error}")
+            return None
+
     def _seconds(self, fields: dict[str, Tree], name: str, default: int, minimum: int, maximum: int) -> int:
         text = self._text(fields.get(name), name)
         if text is None:
@@ -165,6 +182,18 @@ def _target_problem(kind: FenceKind, text: str) -> str:
             if not text.startswith("/") or len(text.split()) > 1:
                 return "write the full path of a program, without arguments"
     return ""
+
+
+def _trust_problem(device: FenceDevice) -> str:
+    if device.agent in SINGLE_HOST_AGENTS:
+        return f"{device.agent} asks one hypervisor host, which also says 'off' after a live migration"
+    if device.kind is FenceKind.DISK:
+        return "the shared disk knows nothing of a node's power"
+    return (
+        "the command has 'status: no'"
+        if ("status", "no") in device.options and device.kind is FenceKind.COMMAND
+        else ""
+    )
 
 
 def _port(text: str) -> str:

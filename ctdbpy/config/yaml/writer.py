@@ -96,6 +96,8 @@ def _device(device: FenceDevice) -> Iterator[str]:
     else:
         yield from (f"{name}: {quoted(text)}" for name, text in device.options)
         yield from (f"{name} file: {quoted(path)}" for name, path in device.secrets)
+    if device.trust_status is not None:
+        yield f"trust status: {'yes' if device.trust_status else 'no'}"
     if device.delay_s:
         yield f"delay: {device.delay_s}"
     if device.timeout_s != device.kind.timeout_s:

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Probes all fence devices periodically, to find a broken one before it is needed.
 
-Each node that may lead runs its own probes, because any of them may have to fence next.
+Each node that may lead runs its own probes, because any of them may have to fence next. The probes also show
+which devices can be believed if they report a late node as off (`power_status`).
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import Final
 from ctdbpy.core.effects import CheckFence
 from ctdbpy.core.inputs import DeviceState, FenceChecked
 from ctdbpy.core.procedures import PendingRequests, Promise, Runner
-from ctdbpy.core.state import State
+from ctdbpy.core.state import ALIVE, State
 from ctdbpy.wire.constants import Capability, NodeFlag
 from ctdbpy.wire.extensions import reason_text
 from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime
@@ -32,11 +33,20 @@ class FenceDeviceMonitor:
         self._pending: PendingRequests[FenceChecked] = PendingRequests()
         self._running: dict[int, Promise[FenceStates]] = {}
         self._results: dict[int, FenceStates] = {}
+        #: By pnn: the levels with only trusted devices, and whether all said "on" while the node was heard.
+        self._trusted: dict[int, dict[int, bool]] = {}
+        #: By pnn: the start of the node's heartbeats (`live_since_s`) for which it was last probed.
+        self._probed_for_s: dict[int, float] = {}
+        #: Counter: increased when the devices may have changed, so that earlier answers do not count.
+        self._version = 0
         #: Ends the wait for the next round. None until the first round begins.
         self._wakeup: Promise[None] | None = None
 
     def begin(self) -> None:
         """Probe all devices now, and then regularly. Call it again when the devices may have changed."""
+        self._version += 1
+        self._trusted = {pnn: dict.fromkeys(levels, False) for pnn, levels in self._trusted.items()}
+        self._probed_for_s.clear()
         if self._wakeup is not None:
             self._wakeup.resolve(None)
         elif self._state.has_fence_devices:
@@ -46,6 +56,24 @@ class FenceDeviceMonitor:
     def on_checked(self, checked: FenceChecked) -> None:
         """Handle the result of a probe."""
         self._pending.resolve(checked.check_id, checked)
+
+    def reconcile(self) -> None:
+        """Probe a node that has begun to send heartbeats, if a trusted device has yet to report it as on."""
+        for pnn, levels in self._trusted.items():
+            if all(levels.values()) or pnn in self._running or not self._is_heard(pnn):
+                continue
+            if self._probed_for_s.get(pnn) != self._state.liveness.live_since_s[pnn]:
+                self._start_check(pnn)
+
+    def trusted_levels(self, pnn: int) -> list[int]:
+        """The levels of a node's devices whose "off" proves that it is off."""
+        return [level for level, was_on in self._trusted.get(pnn, {}).items() if was_on]
+
+    async def is_off(self, pnn: int, level: int) -> bool:
+        """Query one of the `trusted_levels`. True if all its devices report the node as off."""
+        version, devices = self._version, await self._query(pnn, level) if self._exists(pnn) else ()
+        is_trusted = version == self._version and level in self.trusted_levels(pnn)
+        return is_trusted and _all_say("off", devices)
 
     def states(self) -> FenceStates:
         """What is known about the devices of all nodes."""
@@ -61,9 +89,7 @@ class FenceDeviceMonitor:
 
     async def check(self, pnn: int) -> FenceStates:
         """Probe the devices of a node. If that is in progress, wait for its end."""
-        if (running := self._running.get(pnn)) is None:
-            running = self._running[pnn] = self._runner.spawn(f"check devices of {pnn}", self._check(pnn))
-        return await running
+        return await (self._running.get(pnn) or self._start_check(pnn))
 
     # -- helpers ----------------------------------------------------------------------------------------
 
@@ -77,6 +103,7 @@ class FenceDeviceMonitor:
                         await self.check(pnn)
             for pnn in [pnn for pnn in self._results if not self._exists(pnn)]:
                 del self._results[pnn]
+                self._trusted.pop(pnn, None)
                 state.set_warning(f"fence {pnn}", "")
             has_failure = any(entry.error for entry in self.states().entries)
             await self._runner.with_timeout(wakeup, RETRY_S if has_failure else INTERVAL_S, None)
@@ -85,12 +112,38 @@ class FenceDeviceMonitor:
         node = self._state.peer(pnn)
         return node is not None and not node.flags & NodeFlag.DELETED
 
-    async def _check(self, pnn: int) -> FenceStates:
-        state = self._state
+    def _is_heard(self, pnn: int) -> bool:
+        liveness = self._state.liveness
+        return liveness.peers.get(pnn) in ALIVE and pnn not in liveness.late and self._exists(pnn)
+
+    async def _query(self, pnn: int, level: int | None = None) -> tuple[DeviceState, ...]:
         check_id, promise = self._pending.new()
-        state.emit(CheckFence(check_id, pnn, state.nodes[pnn].address))
-        devices = (await promise).devices
+        self._state.emit(CheckFence(check_id, pnn, self._state.nodes[pnn].address, level))
+        return (await promise).devices
+
+    def _start_check(self, pnn: int) -> Promise[FenceStates]:
+        running = self._running[pnn] = self._runner.spawn(f"check devices of {pnn}", self._check(pnn))
+        return running
+
+    def _update_trust(self, pnn: int, devices: Sequence[DeviceState], *, was_heard: bool) -> None:
+        """A device earns trust by "on" for a node that is heard, and loses it by "off" for such a node."""
+        before, self._trusted[pnn] = self._trusted.get(pnn, {}), {}
+        for level in sorted({each.level for each in devices}):
+            together = [each for each in devices if each.level == level]
+            if all(each.is_trusted for each in together):
+                is_right = was_heard and _all_say("on", together)
+                is_wrong = was_heard and any(each.state == "off" for each in together)
+                self._trusted[pnn][level] = is_right or (before.get(level, False) and not is_wrong)
+
+    async def _check(self, pnn: int) -> FenceStates:
+        state, version = self._state, self._version
+        heard_since_s = state.liveness.live_since_s[pnn] if self._is_heard(pnn) else None
+        if heard_since_s is not None:
+            self._probed_for_s[pnn] = heard_since_s
+        devices = await self._query(pnn)
         self._running.pop(pnn, None)
+        was_heard = self._is_heard(pnn) and state.liveness.live_since_s[pnn] == heard_since_s
+        self._update_trust(pnn, devices, was_heard=was_heard and version == self._version)
         is_connected = state.peer(pnn) is not None and state.nodes[pnn].is_connected
         result = FenceStates(
             tuple(self._evaluate(pnn, each, is_connected) for each in devices),
@@ -108,6 +161,12 @@ class FenceDeviceMonitor:
         return FenceState(
             self._state.wall_us, pnn, device.level, reason_text(device.device), state, reason_text(error)
         )
+
+
+def _all_say(answer: str, devices: Sequence[DeviceState]) -> bool:
+    return bool(devices) and all(
+        each.is_trusted and each.state == answer and not each.error for each in devices
+    )
 
 
 def _milliseconds(seconds: float) -> int:

@@ -232,7 +232,8 @@ class Fencing:
         loss = self._running[pnn] = self._loss_id(pnn)
         failed, _retry_s, attempt = self._retries.get(pnn, (None, 0.0, 0))
         if failed != loss or not attempt:
-            attempt = 0
+            # Devices before the one that has reported the node as off might only time out.
+            attempt = state.liveness.powered_off.get(pnn, 0) if failed != loss else 0
             self._log(LogLevel.NOTICE, pnn, "is lost, and may still run: it is fenced before the recovery")
         state.emit(Fence(pnn, state.nodes[pnn].address, attempt, state.storage.peers.get(pnn, ())))
 
@@ -271,7 +272,7 @@ class Fencing:
         text = f"cannot fence node {pnn}: {fenced.error}"
         before, _retry_s, attempt = self._retries.get(pnn, (None, 0.0, 0))
         if before != loss:
-            attempt, self._errors[pnn] = 0, (loss, {})
+            attempt, self._errors[pnn] = self._state.liveness.powered_off.get(pnn, 0), (loss, {})
         self._errors[pnn][1][attempt] = fenced.error
         if not fenced.is_last:
             self._retries[pnn] = (loss, now_s, attempt + 1)

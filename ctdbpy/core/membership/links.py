@@ -57,6 +57,8 @@ class PeerLinks:
             return
         state = self._state
         state.liveness.was_ever_linked = True
+        state.liveness.late.pop(pnn, None)
+        state.liveness.powered_off.pop(pnn, None)
         state.liveness.linked_since_s[pnn] = state.now_s
         state.liveness.link_broken_since_s.pop(pnn, None)
         if state.liveness.peers.get(pnn) in DEAD:
@@ -124,6 +126,13 @@ class PeerLinks:
             return ""
         before = state.liveness.peers.get(event.pnn, PeerState.UNKNOWN)
         state.liveness.peers[event.pnn] = event.state
+        state.liveness.late.pop(event.pnn, None)
+        if event.state is PeerState.SILENT:
+            state.liveness.quiet_since_s.setdefault(event.pnn, state.now_s - state.heartbeat_timeout_s)
+        else:
+            state.liveness.powered_off.pop(event.pnn, None)
+        if event.state not in (PeerState.SILENT, PeerState.UNKNOWN):
+            state.liveness.quiet_since_s.pop(event.pnn, None)
         is_dead = event.state in DEAD
         if before not in ALIVE and event.state in ALIVE:
             state.liveness.live_since_s[event.pnn] = state.now_s

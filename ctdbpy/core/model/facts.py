@@ -38,6 +38,8 @@ class PeerLiveness:
 
     #: By pnn: how the guard sees each other node. Nodes that never sent a heartbeat are missing.
     peers: dict[int, PeerState] = field(default_factory=dict)
+    #: By pnn: when the guard last heard a node that has been quiet for half a second or more.
+    quiet_since_s: dict[int, float] = field(default_factory=dict)
     #: Nodes whose UDP heartbeats are blocked, so that heartbeats come only over the node link.
     blocked: set[int] = field(default_factory=set)
     #: By pnn: nodes that have no link to this one because large packets are lost.
@@ -48,8 +50,10 @@ class PeerLiveness:
     live_since_s: dict[int, float] = field(default_factory=dict)
     #: By pnn: when its link last came up.
     linked_since_s: dict[int, float] = field(default_factory=dict)
-    #: Nodes that a fence device has reported as off, and that have not been heard since.
-    powered_off: set[int] = field(default_factory=set)
+    #: From `fencing.power_status`, by pnn, until the node is heard again: the boot id of a guard whose
+    #: heartbeats are late, and the level of the fence devices that have reported the node as off.
+    late: dict[int, int] = field(default_factory=dict)
+    powered_off: dict[int, int] = field(default_factory=dict)
     #: By pnn: since when its link has been broken. This node has not confirmed its lease since then.
     link_broken_since_s: dict[int, float] = field(default_factory=dict)
     #: This node has had a link to another one: other nodes may have copies of its records, or own them.

@@ -126,7 +126,9 @@ class FenceDevices:
 
     async def _run_command(self, device: FenceDevice, operation: FenceOperation) -> FenceReply:
         argv = split_command(device.target)
-        if operation.action is FenceAction.STATUS and dict(device.options).get("status") != "yes":
+        if operation.action is FenceAction.STATUS and not (
+            dict(device.options).get("status") == "yes" or device.is_trusted
+        ):
             # An older script may ignore its first argument, and power the node off.
             if not os.access(argv[0], os.X_OK):
                 reason = "there is no such program, or it is not executable"

@@ -41,6 +41,8 @@ class FenceRunner:
     def __post_init__(self) -> None:
         self._levels: Mapping[int, FenceLevels] = {}
         self._operations: dict[int, FenceOperation] = {}
+        #: By pnn: the queries that run because its heartbeats are late.
+        self._queries: dict[int, list[FenceOperation]] = {}
 
     def set_levels(self, levels: Mapping[int, FenceLevels]) -> None:
         """Use these devices from now on."""
@@ -49,6 +51,9 @@ class FenceRunner:
 
     def fence(self, effect: Fence) -> None:
         """Fence a node; `Fenced` follows."""
+        for query in self._queries.get(effect.pnn, ()):
+            # Some devices allow only one session at a time.
+            query.cancel()
         operation = self._operations[effect.pnn] = FenceOperation(
             effect.pnn, effect.address, FenceAction.OFF, effect.storage_addresses
         )
@@ -109,17 +114,21 @@ class FenceRunner:
         return "it was not started" if operation.is_cancelled else ""
 
     async def _check(self, effect: CheckFence) -> None:
-        states = []
+        states: list[DeviceState] = []
         for number, level in enumerate(self._levels.get(effect.pnn, ())):
-            for device in level:
-                began_s = self.clock()
-                answer = await self.devices.execute(
-                    device, FenceOperation(effect.pnn, effect.address, FenceAction.STATUS)
-                )
-                duration_s = self.clock() - began_s
-                states.append(
-                    DeviceState(
-                        device.title, number, answer.state, answer.error, duration_s, device.timeout_s
-                    )
-                )
+            if effect.level in (None, number):
+                states += await asyncio.gather(*(self._query(effect, device, number) for device in level))
         self.step(FenceChecked(effect.check_id, tuple(states)))
+
+    async def _query(self, effect: CheckFence, device: FenceDevice, level: int) -> DeviceState:
+        began_s = self.clock()
+        operation = FenceOperation(effect.pnn, effect.address, FenceAction.STATUS)
+        if effect.level is not None:
+            self._queries.setdefault(effect.pnn, []).append(operation)
+        answer = await self.devices.execute(device, operation)
+        if effect.level is not None:
+            self._queries[effect.pnn].remove(operation)
+        took_s = self.clock() - began_s
+        return DeviceState(
+            device.title, level, answer.state, answer.error, took_s, device.timeout_s, device.is_trusted
+        )

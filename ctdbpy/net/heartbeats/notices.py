@@ -12,6 +12,7 @@ from typing import Final, Literal
 
 Event = (
     tuple[Literal["seen"], int, str, str]
+    | tuple[Literal["late"], int, int, float]
     | tuple[Literal["lease_lost"], str]
     | tuple[Literal["lease_held"]]
     | tuple[Literal["paused"], float]
@@ -31,7 +32,7 @@ REJECTION_REASONS: Final = ("", "unsigned", "foreign", "forged", "old", "strange
 UNKNOWN_SENDER: Final = 256
 
 _PEER_STATE, _LEASE_LOST, _LEASE_HELD, _PAUSED, _BLOCKED, _SIGNATURES, _REJECTED = range(1, 8)
-_HEARTBEAT, _TIMEOUT, _NEW_LINK, _ONE_WAY = range(4)
+_HEARTBEAT, _TIMEOUT, _NEW_LINK, _ONE_WAY, _LATE = range(5)
 _TOO_FEW, _LEADER, _STALLED, _GONE = range(4)
 _NEVER_MS = 0xFFFFFFFF
 
@@ -40,12 +41,16 @@ def decode(notice: bytes) -> Event:
     """Decode a notice.
 
     ("seen", pnn, state, text), ("lease_lost", text), ("lease_held",), ("paused", seconds),
+    ("late", pnn, the boot id of the guard whose heartbeats are missing, for how many seconds), which the
+    next "seen" ends,
     ("blocked", pnn, True if the node's heartbeats arrive only over its TCP link),
     ("signatures", pnn, True if the node signs its heartbeats), or
     ("refused", sender, one of REJECTION_REASONS, how many since the guard began). The sender is a node's
     number, or the address of a host that is not a node.
     """
     kind, state, reason, count, pnn, first, second, *extra = NOTICE.unpack(notice)
+    if kind == _PEER_STATE and reason == _LATE:
+        return "late", pnn, extra[3] | extra[4] << 32, first / 1e6
     if kind == _PEER_STATE:
         return (
             "seen",

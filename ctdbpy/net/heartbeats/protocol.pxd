@@ -34,6 +34,8 @@ cdef struct Peer:
     # The peer receives our heartbeats. Its lease then depends on them, and not just on the link.
     cbool receives_ours
     cbool reported_unknown
+    # The daemon knows that heartbeats are missing. It is told the state again when one arrives.
+    cbool is_late
     # Send the peer a heartbeat as soon as possible; is_reply_due_by_link: over the TCP link, too.
     cbool is_reply_due
     cbool is_reply_due_by_link
@@ -163,6 +165,7 @@ cdef class Heartbeats:
     cdef int64_t wan_allowance_us(self, const Peer *peer) noexcept nogil
     cdef void update_wan_stability(self, Peer *peer) noexcept nogil
     cdef int64_t silent_at_us(self, const Peer *peer, int64_t now_us) noexcept nogil
+    cdef int64_t late_at_us(self, const Peer *peer) noexcept nogil
     cdef int64_t next_remote_beat_us(self, const Peer *peer) noexcept nogil
     cdef void c_set_guarded(self, uint32_t pnn) noexcept nogil
     cdef void c_update(self, uint32_t needed, uint32_t leader, const uint32_t *linked, uint32_t count,

@@ -63,6 +63,7 @@ cdef enum:
     WHY_TIMEOUT = 1
     WHY_NEW_LINK = 2
     WHY_ONE_WAY = 3
+    WHY_LATE = 4
     WHY_TOO_FEW = 0
     WHY_LEADER = 1
     WHY_STALLED = 2
@@ -71,6 +72,8 @@ cdef enum:
     GOODBYES = 3
     GOODBYE_US = 20000
     PAUSE_INTERVALS = 3
+    # A node is reported as late after this many intervals without a heartbeat, unless it is silent by then.
+    LATE_INTERVALS = 5
     # Minimum time between two replies to a node, however many heartbeats it or an attacker sends.
     REPLY_GAP_US = 5000
     # A sequence number may rise by SEQUENCE_JUMP_MAX, plus one per SEND_GAP_MIN_US since the last heartbeat.
@@ -463,6 +466,13 @@ cdef class Heartbeats:
         return max(peer.received_us + self.silence_timeout_us(now_us) + self.wan_allowance_us(peer),
                    peer.granted_us, self.resumed_us + 2 * self.interval_us)
 
+    cdef int64_t late_at_us(self, const Peer *peer) noexcept nogil:
+        """When a node is to be reported as late, unless another heartbeat arrives."""
+        if peer.is_late or peer.rtt_us != 0:
+            return NEVER_US
+        return max(peer.received_us + LATE_INTERVALS * self.interval_us,
+                   self.resumed_us + 2 * self.interval_us)
+
     cdef int64_t wan_allowance_us(self, const Peer *peer) noexcept nogil:
         """Extra time for a node at another site, added to both its silence timeout and its leases.
 
@@ -490,6 +500,8 @@ cdef class Heartbeats:
         self.check_udp(pnn, now_us)
         if PEER_LIVE <= peer.state <= PEER_STALLED:
             if now_us < self.silent_at_us(peer, now_us):
+                if now_us >= self.late_at_us(peer):
+                    self.set_peer_state(pnn, peer.state, WHY_LATE, now_us)
                 return
             if peer.receives_ours and (peer.seen_since_link_up or not peer.linked):
                 peer.is_excluded = peer.linked
@@ -565,7 +577,7 @@ cdef class Heartbeats:
                              max(peer.confirmed_us, peer.linked_us) + self.urgent_after_us + peer.rtt_us)
             due_us = min(due_us, self.next_remote_beat_us(peer))
             if PEER_LIVE <= peer.state <= PEER_STALLED:
-                due_us = min(due_us, self.silent_at_us(peer, now_us))
+                due_us = min(due_us, self.silent_at_us(peer, now_us), self.late_at_us(peer))
         self.due_us = due_us
 
     # -- datagrams -------------------------------------------------------------------------
@@ -772,7 +784,7 @@ cdef class Heartbeats:
             state = PEER_QUIESCED
         else:
             state = PEER_LIVE
-        if state != peer.state:
+        if state != peer.state or peer.is_late:
             self.set_peer_state(pnn, state, WHY_HEARTBEAT, now_us)
         self.update_lease(now_us)
         if self.due_us != 0:
@@ -927,11 +939,13 @@ cdef class Heartbeats:
         """Set a node's state and notify the daemon.
 
         Notice fields: `first` is the age of the last heartbeat in us, or -1. `second` is the time since the
-        peer daemon's last progress. `extra` has the limit, the interval in us, and the link's age in ms.
+        peer daemon's last progress. `extra` has the limit, the interval in us, the link's age in ms, and the
+        two halves of the boot id of the peer's guard.
         """
         cdef Peer *peer = &self.peers[pnn]
         cdef Notice *notice = self.add_notice(PEER_STATE)
         peer.state = state
+        peer.is_late = reason == WHY_LATE
         if notice == NULL:
             return
         notice.state = state
@@ -942,6 +956,7 @@ cdef class Heartbeats:
         notice.extra[0] = self.limit
         notice.extra[1] = <uint32_t>self.interval_us
         notice.extra[2] = <uint32_t>((now_us - peer.linked_us) // 1000) if peer.linked_us != 0 else 0
+        memcpy(&notice.extra[3], &peer.boot, sizeof(peer.boot))
 
     cdef void report_signing(self, uint32_t pnn) noexcept nogil:
         """Notify the daemon when a peer starts or stops signing its heartbeats, if this node has a key."""

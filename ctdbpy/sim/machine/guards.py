@@ -122,6 +122,8 @@ class SimGuard:
                 elif state is not inputs.PeerState.UNKNOWN:
                     self._guarded_peers.add(pnn)
                 self._node.step(inputs.PeerStateChanged(pnn, state, text))
+            case ("late", pnn, boot_id, seconds):
+                self._node.step(inputs.HeartbeatsLate(pnn, boot_id, seconds))
             case ("blocked", pnn, is_blocked):
                 self._node.step(inputs.HeartbeatsBlocked(pnn, PORT, is_blocked))
             case ("lease_lost", text):

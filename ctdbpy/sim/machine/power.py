@@ -33,8 +33,6 @@ TIMEOUT_S: Final = 4.0
 DISK_TIMEOUT_S: Final = 5.0
 #: How long it takes to kill a command that is not needed any more.
 KILL_S: Final = (0.0005, 0.005)
-#: How long a device takes to say whether a node is on.
-CHECK_S: Final = 0.01
 #: The outcomes of a command, and how likely each is.
 OUTCOMES: Final = (("off", 72), ("is slow", 10), ("fails", 8), ("lies", 5), ("hangs", 5))
 #: How likely the machine that fences another one pauses just then, and for how long.
@@ -77,6 +75,10 @@ class PowerSwitch:
         self._world = world
         self._nodes = nodes
         self._random = Random(f"power switch {world.seed}")
+        #: The devices' "off" counts as proof.
+        self.is_trusted = False
+        #: How long their answer to a query takes. The node may boot meanwhile.
+        self.check_s = 0.01
         #: Number of machines powered off so far.
         self.power_offs = 0
         #: Called with (node, target) when `node` starts its fence command for `target`.
@@ -114,8 +116,14 @@ class PowerSwitch:
     def check(self, node: SimNode, effect: effects.CheckFence) -> None:
         """The core of `node` asks whether the devices of another node work."""
         state = "on" if self._nodes[effect.pnn].has_power else "off"
-        states = tuple(inputs.DeviceState(f"device {level}", level, state) for level in range(self.devices))
-        node.later(CHECK_S, lambda: node.step(inputs.FenceChecked(effect.check_id, states)))
+        states = tuple(
+            inputs.DeviceState(
+                f"device {level}", level, state, is_trusted=self.is_trusted and level >= self._disks
+            )
+            for level in range(self.devices)
+            if effect.level in (None, level)
+        )
+        node.later(self.check_s, lambda: node.step(inputs.FenceChecked(effect.check_id, states)))
 
     def _begin(self, command: _FenceCommand) -> None:
         node, target = command.node, command.target

@@ -18,6 +18,7 @@ from ctdbpy.config.schema.cluster_file import ScriptOption
 from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.schema.public_addresses import ConfiguredAddress
 from ctdbpy.config.yaml.reader import read_cluster
+from ctdbpy.config.yaml.writer import format_cluster
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.tunables import Tunables
 
@@ -461,9 +462,33 @@ def test_an_empty_file_does_not_make_a_host_the_first_node_without_a_name(tmp_pa
     ("line", "said"),
     [
         ("- {number: 2, address: 127.0.0.3, fence: [{disk: /dev/sdb}]}", "write 'disk: yes'"),
+        ("- {number: 2, address: 127.0.0.3, fence: [{agent: fence_virsh, trust status: yes}]}", "migration"),
+        ("- {number: 2, address: 127.0.0.3, fence: [{command: /bin/off, trust status: maybe}]}", "not valid"),
         ("tunables: {RecBufferSizeLimit: 500.000}", "it may mean 500 or 500000"),
     ],
 )
 def test_a_value_in_a_likely_but_wrong_form_is_explained(line: str, said: str) -> None:
     with pytest.raises(ConfigError, match=f"file:4: .*{said}"):
         read_cluster(NODES + line, "file")
+
+
+@pytest.mark.parametrize(
+    ("device", "is_trusted"),
+    [
+        ("ipmi: 10.0.9.1, username: a, password file: /p", True),
+        ("ipmi: 10.0.9.1, username: a, password file: /p, trust status: No", False),
+        ("snmp: 10.0.9.1, outlet: 1, community file: /p", True),
+        ("agent: /usr/sbin/fence_redfish", True),
+        ("agent: fence_vmware_rest", True),
+        ("agent: fence_vmware_soap", False),
+        ("agent: fence_virsh", False),
+        ("agent: fence_pve, options: {pve_node: a}", False),
+        ("agent: fence_pve, options: {pve_node_auto: 1}", True),
+        ("command: /bin/off, status: yes", False),
+        ("command: /bin/off, trust status: yes", True),
+    ],
+)
+def test_only_devices_that_know_the_power_of_the_node_are_trusted(device: str, is_trusted: bool) -> None:
+    file = read_cluster(f"{NODES}- {{number: 2, address: 127.0.0.3, fence: [{{{device}}}]}}", "file")
+    for each in (file, read_cluster(format_cluster(file), "file")):
+        assert each.nodes[2].fences[0][0].is_trusted is is_trusted
