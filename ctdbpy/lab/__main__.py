@@ -42,6 +42,7 @@ def _up(arguments: argparse.Namespace) -> int:
             lab,
             arguments.flavour,
             fencing=arguments.fencing,
+            cluster_file=arguments.fencing,
             priority=True,
             tolerates_pauses=True,
             remote=remote,
@@ -71,6 +72,7 @@ def _up_stack(arguments: argparse.Namespace, stack_spec: StackSpec) -> int:
         clients=arguments.clients,
         stays_up=True,
         fencing=arguments.fencing,
+        cluster_file=arguments.fencing,
     )
     stack.lab.up()
     print(f"lab: starting {stack_spec} (up to two minutes)", file=sys.stderr)

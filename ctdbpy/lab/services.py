@@ -49,7 +49,8 @@ class Cluster:
     - scripts: names of this package's event scripts ("50.samba"), for either flavour. options: their
       script.options.
     - public_addresses: written as "10.78.0.200/24", for every node's public side.
-    - fencing: a lost node is fenced before the others take over. Debian's daemon cannot do that.
+    - fencing: a lost node is fenced before the others take over. Debian's daemon cannot do that. With
+      `cluster_file`, the power switch is a trusted device, so a node that is off is not waited for.
     - members: only this many hosts are nodes. The others are configured, and can join later.
     - environ: for the daemon.
     - cluster_lock: True for a file on /cluster, or the setting `cluster lock`.
@@ -114,6 +115,7 @@ class Cluster:
         self._remote = list(remote)
         self._priority = priority and _is_realtime_allowed()
         self._is_packaged = lab.layout.image != "/"
+        self._python = "/usr/bin/python3" if self._is_packaged else sys.executable
         #: `start` runs the daemon under its unit, which restarts it (`service_command`).
         self.is_supervised = self._is_packaged and flavour == "ctdbpy"
         self._packages: dict[str, str] = {}
@@ -140,7 +142,11 @@ class Cluster:
             if self._secure:
                 self._make_key(host)
             if self._fencing:
-                shutil.copy(power.__file__, self.lab.path(host, _FENCE_PROGRAM))
+                program = self.lab.path(host, _FENCE_PROGRAM)
+                program.write_text(
+                    f"#!{self._python} -IS\n{Path(power.__file__).read_text('utf-8')}", "utf-8"
+                )
+                program.chmod(0o755)
             self.lab.path(host, _UNIT_PROGRAM).parent.mkdir(exist_ok=True)
             shutil.copy(unit.__file__, self.lab.path(host, _UNIT_PROGRAM))
             shutil.copy(_TREE / "etc/ctdbpyd.service", self.lab.path(host, _UNIT_FILE))
@@ -155,12 +161,14 @@ class Cluster:
         sections = configparser.ConfigParser(interpolation=None)
         sections.read_string(self._configuration())
         settings = {name: dict(sections[name]) for name in sections.sections()}
+        has_switch = settings.get("cluster", {}).pop("fence command", "")
         document = {
             "nodes": [
                 {
                     "number": number,
                     "address": self.lab.address(node, "private"),
                     **({"site": "branch" if node in self._remote else "home"} if self._remote else {}),
+                    **({"fence": [{"command": _FENCE_PROGRAM, "trust status": "yes"}]} if has_switch else {}),
                 }
                 for number, node in enumerate(self.hosts)
             ],
@@ -209,8 +217,7 @@ class Cluster:
         argv, environment = self._daemon_command(host)
         variables = [f"{name}={value}" for name, value in environment.items()]
         foreground = ["--interactive"] if self.flavour == "debian" else []
-        python = "/usr/bin/python3" if self._is_packaged else sys.executable
-        return [python, "-IS", _UNIT_PROGRAM, _UNIT_FILE, "env", *variables, *argv, *foreground]
+        return [self._python, "-IS", _UNIT_PROGRAM, _UNIT_FILE, "env", *variables, *argv, *foreground]
 
     def enable_script(self, host: str, name: str) -> None:
         """Enable an event script of the installed package on a running node, and start its service."""
@@ -349,8 +356,7 @@ class Cluster:
             cluster += "leader capability = false\n"
             legacy += "lmaster capability = false\n"
         if self._fencing:
-            python = "/usr/bin/python3" if self._is_packaged else sys.executable
-            cluster += f"fence command = {python} -IS {_FENCE_PROGRAM}\n"
+            cluster += f"fence command = {self._python} -IS {_FENCE_PROGRAM}\n"
         if self._storage_driver:
             cluster += f"storage driver = {self._storage_driver}\n"
         if self._secure:

@@ -33,9 +33,9 @@ def main() -> int:
         return 1
     try:
         demo = (
-            StackDemoCluster(stack_spec, name, stays_up=args.keep)
+            StackDemoCluster(stack_spec, name, stays_up=args.keep, fencing=args.fencing)
             if stack_spec
-            else LocalDemoCluster(name, stays_up=args.keep)
+            else LocalDemoCluster(name, stays_up=args.keep, fencing=args.fencing)
         )
         demo.lab.up()
         try:
@@ -72,6 +72,12 @@ def _soak_options(args: argparse.Namespace) -> list[str]:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="./dev demo", description=__doc__)
     parser.add_argument("--keep", action="store_true", help="leave the cluster up, and say what to try on it")
+    parser.add_argument(
+        "--fencing",
+        action=argparse.BooleanOptionalAction,
+        default=True,
+        help="the lab's power switch is the nodes' fence device; without it, failover takes 11 s more",
+    )
     parser.add_argument(
         "--mailboxes",
         type=int,

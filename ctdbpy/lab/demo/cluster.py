@@ -21,17 +21,17 @@ from ctdbpy.lab.waiting import wait_until
 NODES: Final = 3
 ADDRESSES: Final = tuple(f"10.78.0.{200 + number}" for number in range(NODES))
 TIMEOUT_S: Final = 60.0
-#: On the shared directory, no address may be without service for longer than this.
-OUTAGE_MAX_S: Final = 2.0
+#: On the shared directory, no address may be without service for longer than this: with a fence device, and
+#: without one.
+FENCED_OUTAGE_MAX_S, OUTAGE_MAX_S = 2.0, 13.5
 _CLIENT: Final = "ctdbpy.lab.demo.client"
 
 
 class DemoCluster(ABC):
     """The cluster, and the programs that use it."""
 
-    #: What the nodes run, and how their leader is chosen.
+    #: What the nodes run.
     title: str
-    quorum: str
     #: The longest acceptable client wait in a failover. None if it depends on the file system.
     wait_max_s: float | None = None
     #: The share is continuously available.
@@ -113,9 +113,7 @@ class DemoCluster(ABC):
 class StackDemoCluster(DemoCluster):
     """The cluster on a stack: the Debian package, the chosen Samba, and the storage with its driver."""
 
-    quorum = "a majority has chosen it, and the cluster lock is on the file system"
-
-    def __init__(self, spec: StackSpec, name: str, *, stays_up: bool) -> None:
+    def __init__(self, spec: StackSpec, name: str, *, stays_up: bool, fencing: bool) -> None:
         self.is_continuous = spec.has_persistent_handles
         self._stack = Stack(
             spec,
@@ -125,6 +123,9 @@ class StackDemoCluster(DemoCluster):
             share=SHARE,
             continuous=self.is_continuous,
             storage_driver=True,
+            fencing=fencing,
+            cluster_lock=False,
+            cluster_file=True,
         )
         super().__init__(self._stack.cluster, self._stack.user)
         self.title = f"{spec}; clients log in as {self._stack.user}"
@@ -143,10 +144,8 @@ class LocalDemoCluster(DemoCluster):
     """The cluster on this machine's Samba and one shared directory, run from the source tree."""
 
     title = "Debian's Samba, and one shared directory"
-    quorum = "a majority has chosen it; there is no lock file"
-    wait_max_s = OUTAGE_MAX_S
 
-    def __init__(self, name: str | None, *, stays_up: bool) -> None:
+    def __init__(self, name: str | None, *, stays_up: bool, fencing: bool) -> None:
         lab = Lab(name, nodes=NODES, clients=1, stays_up=stays_up)
         # Without a cluster lock: the majority of three nodes decides.
         cluster = Cluster(
@@ -156,8 +155,12 @@ class LocalDemoCluster(DemoCluster):
             options={"CTDB_SAMBA_SKIP_SHARE_CHECK": "no"},
             public_addresses=[f"{address}/24" for address in ADDRESSES],
             cluster_lock=False,
+            cluster_file=True,
+            fencing=fencing,
             priority=True,
+            tolerates_pauses=True,
         )
+        self.wait_max_s = FENCED_OUTAGE_MAX_S if fencing else OUTAGE_MAX_S
         super().__init__(cluster, USER)
         self._samba = Samba(lab)
 

@@ -79,7 +79,7 @@ def run(demo: DemoCluster, screen: Screen, mailboxes: int) -> DemoResult:
 
 def _show_placement(demo: DemoCluster, screen: Screen) -> None:
     leader = demo.cluster.leader(demo.lab.nodes[0])
-    screen.log(f"all nodes are healthy, {leader} leads ({demo.quorum})")
+    screen.log(f"all nodes are healthy, {leader} leads (a majority has chosen it)")
     holders = demo.holders(demo.lab.nodes[0])
     screen.log(", ".join(f"{address} is on {host}" for address, host in sorted(holders.items())))
 
