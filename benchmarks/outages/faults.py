@@ -32,6 +32,8 @@ class Fault:
     end: Action | None = None
     seconds: float = 0.0
     needs_domain: bool = False
+    #: The cluster has to go on without a node that has not said that it leaves.
+    loses_node: bool = False
 
     @property
     def key(self) -> str:
@@ -98,8 +100,8 @@ _SILENT: Final = Fault(
     "silent", "private network silent", "all", _on_all_nodes(_silence_private), _on_all_nodes(Lab.mend), 1
 )
 STANDARD: Final = (
-    Fault("power", "a member loses power", "member", _on_node(Lab.power_off)),
-    Fault("power-leader", "the leader loses power", "leader", _on_node(Lab.power_off)),
+    Fault("power", "a member loses power", "member", _on_node(Lab.power_off), loses_node=True),
+    Fault("power-leader", "the leader loses power", "leader", _on_node(Lab.power_off), loses_node=True),
     Fault("smbd", "smbd killed", "member", _kill_smbd),
     Fault("drain", "a member is drained", "member", _drain),
     _SILENT,

@@ -2,8 +2,9 @@
 """What SMB clients feel of faults: longest wait, sessions lost, errors, and acknowledged writes lost.
 
 Clients hold sessions and open files at every public address, and wait 60 s for an answer, as Windows does.
-ctdbpyd and the ctdbd of the same Samba run with default settings. The results of ctdbd are kept, and measured
-only where they are missing. A row takes a minute or two for each daemon.
+ctdbpyd has the settings of `ctdbctl cluster init`, and the ctdbd of the same Samba its defaults. A power loss
+is also measured with a fence device, and without the storage driver. The results of ctdbd are kept, and
+measured only where they are missing. A row takes a minute or two for each daemon.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import os
 import shutil
 import sys
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -22,6 +24,7 @@ from benchmarks.outages.faults import Fault
 from ctdbpy.errors import LabError
 from ctdbpy.lab.services import FLAVOURS
 from ctdbpy.lab.stack import Stack, StackSpec, spec
+from ctdbpy.lab.stack.storage import FILE_SYSTEMS
 
 STACKS: Final = {
     "shared": StackSpec(2, "4.17"),
@@ -32,20 +35,35 @@ _RESULTS: Final = Path(__file__).resolve().parents[2] / ".dev/clients"
 _DAEMONS: Final = {"debian": "ctdbd", "ctdbpy": "ctdbpyd"}
 
 
+@dataclass(frozen=True, slots=True)
+class Setup:
+    """What a cluster has besides its tunables. `title` is added to the titles of its rows."""
+
+    title: str = ""
+    has_driver: bool = False
+    has_fence_device: bool = False
+
+
+SETUPS: Final = {
+    "init": Setup("", has_driver=True),
+    "fenced": Setup(", with a fence device", has_driver=True, has_fence_device=True),
+    "no-driver": Setup(", without a storage driver"),
+}
+
+
 class Column:
     """One daemon on one stack. Its results, and the nodes' logs, are kept in a directory of its own."""
 
-    def __init__(
-        self, wanted: StackSpec, flavour: str, tunables: Mapping[str, int], has_driver: bool = False
-    ) -> None:
-        self._has_driver = has_driver
+    def __init__(self, wanted: StackSpec, flavour: str, tunables: Mapping[str, int], setup: Setup) -> None:
+        self._setup = setup
         self._spec = wanted
         self._flavour = flavour
         self._tunables = tunables
         self.versions = Stack(wanted, flavour).versions
         # With other versions or settings, a kept result does not count.
         parts = {"nodes": wanted.nodes, "fs": wanted.fs, "domain": wanted.domain, **self.versions, **tunables}
-        name = ",".join(f"{name}={value}" for name, value in parts.items()) + ",storage-driver" * has_driver
+        name = ",".join(f"{name}={value}" for name, value in parts.items())
+        name += ",storage-driver" * setup.has_driver + ",fenced" * setup.has_fence_device
         self._directory = _RESULTS / _DAEMONS[flavour] / name
 
     def result(self, fault: Fault) -> trial.Result | None:
@@ -57,7 +75,12 @@ class Column:
         shutil.rmtree(kept, ignore_errors=True)
         kept.mkdir(parents=True)
         with Stack(
-            self._spec, self._flavour, tunables=self._tunables, storage_driver=self._has_driver
+            self._spec,
+            self._flavour,
+            tunables=self._tunables,
+            storage_driver=self._setup.has_driver,
+            fencing=self._setup.has_fence_device,
+            cluster_file=True,
         ) as stack:
             try:
                 result = trial.measure(stack, fault)
@@ -66,7 +89,7 @@ class Column:
                     shutil.copy(stack.cluster.log(host), kept / f"{host}.log")
         table.save(kept / "result.json", result)
         outcomes = [outcome for outcome in (result.hit, result.bystanders) if outcome]
-        self._say(f"{fault.title}: {'; bystanders: '.join(map(table.cell, outcomes))}")
+        self._say(f"{fault.title}{self._setup.title}: {'; bystanders: '.join(map(table.cell, outcomes))}")
         for error in sorted({error for outcome in outcomes for error in outcome.errors}):
             self._say(f"    {error}")
 
@@ -99,29 +122,31 @@ def main() -> int:
 
 
 def _compare(wanted: StackSpec, rows: Sequence[Fault], given: argparse.Namespace) -> str:
-    rows = [fault for fault in rows if fault.fits(wanted)]
-    tunables = dict(given.tunable)
-    columns = {
-        flavour: Column(wanted, flavour, tunables, given.storage_driver)
-        if flavour == "ctdbpy"
-        else Column(wanted, flavour, {})
-        for flavour in ([given.only] if given.only else FLAVOURS)
-    }
-    for flavour, column in columns.items():
+    tunables, versions = dict(given.tunable), {}
+
+    def result(flavour: str, fault: Fault, setup: Setup) -> trial.Result | None:
+        if given.only not in (None, flavour):
+            return None
+        column = Column(wanted, flavour, tunables if flavour == "ctdbpy" else {}, setup)
+        versions.update(column.versions)
         is_kept = flavour in {"none": (), "debian": ("debian",), "all": FLAVOURS}[given.keep]
-        for fault in rows:
-            if not (is_kept and column.result(fault)):
-                column.measure(fault)
+        if not (is_kept and column.result(fault)):
+            column.measure(fault)
+        return column.result(fault)
 
-    def result(flavour: str, fault: Fault) -> trial.Result | None:
-        return columns[flavour].result(fault) if flavour in columns else None
+    results = {}
+    for fault in (each for each in rows if each.fits(wanted)):
+        theirs = result("debian", fault, Setup())
+        for setup in _setups(wanted, fault, given.setup):
+            results[fault.title + setup.title] = (theirs, result("ctdbpy", fault, setup))
+    facts = ", ".join(f"{name} {value}" for name, value in {**versions, **tunables}.items())
+    return f"{wanted} ({facts})\n\n{table.render(results)}"
 
-    facts = {**next(iter(columns.values())).versions, **tunables}
-    if given.storage_driver:
-        facts["storage driver"] = "on"
-    heading = f"{wanted} ({', '.join(f'{name} {value}' for name, value in facts.items())})"
-    results = {fault.title: (result("debian", fault), result("ctdbpy", fault)) for fault in rows}
-    return f"{heading}\n\n{table.render(results)}"
+
+def _setups(wanted: StackSpec, fault: Fault, names: Sequence[str]) -> list[Setup]:
+    """Those that were asked for. By default: all for a fault that loses a node, and the first for others."""
+    names = names or (list(SETUPS) if fault.loses_node else ["init"])
+    return [SETUPS[name] for name in names if name != "no-driver" or FILE_SYSTEMS[wanted.fs].driver]
 
 
 def _tunable(text: str) -> tuple[str, int]:
@@ -156,9 +181,14 @@ def _parser() -> argparse.ArgumentParser:
         "--tunable", action="append", default=[], type=_tunable, metavar="NAME=N", help="for ctdbpyd"
     )
     parser.add_argument(
-        "--storage-driver",
-        action="store_true",
-        help="ctdbpyd has the file system release lost nodes; on CephFS a paused node then does not return",
+        "--setup",
+        action="append",
+        default=[],
+        choices=SETUPS,
+        help="ctdbpyd's rows: as after cluster init, with a fence device, or without the storage driver",
+    )
+    parser.add_argument(
+        "--storage-driver", action="append_const", const="init", dest="setup", help="as --setup init"
     )
     spec.add_options(parser)
     return parser
