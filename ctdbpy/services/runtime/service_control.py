@@ -110,7 +110,7 @@ def restart(event: ScriptEvent, daemon: Daemon) -> None:
         _start(daemon)
 
 
-def kill(daemon: Daemon) -> None:
+def crash(daemon: Daemon) -> None:
     """End all processes of the daemon at once. The supervisor then restarts it. Raises ServiceError."""
     survivors = _signal_and_wait(processes(daemon), signal.SIGKILL, _KILL_TIMEOUT_S)
     if survivors:

@@ -270,7 +270,7 @@ class Ganesha(NfsServer):
                     f"{error}; NFS-Ganesha is killed and restarted, because it must not keep the locks "
                     "that another node grants from now on"
                 )
-                service_control.kill(self.daemon)
+                service_control.crash(self.daemon)
 
     def notify_lock_manager(self, arguments: bytes) -> None:
         """Make rpc.statd's call about a client that has restarted. Raises ServiceError."""
