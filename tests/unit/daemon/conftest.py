@@ -27,11 +27,10 @@ from ctdbpy.wire.controls import Control
 
 #: Far longer than any step here takes on a loaded machine.
 LIMIT_S = 30.0
-#: With these, a busy machine causes no failover, and a node that is not started is not waited for.
-_TUNABLES = {**PATIENT, "PauseTolerance": 0}
-PATIENT_TUNABLES = "".join(f"{name}={value}\n" for name, value in _TUNABLES.items())
+#: With these, a busy machine causes no failover.
+PATIENT_TUNABLES = "".join(f"{name}={value}\n" for name, value in PATIENT.items())
 #: The same, to follow the address of a node in a cluster file. With that file, `ctdb.tunables` is not read.
-PATIENT_NODE = f", tunables: {_TUNABLES}"
+PATIENT_NODE = f", tunables: {PATIENT}"
 
 _numbers = itertools.count()
 

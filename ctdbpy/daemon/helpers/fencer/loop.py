@@ -98,6 +98,10 @@ class FencerLoop:
     def _begin(self, request: FenceRequest) -> None:
         device = self._devices[request.device]
         if (other := self._job_for_device(device)) is not None:
+            if request.action is FenceAction.STATUS and other.request.action is not FenceAction.STATUS:
+                text = f"the device is busy switching the node {other.request.action.value}"
+                self._daemon.send(FenceReply(request.request_id, error=text))
+                return
             # A fence must not wait for a status query.
             text = f"the device was needed to switch the node {request.action.value}"
             self._finish(other, FenceReply(other.request.request_id, error=text))

@@ -7,6 +7,7 @@ import asyncio
 import sys
 import time
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 
@@ -193,6 +194,12 @@ def asked(*level: FenceDevice) -> tuple[DeviceState, ...]:
     assert isinstance(heard, FenceChecked)
     assert heard.check_id == 7
     return heard.devices
+
+
+def test_a_trusted_command_is_asked_for_a_state(script: Path) -> None:
+    (script.parent / "deed").write_text("exit 2\n")
+    (state,) = asked(replace(own_command(str(script)), trust_status=True))
+    assert (state.state, state.is_trusted) == ("off", True)
 
 
 def test_a_command_is_asked_for_a_state_only_if_it_knows_that_word(script: Path) -> None:

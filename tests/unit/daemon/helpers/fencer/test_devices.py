@@ -131,6 +131,16 @@ def test_an_order_that_is_given_up_is_answered_at_once(start: Start, box: Box, d
     assert fencer.answer().error == "it was cancelled"
 
 
+def test_a_question_does_not_end_a_fence(start: Start, box: Box, device: Device) -> None:
+    (box.directory / "lies").touch()
+    fencer = start(device)
+    fencer.order(FenceAction.OFF)
+    fencer.order(FenceAction.STATUS)
+    assert "busy" in fencer.answer().error
+    box.lose_power()
+    assert fencer.answer().state == "off"
+
+
 def test_a_question_gives_way_to_fencing(start: Start, box: Box, device: Device) -> None:
     fencer = start(device)
     first, second = fencer.order(FenceAction.STATUS), fencer.order(FenceAction.OFF)
