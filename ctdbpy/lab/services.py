@@ -27,7 +27,7 @@ FLAVOURS = ("debian", "ctdbpy")
 #: The user of the demo and of stacks. A domain accepts this password, too.
 USER, PASSWORD = "clara", "Lab-Pass-1"
 #: A failure detector that waits 5 s for a heartbeat, and 30 s for a daemon that makes no progress.
-PATIENT = {"HeartbeatLimit": 50, "StallLimit": 30000}
+PATIENT = {"HeartbeatLimit": 50, "StallLimit": 30000, "PauseTolerance": 0}
 #: What a daemon in the foreground prints, and its unit.
 DAEMON_OUTPUT = "/var/log/ctdb/ctdbpyd.out"
 #: Debian's ctdbd uses the second directory from 4.25 on.
@@ -104,7 +104,9 @@ class Cluster:
         self._scripts = list(scripts)
         self._options = dict(options or {})
         self._public_addresses = list(public_addresses)
-        timeouts = {**({} if tolerates_pauses else {"PauseTolerance": 0}), **(PATIENT if patient else {})}
+        timeouts = dict(PATIENT) if patient else {"PauseTolerance": 0}
+        if tolerates_pauses:
+            del timeouts["PauseTolerance"]
         self._tunables = {**(timeouts if flavour == "ctdbpy" else {}), **(tunables or {})}
         self._log_level = log_level
         self._cluster_lock = "/cluster/.ctdb/lock" if cluster_lock is True else cluster_lock

@@ -53,7 +53,7 @@ KERNEL_FILES = {
     "ctdb/ctdb.conf": f"[logging]\nlocation = file:{DAEMON_LOG}\nlog level = NOTICE\n"
     f"[cluster]\nstorage driver = {CephFs.driver}\nfence timeout = 120\n",
     # A guest without hardware support is some twenty times slower than its host.
-    "ctdb/ctdb.tunables": "HeartbeatInterval=500\nHeartbeatLimit=20\nStallLimit=30000\n"
+    "ctdb/ctdb.tunables": "HeartbeatInterval=500\nHeartbeatLimit=20\nStallLimit=30000\nPauseTolerance=0\n"
     "MonitorInterval=600\nEventScriptTimeout=300\nTakeoverTimeout=300\n",
 }
 _KERNEL_START = """

@@ -107,6 +107,25 @@ def ctdbctl(cluster: Cluster, host: str, *arguments: str) -> subprocess.Complete
     return cluster.lab.run(host, argv, timeout_s=LIMIT_S, check=False, env={"PYTHONPATH": _ROOT})
 
 
+def test_a_node_that_its_controller_reports_off_is_not_waited_for(cluster: Cluster) -> None:
+    """Node 1's first controller never answers."""
+    for host in cluster.hosts:
+        assert ctdbctl(cluster, host, "tunable", "set", "PauseTolerance", "300").returncode == 0
+    wait_until(
+        "the other nodes have seen node 1 on",
+        lambda: (
+            json.loads(ctdbctl(cluster, "n0", "fence", "test", "1", "--json").stdout)["devices"][1]["state"]
+            == "on"
+        ),
+        timeout_s=LIMIT_S,
+    )
+    scene = Scene(cluster)
+    cluster.lab.power_off("n1")
+    scene.wait_said("node 1 is silent: .* its fence device has told node . that it is off", "n0")
+    leader = scene.wait_said("recovery done", "n0", "n2")
+    scene.tells(leader, "node 1 is fenced: ipmi", "recovery begins")
+
+
 def test_devices_are_tested_and_a_lost_node_is_switched_off(cluster: Cluster) -> None:
     lab = cluster.lab
     tested = ctdbctl(cluster, "n0", "fence", "test", "2", "--json")

@@ -38,7 +38,12 @@ def configuration(lab: Lab, command: Path) -> str:
     ]
     logging = "  logging: {location: file:/var/log/ctdb/log.ctdb, log level: NOTICE}"
     more = ["settings:", logging, "  legacy: {realtime scheduling: no}"]
-    return "\n".join(["quorum: majority", "tunables: {HeartbeatLimit: 15}", "nodes:", *nodes, *more]) + "\n"
+    return (
+        "\n".join(
+            ["quorum: majority", "tunables: {HeartbeatLimit: 15, PauseTolerance: 0}", "nodes:", *nodes, *more]
+        )
+        + "\n"
+    )
 
 
 def ctdbctl(lab: Lab, *arguments: str, host: str = "n0") -> subprocess.CompletedProcess[str]:

@@ -26,7 +26,7 @@ CTDBCTL = [sys.executable, "-P", "-m", "ctdbpy.cli"]
 GOOD = f"""\
 cluster lock: /cluster/.ctdb/lock
 settings: {{logging: {{location: 'file:/var/log/ctdb/log.ctdb'}}}}
-tunables: {{HeartbeatLimit: 50, StallLimit: 30s}}
+tunables: {{HeartbeatLimit: 50, StallLimit: 30s, PauseTolerance: 0}}
 addresses: [{{address: {PUBLIC}/24, interfaces: [pub0]}}]
 nodes:
 - {{number: 0, address: 10.77.0.1}}

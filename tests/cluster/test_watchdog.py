@@ -42,7 +42,11 @@ def test_a_machine_whose_daemon_hangs_is_reset_before_the_others_go_on(lab: Lab)
     cluster.configure()
     # The fence command always fails, so that only the watchdog can help.
     nodes = [*(lab.address(host) for host in lab.nodes[:2]), ADDRESS]
-    lines = ["quorum: majority", "tunables: {HeartbeatLimit: 80, StallLimit: 15000}", "nodes:"]
+    lines = [
+        "quorum: majority",
+        "tunables: {HeartbeatLimit: 80, StallLimit: 15000, PauseTolerance: 0}",
+        "nodes:",
+    ]
     for number, address in enumerate(nodes):
         lines.append(f"  - number: {number}\n    address: {address}\n    fence: [command: /bin/false]")
     own = f"    settings: {{cluster: {{watchdog: /dev/watchdog, watchdog timeout: {WATCHDOG_S}}}}}"

@@ -354,3 +354,16 @@ def test_any_bytes_are_ignored_or_accepted_without_an_error(data: bytes, kept: i
     node.tick(node.deadline_us or START_US + 2)
     node.pop_events()
     assert node.serve_until_us >= 1
+
+
+def test_a_late_node_is_reported_once_and_again_when_it_is_heard(pair: Net) -> None:
+    for node in pair.nodes:
+        node.set_limits(100 * MS, 115, 20 * S)
+    pair.run(S)
+    known = len(pair.events[0])
+    pair.cut = {(1, 0), (0, 1)}
+    pair.run(3 * S)
+    assert pair.events[0][known:] == [("late", 1, pair.nodes[1].boot, 0.5)]
+    pair.cut = set()
+    pair.run(S)
+    assert pair.sights(0, 1) == ["live", "live"]
