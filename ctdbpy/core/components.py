@@ -182,7 +182,7 @@ class Components:
             state, self.runner, self.watchdogs, self.indirect_isolation, self.fence_monitor
         )
         self.shared_disk = SharedDisk(state)
-        self.storage = StorageRelease(state, self.routing, self.indirect_isolation)
+        self.storage = StorageRelease(state, self.runner, self.routing, self.indirect_isolation)
         self.mounts = MountMonitor(state, self.runner, self.events.run)
         self.joint_quorum = JointQuorum(state, self.cluster_lock)
         self.step_down = StepDown(state, self.bans)

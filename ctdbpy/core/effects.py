@@ -428,17 +428,37 @@ class ReleaseLock:
 
 
 @dataclass(frozen=True, slots=True)
+class LostBoot:
+    """What a storage driver is to release: one boot of a host. This is a part of effects, and not one itself.
+
+    addresses: by which the file system knows the host; empty if the node has not told them.
+    other_addresses: those of the connected nodes.
+    silent_s: when the host fell silent, on the clock of `now_s`. None if it may still be heard.
+    expires_s: when the file system's own timeout for the host ends.
+    was_closed: its link broke just as it fell silent, so its daemon may have ended without the host.
+    has_rebooted: the node has told another boot since.
+    """
+
+    addresses: tuple[str, ...] = ()
+    other_addresses: tuple[str, ...] = ()
+    silent_s: float | None = None
+    expires_s: float = 0.0
+    was_closed: bool = False
+    has_rebooted: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class Fence:
     """Fence a node with one of its devices. `inputs.Fenced` answers.
 
     attempt: 0 uses the node's first device, 1 the next one, and so on. After the last comes the first again.
-    storage_addresses: as in `ReleaseNode`.
+    boot: for a storage driver that is the device.
     """
 
     pnn: int
     address: str
     attempt: int = 0
-    storage_addresses: tuple[str, ...] = ()
+    boot: LostBoot = LostBoot()
 
 
 @dataclass(frozen=True, slots=True)
@@ -468,24 +488,21 @@ class CheckFence:
 class DisconnectStorage:
     """Have the storage driver stop waiting for a lost node's servers. `inputs.StorageDisconnected` answers.
 
-    That node's locks stay. storage_addresses: as in `ReleaseNode`.
+    That node's locks stay.
     """
 
     request_id: int
     address: str
-    storage_addresses: tuple[str, ...]
+    boot: LostBoot
 
 
 @dataclass(frozen=True, slots=True)
 class ReleaseNode:
-    """Have the storage driver release a lost node. Each member does so at its leader's request.
-
-    storage_addresses: that node's addresses in the storage network; empty if it has not reported them.
-    """
+    """Have the storage driver release a lost node. Each member does so at its leader's request."""
 
     pnn: int
     address: str
-    storage_addresses: tuple[str, ...]
+    boot: LostBoot
     is_leader: bool
 
 

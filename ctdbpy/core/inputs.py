@@ -508,7 +508,7 @@ class Fenced:
     """A node is confirmed to be fenced (`effects.Fence`). If `error` is set, that is not known.
 
     confirmation: what `device` has confirmed. is_last: the node has no further device.
-    keeps_running: the device has only stopped the node's writes, so its heartbeats may still arrive.
+    keeps_running: the device is the storage. It only stops the node's writes, so heartbeats may still arrive.
     """
 
     pnn: int
@@ -547,17 +547,24 @@ class FenceChecked:
     devices: tuple[DeviceState, ...]
 
 
+#: How long a file system is taken to wait for a dead host, until its driver knows better.
+STORAGE_TIMEOUT_S = 60.0
+
+
 @dataclass(frozen=True, slots=True)
 class StoragePrepared:
     """The state of the storage driver has changed.
 
     addresses: this host's storage addresses. error: why the driver could not release a node.
     delay_reason: why the file system will delay a failover as it is configured.
+    timeout_s: how long it waits for a dead host. evicts: a release hits all clients at an address.
     """
 
     addresses: tuple[str, ...] = ()
     error: str = ""
     delay_reason: str = ""
+    timeout_s: float = STORAGE_TIMEOUT_S
+    evicts: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -159,6 +159,7 @@ class Node:
             case inputs.Paused(seconds):
                 components.lease.on_paused(seconds)
                 components.cluster_lock.on_paused(seconds)
+                components.storage.on_paused()
             case inputs.LockAnswered():
                 components.cluster_lock.on_answer(event)
             case inputs.LockLost(_, reason):

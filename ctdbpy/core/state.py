@@ -90,6 +90,7 @@ class NodeConfig:
     shutdown_wait_s: How long a node that shuts down waits until others have taken its addresses.
     shutdown_extra_s: How long it then still serves records: clients claim their open files at other nodes.
     version: The version that this node tells upstream's daemons. release: The version of this program.
+    boot_id: Changes when this host reboots; "" if it is not known.
     source: The file or directory that the configuration was read from.
     first_event: The number for the first event, above all that earlier runs have used.
     """
@@ -125,6 +126,7 @@ class NodeConfig:
     version: tuple[int, int] = (4, 17)
     release: str = ""
     kernel: str = ""
+    boot_id: str = ""
     source: str = ""
     mutexes: bool = True
     log_level: int = LogLevel.NOTICE

@@ -49,7 +49,7 @@ from ctdbpy.daemon.fencing.devices import FenceDevices
 from ctdbpy.daemon.fencing.disk_heartbeat import DiskHeartbeat
 from ctdbpy.daemon.fencing.fencer import Fencer
 from ctdbpy.daemon.fencing.fences import FenceRunner
-from ctdbpy.daemon.fencing.storage import StorageDriverClient
+from ctdbpy.daemon.fencing.storage import StorageDriverClient, boot_id
 from ctdbpy.daemon.files.configuration import (
     ConfigurationFiles,
     script_options,
@@ -383,6 +383,7 @@ class _Daemon:
             step,
             tasks.spawn,
             setting=settings.storage_driver,
+            port=configuration.port,
             timeout_s=settings.fence_timeout_s,
             remount_journal=str(self.configuration.paths.run / "remount") if _remounts(settings) else "",
             failover_cost=lambda: failover_delay_note(
@@ -586,6 +587,7 @@ class _Daemon:
             version=_version(configuration.paths, os.environ),
             release=ctdbpy.__version__,
             kernel=os.uname().release,
+            boot_id=boot_id(),
             source=configuration.cluster.source if configuration.cluster else str(configuration.paths.etc),
             mutexes=settings.tdb_mutexes,
             log_level=settings.log_level,

@@ -155,9 +155,9 @@ def _clients(lab, title):
         assert [each.read_text() for each in files] == ["written"] * int(count)
 
 
-def _start_until(lab, text):
+def _start_until(lab, text, options=""):
     """Start a migration, and return its process and its pid on the host once it has printed `text`."""
-    process = lab.nodes[0].spawn(f"echo $$; exec {_MIGRATE} --yes")
+    process = lab.nodes[0].spawn(f"echo $$; exec {_MIGRATE} --yes {options}")
     pid = int(process.stdout.readline())
     for line in process.stdout:
         print(line, end="")
@@ -250,7 +250,9 @@ def test_all_nodes_go_back_if_one_fails_before_its_package_is_replaced(lab):
 
 def test_all_nodes_go_back_if_an_event_script_fails_on_one(lab):
     with _unhealthy_with_ctdbpy(lab.nodes[1]), _ends_with_ctdb(lab):
-        done = lab.nodes[0].run(f"{_MIGRATE} --yes --verify-timeout 30", timeout_s=600)
+        done = lab.nodes[0].run(
+            f"{_MIGRATE} --yes --verify-timeout 30 --storage-driver /bin/true", timeout_s=600
+        )
         assert (
             "node 1 (10.0.0.2): the node is not healthy: 'monitor' of 80.site fails: no luck" in done.stderr
         )
@@ -279,7 +281,7 @@ def test_a_migration_keeps_the_domain_membership_and_outlives_its_terminal(lab):
         """
     before = lab.on_nodes(kept)
     with _clients(lab, "migration"):
-        process, pid = _start_until(lab, "stopping Samba")
+        process, pid = _start_until(lab, "stopping Samba", "--storage-driver /bin/true")
         process.stdout.close()
         lab.nodes[0].shell(f"kill -HUP {pid}")
         process.wait(600)
@@ -289,6 +291,7 @@ def test_a_migration_keeps_the_domain_membership_and_outlives_its_terminal(lab):
     lab.on_nodes("net cache flush; ls /var/lib/ctdbpy-migrate/*/persistent/secrets.tdb.*")
     assert lab.on_nodes(kept) == before
     print(lab.nodes[0].shell("ctdbctl status"))
+    lab.on_nodes("ctdbctl config show | grep 'storage.driver.*/bin/true'")
     if _KEYTAB_SCRIPT in before[0]:
         lab.on_nodes("rm /etc/krb5.keytab")
         lab.nodes[0].shell("ctdb stop -n 2; wbinfo --change-secret")

@@ -40,8 +40,8 @@ _WRITE_NEW = 'os.pwrite(fd, b"new", 0); os.fsync(fd)'
 
 
 @contextmanager
-def nas(fs):
-    with Stack(_SPECS[fs], "ctdbpy", storage_driver=True, tunables={"PauseTolerance": 2}) as stack:
+def nas(fs, tolerance_s=2):
+    with Stack(_SPECS[fs], "ctdbpy", storage_driver=True, tunables={"PauseTolerance": tolerance_s}) as stack:
         stack.lab.shell("n0", _NO_TIMEOUTS[fs])
         stack.lab.wait_for("n0", "ctdbctl status --check")
         try:

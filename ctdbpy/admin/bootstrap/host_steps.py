@@ -2,6 +2,7 @@
 """The steps of `cluster init` on each host. They arrive as JSON, through `ctdbctl cluster new-host`.
 
     {"do": "look"}                                  report facts about the host
+    {"do": "storage"}                               try the storage driver for the host's mounts
     {"do": "check", "text", "key_ids", "probe"}     list problems that keep it from being a node
     {"do": "store", "text", "keys"}                 write the files, and the "unfinished" marker
     {"do": "start"}                                 start the daemon, now and at each boot
@@ -23,6 +24,7 @@ from typing import Any, Final
 
 from ctdbpy.admin.bootstrap import host_facts
 from ctdbpy.admin.checks.programs import output_of
+from ctdbpy.admin.configuration.storage_driver import probe_driver
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.key_file import MODE
 from ctdbpy.config.paths import Paths
@@ -49,6 +51,8 @@ def handle_request(paths: Paths, request: dict[str, Any]) -> dict[str, Any]:
         match request["do"]:
             case "look":
                 return asdict(host_facts.collect_report(paths))
+            case "storage":
+                return probe_driver()
             case "check":
                 expected = host_facts.PlannedFiles(
                     request["text"], tuple(request["key_ids"]), request["probe"]

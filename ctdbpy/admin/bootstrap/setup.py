@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,6 +22,7 @@ from ctdbpy.admin.bootstrap.plan import SOURCE, HostReport, InitAnswers, NewNode
 from ctdbpy.admin.checks.peers import Clocks, Versions, clock_ahead_s
 from ctdbpy.admin.checks.registry import Scope, run_checks
 from ctdbpy.admin.configuration.cluster_keys import generate_key
+from ctdbpy.admin.configuration.storage_driver import NO_QUORUM, choose_driver
 from ctdbpy.admin.health.link_security import query_security_notes
 from ctdbpy.admin.ssh import memory_file, query_ctdbctl
 from ctdbpy.client.connection import TimeUp
@@ -129,6 +130,18 @@ def collect_reports(
     return reports
 
 
+def add_storage_driver(
+    nodes: Sequence[NewNode], answers: InitAnswers, progress: Callable[[str], None]
+) -> tuple[InitAnswers, str]:
+    """Add the driver that works on all hosts, unless the answers name one. Also returns a note, or ""."""
+    if answers.storage_driver or len(nodes) < 2:
+        return answers, ""
+    progress("the storage driver is tried")
+    probes = dict(zip(map(_host_label, nodes), _request_all(nodes, "storage"), strict=True))
+    choice = choose_driver(probes, NO_QUORUM if answers.quorum == "none" else "")
+    return replace(answers, storage_driver=choice.setting), choice.note
+
+
 def check_all(setup: ClusterSetup, progress: Callable[[str], None]) -> None:
     """Have each host check the files. Raises ClientError with the problems of all hosts."""
     nodes = setup.file.nodes
@@ -216,7 +229,7 @@ def _request_all(nodes: Sequence[NewNode | ClusterNode], action: str, **params: 
         for line in problem.splitlines()
     ]
     if texts:
-        prefix = UNCHANGED_PREFIX if action in ("look", "check") else _RETRY_PREFIX
+        prefix = UNCHANGED_PREFIX if action in ("look", "storage", "check") else _RETRY_PREFIX
         raise ClientError("\n".join((prefix.rstrip(), *texts)) if len(texts) > 1 else prefix + texts[0])
     return replies
 

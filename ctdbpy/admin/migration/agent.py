@@ -8,10 +8,11 @@ Python's standard library. Its working directory holds:
     ctdb.deb            the installed package, for going back without a network
     before.json         how the node ran with ctdbd
     files/, scripts/    the files of the package ctdb that were edited, and the enabled event scripts
+    ctdb.conf           the file before the storage driver was added to it
     persistent/         the persistent databases as ctdbd left them
 
-`serve` reads the names of steps, and answers each with a line of JSON. `recover` runs after it, and at boot:
-if the node is still between `arm` and `commit`, it goes back to ctdb.
+`serve` reads the names of steps with their argument, and answers each with a line of JSON. `recover` runs
+after it, and at boot: if the node is still between `arm` and `commit`, it goes back to ctdb.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ import subprocess
 import sys
 import syslog
 import time
+from collections.abc import Callable
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
@@ -59,6 +61,9 @@ _UNIT: Final = Path(f"/etc/systemd/system/{NAME}.service")
 _SCRIPTS: Final = Path("/etc/ctdb/events/legacy")
 _VAR: Final = Path("/var/lib/ctdb")
 _APT_CACHE: Final = Path("/var/cache/apt/archives")
+_CONF: Final = Path("/etc/ctdb/ctdb.conf")
+_SAVED_CONF: Final = Path("ctdb.conf")
+_CONF_MODE: Final = 0o644
 _BEFORE: Final = Path("before.json")
 #: Exists from the moment at which dpkg may have changed something.
 _REPLACED: Final = Path("replaced")
@@ -124,6 +129,16 @@ def survey() -> dict[str, list[str]]:
     except ImportError as error:
         text = f"unknown: the configuration can be checked only after the packages are installed ({error})"
         return {"errors": [], "differences": [text], "addresses": served_addresses()}
+
+
+def probe_storage() -> dict[str, object]:
+    """See `survey_storage`. In a dry run, the libraries that it needs may be missing."""
+    try:
+        from ctdbpy.admin.migration.differences import survey_storage
+
+        return survey_storage()
+    except ImportError:
+        return {"configured": "", "obstacle": "", "probe": {}}
 
 
 def prepare() -> None:
@@ -201,6 +216,15 @@ def replace_package() -> None:
             script.unlink()
 
 
+def set_storage_driver(setting: str) -> None:
+    from ctdbpy.host.files.atomic import replace_file
+
+    text = _CONF.read_bytes() if _CONF.exists() else b""
+    replace_file(_SAVED_CONF.absolute(), text, _CONF_MODE)
+    with _CONF.open("ab") as file:
+        file.write(f"\n[cluster]\n\tstorage driver = {setting}\n".encode())
+
+
 def start_ctdbpyd() -> None:
     try:
         run("systemctl", "start", "ctdbpyd")
@@ -261,6 +285,8 @@ def restore_package() -> None:
     # With its triggers: ctdbpy's purge spares the logs only if ctdb is completely installed.
     run("dpkg", "--force-confold", "--install", "ctdb.deb")
     run(*_DPKG, "--purge", "ctdbpy")
+    if _SAVED_CONF.exists():
+        _CONF.write_bytes(_SAVED_CONF.read_bytes())
     _restore_scripts()
     for saved in Path("files").rglob("*"):
         if saved.is_file():
@@ -312,11 +338,11 @@ def recover() -> None:
 
 # -- the session ----------------------------------------------------------------------------------
 
-_STEPS: Final = {
+_STEPS: Final[dict[str, Callable[..., object]]] = {
     step.__name__: step
     for step in (
-        *(inspect, install_libraries, survey, prepare, arm),
-        *(stop_samba, replace_package, start_ctdbpyd, resume_samba),
+        *(inspect, install_libraries, survey, probe_storage, prepare, arm),
+        *(stop_samba, replace_package, set_storage_driver, start_ctdbpyd, resume_samba),
         *(verify_cluster, verify_node, flush, commit),
         *(restore_package, start_ctdbd, finish_rollback),
     )
@@ -330,12 +356,12 @@ def serve() -> None:
             if not (line := requests.readline()):
                 return
             if step := line.decode().strip():
-                print(f"\n{NAME} {json.dumps(_answer(step))}", flush=True)
+                print(f"\n{NAME} {json.dumps(_answer(*step.split(maxsplit=1)))}", flush=True)
 
 
-def _answer(step: str) -> dict[str, object]:
+def _answer(step: str, *arguments: str) -> dict[str, object]:
     try:
-        return {"result": _STEPS[step]()}
+        return {"result": _STEPS[step](*arguments)}
     except (CtdbpyError, OSError) as error:
         return {"error": str(error)}
 

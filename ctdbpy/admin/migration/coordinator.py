@@ -15,11 +15,13 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
+from ctdbpy.admin.configuration.storage_driver import choose_driver
 from ctdbpy.admin.migration import agent
 from ctdbpy.admin.migration.programs import ctdb_table, run, served_addresses, succeeds
 from ctdbpy.admin.migration.sessions import AgentSession, Step, receive, run_step
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.config.schema.storage import NONE
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.srvids import SRVID_DISABLE_TAKEOVER_RUNS
 
@@ -41,6 +43,7 @@ class Migration:
         self._progress = progress
         self._sessions: list[AgentSession] = []
         self._is_interrupted = False
+        self._storage_driver = ""
         syslog.openlog(agent.NAME)
 
     @property
@@ -78,6 +81,25 @@ class Migration:
             if errors:
                 raise ClientError("\n".join(errors))
             return self._merge([each["differences"] for each in reports])
+
+    def choose_storage_driver(self, wanted: str | None) -> list[str]:
+        """Have `switch` set this driver, or by default one that works. Returns what is to be said of it."""
+        with _refusal():
+            reports = self._run(agent.probe_storage)
+            obstacle = next((each["obstacle"] for each in reports if each["obstacle"]), "")
+            if configured := next((each["configured"] for each in reports if each["configured"]), ""):
+                if wanted not in (None, configured):
+                    raise ClientError(f"the configuration has the storage driver '{configured}' already")
+                return []
+            if wanted is None:
+                probes = {node: each["probe"] for node, each in zip(self.nodes, reports, strict=True)}
+                choice = choose_driver(probes, obstacle)
+                self._storage_driver = choice.setting
+                return [choice.note] if choice.note else []
+            if obstacle and wanted != NONE:
+                raise ClientError(f"cannot set the storage driver: {obstacle}")
+            self._storage_driver = "" if obstacle else wanted
+            return [f"the storage driver is '{wanted}'"]
 
     def switch(self, verify_timeout_s: float) -> float:
         """Prepare, switch and verify; go back if that fails. Returns the seconds until all nodes served."""
@@ -118,6 +140,8 @@ class Migration:
         self._log("stopping ctdbd, and replacing the package")
         _delay_takeover_runs()
         self._run(agent.replace_package)
+        if self._storage_driver:
+            self._run(agent.set_storage_driver, argument=self._storage_driver)
         self._log("starting ctdbpyd")
         self._run(agent.start_ctdbpyd)
         self._log("waiting until all nodes are healthy, and all addresses served")
@@ -163,11 +187,13 @@ class Migration:
     def _failed(self) -> list[AgentSession]:
         return [each for each in self._sessions if each.is_connected and each.error]
 
-    def _run(self, step: Step, timeout_s: float = _STEP_TIMEOUT_S, *, on_one: bool = False) -> list[Any]:
+    def _run(
+        self, step: Step, timeout_s: float = _STEP_TIMEOUT_S, *, on_one: bool = False, argument: str = ""
+    ) -> list[Any]:
         if self._is_interrupted:
             raise ClientError("interrupted")
         errors = [f"{each.label}: {each.error}" for each in self._sessions if not each.is_connected]
-        if errors := errors or run_step(self._sessions, step, timeout_s, on_one=on_one):
+        if errors := errors or run_step(self._sessions, step, timeout_s, on_one=on_one, argument=argument):
             raise ClientError("\n".join(errors))
         return [each.result for each in self._sessions]
 

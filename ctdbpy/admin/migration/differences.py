@@ -10,6 +10,7 @@ from pathlib import Path
 
 from ctdbpy.admin.checks.findings import Level
 from ctdbpy.admin.checks.host import check_host
+from ctdbpy.admin.configuration.storage_driver import NO_QUORUM, probe_driver
 from ctdbpy.admin.migration.programs import ctdb_table, run
 from ctdbpy.config.configuration import Configuration, load
 from ctdbpy.config.parsing.values import QuorumSetting
@@ -42,6 +43,16 @@ def survey_node(tree: Path, edited: Sequence[str]) -> dict[str, list[str]]:
         ],
         "addresses": [each.address for each in configuration.public_addresses],
     }
+
+
+def survey_storage() -> dict[str, object]:
+    """Return the storage driver that is `configured`, the `obstacle` to setting one, and the `probe`."""
+    configuration = load(Paths.from_environment({}))
+    configured = configuration.settings.storage_driver or ""
+    obstacle = NO_QUORUM if configuration.quorum is QuorumSetting.NONE else ""
+    if configuration.cluster is not None:
+        obstacle = f"the command does not change '{configuration.cluster.source}'"
+    return {"configured": configured, "obstacle": obstacle, "probe": {} if configured else probe_driver()}
 
 
 def _errors(configuration: Configuration, removed: set[str]) -> Iterator[str]:

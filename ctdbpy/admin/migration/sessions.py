@@ -22,7 +22,7 @@ from ctdbpy.admin.ssh import extract_error, memory_file, ssh_argv
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.errors import ClientError
 
-Step = Callable[[], object]
+Step = Callable[..., object]
 
 _HEARTBEAT_INTERVAL_S: Final = 2.0
 _COPY_TIMEOUT_S: Final = 300.0
@@ -111,7 +111,12 @@ def receive(sessions: Sequence[AgentSession], timeout_s: float) -> None:
 
 
 def run_step(
-    sessions: Sequence[AgentSession], step: Step, timeout_s: float, *, on_one: bool = False
+    sessions: Sequence[AgentSession],
+    step: Step,
+    timeout_s: float,
+    *,
+    on_one: bool = False,
+    argument: str = "",
 ) -> list[str]:
     """Run a step on all connected nodes at once, or on one. Returns the errors, also those of lost nodes.
 
@@ -119,7 +124,7 @@ def run_step(
     """
     for number, session in enumerate(each for each in sessions if each.is_connected):
         session.error, session.is_busy = "", number == 0 or not on_one
-        session.send(step.__name__ if session.is_busy else "")
+        session.send(f"{step.__name__} {argument}" if session.is_busy else "")
     deadline_s = time.monotonic() + timeout_s
     while any(each.is_busy for each in sessions):
         receive(sessions, _HEARTBEAT_INTERVAL_S)

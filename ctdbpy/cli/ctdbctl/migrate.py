@@ -12,6 +12,8 @@ import click
 from ctdbpy.admin.migration.coordinator import Migration
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.config.parsing.values import InvalidValue, ParseContext
+from ctdbpy.config.schema.storage import read_storage_driver
 
 
 @click.command(cls=CtlCommand)
@@ -25,9 +27,17 @@ from ctdbpy.cli.ctdbctl.framework.session import Session
     metavar="SECONDS",
     help="Go back if the cluster does not serve as before this long after ctdbpyd has started.",
 )
+@click.option(
+    "--storage-driver",
+    metavar="DRIVER",
+    help="Makes the file system release a lost node: cephfs, glusterfs, a program, or none. Default: the "
+    "one for the mounted file system, if it works on all nodes.",
+)
 @yes_option
 @click.pass_obj
-def migrate(session: Session, package: Path, dry_run: bool, verify_timeout: int) -> None:
+def migrate(
+    session: Session, package: Path, dry_run: bool, verify_timeout: int, storage_driver: str | None
+) -> None:
     """Change a running cluster of Debian's ctdb over to ctdbpy.
 
     PACKAGE is ctdbpy's .deb file. The command lists what will behave differently, prepares all nodes,
@@ -40,6 +50,13 @@ def migrate(session: Session, package: Path, dry_run: bool, verify_timeout: int)
     def progress(text: str) -> None:
         click.echo(f"{time.strftime('%X')} {session.format_message(text)}", err=True)
 
+    if storage_driver is not None:
+        try:
+            storage_driver = read_storage_driver(
+                " ".join(storage_driver.split()), ParseContext(Path(), progress)
+            )
+        except InvalidValue as error:
+            raise click.UsageError(f"cannot use storage driver '{storage_driver}': {error}") from None
     with closing(Migration(package, progress)) as migration:
         libraries = migration.connect()
         if libraries and not dry_run:
@@ -48,7 +65,8 @@ def migrate(session: Session, package: Path, dry_run: bool, verify_timeout: int)
             )
             migration.install_libraries()
             libraries = []
-        plan = {"nodes": migration.nodes, "missing_packages": libraries, "differences": migration.survey()}
+        differences = [*migration.survey(), *migration.choose_storage_driver(storage_driver)]
+        plan = {"nodes": migration.nodes, "missing_packages": libraries, "differences": differences}
         if dry_run:
             session.show(plan, _format_plan)
             return

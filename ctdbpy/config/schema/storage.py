@@ -31,8 +31,8 @@ class FileSystem:
 
 
 FILE_SYSTEMS: Final[Mapping[str, FileSystem]] = {
-    CEPHFS: FileSystem("CephFS", ("ceph", "fuse.ceph-fuse"), 60, ("user", "conf", "fs")),
-    GLUSTERFS: FileSystem("GlusterFS", ("fuse.glusterfs",), 42),
+    CEPHFS: FileSystem("CephFS", ("ceph", "fuse.ceph-fuse"), 60, ("user", "conf", "keyring", "fs")),
+    GLUSTERFS: FileSystem("GlusterFS", ("fuse.glusterfs",), 42, ("volume",)),
 }
 
 
@@ -62,10 +62,16 @@ def options_of(setting: str) -> dict[str, str]:
     return {key.lower(): value for key, _, value in (word.partition("=") for word in setting.split()[1:])}
 
 
+def mounts_of(driver: str, table: Path = mounts.MOUNTS) -> list[mounts.Mount]:
+    """This host's mounts of the file system of a built-in driver."""
+    return [
+        each for each in mounts.read_mounts(table).values() if each.kind in FILE_SYSTEMS[driver].mount_kinds
+    ]
+
+
 def mount_points(driver: str, table: Path = mounts.MOUNTS) -> list[str]:
     """Where this host has mounted the file system of a built-in driver."""
-    kinds = FILE_SYSTEMS[driver].mount_kinds
-    return [mount_point for mount_point, mount in mounts.read_mounts(table).items() if mount.kind in kinds]
+    return [each.mount_point for each in mounts_of(driver, table)]
 
 
 def detect_driver(table: Path = mounts.MOUNTS) -> str:

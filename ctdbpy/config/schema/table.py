@@ -219,13 +219,13 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "cluster",
         "storage driver",
         "storage_driver",
-        "cephfs [OPTIONS], glusterfs, FILE [ARGUMENTS], none",
+        "cephfs [OPTIONS], glusterfs [volume=NAME], FILE [ARGUMENTS], none",
         "none",
         (
             "Makes the cluster file system release a lost node, so that clients do not wait for its timeout. "
-            "cephfs evicts the node, which also fences it; its options are user=NAME, conf=FILE and fs=NAME. "
-            "glusterfs closes connections to the node. The leader runs a program as 'FILE ARGUMENTS "
-            "release PNN ADDRESS'. Needs a quorum."
+            "cephfs evicts the node, which also fences it; its options are user=NAME, conf=FILE, "
+            "keyring=FILE and fs=NAME. glusterfs closes the connections of the NAS's volumes to the node. "
+            "The leader runs a program as 'FILE ARGUMENTS release PNN ADDRESS'. Needs a quorum."
         ),
         read_storage_driver,
         is_extension=True,

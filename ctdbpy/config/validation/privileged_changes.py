@@ -57,8 +57,8 @@ def _is_privileged(name: str, value: str) -> bool:
     if name == _LOCK:
         return value.startswith("!")
     if name == _STORAGE_DRIVER:
-        # A program, or a ceph.conf, which can name plugins.
-        return value.startswith("/") or "conf=" in value
+        # A program, a ceph.conf, which can name plugins, or a file that root reads.
+        return value.startswith("/") or "conf=" in value or "keyring=" in value
     if name == _LOG:
         return any(_is_suspicious_log_path(path) for path in _paths(value))
     return name in _PRIVILEGED_SETTINGS and value not in ("default", "none")

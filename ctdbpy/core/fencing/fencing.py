@@ -21,6 +21,7 @@ from typing import Final
 from ctdbpy.core.effects import Fence, LogLevel, StopFence
 from ctdbpy.core.fencing.device_monitor import FenceDeviceMonitor
 from ctdbpy.core.fencing.indirect_isolation import IndirectIsolation
+from ctdbpy.core.fencing.lost_boots import lost_boot
 from ctdbpy.core.fencing.watchdogs import Watchdogs
 from ctdbpy.core.inputs import Fenced, PeerState
 from ctdbpy.core.procedures import Promise, Runner
@@ -235,7 +236,7 @@ class Fencing:
             # Devices before the one that has reported the node as off might only time out.
             attempt = state.liveness.powered_off.get(pnn, 0) if failed != loss else 0
             self._log(LogLevel.NOTICE, pnn, "is lost, and may still run: it is fenced before the recovery")
-        state.emit(Fence(pnn, state.nodes[pnn].address, attempt, state.storage.peers.get(pnn, ())))
+        state.emit(Fence(pnn, state.nodes[pnn].address, attempt, lost_boot(state, pnn)))
 
     async def _verify_off(self, fenced: Fenced) -> None:
         """A device says that a node is off, but its heartbeats still arrive: wait until they stop."""
@@ -279,12 +280,25 @@ class Fencing:
             self._log(LogLevel.WARNING, pnn, f"{text}; the next device is tried")
             return
         self._retries[pnn] = (loss, now_s + RETRY_S, 0)
+        if fenced.keeps_running and not self._state.config.watchdog_ms:
+            self._wait_for_file_system(pnn, loss, text)
+            return
         self._log(
             LogLevel.ERROR,
             pnn,
             f"{text}; its records and addresses wait, and it is tried again. If the node is "
             f"certainly off, run 'ctdbctl node confirm-off {pnn}'",
         )
+
+    def _wait_for_file_system(self, pnn: int, loss: _LossId, text: str) -> None:
+        """Eviction, the node's only fence, has failed. Wait no longer than clients would without a driver."""
+        remaining_s = lost_boot(self._state, pnn).expires_s - self._state.now_s
+        if remaining_s > 0:
+            text += f"; it is tried again, and the cluster goes on without it in {remaining_s:.0f} s"
+        elif loss == self._loss_id(pnn):
+            self._fenced[pnn] = loss
+            text += "; the file system's own timeout has passed, so the cluster goes on without fencing it"
+        self._log(LogLevel.WARNING, pnn, text)
 
     def _wait_for_watchdog(self, pnn: int, remaining_s: float | None) -> float:
         """Count the node as fenced if its watchdog has certainly reset it. Returns the seconds until then."""

@@ -8,6 +8,9 @@ node's lease has ended. A driver whose release also stops the node's writes is a
 A release frees the locks of the lost node's NFS clients. So all members first get the time to begin a grace
 period, in which no other client gets these locks (START_RELEASE).
 
+A host may reboot so quickly that its node links again before the others have gone on without it. Each node
+that sees the new boot id then releases the earlier boot. That needs no quorum: the boot has certainly ended.
+
 Source: docs/decisions/029.
 """
 
@@ -17,15 +20,17 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from ctdbpy.core.effects import DisconnectStorage, LogLevel, ReleaseNode
+from ctdbpy.core.effects import DisconnectStorage, LogLevel, LostBoot, ReleaseNode
 from ctdbpy.core.fencing.fencing import is_unclean
 from ctdbpy.core.fencing.indirect_isolation import IndirectIsolation
+from ctdbpy.core.fencing.lost_boots import earlier_boot, lost_boot, track_silences
 from ctdbpy.core.inputs import DiskPeerState, StorageDisconnected, StoragePrepared
 from ctdbpy.core.messaging.routing import ControlRouter
-from ctdbpy.core.procedures import PendingRequests
+from ctdbpy.core.procedures import PendingRequests, Runner
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.profiles import NO_ADDRESS
 from ctdbpy.wire.srvids import SRVID_RELEASE_NODE
 
 #: A release is announced again if it has not happened within this time, because grace periods end.
@@ -37,6 +42,7 @@ class StorageRelease:
     """Keeps `state.storage`, except for its `fault`."""
 
     _state: State
+    _runner: Runner
     _routing: ControlRouter
     _isolation: IndirectIsolation
 
@@ -45,6 +51,9 @@ class StorageRelease:
         self._announced_until_s: dict[int, float] = {}
         self._disconnects: PendingRequests[str] = PendingRequests()
         self._profile_changes = 0
+        #: By pnn: the boot id that the node has told last.
+        self._boot_ids: dict[int, str] = {}
+        self._evicts = False
 
     def begin(self) -> None:
         """Listen to the leader."""
@@ -52,20 +61,34 @@ class StorageRelease:
             self._state.listen(SRVID_RELEASE_NODE, self._on_release_request)
 
     def reconcile(self) -> None:
-        """Save the peers' storage addresses, since a profile is dropped with its link."""
+        """Save what the peers tell of their hosts, since a profile is dropped with its link."""
         state = self._state
-        if self._profile_changes != state.profile_changes:
-            self._profile_changes = state.profile_changes
-            for pnn, profile in state.profiles.items():
-                if addresses := profile.get("storage").split():
-                    state.storage.peers[pnn] = tuple(addresses)
+        if not state.config.has_storage_driver:
+            return
+        track_silences(state)
+        if self._profile_changes == state.profile_changes:
+            return
+        self._profile_changes = state.profile_changes
+        for pnn, profile in state.profiles.items():
+            # Without a link, the leader has forwarded the profile, and it may be of an earlier boot.
+            if pnn in state.linked:
+                self._note_boot(pnn, profile.get("boot"))
+            if addresses := profile.get("storage").split():
+                state.storage.peers[pnn] = tuple(addresses)
+        self._warn_of_shared_address()
+
+    def on_paused(self) -> None:
+        """This host was paused."""
+        self._state.storage.resumed_s = self._state.now_s
 
     def on_prepared(self, prepared: StoragePrepared) -> None:
         """The driver's state has changed."""
         state = self._state
         state.storage.addresses, state.storage.delay_reason = prepared.addresses, prepared.delay_reason
+        state.storage.timeout_s, self._evicts = prepared.timeout_s, prepared.evicts
         text = f"the storage driver would be unable to release a lost node: {prepared.error}"
         state.set_warning("storage driver", text if prepared.error else "")
+        self._warn_of_shared_address()
 
     async def release_lost(self, members: Collection[int]) -> None:
         """As leader, start the release of lost nodes once `members` have the new map. Does not wait."""
@@ -104,7 +127,7 @@ class StorageRelease:
         if not (state.config.has_storage_driver and state.has_majority and self._is_lost(pnn)):
             return ""
         request_id, done = self._disconnects.new()
-        state.emit(DisconnectStorage(request_id, state.nodes[pnn].address, state.storage.peers.get(pnn, ())))
+        state.emit(DisconnectStorage(request_id, state.nodes[pnn].address, lost_boot(state, pnn)))
         return await done
 
     def on_disconnected(self, disconnected: StorageDisconnected) -> None:
@@ -116,8 +139,34 @@ class StorageRelease:
         if source != state.leader or len(data) != U32.size or not state.has_majority:
             return
         if self._is_lost(pnn := U32.unpack(data)):
-            addresses = state.storage.peers.get(pnn, ())
-            state.emit(ReleaseNode(pnn, state.nodes[pnn].address, addresses, state.is_leader))
+            state.emit(ReleaseNode(pnn, state.nodes[pnn].address, lost_boot(state, pnn), state.is_leader))
+
+    def _note_boot(self, pnn: int, boot_id: str) -> None:
+        before, self._boot_ids[pnn] = self._boot_ids.get(pnn), boot_id
+        if before and boot_id not in ("", before) and (boot := earlier_boot(self._state, pnn)):
+            self._runner.spawn(f"release the earlier boot of {pnn}", self._release_earlier(pnn, boot))
+
+    async def _release_earlier(self, pnn: int, boot: LostBoot) -> None:
+        state = self._state
+        # After a recovery without the node, its NFS clients have had their grace period.
+        if state.scripts_first and pnn in state.membership.may_serve:
+            await (self.announce([pnn]) if state.is_leader else self._runner.sleep(ANNOUNCEMENT_TTL_S))
+        if state.peer(pnn) is not None:
+            state.emit(ReleaseNode(pnn, state.nodes[pnn].address, boot, state.is_leader))
+
+    def _warn_of_shared_address(self) -> None:
+        state = self._state
+        texts = (
+            f"the storage driver can evict neither this node nor node {pnn}: the file system sees both at "
+            f"{address}; give each an address of its own"
+            for pnn, profile in sorted(state.profiles.items())
+            for address in profile.get("storage").split()
+            if self._evicts
+            and pnn != state.pnn
+            and address in state.storage.addresses
+            and address != NO_ADDRESS
+        )
+        state.set_warning("storage address", next(texts, ""))
 
     def _is_lost(self, pnn: int) -> bool:
         state = self._state

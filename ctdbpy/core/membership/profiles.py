@@ -48,6 +48,7 @@ def own_profile(state: State) -> Profile:
         "lmaster": "" if state.capabilities & Capability.LMASTER else "no",
         "shut_out": " ".join(map(str, (generation, *sorted(shut_out)))) if shut_out else "",
         "storage": " ".join(state.storage.addresses),
+        "boot": state.config.boot_id if state.config.has_storage_driver else "",
         "storage_cost": state.storage.delay_reason,
     }
     return Profile.of(

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from ctdbpy.core.inputs import DiskPeerState, DiskState, PeerState
+from ctdbpy.core.inputs import STORAGE_TIMEOUT_S, DiskPeerState, DiskState, PeerState
 from ctdbpy.core.model.roles import ServiceState
 from ctdbpy.wire.constants import INVALID_GENERATION
 from ctdbpy.wire.mtu import MtuFault
@@ -202,12 +202,30 @@ class Membership:
 
 
 @dataclass(slots=True)
+class HeartbeatGap:
+    """A time in which a node's heartbeats did not arrive. `ended_s` is None while it lasts.
+
+    is_exact: False if this host was paused just before, so that the silence may have begun sooner.
+    """
+
+    began_s: float
+    is_exact: bool
+    ended_s: float | None = None
+
+
+@dataclass(slots=True)
 class StorageFacts:
     """What the storage driver has found. `fencing.storage` and `fencing.mounts` change it."""
 
     #: The IP addresses by which the file system knows this host, and by pnn those of the other nodes.
     addresses: tuple[str, ...] = ()
     peers: dict[int, tuple[str, ...]] = field(default_factory=dict)
+    #: By pnn: the last silence of each other node.
+    silences: dict[int, HeartbeatGap] = field(default_factory=dict)
+    #: When the last pause of this host ended, however short it was.
+    resumed_s: float = float("-inf")
+    #: How long the file system waits for a dead host.
+    timeout_s: float = STORAGE_TIMEOUT_S
     #: Why this node cannot use the file system, "" if it can.
     fault: str = ""
     #: The servers were killed for a dead mount. No event that starts them runs until it is replaced.

@@ -20,6 +20,7 @@ from typing import Final
 
 from ctdbpy.config.parsing.files import read_secret
 from ctdbpy.config.schema.fence_devices import PDU_MODELS, FenceDevice, FenceKind
+from ctdbpy.core.effects import LostBoot
 from ctdbpy.daemon.fencing.disk_heartbeat import DiskHeartbeat
 from ctdbpy.daemon.fencing.fencer import Fencer
 from ctdbpy.daemon.fencing.storage import StorageDriverClient
@@ -47,7 +48,7 @@ class FenceOperation:
     pnn: int
     address: str
     action: FenceAction
-    storage_addresses: tuple[str, ...] = ()
+    boot: LostBoot = field(default_factory=LostBoot)
     is_cancelled: bool = False
     _cancel_callbacks: list[Callable[[], object]] = field(default_factory=list)
 
@@ -105,9 +106,7 @@ class FenceDevices:
             error = await storage.check()
             return FenceReply(0, state="" if error else "ready", error=error)
         operation.on_cancel(lambda: storage.stop(f"the fencing of node {operation.pnn} was cancelled"))
-        return FenceReply(
-            0, error=await storage.fence(operation.pnn, operation.address, operation.storage_addresses)
-        )
+        return FenceReply(0, error=await storage.fence(operation.pnn, operation.address, operation.boot))
 
     async def _run_agent(self, device: FenceDevice, operation: FenceOperation) -> FenceReply:
         if operation.action is FenceAction.STATUS and device.why_unsupported:

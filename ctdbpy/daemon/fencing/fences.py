@@ -55,7 +55,7 @@ class FenceRunner:
             # Some devices allow only one session at a time.
             query.cancel()
         operation = self._operations[effect.pnn] = FenceOperation(
-            effect.pnn, effect.address, FenceAction.OFF, effect.storage_addresses
+            effect.pnn, effect.address, FenceAction.OFF, effect.boot
         )
         self.spawn(f"fence node {effect.pnn}", self._fence(effect, operation, self.clock()))
 

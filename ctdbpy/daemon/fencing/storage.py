@@ -6,12 +6,14 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-from collections.abc import Callable, Sequence
-from dataclasses import KW_ONLY, dataclass
+import time
+from collections.abc import Callable
+from dataclasses import KW_ONLY, asdict, dataclass, replace
+from pathlib import Path
 from typing import Any, Final
 
-from ctdbpy.config.schema.storage import GLUSTERFS, driver_of
-from ctdbpy.core.effects import DisconnectStorage, ReleaseNode, Remount
+from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS, driver_of
+from ctdbpy.core.effects import DisconnectStorage, LostBoot, ReleaseNode, Remount
 from ctdbpy.core.inputs import (
     Input,
     MountState,
@@ -21,6 +23,7 @@ from ctdbpy.core.inputs import (
     StoragePrepared,
     StorageProbed,
 )
+from ctdbpy.daemon.helpers.storage_drivers.driver import Prepared
 from ctdbpy.daemon.loop.tasks import Spawn
 from ctdbpy.daemon.processes.helper_process import HelperProcess
 from ctdbpy.daemon.processes.spawn import helper_command
@@ -35,9 +38,19 @@ RETRY_S: Final = 5.0
 _REMOUNT_MODULE: Final = "ctdbpy.daemon.helpers.storage_drivers.remount"
 #: Each command of that program has a shorter timeout.
 _REMOUNT_TIMEOUT_S: Final = 600.0
+#: The pause before another attempt to evict a host that is off.
+_EVICT_RETRY_S: Final = 2.0
 
 #: An error, or "" and a result.
 _Reply = tuple[str, Any]
+
+
+def boot_id() -> str:
+    """A text that changes when this host reboots; "" if the kernel does not tell it."""
+    try:
+        return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
+    except OSError:
+        return ""
 
 
 @dataclass(eq=False, repr=False)
@@ -49,6 +62,7 @@ class StorageDriverClient:
     spawn: Spawn
     _: KW_ONLY
     setting: str | None
+    port: int
     timeout_s: float
     failover_cost: Callable[[], str]
     #: The file in which `helpers.storage_drivers.remount` notes its work; "" if nothing is mounted again.
@@ -59,7 +73,7 @@ class StorageDriverClient:
         self._received = b""
         self._request_id = 0
         self._pending: dict[int, asyncio.Future[_Reply]] = {}
-        #: Nodes that were already released when they were fenced, and need no `ReleaseNode`.
+        #: Nodes that need no `ReleaseNode`: the driver has fenced them, or the cluster has given that up.
         self._fenced: set[int] = set()
 
     def start(self) -> None:
@@ -79,33 +93,38 @@ class StorageDriverClient:
 
         async def run() -> None:
             error, _ = await self._await_reply(
-                self._request("disconnect", effect.address, effect.storage_addresses)
+                self._request("disconnect", effect.address, asdict(effect.boot))
             )
             self.step(StorageDisconnected(effect.request_id, error))
 
         self.spawn(f"disconnect the storage from {effect.address}", run())
 
     def release(self, effect: ReleaseNode) -> None:
-        """Release a lost node and log the result. Only the leader does so, except with GlusterFS."""
+        """Release a lost node and log the result.
 
-        async def run() -> None:
-            if error := await self._release(effect.pnn, effect.address, effect.storage_addresses):
-                log.error("cannot release node %d: %s; clients wait for the file system", effect.pnn, error)
+        With GlusterFS each node does so. Otherwise the leader does, and any node for the earlier boot of a
+        host, unless the driver is a program: that would hit the new boot.
+        """
+        driver = driver_of(self.setting)
+        if effect.boot.has_rebooted:
+            is_due = driver in (CEPHFS, GLUSTERFS)
+        else:
+            is_due = driver == GLUSTERFS or (effect.is_leader and effect.pnn not in self._fenced)
+            self._fenced.discard(effect.pnn)
+        if is_due:
+            self.spawn(f"release node {effect.pnn}", self._release_with_retries(effect))
 
-        if effect.pnn in self._fenced:
-            self._fenced.remove(effect.pnn)
-        elif effect.is_leader or self.setting == GLUSTERFS:
-            self.spawn(f"release node {effect.pnn}", run())
-
-    async def fence(self, pnn: int, address: str, addresses: Sequence[str]) -> str:
-        """Release a lost node. Returns the error, or ""."""
-        if not (error := await self._release(pnn, address, addresses)):
+    async def fence(self, pnn: int, address: str, boot: LostBoot) -> str:
+        """Release a lost node, but do not outlast the file system's own timeout. Returns the error, or ""."""
+        remaining_s = max(round(boot.expires_s - time.monotonic()), RETRY_S)
+        error = await self._release(pnn, address, boot, min(self.timeout_s, remaining_s))
+        if not error or time.monotonic() >= boot.expires_s:
             self._fenced.add(pnn)
         return error
 
     async def check(self) -> str:
         """Why the driver could not release a node now, "" if it could."""
-        error, _addresses = await self._await_reply(self._request("prepare"))
+        error, _prepared = await self._await_reply(self._request("prepare"))
         return error
 
     def probe(self) -> None:
@@ -137,31 +156,48 @@ class StorageDriverClient:
         reported = StoragePrepared()
         answer: asyncio.Future[_Reply] | None = None
         while True:
-            error, addresses = "", None
+            error, found = "", None
             if driver_of(self.setting):
                 if answer is None or answer.done():
                     answer = self._request("prepare")
-                error, addresses = await self._await_reply(answer)
-            cost = await asyncio.to_thread(self.failover_cost)
-            current = StoragePrepared(tuple(addresses or reported.addresses), error, cost)
+                error, found = await self._await_reply(answer)
+            prepared = Prepared(**found) if found else Prepared(reported.addresses, reported.timeout_s)
+            current = StoragePrepared(
+                tuple(prepared.addresses),
+                error or prepared.problem,
+                await asyncio.to_thread(self.failover_cost),
+                prepared.timeout_s,
+                evicts=driver_of(self.setting) == CEPHFS,
+            )
             if current != reported:
                 reported = current
                 self.step(current)
-            await asyncio.sleep(RETRY_S if error else INTERVAL_S)
+            await asyncio.sleep(RETRY_S if current.error else INTERVAL_S)
 
-    async def _release(self, pnn: int, address: str, addresses: Sequence[str]) -> str:
-        answer = self._request("release", pnn, address, addresses)
-        error, summary = await self._await_reply(answer)
+    async def _release_with_retries(self, effect: ReleaseNode) -> None:
+        """On CephFS the MDS may have died with the host. That was fenced, so no eviction comes too late."""
+        boot = replace(effect.boot, silent_s=effect.boot.silent_s or time.monotonic())
+        while error := await self._release(effect.pnn, effect.address, boot, self.timeout_s):
+            if driver_of(self.setting) != CEPHFS or time.monotonic() >= boot.expires_s:
+                log.error("cannot release node %d: %s; clients wait for the file system", effect.pnn, error)
+                return
+            await asyncio.sleep(_EVICT_RETRY_S)
+
+    async def _release(self, pnn: int, address: str, boot: LostBoot, timeout_s: float) -> str:
+        answer = self._request("release", pnn, address, asdict(boot))
+        error, summary = await self._await_reply(answer, timeout_s)
         if not answer.done():
             # Otherwise the helper could evict the node after it has rejoined.
             self.stop(error)
-        if not error:
-            log.warning("the file system has released lost node %d: %s", pnn, summary)
+        if summary:
+            whom = "the earlier boot of" if boot.has_rebooted else "lost"
+            log.warning("the file system has released %s node %d: %s", whom, pnn, summary)
         return error
 
-    async def _await_reply(self, answer: asyncio.Future[_Reply]) -> _Reply:
-        await asyncio.wait([answer], timeout=self.timeout_s)
-        return answer.result() if answer.done() else (f"no answer in {self.timeout_s:g} s", None)
+    async def _await_reply(self, answer: asyncio.Future[_Reply], timeout_s: float = 0.0) -> _Reply:
+        timeout_s = timeout_s or self.timeout_s
+        await asyncio.wait([answer], timeout=timeout_s)
+        return answer.result() if answer.done() else (f"no answer in {timeout_s:g} s", None)
 
     def _request(self, method: str, *arguments: object) -> asyncio.Future[_Reply]:
         self._request_id += 1
@@ -170,7 +206,7 @@ class StorageDriverClient:
             if self._process is None:
                 self._process = HelperProcess(self.children, "ctdbpy.daemon.helpers.storage_drivers")
                 self._process.listen(self._on_data, self.stop)
-                self._process.send(json.dumps(self.setting).encode(), b"\n")
+                self._process.send(json.dumps([self.setting, self.port]).encode(), b"\n")
             self._process.send(json.dumps([self._request_id, method, arguments]).encode(), b"\n")
         except HostError as error:
             self.stop(str(error))

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.host.ip import raw_packets
-from ctdbpy.host.ip.netlink import Netlink
+from ctdbpy.host.ip.netlink import Netlink, parse_attributes
 from ctdbpy.host.ip.raw_packets import ETHERTYPE_IPV4, ETHERTYPE_IPV6, Segment, TcpFlag
 
 #: The netlink family that reports on sockets.
@@ -48,6 +48,9 @@ _REQUEST: Final = struct.Struct("=BBBxI")
 _IDENTITY: Final = struct.Struct("!HH16s16s")
 _IDENTITY_BYTES: Final = 48
 _INODE: Final = struct.Struct("=68xI")
+#: The attribute with `struct tcp_info`, and its `tcpi_last_data_recv`.
+_INFO: Final = 2
+_LAST_DATA_MS: Final = struct.Struct("=52xI")
 #: A filter program for the kernel. It compares the port and then jumps: 8 bytes if it is equal, to the end,
 #: which accepts the socket; otherwise 12 bytes, beyond the end, which rejects it.
 _BYTECODE: Final = struct.Struct("=HHBBHBBH")
@@ -62,6 +65,7 @@ class TcpSocket:
     """A socket of this host. `identity` is the kernel's name for it.
 
     client_waits: the client would hang if the socket vanished without a RST.
+    idle_s: how long ago it received data; only `all_sockets` tells that.
     """
 
     address: bytes
@@ -73,6 +77,7 @@ class TcpSocket:
     family: int
     identity: bytes
     inode: int = 0
+    idle_s: float = 0.0
 
 
 def list_sockets(netlink: Netlink, addresses: Collection[bytes], *, port: int = 0) -> list[TcpSocket]:
@@ -95,12 +100,12 @@ def listening_ports(netlink: Netlink) -> set[int]:
 
 
 def _in_states(netlink: Netlink, states: int) -> list[TcpSocket]:
-    requests = (_dump_request(family, states) for family in (socket.AF_INET, socket.AF_INET6))
+    requests = (_dump_request(family, states, 1 << _INFO - 1) for family in (socket.AF_INET, socket.AF_INET6))
     return [_parse_socket(each) for request in requests for _, each in netlink.dump(_BY_FAMILY, request)]
 
 
-def _dump_request(family: int, states: int = _ALL_STATES) -> bytes:
-    return _REQUEST.pack(family, socket.IPPROTO_TCP, 0, states) + bytes(_IDENTITY_BYTES)
+def _dump_request(family: int, states: int = _ALL_STATES, attributes: int = 0) -> bytes:
+    return _REQUEST.pack(family, socket.IPPROTO_TCP, attributes, states) + bytes(_IDENTITY_BYTES)
 
 
 def _read_proc_net() -> Iterator[TcpSocket]:
@@ -153,6 +158,7 @@ def _query_sock_diag(netlink: Netlink, addresses: Collection[bytes], port: int) 
 def _parse_socket(answer: bytes) -> TcpSocket:
     identity = answer[4 : 4 + _IDENTITY_BYTES]
     port, client_port, address, client = _IDENTITY.unpack_from(identity)
+    info = dict(parse_attributes(answer, _INODE.size)).get(_INFO)
     return TcpSocket(
         normalize_address(answer[0], address),
         port,
@@ -163,6 +169,7 @@ def _parse_socket(answer: bytes) -> TcpSocket:
         answer[0],
         identity,
         _INODE.unpack_from(answer)[0],
+        _LAST_DATA_MS.unpack_from(info)[0] / 1000 if info else 0.0,
     )
 
 

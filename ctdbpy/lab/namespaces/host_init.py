@@ -22,6 +22,7 @@ import shutil
 import signal
 import socket
 import sys
+import uuid
 from dataclasses import dataclass
 from pathlib import Path
 from typing import cast
@@ -117,6 +118,9 @@ def _build_root(state_dir: StateDir, host: str, kind: HostKind) -> None:
             os.makedirs(new + tree)
             kernel.bind(tree, new + tree, read_only=True)
     kernel.mount("tmpfs", f"{new}/dev/shm", "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV)
+    # All hosts share one kernel, but each boot has an id of its own.
+    Path(f"{new}/dev/shm/.boot_id").write_text(f"{uuid.uuid4()}\n", encoding="ascii")
+    kernel.bind(f"{new}/dev/shm/.boot_id", f"{new}/proc/sys/kernel/random/boot_id")
     kernel.enter_root(new)
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`config check` and `cluster init` advise PauseTolerance where short pauses are likely or costly."""
+"""`config check` advises PauseTolerance where ctdbd was more patient, and `cluster init` can set it."""
 
 from __future__ import annotations
 
@@ -8,8 +8,6 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.admin.bootstrap.plan import cluster_file
-from ctdbpy.admin.checks.pause_tolerance import pause_causes
-from ctdbpy.cli.ctdbctl.cluster import questions
 from ctdbpy.cli.ctdbctl.cluster.questions import InitOptions, Questions
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.errors import ClientError
@@ -20,18 +18,6 @@ from tests.unit.cli.conftest import Run
 def write(root: Path, name: str, text: str) -> None:
     (root / name).parent.mkdir(parents=True, exist_ok=True)
     (root / name).write_text(text)
-
-
-def test_virtual_machines_and_bonds_below_other_interfaces_are_found(tmp_path: Path) -> None:
-    write(tmp_path, "proc/cpuinfo", "flags\t\t: fpu vmx\n")
-    write(tmp_path, "sys/class/net/eth0/uevent", "INTERFACE=eth0\n")
-    write(tmp_path, "sys/class/net/bond0/uevent", "DEVTYPE=bond\nINTERFACE=bond0\n")
-    write(tmp_path, "sys/class/net/vlan7/uevent", "DEVTYPE=vlan\n")
-    (tmp_path / "sys/class/net/vlan7/lower_bond0").symlink_to("../bond0")
-    assert pause_causes("eth0", tmp_path) == []
-    assert "'vlan7' uses a bond" in pause_causes("vlan7", tmp_path)[0]
-    write(tmp_path, "proc/cpuinfo", "flags\t\t: fpu hypervisor lahf_lm\n")
-    assert "virtual machine" in pause_causes("", tmp_path)[0]
 
 
 def test_keepalives_of_ctdbd_are_warned_of_and_imported(run: Run, tmp_path: Path) -> None:
@@ -55,14 +41,8 @@ def tunables_of_new_cluster(given: str | None) -> dict[str, int]:
     return dict(cluster_file(TWO, reports, answers).tunables)
 
 
-@pytest.mark.parametrize(
-    ("causes", "given", "seconds"),
-    [([], None, None), (["a bond"], None, 10), (["a bond"], "0", 0), ([], "1 min", 60)],
-)
-def test_cluster_init_proposes_a_tolerance_and_takes_the_option(
-    monkeypatch: pytest.MonkeyPatch, causes: list[str], given: str | None, seconds: int | None
-) -> None:
-    monkeypatch.setattr(questions, "pause_causes", lambda _interface: causes)
+@pytest.mark.parametrize(("given", "seconds"), [(None, None), ("0", 0), ("1 min", 60)])
+def test_cluster_init_sets_a_tolerance_only_by_its_option(given: str | None, seconds: int | None) -> None:
     assert tunables_of_new_cluster(given).get("PauseTolerance") == seconds
 
 

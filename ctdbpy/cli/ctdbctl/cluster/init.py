@@ -14,7 +14,6 @@ import click
 from ctdbpy.admin.bootstrap import setup as bootstrap
 from ctdbpy.admin.bootstrap.host_facts import collect_report
 from ctdbpy.admin.bootstrap.host_steps import handle_request
-from ctdbpy.admin.checks.pause_tolerance import PROPOSED_TOLERANCE_S
 from ctdbpy.admin.commands import shares
 from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.admin.commands.cluster import verdict_of
@@ -76,14 +75,13 @@ _UNHEALTHY_HINT: Final = (
     "--pause-tolerance",
     metavar="SECONDS",
     help="Pauses of hosts and network gaps up to this time cause no failover; a real failover takes that "
-    f"much longer. Default: {PROPOSED_TOLERANCE_S} on virtual machines and bonds, else 0. Give some seconds "
-    "if you will use power fencing.",
+    "much longer, unless a fence device says that the host is off. Default: 10.",
 )
 @click.option(
     "--storage-driver",
     metavar="DRIVER",
-    help="Makes the file system release a lost node: cephfs, glusterfs, a program, or none. On a terminal, "
-    "the one for this host's file system is proposed.",
+    help="Makes the file system release a lost node: cephfs, glusterfs, a program, or none. Default: the "
+    "one for the mounted file system, if it works on all hosts.",
 )
 @click.option(
     "--share",
@@ -126,6 +124,10 @@ def init(session: Session, /, dry_run: bool, share: str | None, **presets: Any) 
             hosts = questions.nodes()
             reports = bootstrap.collect_reports(hosts, session.progress)
             answers = questions.answers(hosts, reports)
+            answers, note = bootstrap.add_storage_driver(hosts, answers, session.progress)
+            if note:
+                session.clear_progress()
+                print_note(f"note: {note}")
             setup = bootstrap.plan_setup(paths, hosts, reports, answers, questions.key())
         else:
             click.echo("continuing an earlier run, with its answers", err=True)

@@ -19,12 +19,9 @@ import click
 
 from ctdbpy.admin.bootstrap import plan
 from ctdbpy.admin.bootstrap.plan import HostReport, InitAnswers, NewNode
-from ctdbpy.admin.checks.network import interface_of
-from ctdbpy.admin.checks.pause_tolerance import PROPOSED_TOLERANCE_S, pause_causes
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.config.legacy.tunables_file import normalize_tunable, parse_tunable
 from ctdbpy.config.parsing.values import InvalidValue
-from ctdbpy.config.schema.storage import detect_driver, failover_delay_note
 from ctdbpy.errors import ClientError
 
 NONE: Final = "none"
@@ -111,35 +108,15 @@ class Questions:
         if self._preset.quorum:
             self._options += ["--quorum", self._preset.quorum]
         lock = "" if lock in (None, NONE) else str(lock)
-        tolerance_s, driver = self._pause_tolerance_s(nodes), self._storage_driver(nodes)
-        return InitAnswers(addresses, interfaces, lock, self._preset.quorum or "", tolerance_s, driver)
-
-    def _storage_driver(self, nodes: Sequence[NewNode]) -> str:
-        """The setting `storage driver`. It evicts nodes and needs a key, so it is never a default."""
-        driver = self._preset.storage_driver
-        if driver is None and len(nodes) > 1 and (proposal := detect_driver()):
-            print_note(f"note: {failover_delay_note(None, '')}")
-            driver = self._ask("Storage driver", proposal) if self._can_ask else None
+        tolerance_s, driver = self._pause_tolerance_s(), self._preset.storage_driver or ""
         if driver:
             self._options += ["--storage-driver", driver]
-        return driver or ""
+        return InitAnswers(addresses, interfaces, lock, self._preset.quorum or "", tolerance_s, driver)
 
-    def _pause_tolerance_s(self, nodes: Sequence[NewNode]) -> int | None:
-        """The tunable PauseTolerance, None if there was no reason to set it. Raises ClientError."""
-        text = self._preset.pause_tolerance
-        is_explicit = text is not None
-        if text is None:
-            if len(nodes) < 2:
-                return None
-            causes = pause_causes(next(filter(None, (interface_of(node.address) for node in nodes)), ""))
-            for cause in causes:
-                print_note(f"note: {cause}")
-            is_explicit = bool(causes)
-            text = self._ask(
-                "Seconds that a host may be paused or cut off without a failover; a dead host's clients wait "
-                f"as much longer (with virtual machines, bonds or power fencing: {PROPOSED_TOLERANCE_S})",
-                str(PROPOSED_TOLERANCE_S if causes else 0),
-            )
+    def _pause_tolerance_s(self) -> int | None:
+        """The tunable PauseTolerance, None for its default. Raises ClientError."""
+        if (text := self._preset.pause_tolerance) is None:
+            return None
         try:
             found = parse_tunable("PauseTolerance", normalize_tunable("PauseTolerance", text))
         except InvalidValue as error:
@@ -148,7 +125,7 @@ class Questions:
             raise ClientError(f"cannot use pause tolerance '{text}': {found}")
         seconds = found[1]
         self._options += ["--pause-tolerance", str(seconds)]
-        return seconds if seconds or is_explicit else None
+        return seconds
 
     def key(self) -> str:
         """The path of the key file; "" to use this host's key, or a new one."""

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The daemon's helper process for the storage driver: `python -m ctdbpy.daemon.helpers.storage_drivers FD`.
 
-Both sides send lines of JSON. The daemon first sends the setting, then requests: [number, method of `Driver`,
-arguments]. The answer is [number, error, result]. The method "probe" is that of `MountProbes`.
+Both sides send lines of JSON. The daemon first sends [setting, port of the daemons], then requests: [number,
+method of `Driver`, arguments]. The answer is [number, error, result]. Dataclasses travel as objects.
+The method "probe" is that of `MountProbes`.
 """
 
 from __future__ import annotations
@@ -13,8 +14,10 @@ import socket
 import sys
 import threading
 from collections.abc import Sequence
+from dataclasses import asdict
 
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS, driver_of, options_of
+from ctdbpy.core.effects import LostBoot
 from ctdbpy.daemon.helpers.storage_drivers.cephfs import CephFsDriver
 from ctdbpy.daemon.helpers.storage_drivers.driver import Driver
 from ctdbpy.daemon.helpers.storage_drivers.glusterfs import GlusterFsDriver
@@ -27,21 +30,22 @@ def main() -> None:
     """Answer requests until the daemon closes the socket."""
     daemon = socket.socket(fileno=int(sys.argv[1]))
     requests = map(json.loads, daemon.makefile("rb"))
-    setting = next(requests)
-    driver, probes = _driver(setting), MountProbes(driver_of(setting))
+    setting, port = next(requests)
+    driver, probes = _driver(setting, port), MountProbes(driver_of(setting))
     send_lock = threading.Lock()
 
     def answer(request_id: int, method: str, arguments: Sequence[object]) -> None:
         error, result = "", None
         try:
-            result = getattr(probes if method == "probe" else driver, method)(*arguments)
+            values = (LostBoot(**each) if isinstance(each, dict) else each for each in arguments)
+            result = getattr(probes if method == "probe" else driver, method)(*values)
         except HostError as failure:
             error = str(failure)
         except Exception as failure:
             # For example, the file system replied in a new format. The daemon still needs a reply.
             error = f"{type(failure).__name__}: {failure}"
         with send_lock:
-            daemon.sendall(json.dumps([request_id, error, result]).encode() + b"\n")
+            daemon.sendall(json.dumps([request_id, error, result], default=asdict).encode() + b"\n")
 
     for request in requests:
         threading.Thread(target=answer, args=request, daemon=True).start()
@@ -49,10 +53,12 @@ def main() -> None:
     os._exit(0)
 
 
-def _driver(setting: str) -> Driver:
+def _driver(setting: str, port: int) -> Driver:
     if driver_of(setting) == CEPHFS:
-        return CephFsDriver(**options_of(setting))
-    return GlusterFsDriver() if setting == GLUSTERFS else ExternalDriver(setting.split())
+        return CephFsDriver(port, **options_of(setting))
+    if driver_of(setting) == GLUSTERFS:
+        return GlusterFsDriver(**options_of(setting))
+    return ExternalDriver(setting.split())
 
 
 if __name__ == "__main__":

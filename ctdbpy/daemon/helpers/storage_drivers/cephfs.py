@@ -1,27 +1,32 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The storage driver for CephFS: it evicts and blocklists all sessions from a lost node's address.
+"""The storage driver for CephFS: it evicts and blocklists the sessions of a host's lost boot.
 
 The MDS then gives the node's capabilities and locks to others, and the OSDs refuse its writes.
 
-Source: "Ceph file system client eviction" in Ceph's manual; MDSRank::apply_blocklist.
+Source: "Ceph file system client eviction" in Ceph's manual; MDSRank::apply_blocklist, Session::dump.
 """
 
 from __future__ import annotations
 
-import importlib
-import json
-import os
 import re
 import select
-import site
+import socket
 import threading
 import time
-from collections.abc import Collection, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Collection, Iterable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import suppress
+from functools import partial
 from typing import Any, Final, NamedTuple
 
-from ctdbpy.config.schema.storage import CEPHFS, mount_points
+from ctdbpy.config.parsing.addresses import is_local_address
+from ctdbpy.config.schema.mounts import Mount
+from ctdbpy.config.schema.storage import CEPHFS, mounts_of
+from ctdbpy.core.effects import LostBoot
+from ctdbpy.daemon.helpers.storage_drivers.driver import Prepared
+from ctdbpy.daemon.helpers.storage_drivers.libceph import CephClient
 from ctdbpy.errors import HostError
+from ctdbpy.wire.profiles import NO_ADDRESS
 
 #: The monitors store all evictions that arrive together in one round, and make about one round a second.
 _PARALLEL_MAX: Final = 256
@@ -32,110 +37,208 @@ _BLOCKLIST_WAIT_S: Final = 0.3
 #: A session keeps its locks until the MDS has journalled its end, which may wait for a lost OSD.
 _JOURNAL_WAIT_S: Final = 5.0
 _POLL_S: Final = 0.05
+#: While an MDS does not answer, the monitors are asked at this interval whether it still has its rank.
+_MDS_WATCH_S: Final = 0.5
+#: How long a host has to accept or refuse a connection.
+_ANSWER_TIMEOUT_S: Final = 0.5
+#: Ceph's default of an hour is shorter than a virtual machine may be paused. Each entry enlarges the OSD map.
+_BLOCKLIST_S: Final = 365 * 86400.0
 #: Finds the host in "v1:10.0.0.1:0/123" and in "[fd00::1]:0/123".
 _HOST: Final = re.compile(r"(?:(\d+(?:\.\d+){3})|\[([0-9a-f:.]+)\]):\d+/")
 _TIMEOUTS: Final = {"client_mount_timeout": "15", "rados_mon_op_timeout": "15"}
 
 
-class _Session(NamedTuple):
+class Rank(NamedTuple):
+    """A rank of a file system, and the MDS that has it; None if that is down."""
+
     fs: str
-    mds: str
+    number: int
+    gid: int | None
+
+
+class Session(NamedTuple):
+    """A session at one rank. `opened_s`: it began no earlier, on the monotonic clock."""
+
+    rank: Rank
     client_id: int
     address: str
+    hostname: str
+    opened_s: float
+    is_reconnecting: bool = False
 
 
 class CephFsDriver:
     """Keeps connections to the monitors and to each active MDS. It has no session of its own."""
 
-    def __init__(self, user: str = "admin", conf: str = "", fs: str = "") -> None:
-        self._user = user.removeprefix("client.")
-        self._conf = conf
-        self._fs = fs
+    def __init__(
+        self, port: int = 0, user: str = "admin", conf: str = "", keyring: str = "", fs: str = ""
+    ) -> None:
+        """port: that of the daemons, for `release`. The others are the options of the setting."""
+        self._port = port
+        settings = _TIMEOUTS | ({"keyring": keyring} if keyring else {})
+        self._connect = partial(CephClient, user.removeprefix("client."), conf, settings)
         self._connect_lock = threading.Lock()
-        self._rados: Any = None
-        self._cephfs: Any = None
-        #: The file systems in which this host has had sessions.
-        self._used: frozenset[str] = frozenset()
+        self._client: CephClient | None = None
+        self._fs = fs
+        #: The file systems that this host has had mounted, and its mounts when they were last searched.
+        self._used: set[str] = {fs} if fs else set()
+        self._mounts: list[Mount] = []
 
-    def prepare(self) -> list[str]:
-        own = self._connect()
-        sessions = self._sessions(own)
-        if not sessions and mount_points(CEPHFS):
-            raise HostError(f"CephFS is mounted, but has no session from this host's address {own[0]}")
-        self._used |= {each.fs for each in sessions}
-        return own
+    def prepare(self) -> Prepared:
+        own = hosts_in(self._ceph.addresses())
+        sessions = _from(self._sessions(), own)
+        maps = [each for each in _maps(self._ceph.ask_monitors("fs dump")) if self._is_used(each["fs_name"])]
+        timeout_s, problem = max(each["session_timeout"] for each in maps), ""
+        if not sessions and mounts_of(CEPHFS):
+            problem = (
+                f"CephFS is mounted, but has no session from this node's address {own[0]}; "
+                "a mount of a container's host is never evicted"
+            )
+        elif len({each.hostname for each in sessions}) > 1 and not all(map(is_local_address, own)):
+            problem = f"Ceph sees this host and others at the same address, {own[0]}"
+            own = [NO_ADDRESS]
+        return Prepared(own, timeout_s, problem, sorted(each["fs_name"] for each in maps))
 
-    def disconnect(self, private: str, addresses: Sequence[str]) -> None:
+    def check_rights(self) -> None:
+        """Raise HostError unless the user may change the blocklist. Changes nothing."""
+        # No client has this address: the network is reserved for documentation, and the port is not 0.
+        self._ceph.ask_monitors("osd blocklist", blocklistop="rm", addr="192.0.2.0:1/1")
+
+    def disconnect(self, private: str, boot: LostBoot) -> None:
         """Does nothing: only Ceph's monitors can mark a server as down."""
 
-    def release(self, pnn: int, private: str, addresses: Sequence[str]) -> str:
-        hosts = addresses or [private]
-        if shared := set(hosts).intersection(self._connect()):
-            raise HostError(f"Ceph sees node {pnn} and this node at the same address, {min(shared)}")
-        sessions = self._sessions(hosts)
-        if not (sessions or addresses):
+    def release(self, pnn: int, private: str, boot: LostBoot) -> str:
+        if boot.was_closed and self._host_answers(private):
+            # Only the daemon has ended, or its container. The mounts live, and others may use them.
+            return ""
+        hosts = boot.addresses or [private]
+        others = {*boot.other_addresses, *hosts_in(self._ceph.addresses())} - {NO_ADDRESS}
+        if shared := others.intersection(hosts):
+            raise HostError(f"Ceph sees node {pnn} and a running node at the same address, {min(shared)}")
+        everyone = self._sessions()
+        sessions = _from(everyone, hosts)
+        if not (sessions or boot.addresses or boot.has_rebooted):
             raise HostError(f"node {pnn} has not told its address for Ceph, and {private} has no session")
-        with ThreadPoolExecutor(_PARALLEL_MAX) as pool:
-            list(pool.map(self._blocklist, {each.address for each in sessions}))
-            remaining = self._wait_until_closed(sessions, hosts, _BLOCKLIST_WAIT_S)
-            list(pool.map(self._evict, remaining))
+        if boot.silent_s is not None:
+            earlier = opened_before(boot.silent_s, sessions, everyone, if_unknown=not boot.has_rebooted)
+            # A host that is cut off serves until its lease ends, and may have opened the later ones, too.
+            if earlier != sessions and (boot.has_rebooted or self._host_answers(private)):
+                sessions = earlier
+        if boot.has_rebooted and not sessions:
+            return ""
         summary = f"sessions from {', '.join(hosts)} evicted: {len({each.client_id for each in sessions})}"
-        if self._wait_until_closed(remaining, hosts, _JOURNAL_WAIT_S):
+        if not self._evict(sessions):
             return f"{summary}; the MDS has not freed their locks yet, so NFSv4 clients may lose theirs"
         return summary
 
-    def _connect(self) -> list[str]:
-        """Returns this host's addresses, as the monitors see them."""
+    @property
+    def _ceph(self) -> CephClient:
         with self._connect_lock:
-            if self._rados is None:
-                rados, cephfs = _import("rados"), _import("cephfs")
-                try:
-                    cluster = rados.Rados(rados_id=self._user, conffile=self._conf, conf=_TIMEOUTS)
-                    cluster.connect()
-                    client = cephfs.LibCephFS(rados_inst=cluster)
-                    client.init()
-                except (rados.Error, cephfs.Error) as error:
-                    raise HostError(f"cannot connect to Ceph as 'client.{self._user}': {error}") from None
-                self._rados, self._cephfs = cluster, client
-        return hosts_in(self._rados.get_addrs())
+            self._client = self._client or self._connect()
+            return self._client
 
-    def _sessions(self, hosts: Collection[str]) -> list[_Session]:
-        """The sessions from these hosts. Raises HostError unless all can be found."""
+    def _host_answers(self, private: str) -> bool:
+        """True if the node's host runs, and can be reached on the private network."""
+        try:
+            with suppress(ConnectionRefusedError):
+                socket.create_connection((private, self._port), _ANSWER_TIMEOUT_S).close()
+        except OSError:
+            return False
+        return True
+
+    def _is_used(self, fs: str) -> bool:
+        return fs in self._used or not self._used
+
+    def _ranks(self) -> list[Rank]:
+        return ranks_in(self._ceph.ask_monitors("fs dump"))
+
+    def _sessions(self) -> list[Session]:
+        """All sessions of the file systems in use. Raises HostError unless all can be found."""
+        ranks = self._ranks()
+        if not self._fs and (mounts := mounts_of(CEPHFS)) and mounts != self._mounts:
+            self._find_used(ranks, mounts)
+        if not (ranks := [rank for rank in ranks if self._is_used(rank.fs)]):
+            raise HostError(f"Ceph has no file system{f' {min(self._used)!r}' if self._used else ''}")
+        return [session for rank in ranks for session in self._list(rank)]
+
+    def _find_used(self, ranks: Iterable[Rank], mounts: list[Mount]) -> None:
+        """Add the file systems in which this host has sessions. One that is down tells nothing."""
+        own, found = hosts_in(self._ceph.addresses()), set()
+        for rank in ranks:
+            with suppress(HostError):
+                found |= {rank.fs for _ in _from(self._list(rank), own)}
+        self._used |= found
+        self._mounts = mounts if found else []
+
+    def _list(self, rank: Rank) -> list[Session]:
+        asked_s = time.monotonic()
         return [
-            _Session(fs, mds, session["id"], session["inst"].split()[-1])
-            for fs, mds in serving_mds(self._command("", "fs dump"), self._fs, self._used)
-            for session in self._command(mds, "session ls")
-            if session["state"] != "closed" and any(host in hosts for host in hosts_in(session["inst"]))
+            Session(
+                rank,
+                each["id"],
+                each["inst"].split()[-1],
+                each.get("client_metadata", {}).get("hostname", ""),
+                asked_s - each["uptime"],
+                each["reconnecting"],
+            )
+            for each in self._ask(rank, "session ls")
+            if each["state"] != "closed"
         ]
 
-    def _wait_until_closed(
-        self, sessions: Collection[_Session], hosts: Collection[str], timeout_s: float
-    ) -> set[_Session]:
+    def _evict(self, sessions: Collection[Session]) -> bool:
+        """Returns False if an MDS has not closed them yet. Their writes are refused even so."""
+        with ThreadPoolExecutor(_PARALLEL_MAX) as pool:
+            list(pool.map(self._blocklist, {each.address for each in sessions}))
+            remaining = self._wait_until_closed(sessions, _BLOCKLIST_WAIT_S)
+            list(pool.map(self._close, remaining))
+        return not self._wait_until_closed(remaining, _JOURNAL_WAIT_S)
+
+    def _wait_until_closed(self, sessions: Collection[Session], timeout_s: float) -> Collection[Session]:
         """Returns the sessions that are left."""
-        remaining, until_s = set(sessions), time.monotonic() + timeout_s
-        while (
-            remaining
-            and (remaining := remaining.intersection(self._sessions(hosts)))
-            and time.monotonic() < until_s
-        ):
+        until_s = time.monotonic() + timeout_s
+        while sessions:
+            ranks = {each.rank for each in sessions}
+            listed = {(rank, each.client_id) for rank in ranks for each in self._list(rank)}
+            sessions = [each for each in sessions if (each.rank, each.client_id) in listed]
+            if not sessions or time.monotonic() >= until_s:
+                break
             select.select([], [], [], _POLL_S)
-        return remaining
+        return sessions
 
     def _blocklist(self, address: str) -> None:
-        self._command("", "osd blocklist", blocklistop="add", addr=address)
+        self._ceph.ask_monitors("osd blocklist", blocklistop="add", addr=address, expire=_BLOCKLIST_S)
 
-    def _evict(self, session: _Session) -> None:
-        self._command(session.mds, "session evict", filters=[f"id={session.client_id}"])
+    def _close(self, session: Session) -> None:
+        self._ask(session.rank, "session evict", filters=[f"id={session.client_id}"])
+        # The MDS has replaced the entry by one for an hour. The failover need not wait for the repair.
+        _in_background(partial(self._blocklist, session.address))
 
-    def _command(self, mds: str, prefix: str, **arguments: object) -> Any:
-        """Send a command to the MDS with this gid, or with "" to the monitors."""
-        command = json.dumps({"prefix": prefix, "format": "json", **arguments})
-        status, answer, text = (
-            self._cephfs.mds_command(mds, command, b"") if mds else self._rados.mon_command(command, b"")
-        )
-        if status:
-            raise HostError(f"Ceph refuses '{prefix}': {text or os.strerror(abs(status))}")
-        return json.loads(answer) if answer.strip() else None
+    def _ask(self, rank: Rank, prefix: str, **arguments: object) -> Any:
+        """Send a command to the MDS of a rank, and wait for as long as the monitors think it alive."""
+        if rank.gid is not None:
+            answer = _in_background(partial(self._ceph.ask_mds, rank.gid, prefix, **arguments))
+            while not wait([answer], _MDS_WATCH_S).done and rank in self._ranks():
+                pass
+            if answer.done():
+                return answer.result()
+        raise HostError(f"rank {rank.number} of file system {rank.fs!r} has no active MDS")
+
+
+def opened_before(
+    time_s: float, sessions: Sequence[Session], everyone: Iterable[Session], *, if_unknown: bool
+) -> list[Session]:
+    """Those of `sessions` whose client began before this time. `everyone` has the sessions of all hosts.
+
+    An MDS that takes over a rank counts the age of its sessions from zero. So they tell nothing unless one of
+    them is older than `time_s`, and have the verdict `if_unknown`.
+    """
+    settled = {each.rank for each in everyone if each.opened_s <= time_s}
+    clients = {
+        each.client_id
+        for each in sessions
+        if each.opened_s <= time_s or (if_unknown and (each.is_reconnecting or each.rank not in settled))
+    }
+    return [each for each in sessions if each.client_id in clients]
 
 
 def hosts_in(text: str) -> list[str]:
@@ -143,28 +246,31 @@ def hosts_in(text: str) -> list[str]:
     return sorted({four or six for four, six in _HOST.findall(text)})
 
 
-def serving_mds(dump: Any, name: str, used: Collection[str] = ()) -> list[tuple[str, str]]:
-    """File system and gid of each rank of one file system, or with "" of all.
-
-    Raises HostError if a rank is down, unless only other file systems are known to be `used`.
-    """
-    maps = [each["mdsmap"] for each in dump["filesystems"] if name in ("", each["mdsmap"]["fs_name"])]
-    if not maps:
-        raise HostError(f"Ceph has no file system{f' {name!r}' if name else ''}")
-    gids = []
-    for mdsmap in maps:
-        ready = {mds["rank"]: mds["gid"] for mds in mdsmap["info"].values() if mds["state"] in _HAS_SESSIONS}
-        missing = set(mdsmap["in"]) - ready.keys()
-        if missing and (not used or mdsmap["fs_name"] in used):
-            raise HostError(f"rank {min(missing)} of file system {mdsmap['fs_name']!r} has no active MDS")
-        gids += [(mdsmap["fs_name"], str(gid)) for gid in ready.values()]
-    return gids
+def ranks_in(dump: Any) -> list[Rank]:
+    """The ranks of all file systems in the answer to `fs dump`."""
+    ranks = []
+    for mdsmap in _maps(dump):
+        # Without a standby, a dead MDS keeps its state, and is only marked as laggy.
+        ready = {
+            mds["rank"]: mds["gid"]
+            for mds in mdsmap["info"].values()
+            if mds["state"] in _HAS_SESSIONS and "laggy_since" not in mds
+        }
+        ranks += [Rank(mdsmap["fs_name"], number, ready.get(number)) for number in mdsmap["in"]]
+    return ranks
 
 
-def _import(name: str) -> Any:
-    # The daemon starts its helpers without site-packages.
-    site.main()
+def _maps(dump: Any) -> list[Any]:
+    return [each["mdsmap"] for each in dump["filesystems"]]
+
+
+def _from(sessions: Iterable[Session], hosts: Collection[str]) -> list[Session]:
+    return [each for each in sessions if any(host in hosts for host in hosts_in(each.address))]
+
+
+def _in_background(call: Callable[[], Any]) -> Future[Any]:
+    pool = ThreadPoolExecutor(1)
     try:
-        return importlib.import_module(name)
-    except ImportError:
-        raise HostError(f"Python has no module '{name}'; install python3-cephfs") from None
+        return pool.submit(call)
+    finally:
+        pool.shutdown(wait=False)

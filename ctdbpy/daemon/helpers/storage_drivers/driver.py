@@ -4,20 +4,38 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Protocol
+
+from ctdbpy.core.effects import LostBoot
+from ctdbpy.core.inputs import STORAGE_TIMEOUT_S
+
+
+@dataclass(frozen=True, slots=True)
+class Prepared:
+    """What a driver has found out about this host.
+
+    addresses: by which the file system knows it. timeout_s: how long the file system waits for a dead host.
+    problem: why other nodes could not release this host. used: the file systems or volumes that it uses.
+    """
+
+    addresses: Sequence[str] = ()
+    timeout_s: float = STORAGE_TIMEOUT_S
+    problem: str = ""
+    used: Sequence[str] = ()
 
 
 class Driver(Protocol):
     """Each call has a thread of its own, may block, and raises HostError if it fails."""
 
-    def prepare(self) -> list[str]:
-        """Get ready for `release`. Returns the IP addresses by which the file system knows this host."""
+    def prepare(self) -> Prepared:
+        """Get ready for `release`."""
 
-    def disconnect(self, private: str, addresses: Sequence[str]) -> None:
+    def disconnect(self, private: str, boot: LostBoot) -> None:
         """Unblock requests that wait for servers on a lost node. That node keeps its locks."""
 
-    def release(self, pnn: int, private: str, addresses: Sequence[str]) -> str:
-        """Release the locks and cached files of a lost node. Returns what was done. It is idempotent.
+    def release(self, pnn: int, private: str, boot: LostBoot) -> str:
+        """Release the locks and cached files of a lost node. Returns what was done, if anything.
 
-        addresses: what `prepare` has returned on that node; empty if that is not known.
+        It is idempotent. private: the node's private address. The times of `boot` are on the monotonic clock.
         """

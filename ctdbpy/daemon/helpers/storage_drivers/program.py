@@ -7,6 +7,8 @@ import os
 import subprocess
 from collections.abc import Sequence
 
+from ctdbpy.core.effects import LostBoot
+from ctdbpy.daemon.helpers.storage_drivers.driver import Prepared
 from ctdbpy.errors import HostError
 
 
@@ -16,15 +18,15 @@ class ExternalDriver:
     def __init__(self, argv: Sequence[str]) -> None:
         self._argv = argv
 
-    def prepare(self) -> list[str]:
+    def prepare(self) -> Prepared:
         if not os.access(self._argv[0], os.X_OK):
             raise HostError(f"'{self._argv[0]}' is missing or not executable")
-        return []
+        return Prepared()
 
-    def disconnect(self, private: str, addresses: Sequence[str]) -> None:
+    def disconnect(self, private: str, boot: LostBoot) -> None:
         """The program has no such action."""
 
-    def release(self, pnn: int, private: str, addresses: Sequence[str]) -> str:
+    def release(self, pnn: int, private: str, boot: LostBoot) -> str:
         output_of([*self._argv, "release", str(pnn), private])
         return f"'{self._argv[0]}' has succeeded"
 

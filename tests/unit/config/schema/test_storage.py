@@ -35,7 +35,8 @@ def test_case_and_blanks_do_not_matter(text, read):
     ("text", "why"),
     [
         ("gpfs", "full path of a program"),
-        ("glusterfs fs=a", "no options"),
+        ("glusterfs fs=a", "volume=VALUE"),
+        ("none fs=a", "no options"),
         ("cephfs user", "user=VALUE"),
         ("cephfs fs=a fs=b", "at most once"),
         ("/no/such/program", "not there"),

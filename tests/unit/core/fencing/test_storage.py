@@ -3,13 +3,19 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
-from ctdbpy.core.effects import DisconnectStorage, Fence, ReleaseNode
+from ctdbpy.core.effects import DisconnectStorage, Fence, Log, LogLevel, ReleaseNode
 from ctdbpy.core.inputs import (
     EventEnded,
     Fenced,
+    HeartbeatsLate,
+    LinkDown,
+    Paused,
     PeerState,
+    PeerStateChanged,
     StorageDisconnected,
     StoragePrepared,
 )
@@ -41,7 +47,7 @@ def test_each_member_releases_a_lost_node_once_by_the_addresses_that_it_has_told
     cluster.advance(10)
     next(node for node in cluster.nodes if node.node.state.pnn != lost).node.state.request_recovery("a test")
     cluster.advance(10)
-    found = sorted((each.is_leader, each.pnn, each.storage_addresses) for each in releases(cluster))
+    found = sorted((each.is_leader, each.pnn, each.boot.addresses) for each in releases(cluster))
     assert found == [(is_leader, lost, (f"10.9.0.{lost}",)) for is_leader in (False, True)]
 
 
@@ -75,7 +81,7 @@ def test_an_eviction_counts_as_fencing_although_heartbeats_arrive():
     lose(cluster, 0, PeerState.STALLED)
     cluster.advance(5)
     (fence,) = of_kind(cluster.nodes[2].effects, Fence)
-    assert fence.storage_addresses == ("10.9.0.0",)
+    assert fence.boot.addresses == ("10.9.0.0",)
     cluster.give(2, Fenced(0, device="CephFS", keeps_running=True))
     cluster.advance(1)
     agree(cluster, 1, 2)
@@ -104,3 +110,129 @@ def test_a_release_waits_for_the_grace_period_of_each_member_but_not_for_ever(re
     else:
         cluster.give(1, EventEnded(event.event_id, 0, ""))
     assert of_kind(cluster.nodes[2].effects, release)
+
+
+def fail_evictions(cluster, seconds):
+    """Each attempt of the leader to evict node 0 fails."""
+    answered = len(of_kind(cluster.nodes[2].effects, Fence)) - 1
+    for _ in range(seconds):
+        if answered < (answered := len(of_kind(cluster.nodes[2].effects, Fence))):
+            cluster.give(2, Fenced(0, "CephFS: no MDS", keeps_running=True))
+        cluster.advance(1)
+
+
+def test_if_eviction_is_the_only_fence_and_fails_the_cluster_goes_on_after_the_file_systems_timeout():
+    cluster = running(has_fence_devices=True)
+    cluster.give(2, StoragePrepared(("10.9.0.2",), timeout_s=30))
+    lose(cluster, 0)
+    cluster.advance(2)
+    fail_evictions(cluster, 25)
+    assert 0 in cluster.nodes[2].node.state.lmasters
+    fail_evictions(cluster, 8)
+    agree(cluster, 1, 2)
+    said = [each for each in of_kind(cluster.nodes[2].effects, Log) if "goes on without fencing" in each.text]
+    assert [each.level for each in said] == [LogLevel.WARNING]
+
+
+def test_a_watchdog_is_awaited_although_the_file_systems_timeout_has_passed():
+    cluster = running(has_fence_devices=True, watchdog_ms=100_000)
+    lose(cluster, 0)
+    cluster.advance(2)
+    fail_evictions(cluster, 90)
+    assert 0 in cluster.nodes[2].node.state.lmasters
+    fail_evictions(cluster, 30)
+    agree(cluster, 1, 2)
+
+
+def fall_quiet(cluster, pnn):
+    """The guards of the others miss this node's heartbeats. Returns when they last heard it."""
+    heard_s = cluster.nodes[2].now_s
+    cluster.dead.add(pnn)
+    cluster.advance(0.5)
+    for other in {0, 1, 2} - {pnn}:
+        cluster.give(other, HeartbeatsLate(pnn, 1, 0.5))
+    return heard_s
+
+
+def hear_again(cluster, pnn):
+    for other in {0, 1, 2} - {pnn}:
+        cluster.give(other, PeerStateChanged(pnn, PeerState.LIVE, "as before"))
+
+
+def reset_links(cluster, pnn):
+    for other in {0, 1, 2} - {pnn}:
+        cluster.links -= {(pnn, other), (other, pnn)}
+        cluster.give(other, LinkDown(pnn, "reset"))
+
+
+@pytest.mark.parametrize("was_closed", [False, True], ids=["host reset", "container killed"])
+def test_the_driver_learns_when_the_lost_boot_fell_silent_and_the_addresses_of_running_nodes(was_closed):
+    cluster = running(has_fence_devices=True)
+    if was_closed:
+        reset_links(cluster, 0)
+    heard_s = fall_quiet(cluster, 0)
+    if not was_closed:
+        reset_links(cluster, 0)
+    cluster.advance(5)
+    (fence,) = of_kind(cluster.nodes[2].effects, Fence)
+    assert heard_s + 0.1 < fence.boot.silent_s < heard_s + 0.5
+    assert fence.boot.other_addresses == ("10.9.0.1", "10.9.0.2")
+    assert fence.boot.was_closed is was_closed
+
+
+def test_a_silence_that_has_ended_spares_no_session_of_a_later_loss():
+    cluster = running(has_fence_devices=True)
+    fall_quiet(cluster, 0)
+    hear_again(cluster, 0)
+    cluster.dead.clear()
+    cluster.advance(10)
+    lose(cluster, 0, PeerState.STALLED)
+    cluster.advance(5)
+    (fence,) = of_kind(cluster.nodes[2].effects, Fence)
+    assert fence.boot.silent_s is None
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_released"),
+    [("a", "b", True), ("a", "a", False), ("", "b", False), ("a", "", False)],
+    ids=["reboot", "same boot", "upgrade", "downgrade"],
+)
+def test_the_earlier_boot_of_a_node_that_is_back_before_a_recovery_is_released(before, after, is_released):
+    cluster = running(boot_id=before)
+    heard_s = fall_quiet(cluster, 0)
+    hear_again(cluster, 0)
+    reset_links(cluster, 0)
+    cluster.nodes[0].config = replace(cluster.nodes[0].config, boot_id=after)
+    cluster.restart(0)
+    cluster.advance(10)
+    agree(cluster, 0, 1, 2)
+    boots = [each.boot for each in releases(cluster)]
+    assert len(boots) == (2 if is_released else 0)
+    for boot in boots:
+        assert boot.has_rebooted and boot.addresses == ("10.9.0.0",) and boot.silent_s < heard_s + 0.5
+
+
+def test_a_node_that_was_paused_during_a_reboot_leaves_the_earlier_boot_to_the_others():
+    cluster = running(boot_id="a")
+    cluster.give(1, Paused(0.4))
+    fall_quiet(cluster, 0)
+    hear_again(cluster, 0)
+    reset_links(cluster, 0)
+    cluster.nodes[0].config = replace(cluster.nodes[0].config, boot_id="b")
+    cluster.restart(0)
+    cluster.advance(10)
+    assert [len(of_kind(node.effects, ReleaseNode)) for node in cluster.nodes] == [0, 0, 1]
+
+
+@pytest.mark.parametrize("evicts", [True, False])
+def test_nodes_that_an_eviction_would_hit_together_warn_of_it(evicts):
+    cluster = running()
+
+    def warnings():
+        history = cluster.nodes[0].node.state.history
+        return [each for each in history.warnings if "sees both at 10.9.0.1" in each.text]
+
+    cluster.give(0, StoragePrepared(("10.9.0.1",), evicts=evicts))
+    assert bool(warnings()) is evicts
+    cluster.give(1, StoragePrepared(("10.9.0.7",), evicts=evicts))
+    assert not warnings()

@@ -5,9 +5,10 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from contextlib import asynccontextmanager
 
-from ctdbpy.core.effects import ReleaseNode
+from ctdbpy.core.effects import LostBoot, ReleaseNode
 from ctdbpy.core.inputs import StoragePrepared, StorageProbed
 from ctdbpy.daemon.fencing.storage import StorageDriverClient
 from ctdbpy.daemon.loop.tasks import Tasks
@@ -26,7 +27,13 @@ async def driver(folder, script, timeout_s=LIMIT_S):
     tasks = Tasks(lambda _name, error: crashes.append(error))
     setting = f"{folder}/driver {folder}/fifo"
     storage = StorageDriverClient(
-        children, said.put_nowait, tasks.spawn, setting=setting, timeout_s=timeout_s, failover_cost=str
+        children,
+        said.put_nowait,
+        tasks.spawn,
+        setting=setting,
+        port=4379,
+        timeout_s=timeout_s,
+        failover_cost=str,
     )
     try:
         async with asyncio.timeout(LIMIT_S):
@@ -38,11 +45,12 @@ async def driver(folder, script, timeout_s=LIMIT_S):
     assert not crashes
 
 
-def test_only_the_leader_runs_the_program(tmp_path):
+def test_only_the_leader_runs_the_program_and_not_for_a_host_that_is_back(tmp_path):
     async def run():
         async with driver(tmp_path, 'echo "$2 $3 $4" >"$1"') as (storage, _said):
-            storage.release(ReleaseNode(1, "10.0.0.2", (), is_leader=False))
-            storage.release(ReleaseNode(2, "10.0.0.3", (), is_leader=True))
+            storage.release(ReleaseNode(1, "10.0.0.2", LostBoot(), is_leader=False))
+            storage.release(ReleaseNode(1, "10.0.0.2", LostBoot(has_rebooted=True), is_leader=True))
+            storage.release(ReleaseNode(2, "10.0.0.3", LostBoot(), is_leader=True))
             return await asyncio.to_thread((tmp_path / "fifo").read_text)
 
     assert asyncio.run(run()) == "release 2 10.0.0.3\n"
@@ -51,7 +59,9 @@ def test_only_the_leader_runs_the_program(tmp_path):
 def test_a_failure_has_the_last_line_and_a_missing_program_is_reported(tmp_path):
     async def run():
         async with driver(tmp_path, "echo first >&2; echo no quorum >&2; exit 3") as (storage, said):
-            assert (await storage.fence(2, "10.0.0.3", ())).endswith("status 3: no quorum")
+            assert (
+                await storage.fence(2, "10.0.0.3", LostBoot(expires_s=time.monotonic() + LIMIT_S))
+            ).endswith("status 3: no quorum")
             (tmp_path / "driver").unlink()
             storage.start()
             return await said.get()
@@ -62,7 +72,10 @@ def test_a_failure_has_the_last_line_and_a_missing_program_is_reported(tmp_path)
 def test_a_release_that_hangs_ends_and_the_driver_works_again(tmp_path):
     async def run():
         async with driver(tmp_path, 'read line <"$1"', timeout_s=0.5) as (storage, said):
-            assert await storage.fence(2, "10.0.0.3", ()) == "no answer in 0.5 s"
+            assert (
+                await storage.fence(2, "10.0.0.3", LostBoot(expires_s=time.monotonic() + LIMIT_S))
+                == "no answer in 0.5 s"
+            )
             storage.probe()
             return await said.get()
 

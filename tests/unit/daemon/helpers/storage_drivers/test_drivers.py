@@ -5,9 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.daemon.helpers.storage_drivers.cephfs import hosts_in, serving_mds
+from ctdbpy.daemon.helpers.storage_drivers.cephfs import Rank, Session, hosts_in, opened_before, ranks_in
 from ctdbpy.daemon.helpers.storage_drivers.glusterfs import quorum_risk
-from ctdbpy.errors import HostError
 
 
 @pytest.mark.parametrize(
@@ -22,19 +21,69 @@ def test_the_host_of_a_ceph_session_is_found(text, host):
     assert hosts_in(text) == [host]
 
 
-def test_sessions_are_searched_on_all_ranks_or_not_at_all():
+def test_a_rank_is_down_while_its_mds_replays_or_is_laggy():
     def file_system(name, *daemons):
-        info = {f"gid_{gid}": {"gid": gid, "rank": rank, "state": state} for gid, rank, state in daemons}
+        info = {f"gid_{gid}": {"gid": gid, "rank": rank, **more} for gid, rank, more in daemons}
         return {"mdsmap": {"fs_name": name, "in": [0, 1], "info": info}}
 
-    good = file_system("a", (7, 0, "up:active"), (8, 1, "up:reconnect"), (9, 0, "up:standby-replay"))
-    dump = {"filesystems": [good, file_system("b", (5, 0, "up:active"), (6, 1, "up:replay"))]}
-    assert serving_mds(dump, "a") == [("a", "7"), ("a", "8")]
-    assert serving_mds(dump, "", used={"a"}) == [("a", "7"), ("a", "8"), ("b", "5")]
-    with pytest.raises(HostError, match="rank 1 of file system 'b'"):
-        serving_mds(dump, "")
-    with pytest.raises(HostError, match="no file system 'c'"):
-        serving_mds(dump, "c")
+    active = {"state": "up:active"}
+    good = file_system(
+        "a", (7, 0, active), (8, 1, {"state": "up:reconnect"}), (9, 0, {"state": "up:standby-replay"})
+    )
+    bad = file_system("b", (5, 0, active | {"laggy_since": "noon"}), (6, 1, {"state": "up:replay"}))
+    assert ranks_in({"filesystems": [good, bad]}) == [
+        ("a", 0, 7),
+        ("a", 1, 8),
+        ("b", 0, None),
+        ("b", 1, None),
+    ]
+
+
+def session(client, opened_s, rank=0, **more):
+    return Session(Rank("nas", rank, 7 + rank), client, f"10.0.0.1:0/{client}", "n1", opened_s, **more)
+
+
+@pytest.mark.parametrize(
+    ("sessions", "fenced", "certainly_old"),
+    [
+        ([session(1, 99.9), session(2, 100.1)], [1], [1]),
+        ([session(1, 50), session(1, 105, rank=1), session(2, 105)], [1, 1], [1, 1]),
+        ([session(1, 105), session(2, 106)], [1, 2], []),
+        ([session(1, 50), session(2, 105, is_reconnecting=True)], [1, 2], [1]),
+    ],
+    ids=["new boot", "second rank", "new MDS", "not reconnected"],
+)
+def test_a_session_of_unknown_age_is_fenced_but_not_taken_from_a_node_that_is_back(
+    sessions, fenced, certainly_old
+):
+    for if_unknown, clients in ((True, fenced), (False, certainly_old)):
+        found = opened_before(100.0, sessions, sessions, if_unknown=if_unknown)
+        assert [each.client_id for each in found] == clients
+
+
+def volumes(*texts):
+    return f"<cliOutput><opRet>0</opRet><volInfo><volumes>{''.join(texts)}</volumes></volInfo></cliOutput>"
+
+
+def volume(name, replicas, status=1, redundancy=0, options=None):
+    listed = "".join(
+        f"<option><name>cluster.{key}</name><value>{value}</value></option>"
+        for key, value in (options or {}).items()
+    )
+    return (
+        f"<volume><name>{name}</name><status>{status}</status><replicaCount>{replicas}</replicaCount>"
+        f"<redundancyCount>{redundancy}</redundancyCount><options>{listed}</options></volume>"
+    )
+
+
+def test_other_gluster_volumes_do_not_count_unless_they_share_the_bricks_processes():
+    info = volumes(volume("nas", 3), volume("scratch", 1))
+    assert not quorum_risk(info, {"nas"})
+    assert "'scratch'" in quorum_risk(info)
+    assert "no volume 'typo'" in quorum_risk(info, {"typo"})
+    shared = volume("nas", 3, options={"brick-multiplex": "enable"})
+    assert not quorum_risk(volumes(shared), {"nas"})
+    assert "brick-multiplex" in quorum_risk(volumes(shared, volume("vms", 3)), {"nas"})
 
 
 @pytest.mark.parametrize(
@@ -51,13 +100,5 @@ def test_sessions_are_searched_on_all_ranks_or_not_at_all():
     ],
 )
 def test_each_started_gluster_volume_needs_a_quorum(status, replicas, redundancy, quorum, is_safe):
-    options = "".join(
-        f"<option><name>cluster.quorum-{name}</name><value>{value}</value></option>"
-        for name, value in quorum.items()
-    )
-    info = (
-        f"<cliOutput><opRet>0</opRet><volInfo><volumes><volume><name>nas</name><status>{status}</status>"
-        f"<replicaCount>{replicas}</replicaCount><redundancyCount>{redundancy}</redundancyCount>"
-        f"<options>{options}</options></volume></volumes></volInfo></cliOutput>"
-    )
-    assert (not quorum_risk(info)) is is_safe
+    options = {f"quorum-{name}": value for name, value in quorum.items()}
+    assert (not quorum_risk(volumes(volume("nas", replicas, status, redundancy, options)))) is is_safe

@@ -1,0 +1,93 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Chooses the setting `storage driver` for `cluster init` and `migrate`: one that works on every host."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import ctdbpy
+from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS, detect_driver, driver_of
+
+#: Longer than Ceph's timeouts for two users.
+_PROBE_TIMEOUT_S: Final = 60.0
+_DETECTION: Final = "ctdbpy.daemon.helpers.storage_drivers.detection"
+NO_QUORUM: Final = "it needs a quorum, such as a cluster lock"
+
+
+@dataclass(frozen=True, slots=True)
+class DriverChoice:
+    """setting: "" for no driver. note: what was done and why; "" if no driver exists for the file system."""
+
+    setting: str = ""
+    note: str = ""
+
+
+def probe_driver() -> dict[str, Any]:
+    """Try the driver for this host's mounts. Returns JSON data, which is empty if there is no driver."""
+    if not (driver := detect_driver()):
+        return {}
+    # In a process of its own, because the file system's libraries can hang.
+    environ = {**os.environ, "PYTHONPATH": str(Path(ctdbpy.__path__[0]).parent)}
+    argv = [sys.executable, "-S", "-P", "-m", _DETECTION]
+    try:
+        done = subprocess.run(
+            argv, env=environ, capture_output=True, errors="replace", timeout=_PROBE_TIMEOUT_S, check=False
+        )
+    except subprocess.TimeoutExpired:
+        return {"driver": driver, "problem": f"the file system has not answered in {_PROBE_TIMEOUT_S:g} s"}
+    if done.returncode:
+        last = done.stderr.strip().splitlines()[-1:]
+        return {
+            "driver": driver,
+            "problem": ": ".join([f"the probe ended with status {done.returncode}", *last]),
+        }
+    return {"driver": driver, **json.loads(done.stdout)}
+
+
+def choose_driver(probes: Mapping[str, Mapping[str, Any]], obstacle: str = "") -> DriverChoice:
+    """probes: by host, what `probe_driver` has returned. obstacle: why the cluster can have no driver."""
+    first = next(filter(None, probes.values()), None)
+    if first is None or len(probes) < 2:
+        return DriverChoice()
+    known = FILE_SYSTEMS[first["driver"]]
+    if problem := obstacle or _problem(probes, known.title):
+        cost = f"clients wait for {known.title}'s own timeout ({known.timeout_s} s by default)"
+        return DriverChoice("", f"no storage driver is set: {problem}; if a node loses power, {cost}")
+    setting, (name,) = first["setting"], _shared_names(probes)
+    if driver_of(setting) == CEPHFS:
+        setting += f" fs={name}"
+    elif any(len(each["used"]) > 1 for each in probes.values()):
+        setting += f" volume={name}"
+    effect = f"{known.title} releases a lost node at once; '--storage-driver none' prevents that"
+    return DriverChoice(setting, f"the storage driver is '{setting}': {effect}")
+
+
+def _problem(probes: Mapping[str, Mapping[str, Any]], title: str) -> str:
+    owners: dict[str, str] = {}
+    for host, probe in probes.items():
+        if problem := probe.get("problem", f"{title} is not mounted"):
+            return f"{host}: {problem}"
+        for address in probe["addresses"] if probe["driver"] == CEPHFS else ():
+            if owners.setdefault(address, host) != host:
+                return f"Ceph sees {owners[address]} and {host} at the same address, {address}"
+    if len(settings := sorted({each["setting"] for each in probes.values()})) > 1:
+        return f"some hosts need '{settings[0]}', and others '{settings[1]}'"
+    if not (names := _shared_names(probes)):
+        return "the hosts have mounted different file systems"
+    if len(names) > 1:
+        option = "fs" if driver_of(settings[0]) == CEPHFS else "volume"
+        example = f"{settings[0]} {option}={names[0]}"
+        return f"all hosts have mounted {' and '.join(names)}; name the NAS's, as in '{example}'"
+    return ""
+
+
+def _shared_names(probes: Mapping[str, Mapping[str, Any]]) -> list[str]:
+    """The file systems or volumes that all hosts use."""
+    return sorted(set.intersection(*(set(each["used"]) for each in probes.values())))

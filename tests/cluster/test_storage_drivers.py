@@ -1,0 +1,227 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A storage driver is never worse than none: it hits only the lost boot, and its faults stop no failover."""
+
+from __future__ import annotations
+
+import json
+from contextlib import contextmanager
+
+import pytest
+
+from ctdbpy.lab import wait_until
+from tests.cluster.test_storage import LIMIT_S, keep_writing, nas, releases, take_over
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
+
+_BLOCK = """nft -f - <<END
+table inet blocked {{
+  chain input {{ type filter hook input priority 0; ip saddr {address} jump daemon; }}
+  chain output {{ type filter hook output priority 0; ip daddr {address} jump daemon; }}
+  chain daemon {{
+    meta l4proto {{tcp, udp}} th dport 4379 drop
+    meta l4proto {{tcp, udp}} th sport 4379 drop
+  }}
+}}
+END"""
+_PROBE = """
+import json
+from ctdbpy.admin.configuration.storage_driver import probe_driver
+print(json.dumps(probe_driver()))
+"""
+_SECOND_FILE_SYSTEM = """
+ceph osd pool create metadata2 1; ceph osd pool create data2 1
+ceph fs new other metadata2 data2
+"""
+_START_MDS = """
+ceph auth get-or-create mds.b mon 'allow *' osd 'allow *' mds 'allow *' >>/etc/ceph/keyring
+ceph-mds --id b --pid-file /run/ceph/b.pid
+"""
+
+
+def roles(stack):
+    """The leader, and a node that is not."""
+    leader = stack.cluster.leader("n0")
+    return leader, next(host for host in reversed(stack.lab.nodes) if host != leader)
+
+
+@contextmanager
+def daemons_cut_off(lab, host):
+    """The other daemons exchange no packet with this host. The file system is not affected."""
+    others = [each for each in lab.nodes if each != host]
+    for each in others:
+        lab.shell(each, _BLOCK.format(address=lab.address(host, "private")))
+    yield
+    for each in others:
+        lab.shell(each, "nft delete table inet blocked")
+
+
+def wait_log(stack, host, text):
+    wait_until(
+        f"{host} logs '{text}'", lambda: text in stack.cluster.log(host).read_text(), timeout_s=LIMIT_S
+    )
+
+
+def probe(lab, host):
+    """What `cluster init` and `migrate` find on a host."""
+    return json.loads(lab.run(host, ["python3", "-c", _PROBE], timeout_s=LIMIT_S).stdout)
+
+
+def clients_of(lab, host, fs="nas"):
+    sessions = json.loads(lab.shell("ceph", f"ceph tell mds.{fs}:0 session ls"))
+    return {each["id"] for each in sessions if each["client_metadata"]["hostname"] == host}
+
+
+@pytest.mark.parametrize("is_linked", [False, True], ids=["mounted", "linked"])
+def test_on_cephfs_a_host_that_reboots_within_the_tolerance_loses_only_its_old_sessions(is_linked):
+    with nas("cephfs", tolerance_s=60) as stack:
+        lab = stack.lab
+        leader, victim = roles(stack)
+        lab.shell(leader, "mkdir /cluster/deep; touch /cluster/deep/file")
+        lab.shell(victim, "mkdir /run/late; ceph-fuse /run/late")
+        keep_writing(lab, victim, "/run/late/deep/file")
+        lab.power_off(victim)
+        with daemons_cut_off(lab, victim):
+            old = clients_of(lab, victim)
+            lab.power_on(victim)
+            stack.storage.mount(victim)
+            new = clients_of(lab, victim) - old
+            assert (len(old), len(new)) == (2, 1)
+            if is_linked:
+                stack.cluster.start(victim)
+        take_over(lab, leader, "/cluster/deep/file")
+        if not is_linked:
+            stack.cluster.start(victim)
+        stack.wait_serving()
+        assert clients_of(lab, victim) == new
+        assert lab.shell(victim, "cat /cluster/deep/file") == "new"
+        until = json.loads(lab.shell("ceph", "ceph osd dump --format json"))["blocklist"].values()
+        tomorrow = lab.shell("ceph", "date --iso-8601 --date tomorrow").strip()
+        assert sum(each > tomorrow for each in until) == 2
+
+
+def test_on_cephfs_a_session_that_a_node_opens_while_it_is_cut_off_is_fenced():
+    with nas("cephfs", tolerance_s=15) as stack:
+        lab = stack.lab
+        leader, victim = roles(stack)
+        with daemons_cut_off(lab, victim):
+            lab.shell(victim, "mkdir /run/late; ceph-fuse /run/late")
+            writer = keep_writing(lab, victim, "/run/late/file")
+            take_over(lab, leader, "/cluster/file")
+            assert writer.wait(timeout_s=LIMIT_S) != 0
+        assert lab.shell(leader, "cat /cluster/file") == "new"
+
+
+def test_on_cephfs_other_file_systems_are_neither_evicted_nor_needed_and_a_killed_daemon_costs_no_mount():
+    with nas("cephfs") as stack:
+        lab, cluster = stack.lab, stack.cluster
+        leader, victim = roles(stack)
+        lab.shell("ceph", _SECOND_FILE_SYSTEM + _START_MDS)
+        lab.wait_for("ceph", "ceph fs get other | grep up:active")
+        lab.shell(victim, "mkdir /run/other; ceph-fuse --client_fs other /run/other")
+        found = probe(lab, victim)
+        assert (found["setting"], found["used"]) == ("cephfs user=ctdbpy", ["nas", "other"])
+
+        # As when a container is killed, no guard is left to say that the daemon has ended.
+        before, pid = clients_of(lab, victim), cluster.pid(victim)
+        lab.shell(victim, f"pids=$(pgrep --parent {pid}); kill -STOP {pid}; kill -KILL $pids {pid}")
+        lab.wait_for(leader, "ctdb status | grep -x Size:2")
+        cluster.start(victim)
+        stack.wait_serving()
+        assert clients_of(lab, victim) == before
+
+        lab.power_off(victim)
+        wait_log(stack, leader, "has released lost node")
+        assert clients_of(lab, victim, "other") and not clients_of(lab, victim)
+        stack.boot(victim)
+        stack.wait_serving()
+
+        lab.shell("ceph", "kill -KILL $(cat /run/ceph/b.pid)")
+        leader, victim = roles(stack)
+        keep_writing(lab, victim, "/cluster/file")
+        lab.power_off(victim)
+        take_over(lab, leader, "/cluster/file")
+        lab.wait_for("ceph", "ceph fs get other | grep laggy")
+        assert probe(lab, leader)["used"] == ["nas"]
+
+
+def test_on_cephfs_the_eviction_follows_an_mds_that_dies_with_the_node_to_its_standby():
+    with nas("cephfs") as stack:
+        lab = stack.lab
+        leader, victim = roles(stack)
+        active = lab.shell("ceph", "pgrep -x ceph-mds").strip()
+        # Without an eviction the standby would wait that long for the lost node's session.
+        lab.shell("ceph", f"ceph config set mds mds_reconnect_timeout 3000; {_START_MDS}")
+        lab.wait_for("ceph", "ceph mds stat | grep up:standby")
+        keep_writing(lab, victim, "/cluster/file")
+        lab.shell("ceph", f"kill -STOP {active}")
+        lab.power_off(victim)
+        take_over(lab, leader, "/cluster/file")
+        assert "has no active MDS" in stack.cluster.log(leader).read_text()
+
+
+def test_on_cephfs_the_cluster_goes_on_after_the_session_timeout_if_the_eviction_fails():
+    with nas("cephfs") as stack:
+        lab, cluster = stack.lab, stack.cluster
+        lab.shell("ceph", "ceph fs set nas session_timeout 30")
+        lab.shell("ceph", "ceph auth caps client.ctdbpy mds 'allow *' mon 'allow r'")
+        lab.shell("n0", "sed -i '/client.admin/,+4d' /etc/ceph/keyring")
+        assert "refuses 'osd blocklist'" in probe(lab, "n0")["problem"]
+        # Ceph checks the rights when a client connects.
+        for host in lab.nodes:
+            cluster.stop(host)
+            cluster.start(host)
+            cluster.wait_healthy()
+        stack.wait_serving()
+        leader, victim = roles(stack)
+        (address,) = stack.holders()[victim]
+        lab.power_off(victim)
+        wait_log(stack, leader, "the cluster goes on without fencing it")
+        lab.wait_for(leader, f"smbclient -N -L //{address}")
+        assert not releases(stack)
+
+
+def test_on_glusterfs_a_live_host_and_other_volumes_keep_their_connections():
+    with nas("gluster") as stack:
+        lab = stack.lab
+        leader, victim = roles(stack)
+        bricks = " ".join(f"{host}:/var/local/vms" for host in lab.nodes)
+        lab.shell(leader, f"gluster --mode=script volume create vms replica 3 {bricks} force")
+        lab.shell(leader, "gluster volume start vms")
+        lab.wait_for(
+            victim, f"mkdir -p /run/vms; mount -t glusterfs {victim}:/vms /run/vms; mountpoint /run/vms"
+        )
+        assert probe(lab, victim)["used"] == ["nas", "vms"]
+        bystander = keep_writing(lab, victim, "/run/vms/disk")
+        with daemons_cut_off(lab, victim):
+            lab.wait_for(leader, "ctdb status | grep -x Size:2")
+        lab.wait_for(victim, "ctdb unban; ctdb nodestatus all")
+        assert not releases(stack)
+
+        keep_writing(lab, victim, "/cluster/file")
+        lab.freeze(victim)
+        take_over(lab, leader, "/cluster/file")
+        lab.thaw(victim)
+        lab.wait_for(victim, "ctdb unban; ctdb nodestatus all")
+        taken = "import fcntl; fcntl.lockf(open('/run/vms/disk', 'r+'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
+        lab.shell(leader, f"mkdir /run/vms; mount -t glusterfs {leader}:/vms /run/vms")
+        assert (
+            "BlockingIOError"
+            in lab.run(leader, ["python3", "-c", taken], timeout_s=LIMIT_S, check=False).stderr
+        )
+        lab.path(victim, "/run/stop").touch()
+        assert bystander.wait(timeout_s=LIMIT_S) == 0
+
+
+def test_on_glusterfs_the_locks_of_a_host_that_reboots_within_the_tolerance_are_freed():
+    with nas("gluster", tolerance_s=60) as stack:
+        lab = stack.lab
+        leader, victim = roles(stack)
+        keep_writing(lab, victim, "/cluster/file")
+        lab.power_off(victim)
+        with daemons_cut_off(lab, victim):
+            stack.boot(victim)
+            writer = keep_writing(lab, victim, "/cluster/other")
+        take_over(lab, leader, "/cluster/file")
+        stack.wait_serving()
+        lab.path(victim, "/run/stop").touch()
+        assert writer.wait(timeout_s=LIMIT_S) == 0
