@@ -266,7 +266,7 @@ def _start(daemon: Daemon) -> None:
 
 def _stop(daemon: Daemon) -> None:
     _signal_and_wait(processes(daemon), signal.SIGTERM, _STOP_TIMEOUT_S)
-    kill(daemon)
+    crash(daemon)
 
 
 def _wait_listening(daemon: Daemon) -> None:
