@@ -300,6 +300,7 @@ class _Daemon:
         for directory in (paths.state, paths.persistent):
             for path in remove_blank_files(directory, self.pnn):
                 log.warning("removed '%s': it is blank, as after a power failure when it was new", path)
+        remove_blank_files(paths.volatile, self.pnn)
         health = HealthDatabase(paths.state, self.pnn)
         for path in unusable_files(paths.persistent, self.pnn):
             log.error(

@@ -68,7 +68,7 @@ derive(share, shares.undo_setup)
 
 @share.command("continuous")
 @click.argument("name", metavar="SHARE")
-@click.option("--off", is_flag=True, help="Grant no persistent handles on it any more. Other settings stay.")
+@click.option("--off", is_flag=True, help="Grant no persistent handles on it any more, and stop syncing.")
 @click.option("--this-node", is_flag=True, help="Change only this node. The others are reached by ssh.")
 @click.option("--step", type=click.Choice(["try", "on", "off"]), hidden=True)
 @yes_option

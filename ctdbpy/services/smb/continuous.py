@@ -173,8 +173,11 @@ def _set_in_registry(section: str, options: Mapping[str, str], undo: ExitStack) 
             changes[_PREVIOUS + name] = previous or old.get(name, _UNSET)
         elif previous:
             changes |= {name: None if previous == _UNSET else previous, _PREVIOUS + name: None}
-    registry.update_section(section, changes)
-    undo.callback(registry.update_section, section, {name: old.get(name) for name in changes})
+    # One by one: a section that was made by hand may have values that cannot be imported again.
+    for name, value in changes.items():
+        if value != old.get(name):
+            registry.set_parameter(section, name, value)
+            undo.callback(registry.set_parameter, section, name, old.get(name))
 
 
 def _set_in_file(section: str, options: Mapping[str, str], undo: ExitStack) -> None:

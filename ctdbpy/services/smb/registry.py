@@ -47,9 +47,12 @@ def _import(name: str, parameters: Iterable[tuple[str, str]]) -> None:
         _net_conf("import", file.name, name)
 
 
-def set_parameter(section: str, name: str, value: str) -> None:
-    """Change one parameter."""
-    _net_conf("setparm", section, name, value)
+def set_parameter(section: str, name: str, value: str | None) -> None:
+    """Change one parameter. None deletes it."""
+    if value is None:
+        _net_conf("delparm", section, name)
+    else:
+        _net_conf("setparm", section, name, value)
 
 
 def delete_section(name: str) -> None:
