@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -16,6 +18,14 @@ pytestmark = pytest.mark.skipif(
     not os.access("/dev/loop-control", os.W_OK), reason="this machine has no loop devices"
 )
 DISKS = ["ext4", pytest.param("xfs", marks=pytest.mark.long)]
+POWER_CYCLE = """
+from ctdbpy.lab import Lab
+with Lab(nodes=1, clients=0) as lab:
+    lab.shell("n0", "cd /var/lib/ctdb; printf kept >file; sync file .")
+    lab.power_off("n0")
+    lab.power_on("n0")
+    print(lab.status()[0]["disk"], lab.path("n0", "/var/lib/ctdb/file").read_text())
+"""
 
 
 @pytest.mark.parametrize("disk", DISKS)
@@ -32,6 +42,21 @@ def test_a_power_cut_destroys_only_the_data_that_was_not_synced(disk):
         lab.power_on("n0")
         lab.power_off("n0")
         assert file.read_text() == "changed while it was off\n"
+
+
+@pytest.mark.parametrize(
+    ("devices", "disk"), [("mknod /dev/loop-control c 10 237", "ext4"), (":", "directory")]
+)
+def test_in_a_container_a_lab_uses_loop_devices_if_it_may(devices, disk):
+    container = f"""
+        mount -t tmpfs -o mode=755 none /dev
+        mknod -m 666 /dev/null c 1 3
+        mkdir /dev/shm
+        {devices}
+        exec "$@"
+        """
+    argv = ["unshare", "--mount", "sh", "-ec", container, "sh", sys.executable, "-c", POWER_CYCLE]
+    assert subprocess.run(argv, stdout=subprocess.PIPE, text=True, check=True).stdout == f"{disk} kept\n"
 
 
 def _loop_devices(lab_name):

@@ -10,9 +10,11 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import stat
 import struct
 import subprocess
 import tempfile
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -108,7 +110,7 @@ def _attach(image: int) -> int:
     try:
         with open("/dev/loop-control", "rb") as control:
             for _attempt in range(_ATTACH_ATTEMPTS):
-                device = os.open(f"/dev/loop{fcntl.ioctl(control, _LOOP_CTL_GET_FREE)}", os.O_RDWR)
+                device = _open_device(fcntl.ioctl(control, _LOOP_CTL_GET_FREE))
                 try:
                     fcntl.ioctl(device, _LOOP_CONFIGURE, config)
                 except OSError as error:
@@ -120,3 +122,13 @@ def _attach(image: int) -> int:
     except OSError as error:
         raise NoLoopDevice(f"cannot get a loop device: {error}") from None
     raise LabError("cannot get a loop device: other programs take each free one first")
+
+
+def _open_device(number: int) -> int:
+    path = f"/dev/loop{number}"
+    if not os.path.exists(path):
+        # A container's /dev is a copy, in which the kernel's new devices do not appear.
+        major, minor = map(int, Path(f"/sys/block/loop{number}/dev").read_text("ascii").split(":"))
+        with suppress(FileExistsError):
+            os.mknod(path, stat.S_IFBLK | 0o600, os.makedev(major, minor))
+    return os.open(path, os.O_RDWR)

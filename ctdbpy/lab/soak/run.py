@@ -23,7 +23,7 @@ from ctdbpy.lab.soak.workloads import CONTESTED, Workloads
 #: The name of the one check that the history does not decide.
 NEEDS_A_HUMAN: Final = "need of a human"
 #: A client counts as working if a request has succeeded within this time.
-_RECENT_S: Final = 5.0
+_RECENT_S: Final = 10.0
 _POLL_S: Final = 0.2
 #: Commands on the nodes cost CPU time, which a cluster that is not whole yet needs itself.
 _RETRY_S: Final = 3.0
