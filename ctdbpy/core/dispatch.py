@@ -68,6 +68,7 @@ class HostPort(Protocol):
     def store_history(self, effect: effects.StoreHistory) -> None: ...
 
     def list_kept_copies(self, effect: effects.ListKeptCopies) -> None: ...
+    def measure_space(self) -> None: ...
 
     def export_keys(self, effect: effects.ExportKeys) -> None: ...
 
@@ -163,6 +164,8 @@ def execute_effect(effect: effects.Effect, engine: EnginePort, host: HostPort) -
             host.store_history(effect)
         case effects.ListKeptCopies():
             host.list_kept_copies(effect)
+        case effects.MeasureSpace():
+            host.measure_space()
         case effects.ExportKeys():
             host.export_keys(effect)
         case effects.ChangeKeys():

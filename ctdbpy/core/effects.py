@@ -253,6 +253,11 @@ class ListKeptCopies:
 
 
 @dataclass(frozen=True, slots=True)
+class MeasureSpace:
+    """Find out how much space is free for this node's databases; `inputs.SpaceMeasured` answers."""
+
+
+@dataclass(frozen=True, slots=True)
 class ReadNodes:
     """Read the nodes file; `inputs.NodesRead` with this id answers. is_reload: The node will use the file."""
 
@@ -710,6 +715,7 @@ Effect = (
     | ReadNodes
     | StoreHistory
     | ListKeptCopies
+    | MeasureSpace
     | StoreQuorumConfig
     | ExportKeys
     | ChangeKeys

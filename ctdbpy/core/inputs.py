@@ -233,6 +233,13 @@ class KeptCopiesListed:
 
 
 @dataclass(frozen=True, slots=True)
+class SpaceMeasured:
+    """The free bytes for each directory of databases, 0 if it cannot be written (`effects.MeasureSpace`)."""
+
+    free_bytes: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class KeysRead:
     """The ids of the cluster keys that this node has now. `error`: what is wrong with the key file, or ""."""
 
@@ -778,6 +785,7 @@ Input = (
     | NodesRead
     | HistoryStored
     | KeptCopiesListed
+    | SpaceMeasured
     | QuorumConfigStored
     | KeysRead
     | KeysExported

@@ -208,6 +208,8 @@ class Node:
                 components.histories.on_written(event)
             case inputs.KeptCopiesListed():
                 components.histories.on_listed(event)
+            case inputs.SpaceMeasured(free_bytes):
+                components.flags.on_space_measured(free_bytes)
             case inputs.KeysRead():
                 components.keys.on_read(event)
             case inputs.KeysExported():

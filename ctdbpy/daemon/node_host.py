@@ -14,6 +14,7 @@ import signal
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from ctdbpy.core import effects, inputs
@@ -38,6 +39,7 @@ from ctdbpy.host.logging.logs import python_level
 from ctdbpy.host.process.sd_notify import Notifier
 from ctdbpy.net.links.node_links import NodeLinks
 from ctdbpy.store.databases import HealthDatabase
+from ctdbpy.store.disk_errors import free_bytes
 from ctdbpy.wire.cluster_keys import ClusterKey
 from ctdbpy.wire.extensions import ConfigurationAction
 from ctdbpy.wire.link_security import LinkSecurity
@@ -63,6 +65,7 @@ class NodeHost:
     health: HealthDatabase
     quorum_file: QuorumFile
     history: HistoryFile
+    database_directories: tuple[Path, ...]
     events: EventRunner
     actions: ActionRunner
     notifier: Notifier
@@ -262,6 +265,12 @@ class NodeHost:
     def list_kept_copies(self, effect: effects.ListKeptCopies) -> None:
         work = partial(self.history.list_kept, effect)
         self.spawn(f"list kept copies {effect.list_id}", self._in_thread(work))
+
+    def measure_space(self) -> None:
+        work = self._in_thread(
+            lambda: inputs.SpaceMeasured(tuple(map(free_bytes, self.database_directories)))
+        )
+        self.spawn("measure free space", work)
 
     async def _in_thread(self, work: Callable[[], inputs.Input]) -> None:
         self.step(await asyncio.to_thread(work))

@@ -451,6 +451,7 @@ class _Daemon:
             health=health,
             quorum_file=quorum_file,
             history=history,
+            database_directories=(paths.volatile, paths.persistent),
             events=events,
             actions=ActionRunner(children, events.environ),
             notifier=notifier,

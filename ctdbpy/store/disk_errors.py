@@ -51,6 +51,15 @@ def require_space(path: str, size: int) -> None:
         raise StoreError(f"cannot make {path!r}: {NO_SPACE} {directory} ({sizes})")
 
 
+def free_bytes(directory: str | os.PathLike[str]) -> int:
+    """How many bytes this process can still write there: 0 on a read-only or failed file system."""
+    try:
+        stats = os.statvfs(directory)
+    except OSError:
+        return 0
+    return 0 if stats.f_flag & os.ST_RDONLY else stats.f_bfree * stats.f_frsize
+
+
 def sync_path(path: str | os.PathLike[str]) -> None:
     """fsync a file or directory. Raises OSError."""
     descriptor = os.open(path, os.O_RDONLY)

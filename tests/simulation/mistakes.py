@@ -226,7 +226,8 @@ def recovery_ignores_copies(patch: pytest.MonkeyPatch) -> None:
 
 
 def ban_never_ends(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Flags, "wake", lambda self, _now_s: patch.setattr(self, "_ban_expires_s", None))
+    right = Flags.ban
+    patch.setattr(Flags, "ban", lambda self, seconds, *rest: right(self, seconds and 0xFFFFFFFF, rest[0]))
 
 
 def failed_commit_is_acknowledged(patch: pytest.MonkeyPatch) -> None:
@@ -463,7 +464,7 @@ def nobody_waits(patch: pytest.MonkeyPatch) -> None:
 
 
 def who_spoils_a_recovery_is_asked_again(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(FlapDamping, "on_failed_join", lambda _self, _pnn, _why: False)
+    patch.setattr(FlapDamping, "on_failed_join", lambda _self, _pnn, _why, _cause: False)
     a_member_with_a_full_disk_is_asked_again(patch)
 
 

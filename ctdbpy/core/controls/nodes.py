@@ -7,6 +7,7 @@ from functools import lru_cache
 
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler
+from ctdbpy.core.membership.flags import AutomaticBan
 from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
@@ -45,13 +46,14 @@ def _set_ban(components: Components, request: ControlRequest, ban: BanState) -> 
     if ban.pnn != components.state.pnn:
         return refuse(f"cannot ban node {ban.pnn}: this is node {components.state.pnn}")
     state = components.state
-    waits_for = request.pnn if components.flag_reasons.is_damping_ban(request) else None
+    cause = components.flag_reasons.ban_cause(request.pnn)
     why = components.flag_reasons.pop_attribution(request)
     by_daemon = request.client is None and not request.control.client_id
     if by_daemon and request.pnn not in (state.leader, state.pnn):
         # Otherwise two nodes that both claim to lead would ban each other.
         return refuse(f"cannot be banned by node {request.pnn}: it does not lead node {state.pnn}")
-    components.flags.ban(ban.time_s, why, damped_by=waits_for)
+    automatic = AutomaticBan(cause, request.pnn, state.leadership.term) if by_daemon else None
+    components.flags.ban(ban.time_s, why, automatic)
     return OK
 
 

@@ -14,6 +14,7 @@ Source: docs/internals/protocol.md, "Own controls and messages".
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from enum import StrEnum
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
@@ -47,20 +48,28 @@ NEVER_REACHED: Final = (
     "not reached since this node started: its daemon does not run, or TCP port 4379 is blocked"
 )
 
+#: Kind of an attribution that is no `BanCause`.
 _ATTRIBUTION: Final = "order"
-#: Kind of an attribution: a ban for flapping, which ends when its sender becomes unreachable.
-_DAMPING: Final = "wait"
 #: Kind of a reason: the node shuts down because it was asked to.
 _LEAVING: Final = "leaving"
 #: An attribution expires if its control does not follow within this time.
 _ATTRIBUTION_TIMEOUT_S: Final = 10.0
 
 
+class BanCause(StrEnum):
+    """Why a daemon bans a node. The value is the kind of the attribution that precedes the ban."""
+
+    #: The node loses its links, or makes recoveries or takeover runs fail.
+    FAILURES = "wait"
+    #: The disk of its databases is full or read-only.
+    DISK = "disk"
+
+
 @dataclass(frozen=True, slots=True)
 class _Attribution:
     text: str
     until_s: float
-    is_damping: bool = False
+    kind: str
 
 
 class FlagReasons:
@@ -168,16 +177,14 @@ class FlagReasons:
 
     # -- attributions -----------------------------------------------------------------------------
 
-    def send_attribution(self, pnn: int, text: str, *, is_damping: bool = False) -> None:
-        """Send a node the reason for the control that is sent to it next.
-
-        is_damping: the control is a ban that ends when this node cannot be reached any more.
-        """
+    def send_attribution(self, pnn: int, text: str, kind: str = _ATTRIBUTION) -> None:
+        """Send a node the reason for the control that is sent to it next. kind: for a ban, its cause."""
         state = self._state
         if pnn == state.pnn:
-            self._attributions[pnn] = _Attribution(reason_text(text), state.now_s + _ATTRIBUTION_TIMEOUT_S)
+            until_s = state.now_s + _ATTRIBUTION_TIMEOUT_S
+            self._attributions[pnn] = _Attribution(reason_text(text), until_s, kind)
         else:
-            reason = self._reason(_DAMPING if is_damping else _ATTRIBUTION, pnn, text)
+            reason = self._reason(str(kind), pnn, text)
             state.send_message(pnn, SRVID_ORDER, Reasons((reason,)).pack())
 
     def attribute_to_client(self, client: Client, control: ReqControl) -> None:
@@ -198,15 +205,16 @@ class FlagReasons:
         if len(entries) == 1 and entries[0].pnn == self._state.pnn:
             text = reason_text(entries[0].text)
             until_s = self._state.now_s + _ATTRIBUTION_TIMEOUT_S
-            self._attributions[pnn] = _Attribution(text, until_s, entries[0].kind == _DAMPING)
+            self._attributions[pnn] = _Attribution(text, until_s, entries[0].kind)
 
-    def is_damping_ban(self, request: ControlRequest) -> bool:
-        """True if the requested ban is for flap damping.
+    def ban_cause(self, pnn: int) -> BanCause:
+        """Why the daemon of node `pnn` bans this node. Earlier releases do not name a full disk.
 
         Call this before `pop_attribution`, which removes the attribution.
         """
-        attribution = self._attributions.get(request.pnn) if request.client is None else None
-        return attribution is not None and attribution.is_damping and attribution.until_s >= self._state.now_s
+        attribution = self._attributions.get(pnn)
+        is_disk = attribution is not None and attribution.kind == BanCause.DISK
+        return BanCause.DISK if is_disk else BanCause.FAILURES
 
     def pop_attribution(self, request: ControlRequest) -> str:
         """Which client or node asks for this, and its reason if it has sent one."""

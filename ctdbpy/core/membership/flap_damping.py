@@ -17,6 +17,7 @@ from typing import Final
 from ctdbpy.core.effects import Disconnect, LogLevel
 from ctdbpy.core.inputs import PeerState
 from ctdbpy.core.membership.bans import Bans
+from ctdbpy.core.membership.flag_reasons import BanCause
 from ctdbpy.core.messaging.requests import refuse
 from ctdbpy.core.messaging.routing import TIMED_OUT
 from ctdbpy.core.procedures import Runner
@@ -25,7 +26,7 @@ from ctdbpy.wire.constants import INVALID_GENERATION, Capability
 
 #: The wait before the second return. It doubles with each further one, up to RecoveryBanPeriod.
 FIRST_WAIT_S: Final = 5.0
-#: The longest wait if the leader would be the only active node: until then no record has a second copy.
+#: The longest wait if the leader would be the only active node, or if the active nodes are no majority.
 ALONE_WAIT_S: Final = 30.0
 #: A node's failures are forgotten after it has taken part for this long, and for as long as its last wait.
 STABLE_S: Final = 60.0
@@ -69,6 +70,9 @@ class _FlapHistory:
     is_excluded: bool = False
     #: Why it made a recovery fail, "" if it has only lost its link.
     recovery_error: str = ""
+    cause: BanCause = BanCause.FAILURES
+    #: It has to wait although a majority needed it then, because it had just made a recovery fail.
+    was_needed: bool = False
     has_exited: bool = False
     was_suspended: bool = False
 
@@ -110,7 +114,7 @@ class FlapDamping:
 
     def _count_flap(self, history: _FlapHistory) -> None:
         now_s = self._state.now_s
-        history.recovery_error = ""
+        history.recovery_error, history.cause = "", BanCause.FAILURES
         if history.joined_s is not None:
             self._reset_if_stable(history)
             # A node that suspends itself often loses its link a moment later: that is one failure.
@@ -131,7 +135,7 @@ class FlapDamping:
             history.is_excluded = True
             self._begin_wait(history)
 
-    def on_failed_join(self, pnn: int, reason: str) -> bool:
+    def on_failed_join(self, pnn: int, reason: str, cause: BanCause) -> bool:
         """Count a recovery that failed because of a joining node.
 
         Returns False if the node was a member before. It then gets ban credits instead.
@@ -139,7 +143,7 @@ class FlapDamping:
         state = self._state
         if pnn == state.pnn or self._is_member(pnn) or not state.tunables.enable_bans:
             return False
-        self._exclude(pnn, reason)
+        self._exclude(pnn, reason, cause)
         return True
 
     def on_disk_failure(self, pnn: int, reason: str) -> bool:
@@ -153,17 +157,17 @@ class FlapDamping:
         if not (state.tunables.enable_bans and has_leader and self._has_quorum(rest)):
             return False
         if pnn == state.pnn:
-            self._bans.ban(pnn, round(FIRST_WAIT_S), f"{_RECOVERY_FAILED}: {reason}")
+            self._bans.ban_for_failures(pnn, f"{_RECOVERY_FAILED}: {reason}", BanCause.DISK)
         else:
-            self._exclude(pnn, reason)
+            self._exclude(pnn, reason, BanCause.DISK)
         return True
 
-    def _exclude(self, pnn: int, reason: str) -> None:
+    def _exclude(self, pnn: int, reason: str, cause: BanCause) -> None:
         history = self._histories.setdefault(pnn, _FlapHistory())
         self._reset_if_stable(history)
         history.joined_s = None
         history.flaps = max(history.flaps, 1) + 1
-        history.recovery_error = reason
+        history.recovery_error, history.cause = reason, cause
         history.is_excluded = pnn in self._state.membership.admitted
         self._begin_wait(history)
 
@@ -198,7 +202,7 @@ class FlapDamping:
             for pnn in [
                 pnn
                 for pnn, history in self._histories.items()
-                if history.wait_confirmed and not history.wait_ended
+                if history.wait_confirmed and not history.wait_ended and not history.was_needed
             ]:
                 self._histories[pnn].wait_ended = True
                 self._bans.ban(pnn, 0, "it is needed for a majority")
@@ -237,7 +241,7 @@ class FlapDamping:
             if history.wait_confirmed or remaining_s <= 0:
                 history.wait_ended = True
                 if remaining_s > 1:
-                    # An administrator has ended the wait early: forget the node's failures.
+                    # The cause is gone, or an administrator has ended the wait: forget the node's failures.
                     del self._histories[pnn]
             else:
                 waits[pnn] = remaining_s
@@ -246,7 +250,9 @@ class FlapDamping:
     async def ban_nodes(self, waits: Mapping[int, int]) -> None:
         """Ban these nodes for the given seconds."""
         requests = {
-            pnn: self._bans.ban(pnn, seconds, self._ban_reason(pnn), is_damping=True)
+            pnn: self._bans.ban(
+                pnn, seconds, self._ban_reason(pnn), self._histories[pnn].cause, level=LogLevel.WARNING
+            )
             for pnn, seconds in waits.items()
         }
         timeout_s = CONFIRM_S + self._state.link_allowance_s
@@ -308,13 +314,19 @@ class FlapDamping:
         return self._state.quorum_config.is_met_by(active)
 
     def _exempt_for_quorum(self, waits: dict[int, float], stable: list[int]) -> Mapping[int, int]:
-        """End as many waits as a majority needs, first of the nodes with the fewest failures."""
+        """End as many waits as a majority needs, first of the nodes with the fewest failures.
+
+        A node that has made a recovery fail waits anyway. While it is active, no recovery ends. While it is
+        banned, it still confirms the leases of its leader.
+        """
         for pnn in sorted(waits, key=lambda pnn: (self._histories[pnn].flaps, pnn)):
-            if self._has_quorum(stable):
-                break
-            stable.append(pnn)
-            del waits[pnn]
-        limit_s = ALONE_WAIT_S if len(stable) == 1 else float("inf")
+            if not (self._has_quorum(stable) or self._has_failed_recovery(pnn)):
+                stable.append(pnn)
+                del waits[pnn]
+        is_short = not self._has_quorum(stable)
+        for pnn in waits:
+            self._histories[pnn].was_needed = is_short
+        limit_s = ALONE_WAIT_S if is_short or len(stable) == 1 else float("inf")
         return {pnn: max(1, round(min(remaining_s, limit_s))) for pnn, remaining_s in waits.items()}
 
     def _ban_reason(self, pnn: int) -> str:

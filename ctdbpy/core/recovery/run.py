@@ -16,6 +16,7 @@ from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.fencing.storage import StorageRelease
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.membership.bans import Bans
+from ctdbpy.core.membership.flag_reasons import BanCause
 from ctdbpy.core.membership.flap_damping import FlapDamping
 from ctdbpy.core.membership.members import announce
 from ctdbpy.core.membership.profiles import forward_profiles
@@ -174,9 +175,10 @@ class Recovery:
         """Hold a node back if it was joining, or if its disk is full. Otherwise give it ban credits."""
         if failure.is_disk_error and self._flap_damping.on_disk_failure(pnn, str(failure)):
             return
-        if not (failure.is_node_fault and self._flap_damping.on_failed_join(pnn, str(failure))):
+        cause = BanCause.DISK if failure.is_disk_error else BanCause.FAILURES
+        if not (failure.is_node_fault and self._flap_damping.on_failed_join(pnn, str(failure), cause)):
             credits = self._bans.severe_credits if failure.timed_out else 1
-            self._bans.add_credits(pnn, credits, f"a recovery failed: {failure}")
+            self._bans.add_credits(pnn, credits, f"a recovery failed: {failure}", cause)
 
     async def _collect_generations(
         self, nodes: list[int], opcode: Control, timeout_s: float

@@ -203,6 +203,9 @@ class SimNodeHost:
 
         node.host_later(node.disk_random.uniform(*WRITE_S), write)
 
+    def measure_space(self) -> None:
+        self._node.post(inputs.SpaceMeasured((0 if self._node.workers.is_disk_full else 1 << 30,)))
+
     def list_kept_copies(self, effect: effects.ListKeptCopies) -> None:
         """No simulated administrator dismisses a kept copy."""
         self._node.post(inputs.KeptCopiesListed(effect.list_id, tuple(self._node.local_disk.kept)))

@@ -17,6 +17,7 @@ from ctdbpy.core.effects import (
     JobKind,
     Listen,
     ListKeptCopies,
+    MeasureSpace,
     ProbeInterface,
     ReadHomeNodes,
     ReadNodes,
@@ -55,6 +56,7 @@ from ctdbpy.core.inputs import (
     NodesRead,
     PublicAddressesRead,
     QuorumConfigStored,
+    SpaceMeasured,
     Started,
     TimeElapsed,
 )
@@ -87,12 +89,14 @@ FIRST_GENERATION = 1_700_000_100 * 100 % 2**32
 class Workers:
     """Bulk jobs on the fake's dictionaries, with sessions and transactions.
 
-    Jobs of kinds in `recovery_failure` fail.
+    Jobs of kinds in `failing` fail.
     """
 
     def __init__(self, records: FakeRecords) -> None:
         self.records = records
         self.failing: set[JobKind] = set()
+        #: Commits fail for lack of space.
+        self.is_disk_full = False
         self.free_areas = 0
         #: Kept copies by name.
         self.kept: dict[str, dict[bytes, bytes]] = {}
@@ -105,6 +109,8 @@ class Workers:
         self.seen.append(job)
         if job.kind in self.failing:
             return [JobAnswered(job.job_id, True, 5, b"", "the worker was told to fail")]
+        if self.is_disk_full and job.kind is JobKind.COMMIT:
+            return [JobAnswered(job.job_id, True, 5, b"", "no space left on /var/lib/ctdb")]
         try:
             parts, last, error = self._act(job)
         except ProtocolError as reason:
@@ -421,6 +427,8 @@ class Harness:
                 return [HistoryStored(keep_id)]
             case ListKeptCopies(list_id):
                 return [KeptCopiesListed(list_id, tuple(self.workers.kept))]
+            case MeasureSpace():
+                return [SpaceMeasured((0 if self.workers.is_disk_full else 1 << 30,))]
             case StoreQuorumConfig(keep_id, text):
                 if not self.disk_error:
                     self.agreement = text

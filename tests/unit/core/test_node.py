@@ -152,7 +152,7 @@ def test_a_ban_does_not_end_before_all_databases_are_frozen() -> None:
     harness.node.components.flags.ban(10, "a test")
     harness.advance(11)
     assert harness.node.state.own.flags == NodeFlag.BANNED
-    assert harness.node.components.flags.ban_state.time_s == 300
+    assert harness.node.components.flags.ban_state.time_s == 5
 
 
 def test_bans_can_be_switched_off() -> None:

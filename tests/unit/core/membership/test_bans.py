@@ -10,6 +10,7 @@ import pytest
 
 from ctdbpy.core.effects import JobKind, Log
 from ctdbpy.core.inputs import NodeControlArrived
+from ctdbpy.core.state import Quorum
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag
 from ctdbpy.wire.controls import Control
@@ -62,7 +63,7 @@ def why_banned(cluster: Cluster, asked: int, about: int) -> str:
 def test_a_node_that_fails_every_recovery_is_banned_and_the_others_continue() -> None:
     cluster = running()
     culprit = (leader(cluster) + 1) % 3
-    fail_recoveries(cluster, culprit, 10)
+    fail_recoveries(cluster, culprit, 8)
     flags = [NodeFlag(0)] * 3
     flags[culprit] = BANNED
     assert settled(cluster) == flags
@@ -70,10 +71,10 @@ def test_a_node_that_fails_every_recovery_is_banned_and_the_others_continue() ->
     assert not any(state.is_recovering for state in others)
     for asked in range(3):
         text = why_banned(cluster, asked, culprit)
-        assert text.startswith(f"banned for 300 s: asked for by node {leader(cluster)}: 6 ban credits")
+        assert text.startswith(f"banned for 5 s: asked for by node {leader(cluster)}: 6 ban credits")
         assert "DB_TRANSACTION_COMMIT on node" in text
     cluster.nodes[culprit].workers.failing.clear()
-    cluster.advance(310)
+    cluster.advance(5)
     assert settled(cluster) == [NodeFlag(0)] * 3
     assert not any(harness.node.state.is_recovering for harness in cluster.nodes)
 
@@ -81,7 +82,7 @@ def test_a_node_that_fails_every_recovery_is_banned_and_the_others_continue() ->
 def test_a_leader_that_fails_its_own_recoveries_resigns_and_is_banned() -> None:
     cluster = running()
     first = leader(cluster)
-    fail_recoveries(cluster, first, 15)
+    fail_recoveries(cluster, first, 8)
     assert leader(cluster) != first
     flags = [NodeFlag(0)] * 3
     flags[first] = BANNED
@@ -94,7 +95,7 @@ def test_a_node_that_does_not_answer_in_time_is_banned_after_two_recoveries() ->
     assert cluster.ask(0, Control.DB_ATTACH, b"locking.tdb\0")[0] == 0
     cluster.nodes[culprit].hold_jobs = True
     cluster.send(0, Control.SET_RECMODE, U32.pack(1))
-    cluster.advance(2 * 30 + 10)
+    cluster.advance(2 * 30 + 3)
     assert cluster.nodes[culprit].node.state.own.flags == BANNED
     text = why_banned(cluster, leader(cluster), culprit)
     assert "6 ban credits" in text
@@ -325,3 +326,129 @@ def test_the_reason_of_a_refused_order_is_not_used_for_a_later_ban() -> None:
     assert not target.node.state.is_inactive
     by_daemon(target, outsider.config.pnn, 60, client_id=9)
     assert why_banned(cluster, 0, target.config.pnn).endswith(f"asked for by node {outsider.config.pnn}")
+
+
+# -- what ends an automatic ban -------------------------------------------------------------------
+
+
+def with_majority(count: int = 3) -> Cluster:
+    cluster = Cluster(count, quorum=Quorum.MAJORITY)
+    cluster.advance(10)
+    assert cluster.ask(0, Control.DB_ATTACH, b"locking.tdb\0")[0] == 0
+    return cluster
+
+
+def serving(cluster: Cluster) -> list[int]:
+    states = [each.node.state for pnn, each in enumerate(cluster.nodes) if pnn not in cluster.dead]
+    return [state.pnn for state in states if not (state.is_recovering or state.is_inactive)]
+
+
+def banned(cluster: Cluster) -> list[int]:
+    return [pnn for pnn, each in enumerate(cluster.nodes) if each.node.state.own.flags & BANNED]
+
+
+def test_each_further_ban_for_failures_lasts_twice_as_long_until_the_node_has_been_quiet() -> None:
+    cluster = running()
+    bans, culprit = cluster.nodes[leader(cluster)].node.components.bans, (leader(cluster) + 1) % 3
+    seconds = []
+    for quiet_s in [1] * 7 + [301, 1]:
+        bans.add_credits(culprit, bans.limit, "a test")
+        cluster.advance(1.1)
+        seconds.append(cluster.nodes[culprit].node.components.flags.ban_state.time_s)
+        cluster.advance(seconds[-1] + quiet_s)
+    assert seconds == [5, 10, 20, 40, 80, 160, 300, 300, 5]
+
+
+@pytest.mark.parametrize("change", ["restart", "stop"])
+def test_a_ban_for_a_cut_link_ends_with_the_cut_although_the_leader_has_changed(change: str) -> None:
+    cluster = with_majority(4)
+    first = leader(cluster)
+    cluster.cut(0, 1)
+    cluster.advance(5)
+    assert banned(cluster) == [1]
+    if change == "restart":
+        cluster.kill(first)
+        cluster.restart(first)
+    else:
+        cluster.ask(first, Control.STOP_NODE)
+        cluster.advance(1)
+        cluster.ask(first, Control.CONTINUE_NODE)
+    cluster.advance(20)
+    assert len(serving(cluster)) == 3, "one of the two stays out while the link is cut"
+    cluster.link(0, 1)
+    cluster.advance(5)
+    assert serving(cluster) == [0, 1, 2, 3]
+
+
+def test_the_ban_of_an_administrator_outlasts_the_leader_and_its_bans() -> None:
+    cluster = with_majority(4)
+    cluster.ask(0, Control.SET_BAN_STATE, BanState(1, 100).pack(), dest=1)
+    for seconds in (5, 0):
+        by_daemon(cluster.nodes[1], leader(cluster), seconds)
+    cluster.kill(leader(cluster))
+    cluster.advance(90)
+    assert banned(cluster) == [1]
+    cluster.advance(15)
+    assert not banned(cluster)
+
+
+@pytest.mark.parametrize("full", [(0,), (2,), (1, 2), (0, 1, 2)], ids=str)
+@pytest.mark.parametrize("full_for_s", [20, 130])
+def test_full_disks_never_ban_all_nodes_and_free_space_ends_the_bans(
+    full: tuple[int, ...], full_for_s: int
+) -> None:
+    cluster = with_majority()
+    for pnn in full:
+        cluster.nodes[pnn].workers.is_disk_full = True
+    cluster.send(0, Control.SET_RECMODE, U32.pack(1))
+    most_banned = 0
+    for _ in range(2 * full_for_s):
+        cluster.advance(0.5)
+        most_banned = max(most_banned, len(banned(cluster)))
+    assert 0 < most_banned < 3
+    for pnn in full:
+        cluster.nodes[pnn].workers.is_disk_full = False
+    cluster.advance(4)
+    assert serving(cluster) == [0, 1, 2]
+
+
+def test_the_only_active_node_is_not_banned_for_failed_recoveries() -> None:
+    cluster = with_majority()
+    for pnn in (0, 1):
+        cluster.ask(pnn, Control.STOP_NODE)
+    cluster.advance(3)
+    cluster.nodes[2].workers.failing.add(JobKind.COMMIT)
+    cluster.send(2, Control.SET_RECMODE, U32.pack(1))
+    cluster.advance(30)
+    lines = [each.text for each in of_kind(cluster.nodes[2].effects, Log)]
+    assert any("node 2 is not banned, as no other is active" in line for line in lines)
+    assert not any("BANNED" in line for line in lines)
+    cluster.nodes[2].workers.failing.clear()
+    cluster.advance(2)
+    assert serving(cluster) == [2]
+
+
+def test_a_ban_that_has_run_out_ends_as_soon_as_the_databases_are_frozen() -> None:
+    cluster = with_majority()
+    cluster.nodes[0].hold_jobs = True
+    cluster.ask(0, Control.SET_BAN_STATE, BanState(0, 10).pack())
+    cluster.advance(42)
+    assert why_banned(cluster, 1, 0) == "the last ban is over, but not all databases are frozen"
+    cluster.release(0)
+    assert not banned(cluster)
+
+
+def test_a_joining_node_that_fails_every_recovery_does_not_stop_the_only_other_one() -> None:
+    cluster = with_majority()
+    cluster.kill(0)
+    cluster.advance(2)
+    cluster.kill(1)
+    cluster.restart(0, lambda harness: harness.workers.failing.add(JobKind.COMMIT))
+    served = 0
+    for _ in range(100):
+        cluster.advance(1)
+        served += serving(cluster) == [2]
+    assert served > 90
+    cluster.nodes[0].workers.failing.clear()
+    cluster.advance(32)
+    assert serving(cluster) == [0, 2]
