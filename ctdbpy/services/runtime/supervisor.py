@@ -58,7 +58,7 @@ class _Supervision:
     """The stored state of a service that has run, and that no script has stopped since.
 
     process, watcher: as from `identify`. failure: why it does not run after a crash.
-    is_abandoned: it has used up its restarts.
+    is_abandoned: it has used up its restarts, and waits until the oldest one no longer counts.
     """
 
     process: str
@@ -158,7 +158,7 @@ def _reconcile(event: ScriptEvent, service: SupervisedService, path: Path) -> st
 
 
 def _needs_restart(event: ScriptEvent, service: SupervisedService, record: _Supervision) -> bool:
-    if record.is_abandoned:
+    if record.is_abandoned and not _has_restart_left(event, service):
         return False
     if record.failure:
         # Do not repeat a start that hangs: the failover would wait for it again.
@@ -169,10 +169,11 @@ def _needs_restart(event: ScriptEvent, service: SupervisedService, record: _Supe
 def _restart(event: ScriptEvent, service: SupervisedService, record: _Supervision) -> _Supervision:
     """Start the service if it has restarts left. Returns the state to store in case the restart fails."""
     name, restarts = service.daemon.process, _recent_restarts(event, service)
-    limit = event.option_int(_RESTARTS_OPTION, _DEFAULT_RESTARTS)
-    if len(restarts) >= limit:
+    if not _has_restart_left(event, service):
+        limit = event.option_int(_RESTARTS_OPTION, _DEFAULT_RESTARTS)
+        advice = "fix the cause, and start it" + (f", or wait {_WINDOW_S // 60} minutes" if limit else "")
         reason = record.failure or f"{name} has crashed"
-        failure = f"{reason}; no restart is left ({_RESTARTS_OPTION}={limit}): fix the cause, and start it"
+        failure = f"{reason}; no restart is left ({_RESTARTS_OPTION}={limit}): {advice}"
         return replace(record, failure=failure, is_abandoned=True)
     # Count first, because a `monitor` event can be cancelled at any time.
     state.write(_restarts_file(event, service), [*restarts, time.monotonic()])
@@ -185,7 +186,9 @@ def _restart(event: ScriptEvent, service: SupervisedService, record: _Supervisio
     if _is_shut_down(event):
         # The event `shutdown` does not wait for this start, and may have found nothing to stop.
         service_control.stop(event, service.daemon)
-    return replace(record, failure=f"{name} has crashed, and its restart failed: {reason}")
+    return replace(
+        record, failure=f"{name} has crashed, and its restart failed: {reason}", is_abandoned=False
+    )
 
 
 def wait_ready(event: ScriptEvent, service: SupervisedService) -> None:
@@ -200,6 +203,10 @@ def wait_ready(event: ScriptEvent, service: SupervisedService) -> None:
         # Poll, because only systemd is told when a service is ready, and not by every service.
         select.select([], [], [], _READY_INTERVAL_S)
     raise ServiceError("it exited at once; its own log says why")
+
+
+def _has_restart_left(event: ScriptEvent, service: SupervisedService) -> bool:
+    return len(_recent_restarts(event, service)) < event.option_int(_RESTARTS_OPTION, _DEFAULT_RESTARTS)
 
 
 def _recent_restarts(event: ScriptEvent, service: SupervisedService) -> list[float]:

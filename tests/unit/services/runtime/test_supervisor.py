@@ -97,17 +97,22 @@ def test_a_restart_that_meets_the_shutdown_is_undone(service: Service, monkeypat
     assert not service_control.processes(service.daemon)
 
 
-def test_restarts_expire_but_a_crash_loop_does_not_resume(service: Service, monkeypatch) -> None:
+def test_a_service_without_restarts_is_started_again_when_they_have_expired(
+    service: Service, monkeypatch
+) -> None:
     monkeypatch.setattr(supervisor, "_WINDOW_S", 0)
     service.options["CTDB_SERVICE_RESTARTS"] = "1"
     for _ in range(2):
         service.crash()
         service.monitor()
     service.crash()
-    for window_s in (600, 0):
-        monkeypatch.setattr(supervisor, "_WINDOW_S", window_s)
+    monkeypatch.setattr(supervisor, "_WINDOW_S", 600)
+    for _ in range(2):
         with pytest.raises(ServiceError, match="no restart is left"):
             service.monitor()
+    monkeypatch.setattr(supervisor, "_WINDOW_S", 0)
+    service.monitor()
+    assert service_control.processes(service.daemon)
 
 
 @pytest.mark.parametrize(
