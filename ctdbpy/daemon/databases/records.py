@@ -13,6 +13,7 @@ from ctdbpy.engine.engine import Engine
 from ctdbpy.errors import StoreError
 from ctdbpy.store import journal
 from ctdbpy.store.databases import DatabaseKind, file_name, open_database
+from ctdbpy.store.reserves import reserve_space
 from ctdbpy.store.tdb import CLEAR_IF_FIRST, NOLOCK, NOSYNC, Tdb
 from ctdbpy.wire.constants import BROADCASTS, DbFlag
 
@@ -89,6 +90,7 @@ class LocalRecords(Engine):
         tdb = open_database(
             directory, name, self._pnn, kind, hash_size=layout.hash_size, mutexes=layout.mutexes
         )
+        reserve_space(tdb)
         self.attach_tdb(db_id, flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED), tdb)
         if kind is DatabaseKind.PERSISTENT:
             self.persistent_descriptors.append(tdb.fileno())

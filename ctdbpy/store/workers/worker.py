@@ -25,6 +25,7 @@ from typing import NoReturn
 from ctdbpy.errors import ProtocolError, StoreError
 from ctdbpy.store.disk_errors import describe_disk_error
 from ctdbpy.store.lock_holders import find_holders
+from ctdbpy.store.reserves import reserve_space
 from ctdbpy.store.tdb import SEQNUM, Tdb
 from ctdbpy.store.workers.job_runner import JobRunner, status_of
 from ctdbpy.store.workers.jobs import (
@@ -41,6 +42,8 @@ from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S
 
 # Limit of queued request bytes. Further requests stay in the socket, as backpressure on the daemon.
 _QUEUED_BYTES_MAX = 4 << 20
+# A file may have grown before these jobs: by a recovery, by a commit, or by the records of clients.
+_RESERVING = (TaskKind.THAW, TaskKind.UPDATE, TaskKind.HANDLES_UPDATE, TaskKind.VACUUM_SCAN)
 
 
 class JobCancelled(Exception):
@@ -196,6 +199,8 @@ class BulkWorker:
             data = text.encode("utf-8", "replace")
         self._queue.running = None
         self._connection.sendall(JobReply(request.job_id, status, True, data).pack())
+        if request.task.kind in _RESERVING and (runner := self._runners.get(request.database.path)):
+            reserve_space(runner.tdb)
 
     def _execute(self, request: JobRequest) -> bytes:
         path = request.database.path

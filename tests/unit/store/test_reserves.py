@@ -1,0 +1,31 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Each database file has disk space reserved for its next recovery."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from ctdbpy.store import reserves
+from ctdbpy.store.databases import DatabaseKind, open_database
+
+
+def test_a_reserve_is_allocated_behind_the_end_and_grows_with_the_file(tmp_path: Path) -> None:
+    with open_database(tmp_path, "secrets.tdb", 0, DatabaseKind.PERSISTENT) as tdb:
+        for key in (b"first", b"second"):
+            tdb.store(key, bytes(1 << 20))
+            size = os.stat(tdb.path).st_size
+            reserves.reserve_space(tdb)
+            assert os.stat(tdb.path).st_size == size
+            assert os.stat(tdb.path).st_blocks * 512 >= 3 * size
+        tdb.check()
+
+
+def test_reserves_do_not_take_the_last_space(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(reserves, "FREE_BYTES_MIN", 1 << 62)
+    with open_database(tmp_path, "secrets.tdb", 0, DatabaseKind.PERSISTENT) as tdb:
+        before = os.stat(tdb.path).st_blocks
+        reserves.reserve_space(tdb)
+        assert os.stat(tdb.path).st_blocks == before
