@@ -71,7 +71,7 @@ CTDB_NATGW_HELPER, CTDB_LVS_HELPER, CTDB_EVENT_HELPER: Programs to run for these
 _EXAMPLE = """\
 # ctdbctl why 2
 node 2 10.77.0.3: BANNED
-    BANNED since 2026-03-02 09:14:07.512: banned for 300 s: asked for by node 0:
+    BANNED since 2026-03-02 09:14:07.512: banned for 5 s: asked for by node 0:
     6 ban credits, the last for: a recovery failed: DB_FREEZE on node 2: ctdb_control timed out
 """
 

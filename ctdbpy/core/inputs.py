@@ -135,6 +135,16 @@ class JobAnswered:
 
 
 @dataclass(frozen=True, slots=True)
+class WorkProgressed:
+    """Work takes long, but its process runs or waits for a CPU.
+
+    by_worker: a worker with a job on a frozen database. Otherwise a script of another event than `monitor`.
+    """
+
+    by_worker: bool
+
+
+@dataclass(frozen=True, slots=True)
 class SessionLost:
     """The worker that kept a database frozen has died, so the database is not frozen any more.
 
@@ -778,6 +788,7 @@ Input = (
     | LinkSecurityChanged
     | KeepaliveArrived
     | JobAnswered
+    | WorkProgressed
     | SessionLost
     | TraverseEnded
     | ClientBehind

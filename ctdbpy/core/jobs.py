@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from ctdbpy.core import progress
 from ctdbpy.core.effects import JobKind, StartJob, StopJob
 from ctdbpy.core.inputs import JobAnswered
 from ctdbpy.core.procedures import Promise
@@ -41,7 +42,7 @@ class Jobs:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._running: dict[int, tuple[Promise[JobResult], Callable[[bytes], None] | None]] = {}
+        self._running: dict[int, tuple[StartJob, Promise[JobResult], Callable[[bytes], None] | None]] = {}
         self._last_id = 0
         self._last_session = 0
 
@@ -63,8 +64,11 @@ class Jobs:
         """Start a job. `on_part` is called with each part of the answer before the job ends."""
         self._last_id += 1
         ended: Promise[JobResult] = Promise()
-        self._running[self._last_id] = (ended, on_part)
-        self._state.emit(StartJob(self._last_id, kind, db_id, session, data, pnn))
+        job = StartJob(self._last_id, kind, db_id, session, data, pnn)
+        self._running[self._last_id] = (job, ended, on_part)
+        self._state.emit(job)
+        if session:
+            progress.note_start(self._state)
         return Job(self._last_id, ended)
 
     def stop(self, job_id: int) -> None:
@@ -77,7 +81,10 @@ class Jobs:
         entry = self._running.get(answer.job_id)
         if entry is None:
             return
-        ended, on_part = entry
+        job, ended, on_part = entry
+        # The parts of a freeze say what it still waits for.
+        if job.session and answer.status == 0 and (answer.last or job.kind is not JobKind.FREEZE):
+            progress.note_progress(self._state, by_worker=True)
         if on_part is not None and answer.status == 0 and answer.data and not answer.last:
             on_part(answer.data)
         if answer.last:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Coroutine
 from typing import Any, Final
 
-from ctdbpy.core import effects, inputs
+from ctdbpy.core import effects, inputs, progress
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls import QUIET, TABLE, UNDECODED, messages
 from ctdbpy.core.deadlines import earliest
@@ -192,6 +192,8 @@ class Node:
                     components.link_up(pnn)
                 else:
                     return True
+            case inputs.WorkProgressed(by_worker):
+                progress.note_progress(self.state, by_worker=by_worker)
             case inputs.SessionLost():
                 components.freezes.session_lost(event)
             case inputs.TraverseEnded(pnn, traverse_id):

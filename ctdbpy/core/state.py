@@ -242,6 +242,7 @@ class State:
         self.effects: list[Effect] = []
         self.lease = facts.LeaseFacts()
         self.liveness = facts.PeerLiveness()
+        self.progress = facts.ProgressFacts()
         self.lock = facts.LockFacts()
         self.disk = facts.DiskFacts()
         self.membership = facts.Membership()

@@ -212,9 +212,11 @@ class NodeHost:
         def on_hang(text: str) -> None:
             self.step(inputs.MonitorDelayed(text))
 
-        request = EventRequest(
-            effect.name, effect.args, effect.timeout_s, on_hang=on_hang if effect.name == "monitor" else None
-        )
+        if effect.name == "monitor":
+            request = EventRequest(effect.name, effect.args, effect.timeout_s, on_hang=on_hang)
+        else:
+            on_busy = partial(self.step, inputs.WorkProgressed(by_worker=False))
+            request = EventRequest(effect.name, effect.args, effect.timeout_s, on_busy=on_busy)
         run = self.events.run(request, on_done)
         if run.outcome is None:
             self._event_runs[effect.event_id] = run

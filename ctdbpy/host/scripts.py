@@ -12,14 +12,16 @@ import os
 import re
 import stat
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import HostError
+from ctdbpy.host.process.activity import sample_group
 from ctdbpy.host.process.children import Child, ChildExit, Children
 from ctdbpy.wire.script_reports import HANGS, TROUBLE_PREFIX, WAITING_FOR
+from ctdbpy.wire.timeouts import BUSY_FACTOR
 
 SUFFIX: Final = ".script"
 #: The event protocol reports a whole directory in one packet, which may have 16 MiB.
@@ -30,6 +32,9 @@ QUOTED_CHARACTERS_MAX: Final = 200
 
 #: Used instead of a script's name, it stands for all scripts.
 EVERY_SCRIPT: Final = "all"
+
+#: A running script is sampled at this interval, to see whether it is only slow.
+SAMPLE_INTERVAL_S: Final = 0.5
 
 _NAME: Final = re.compile(r"[0-9][0-9]\..*\.script", re.DOTALL)
 #: Exit statuses from here on stand for an errno, as with upstream's own child process.
@@ -143,6 +148,7 @@ class ScriptsRun:
 
     options: variables for each script, by its name or EVERY_SCRIPT. results: of the scripts that have run.
     hung: scripts that timed out. They are left running, so that callers can examine them first.
+    on_busy: called at intervals while a script runs on a CPU, or waits for one.
     """
 
     def __init__(
@@ -150,10 +156,14 @@ class ScriptsRun:
         children: Children,
         environ: Mapping[str, str],
         options: Mapping[str, Mapping[str, str]] | None = None,
+        on_busy: Callable[[], None] = lambda: None,
     ) -> None:
         self._children = children
         self._environ = environ
         self._options = options or {}
+        self._on_busy = on_busy
+        #: When the run times out, and how far that may be postponed.
+        self._deadline_s = self._latest_s = 0.0
         self.results: list[ScriptResult] = []
         self.hung: list[Child] = []
         #: The script that was started last: its name, its process, and when.
@@ -179,13 +189,15 @@ class ScriptsRun:
     ) -> int:
         """Run the scripts with these arguments. Returns 0, or the result that made the run fail.
 
-        timeout_s: for all scripts together. continue_on_error: run the next script even if one fails.
+        timeout_s: for all scripts together. Time in which a script runs on a CPU, or waits for one, does not
+        count. continue_on_error: run the next script even if one fails.
         """
-        deadline_s = asyncio.get_running_loop().time() + timeout_s
+        now_s = asyncio.get_running_loop().time()
+        self._deadline_s, self._latest_s = now_s + timeout_s, now_s + BUSY_FACTOR * timeout_s
         summary = 0
         for script in scripts:
             begin_s = time.time()
-            result, output = await self._run_one(script, arguments, deadline_s)
+            result, output = await self._run_one(script, arguments)
             if result not in (0, -errno.ETIMEDOUT) and not _is_enabled(script.path):
                 # The administrator has disabled the script while it ran, perhaps together with its service.
                 result = -errno.ENOEXEC
@@ -197,13 +209,11 @@ class ScriptsRun:
                     break
         return summary
 
-    async def _run_one(
-        self, script: Script, arguments: Sequence[str], deadline_s: float
-    ) -> tuple[int, bytes]:
+    async def _run_one(self, script: Script, arguments: Sequence[str]) -> tuple[int, bytes]:
         if not script.is_enabled:
             return -errno.ENOEXEC, b""
         # If the deadline has passed already, always report a timeout, however quick the script is.
-        is_late = asyncio.get_running_loop().time() >= deadline_s
+        is_late = asyncio.get_running_loop().time() >= self._deadline_s
         try:
             child = self._children.spawn(
                 [str(script.path), *arguments], environ=self._environ_of(script), collect_output=True
@@ -212,8 +222,7 @@ class ScriptsRun:
             return _spawn_error_result(script.path, error), b""
         self._current = (script.name, child, time.monotonic())
         try:
-            async with asyncio.timeout_at(deadline_s):
-                exit_ = await child.wait()
+            exit_ = await self._wait(child)
         except TimeoutError:
             if child.is_running:
                 self.hung.append(child)
@@ -225,6 +234,22 @@ class ScriptsRun:
             child.kill()
             raise
         return _result(exit_)
+
+    async def _wait(self, child: Child) -> ChildExit:
+        """Wait for a script until the deadline, which moves while the script is busy. Raises TimeoutError."""
+        loop = asyncio.get_running_loop()
+        while True:
+            began_s = loop.time()
+            try:
+                async with asyncio.timeout_at(min(began_s + SAMPLE_INTERVAL_S, self._deadline_s)):
+                    return await child.wait()
+            except TimeoutError:
+                is_sample = self._deadline_s > began_s
+                if is_sample and any(each.is_runnable for each in sample_group(child.pid)):
+                    self._deadline_s = min(self._deadline_s + loop.time() - began_s, self._latest_s)
+                    self._on_busy()
+                if loop.time() >= self._deadline_s:
+                    raise
 
     def _environ_of(self, script: Script) -> Mapping[str, str]:
         return {**self._environ, **self._options.get(EVERY_SCRIPT, {}), **self._options.get(script.name, {})}

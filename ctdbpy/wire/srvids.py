@@ -55,6 +55,8 @@ SRVID_DETACH_DATABASE: Final = 0xF701 << 48
 SRVID_TRAVERSE_PACE: Final = 0xF7C0 << 48
 #: Our own, to the leader: a node asks for a recovery and gives the reason.
 SRVID_RECOVERY_WANTED: Final = 0xF7C1 << 48
+#: Our own, to the leader: a node's work for a recovery or a takeover run makes progress.
+SRVID_PROGRESS: Final = 0xF7C2 << 48
 #: Our own, to remote nodes: a `CommitNotice`.
 SRVID_COMMITTED: Final = 0xF7D0 << 48
 #: Our own, to the leader: a member's link to a remote member broke.

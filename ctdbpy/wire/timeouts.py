@@ -15,6 +15,9 @@ from ctdbpy.wire.tunables import Tunables
 #: No cluster file system revokes the locks of a node that has been unresponsive for less than this. It is a
 #: fact about file systems, so PauseTolerance does not extend it.
 LOCK_KEPT_S: Final = 10.0
+#: A timeout for work counts only the time without progress. But a process in an endless loop seems to make
+#: progress, too. So all work ends after this multiple of its timeout.
+BUSY_FACTOR: Final = 20
 #: After a network gap, the kernel may take this long to ask for a neighbour's hardware address again.
 _ARP_RETRY_S: Final = 1
 

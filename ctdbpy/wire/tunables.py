@@ -140,7 +140,7 @@ class Tunables(Structure):
         "a node counts as dead after this many keepalive intervals without a packet from it",
     )
     recover_timeout: int = _tunable(
-        "RecoverTimeout", 30, "s", "timeout for each request to a node during a recovery"
+        "RecoverTimeout", 30, "s", "a request to a node fails a recovery after this time without progress"
     )
     recover_interval: int = _tunable(
         "RecoverInterval", 1, "s", "interval at which the leader checks for a needed recovery"
@@ -152,7 +152,7 @@ class Tunables(Structure):
         "TakeoverTimeout",
         9,
         "s",
-        "a node has three times this long for each step of moving public addresses, with its event scripts",
+        "a step of moving public addresses fails after three times this long without progress",
     )
     monitor_interval: int = _tunable(
         "MonitorInterval", 15, "s", "interval between health checks (monitor events)"
@@ -164,7 +164,10 @@ class Tunables(Structure):
         "interval at which a node sends its list of client TCP connections (tickles) to the other nodes",
     )
     script_timeout: int = _tunable(
-        "EventScriptTimeout", 30, "s", "timeout for all scripts of one event together"
+        "EventScriptTimeout",
+        30,
+        "s",
+        "timeout for all scripts of one event together, not counting time in which they need a CPU",
     )
     monitor_timeout_count: int = _tunable(
         "MonitorTimeoutCount",
@@ -183,7 +186,7 @@ class Tunables(Structure):
         "RecoveryBanPeriod",
         300,
         "s",
-        "duration of an automatic ban; also the maximum delay before a flapping node may rejoin",
+        "the longest automatic ban, also of a flapping node; the default for an administrator's ban",
     )
     database_hash_size: int = _tunable(
         "DatabaseHashSize", 100001, "chains", "number of hash chains in a new TDB file"

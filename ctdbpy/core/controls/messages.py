@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from ctdbpy.core import progress
 from ctdbpy.core.components import Components
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.membership import members
@@ -29,6 +30,7 @@ def listen(components: Components) -> None:
     """Start to listen for these messages."""
     components.state.listen(srvids.SRVID_RECOVERY_WANTED, components.monitor.on_recovery_request)
     members.listen(components.state)
+    progress.listen(components.state)
     components.continuity.begin()
     for srvid, (codec, handler) in _HANDLERS.items():
         components.state.listen(srvid, _make_listener(components, srvid, codec, handler))

@@ -10,6 +10,7 @@ import errno
 from dataclasses import dataclass
 from typing import Final
 
+from ctdbpy.core import progress
 from ctdbpy.core.effects import GetScriptStatus, LogLevel, RunAction, RunEvent, StopEvent
 from ctdbpy.core.inputs import ActionFinished, EventEnded, ScriptStatusRead
 from ctdbpy.core.procedures import PendingRequests, Promise
@@ -97,6 +98,8 @@ class Events:
         self._last_id += 1
         self._running[self._last_id] = (name, promise)
         state.emit(RunEvent(self._last_id, name, args, float(state.tunables.script_timeout)))
+        if name != "monitor":
+            progress.note_start(state)
         return promise
 
     def stop(self, name: str) -> None:
@@ -112,6 +115,8 @@ class Events:
             # NFS clients reclaim their locks in a grace period, which scripts begin before an address moves.
             self._state.scripts_first = True
         result = EventResult(ended.status, ended.text, ended.is_empty)
+        if result.is_good and name != "monitor":
+            progress.note_progress(self._state, by_worker=False)
         if result.timed_out and EVENTS[name].ignores_timeout:
             self._state.log(LogLevel.ERROR, f"{ended.text}; treating the event as successful")
             result = EventResult(0)

@@ -31,6 +31,7 @@ from ctdbpy.core.failover.slices import DECODE_COST, REQUEST_COST, SLICE_BUDGET,
 from ctdbpy.core.messaging.requests import ControlReply
 from ctdbpy.core.messaging.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
+from ctdbpy.core.progress import with_work_timeout
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import ControlFlag, NodeFlag
@@ -313,12 +314,15 @@ class TakeoverRun:
     def _call(self, pnn: int, opcode: Control, data: bytes = b"", *, flags: int = 0) -> Promise[ControlReply]:
         # Each request has the whole timeout, so that no node is blamed for the time that others took.
         timeout_s = 3.0 * max(self._state.tunables.takeover_timeout, 1)
+        timed_out = ControlReply(-1, b"", TIMED_OUT)
         if pnn in self.failures:
             # A node that hangs delays a run only once.
             timeout_s = max(self._began_s + timeout_s - self._state.now_s, 0.1)
-        promise = self._routing.call(pnn, opcode, data, flags=flags, timeout_s=timeout_s)
+            promise = self._routing.call(pnn, opcode, data, flags=flags, timeout_s=timeout_s)
+            return self._runner.with_timeout(promise, timeout_s, timed_out)
+        promise = self._routing.call(pnn, opcode, data, flags=flags, timeout_s=timeout_s, is_work=True)
         # The timeout applies to this node's own scripts, too.
-        return self._runner.with_timeout(promise, timeout_s, ControlReply(-1, b"", TIMED_OUT))
+        return with_work_timeout(self._state, self._runner, promise, timeout_s, timed_out)
 
     def _check_continue(self) -> bool:
         if not self._may_continue():

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from ctdbpy.core import progress
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import Exit, LogLevel, UpdateGuard
 from ctdbpy.core.inputs import PeerState
@@ -21,8 +22,8 @@ from ctdbpy.core.state import LEAVING, NOBODY, FreezeState, Peer, State
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S
 
-#: A suspended node exits if databases are not frozen after this time. Freezing needs all record
-#: locks, and local clients hold those only for moments.
+#: A suspended node exits if databases are not frozen, and its workers have made no progress for this time.
+#: Freezing needs all record locks, and local clients hold those only for moments.
 FREEZE_TIMEOUT_S: Final = 2.0
 #: How long a node in a recovery may take to get its lease.
 LEASE_WAIT_S: Final = 0.3
@@ -43,6 +44,7 @@ class NodeLease:
         #: The facts from which `_last_update` was made.
         self._last_inputs: tuple[object, ...] = ()
         self._leaderless_deadline_s: float | None = None
+        self._freeze_began_s = 0.0
         self._freeze_deadline_s: float | None = None
         #: When a suspension is logged at the latest, even if the guard has not said why.
         self._log_deadline_s: float | None = None
@@ -113,7 +115,7 @@ class NodeLease:
         if not self._is_quiesced():
             # Needed again if a recovery thawed databases and then failed.
             state.lease.suspensions += 1
-            self._freeze_deadline_s = state.now_s + FREEZE_TIMEOUT_S
+            self._freeze_began_s, self._freeze_deadline_s = state.now_s, state.now_s + FREEZE_TIMEOUT_S
         if state.lease.service is ServiceState.SUSPENDED:
             if any(
                 each.freeze in (FreezeState.THAWED, FreezeState.THAWING) for each in state.databases.values()
@@ -331,7 +333,8 @@ class NodeLease:
         state = self._state
         unfrozen = [each.name for each in state.databases.values() if not each.is_closed]
         if state.lease.suspended and not state.membership.map_is_new and unfrozen:
-            text = f"cannot suspend: {len(unfrozen)} databases are not frozen after {FREEZE_TIMEOUT_S:g} s"
+            waited_s = state.now_s - self._freeze_began_s
+            text = f"cannot suspend: {len(unfrozen)} databases are not frozen after {waited_s:.0f} s"
             state.log(
                 LogLevel.ERROR,
                 f"{text} ({', '.join(sorted(unfrozen)[:3])} …); see which programs lock their files",
@@ -372,10 +375,14 @@ class NodeLease:
         if self._log_deadline_s is not None and now_s >= self._log_deadline_s:
             self._log_suspension()
         if self._freeze_deadline_s is not None and now_s >= self._freeze_deadline_s:
-            # If this host was paused, its workers have had no time to freeze.
-            was_paused = now_s - self._freeze_deadline_s > REPORT_INTERVAL_S
-            self._freeze_deadline_s = now_s + FREEZE_TIMEOUT_S if was_paused else None
-            if not was_paused:
+            if now_s - self._freeze_deadline_s > REPORT_INTERVAL_S:
+                # This host was paused, so its workers have had no time to freeze.
+                self._freeze_began_s = now_s
+            due_s = progress.deadline_s(
+                self._freeze_began_s, self._state.progress.workers_s, FREEZE_TIMEOUT_S
+            )
+            self._freeze_deadline_s = due_s if due_s > now_s else None
+            if self._freeze_deadline_s is None:
                 self._exit_unless_frozen()
         if self._leaderless_deadline_s is not None and now_s >= self._leaderless_deadline_s:
             self._leaderless_deadline_s = None

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from ctdbpy.core import progress
 from ctdbpy.core.effects import LogLevel, ReplyToClient, ReplyToNode, SendControl
 from ctdbpy.core.messaging.requests import (
     ClientRequester,
@@ -50,6 +51,8 @@ class _Pending:
     on_reply: Callable[[ControlReply], None]
     #: Where the answer goes in this node; None if a client sent the control.
     promise: Promise[ControlReply] | None
+    #: If only time without progress counts: when it was sent, and its timeout.
+    work: tuple[float, float] | None = None
 
 
 class ControlRouter:
@@ -120,8 +123,12 @@ class ControlRouter:
         client_id: int = 0,
         flags: int = 0,
         timeout_s: float | None = None,
+        is_work: bool = False,
     ) -> Promise[ControlReply]:
-        """Send a control to a node, this one included. The promise always gets a reply, if only a failure."""
+        """Send a control to a node, this one included. The promise always gets a reply, if only a failure.
+
+        is_work: the timeout counts only time without progress (`core.progress`).
+        """
         promise: Promise[ControlReply] = Promise()
         state = self._state
         reqid = self._new_reqid()
@@ -133,7 +140,7 @@ class ControlRouter:
             )
         else:
             request = SendControl(pnn, reqid, opcode, srvid, client_id, flags, data)
-            self._send(request, promise.resolve, timeout_s, promise)
+            self._send(request, promise.resolve, timeout_s, promise, is_work=is_work)
         return promise
 
     def send_noreply(
@@ -177,8 +184,15 @@ class ControlRouter:
     def wake(self, now_s: float) -> None:
         """Fail the controls that have timed out."""
         while self._deadlines and self._deadlines[0][0] <= now_s:
-            pending = self._pending.pop(heapq.heappop(self._deadlines)[1], None)
+            reqid = heapq.heappop(self._deadlines)[1]
+            pending = self._pending.get(reqid)
+            if pending is not None and pending.work is not None:
+                began_s, timeout_s = pending.work
+                if (due_s := progress.deadline_s(began_s, self._state.progress.last_s, timeout_s)) > now_s:
+                    heapq.heappush(self._deadlines, (due_s, reqid))
+                    continue
             if pending is not None:
+                del self._pending[reqid]
                 self.timeouts += 1
                 self._state.log(
                     LogLevel.WARNING, f"node {pending.pnn} did not answer control {pending.opcode} in time"
@@ -207,13 +221,16 @@ class ControlRouter:
         on_reply: Callable[[ControlReply], None],
         timeout_s: float | None,
         promise: Promise[ControlReply] | None,
+        *,
+        is_work: bool = False,
     ) -> None:
         state = self._state
         if request.pnn not in state.linked:
             on_reply(refuse(NOT_CONNECTED))
             return
         limit_s = state.tunables.control_timeout if timeout_s is None else timeout_s
-        self._pending[request.reqid] = _Pending(request.pnn, request.opcode, on_reply, promise)
+        work = (state.now_s, limit_s) if is_work else None
+        self._pending[request.reqid] = _Pending(request.pnn, request.opcode, on_reply, promise, work)
         heapq.heappush(self._deadlines, (state.now_s + limit_s, request.reqid))
         state.emit(request)
 

@@ -33,6 +33,18 @@ class LeaseFacts:
 
 
 @dataclass(slots=True)
+class ProgressFacts:
+    """When work last made progress. `core.progress` changes it."""
+
+    #: On any node that has told this one, on this node, and in this node's workers.
+    last_s: float = float("-inf")
+    own_s: float = float("-inf")
+    workers_s: float = float("-inf")
+    #: The leader is told of the next progress from this time on.
+    notice_due_s: float = 0.0
+
+
+@dataclass(slots=True)
 class PeerLiveness:
     """The liveness of the other nodes, from heartbeats and links. `membership.links` changes it."""
 

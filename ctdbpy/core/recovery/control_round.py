@@ -3,13 +3,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from types import MappingProxyType
 from typing import Final, TypeVar
 
 from ctdbpy.core.messaging.requests import ControlReply, refuse
 from ctdbpy.core.messaging.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
+from ctdbpy.core.progress import with_work_timeout
 from ctdbpy.core.state import State
 from ctdbpy.errors import NO_SPACE, READ_ONLY, ProtocolError
 from ctdbpy.wire.codecs import Codec
@@ -63,15 +64,18 @@ class ControlRound:
         timeouts: Mapping[int, float] = _NO_TIMEOUTS,
         *,
         channel: int = 0,
+        members: Collection[int] = (),
     ) -> None:
         """timeouts: by pnn, the timeout for one step on that node, if it is shorter than RecoverTimeout.
 
         channel: for requests outside a recovery, a counter that keeps their srvids apart.
+        members: nodes whose timeouts count only time without progress. Other nodes have to answer in time.
         """
         self.state = state
         self.runner = runner
         self._routing = routing
         self._timeouts = timeouts
+        self._members = members
         # Other leaders and other recoveries use other srvids, so their late messages are not received here.
         self._first_srvid = (state.pnn & 0xFF) << 24 | (generation & 0xFF) << 16
         self._last_srvid = 0x8000 + channel % 0x100 * 0x40 if channel else 0
@@ -139,13 +143,22 @@ class ControlRound:
 
     def node_timeout_s(self, pnn: int) -> float:
         """Timeout for one step on node `pnn`."""
+        if pnn == self.state.pnn:
+            return self.timeout_s
         return min(self.timeout_s, self._timeouts.get(pnn, self.timeout_s))
 
+    def limit(self, promise: Promise[N], pnn: int, default: N) -> Promise[N]:
+        """Give the promise the value `default` if a step on node `pnn` times out."""
+        if pnn in self._members:
+            return with_work_timeout(self.state, self.runner, promise, self.node_timeout_s(pnn), default)
+        return self.runner.with_timeout(promise, self.node_timeout_s(pnn), default)
+
     def _call(self, pnn: int, opcode: Control, data: bytes, flags: int = 0) -> Promise[ControlReply]:
-        answer = self._routing.call(pnn, opcode, data, flags=flags, timeout_s=self.node_timeout_s(pnn))
+        timeout_s, is_work = self.node_timeout_s(pnn), pnn in self._members
+        answer = self._routing.call(pnn, opcode, data, flags=flags, timeout_s=timeout_s, is_work=is_work)
         if pnn == self.state.pnn and opcode is Control.DB_FREEZE:
             # Controls for this node have no timeout, but a freeze waits for other programs.
-            self.runner.with_timeout(answer, self.timeout_s, refuse(TIMED_OUT))
+            self.limit(answer, pnn, refuse(TIMED_OUT))
         return answer
 
 

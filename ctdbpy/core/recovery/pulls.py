@@ -84,7 +84,7 @@ class MergedRecords:
 
         Raises RecoveryError, which blames node `pnn` if its records were invalid, and otherwise this node.
         """
-        outcome = await self._controls.runner.with_timeout(ended, self._controls.timeout_s, _TIMED_OUT)
+        outcome = await self._controls.limit(ended, self._controls.state.pnn, _TIMED_OUT)
         if not outcome.is_good:
             own = self._controls.state.pnn
             text = f"cannot merge the copies of {self._database.name!r}: {outcome.error}"
@@ -135,7 +135,7 @@ class MergedRecords:
                     is_paused = not is_paused
                     state.emit(HoldJob(job.job_id, is_paused))
                 before = progress
-                await controls.runner.with_timeout(progress, controls.timeout_s, None)
+                await controls.limit(progress, state.pnn, None)
                 if before is progress:
                     raise RecoveryError(
                         f"cannot store the merged records of {self._database.name!r}: {_TIMED_OUT.error}",
@@ -171,9 +171,7 @@ class CopyPull:
         expected = decode_reply(U32, reply, "its number of records", self._pnn)
         while self._received < expected:
             before = self._received
-            await self._controls.runner.with_timeout(
-                self._progress, self._controls.node_timeout_s(self._pnn), None
-            )
+            await self._controls.limit(self._progress, self._pnn, None)
             if self._received == before:
                 break
         merged = 0

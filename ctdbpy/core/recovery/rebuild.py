@@ -83,7 +83,7 @@ class Rebuild(ControlRound):
         inactive: Mapping[int, frozenset[int]],
         remote: Mapping[int, RemoteSnapshot],
     ) -> None:
-        super().__init__(state, runner, routing, generation, timeouts)
+        super().__init__(state, runner, routing, generation, timeouts, members=nodes)
         self._jobs = jobs
         self.sources = SourceSelector(self, routing, histories, nodes)
         #: Pulls the winning copy from a banned or stopped node: `timeouts` is too short for that.

@@ -5,7 +5,9 @@ from __future__ import annotations
 
 import itertools
 import logging
+import os
 import socket
+from contextlib import suppress
 from functools import partial
 
 from ctdbpy.daemon.processes.helper_process import HelperProcess, HelperSocket
@@ -21,6 +23,8 @@ class ForkedProcess(HelperSocket):
 
     #: 0 until the fork server has reported it.
     pid = 0
+    #: It gets the nice value of the daemon, and so do the children that it starts later.
+    is_urgent = False
 
 
 class ForkServerClient:
@@ -32,6 +36,11 @@ class ForkServerClient:
         self._received = bytearray()
         self._ids = itertools.count(1)
         self._running: dict[int, ForkedProcess] = {}
+
+    @property
+    def pid(self) -> int:
+        """The process id of the fork server, which is the process group of its children; 0 without one."""
+        return 0 if self._server is None else self._server.pid
 
     def start(self, command: ForkCommand) -> ForkedProcess:
         """Start a worker or a waiter. Stop it with `close(kill=True)`. Raises HostError."""
@@ -65,6 +74,10 @@ class ForkServerClient:
             del self._received[: STARTED.size]
             if child_id in self._running:
                 self._running[child_id].pid = pid
+                if self._running[child_id].is_urgent:
+                    # The pid cannot be reused yet: the fork server reaps a child only after KILL.
+                    with suppress(OSError):
+                        os.setpriority(os.PRIO_PROCESS, pid, os.getpriority(os.PRIO_PROCESS, 0))
 
     def _on_exit(self, reason: str) -> None:
         assert self._server is not None, "only a running server is listened to"

@@ -25,9 +25,12 @@ class WorkerProcess:
         forks: ForkServerClient,
         on_answer: Callable[[WorkerProcess, JobReply], None],
         on_lost: Callable[[WorkerProcess, str], None],
+        *,
+        is_urgent: bool = False,
     ) -> None:
-        """Start it. Raises HostError."""
+        """Start it. is_urgent: with the daemon's priority. Raises HostError."""
         self._process = forks.start(ForkCommand.WORKER)
+        self._process.is_urgent = is_urgent
         jobs.enlarge_send_buffer(self._process.socket)
         self._on_answer = on_answer
         self._on_lost = on_lost
@@ -36,6 +39,8 @@ class WorkerProcess:
         self.is_paused = False
         #: The jobs that it has not finished, oldest first.
         self.jobs: dict[int, StartJob] = {}
+        #: Databases whose freeze has reported that it waits for locks.
+        self.blocked: set[int] = set()
         self._process.listen(self._on_data, self._on_exit, read_bytes=READ_BYTES)
 
     @property

@@ -3,7 +3,8 @@
 
 There are three kinds, so that one kind of work never waits for another:
 - session workers do everything to frozen databases. One worker holds the locks of a frozen database and does
-  all work on it; a worker may have several databases.
+  all work on it; a worker may have several databases. Clients wait for them, so they have the
+  daemon's priority.
 - writers update persistent databases, in order for each database.
 - scanners run traverses and vacuum scans.
 
@@ -24,6 +25,7 @@ from typing import Final
 from ctdbpy.core import inputs
 from ctdbpy.core.effects import JobKind, StartJob
 from ctdbpy.core.ports import RecordLocked
+from ctdbpy.daemon.databases.busy_workers import BusyWorkers
 from ctdbpy.daemon.databases.forks import ForkServerClient
 from ctdbpy.daemon.databases.long_waits import LockWait
 from ctdbpy.daemon.databases.records import BulkReceiver, LocalRecords
@@ -87,17 +89,23 @@ class WorkerPool:
         self._throttles: dict[WorkerProcess, TraverseThrottle] = {}
         self._throttled: set[WorkerProcess] = set()
         self._fetches: dict[int, asyncio.TimerHandle] = {}
+        self._busy = BusyWorkers(
+            lambda: self.forks.pid,
+            self._working,
+            lambda: self.on_result(inputs.WorkProgressed(by_worker=True)),
+        )
         self._is_stopped = False
 
     def start(self) -> None:
         """Start the first workers, so that neither a commit nor a recovery waits for a process to start."""
         self._writers.append(self._start_worker())
         for _ in range(SESSION_WORKERS):
-            self._session_workers.append(self._start_worker())
+            self._session_workers.append(self._start_worker(is_urgent=True))
 
     def stop(self) -> None:
         """Kill all workers. The kernel and libtdb roll back their uncommitted changes."""
         self._is_stopped = True
+        self._busy.stop()
         for timer in self._fetches.values():
             timer.cancel()
         for worker in self._all():
@@ -179,6 +187,14 @@ class WorkerPool:
                 asyncio.get_running_loop().call_soon(self._dispatch_scans)
         else:
             worker.resume()
+
+    def _working(self) -> dict[int, bool]:
+        """The session workers for `BusyWorkers`. The fork server stands in for one that it still starts."""
+        return {
+            worker.pid or self.forks.pid: any(job.db_id not in worker.blocked for job in worker.jobs.values())
+            for worker in self._session_workers
+            if worker.jobs
+        }
 
     def _all(self) -> list[WorkerProcess]:
         return [*self._writers, *self._scanners, *self._session_workers]
@@ -265,7 +281,7 @@ class WorkerPool:
         if job.kind is not JobKind.FREEZE:
             raise StoreError(f"cannot {job.kind.value} database 0x{job.db_id:08x}: it is not frozen any more")
         if len(self._session_workers) < SESSION_WORKERS:
-            self._session_workers.append(self._start_worker())
+            self._session_workers.append(self._start_worker(is_urgent=True))
         worker = self._affinity.get(job.db_id)
         if worker is None or worker not in self._session_workers:
             worker = self._affinity[job.db_id] = min(
@@ -274,14 +290,16 @@ class WorkerPool:
         self._sessions[job.session] = worker, job.db_id
         return worker
 
-    def _start_worker(self) -> WorkerProcess:
-        return WorkerProcess(self.forks, self._handle_reply, self._on_worker_lost)
+    def _start_worker(self, *, is_urgent: bool = False) -> WorkerProcess:
+        return WorkerProcess(self.forks, self._handle_reply, self._on_worker_lost, is_urgent=is_urgent)
 
     # -- requests and replies -------------------------------------------------------------
 
     def _submit(self, worker: WorkerProcess, job: StartJob) -> None:
         request = JobRequest(job.job_id, self._database(job.db_id), self._build_task(job))
         worker.jobs[job.job_id] = job
+        if job.session:
+            self._busy.watch()
         worker.send(request)
 
     def _database(self, db_id: int) -> JobDatabase:
@@ -326,6 +344,8 @@ class WorkerPool:
             if not worker.jobs:
                 self._on_idle(worker)
             return
+        if job.kind is JobKind.FREEZE:
+            (worker.blocked.discard if answer.is_last else worker.blocked.add)(job.db_id)
         if not answer.is_last:
             self._handle_part(worker, answer)
             return

@@ -54,6 +54,7 @@ class EventRequest:
 
     continue_on_error: run the next script even if one fails. queue_if_busy: a monitor event waits for the
     running event instead of being refused. on_hang: called each second while a script hangs, with a report.
+    on_busy: called at intervals while a script runs on a CPU, or waits for one.
     """
 
     event: str
@@ -63,6 +64,7 @@ class EventRequest:
     component: str = COMPONENT
     queue_if_busy: bool = False
     on_hang: Callable[[str], None] | None = None
+    on_busy: Callable[[], None] = lambda: None
 
 
 @dataclass(frozen=True, slots=True)
@@ -255,7 +257,7 @@ class EventRunner:
     async def _execute(self, component: _Component, run: EventRun) -> None:
         request = run.request
         options = self._options if request.component == COMPONENT else {}
-        scripts_run = ScriptsRun(self._children, self.environ, options)
+        scripts_run = ScriptsRun(self._children, self.environ, options, request.on_busy)
         watch = (
             self._spawn("watch for hung scripts", _report_hangs(request, scripts_run))
             if request.on_hang

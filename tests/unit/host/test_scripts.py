@@ -280,3 +280,14 @@ def test_a_group_is_described_process_by_process(tmp_path: Path) -> None:
     assert re.match(r"process \d+ \(10\.a\.script\), state \w", lines[0])
     # It may have been forked without having started its program yet.
     assert re.match(r"  process \d+ \((10\.a\.script|sleep)\), state \w", lines[1])
+
+
+def test_time_in_which_a_script_is_busy_does_not_count_towards_its_timeout(tmp_path: Path) -> None:
+    # The loop is runnable all the time, like a script on a host that has no CPU left for it.
+    script(tmp_path, "10.slow.script", "while [ $SECONDS -lt 2 ]; do :; done", shell="#!/bin/bash\n")
+    assert run(tmp_path, "init", timeout_s=0.6)[0] == 0
+
+
+def test_a_script_in_an_endless_loop_times_out(tmp_path: Path) -> None:
+    script(tmp_path, "10.loop.script", "while :; do :; done")
+    assert run(tmp_path, "init", timeout_s=0.02)[0] == -errno.ETIMEDOUT

@@ -16,6 +16,7 @@ from ctdbpy.core.inputs import (
     NodeControlArrived,
     ShutdownRequested,
     TimeElapsed,
+    WorkProgressed,
 )
 from ctdbpy.core.messaging.routing import TIMED_OUT
 from ctdbpy.wire.codecs import I32, U32
@@ -216,6 +217,20 @@ def test_a_node_that_fails_runs_gets_ban_credits() -> None:
     cluster.advance(0.1)
     assert cluster.counts()[node] == 0
     cluster.check_hosted()
+
+
+@pytest.mark.parametrize("is_busy", [True, False])
+def test_a_run_waits_for_slow_scripts_only_while_they_make_progress(is_busy: bool) -> None:
+    cluster = Addressed(tunables=Tunables(pause_tolerance=0, takeover_timeout=1))
+    node = (cluster.leader + 1) % 3
+    cluster.nodes[node].hold_events = True
+    cluster.message(SRVID_TAKEOVER_RUN, SrvidMessage(0, 0).pack())
+    for _ in range(20):
+        cluster.advance(0.5)
+        if is_busy:
+            cluster.give(node, WorkProgressed(by_worker=False))
+    events = cluster.nodes[cluster.leader].node.state.history.events
+    assert any(each.kind == "blame" for each in events) is not is_busy
 
 
 @pytest.mark.parametrize("fault", ["fail", "hang"])
