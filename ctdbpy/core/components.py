@@ -24,6 +24,7 @@ from ctdbpy.core.fencing.device_monitor import FenceDeviceMonitor
 from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.fencing.indirect_isolation import IndirectIsolation
 from ctdbpy.core.fencing.mounts import MountMonitor
+from ctdbpy.core.fencing.power_on import PowerRestorer
 from ctdbpy.core.fencing.power_status import PowerStatus
 from ctdbpy.core.fencing.shared_disk import SharedDisk
 from ctdbpy.core.fencing.storage import StorageRelease
@@ -181,6 +182,7 @@ class Components:
         self.fencing = Fencing(
             state, self.runner, self.watchdogs, self.indirect_isolation, self.fence_monitor
         )
+        self.power_restorer = PowerRestorer(state, self.runner)
         self.shared_disk = SharedDisk(state)
         self.storage = StorageRelease(state, self.runner, self.routing, self.indirect_isolation)
         self.mounts = MountMonitor(state, self.runner, self.events.run)

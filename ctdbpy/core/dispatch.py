@@ -96,6 +96,8 @@ class HostPort(Protocol):
 
     def stop_fence(self, pnn: int) -> None: ...
 
+    def power_on(self, effect: effects.PowerOn) -> None: ...
+
     def check_fence(self, effect: effects.CheckFence) -> None: ...
 
     def disconnect_storage(self, effect: effects.DisconnectStorage) -> None: ...
@@ -192,6 +194,8 @@ def execute_effect(effect: effects.Effect, engine: EnginePort, host: HostPort) -
             host.fence(effect)
         case effects.StopFence(pnn):
             host.stop_fence(pnn)
+        case effects.PowerOn():
+            host.power_on(effect)
         case effects.CheckFence():
             host.check_fence(effect)
         case effects.DisconnectStorage():

@@ -467,6 +467,14 @@ class Fence:
 
 
 @dataclass(frozen=True, slots=True)
+class PowerOn:
+    """Power a node on by the devices that have last cut its power; `inputs.PoweredOn` answers."""
+
+    pnn: int
+    address: str
+
+
+@dataclass(frozen=True, slots=True)
 class StopFence:
     """Give up fencing a node: it is back, or this node no longer leads.
 
@@ -732,6 +740,7 @@ Effect = (
     | WriteLockValue
     | ReleaseLock
     | Fence
+    | PowerOn
     | StopFence
     | CheckFence
     | DisconnectStorage

@@ -526,6 +526,7 @@ class Fenced:
 
     confirmation: what `device` has confirmed. is_last: the node has no further device.
     keeps_running: the device is the storage. It only stops the node's writes, so heartbeats may still arrive.
+    has_cut_power: the device has cut the power of a host that was on.
     """
 
     pnn: int
@@ -534,6 +535,15 @@ class Fenced:
     is_last: bool = True
     confirmation: str = "that it is off"
     keeps_running: bool = False
+    has_cut_power: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class PoweredOn:
+    """A node has power again (`effects.PowerOn`), or `error` says why not."""
+
+    pnn: int
+    error: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -822,6 +832,7 @@ Input = (
     | LockStalled
     | LockValueWritten
     | Fenced
+    | PoweredOn
     | FenceChecked
     | StoragePrepared
     | StorageDisconnected

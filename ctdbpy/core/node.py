@@ -171,6 +171,9 @@ class Node:
                 components.cluster_lock.on_value_written(event)
             case inputs.Fenced():
                 components.fencing.on_result(event)
+                components.power_restorer.on_fenced(event)
+            case inputs.PoweredOn():
+                components.power_restorer.on_result(event)
             case inputs.FenceChecked():
                 components.fence_monitor.on_checked(event)
             case inputs.StoragePrepared():

@@ -158,6 +158,9 @@ class NodeHost:
     def stop_fence(self, pnn: int) -> None:
         self.fences.stop(pnn)
 
+    def power_on(self, effect: effects.PowerOn) -> None:
+        self.fences.power_on(effect)
+
     def check_fence(self, effect: effects.CheckFence) -> None:
         self.fences.check(effect)
 

@@ -27,13 +27,16 @@ def main() -> int:
         return 2
     _program, action, pnn, address = sys.argv
     try:
+        was_on = action == "off" and _call_switch(f"status {address}") == "on"
         answer = _call_switch(f"{action} {address}")
     except OSError as error:
-        answer = f"its power switch does not answer on '{SOCKET}': {error}"
+        was_on, answer = False, f"its power switch does not answer on '{SOCKET}': {error}"
     if action == "status" and answer in ("on", "off"):
         print(answer)
         return 0
     if answer == action:
+        if was_on:
+            print("Success: Powered OFF")
         return 0
     reason = answer or "the switch hung up"
     print(f"cannot switch node {pnn} ({address}) {action}: {reason}", file=sys.stderr)

@@ -365,6 +365,12 @@ class Tunables(Structure):
         "us",
         "how long the daemon busy-polls after recent traffic before it sleeps; 0: sleep at once",
     )
+    power_on_delay: int = _tunable(
+        "PowerOnDelay",
+        30,
+        "s",
+        "a node whose power a fence has cut is powered on again after this time; 0: it stays off",
+    )
 
     def get(self, name: str) -> int:
         """The value of a tunable by its case-insensitive name.

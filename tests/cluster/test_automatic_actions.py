@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 import pytest
@@ -37,10 +37,12 @@ send([signal.SIGCONT])
 
 
 @contextmanager
-def running(*, disk: str = "ext4", **tunables: int) -> Iterator[Cluster]:
+def running(*, disk: str = "ext4", fencing: bool = False, **tunables: int) -> Iterator[Cluster]:
     """Three nodes with a volatile and a persistent database. If the test fails, the logs are shown."""
     with Lab(nodes=3, clients=0, disk=disk) as lab:
-        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, tunables=tunables, priority=True)
+        cluster = Cluster(
+            lab, "ctdbpy", cluster_lock=False, fencing=fencing, tunables=tunables, priority=True
+        )
         cluster.configure()
         for host in lab.nodes:
             cluster.start(host)
@@ -56,12 +58,14 @@ def running(*, disk: str = "ext4", **tunables: int) -> Iterator[Cluster]:
                 print(f"--- {host} said:\n{cluster.log_end(host, 80)}")
 
 
-def logged(cluster: Cluster, pattern: str) -> list[str]:
-    return [found for host in cluster.hosts for found in re.findall(pattern, cluster.log(host).read_text())]
+def logged(cluster: Cluster, pattern: str, hosts: Sequence[str] = ()) -> list[str]:
+    return re.findall(pattern, "".join(cluster.log(host).read_text() for host in hosts or cluster.hosts))
 
 
-def wait_logged(cluster: Cluster, pattern: str, times: int = 1) -> None:
-    wait_until(f"{pattern!r} is logged", lambda: len(logged(cluster, pattern)) >= times, timeout_s=LIMIT_S)
+def wait_logged(cluster: Cluster, pattern: str, times: int = 1, hosts: Sequence[str] = ()) -> None:
+    wait_until(
+        f"{pattern!r} is logged", lambda: len(logged(cluster, pattern, hosts)) >= times, timeout_s=LIMIT_S
+    )
 
 
 def wait_whole(cluster: Cluster) -> None:
@@ -152,3 +156,20 @@ def test_free_space_ends_the_bans_of_nodes_that_could_not_recover_on_full_disks(
             cluster.lab.shell(host, f"rm {FILLER}")
         wait_whole(cluster)
         assert logged(cluster, "not banned any more: its disk has more free space")
+
+
+@pytest.mark.long
+def test_a_paused_host_that_was_fenced_gets_its_power_back_and_one_that_was_off_does_not() -> None:
+    with running(fencing=True, PowerOnDelay=2) as cluster:
+        lab, leader = cluster.lab, cluster.leader("n0")
+        off, paused = (host for host in cluster.hosts if host != leader)
+        lab.freeze(paused)
+        wait_logged(cluster, f"node {paused[1:]} is powered on again", hosts=[leader])
+        cluster.start(paused)
+        wait_whole(cluster)
+        lab.power_off(off)
+        wait_logged(cluster, f"node {off[1:]} is fenced", hosts=[leader])
+        # No event shows that something does not happen: wait for twice PowerOnDelay.
+        lab.shell(leader, "sleep 4")
+        assert lab.power(off) == "off"
+        lab.power_on(off)

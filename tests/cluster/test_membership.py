@@ -347,7 +347,7 @@ def test_a_node_with_a_full_disk_is_left_out_at_once_when_it_joins_and_as_a_memb
     lost = scene.others(leader)[0]
     began_ns = time.monotonic_ns()
     cluster.stop(lost)
-    # There is room for the daemon's own files, but not for a database.
+    # There is room for the daemon's own files, but not for a database. Later there is none for reserves.
     disk = "mount -t tmpfs -o size=1m,mode=755 none /var/lib/ctdb"
     folders = "cd /var/lib/ctdb; mkdir volatile persistent state"
     cluster.lab.run(lost, ["sh", "-ec", f"{disk}; {folders}"], timeout_s=10)
@@ -356,7 +356,7 @@ def test_a_node_with_a_full_disk_is_left_out_at_once_when_it_joins_and_as_a_memb
         scene.wait_for_line(leader, f"node {lost[1:]} is banned for .*[Nn]o space left")
         assert scene.count(leader, "recovery failed") == 1
         scene.run.wait_for_changes(_WORK, *scene.others(lost))
-        cluster.lab.run(lost, ["mount", "-o", "remount,size=200m", "/var/lib/ctdb"], timeout_s=10)
+        cluster.lab.run(lost, ["mount", "-o", "remount,size=100m", "/var/lib/ctdb"], timeout_s=10)
         cluster.tool(lost, "unban")
         cluster.wait_healthy()
         cluster.tool(leader, "attach", "grows.tdb", "persistent")

@@ -3,7 +3,8 @@
 
 Agents and commands run without a shell. A command gets `ACTION PNN ADDRESS` as arguments. An agent gets
 `name=value` lines on standard input. The exit status is the result: for `off` and `on`, 0 confirms that the
-node is in that state. For `status`, 0 means on and 2 means off.
+node is in that state. For `status`, 0 means on and 2 means off. After `off`, the line `Success: Powered OFF`
+says that the host was on before.
 
 Source: FenceAgentAPI.md of the project ClusterLabs/fence-agents.
 """
@@ -38,6 +39,7 @@ _AGENT_DIRECTORY: Final = "/usr/sbin"
 _TARGET_OPTIONS: Final = frozenset({"nodename", "plug", "port"})
 #: Irrelevant output: a Python warning with its source line, and the usage hint.
 _NOISE: Final = re.compile(r"^\S+:\d+: \w*Warning: .*(\n  .*)?|^.*Please use '-h' for usage", re.MULTILINE)
+_HAS_CUT_POWER: Final = re.compile(rb"^Success: Powered OFF$", re.MULTILINE)
 _ACTION: Final = re.compile(rb'<action\s+name="([\w-]+)"')
 
 
@@ -112,16 +114,24 @@ class FenceDevices:
         if operation.action is FenceAction.STATUS and device.why_unsupported:
             return FenceReply(0, error=device.why_unsupported)
         argv = [_agent_path(device.target)]
+        # An agent without `reboot` closes a port of a switch. The host behind it still runs, and could write.
+        if operation.action is FenceAction.ON and b"reboot" not in await self._actions(device, operation):
+            return FenceReply(0, error="it controls no power: reboot the host, then open its port")
         result = await self._run(
             device, operation, argv, await asyncio.to_thread(_agent_input, device, operation)
         )
         answer = _reply_from_exit(result, operation.action)
         if answer.error and operation.action is FenceAction.STATUS and not result.timed_out:
-            actions = _ACTION.findall((await self._run(device, operation, argv, b"action=metadata\n")).output)
+            actions = await self._actions(device, operation)
             if b"off" in actions and b"status" not in actions:
                 # This agent has no status action, like fence_kdump.
                 return FenceReply(0)
         return answer
+
+    async def _actions(self, device: FenceDevice, operation: FenceOperation) -> list[bytes]:
+        """The actions that an agent offers."""
+        result = await self._run(device, operation, [_agent_path(device.target)], b"action=metadata\n")
+        return _ACTION.findall(result.output)
 
     async def _run_command(self, device: FenceDevice, operation: FenceOperation) -> FenceReply:
         argv = split_command(device.target)
@@ -200,7 +210,9 @@ def _agent_path(name: str) -> str:
 
 def _reply_from_exit(result: ChildExit, action: FenceAction) -> FenceReply:
     if action is not FenceAction.STATUS:
-        return FenceReply(0, state=action.value) if result.is_success else _error_reply(result)
+        if not result.is_success:
+            return _error_reply(result)
+        return FenceReply(0, state=action.value, has_switched=bool(_HAS_CUT_POWER.search(result.output)))
     if result.status == _STATUS_OFF and not result.timed_out:
         return FenceReply(0, state="off")
     if not result.is_success:

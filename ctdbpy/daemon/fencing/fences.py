@@ -14,8 +14,8 @@ from dataclasses import KW_ONLY, dataclass, replace
 from typing import Final
 
 from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind, FenceLevels
-from ctdbpy.core.effects import CheckFence, Fence
-from ctdbpy.core.inputs import DeviceState, FenceChecked, Fenced, Input
+from ctdbpy.core.effects import CheckFence, Fence, PowerOn
+from ctdbpy.core.inputs import DeviceState, FenceChecked, Fenced, Input, PoweredOn
 from ctdbpy.daemon.fencing.devices import FenceDevices, FenceOperation
 from ctdbpy.daemon.helpers.fencer.ipc import FenceAction, FenceReply
 from ctdbpy.daemon.loop.tasks import Spawn
@@ -41,6 +41,8 @@ class FenceRunner:
     def __post_init__(self) -> None:
         self._levels: Mapping[int, FenceLevels] = {}
         self._operations: dict[int, FenceOperation] = {}
+        #: By pnn: the devices that have last cut its power.
+        self._cut_by: dict[int, tuple[FenceDevice, ...]] = {}
         #: By pnn: the queries that run because its heartbeats are late.
         self._queries: dict[int, list[FenceOperation]] = {}
 
@@ -63,6 +65,10 @@ class FenceRunner:
         """Cancel the fencing of a node. A device may still execute a request that it has received."""
         if (operation := self._operations.pop(pnn, None)) is not None:
             operation.cancel()
+
+    def power_on(self, effect: PowerOn) -> None:
+        """Power a fenced node on; `PoweredOn` follows."""
+        self.spawn(f"power node {effect.pnn} on", self._power_on(effect))
 
     def check(self, effect: CheckFence) -> None:
         """Ask a node's devices for its state; `FenceChecked` follows."""
@@ -92,7 +98,23 @@ class FenceRunner:
             fenced = replace(fenced, confirmation=_SELF_FENCED)
         elif all(device.kind is FenceKind.STORAGE for device in levels[number]):
             fenced = replace(fenced, confirmation="that it has evicted the node", keeps_running=True)
+        if not errors and all(answer.has_switched for answer in answers):
+            fenced = replace(fenced, has_cut_power=True)
+            self._cut_by[effect.pnn] = levels[number]
         self.step(fenced)
+
+    async def _power_on(self, effect: PowerOn) -> None:
+        devices = self._cut_by[effect.pnn]
+        if devices not in self._levels.get(effect.pnn, ()):
+            self.step(PoweredOn(effect.pnn, "its fence devices have changed"))
+            return
+        operation = FenceOperation(effect.pnn, effect.address, FenceAction.ON)
+        errors = [
+            f"{device.title}: {answer.error}"
+            for device in devices
+            if (answer := await self.devices.execute(device, operation)).error
+        ]
+        self.step(PoweredOn(effect.pnn, "; ".join(errors)))
 
     async def _power_off(
         self, device: FenceDevice, operation: FenceOperation, decided_s: float

@@ -83,6 +83,9 @@ class SimNodeHost:
         assert self._switch is not None
         self._switch.stop(self._node, pnn)
 
+    def power_on(self, effect: effects.PowerOn) -> None:
+        raise AssertionError("the simulated switch does not say that it has cut the power: faults boot hosts")
+
     def check_fence(self, effect: effects.CheckFence) -> None:
         assert self._switch is not None
         self._switch.check(self._node, effect)

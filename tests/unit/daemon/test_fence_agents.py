@@ -139,9 +139,17 @@ def switches_off_and_on(device: FenceDevice, has_power: Callable[[], bool]) -> N
     before, off, after = ask(device, FenceAction.STATUS, FenceAction.OFF, FenceAction.STATUS)
     assert (before.state, off.state, after.state) == ("on", "off", "off"), (before, off, after)
     assert not has_power()
+    assert off.has_switched and not ask(device, FenceAction.OFF)[0].has_switched
     (on,) = ask(device, FenceAction.ON)
     assert on.state == "on", on
     assert has_power()
+
+
+def test_the_port_of_a_switch_is_never_opened_for_a_host_that_still_runs() -> None:
+    device = read_device(
+        "{agent: fence_brocade, options: {ip: 127.0.0.1, ipport: 1, username: a, plug: '1'}}"
+    )
+    assert "it controls no power" in ask(device, FenceAction.ON)[0].error
 
 
 def test_fence_dummy(tmp_path: Path) -> None:

@@ -40,6 +40,14 @@ class SendAndWait:
     new_port: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class PowerState:
+    """The result of an exchange: "on" or "off", and whether the exchange has changed that."""
+
+    state: str
+    has_switched: bool = False
+
+
 Exchange = Generator[SendAndWait, bytes | None, T]
 
 
@@ -97,13 +105,13 @@ class PowerDevice(Protocol):
         """Return the logout datagram, if one is needed. It is sent even after an error."""
 
 
-def status(power: PowerDevice) -> Exchange[str]:
+def status(power: PowerDevice) -> Exchange[PowerState]:
     """Ask whether the host is on or off."""
     yield from power.open()
-    return "on" if (yield from power.is_on()) else "off"
+    return PowerState("on" if (yield from power.is_on()) else "off")
 
 
-def switch(power: PowerDevice, *, on: bool) -> Exchange[str]:
+def switch(power: PowerDevice, *, on: bool) -> Exchange[PowerState]:
     """Power the host on or off, and wait until the device reports the new state.
 
     Only the reported state counts: an accepted command may fail, and many BMCs refuse to power off a host
@@ -112,7 +120,7 @@ def switch(power: PowerDevice, *, on: bool) -> Exchange[str]:
     target_state = "on" if on else "off"
     yield from power.open()
     is_done = (yield from power.is_on()) is on
-    failure = None
+    has_switched, failure = not is_done, None
     try:
         while not is_done:
             try:
@@ -126,7 +134,7 @@ def switch(power: PowerDevice, *, on: bool) -> Exchange[str]:
             is_done = yield from _wait_for_state(power, COMMAND_RETRY_S, on=on)
     except DeviceTimeout as timeout:
         raise failure or timeout from None
-    return target_state
+    return PowerState(target_state, has_switched)
 
 
 def _wait_for_state(power: PowerDevice, timeout_s: float, *, on: bool) -> Exchange[bool]:

@@ -68,11 +68,15 @@ class CancelRequest:
 
 @dataclass(frozen=True, slots=True)
 class FenceReply:
-    """The result of a request: `state` is "on" or "off", or `error` says why that is not known."""
+    """The result of a request: `state` is "on" or "off", or `error` says why that is not known.
+
+    has_switched: the host is known to have been in the other state before this request.
+    """
 
     request_id: int
     state: str = ""
     error: str = ""
+    has_switched: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,7 @@ from ctdbpy.daemon.helpers.fencer.device_protocol import (
     DeviceTimeout,
     Exchange,
     PowerDevice,
+    PowerState,
     SendAndWait,
     status,
     switch,
@@ -36,7 +37,7 @@ class _Job:
     request: FenceRequest
     device: NetworkDevice
     power: PowerDevice
-    exchange: Exchange[str]
+    exchange: Exchange[PowerState]
     deadline_s: float
     #: When the current wait is over.
     due_s: float = 0.0
@@ -145,7 +146,7 @@ class FencerLoop:
                 job.device.connect()
                 step = job.exchange.send(None)
         except StopIteration as end:
-            self._finish(job, FenceReply(request_id, state=end.value))
+            self._finish(job, FenceReply(request_id, end.value.state, has_switched=end.value.has_switched))
         except DeviceTimeout:
             self._finish(
                 job, FenceReply(request_id, error=f"it has not finished in {job.request.timeout_s:g} s")

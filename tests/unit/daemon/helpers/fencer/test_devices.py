@@ -44,7 +44,8 @@ def test_a_host_is_switched_off_and_on(start: Start, box: Box, device: Device) -
     assert fencer.ask(FenceAction.OFF).state == "off"
     assert not box.has_power
     assert fencer.ask(FenceAction.STATUS).state == "off"
-    assert fencer.ask(FenceAction.OFF).state == "off", "off already"
+    again = fencer.ask(FenceAction.OFF)
+    assert (again.state, again.has_switched) == ("off", False), "off already"
     assert fencer.ask(FenceAction.ON).state == "on"
     assert box.has_power
 
