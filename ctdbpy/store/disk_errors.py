@@ -11,6 +11,8 @@ from ctdbpy.errors import NO_SPACE, READ_ONLY, StoreError
 #: A transaction may need twice the size of the database.
 _TRANSACTION_FACTOR: Final = 2
 _MIB: Final = 1 << 20
+#: ext4 counts up to this much as free that it gives to no program, not even to root.
+_HELD_BACK_BYTES: Final = 16 * _MIB
 
 
 def describe_disk_error(error: Exception, path: str) -> str:
@@ -26,7 +28,7 @@ def describe_disk_error(error: Exception, path: str) -> str:
         return f"cannot check the disk of {directory} ({reason.strerror}) after this error: {error}"
     if stats.f_flag & os.ST_RDONLY:
         return f"{directory} {READ_ONLY}"
-    free = stats.f_bfree * stats.f_frsize
+    free = usable_bytes(stats)
     text = f"{NO_SPACE} {directory} ({free / _MIB:.1f} MiB free)"
     if free < _MIB:
         return text
@@ -45,7 +47,7 @@ def require_space(path: str, size: int) -> None:
     except OSError:
         # libtdb will hit the same error and report it.
         return
-    free = stats.f_bfree * stats.f_frsize
+    free = usable_bytes(stats)
     if free < size - allocated:
         sizes = f"{free / _MIB:.1f} MiB free, {(size - allocated) / _MIB:.1f} MiB needed"
         raise StoreError(f"cannot make {path!r}: {NO_SPACE} {directory} ({sizes})")
@@ -57,7 +59,12 @@ def free_bytes(directory: str | os.PathLike[str]) -> int:
         stats = os.statvfs(directory)
     except OSError:
         return 0
-    return 0 if stats.f_flag & os.ST_RDONLY else stats.f_bfree * stats.f_frsize
+    return 0 if stats.f_flag & os.ST_RDONLY else usable_bytes(stats)
+
+
+def usable_bytes(stats: os.statvfs_result) -> int:
+    """How many bytes root can still write on a file system."""
+    return max(stats.f_bavail * stats.f_frsize, stats.f_bfree * stats.f_frsize - _HELD_BACK_BYTES)
 
 
 def sync_path(path: str | os.PathLike[str]) -> None:

@@ -32,10 +32,29 @@ def reserve_space(tdb: Tdb) -> None:
     """Renew the reserve of a file that has grown. Without space or support for that, nothing happens."""
     if tdb.is_in_memory:
         return
-    # libtdb allocates twice the size that it needs for the copy.
-    wanted = min(2 * tdb.map_size + _MIB, RESERVE_BYTES_MAX)
+    wanted = _wanted_bytes(tdb)
     with suppress(OSError):
         stats = os.fstat(tdb.fileno())
         missing = stats.st_size + wanted - stats.st_blocks * 512
         if missing > 0 and free_bytes(os.path.dirname(tdb.path)) - missing >= FREE_BYTES_MIN:
             _fallocate(tdb.fileno(), _KEEP_SIZE, stats.st_size, wanted)
+
+
+def make_reserve_usable(tdb: Tdb) -> None:
+    """Before the commit of a recovery: free the reserve if libtdb could not grow the file into it.
+
+    XFS refuses libtdb's posix_fallocate on a full disk, even for blocks that the file has already. The file
+    has to be frozen, so that no other process grows it meanwhile.
+    """
+    wanted = _wanted_bytes(tdb)
+    if tdb.is_in_memory or free_bytes(os.path.dirname(tdb.path)) >= wanted:
+        return
+    with suppress(OSError):
+        size = os.fstat(tdb.fileno()).st_size
+        if _fallocate(tdb.fileno(), _KEEP_SIZE, size, min(2 * tdb.map_size, wanted)):
+            os.ftruncate(tdb.fileno(), size)
+
+
+def _wanted_bytes(tdb: Tdb) -> int:
+    # libtdb allocates twice the size that it needs for the copy.
+    return min(2 * tdb.map_size + _MIB, RESERVE_BYTES_MAX)

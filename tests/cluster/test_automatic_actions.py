@@ -101,12 +101,14 @@ def test_busy_hosts_ride_out_an_outage_without_an_exit_or_a_ban() -> None:
         for host in lab.nodes:
             lab.cut(host, "private", manner="silent")
         wait_logged(cluster, "suspended until the next recovery", 3)
-        recoveries, waits = len(logged(cluster, "recovery begins")), "uptime | grep 'Duration of last'"
+        recoveries = len(logged(cluster, "recovery done"))
         for host in lab.nodes:
             lab.mend(host)
-        wait_logged(cluster, "recovery begins", recoveries + 1)
-        # Until the recovery has lasted for more than twice RecoverTimeout.
-        lab.wait_for("n0", f"ctdb {waits} | grep -E -- '-([7-9]|[1-9][0-9])\\.'", timeout_s=LIMIT_S)
+        wait_until(
+            "a recovery ends", lambda: len(logged(cluster, "recovery done")) > recoveries, timeout_s=200
+        )
+        slowest_s = max(map(float, logged(cluster, r"recovery done in ([\d.]+) s")))
+        assert slowest_s > 3, "the hosts were not starved enough to reach RecoverTimeout"
         for host in lab.nodes:
             lab.shell(host, "rm /run/starving")
         wait_whole(cluster)

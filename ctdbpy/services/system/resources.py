@@ -20,6 +20,7 @@ from ctdbpy.config.schema.script_variables import LOAD_MAX, PERCENT_MAX, read_di
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import checks, configured, directories, state
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.store.disk_errors import usable_bytes
 
 FILE_SYSTEMS: Final = "CTDB_MONITOR_FILESYSTEM_USAGE"
 MEMORY: Final = "CTDB_MONITOR_MEMORY_USAGE"
@@ -148,7 +149,7 @@ def _check_database_space(event: ScriptEvent) -> None:
     for directory in _database_directories(event):
         with suppress(FileNotFoundError):
             status = os.statvfs(directory)
-            if status.f_blocks and status.f_bfree * status.f_frsize < _FULL_BYTES:
+            if status.f_blocks and usable_bytes(status) < _FULL_BYTES:
                 event.status_errors.append(
                     f"the databases in '{directory}' cannot grow: their file system is full"
                 )

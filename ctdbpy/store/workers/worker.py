@@ -25,7 +25,7 @@ from typing import NoReturn
 from ctdbpy.errors import ProtocolError, StoreError
 from ctdbpy.store.disk_errors import describe_disk_error
 from ctdbpy.store.lock_holders import find_holders
-from ctdbpy.store.reserves import reserve_space
+from ctdbpy.store.reserves import make_reserve_usable, reserve_space
 from ctdbpy.store.tdb import SEQNUM, Tdb
 from ctdbpy.store.workers.job_runner import JobRunner, status_of
 from ctdbpy.store.workers.jobs import (
@@ -215,6 +215,8 @@ class BulkWorker:
         if request.task.kind == TaskKind.THAW:
             self._thaw(path)
             return b""
+        if request.task.kind == TaskKind.COMMIT and path in self._frozen:
+            make_reserve_usable(runner.tdb)
         parts = runner.perform(request.task)
         try:
             while True:

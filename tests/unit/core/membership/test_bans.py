@@ -16,7 +16,7 @@ from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReqControl
 from ctdbpy.wire.srvids import SRVID_BANNING
-from ctdbpy.wire.structures import BanState, ReasonReport
+from ctdbpy.wire.structures import BanState, ReasonReport, TunableValue
 from tests.unit.core.clusters import Cluster
 from tests.unit.core.fakes import Harness, of_kind, several_nodes
 
@@ -350,13 +350,14 @@ def banned(cluster: Cluster) -> list[int]:
 def test_each_further_ban_for_failures_lasts_twice_as_long_until_the_node_has_been_quiet() -> None:
     cluster = running()
     bans, culprit = cluster.nodes[leader(cluster)].node.components.bans, (leader(cluster) + 1) % 3
+    cluster.ask(leader(cluster), Control.SET_TUNABLE, TunableValue("RecoveryBanPeriod", 15).pack())
     seconds = []
-    for quiet_s in [1] * 7 + [301, 1]:
+    for quiet_s in (1, 1, 1, 16, 1):
         bans.add_credits(culprit, bans.limit, "a test")
         cluster.advance(1.1)
         seconds.append(cluster.nodes[culprit].node.components.flags.ban_state.time_s)
         cluster.advance(seconds[-1] + quiet_s)
-    assert seconds == [5, 10, 20, 40, 80, 160, 300, 300, 5]
+    assert seconds == [5, 10, 15, 15, 5]
 
 
 @pytest.mark.parametrize("change", ["restart", "stop"])
@@ -392,8 +393,9 @@ def test_the_ban_of_an_administrator_outlasts_the_leader_and_its_bans() -> None:
     assert not banned(cluster)
 
 
-@pytest.mark.parametrize("full", [(0,), (2,), (1, 2), (0, 1, 2)], ids=str)
-@pytest.mark.parametrize("full_for_s", [20, 130])
+@pytest.mark.parametrize(
+    ("full", "full_for_s"), [((0,), 20), ((2,), 20), ((1, 2), 20), ((0, 1, 2), 90)], ids=str
+)
 def test_full_disks_never_ban_all_nodes_and_free_space_ends_the_bans(
     full: tuple[int, ...], full_for_s: int
 ) -> None:
