@@ -59,7 +59,7 @@ def test_inner_and_bound_mounts_come_back_and_none_is_bound_from_the_local_disk(
 
 
 def nas(spec):
-    return Stack(spec, "ctdbpy", storage_driver=True, tunables={"PauseTolerance": 10})
+    return Stack(spec, "ctdbpy", storage_driver=True)
 
 
 def wait_whole(stack):
@@ -75,7 +75,7 @@ def remounts(stack, host):
 def pause(stack, host):
     """Pause a host for longer than the tolerance."""
     other = next(each for each in stack.lab.nodes if each != host)
-    stack.lab.freeze(host)
+    stack.lab.freeze(host, silent=True)
     stack.lab.shell(other, f"sleep {_PAUSE_S}")
     stack.lab.thaw(host)
 
@@ -123,15 +123,14 @@ def test_a_node_that_is_cut_off_from_the_cluster_gets_no_new_session_and_survive
         # The mount fails, and the daemon dies while nothing is mounted.
         lab.shell("n2", "mv /etc/ceph/keyring /etc/ceph/away; nft delete table ip cut")
         lab.wait_for("n0", "ctdbctl status | grep 'cannot mount'", timeout_s=LIMIT_S)
-        cluster.kill("n2")
-        cluster.start("n2")
+        cluster.kill("n2")  # Its unit starts it again.
         lab.wait_for("n2", "ctdbctl status | grep 'cannot mount'", timeout_s=LIMIT_S)
         lab.shell("n2", "! pgrep -x smbd && ! mountpoint /run/bound && mv /etc/ceph/away /etc/ceph/keyring")
         wait_whole(stack)
         lab.shell("n2", "test -e /run/bound/n0")
 
         # The new FUSE process outlives the daemon, which then starts on an evicted mount.
-        cluster.kill("n2")
+        cluster.stop("n2")
         lab.shell("n2", "touch /cluster/share/after")
         lab.shell("ceph", _EVICT.format("n2"))
         cluster.start("n2")
