@@ -381,6 +381,17 @@ def test_a_tgtd_that_dies_is_restarted_on_its_node(stage: Stage) -> None:
 
 
 @pytest.mark.long
+def test_a_tgtd_that_is_killed_for_a_dead_mount_comes_back(stage: Stage) -> None:
+    address = ADDRESSES[0]
+    host = stage.wait_served(address)
+    pid = stage.post(host, address)["pid"]
+    stage.lab.shell(host, f"ctdb event run 30 legacy storagelost; ! ps -o stat= -p {pid} | grep -v Z")
+    stage.lab.wait_for(host, "ctdb event run 30 legacy monitor")
+    assert stage.wait_served(address) == host
+    assert stage.initiator(address).ask("verify") == "done"
+
+
+@pytest.mark.long
 def test_a_tgtd_that_cannot_be_restarted_loses_its_address_before_the_next_check(stage: Stage) -> None:
     address = ADDRESSES[0]
     host = stage.wait_served(address)

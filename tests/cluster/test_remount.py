@@ -14,7 +14,7 @@ from ctdbpy.lab.stack import Stack, StackSpec, booted
 from ctdbpy.lab.stack.storage import CephFs
 from tests.cluster import nfs_failover
 
-LIMIT_S = 300
+LIMIT_S = 180
 _EVICT = "ceph tell mds.a client evict client_metadata.hostname={}"
 _PAUSE_S = 15
 

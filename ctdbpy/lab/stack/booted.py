@@ -34,7 +34,7 @@ from ctdbpy.lab.waiting import wait_until
 
 #: One list for all tests, because each new package makes new images.
 PACKAGES: Final = (
-    *("systemd", "dbus", "openssh-server", "krb5-user", "bind9-host", "bind9-dnsutils"),
+    *("systemd", "dbus", "openssh-server", "openssh-client", "krb5-user", "bind9-host", "bind9-dnsutils"),
     *domain.PACKAGES,
 )
 #: Free for a cluster's public addresses, with /24 on eth1.

@@ -123,6 +123,8 @@ def _file_server(server: NfsServer) -> FileServer:
     def restart() -> None:
         server.stop_nfs()
         server.start_nfs()
+        # The clients of addresses that have stayed are notified after the next takeover run.
+        (state_dir(server.event) / "hosted").unlink(missing_ok=True)
 
     return FileServer(
         "nfs",
