@@ -11,8 +11,8 @@ from ctdbpy.errors import NO_SPACE, READ_ONLY, StoreError
 #: A transaction may need twice the size of the database.
 _TRANSACTION_FACTOR: Final = 2
 _MIB: Final = 1 << 20
-#: ext4 counts up to this much as free that it gives to no program, not even to root.
-_HELD_BACK_BYTES: Final = 16 * _MIB
+#: ext4 counts blocks as free that it gives to no program, not even to root. 32 MiB have been seen.
+_HELD_BACK_BYTES: Final = 64 * _MIB
 
 
 def describe_disk_error(error: Exception, path: str) -> str:

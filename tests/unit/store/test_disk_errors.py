@@ -29,7 +29,7 @@ def test_without_room_on_disk_no_file_is_created(monkeypatch: pytest.MonkeyPatch
 
 
 def test_blocks_that_ext4_gives_to_no_program_are_not_free(monkeypatch: pytest.MonkeyPatch) -> None:
-    full = os.statvfs_result((4096, 4096, 1 << 21, 4096, 0, 100, 50, 50, 0, 255))
+    full = os.statvfs_result((4096, 4096, 1 << 21, 8192, 0, 100, 50, 50, 0, 255))
     monkeypatch.setattr(os, "statvfs", lambda _path: full)
     assert describe_disk_error(_ERROR, "/var/locking.tdb.0") == "no space left on /var (0.0 MiB free)"
 
