@@ -94,6 +94,7 @@ def test_glusterfs_is_refused_until_it_is_coherent() -> None:
         # Renaming fails in some runs only.
         assert names(report, CheckOutcome.FAILED) - {"names.rename"} == {
             "data.counter",
+            "data.turns",
             "data.closed",
             "data.synced",
         }
