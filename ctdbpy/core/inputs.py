@@ -527,6 +527,7 @@ class Fenced:
     confirmation: what `device` has confirmed. is_last: the node has no further device.
     keeps_running: the device is the storage. It only stops the node's writes, so heartbeats may still arrive.
     has_cut_power: the device has cut the power of a host that was on.
+    is_powered_off: the device controls the power, so it can also power the host on.
     """
 
     pnn: int
@@ -536,6 +537,7 @@ class Fenced:
     confirmation: str = "that it is off"
     keeps_running: bool = False
     has_cut_power: bool = False
+    is_powered_off: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,6 +21,8 @@ from ctdbpy.core.state import State
 #: after each boot. Attempts that fail count, too.
 ATTEMPTS_MAX: Final = 3
 WINDOW_S: Final = 24 * 3600.0
+#: A device may still execute a cancelled fence. A host that is off within this time was hit by it.
+CANCELLED_S: Final = 120.0
 
 
 class PowerRestorer:
@@ -33,10 +35,17 @@ class PowerRestorer:
         self._results: dict[int, Promise[str]] = {}
         #: By pnn: when it was powered on.
         self._attempts_s: dict[int, list[float]] = {}
+        #: By pnn: when its fence was cancelled because it had returned.
+        self._cancelled_s: dict[int, float] = {}
 
     def on_fenced(self, fenced: Fenced) -> None:
         """Begin the delay, if a device has cut the node's power."""
-        if not fenced.has_cut_power or not self._state.tunables.power_on_delay:
+        state = self._state
+        if fenced.error and fenced.pnn in state.linked:
+            self._cancelled_s[fenced.pnn] = state.now_s
+        was_cancelled = state.now_s < self._cancelled_s.get(fenced.pnn, float("-inf")) + CANCELLED_S
+        has_cut_power = fenced.has_cut_power or (fenced.is_powered_off and was_cancelled)
+        if not has_cut_power or not state.tunables.power_on_delay:
             return
         if (earlier := self._procedures.get(fenced.pnn)) is not None:
             earlier.cancel()

@@ -98,8 +98,9 @@ class FenceRunner:
             fenced = replace(fenced, confirmation=_SELF_FENCED)
         elif all(device.kind is FenceKind.STORAGE for device in levels[number]):
             fenced = replace(fenced, confirmation="that it has evicted the node", keeps_running=True)
-        if not errors and all(answer.has_switched for answer in answers):
-            fenced = replace(fenced, has_cut_power=True)
+        has_cut_power = not errors and all(answer.has_switched for answer in answers)
+        if has_cut_power or (not errors and all(device.is_trusted for device in levels[number])):
+            fenced = replace(fenced, has_cut_power=has_cut_power, is_powered_off=True)
             self._cut_by[effect.pnn] = levels[number]
         self.step(fenced)
 

@@ -44,6 +44,21 @@ def test_a_host_that_was_off_already_stays_off() -> None:
     assert requests(cluster) == []
 
 
+def test_a_host_that_a_cancelled_fence_has_hit_is_powered_on() -> None:
+    cluster = running()
+    lose(cluster, 0)
+    cluster.advance(5)
+    cluster.restart(0)
+    cluster.advance(1)
+    cluster.give(LEADER, Fenced(0, "it was cancelled"))
+    cluster.advance(10)
+    lose(cluster, 0)
+    cluster.advance(5)
+    cluster.give(LEADER, Fenced(0, is_powered_off=True))
+    cluster.advance(31)
+    assert requests(cluster) == [0]
+
+
 def test_the_tunable_keeps_a_host_off_even_if_it_is_set_during_the_delay() -> None:
     cluster = fence(running())
     cluster.ask(LEADER, Control.SET_TUNABLE, TunableValue("PowerOnDelay", 0).pack())
