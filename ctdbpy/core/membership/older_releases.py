@@ -13,15 +13,15 @@ from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.membership.profiles import TOLERANT_DEFAULT
+from ctdbpy.core.messaging.requests import ControlReply
 from ctdbpy.core.messaging.routing import ControlRouter
-from ctdbpy.core.procedures import Runner
+from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.controls import Control, encode_request
 
 #: The older node is asked again after this time, because an administrator may set its tolerance.
 INTERVAL_S: Final = 5.0
-_QUESTION: Final = encode_request(Control.GET_TUNABLE, "PauseTolerance")
 #: The status of GET_TUNABLE from a release without that tunable.
 _UNKNOWN_TUNABLE: Final = -22
 
@@ -46,16 +46,26 @@ class OlderReleases:
     async def _watch(self, pnn: int) -> None:
         while self._may_be_older(pnn):
             # A node sends its profile before it answers anything.
-            reply = await self._routing.call(pnn, Control.GET_TUNABLE, _QUESTION)
+            tolerance_s = await self._ask_tolerance_s(pnn)
             if not self._may_be_older(pnn):
                 break
-            if len(reply.data) == U32.size or reply.status == _UNKNOWN_TUNABLE:
-                self._tolerances_s[pnn] = U32.unpack(reply.data) if reply.is_good else 0
+            if tolerance_s is not None:
+                self._tolerances_s[pnn] = tolerance_s
                 self._apply()
             await self._runner.sleep(INTERVAL_S)
         self._watched.remove(pnn)
         self._tolerances_s.pop(pnn, None)
         self._apply()
+
+    async def _ask_tolerance_s(self, pnn: int) -> int | None:
+        """None if the node does not answer, or runs ctdbd, which relies on no leases."""
+        reply = await self._get_tunable(pnn, "PauseTolerance")
+        if reply.status == _UNKNOWN_TUNABLE:
+            return 0 if (await self._get_tunable(pnn, "HeartbeatLimit")).is_good else None
+        return U32.unpack(reply.data) if reply.is_good and len(reply.data) == U32.size else None
+
+    def _get_tunable(self, pnn: int, name: str) -> Promise[ControlReply]:
+        return self._routing.call(pnn, Control.GET_TUNABLE, encode_request(Control.GET_TUNABLE, name))
 
     def _may_be_older(self, pnn: int) -> bool:
         return pnn in self._state.linked and not self._state.has_feature(pnn, TOLERANT_DEFAULT)

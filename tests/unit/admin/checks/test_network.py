@@ -179,6 +179,16 @@ def test_a_setting_that_an_older_release_lacks_is_no_difference() -> None:
     assert "a different node 2: '10.0.0.3' on node 0, 'none' on node 1" in finding.text
 
 
+@pytest.mark.parametrize(("more", "findings"), [("", 0), ("tunable PowerOnDelay = 30\n", 1)])
+def test_the_former_default_of_the_pause_tolerance_is_no_difference(more: str, findings: int) -> None:
+    running = (
+        "tunable PauseTolerance = 10\ntunable PowerOnDelay = 30\n",
+        f"tunable PauseTolerance = 0\n{more}",
+    )
+    reports = {pnn: ConfigurationReport(0, running=text) for pnn, text in enumerate(running)}
+    assert len(list(compare(reports, is_file=True))) == findings
+
+
 def test_addresses_that_nodes_see_differently_are_reported() -> None:
     running = {
         0: "node 0 = 10.0.0.1\naddress 192.0.2.1 = /24 on a\naddress 192.0.2.2 = /24 on a\n",
