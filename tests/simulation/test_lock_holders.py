@@ -5,7 +5,9 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.core.leader import monitor
 from ctdbpy.core.messaging.process_checks import LEADERLESS_WAIT_S
+from ctdbpy.core.state import Database
 from ctdbpy.sim import runs
 from ctdbpy.sim.checkers.invariants import Violation
 from ctdbpy.sim.cluster import SimCluster
@@ -79,6 +81,16 @@ def test_the_node_itself_answers_if_its_link_returns(truth, kind):
         node.boot()
     cluster.network.drop(asker.node.pnn, node.pnn, "reset", forget=False)
     assert asker.answer() == truth
+
+
+def test_a_question_does_not_hold_up_a_node_that_cannot_freeze(monkeypatch):
+    """smbd holds a record while it asks, and the new leader waits for fencing."""
+    _cluster, node, asker = staged("leader")
+    monkeypatch.setattr(Database, "is_closed", property(lambda _self: False))
+    monkeypatch.setattr(monitor, "waits_for_missing", lambda *_: True)
+    node.power_off()
+    asker.ask(node, Control.CHECK_PID_SRVID)
+    assert asker.answer(LEADERLESS_WAIT_S + 1) == "exists"
 
 
 def outage(nodes):

@@ -53,17 +53,16 @@ def _freeze_all(components: Components, _request: ControlRequest, _value: None) 
 
 
 async def _freeze(components: Components, request: ControlRequest, database: Database) -> ControlReply:
-    freezes = components.freezes
+    state, freezes = components.state, components.freezes
     by_daemon = request.client is None and not request.control.client_id
     if by_daemon:
         components.freeze_blockers.freeze_requested(request.control.generation)
-        if (request.pnn, request.control.generation) == (
-            components.state.leader,
-            components.state.generation,
-        ):
-            components.state.membership.confirm_map()
+    # ctdbd freezes through a helper, which is a client on its node.
+    is_from_leader = request.pnn == state.leader and request.client is None
+    if is_from_leader and request.control.generation == state.generation:
+        state.membership.confirm_map()
     reply = await freezes.run_in_order(database, lambda: freezes.freeze(database))
-    accepts_empty = by_daemon and components.state.has_feature(request.pnn, EMPTY_COPIES)
+    accepts_empty = by_daemon and state.has_feature(request.pnn, EMPTY_COPIES)
     if reply.is_good and freezes.is_empty(database) and accepts_empty:
         return ControlReply(data=EMPTY_COPY)
     return reply

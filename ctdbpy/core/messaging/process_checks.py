@@ -22,8 +22,8 @@ from ctdbpy.wire.constants import ControlFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReqControl
 
-#: Questions wait this long while this node has no leader or no lease. That is enough for an election. After
-#: that, the node has to get its databases frozen, and smbd may hold a record while it waits for the answer.
+#: Questions wait this long while this node is out of the cluster. That is enough for an election. After that,
+#: the node has to get its databases frozen, and smbd may hold a record while it waits for the answer.
 LEADERLESS_WAIT_S: Final = 1.0
 _POLL_S: Final = 0.1
 _CHECKS: Final = (Control.PROCESS_EXISTS, Control.CHECK_PID_SRVID)
@@ -44,7 +44,7 @@ class ProcessChecks:
         self._why_not_serve = why_not_serve
         #: By pnn: done when that node is linked again or has been left out, at the latest after `_POLL_S`.
         self._decisions: dict[int, Promise[None]] = {}
-        #: When questions stop waiting for a leader or a lease. None if this node has both.
+        #: When questions stop waiting for this node's return to the cluster. None if it is in it.
         self._leaderless_until_s: float | None = None
 
     def try_handle(self, client: Client, control: ReqControl) -> bool:
@@ -60,7 +60,7 @@ class ProcessChecks:
 
     def reconcile(self) -> None:
         """Wake the questions that can be answered now."""
-        if self._leaderless_until_s is not None and not self._why_not_serve():
+        if self._leaderless_until_s is not None and not self._is_out():
             self._leaderless_until_s = None
         for pnn in [pnn for pnn in self._decisions if not self._is_undecided(pnn)]:
             self._decisions.pop(pnn).resolve(None)
@@ -97,8 +97,16 @@ class ProcessChecks:
 
     def _may_wait(self) -> bool:
         state = self._state
-        if not self._why_not_serve():
-            return not state.is_inactive
+        if state.is_inactive or state.lease.exclusion_reason:
+            return False
+        if not self._is_out():
+            return True
         if self._leaderless_until_s is None:
             self._leaderless_until_s = state.now_s + LEADERLESS_WAIT_S
-        return state.now_s < self._leaderless_until_s and not state.is_inactive
+        return state.now_s < self._leaderless_until_s
+
+    def _is_out(self) -> bool:
+        """True if the others may go on without this node, or if local programs can still lock records."""
+        state = self._state
+        is_open = state.lease.suspended and not all(each.is_closed for each in state.databases.values())
+        return bool(self._why_not_serve() or state.lease.presumed_dead or is_open)
