@@ -41,14 +41,14 @@ def freeze(stack, host, _holder, _handles):
     stack.lab.freeze(host)
     yield
     stack.lab.thaw(host)
-    _reboot_if_evicted(stack, host)
+    _wait_for_mount(stack, host)
 
 
 def cut_link(stack, host, _holder, _handles):
     stack.lab.cut(host, "private", manner="silent")
     yield
     stack.lab.mend(host)
-    _reboot_if_evicted(stack, host)
+    _wait_for_mount(stack, host)
 
 
 def drain(stack, host, _holder, _handles):
@@ -75,13 +75,9 @@ def two_losses(stack, host, holder, handles):
     yield
 
 
-def _reboot_if_evicted(stack, host):
-    if stack.spec.fs == "cephfs":
-        stack.lab.wait_for(host, "ctdb status | grep Size:3 || ctdbctl status | grep -i evict")
-        stack.lab.power_off(host)
-        # Sessions are evicted by address, and a host of the lab could mount again before that.
-        stack.lab.wait_for(_next(stack, host), "ctdb status | grep Size:2 && ctdb ipreallocate")
-        stack.boot(host)
+def _wait_for_mount(stack, host):
+    """A node that CephFS has evicted mounts again by itself."""
+    stack.lab.wait_for(host, "ctdb status | grep Size:3; touch /cluster/share; ctdb nodestatus all")
 
 
 def _next(stack, host, steps=1):
