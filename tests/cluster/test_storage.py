@@ -18,7 +18,7 @@ from ctdbpy.lab.stack import Stack, StackSpec
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 LIMIT_S = 120
-_SPECS = {"cephfs": StackSpec(3, "4.25", "cephfs"), "gluster": StackSpec(3, "4.22", "gluster")}
+_SPECS = {"cephfs": StackSpec(3, "4.25", "cephfs"), "gluster": StackSpec(3, "4.25", "gluster")}
 _NO_TIMEOUTS = {
     "cephfs": "ceph fs set nas session_timeout 3000; ceph fs set nas session_autoclose 3000",
     "gluster": "gluster --mode=script volume set nas network.ping-timeout 1000 server.tcp-user-timeout 1000 "
