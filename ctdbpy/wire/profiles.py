@@ -32,7 +32,7 @@ EARLY_COMMITS: Final = "early-commits"
 #: Feature: the node answers CHECK_HEALTH and GET_FALLBACK_IPS.
 HEALTH_CHECKS: Final = "health-checks"
 
-#: The field `storage` if other hosts have the same address for the file system. No session matches it.
+#: The field `storage` if other hosts have the same address for the file system.
 NO_ADDRESS: Final = "none"
 #: The field `lock` if no cluster lock is configured. Else `holds`, `seen` or `free` makes its text.
 NO_LOCK: Final = "none"

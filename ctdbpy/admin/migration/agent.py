@@ -8,7 +8,7 @@ Python's standard library. Its working directory holds:
     ctdb.deb            the installed package, for going back without a network
     before.json         how the node ran with ctdbd
     files/, scripts/    the files of the package ctdb that were edited, and the enabled event scripts
-    ctdb.conf           the file before the storage driver was added to it
+    added.conf          the lines that set the storage driver in ctdb.conf
     persistent/         the persistent databases as ctdbd left them
 
 `serve` reads the names of steps with their argument, and answers each with a line of JSON. `recover` runs
@@ -62,7 +62,7 @@ _SCRIPTS: Final = Path("/etc/ctdb/events/legacy")
 _VAR: Final = Path("/var/lib/ctdb")
 _APT_CACHE: Final = Path("/var/cache/apt/archives")
 _CONF: Final = Path("/etc/ctdb/ctdb.conf")
-_SAVED_CONF: Final = Path("ctdb.conf")
+_ADDED_CONF: Final = Path("added.conf")
 _CONF_MODE: Final = 0o644
 _BEFORE: Final = Path("before.json")
 #: Exists from the moment at which dpkg may have changed something.
@@ -217,12 +217,10 @@ def replace_package() -> None:
 
 
 def set_storage_driver(setting: str) -> None:
-    from ctdbpy.host.files.atomic import replace_file
-
-    text = _CONF.read_bytes() if _CONF.exists() else b""
-    replace_file(_SAVED_CONF.absolute(), text, _CONF_MODE)
-    with _CONF.open("ab") as file:
-        file.write(f"\n[cluster]\n\tstorage driver = {setting}\n".encode())
+    lines = f"\n[cluster]\n\tstorage driver = {setting}\n".encode()
+    _ADDED_CONF.write_bytes(lines)
+    run("sync", str(_ADDED_CONF), ".")
+    _edit_conf(lambda text: text if lines in text else text + lines)
 
 
 def start_ctdbpyd() -> None:
@@ -285,8 +283,7 @@ def restore_package() -> None:
     # With its triggers: ctdbpy's purge spares the logs only if ctdb is completely installed.
     run("dpkg", "--force-confold", "--install", "ctdb.deb")
     run(*_DPKG, "--purge", "ctdbpy")
-    if _SAVED_CONF.exists():
-        _CONF.write_bytes(_SAVED_CONF.read_bytes())
+    unset_storage_driver()
     _restore_scripts()
     for saved in Path("files").rglob("*"):
         if saved.is_file():
@@ -299,6 +296,11 @@ def restore_package() -> None:
     for stale in (*persistent.glob(".history.*"), *state.glob("quorum.*")):
         stale.unlink()
     run("systemctl", "daemon-reload")
+
+
+def unset_storage_driver() -> None:
+    if _ADDED_CONF.exists():
+        _edit_conf(lambda text: text.replace(_ADDED_CONF.read_bytes(), b""))
 
 
 def start_ctdbd() -> None:
@@ -377,6 +379,17 @@ def _disarm(unit: str) -> None:
     _sync()
     succeeds("systemctl", "daemon-reload")
     syslog.syslog(f"this node runs {unit} from now on")
+
+
+def _edit_conf(change: Callable[[bytes], bytes]) -> None:
+    """Change ctdb.conf in place and under a lock: it may be a link to one file that all nodes share."""
+    with open(os.open(_CONF, os.O_RDWR | os.O_CREAT, _CONF_MODE), "r+b") as file:
+        fcntl.lockf(file, fcntl.LOCK_EX)
+        text = change(file.read())
+        file.seek(0)
+        file.write(text)
+        file.truncate()
+        os.fsync(file)
 
 
 def _sync() -> None:

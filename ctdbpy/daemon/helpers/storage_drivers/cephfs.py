@@ -112,7 +112,9 @@ class CephFsDriver:
             # Only the daemon has ended, or its container. The mounts live, and others may use them.
             return ""
         hosts = boot.addresses or [private]
-        others = {*boot.other_addresses, *hosts_in(self._ceph.addresses())} - {NO_ADDRESS}
+        if NO_ADDRESS in hosts:
+            raise HostError(f"Ceph sees node {pnn} and other hosts at the same address")
+        others = {*boot.other_addresses, *hosts_in(self._ceph.addresses())}
         if shared := others.intersection(hosts):
             raise HostError(f"Ceph sees node {pnn} and a running node at the same address, {min(shared)}")
         everyone = self._sessions()

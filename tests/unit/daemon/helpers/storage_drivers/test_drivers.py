@@ -5,8 +5,18 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.daemon.helpers.storage_drivers.cephfs import Rank, Session, hosts_in, opened_before, ranks_in
+from ctdbpy.core.effects import LostBoot
+from ctdbpy.daemon.helpers.storage_drivers.cephfs import (
+    CephFsDriver,
+    Rank,
+    Session,
+    hosts_in,
+    opened_before,
+    ranks_in,
+)
 from ctdbpy.daemon.helpers.storage_drivers.glusterfs import quorum_risk
+from ctdbpy.errors import HostError
+from ctdbpy.wire.profiles import NO_ADDRESS
 
 
 @pytest.mark.parametrize(
@@ -59,6 +69,11 @@ def test_a_session_of_unknown_age_is_fenced_but_not_taken_from_a_node_that_is_ba
     for if_unknown, clients in ((True, fenced), (False, certainly_old)):
         found = opened_before(100.0, sessions, sessions, if_unknown=if_unknown)
         assert [each.client_id for each in found] == clients
+
+
+def test_a_node_without_an_address_of_its_own_does_not_count_as_evicted():
+    with pytest.raises(HostError, match="node 1 and other hosts at the same address"):
+        CephFsDriver().release(1, "10.0.0.2", LostBoot((NO_ADDRESS,)))
 
 
 def volumes(*texts):
