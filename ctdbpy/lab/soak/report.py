@@ -27,7 +27,7 @@ def results(soak: Soak) -> Iterator[tuple[str, str, bool | None]]:
     yield "faults", f"{faults} in {len(bursts)} bursts and {minutes:.1f} minutes", None
     yield "recoveries", f"{len(history.recoveries_s)}; {at_recoveries} faults came as one began", None
     if soak.fenced:
-        yield "fenced nodes powered on", str(soak.fenced), None
+        yield "fenced nodes that the soak powered on", str(soak.fenced), None
     if times := [each.whole_s - each.healed_s for each in bursts if each.whole_s and each.healed_s]:
         yield (
             "whole again after",

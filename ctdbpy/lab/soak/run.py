@@ -19,6 +19,7 @@ from ctdbpy.lab.soak.nas import Nas
 from ctdbpy.lab.soak.observers import Observers
 from ctdbpy.lab.soak.plan import Fault, Kind, plan_burst
 from ctdbpy.lab.soak.workloads import CONTESTED, Workloads
+from ctdbpy.wire.tunables import Tunables
 
 #: The name of the one check that the history does not decide.
 NEEDS_A_HUMAN: Final = "need of a human"
@@ -28,6 +29,8 @@ _POLL_S: Final = 0.2
 #: Commands on the nodes cost CPU time, which a cluster that is not whole yet needs itself.
 _RETRY_S: Final = 3.0
 _PROGRESS_S: Final = 60.0
+#: The cluster powers a fenced host on again, but only a few times a day. A soak has far more faults.
+_FENCED_MAX_S: Final = Tunables().power_on_delay + 15.0
 #: A fault waits for its host to boot for this many times `NasSpec.lost_s`.
 _TARGET_WAITS: Final = 2
 #: Such a warning counts past events, and says itself when it ends.
@@ -143,9 +146,10 @@ class Soak:
             while True:
                 if self._failures:
                     raise self._failures[0]
-                for host in self._injector.hardware.power_on_fenced_nodes() if self.nas.spec.fencing else ():
-                    self.fenced += 1
-                    self._log(f"  {host} was fenced, and gets its power back")
+                if self.nas.spec.fencing and time.monotonic() - since_s > _FENCED_MAX_S:
+                    for host in self._injector.hardware.power_on_fenced_nodes():
+                        self.fenced += 1
+                        self._log(f"  the cluster has left {host} off; it gets its power back")
                 self._injector.resume_drained_nodes()
                 lacks = list(self._lacks_for_clients(since_s))
                 has_asked_nodes = not lacks or bool(self._injector.drained)
