@@ -67,11 +67,15 @@ class Observers:
                     with self._recovery:
                         self._history.recoveries_s.append(time.monotonic())
                         self._recovery.notify_all()
+        with self._recovery:
+            self._recovery.notify_all()
 
     def wait_for_recoveries(self, count: int, timeout_s: float) -> bool:
         """Return True as soon as this many recoveries have begun in the whole soak."""
         with self._recovery:
-            return self._recovery.wait_for(lambda: len(self._history.recoveries_s) >= count, timeout_s)
+            begun = self._history.recoveries_s
+            self._recovery.wait_for(lambda: len(begun) >= count or self._stopping.is_set(), timeout_s)
+            return len(begun) >= count
 
     def watch_verdicts(self) -> None:
         """Ask the nodes in turn while a writer has waited for long. `run` asks when all clients work."""

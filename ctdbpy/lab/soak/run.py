@@ -117,6 +117,8 @@ class Soak:
                 )
             else:
                 self._stopping.wait(fault.delay_s)
+            if self._stopping.is_set():
+                return
             until_s = time.monotonic() + _TARGET_WAITS * self.nas.spec.lost_s
             while not self._injector.can_inject(fault):
                 is_at_recovery = False

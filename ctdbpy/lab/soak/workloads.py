@@ -151,7 +151,9 @@ class Workloads:
                 self._update(connection, file, hold, random.choice(_HOLDS_S), progress)
                 connection.call(smb.lock(file, 0, _RECORD_BYTES, smb.UNLOCK) if locked else smb.close(file))
             except smb.SmbError as error:
-                hold.is_taken = error.status in (smb.LOCK_CONFLICT, smb.RANGE_NOT_LOCKED)
+                # With POSIX locks, a conflict may be the file system's answer, and proves no second holder.
+                is_conflict = error.status == smb.LOCK_CONFLICT and CONTESTED[name] != POSIX_SHARE
+                hold.is_taken = is_conflict or error.status == smb.RANGE_NOT_LOCKED
                 raise
 
     def _update(
