@@ -625,12 +625,16 @@ class MountState(Enum):
 
 @dataclass(frozen=True, slots=True)
 class ProbedMount:
-    """error: why the mount does not work. obstacle: why a dead one cannot be replaced, "" if it can."""
+    """error: why the mount does not work. obstacle: why a dead one cannot be replaced, "" if it can.
+
+    is_used: False if the shares and the cluster lock are known to lie on other mounts.
+    """
 
     mount_point: str
     state: MountState
     error: str = ""
     obstacle: str = ""
+    is_used: bool = True
 
 
 @dataclass(frozen=True, slots=True)

@@ -387,6 +387,7 @@ class _Daemon:
             port=configuration.port,
             timeout_s=settings.fence_timeout_s,
             remount_journal=str(self.configuration.paths.run / "remount") if _remounts(settings) else "",
+            cluster_lock=settings.cluster_lock or "",
             failover_cost=lambda: failover_delay_note(
                 settings.storage_driver, node.state.cluster_lock if node.state.policy.lock_is_quorum else ""
             ),

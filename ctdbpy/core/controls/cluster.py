@@ -11,7 +11,6 @@ from ctdbpy.core.effects import LogLevel, NotifyServiceManager
 from ctdbpy.core.events.events import EventResult
 from ctdbpy.core.membership import members
 from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
-from ctdbpy.core.procedures import Promise
 from ctdbpy.core.records.transaction_locks import abort_transactions, record_lock_owners
 from ctdbpy.core.recovery.generations import is_later
 from ctdbpy.core.state import NOBODY, FreezeState
@@ -180,14 +179,16 @@ async def _end_recovery(components: Components, _request: ControlRequest, _value
     return OK
 
 
-def _run_recovery_event(components: Components, event: str) -> Promise[EventResult]:
+async def _run_recovery_event(components: Components, event: str) -> EventResult:
     """Run an event whose scripts can make the recovery fail, but only within RECOVERY_EVENT_TIMEOUT_S.
 
     After that the recovery continues without their result. Later events still wait until this one has ended.
+    While a mount is dead, a failure does not count: the node mounts only once it is a member again.
     """
-    return components.runner.with_timeout(
+    result = await components.runner.with_timeout(
         components.events.run(event), RECOVERY_EVENT_TIMEOUT_S, EventResult(0)
     )
+    return EventResult(0) if components.state.storage.holds_servers else result
 
 
 def _to_reply(result: EventResult) -> ControlReply:

@@ -135,6 +135,10 @@ class MountMonitor:
         self._working_mounts[1].update(working if self._is_suspect else ())
         needed = self._working_mounts[0] | self._working_mounts[1]
         dead = [each for each in mounts if self._must_replace(each, needed)]
+        # Another mount is no reason to stop serving. It is replaced along with ours if they died together.
+        dead = [each for each in dead if each.is_used or each.mount_point in needed]
+        dead = dead if any(each.is_used for each in dead) else []
+        needed -= {each.mount_point for each in mounts if not each.is_used}
         ignored = [each for each in mounts if each.state in _DEAD and not dead]
         if dead:
             await self._repair(dead)

@@ -20,6 +20,7 @@ from typing import Any, Final
 
 import ctdbpy
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS
+from ctdbpy.daemon.events import storage_lost
 from ctdbpy.daemon.events.script_starts import STARTUP, StartupTracker, merge_result
 from ctdbpy.errors import HostError
 from ctdbpy.host import interface_script
@@ -277,8 +278,11 @@ class EventRunner:
                 scripts,
                 (request.event, *request.args),
                 timeout_s=request.timeout_s,
-                continue_on_error=request.continue_on_error,
+                continue_on_error=request.continue_on_error or request.event == storage_lost.EVENT,
             )
+            if request.event == storage_lost.EVENT:
+                await asyncio.to_thread(storage_lost.correct_results, scripts, scripts_run.results)
+                summary = next((each.result for each in scripts_run.results if each.has_failed), 0)
         except OSError as error:
             outcome = EventOutcome(error.errno or errno.EIO, f"cannot read the event scripts: {error}")
         else:

@@ -21,6 +21,7 @@ _EVENTS_AFTER_STARTUP: Final = frozenset(
     {
         "startrecovery",
         "startrelease",
+        "storagelost",
         "recovered",
         "takeip",
         "releaseip",

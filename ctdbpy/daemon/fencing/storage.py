@@ -67,6 +67,7 @@ class StorageDriverClient:
     failover_cost: Callable[[], str]
     #: The file in which `helpers.storage_drivers.remount` notes its work; "" if nothing is mounted again.
     remount_journal: str = ""
+    cluster_lock: str = ""
 
     def __post_init__(self) -> None:
         self._process: HelperProcess | None = None
@@ -131,8 +132,8 @@ class StorageDriverClient:
         """Probe this host's mounts. `StorageProbed` follows."""
 
         async def run() -> None:
-            error, mounts = await self._request("probe", self.remount_journal)
-            found = (ProbedMount(at, MountState(state), *texts) for at, state, *texts in mounts or ())
+            error, mounts = await self._request("probe", self.remount_journal, self.cluster_lock)
+            found = (ProbedMount(at, MountState(state), *rest) for at, state, *rest in mounts or ())
             self.step(StorageProbed(None if error else tuple(found)))
 
         self.spawn("probe the storage", run())

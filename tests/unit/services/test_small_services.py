@@ -153,6 +153,20 @@ def test_vsftpd_is_restarted_once_when_addresses_have_moved(stand: Stand) -> Non
     assert stand.calls() == ["service_stub vsftpd stop"]
 
 
+@pytest.mark.parametrize("script", ["40.vsftpd", "41.httpd"])
+def test_a_server_stays_stopped_from_a_dead_mount_until_the_next_check(stand: Stand, script: str) -> None:
+    stand.program("ctdb", LISTENS)
+    for event, verbs in (
+        ("storagelost", ["stop"]),
+        ("releaseip", []),
+        ("ipreallocated", []),
+        ("monitor", ["start"]),
+        ("monitor", []),
+    ):
+        assert stand.run(script, event).status == 0
+        assert [call.split()[-1] for call in stand.calls("service_stub")] == verbs
+
+
 def test_a_vsftpd_that_does_not_start_fails_the_event(stand: Stand) -> None:
     stand.program("service_stub", "exit 1")
     assert stand.run("40.vsftpd", "startup") == Ended(1, "cannot start service 'vsftpd'\n")

@@ -4,15 +4,17 @@
 from __future__ import annotations
 
 import errno
+import json
 import os
 import threading
+from collections.abc import Sequence
 from concurrent.futures import Future, wait
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.config.schema.mounts import MOUNTS, read_mounts
-from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS, mount_points
+from ctdbpy.config.schema.mounts import MOUNTS, Mount, mount_of, read_mounts
+from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS, mount_points, mounts_of
 from ctdbpy.daemon.helpers.storage_drivers import remount
 
 TIMEOUT_S: Final = 2.0
@@ -34,7 +36,7 @@ class MountProbes:
         self._table = b""
         self._probes: dict[str, Future[_Finding]] = {}
 
-    def probe(self, journal: str) -> list[tuple[str, str, str, str]]:
+    def probe(self, journal: str, cluster_lock: str) -> list[tuple[str, str, str, str, bool]]:
         """The fields of each `inputs.ProbedMount`. journal: that of `remount`; "" if that is off."""
         if self._driver not in FILE_SYSTEMS:
             return []
@@ -43,8 +45,15 @@ class MountProbes:
             for each in remount.read_journal(Path(journal))["mounts"]:
                 if found.get(each, _SILENT)[0] not in _DEAD:
                     found[each] = ("unmounted", f"'{each}' did not work, and was unmounted")
+        unused = unused_mounts(mounts_of(self._driver), cluster_lock)
         return [
-            (each, state, error, remount.obstacle(each) if journal and state in _DEAD else "")
+            (
+                each,
+                state,
+                error,
+                remount.obstacle(each) if journal and state in _DEAD else "",
+                state == "unmounted" or each not in unused,
+            )
             for each, (state, error) in found.items()
         ]
 
@@ -69,6 +78,27 @@ class MountProbes:
         probe = _probe_cephfs if self._driver == CEPHFS else _probe_glusterfs
         threading.Thread(target=lambda: answer.set_result(probe(mount_point)), daemon=True).start()
         return answer
+
+
+def unused_mounts(mounts: Sequence[Mount], cluster_lock: str) -> set[str]:
+    """The mount points that no share needs, according to what the event scripts have saved.
+
+    Empty if they name none of these mounts: the servers may have sessions of their own.
+    """
+    named: set[str] = set()
+    saved = Path(os.environ.get("CTDB_SCRIPT_VARDIR", "/var/lib/ctdb/scripts"), "lasting")
+    for file in saved.glob("*.mounts"):
+        with suppress(OSError, ValueError, TypeError):
+            named.update(json.loads(file.read_bytes()))
+    if named.isdisjoint(each.mount_point for each in mounts):
+        return set()
+    if cluster_lock.startswith("/") and (mount := mount_of(cluster_lock)):
+        named.add(mount.mount_point)
+    # A bind mount has the device of its source.
+    devices = {
+        each.device for each in mounts if any(Path(each.mount_point).is_relative_to(at) for at in named)
+    }
+    return {each.mount_point for each in mounts if each.device not in devices}
 
 
 def _probe_cephfs(mount_point: str) -> _Finding:

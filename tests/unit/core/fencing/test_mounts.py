@@ -37,7 +37,13 @@ class Hosts(LockedCluster):
         for effect in effects:
             if isinstance(effect, ProbeStorage):
                 found = tuple(
-                    ProbedMount(at, state, "" if state in (WORKS, SILENT) else state.value, self.obstacle)
+                    ProbedMount(
+                        at,
+                        state,
+                        "" if state in (WORKS, SILENT) else state.value,
+                        self.obstacle,
+                        at != "/other",
+                    )
                     for at, state in self.table.items()
                 )
                 self._queue.append((own, StorageProbed(() if own else found)))
@@ -154,6 +160,32 @@ def test_a_mount_that_this_node_may_not_or_cannot_replace_waits_for_the_administ
         assert not hosts.state.storage.keeps_dead_mount
     assert hosts.is_healthy
     assert "storagelost" not in hosts.events()
+
+
+def test_a_mount_that_no_share_uses_stops_no_server():
+    hosts = Hosts({"/nas": WORKS, "/other": WORKS})
+    hosts.table["/other"] = EVICTED
+    hosts.advance(60)
+    assert (hosts.is_healthy, "storagelost" in hosts.events()) == (True, False)
+    hosts.leave_out(nas=EVICTED)
+    hosts.readmit()
+    assert (hosts.is_healthy, hosts.table) == (True, {"/nas": WORKS, "/other": EVICTED})
+
+
+def test_a_mount_that_no_share_uses_is_replaced_if_it_was_evicted_with_the_node():
+    hosts = Hosts({"/nas": WORKS, "/other": WORKS})
+    hosts.leave_out(nas=EVICTED, other=EVICTED)
+    hosts.readmit()
+    assert (hosts.is_healthy, hosts.table) == (True, {"/nas": WORKS, "/other": WORKS})
+
+
+@pytest.mark.parametrize("event", ["startrecovery", "recovered"])
+def test_a_recovery_script_that_needs_the_dead_mount_does_not_keep_the_node_out(event):
+    hosts = Hosts()
+    hosts.leave_out(nas=EVICTED)
+    hosts.nodes[0].verdicts[event] = (8, "90.site failed")
+    hosts.readmit()
+    assert len(hosts.attempts) == 1
 
 
 def test_a_crashed_client_is_replaced_only_if_a_check_fails():

@@ -126,6 +126,24 @@ def test_an_event_without_scripts_succeeds(tmp_path: Path) -> None:
     at(tmp_path, body)
 
 
+@pytest.mark.parametrize(
+    ("samba", "error"),
+    [("true # storagelost", ""), ("false # storagelost", "50.samba"), ("true", "does not handle")],
+)
+def test_only_scripts_that_know_storagelost_can_pass_or_fail_it(tmp_path, samba, error):
+    script(tmp_path, "20.site.script", "false")
+    script(tmp_path, "50.samba.script", samba)
+    script(tmp_path, "90.last.script", f"touch {tmp_path}/ran")
+
+    async def body(place):
+        return await place.run("storagelost")
+
+    outcome = at(tmp_path, body)
+    assert (bool(outcome.status), error in outcome.text) == (bool(error), True)
+    assert "20.site" not in outcome.text
+    assert (tmp_path / "ran").exists()
+
+
 def test_an_event_tells_that_a_script_for_nfs_has_run(tmp_path):
     script(tmp_path, "60.nfs.script", "true")
 
