@@ -32,6 +32,7 @@ _COMMIT_TIMEOUT_S: Final = 60.0
 _CONNECT_TIMEOUT_S: Final = 1.0
 _PROBE_TIMEOUT_S: Final = 10.0
 _RECORD_BYTES: Final = 16
+_READ_BYTES: Final = 1 << 16
 _DBWRAP_TOOL: Final = "dbwrap_tool --persistent soak.tdb"
 _BUSY: Final = (smb.SHARING_VIOLATION, smb.LOCK_NOT_GRANTED, smb.LOCK_CONFLICT)
 
@@ -74,12 +75,19 @@ class Workloads:
         return True
 
     def read_records(self, address: str, place: str) -> ReadBack | None:
-        """Read one writer's records at the address `place`. Returns None if that fails."""
+        """Read one writer's records at the address `place`. Returns None if that fails.
+
+        No read goes beyond the acknowledged records: ceph-fuse returns wrong data if a read crosses the end
+        of a file that another node is extending (docs/how-to/qualification.md).
+        """
         acknowledged = frozenset(map(str, range(self.records[address])))
+        size = len(acknowledged) * _RECORD_BYTES
         try:
             with closing(self._connect(place, SHARE, _PROBE_TIMEOUT_S)) as connection:
                 file, data = _open(connection, f"records-{address}"), b""
-                while part := connection.read(file, len(data)):
+                while (rest := size - len(data)) and (
+                    part := connection.read(file, len(data), min(rest, _READ_BYTES))
+                ):
                     data += part
         except (OSError, smb.SmbError):
             return None
