@@ -19,7 +19,7 @@ from typing import Final
 from ctdbpy.errors import StoreError
 from ctdbpy.store import journal
 from ctdbpy.store.chains import are_empty, chain_starts
-from ctdbpy.store.disk_errors import require_space
+from ctdbpy.store.disk_errors import require_space, sync_path
 from ctdbpy.store.tdb import (
     CLEAR_IF_FIRST,
     DEFAULT,
@@ -234,6 +234,11 @@ class HealthDatabase:
             self._tdb = _open_persistent(path, _HEALTH_NAME, DISALLOW_NESTING, 0, datetime.now(UTC))
         except CorruptDatabase:
             self._tdb = Tdb.open(path, flags=DISALLOW_NESTING)
+        # Most nodes never commit here. A power failure would leave the file blank, and a full disk has no
+        # room for a new one. A disk that fails is no reason not to start.
+        with suppress(OSError):
+            os.fsync(self._tdb.fileno())
+            sync_path(os.fspath(directory))
 
     def reason(self, name: str) -> str | None:
         """Why a database is unhealthy; None when it is healthy."""

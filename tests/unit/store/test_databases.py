@@ -144,6 +144,19 @@ def test_health_survives_the_daemon(tmp_path: Path) -> None:
         assert list(tdb.traverse()) == [(b"a.tdb", b"corrupt")]
 
 
+@pytest.mark.parametrize("before", [None, b"corrupt"])
+def test_a_new_health_file_is_on_disk_without_a_commit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: bytes | None
+) -> None:
+    path = tmp_path / "persistent_health.tdb.0"
+    if before:
+        path.write_bytes(before)
+    synced: list[Path] = []
+    monkeypatch.setattr(os, "fsync", lambda fd: synced.append(Path(f"/proc/self/fd/{fd}").readlink()))
+    HealthDatabase(tmp_path, 0).close()
+    assert synced == [path, tmp_path]
+
+
 def test_a_corrupt_health_file_is_replaced(tmp_path: Path) -> None:
     (tmp_path / "persistent_health.tdb.0").write_bytes(b"x" * 5000)
     health = HealthDatabase(tmp_path, 0)
