@@ -29,6 +29,8 @@ enum { LONG_S = 60, RACE_US = 5000, RETRY_US = 500, LATE_US = 1300000, FALSE_GRA
 static int top;
 static const char *mistake;
 static unsigned long node;
+/* With the mistake data.created, a node that has created a file uses the page cache. */
+static bool caches_opens;
 
 static bool makes(const char *name) { return strcmp(mistake, name) == 0; }
 static const char *below(const char *path) { return path[1] ? path + 1 : "."; }
@@ -154,7 +156,7 @@ static int hand_out(struct fuse_file_info *fi, int fd)
         copy_data(fd, file->copy);
     }
     fi->fh = (uintptr_t)file;
-    fi->direct_io = !makes("data.counter") && !makes("data.turns") && !makes("data.mapped");
+    fi->direct_io = !makes("data.counter") && !makes("data.turns") && !makes("data.mapped") && !caches_opens;
     return 0;
 }
 
@@ -172,6 +174,7 @@ static int fs_create(const char *path, mode_t mode, struct fuse_file_info *fi)
         usleep(RACE_US);
         flags &= ~O_EXCL;
     }
+    caches_opens = makes("data.created");
     return hand_out(fi, openat(top, below(path), flags, mode));
 }
 
@@ -318,7 +321,7 @@ static void *fs_init(struct fuse_conn_info *connection, struct fuse_config *conf
     config->attr_timeout = is_cached || makes("data.sizes") || makes("data.closed") ? LONG_S : 0;
     config->negative_timeout = makes("data.closed") ? LONG_S : 0;
     config->entry_timeout = makes("data.sizes") || makes("data.closed") ? LONG_S : 0;
-    if (is_cached) connection->want &= ~(unsigned)FUSE_CAP_AUTO_INVAL_DATA;
+    if (is_cached || makes("data.created")) connection->want &= ~(unsigned)FUSE_CAP_AUTO_INVAL_DATA;
     return NULL;
 }
 

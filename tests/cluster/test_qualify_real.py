@@ -91,8 +91,8 @@ def test_glusterfs_is_refused_until_it_is_coherent() -> None:
         start_gluster(lab)
         report = look(lab)
         assert report.verdict is QualifyVerdict.NOT_QUALIFIED
-        # Renaming fails in some runs only.
-        assert names(report, CheckOutcome.FAILED) - {"names.rename"} == {
+        # Renaming and the creator's node fail in some runs only.
+        assert names(report, CheckOutcome.FAILED) - {"names.rename", "data.created"} == {
             "data.counter",
             "data.turns",
             "data.closed",
@@ -102,6 +102,8 @@ def test_glusterfs_is_refused_until_it_is_coherent() -> None:
             "direct-io-mode=enable" in each.repair for each in report.with_outcome(CheckOutcome.FAILED)
         )
         set_gluster(lab, GLUSTER_COHERENT)
+        mount_gluster(lab, options=GLUSTER_MOUNT.replace(",auto-invalidation=yes", ""))
+        assert names(look(lab, only=("data.turns", "data.created")), CheckOutcome.FAILED) == {"data.created"}
         mount_gluster(lab, options=GLUSTER_MOUNT)
         report = look(lab)
         assert names(report, CheckOutcome.FAILED) == set()

@@ -14,7 +14,7 @@ from ctdbpy.admin.checks import ceph_fuse
 _GLUSTER_DATA: Final = (
     "gluster volume set VOLUME performance.write-behind off performance.quick-read off "
     "performance.stat-prefetch off performance.open-behind off cluster.eager-lock off; and mount it with "
-    "-o direct-io-mode=enable,attribute-timeout=0,entry-timeout=0 on all nodes"
+    "-o direct-io-mode=enable,attribute-timeout=0,entry-timeout=0,auto-invalidation=yes on all nodes"
 )
 _MOOSEFS_DATA: Final = (
     "mount it with -o mfscachemode=DIRECT,mfsdirentrycacheto=0 on all nodes, and test with --full"

@@ -25,7 +25,7 @@ GLUSTER_COHERENT: Final = {
     "performance.open-behind": "off",
     "cluster.eager-lock": "off",
 }
-GLUSTER_MOUNT: Final = "direct-io-mode=enable,attribute-timeout=0,entry-timeout=0,acl"
+GLUSTER_MOUNT: Final = "direct-io-mode=enable,attribute-timeout=0,entry-timeout=0,auto-invalidation=yes,acl"
 _REPLICAS: Final = 3
 _GLUSTER_DIRECTORIES: Final = "mkdir -p /var/log/glusterfs /run/gluster"
 _START_GLUSTERD: Final = f"{_GLUSTER_DIRECTORIES}; pgrep -x glusterd || glusterd"

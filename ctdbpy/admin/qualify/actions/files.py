@@ -27,6 +27,12 @@ def make(_state: AgentState, *, file: str, text: str = "", size: int = 0) -> Non
         os.close(fd)
 
 
+def make_open(state: AgentState, *, file: str, text: str) -> None:
+    """Create a file with this text. The descriptor that has created it stays open."""
+    state.files[file] = os.open(file, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
+    write(state, file=file, text=text, sync=True)
+
+
 def make_many(_state: AgentState, *, directory: str, count: int) -> None:
     """Create empty files with the names 0, 1 and so on."""
     for number in range(count):

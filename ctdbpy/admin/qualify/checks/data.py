@@ -7,7 +7,7 @@ import errno
 from typing import Final
 
 from ctdbpy.admin.qualify.context import CheckFailed, Measurement, RunContext, Test
-from ctdbpy.admin.qualify.pool import ActionFailed
+from ctdbpy.admin.qualify.pool import ActionFailed, Agent
 
 #: A shorter delay comes from the test itself, on a busy node. Caches delay by a second or more.
 _DELAY_MAX_S: Final = 0.5
@@ -65,12 +65,27 @@ def check_turns(context: RunContext) -> Measurement:
     """
     agents = context.new_agents()
     file = context.create_file(agents[0], "turns", text=f"{0:08}")
+    return _take_turns(context, agents, file, _FIXED_MTIME_S)
+
+
+def check_created(context: RunContext) -> Measurement:
+    """Nodes take turns with a file that its creator keeps open. Its time changes as usual.
+
+    GlusterFS gives further opens on the creator's node the page cache, in spite of `direct-io-mode`
+    (`fuse_fd_inherit_directio` in its fuse-bridge.c).
+    """
+    file = f"{context.directory}/created"
+    context.new_agents()[0].call("make_open", file=file, text=f"{0:08}")
+    return _take_turns(context, context.new_agents(), file, None)
+
+
+def _take_turns(context: RunContext, agents: list[Agent], file: str, mtime_s: int | None) -> Measurement:
     turns, stale = _TURNS_PER_NODE * len(agents), 0
     for turn in range(turns):
         agent = agents[turn % len(agents)]
         agent.call("lock", file=file, limit_s=context.pace.timeout_s)
         stale += agent.call("read_open", file=file, size=8) != f"{turn:08}"
-        agent.call("write", file=file, text=f"{turn + 1:08}", sync=True, mtime_s=_FIXED_MTIME_S)
+        agent.call("write", file=file, text=f"{turn + 1:08}", sync=True, mtime_s=mtime_s)
         # A write to a part of a page may leave it out of the cache.
         agent.call("read_open", file=file, size=8)
         agent.call("unlock", file=file)
@@ -188,6 +203,12 @@ TESTS: Final = (
         "reading under locks while size and time stay the same",
         "programs that share an open file through different nodes lose changes",
         check_turns,
+    ),
+    Test(
+        "data.created",
+        "reading under locks while the file's creator has it open",
+        "programs that share a new file through different nodes lose changes",
+        check_created,
     ),
     Test("data.append", "appending under locks", "logs and mailboxes lose lines", check_append, loops=1),
     Test(

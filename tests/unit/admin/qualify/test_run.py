@@ -150,7 +150,7 @@ def test_nodes_without_a_worker_are_named_with_the_reason() -> None:
 
 def test_a_silent_node_counts_as_lost(monkeypatch: pytest.MonkeyPatch) -> None:
     workers = WorkerPool()
-    hello = '{"hello": 1, "release": "1", "host": "x"}'
+    hello = '{"hello": 2, "release": "1", "host": "x"}'
     assert workers.start({0: _shell(f"echo '{hello}'; exec sleep 20")}) == {}
     monkeypatch.setattr(crews, "HEARTBEAT_TIMEOUT_S", 0.3)
     with pytest.raises(NodeLost, match=r"node 0 is lost: it has been silent for"):
