@@ -190,7 +190,14 @@ def test_a_client_whose_node_owns_all_records_ends_with_its_daemon(cluster: Clus
     run = Run(cluster, "orphan.tdb", keys=2)
     client = run.start("n0", 10_000_000)
     run.wait_for_changes(10_000)
+    # The main thread is a zombie while the others are still exiting, and the last one closes the sockets.
+    argv = ["ps", "-o", "nlwp=", "-p", str(cluster.pid("n0"))]
     cluster.kill("n0")
+    wait_until(
+        "all threads of the daemon have ended",
+        lambda: cluster.lab.run("n0", argv, timeout_s=30, check=False).stdout.strip() in ("", "1"),
+        timeout_s=30,
+    )
     killed_ns = time.monotonic_ns()
     assert client.wait(timeout_s=30) == 1
     assert run.said("the daemon closed the connection")
