@@ -66,10 +66,11 @@ def main() -> None:
     except (LabError, OSError) as error:
         os.write(ready, str(error).encode())
         sys.exit(1)
-    os.write(ready, b"ok")
-    os.close(ready)
+    # Before the host is reported as up: a script that is written after that belongs to the next boot.
     if os.path.exists(BOOT_SCRIPT):
         _run_boot_script()
+    os.write(ready, b"ok")
+    os.close(ready)
     console.serve()
 
 
