@@ -23,6 +23,8 @@ TIMES = 100
 HALF_HANDSHAKES = 1000
 #: A line of the log without its time, level and process.
 LINE = re.compile(r"^.*?ctdbpyd?\S*: ")
+#: On a busy machine a daemon logs this by itself.
+PAUSE = "NOTICE: this host was paused for"
 
 
 class Site:
@@ -74,7 +76,7 @@ class Site:
         ]
         self.lab.run(host, [*argv, f"{pnn}={own}", times, *options], timeout_s=60, env={"PYTHONPATH": ROOT})
         self.run.wait_for_changes(300)
-        return log.read_bytes()[before:].decode().splitlines()
+        return [line for line in log.read_bytes()[before:].decode().splitlines() if PAUSE not in line]
 
 
 @pytest.fixture
