@@ -442,6 +442,7 @@ class LostBoot:
     expires_s: when the file system's own timeout for the host ends.
     was_closed: its link broke just as it fell silent, so its daemon may have ended without the host.
     has_rebooted: the node has told another boot since.
+    client_ids: if the host is this one, the file system's ids of that boot's clients.
     """
 
     addresses: tuple[str, ...] = ()
@@ -450,6 +451,7 @@ class LostBoot:
     expires_s: float = 0.0
     was_closed: bool = False
     has_rebooted: bool = False
+    client_ids: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

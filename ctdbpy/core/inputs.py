@@ -587,6 +587,7 @@ class StoragePrepared:
     addresses: this host's storage addresses. error: why the driver could not release a node.
     delay_reason: why the file system will delay a failover as it is configured.
     timeout_s: how long it waits for a dead host. evicts: a release hits all clients at an address.
+    earlier_clients: the ids of clients from this host's earlier boots that the file system still waits for.
     """
 
     addresses: tuple[str, ...] = ()
@@ -594,6 +595,7 @@ class StoragePrepared:
     delay_reason: str = ""
     timeout_s: float = STORAGE_TIMEOUT_S
     evicts: bool = False
+    earlier_clients: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -388,6 +388,7 @@ class _Daemon:
             timeout_s=settings.fence_timeout_s,
             remount_journal=str(self.configuration.paths.run / "remount") if _remounts(settings) else "",
             cluster_lock=settings.cluster_lock or "",
+            sessions_file=str(self.configuration.paths.state / "storage-sessions"),
             failover_cost=lambda: failover_delay_note(
                 settings.storage_driver, node.state.cluster_lock if node.state.policy.lock_is_quorum else ""
             ),

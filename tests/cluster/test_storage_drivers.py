@@ -99,6 +99,23 @@ def test_on_cephfs_a_host_that_reboots_within_the_tolerance_loses_only_its_old_s
         assert sum(each > tomorrow for each in until) == 2
 
 
+def test_on_cephfs_after_a_blackout_each_node_evicts_its_earlier_boot_and_keeps_its_new_mount():
+    with nas("cephfs") as stack:
+        lab = stack.lab
+        keep_writing(lab, "n2", "/cluster/file")
+        old = {host: clients_of(lab, host) for host in lab.nodes}
+        for host in lab.nodes:
+            lab.power_off(host)
+        for host in lab.nodes:
+            stack.boot(host)
+        take_over(lab, "n0", "/cluster/file")
+        stack.wait_serving()
+        for host in lab.nodes:
+            wait_log(stack, host, f"has released the earlier boot of node {host[1:]}")
+            assert len(new := clients_of(lab, host)) == 1 and not new & old[host]
+            assert lab.shell(host, "cat /cluster/file") == "new"
+
+
 def test_on_cephfs_a_session_that_a_node_opens_while_it_is_cut_off_is_fenced():
     with nas("cephfs", tolerance_s=15) as stack:
         lab = stack.lab

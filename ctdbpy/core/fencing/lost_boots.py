@@ -9,6 +9,7 @@ Source: docs/decisions/029.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from ctdbpy.core.effects import LostBoot
@@ -45,24 +46,28 @@ def lost_boot(state: State, pnn: int) -> LostBoot:
     if silence is None or (silence.ended_s is not None and silence.ended_s < broken_s - _RELINK_S):
         return _describe(state, pnn, None, broken_s)
     was_closed = broken_s <= silence.began_s <= broken_s + 2 * _margin_s(state)
-    return _describe(state, pnn, silence.began_s, silence.began_s, was_closed=was_closed)
+    return replace(_describe(state, pnn, silence.began_s, silence.began_s), was_closed=was_closed)
 
 
 def earlier_boot(state: State, pnn: int) -> LostBoot | None:
     """The boot before the one that a node has just told. None if its end is unknown, or long ago."""
     if (silence := state.storage.silences.get(pnn)) is None or not silence.is_exact:
         return None
-    boot = _describe(state, pnn, silence.began_s, silence.began_s, has_rebooted=True)
+    boot = replace(_describe(state, pnn, silence.began_s, silence.began_s), has_rebooted=True)
     return boot if state.now_s < boot.expires_s else None
+
+
+def own_earlier_boot(state: State, client_ids: tuple[int, ...]) -> LostBoot:
+    """The boots of this host that have left these clients."""
+    boot = _describe(state, state.pnn, None, state.now_s)
+    return replace(boot, addresses=state.storage.addresses, has_rebooted=True, client_ids=client_ids)
 
 
 def _margin_s(state: State) -> float:
     return _LAST_INTERVALS * state.tunables.heartbeat_interval / 1000
 
 
-def _describe(state: State, pnn: int, silent_s: float | None, lost_s: float, **more: bool) -> LostBoot:
+def _describe(state: State, pnn: int, silent_s: float | None, lost_s: float) -> LostBoot:
     storage = state.storage
     others = {each for other in state.connected() if other != pnn for each in storage.peers.get(other, ())}
-    return LostBoot(
-        storage.peers.get(pnn, ()), tuple(sorted(others)), silent_s, lost_s + storage.timeout_s, **more
-    )
+    return LostBoot(storage.peers.get(pnn, ()), tuple(sorted(others)), silent_s, lost_s + storage.timeout_s)

@@ -10,6 +10,7 @@ period, in which no other client gets these locks (START_RELEASE).
 
 A host may reboot so quickly that its node links again before the others have gone on without it. Each node
 that sees the new boot id then releases the earlier boot. That needs no quorum: the boot has certainly ended.
+The node also releases what its own earlier boots have left, since no other node may have seen them end.
 
 Source: docs/decisions/029.
 """
@@ -23,12 +24,13 @@ from typing import Final
 from ctdbpy.core.effects import DisconnectStorage, LogLevel, LostBoot, ReleaseNode
 from ctdbpy.core.fencing.fencing import is_unclean
 from ctdbpy.core.fencing.indirect_isolation import IndirectIsolation
-from ctdbpy.core.fencing.lost_boots import earlier_boot, lost_boot, track_silences
+from ctdbpy.core.fencing.lost_boots import earlier_boot, lost_boot, own_earlier_boot, track_silences
 from ctdbpy.core.inputs import DiskPeerState, StorageDisconnected, StoragePrepared
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import PendingRequests, Runner
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import U32
+from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.profiles import NO_ADDRESS
 from ctdbpy.wire.srvids import SRVID_RELEASE_NODE
@@ -54,6 +56,7 @@ class StorageRelease:
         #: By pnn: the boot id that the node has told last.
         self._boot_ids: dict[int, str] = {}
         self._evicts = False
+        self._earlier_clients: tuple[int, ...] = ()
 
     def begin(self) -> None:
         """Listen to the leader."""
@@ -61,11 +64,17 @@ class StorageRelease:
             self._state.listen(SRVID_RELEASE_NODE, self._on_release_request)
 
     def reconcile(self) -> None:
-        """Save what the peers tell of their hosts, since a profile is dropped with its link."""
+        """Release earlier boots. Save what peers tell of their hosts: a profile is dropped with its link."""
         state = self._state
         if not state.config.has_storage_driver:
             return
         track_silences(state)
+        # Only the first events show whether the node has NFS.
+        if self._earlier_clients and state.runstate >= RunState.FIRST_RECOVERY:
+            boot, self._earlier_clients = own_earlier_boot(state, self._earlier_clients), ()
+            self._runner.spawn(
+                "release the earlier boot of this node", self._release_earlier(state.pnn, boot)
+            )
         if self._profile_changes == state.profile_changes:
             return
         self._profile_changes = state.profile_changes
@@ -86,6 +95,7 @@ class StorageRelease:
         state = self._state
         state.storage.addresses, state.storage.delay_reason = prepared.addresses, prepared.delay_reason
         state.storage.timeout_s, self._evicts = prepared.timeout_s, prepared.evicts
+        self._earlier_clients = prepared.earlier_clients
         text = f"the storage driver would be unable to release a lost node: {prepared.error}"
         state.set_warning("storage driver", text if prepared.error else "")
         self._warn_of_shared_address()
@@ -149,7 +159,7 @@ class StorageRelease:
     async def _release_earlier(self, pnn: int, boot: LostBoot) -> None:
         state = self._state
         # After a recovery without the node, its NFS clients have had their grace period.
-        if state.scripts_first and pnn in state.membership.may_serve:
+        if state.scripts_first and pnn in (state.pnn, *state.membership.may_serve):
             await (self.announce([pnn]) if state.is_leader else self._runner.sleep(ANNOUNCEMENT_TTL_S))
         if state.peer(pnn) is not None:
             state.emit(ReleaseNode(pnn, state.nodes[pnn].address, boot, state.is_leader))

@@ -8,6 +8,7 @@ import json
 import logging
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import KW_ONLY, asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -32,7 +33,7 @@ from ctdbpy.host.process.children import Children
 
 log = logging.getLogger("ctdbpy.daemon")
 
-#: The driver is prepared again after this time, and sooner if it has failed.
+#: The driver is prepared again after this time, sooner if it has failed, and at once after a new mount.
 INTERVAL_S: Final = 30.0
 RETRY_S: Final = 5.0
 _REMOUNT_MODULE: Final = "ctdbpy.daemon.helpers.storage_drivers.remount"
@@ -68,6 +69,8 @@ class StorageDriverClient:
     #: The file in which `helpers.storage_drivers.remount` notes its work; "" if nothing is mounted again.
     remount_journal: str = ""
     cluster_lock: str = ""
+    #: The file of `helpers.storage_drivers.own_sessions`.
+    sessions_file: str = ""
 
     def __post_init__(self) -> None:
         self._process: HelperProcess | None = None
@@ -76,6 +79,7 @@ class StorageDriverClient:
         self._pending: dict[int, asyncio.Future[_Reply]] = {}
         #: Nodes that need no `ReleaseNode`: the driver has fenced them, or the cluster has given that up.
         self._fenced: set[int] = set()
+        self._has_remounted = asyncio.Event()
 
     def start(self) -> None:
         """Keep the driver prepared. Without a driver, only report what a failover costs."""
@@ -149,6 +153,7 @@ class StorageDriverClient:
                 error = "" if ended.is_success else last or f"cannot mount: {ended}"
             except HostError as failure:
                 error = str(failure)
+            self._has_remounted.set()
             self.step(Remounted(error))
 
         self.spawn("mount again", run())
@@ -169,11 +174,14 @@ class StorageDriverClient:
                 await asyncio.to_thread(self.failover_cost),
                 prepared.timeout_s,
                 evicts=driver_of(self.setting) == CEPHFS,
+                earlier_clients=tuple(prepared.earlier_clients),
             )
             if current != reported:
                 reported = current
                 self.step(current)
-            await asyncio.sleep(RETRY_S if current.error else INTERVAL_S)
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._has_remounted.wait(), RETRY_S if current.error else INTERVAL_S)
+            self._has_remounted.clear()
 
     async def _release_with_retries(self, effect: ReleaseNode) -> None:
         """On CephFS the MDS may have died with the host. That was fenced, so no eviction comes too late."""
@@ -207,7 +215,8 @@ class StorageDriverClient:
             if self._process is None:
                 self._process = HelperProcess(self.children, "ctdbpy.daemon.helpers.storage_drivers")
                 self._process.listen(self._on_data, self.stop)
-                self._process.send(json.dumps([self.setting, self.port]).encode(), b"\n")
+                greeting = [self.setting, self.port, self.sessions_file, boot_id()]
+                self._process.send(json.dumps(greeting).encode(), b"\n")
             self._process.send(json.dumps([self._request_id, method, arguments]).encode(), b"\n")
         except HostError as error:
             self.stop(str(error))

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The daemon's helper process for the storage driver: `python -m ctdbpy.daemon.helpers.storage_drivers FD`.
 
-Both sides send lines of JSON. The daemon first sends [setting, port of the daemons], then requests: [number,
-method of `Driver`, arguments]. The answer is [number, error, result]. Dataclasses travel as objects.
-The method "probe" is that of `MountProbes`.
+Both sides send lines of JSON. The daemon first sends [setting, port of the daemons, file for `own_sessions`,
+boot id], then requests: [number, method of `Driver`, arguments]. The answer is [number, error, result].
+Dataclasses travel as objects. The method "probe" is that of `MountProbes`.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ import sys
 import threading
 from collections.abc import Sequence
 from dataclasses import asdict
+from functools import partial
+from pathlib import Path
 
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS, driver_of, options_of
 from ctdbpy.core.effects import LostBoot
@@ -22,6 +24,7 @@ from ctdbpy.daemon.helpers.storage_drivers.cephfs import CephFsDriver
 from ctdbpy.daemon.helpers.storage_drivers.driver import Driver
 from ctdbpy.daemon.helpers.storage_drivers.glusterfs import GlusterFsDriver
 from ctdbpy.daemon.helpers.storage_drivers.mount_probes import MountProbes
+from ctdbpy.daemon.helpers.storage_drivers.own_sessions import note_sessions
 from ctdbpy.daemon.helpers.storage_drivers.program import ExternalDriver
 from ctdbpy.errors import HostError
 
@@ -30,8 +33,8 @@ def main() -> None:
     """Answer requests until the daemon closes the socket."""
     daemon = socket.socket(fileno=int(sys.argv[1]))
     requests = map(json.loads, daemon.makefile("rb"))
-    setting, port = next(requests)
-    driver, probes = _driver(setting, port), MountProbes(driver_of(setting))
+    setting, *host = next(requests)
+    driver, probes = _driver(setting, *host), MountProbes(driver_of(setting))
     send_lock = threading.Lock()
 
     def answer(request_id: int, method: str, arguments: Sequence[object]) -> None:
@@ -53,9 +56,9 @@ def main() -> None:
     os._exit(0)
 
 
-def _driver(setting: str, port: int) -> Driver:
+def _driver(setting: str, port: int, sessions_file: str, boot_id: str) -> Driver:
     if driver_of(setting) == CEPHFS:
-        return CephFsDriver(port, **options_of(setting))
+        return CephFsDriver(port, partial(note_sessions, Path(sessions_file), boot_id), **options_of(setting))
     if driver_of(setting) == GLUSTERFS:
         return GlusterFsDriver(**options_of(setting))
     return ExternalDriver(setting.split())

@@ -71,10 +71,17 @@ class CephFsDriver:
     """Keeps connections to the monitors and to each active MDS. It has no session of its own."""
 
     def __init__(
-        self, port: int = 0, user: str = "admin", conf: str = "", keyring: str = "", fs: str = ""
+        self,
+        port: int = 0,
+        note_sessions: Callable[[Iterable[int]], Sequence[int]] = lambda _client_ids: (),
+        user: str = "admin",
+        conf: str = "",
+        keyring: str = "",
+        fs: str = "",
     ) -> None:
-        """port: that of the daemons, for `release`. The others are the options of the setting."""
+        """port: that of the daemons. note_sessions: see `own_sessions`. The others: the setting's options."""
         self._port = port
+        self._note_sessions = note_sessions
         settings = _TIMEOUTS | ({"keyring": keyring} if keyring else {})
         self._connect = partial(CephClient, user.removeprefix("client."), conf, settings)
         self._connect_lock = threading.Lock()
@@ -97,7 +104,10 @@ class CephFsDriver:
         elif len({each.hostname for each in sessions}) > 1 and not all(map(is_local_address, own)):
             problem = f"Ceph sees this host and others at the same address, {own[0]}"
             own = [NO_ADDRESS]
-        return Prepared(own, timeout_s, problem, sorted(each["fs_name"] for each in maps))
+        # A container may have a boot id of its own, and share its address with the mounts of its host.
+        ours = [each.client_id for each in _from(sessions, own) if each.hostname == socket.gethostname()]
+        used = sorted(each["fs_name"] for each in maps)
+        return Prepared(own, timeout_s, problem, used, self._note_sessions(ours))
 
     def check_rights(self) -> None:
         """Raise HostError unless the user may change the blocklist. Changes nothing."""
@@ -114,14 +124,16 @@ class CephFsDriver:
         hosts = boot.addresses or [private]
         if NO_ADDRESS in hosts:
             raise HostError(f"Ceph sees node {pnn} and other hosts at the same address")
-        others = {*boot.other_addresses, *hosts_in(self._ceph.addresses())}
+        others = {*boot.other_addresses, *(() if boot.client_ids else hosts_in(self._ceph.addresses()))}
         if shared := others.intersection(hosts):
             raise HostError(f"Ceph sees node {pnn} and a running node at the same address, {min(shared)}")
         everyone = self._sessions()
         sessions = _from(everyone, hosts)
         if not (sessions or boot.addresses or boot.has_rebooted):
             raise HostError(f"node {pnn} has not told its address for Ceph, and {private} has no session")
-        if boot.silent_s is not None:
+        if boot.client_ids:
+            sessions = [each for each in sessions if each.client_id in boot.client_ids]
+        elif boot.silent_s is not None:
             earlier = opened_before(boot.silent_s, sessions, everyone, if_unknown=not boot.has_rebooted)
             # A host that is cut off serves until its lease ends, and may have opened the later ones, too.
             if earlier != sessions and (boot.has_rebooted or self._host_answers(private)):

@@ -17,12 +17,14 @@ class Prepared:
 
     addresses: by which the file system knows it. timeout_s: how long the file system waits for a dead host.
     problem: why other nodes could not release this host. used: the file systems or volumes that it uses.
+    earlier_clients: the ids of clients from its earlier boots that the file system still waits for.
     """
 
     addresses: Sequence[str] = ()
     timeout_s: float = STORAGE_TIMEOUT_S
     problem: str = ""
     used: Sequence[str] = ()
+    earlier_clients: Sequence[int] = ()
 
 
 class Driver(Protocol):

@@ -212,6 +212,18 @@ def test_the_earlier_boot_of_a_node_that_is_back_before_a_recovery_is_released(b
         assert boot.has_rebooted and boot.addresses == ("10.9.0.0",) and boot.silent_s < heard_s + 0.5
 
 
+@pytest.mark.parametrize("has_nfs", [False, True])
+def test_a_node_releases_its_own_earlier_boot_once_and_with_nfs_after_the_grace_periods_begin(has_nfs):
+    cluster = running(scripts_first=has_nfs)
+    cluster.give(0, StoragePrepared(("10.9.0.0",), earlier_clients=(7, 9)))
+    cluster.advance(1)
+    assert len(releases(cluster)) == (0 if has_nfs else 1)
+    cluster.advance(10)
+    ((pnn, boot),) = [(each.pnn, each.boot) for each in releases(cluster)]
+    assert (pnn, boot.addresses, boot.client_ids, boot.has_rebooted) == (0, ("10.9.0.0",), (7, 9), True)
+    assert boot.other_addresses == ("10.9.0.1", "10.9.0.2")
+
+
 def test_a_node_that_was_paused_during_a_reboot_leaves_the_earlier_boot_to_the_others():
     cluster = running(boot_id="a")
     cluster.give(1, Paused(0.4))
