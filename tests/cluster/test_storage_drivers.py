@@ -28,6 +28,12 @@ import json
 from ctdbpy.admin.configuration.storage_driver import probe_driver
 print(json.dumps(probe_driver()))
 """
+_HOLD = """
+import fcntl, signal
+fcntl.lockf(file := open("/cluster/file", "w"), fcntl.LOCK_EX)
+print("held", flush=True)
+signal.pause()
+"""
 _SECOND_FILE_SYSTEM = """
 ceph osd pool create metadata2 1; ceph osd pool create data2 1
 ceph fs new other metadata2 data2
@@ -227,6 +233,21 @@ def test_on_glusterfs_a_live_host_and_other_volumes_keep_their_connections():
         )
         lab.path(victim, "/run/stop").touch()
         assert bystander.wait(timeout_s=LIMIT_S) == 0
+
+
+def test_on_glusterfs_a_brick_that_was_cut_off_drops_the_locks_of_the_ended_connections():
+    with nas("gluster") as stack:
+        lab = stack.lab
+        leader, victim = roles(stack)
+        # It is idle: with answers in flight, the brick would learn of the end by its retransmissions.
+        holder = lab.spawn(leader, ["python3", "-c", _HOLD], lab.path(leader, "/var/log/holder"))
+        lab.wait_for(leader, "grep held /var/log/holder")
+        lab.cut(victim, "private", manner="silent")
+        wait_log(stack, leader, "has released lost node")
+        holder.kill()
+        lab.mend(victim)
+        stack.wait_serving()
+        take_over(lab, victim, "/cluster/file")
 
 
 def test_on_glusterfs_the_locks_of_a_host_that_reboots_within_the_tolerance_are_freed():

@@ -14,8 +14,10 @@ from __future__ import annotations
 
 import os
 import re
+import select
 import socket
 import struct
+import threading
 import time
 from collections.abc import Collection, Sequence
 from contextlib import closing, suppress
@@ -32,6 +34,7 @@ from ctdbpy.errors import HostError
 from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.connections import TcpSocket
 from ctdbpy.host.ip.netlink import Netlink
+from ctdbpy.host.ip.raw_packets import tickle
 
 _PROGRAMS: Final = (b"glusterd\n", b"glusterfs\n", b"glusterfsd\n")
 _GLUSTERD_PORT: Final = 24007
@@ -47,6 +50,7 @@ _PING: Final = struct.pack("!11I", 0x80000000 | 40, 1, 0, 2, 123451501, 1, 2, 0,
 #: How long a kernel has to answer, and then glusterd. Each failover waits for the first.
 _CONNECT_TIMEOUT_S: Final = 0.2
 _PING_TIMEOUT_S: Final = 1.0
+_TICKLE_INTERVAL_S: Final = 0.25
 
 
 class GlusterFsDriver:
@@ -106,6 +110,8 @@ class GlusterFsDriver:
                 return 0
             if error := connections.destroy(netlink, lost):
                 raise HostError(f"cannot end a connection: {error.strerror}")
+        if lost and not boot.has_rebooted:
+            threading.Thread(target=_tickle, args=(lost,), daemon=True).start()
         return len(lost)
 
 
@@ -159,6 +165,21 @@ def _is_alive(host: str) -> bool:
     except OSError:
         return False
     return True
+
+
+def _tickle(killed: Collection[TcpSocket]) -> None:
+    """Make the other end of these connections notice their end as soon as it can be reached again.
+
+    It has missed the RST. Its brick would keep the old connections' locks, which conflict with their holders'
+    new connections. It answers a tickle ACK, and this host's kernel then sends another RST.
+    """
+    until_s = time.monotonic() + FILE_SYSTEMS[GLUSTERFS].timeout_s
+    with suppress(OSError), closing(connections.RawSender()) as sender:
+        while time.monotonic() < until_s:
+            for each in killed:
+                with suppress(OSError):
+                    sender.send(tickle(each.address, each.port, each.client, each.client_port), each.client)
+            select.select([], [], [], _TICKLE_INTERVAL_S)
 
 
 def _volumes_by_socket() -> dict[str, str]:
