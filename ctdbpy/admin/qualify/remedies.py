@@ -13,7 +13,9 @@ from ctdbpy.admin.checks import ceph_fuse
 
 _GLUSTER_DATA: Final = (
     "gluster volume set VOLUME performance.write-behind off performance.quick-read off "
-    "performance.stat-prefetch off performance.open-behind off cluster.eager-lock off; and mount it with "
+    "performance.open-behind off performance.md-cache-timeout 0 cluster.eager-lock off "
+    "features.cache-invalidation on features.cache-invalidation-timeout 600 "
+    "performance.cache-invalidation on; and mount it with "
     "-o direct-io-mode=enable,attribute-timeout=0,entry-timeout=0,auto-invalidation=yes on all nodes"
 )
 _MOOSEFS_DATA: Final = (

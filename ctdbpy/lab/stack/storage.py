@@ -21,9 +21,12 @@ from ctdbpy.lab.namespaces.state_dirs import ClusterMount
 GLUSTER_COHERENT: Final = {
     "performance.write-behind": "off",
     "performance.quick-read": "off",
-    "performance.stat-prefetch": "off",
     "performance.open-behind": "off",
+    "performance.md-cache-timeout": "0",
     "cluster.eager-lock": "off",
+    "features.cache-invalidation": "on",
+    "features.cache-invalidation-timeout": "600",
+    "performance.cache-invalidation": "on",
 }
 GLUSTER_MOUNT: Final = "direct-io-mode=enable,attribute-timeout=0,entry-timeout=0,auto-invalidation=yes,acl"
 _REPLICAS: Final = 3
