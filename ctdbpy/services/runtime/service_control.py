@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import addresses, commands
+from ctdbpy.services.runtime import addresses, commands, state
 from ctdbpy.services.runtime.event import ScriptEvent
 
 #: This directory exists only if systemd is the init process.
@@ -61,9 +61,10 @@ def start(event: ScriptEvent, daemon: Daemon) -> None:
     """Start the daemon. Under systemd this does nothing if it runs already. Raises ServiceError."""
     if is_systemd(event):
         _systemctl("start", daemon)
-        return
-    with _start_lock(event, daemon):
-        _start(daemon)
+    else:
+        with _start_lock(event, daemon):
+            _start(daemon)
+    state.mark(supervision_file(event, daemon))
 
 
 def stop(event: ScriptEvent, daemon: Daemon) -> None:
@@ -104,10 +105,11 @@ def restart(event: ScriptEvent, daemon: Daemon) -> None:
     if is_systemd(event):
         _stop_unit(daemon)
         _systemctl("start", daemon)
-        return
-    with _start_lock(event, daemon):
-        _stop(daemon)
-        _start(daemon)
+    else:
+        with _start_lock(event, daemon):
+            _stop(daemon)
+            _start(daemon)
+    state.mark(supervision_file(event, daemon))
 
 
 def crash(daemon: Daemon) -> None:
@@ -216,7 +218,10 @@ def has_unit(daemon: Daemon) -> bool:
 
 
 def supervision_file(event: ScriptEvent, daemon: Daemon) -> Path:
-    """The state file of supervisor.py for a daemon. Without it the daemon is not restarted."""
+    """The state file of supervisor.py for a daemon. Without it the daemon is not restarted.
+
+    It is empty from a start until the first check.
+    """
     return event.state / "supervised" / daemon.process
 
 

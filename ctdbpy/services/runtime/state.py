@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -43,6 +44,19 @@ def write(path: Path, value: object) -> None:
             temporary.rename(path)
     except OSError as error:
         raise CheckError(f"cannot write '{path}': {error.strerror}") from None
+
+
+def mark(path: Path) -> None:
+    """Create an empty file, unless it exists. A failure is ignored.
+
+    XFS has no new inode on a full disk, but still makes a hard link to a lock file in the same directory.
+    """
+    try:
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        path.touch()
+    except OSError:
+        with suppress(OSError, StopIteration):
+            os.link(next(path.parent.glob("*.lock")), path)
 
 
 def delete(path: Path) -> None:

@@ -142,6 +142,9 @@ def _reconcile(event: ScriptEvent, service: SupervisedService, path: Path) -> st
     if record is not None and _is_alive(record.process):
         _ensure_watcher(event, service, record)
         return ""
+    if record is None and path.exists() and not service_control.processes(service.daemon):
+        # It was started, and has ended before a check has seen it.
+        record = _Supervision("")
     pid = service_control.reported_pid(event, service.daemon)
     if record is not None and pid is not None:
         _error_of(lambda: wait_ready(event, service))

@@ -348,8 +348,7 @@ def _waits_for_daemon(event: ScriptEvent, file_server: FileServer) -> bool:
 
 
 def _mark_stopped(event: ScriptEvent, file_server: FileServer, name: str = "stopped") -> None:
-    with suppress(OSError):  # The node's own disk may be full.
-        (_state_dir(event, file_server) / name).touch()
+    state.mark(_state_dir(event, file_server) / name)
 
 
 def _clear_stopped(event: ScriptEvent, file_server: FileServer) -> None:

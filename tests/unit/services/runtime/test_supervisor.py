@@ -65,6 +65,13 @@ def test_a_check_that_meets_the_crash_is_repeated(service: Service) -> None:
     assert checked[1] == service.pid() not in (None, checked[0])
 
 
+def test_a_crash_between_a_start_and_the_first_check_is_one_too(service: Service) -> None:
+    service_control.restart(service.event, service.daemon)
+    service.crash()
+    service.monitor()
+    assert service.pid() and service.event.status_warnings
+
+
 def test_our_own_stop_is_no_crash_even_if_the_pid_file_stays(service: Service) -> None:
     service_control.stop(service.event, service.daemon)
     service.monitor()
