@@ -60,11 +60,7 @@ def choose_driver(probes: Mapping[str, Mapping[str, Any]], obstacle: str = "") -
     if problem := obstacle or _problem(probes, known.title):
         cost = f"clients wait for {known.title}'s own timeout ({known.timeout_s} s by default)"
         return DriverChoice("", f"no storage driver is set: {problem}; if a node loses power, {cost}")
-    setting, (name,) = first["setting"], _shared_names(probes)
-    if driver_of(setting) == CEPHFS:
-        setting += f" fs={name}"
-    elif any(len(each["used"]) > 1 for each in probes.values()):
-        setting += f" volume={name}"
+    setting = _with_name(first["setting"], *_shared_names(probes))
     effect = f"{known.title} releases a lost node at once; '--storage-driver none' prevents that"
     return DriverChoice(setting, f"the storage driver is '{setting}': {effect}")
 
@@ -82,10 +78,14 @@ def _problem(probes: Mapping[str, Mapping[str, Any]], title: str) -> str:
     if not (names := _shared_names(probes)):
         return "the hosts have mounted different file systems"
     if len(names) > 1:
-        option = "fs" if driver_of(settings[0]) == CEPHFS else "volume"
-        example = f"{settings[0]} {option}={names[0]}"
+        example = _with_name(settings[0], names[0])
         return f"all hosts have mounted {' and '.join(names)}; name the NAS's, as in '{example}'"
     return ""
+
+
+def _with_name(setting: str, name: str) -> str:
+    """The setting for one file system or volume, so that none that is mounted later counts as the NAS's."""
+    return f"{setting} {'fs' if driver_of(setting) == CEPHFS else 'volume'}={name}"
 
 
 def _shared_names(probes: Mapping[str, Mapping[str, Any]]) -> list[str]:

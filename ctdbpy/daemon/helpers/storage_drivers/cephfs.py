@@ -87,7 +87,7 @@ class CephFsDriver:
         self._connect_lock = threading.Lock()
         self._client: CephClient | None = None
         self._fs = fs
-        #: The file systems that this host has had mounted, and its mounts when they were last searched.
+        #: The file systems that this host has mounted, and its mounts when they were last searched.
         self._used: set[str] = {fs} if fs else set()
         self._mounts: list[Mount] = []
 
@@ -176,12 +176,15 @@ class CephFsDriver:
         return [session for rank in ranks for session in self._list(rank)]
 
     def _find_used(self, ranks: Iterable[Rank], mounts: list[Mount]) -> None:
-        """Add the file systems in which this host has sessions. One that is down tells nothing."""
-        own, found = hosts_in(self._ceph.addresses()), set()
+        """Find the file systems in which this host has sessions. One that is down stays what it was."""
+        own, found, down = hosts_in(self._ceph.addresses()), set(), set()
         for rank in ranks:
-            with suppress(HostError):
+            try:
                 found |= {rank.fs for _ in _from(self._list(rank), own)}
-        self._used |= found
+            except HostError:
+                down.add(rank.fs)
+        if found:
+            self._used = found | (self._used & down)
         self._mounts = mounts if found else []
 
     def _list(self, rank: Rank) -> list[Session]:

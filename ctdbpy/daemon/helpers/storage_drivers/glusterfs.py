@@ -69,9 +69,8 @@ class GlusterFsDriver:
                 raise HostError("the kernel cannot end connections (CONFIG_INET_DIAG_DESTROY, CAP_NET_ADMIN)")
             sockets = _gluster_sockets(netlink, ())
         if not self._is_named:
-            self._volumes |= {
-                found[1] for each in mounts_of(GLUSTERFS) if (found := _SOURCE.match(each.source))
-            }
+            mounted = {found[1] for each in mounts_of(GLUSTERFS) if (found := _SOURCE.match(each.source))}
+            self._volumes = mounted or self._volumes
         risk = quorum_risk(_volume_info(sockets), self._volumes)
         self._is_safe = not risk
         if risk:

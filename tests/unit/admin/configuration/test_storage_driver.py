@@ -32,7 +32,7 @@ def gluster(*used):
     [
         (ceph(1), ceph(2), "cephfs user=ctdbpy fs=nas"),
         (ceph(1, "backup", "nas"), ceph(2), "cephfs user=ctdbpy fs=nas"),
-        (gluster("nas"), gluster("nas"), "glusterfs"),
+        (gluster("nas"), gluster("nas"), "glusterfs volume=nas"),
         (gluster("nas"), gluster("nas", "vms"), "glusterfs volume=nas"),
     ],
 )
