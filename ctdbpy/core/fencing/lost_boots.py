@@ -36,7 +36,8 @@ def track_silences(state: State) -> None:
             last.ended_s = state.now_s if heard_s is None else None
         elif heard_s is not None:
             is_exact = heard_s > state.storage.resumed_s + _BACKLOG_S
-            silences[pnn] = HeartbeatGap(heard_s + _margin_s(state), is_exact)
+            was_closed = peer_state is PeerState.GONE or pnn not in state.linked
+            silences[pnn] = HeartbeatGap(heard_s + _margin_s(state), is_exact, was_closed)
 
 
 def lost_boot(state: State, pnn: int) -> LostBoot:
@@ -53,7 +54,9 @@ def earlier_boot(state: State, pnn: int) -> LostBoot | None:
     """The boot before the one that a node has just told. None if its end is unknown, or long ago."""
     if (silence := state.storage.silences.get(pnn)) is None or not silence.is_exact:
         return None
-    boot = replace(_describe(state, pnn, silence.began_s, silence.began_s), has_rebooted=True)
+    # A container may have a boot id of its own. After its restart, the mounts of its host are still in use.
+    boot = _describe(state, pnn, silence.began_s, silence.began_s)
+    boot = replace(boot, was_closed=silence.was_closed, has_rebooted=True)
     return boot if state.now_s < boot.expires_s else None
 
 

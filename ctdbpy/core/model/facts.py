@@ -218,10 +218,12 @@ class HeartbeatGap:
     """A time in which a node's heartbeats did not arrive. `ended_s` is None while it lasts.
 
     is_exact: False if this host was paused just before, so that the silence may have begun sooner.
+    was_closed: the node had said that it ends, or had closed its link. Its host may still run.
     """
 
     began_s: float
     is_exact: bool
+    was_closed: bool
     ended_s: float | None = None
 
 

@@ -210,6 +210,17 @@ def test_the_earlier_boot_of_a_node_that_is_back_before_a_recovery_is_released(b
     assert len(boots) == (2 if is_released else 0)
     for boot in boots:
         assert boot.has_rebooted and boot.addresses == ("10.9.0.0",) and boot.silent_s < heard_s + 0.5
+        assert not boot.was_closed
+
+
+def test_a_new_boot_id_after_the_end_of_a_daemon_may_be_that_of_a_container():
+    cluster = running(boot_id="a")
+    cluster.kill(0)
+    cluster.advance(5)
+    cluster.nodes[0].config = replace(cluster.nodes[0].config, boot_id="b")
+    cluster.restart(0)
+    cluster.advance(10)
+    assert [each.boot.was_closed for each in releases(cluster)] == [True, True]
 
 
 @pytest.mark.parametrize("has_nfs", [False, True])
