@@ -145,6 +145,11 @@ class WorkProgressed:
 
 
 @dataclass(frozen=True, slots=True)
+class LockHolderProgressed:
+    """A process that a freeze waits for runs, or waits for a CPU."""
+
+
+@dataclass(frozen=True, slots=True)
 class SessionLost:
     """The worker that kept a database frozen has died, so the database is not frozen any more.
 
@@ -537,7 +542,8 @@ class Fenced:
     confirmation: str = "that it is off"
     keeps_running: bool = False
     has_cut_power: bool = False
-    is_powered_off: bool = False
+    may_cut_power: bool = False
+    level: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -807,6 +813,7 @@ Input = (
     | KeepaliveArrived
     | JobAnswered
     | WorkProgressed
+    | LockHolderProgressed
     | SessionLost
     | TraverseEnded
     | ClientBehind

@@ -47,6 +47,14 @@ def note_progress(state: State, *, by_worker: bool) -> None:
         state.send_message(state.leader, SRVID_PROGRESS, b"")
 
 
+def note_holder_progress(state: State) -> None:
+    """A program that holds up a freeze has made progress. That delays only the exit of a suspended daemon.
+
+    A recovery does not wait longer: the program may loop for ever, and all nodes' clients would wait with it.
+    """
+    state.progress.workers_s = state.now_s
+
+
 def deadline_s(began_s: float, progress_s: float, timeout_s: float) -> float:
     """When work that began at `began_s` times out, unless it makes further progress."""
     return min(max(began_s, progress_s) + timeout_s, began_s + BUSY_FACTOR * timeout_s)

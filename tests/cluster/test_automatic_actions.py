@@ -34,6 +34,15 @@ while os.path.exists("/run/starving"):
     send([signal.SIGCONT, signal.SIGSTOP])
 send([signal.SIGCONT])
 """
+#: Holds all locks of a database file, and is busy until /run/holding is removed.
+HOLD = """
+import fcntl, glob, os, time
+file = open(glob.glob("/var/lib/ctdb/persistent/users.tdb.[0-9]")[0], "r+")
+fcntl.lockf(file, fcntl.LOCK_EX, 0, 8)
+open("/run/holding", "w").close()
+while os.path.exists("/run/holding"):
+    time.sleep(0.05)
+"""
 
 
 @contextmanager
@@ -114,6 +123,21 @@ def test_busy_hosts_ride_out_an_outage_without_an_exit_or_a_ban() -> None:
         wait_whole(cluster)
         assert [cluster.pid(host) for host in lab.nodes] == pids
         assert logged(cluster, "cannot suspend|ban credits|is banned|did not answer control") == []
+
+
+@pytest.mark.long
+def test_a_suspended_daemon_waits_for_a_slow_program_that_holds_a_lock() -> None:
+    with running() as cluster:
+        lab, pid = cluster.lab, cluster.pid("n1")
+        lab.spawn("n1", [sys.executable, "-c", HOLD], lab.path("n1", "/var/log/hold"))
+        lab.wait_for("n1", "test -e /run/holding")
+        lab.cut("n1", "private", manner="silent")
+        wait_logged(cluster, "suspended until the next recovery", hosts=["n1"])
+        wait_logged(cluster, r"users\.tdb.* process \d+", hosts=["n1"])
+        lab.shell("n1", "rm /run/holding")
+        lab.mend("n1")
+        wait_whole(cluster)
+        assert cluster.pid("n1") == pid
 
 
 @pytest.mark.long

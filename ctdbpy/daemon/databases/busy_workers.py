@@ -7,10 +7,11 @@ A worker that waits for a lock or a disk uses no CPU time. One on a busy host do
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
-from ctdbpy.host.process.activity import sample_group
+from ctdbpy.core.inputs import LockHolderProgressed, WorkProgressed
+from ctdbpy.host.process.activity import sample_group, sample_processes
 
 #: A quarter of the shortest timeout that depends on it, `core.membership.lease.FREEZE_TIMEOUT_S`.
 SAMPLE_INTERVAL_S: Final = 0.5
@@ -21,13 +22,19 @@ class BusyWorkers:
 
     group(): the process group of all workers. workers(): by pid of each worker with jobs, whether it has work
     of its own. Without that it only waits for its children's locks, and reports who holds them.
+    holders(): the pids of these processes.
     """
 
     def __init__(
-        self, group: Callable[[], int], workers: Callable[[], Mapping[int, bool]], on_busy: Callable[[], None]
+        self,
+        group: Callable[[], int],
+        workers: Callable[[], Mapping[int, bool]],
+        holders: Callable[[], Iterable[int]],
+        on_busy: Callable[[WorkProgressed | LockHolderProgressed], None],
     ) -> None:
         self._group = group
         self._workers = workers
+        self._holders = holders
         self._on_busy = on_busy
         self._timer: asyncio.TimerHandle | None = None
         #: By pid: the CPU time at the last sample.
@@ -51,7 +58,9 @@ class BusyWorkers:
         samples = [
             each for each in sample_group(self._group()) if workers.get(each.pid, each.parent in workers)
         ]
-        self._cpu_times = {each.pid: each.cpu_time for each in samples}
+        holders = list(sample_processes(self._holders()))
+        self._cpu_times = {each.pid: each.cpu_time for each in (*samples, *holders)}
         self.watch()
-        if any(each.is_runnable or each.cpu_time > before.get(each.pid, each.cpu_time) for each in samples):
-            self._on_busy()
+        for found, progress in ((samples, WorkProgressed(by_worker=True)), (holders, LockHolderProgressed())):
+            if any(each.is_runnable or each.cpu_time > before.get(each.pid, each.cpu_time) for each in found):
+                self._on_busy(progress)

@@ -39,8 +39,8 @@ class WorkerProcess:
         self.is_paused = False
         #: The jobs that it has not finished, oldest first.
         self.jobs: dict[int, StartJob] = {}
-        #: Databases whose freeze has reported that it waits for locks.
-        self.blocked: set[int] = set()
+        #: By database whose freeze has reported that it waits for locks: the pids of their holders.
+        self.blocked: dict[int, list[int]] = {}
         self._process.listen(self._on_data, self._on_exit, read_bytes=READ_BYTES)
 
     @property

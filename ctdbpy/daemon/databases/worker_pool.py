@@ -36,6 +36,7 @@ from ctdbpy.errors import HostError, StoreError
 from ctdbpy.store.workers import jobs
 from ctdbpy.store.workers.jobs import JobDatabase, JobReply, JobRequest, SimpleTask, TaskKind
 from ctdbpy.wire.constants import DbFlag
+from ctdbpy.wire.lock_holders import LockHolders
 from ctdbpy.wire.records import RecordHeader
 
 WRITERS_MAX: Final = 4
@@ -89,11 +90,7 @@ class WorkerPool:
         self._throttles: dict[WorkerProcess, TraverseThrottle] = {}
         self._throttled: set[WorkerProcess] = set()
         self._fetches: dict[int, asyncio.TimerHandle] = {}
-        self._busy = BusyWorkers(
-            lambda: self.forks.pid,
-            self._working,
-            lambda: self.on_result(inputs.WorkProgressed(by_worker=True)),
-        )
+        self._busy = BusyWorkers(lambda: self.forks.pid, self._working, self._lock_holders, self.on_result)
         self._is_stopped = False
 
     def start(self) -> None:
@@ -195,6 +192,9 @@ class WorkerPool:
             for worker in self._session_workers
             if worker.jobs
         }
+
+    def _lock_holders(self) -> set[int]:
+        return {pid for worker in self._session_workers for pids in worker.blocked.values() for pid in pids}
 
     def _all(self) -> list[WorkerProcess]:
         return [*self._writers, *self._scanners, *self._session_workers]
@@ -344,8 +344,10 @@ class WorkerPool:
             if not worker.jobs:
                 self._on_idle(worker)
             return
-        if job.kind is JobKind.FREEZE:
-            (worker.blocked.discard if answer.is_last else worker.blocked.add)(job.db_id)
+        if job.kind is JobKind.FREEZE and answer.is_last:
+            worker.blocked.pop(job.db_id, None)
+        elif job.kind is JobKind.FREEZE:
+            worker.blocked[job.db_id] = [each.pid for each in LockHolders.unpack(answer.data).processes]
         if not answer.is_last:
             self._handle_part(worker, answer)
             return

@@ -7,7 +7,7 @@ Source: proc_pid_stat(5); Linux's Documentation/scheduler/sched-stats.rst.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -33,6 +33,13 @@ def sample_group(group: int) -> Iterator[Activity]:
         with suppress(OSError):
             if name.isdecimal() and os.getpgid(int(name)) == group:
                 yield _sample(int(name))
+
+
+def sample_processes(pids: Iterable[int]) -> Iterator[Activity]:
+    """Sample those of these processes that exist."""
+    for pid in pids:
+        with suppress(OSError):
+            yield _sample(pid)
 
 
 def _sample(pid: int) -> Activity:

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.core.effects import Exit, JobKind, SendMessage
-from ctdbpy.core.inputs import WorkProgressed
+from ctdbpy.core.inputs import LockHolderProgressed, WorkProgressed
 from ctdbpy.core.membership.lease import FREEZE_TIMEOUT_S
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.srvids import SRVID_PROGRESS
@@ -44,6 +44,16 @@ def test_a_suspended_daemon_waits_for_a_freeze_that_makes_progress(cluster: Clus
     slow.release()
     cluster.advance(10)
     assert not has_exited(cluster, slow.pnn)
+
+
+def test_it_also_waits_for_the_holder_of_a_lock_that_makes_progress(cluster: Cluster) -> None:
+    slow = suspended_with_a_slow_freeze(cluster)
+    for _ in range(20):
+        cluster.advance(0.5)
+        cluster.give(slow.pnn, LockHolderProgressed())
+    assert not has_exited(cluster, slow.pnn)
+    cluster.advance(FREEZE_TIMEOUT_S + 1)
+    assert has_exited(cluster, slow.pnn)
 
 
 def test_a_suspended_daemon_ends_when_the_progress_of_its_workers_ends(cluster: Cluster) -> None:
