@@ -470,10 +470,11 @@ class Fence:
 
 @dataclass(frozen=True, slots=True)
 class PowerOn:
-    """Power a node on by the devices that have last cut its power; `inputs.PoweredOn` answers."""
+    """Power a node on by its fence devices of this level; `inputs.PoweredOn` answers."""
 
     pnn: int
     address: str
+    level: int
 
 
 @dataclass(frozen=True, slots=True)

@@ -532,7 +532,8 @@ class Fenced:
     confirmation: what `device` has confirmed. is_last: the node has no further device.
     keeps_running: the device is the storage. It only stops the node's writes, so heartbeats may still arrive.
     has_cut_power: the device has cut the power of a host that was on.
-    is_powered_off: the device controls the power, so it can also power the host on.
+    may_cut_power: the fence was cancelled, but a device that controls the power may still execute it.
+    level: the number of the level that was used.
     """
 
     pnn: int

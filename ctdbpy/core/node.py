@@ -197,6 +197,8 @@ class Node:
                     return True
             case inputs.WorkProgressed(by_worker):
                 progress.note_progress(self.state, by_worker=by_worker)
+            case inputs.LockHolderProgressed():
+                progress.note_holder_progress(self.state)
             case inputs.SessionLost():
                 components.freezes.session_lost(event)
             case inputs.TraverseEnded(pnn, traverse_id):
@@ -299,6 +301,7 @@ class Node:
         components.election.begin()
         components.fence_monitor.begin()
         components.power_status.begin()
+        components.power_restorer.begin()
         components.storage.begin()
         components.mounts.begin()
         self._has_joined = True

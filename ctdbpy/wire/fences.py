@@ -79,6 +79,16 @@ class PoweredOff(Numbers):
 
 
 @dataclass(frozen=True, slots=True)
+class PowerCut(Numbers):
+    """The sender has had the fence devices of this level cut a node's power, and will restore it."""
+
+    LAYOUT: ClassVar[struct.Struct] = struct.Struct("=II")
+
+    pnn: int
+    level: int
+
+
+@dataclass(frozen=True, slots=True)
 class FenceState(Fields):
     """What a fence device of node `pnn` has answered.
 

@@ -43,6 +43,8 @@ SRVID_PROBE_PATH: Final = 0xF4CB << 48
 SRVID_RELEASE_NODE: Final = 0xF4CC << 48
 #: Our own, between daemons: a `PoweredOff`.
 SRVID_POWERED_OFF: Final = 0xF4CF << 48
+#: Our own, between daemons: a `PowerCut`.
+SRVID_POWER_CUT: Final = 0xF4D4 << 48
 #: Our own, between the APIs of nodes: a request for the cluster's events after a position, and its reply.
 SRVID_EVENTS_ASKED: Final = 0xF4D0 << 48
 SRVID_EVENTS_TOLD: Final = 0xF4D1 << 48

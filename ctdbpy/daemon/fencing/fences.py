@@ -41,8 +41,6 @@ class FenceRunner:
     def __post_init__(self) -> None:
         self._levels: Mapping[int, FenceLevels] = {}
         self._operations: dict[int, FenceOperation] = {}
-        #: By pnn: the devices that have last cut its power.
-        self._cut_by: dict[int, tuple[FenceDevice, ...]] = {}
         #: By pnn: the queries that run because its heartbeats are late.
         self._queries: dict[int, list[FenceOperation]] = {}
 
@@ -99,14 +97,13 @@ class FenceRunner:
         elif all(device.kind is FenceKind.STORAGE for device in levels[number]):
             fenced = replace(fenced, confirmation="that it has evicted the node", keeps_running=True)
         has_cut_power = not errors and all(answer.has_switched for answer in answers)
-        if has_cut_power or (not errors and all(device.is_trusted for device in levels[number])):
-            fenced = replace(fenced, has_cut_power=has_cut_power, is_powered_off=True)
-            self._cut_by[effect.pnn] = levels[number]
-        self.step(fenced)
+        is_in_doubt = bool(errors) and operation.is_cancelled
+        may_cut_power = is_in_doubt and all(device.is_trusted for device in levels[number])
+        self.step(replace(fenced, has_cut_power=has_cut_power, may_cut_power=may_cut_power, level=number))
 
     async def _power_on(self, effect: PowerOn) -> None:
-        devices = self._cut_by[effect.pnn]
-        if devices not in self._levels.get(effect.pnn, ()):
+        devices = dict(enumerate(self._levels.get(effect.pnn, ()))).get(effect.level, ())
+        if not devices or any(device.kind in (FenceKind.DISK, FenceKind.STORAGE) for device in devices):
             self.step(PoweredOn(effect.pnn, "its fence devices have changed"))
             return
         operation = FenceOperation(effect.pnn, effect.address, FenceAction.ON)
