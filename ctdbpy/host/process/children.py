@@ -201,6 +201,7 @@ class Children:
 
     def __init__(self) -> None:
         self._running: dict[int, Child] = {}
+        self._is_ending = False
 
     @property
     def running(self) -> tuple[Child, ...]:
@@ -232,6 +233,8 @@ class Children:
         kill_group_on_exit: when the child exits, kill the rest of its group. grace_s: the minimum time that
         `terminate` waits between SIGTERM and SIGKILL.
         """
+        if self._is_ending:
+            raise HostError(f"cannot start '{argv[0]}': this process is ending")
         program = shutil.which(argv[0])
         if program is None:
             raise HostError(f"cannot start '{argv[0]}': there is no such program, or it is not executable")
@@ -269,7 +272,8 @@ class Children:
         return await child.finish(timeout_s)
 
     async def terminate_all(self, *, grace_s: float = 1.0) -> tuple[HostError, ...]:
-        """Terminate all children concurrently. Returns the errors of those that could not be killed."""
+        """Terminate all children, and start no more. Returns the errors of those that could not be killed."""
+        self._is_ending = True
         results = await asyncio.gather(
             *(child.terminate(grace_s=grace_s) for child in self.running), return_exceptions=True
         )

@@ -231,6 +231,15 @@ def test_all_are_ended_at_the_same_time() -> None:
     assert with_children(body) < 6
 
 
+def test_none_is_started_once_all_are_being_ended() -> None:
+    async def body(children: Children) -> None:
+        await children.terminate_all()
+        with pytest.raises(HostError, match="this process is ending"):
+            children.spawn(["true"])
+
+    with_children(body)
+
+
 def test_a_worker_talks_over_a_socket_passed_to_it() -> None:
     async def body(children: Children) -> bytes:
         ours, theirs = socket.socketpair()
