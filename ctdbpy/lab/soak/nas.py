@@ -211,6 +211,13 @@ class Nas:
         texts = (path.read_text(encoding="utf-8", errors="replace") for path in logs)
         return [reason for text in texts for reason in re.findall(r"PANIC \(pid \d+\): (.*) in \d", text)]
 
+    def mds_crashes(self) -> int:
+        """Return how often Ceph's MDS has crashed."""
+        logs = [self.lab.path(host, "/var/log/ceph/ceph-mds.a.log") for host in self.lab.layout.servers]
+        return sum(
+            path.read_bytes().count(b"--- end dump of recent events") for path in logs if path.exists()
+        )
+
     def save_logs(self, directory: Path) -> None:
         """Copy /var/log of the nodes and servers."""
         for host in (*self.hosts, *self.lab.layout.servers):

@@ -138,7 +138,8 @@ def ceph_script(address: str) -> str:
         ceph osd pool create metadata 1
         ceph osd pool create data 1
         ceph fs new nas metadata data
-        ceph-mds --id a
+        # As its unit does, which has Restart=on-failure and StartLimitBurst=3.
+        setsid --fork sh -c 'for _ in 1 2 3; do ceph-mds -f --id a && break; done' </dev/null >/dev/null 2>&1
         """
 
 
