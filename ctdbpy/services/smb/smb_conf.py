@@ -28,12 +28,13 @@ PERSISTENT: Final = "persistent handles"
 #: does not repeat acknowledged writes, so smbd has to sync each. Source: Samba 4.25's source3/smbd/durable.c.
 SYNCED_WRITES: Final = {"strict sync": "yes", "sync always": "yes"}
 
-# $1: the cache file. If another refresh runs, this one exits at once.
+# $1: the cache file. If another refresh runs, this one exits at once. The shell writes the file, because
+# testparm does not notice a full disk.
 _REFRESH_SCRIPT: Final = f"""
 exec 9>"$1.lock"
 flock -n 9 || exit 0
-if timeout -k 1 {_TESTPARM_TIMEOUT_S} testparm -v -s >"$1.new" 2>"$1.said"; then
-    mv "$1.new" "$1" && rm -f "$1.trouble"
+if output=$(timeout -k 1 {_TESTPARM_TIMEOUT_S} testparm -v -s 2>"$1.said"); then
+    printf '%s\\n' "$output" >"$1.new" && mv "$1.new" "$1" && rm -f "$1.trouble"
 else
     echo "exit status $?" >>"$1.said"
     mv "$1.said" "$1.trouble"

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 import socket
+import subprocess
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,7 +15,8 @@ import pytest
 
 from ctdbpy.config.schema.mounts import mount_of
 from ctdbpy.lab import wait_until
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from ctdbpy.services.smb import smb_conf
+from ctdbpy.services.smb.smb_conf import ConfigurationCache, SambaConfiguration
 from ctdbpy.services.storage.shares import Share
 from tests.unit.services.stage import Stage
 
@@ -274,6 +276,14 @@ def test_an_unreadable_configuration_is_reported(stage: Stage) -> None:
     assert run(stage, "monitor") == (0, said)
     stage.stub("systemctl", "exit 3")
     assert run(stage, "monitor") == (1, f"{said}cannot reach smbd: it does not run\n")
+
+
+def test_a_full_disk_leaves_the_older_copy_whole(stage: Stage) -> None:
+    cache = ConfigurationCache(stage.home)
+    (stage.home / "smb.conf.new").symlink_to("/dev/full")
+    before = (stage.home / "smb.conf").read_text()
+    subprocess.run(["sh", "-c", smb_conf._REFRESH_SCRIPT, "sh", stage.home / "smb.conf"], check=False)
+    assert (stage.home / "smb.conf.new").is_symlink() and cache.load() == SambaConfiguration.parse(before)
 
 
 def test_an_older_copy_is_used_and_reported(stage: Stage) -> None:
