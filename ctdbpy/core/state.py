@@ -168,6 +168,8 @@ class Client:
     #: By srvid: messages that all nodes get when this client disconnects (docs/reference 7.18).
     notifications: dict[int, bytes] = field(default_factory=dict)
     connections: list[Connection] = field(default_factory=list)
+    #: It has had a connection at a public address.
+    has_served: bool = False
     #: By database: how many persistent updates of the old kind this client has open.
     updates: dict[int, int] = field(default_factory=dict)
     #: The databases whose transaction lock this client held when the node last checked.

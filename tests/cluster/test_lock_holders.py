@@ -6,13 +6,14 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 
 import pytest
 
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD, USER, Cluster, Samba
+from ctdbpy.lab.stack import Stack, StackSpec
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -112,3 +113,46 @@ def test_the_holder_keeps_both_through_a_switch_outage_and_loses_them_with_its_n
     with contended(lab) as granted:
         lab.power_off("n0")
         wait_until("the clients of n1 have both", lambda: len(granted) == 2, timeout_s=LIMIT_S)
+
+
+@pytest.mark.long
+def test_an_smbd_of_a_node_that_was_banned_for_a_moment_takes_no_lock_from_its_holder() -> None:
+    options, tunables = {"posix locking": "no"}, {"PauseTolerance": 1}
+    with Stack(StackSpec(3, "4.25"), "ctdbpy", smb_options=options, tunables=tunables) as stack:
+        lab, cluster, is_over = stack.lab, stack.cluster, threading.Event()
+        leader = cluster.leader("n0")
+        staying, banned = (host for host in lab.nodes if host != leader)
+
+        def open_at(host: str, number: int) -> tuple[smb.SmbConnection, bytes]:
+            with lab.network("c0"):
+                connection = smb.SmbConnection(*stack.holders()[host], stack.share, stack.user, PASSWORD)
+            return connection, connection.call(
+                smb.create(f"f{number}", smb.READ_AND_WRITE, smb.OPEN_IF)
+            ).handle
+
+        def contend(connection: smb.SmbConnection, file: bytes) -> None:
+            with closing(connection), suppress(OSError):
+                while not is_over.is_set():
+                    with suppress(smb.SmbError):
+                        connection.call(smb.lock(file, 0, 1, smb.LOCK_NOW))
+
+        holders = [open_at(staying, number) for number in range(4)]
+        for connection, file in holders:
+            connection.call(smb.lock(file, 0, 1, smb.LOCK_NOW))
+        with ThreadPoolExecutor(len(holders)) as pool:
+            try:
+                for number in range(len(holders)):
+                    pool.submit(contend, *open_at(banned, number))
+                lab.silence(staying, banned, "private")
+                lab.silence(banned, staying, "private")
+                text = f"node {banned[1:]} is banned"
+                wait_until(text, lambda: text in cluster.log(leader).read_text(), timeout_s=LIMIT_S)
+            finally:
+                is_over.set()
+            lab.mend(staying)
+            lab.mend(banned)
+            stack.wait_serving()
+        for connection, file in holders:
+            with closing(connection):
+                connection.call(smb.write(file, 0, b"x"))
+                connection.call(smb.lock(file, 0, 1, smb.UNLOCK))

@@ -9,6 +9,7 @@ from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler
 from ctdbpy.core.effects import LogLevel, NotifyServiceManager
 from ctdbpy.core.events.events import EventResult
+from ctdbpy.core.failover import smbd_sessions
 from ctdbpy.core.membership import members
 from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
 from ctdbpy.core.records.transaction_locks import abort_transactions, record_lock_owners
@@ -131,6 +132,8 @@ async def _set_vnnmap(components: Components, request: ControlRequest, vnnmap: V
     was_inactive = any(each.is_invalid for each in state.databases.values())
     # A remote node has done this at STAND_BY.
     if not state.own.is_remote and (was_inactive or was_left_out):
+        if was_inactive or components.addresses.table.is_silent:
+            smbd_sessions.kill_stale(state)
         locks = state.databases.get(db_id_of(LOCKS))
         if locks is not None and locks.freeze is FreezeState.FREEZING:
             # A host that was paused has only just begun to freeze its databases.

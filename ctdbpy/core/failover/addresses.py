@@ -20,6 +20,7 @@ from typing import Any, Final
 
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel, ReadPublicAddresses
+from ctdbpy.core.failover import smbd_sessions
 from ctdbpy.core.failover.address_operations import AddressOperations
 from ctdbpy.core.failover.relapses import Relapses
 from ctdbpy.core.failover.silence import AddressSilence
@@ -257,6 +258,9 @@ class LocalAddresses:
         interface = entry.interface
         ports = self._served_ports(entry)
         if ports:
+            await smbd_sessions.prepare_release(self._state, self._runner, entry.address)
+            if entry.request_serial != request_serial:
+                return SUPERSEDED
             await self.operations.hold_replies(entry, ports)
             if entry.request_serial != request_serial:
                 return SUPERSEDED

@@ -59,6 +59,7 @@ class TickleLists:
         if len(client.connections) >= PER_CLIENT_MAX:
             return f"this client has {PER_CLIENT_MAX} connections, and cannot have more"
         client.connections.append(connection)
+        client.has_served = True
         self._change.resolve(None)
         self._routing.send_noreply(BROADCAST_CONNECTED, Control.TCP_ADD, connection.pack())
         return ""

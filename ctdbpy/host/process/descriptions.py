@@ -29,9 +29,12 @@ def describe_client(pid: int) -> str:
     """
     try:
         name = Path(f"/proc/{pid}/comm").read_text(errors="replace").strip()
-        login = Path(f"/proc/{pid}/loginuid").read_text().strip()
     except OSError:
         return ""
+    try:
+        login = Path(f"/proc/{pid}/loginuid").read_text().strip()
+    except OSError:
+        return name  # The kernel has no auditing.
     return name if login in ("", _NO_LOGIN) else f"{name}, login uid {login}"
 
 
