@@ -122,6 +122,25 @@ def test_on_cephfs_after_a_blackout_each_node_evicts_its_earlier_boot_and_keeps_
             assert lab.shell(host, "cat /cluster/file") == "new"
 
 
+def test_on_cephfs_a_session_whose_stat_waits_for_another_lost_node_is_evicted_after_that_one():
+    with nas("cephfs", tolerance_s=60) as stack:
+        lab = stack.lab
+        mds = lab.shell("ceph", "pgrep -x ceph-mds")
+        # Not in the root directory: a new mount would wait for the lost node, too.
+        lab.shell("n1", "mkdir /cluster/deep; touch /cluster/deep/file")
+        keep_writing(lab, "n0", "/cluster/deep/file")
+        lab.power_off("n0")
+        lab.spawn("n2", ["stat", "/cluster/deep/file"], lab.path("n2", "/var/log/stat"))
+        lab.wait_for("ceph", "ceph tell mds.nas:0 ops | grep -E 'getattr|lookup'")
+        lab.power_off("n2")
+        stack.boot("n2")
+        lab.wait_for("ceph", "grep 'asok_command: dump_ops_in_flight' /var/log/ceph/ceph-mds.a.log")
+        stack.boot("n0")
+        take_over(lab, "n1", "/cluster/deep/file")
+        lab.wait_for("ceph", "test $(ceph tell mds.nas:0 session ls | grep -c '\"hostname\"') = 3")
+        assert lab.shell("ceph", "pgrep -x ceph-mds") == mds
+
+
 def test_on_cephfs_a_session_that_a_node_opens_while_it_is_cut_off_is_fenced():
     with nas("cephfs", tolerance_s=15) as stack:
         lab = stack.lab

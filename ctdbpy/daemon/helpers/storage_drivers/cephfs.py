@@ -37,6 +37,10 @@ _BLOCKLIST_WAIT_S: Final = 0.3
 #: A session keeps its locks until the MDS has journalled its end, which may wait for a lost OSD.
 _JOURNAL_WAIT_S: Final = 5.0
 _POLL_S: Final = 0.05
+#: One attempt waits this long for a client's stat. Attempts stop waiting this long before Ceph's own timeout.
+_STAT_WAIT_S: Final = 5.0
+_BEFORE_TIMEOUT_S: Final = 15.0
+_STAT: Final = re.compile(r"client_request\(client\.(\d+):\d+ (?:getattr|lookup) ")
 #: While an MDS does not answer, the monitors are asked at this interval whether it still has its rank.
 _MDS_WATCH_S: Final = 0.5
 #: How long a host has to accept or refuse a connection.
@@ -141,7 +145,7 @@ class CephFsDriver:
         if boot.has_rebooted and not sessions:
             return ""
         summary = f"sessions from {', '.join(hosts)} evicted: {len({each.client_id for each in sessions})}"
-        if not self._evict(sessions):
+        if not self._evict_when_idle(sessions, boot.expires_s - _BEFORE_TIMEOUT_S):
             return f"{summary}; the MDS has not freed their locks yet, so NFSv4 clients may lose theirs"
         return summary
 
@@ -202,6 +206,32 @@ class CephFsDriver:
             if each["state"] != "closed"
         ]
 
+    def _evict_when_idle(self, sessions: Collection[Session], until_s: float) -> bool:
+        """Like `_evict`, but a client's turn comes only when none of its stats waits, or at `until_s`.
+
+        The MDS of Ceph 18.2.7 crashes if it closes such a session. The stat usually waits for another lost
+        client, and ends with the eviction of that one. Raises HostError if it has not ended yet.
+        """
+        is_closed, retry_s = True, time.monotonic() + _STAT_WAIT_S
+        while sessions:
+            waiting = self._waiting_clients(sessions) if time.monotonic() < until_s else set()
+            is_closed &= self._evict([each for each in sessions if each.client_id not in waiting])
+            if sessions := [each for each in sessions if each.client_id in waiting]:
+                if time.monotonic() >= retry_s:
+                    raise HostError(
+                        f"client {sessions[0].client_id} has a request that waits for another client"
+                    )
+                select.select([], [], [], _POLL_S)
+        return is_closed
+
+    def _waiting_clients(self, sessions: Iterable[Session]) -> set[int]:
+        """The clients that have a stat in flight at the ranks of these sessions."""
+        found = set()
+        for rank in {each.rank for each in sessions}:
+            with suppress(HostError):  # Its tracking of requests may be turned off.
+                found |= clients_with_stats(self._ask(rank, "dump_ops_in_flight"))
+        return found
+
     def _evict(self, sessions: Collection[Session]) -> bool:
         """Returns False if an MDS has not closed them yet. Their writes are refused even so."""
         with ThreadPoolExecutor(_PARALLEL_MAX) as pool:
@@ -256,6 +286,11 @@ def opened_before(
         if each.opened_s <= time_s or (if_unknown and (each.is_reconnecting or each.rank not in settled))
     }
     return [each for each in sessions if each.client_id in clients]
+
+
+def clients_with_stats(dump: Any) -> set[int]:
+    """The clients with a getattr or lookup in the answer to `dump_ops_in_flight`."""
+    return {int(found[1]) for op in (dump or {}).get("ops", ()) if (found := _STAT.match(op["description"]))}
 
 
 def hosts_in(text: str) -> list[str]:
