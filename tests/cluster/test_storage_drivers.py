@@ -166,7 +166,7 @@ def test_on_cephfs_other_file_systems_are_neither_evicted_nor_needed_and_a_kille
         # As when a container is killed, no guard is left to say that the daemon has ended.
         before, pid = clients_of(lab, victim), cluster.pid(victim)
         lab.shell(victim, f"pids=$(pgrep --parent {pid}); kill -STOP {pid}; kill -KILL $pids {pid}")
-        lab.wait_for(leader, "ctdb status | grep -x Size:2")
+        wait_log(stack, leader, f"node {victim[1:]} is fenced")
         cluster.start(victim)
         stack.wait_serving()
         assert clients_of(lab, victim) == before
