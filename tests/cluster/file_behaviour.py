@@ -14,6 +14,7 @@ import shutil
 import socket
 import stat
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -80,7 +81,11 @@ def unlinked_while_open(at: Path) -> object:
         file.seek(0)
         seen = file.read().decode()
         there = (at / "file").exists()
-    return [seen, there, os.listdir(at)]
+    # The kernel tells a FUSE server of the last close only after `close` has returned.
+    until_s = time.monotonic() + 30
+    while (left := os.listdir(at)) and time.monotonic() < until_s:
+        time.sleep(0.01)
+    return [seen, there, left]
 
 
 def lengths(at: Path) -> object:
