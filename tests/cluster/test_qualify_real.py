@@ -101,9 +101,12 @@ def test_glusterfs_is_refused_until_it_is_coherent() -> None:
         assert all(
             "direct-io-mode=enable" in each.repair for each in report.with_outcome(CheckOutcome.FAILED)
         )
-        set_gluster(lab, GLUSTER_COHERENT)
+        set_gluster(
+            lab, {name: value for name, value in GLUSTER_COHERENT.items() if "invalidation" not in name}
+        )
         mount_gluster(lab, options=GLUSTER_MOUNT.replace(",auto-invalidation=yes", ""))
         assert names(look(lab, only=("data.turns", "data.created")), CheckOutcome.FAILED) == {"data.created"}
+        set_gluster(lab, GLUSTER_COHERENT)
         mount_gluster(lab, options=GLUSTER_MOUNT)
         report = look(lab)
         assert names(report, CheckOutcome.FAILED) == set()
