@@ -216,7 +216,11 @@ class ScriptsRun:
         is_late = asyncio.get_running_loop().time() >= self._deadline_s
         try:
             child = self._children.spawn(
-                [str(script.path), *arguments], environ=self._environ_of(script), collect_output=True
+                [str(script.path), *arguments],
+                environ=self._environ_of(script),
+                collect_output=True,
+                # Clients wait for the other events, but a health check must not take the CPU from them.
+                is_urgent=arguments[0] != "monitor",
             )
         except HostError as error:
             return _spawn_error_result(script.path, error), b""

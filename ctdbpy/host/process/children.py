@@ -223,6 +223,7 @@ class Children:
         output_bytes_max: int = OUTPUT_BYTES_MAX,
         pass_fds: Sequence[int] = (),
         cwd: str = "/",
+        is_urgent: bool = True,
     ) -> Child:
         """Start a program in a process group of its own. Raises HostError if that is not possible.
 
@@ -232,6 +233,8 @@ class Children:
         stdout: None inherits the daemon's stdout and stderr. stderr: None merges it into stdout.
         kill_group_on_exit: when the child exits, kill the rest of its group. grace_s: the minimum time that
         `terminate` waits between SIGTERM and SIGKILL.
+        is_urgent: False gives it a session of its own. A kernel that schedules by session (autogroup) runs
+        all processes of this one at the daemon's priority, ahead of the file servers.
         """
         if self._is_ending:
             raise HostError(f"cannot start '{argv[0]}': this process is ending")
@@ -248,7 +251,8 @@ class Children:
                 env=environ,
                 cwd=cwd,
                 pass_fds=pass_fds,
-                process_group=0,
+                process_group=0 if is_urgent else None,
+                start_new_session=not is_urgent,
             )
         except OSError as error:
             raise HostError(f"cannot start '{argv[0]}': {error.strerror}") from error

@@ -291,3 +291,9 @@ def test_time_in_which_a_script_is_busy_does_not_count_towards_its_timeout(tmp_p
 def test_a_script_in_an_endless_loop_times_out(tmp_path: Path) -> None:
     script(tmp_path, "10.loop.script", "while :; do :; done")
     assert run(tmp_path, "init", timeout_s=0.02)[0] == -errno.ETIMEDOUT
+
+
+def test_only_a_health_check_leaves_the_session_that_has_the_daemons_priority(tmp_path: Path) -> None:
+    script(tmp_path, "10.a.script", "cut -d ' ' -f 6 /proc/$$/stat")
+    assert int(run(tmp_path, "takeip")[1][0].output) == os.getsid(0)
+    assert int(run(tmp_path, "monitor")[1][0].output) != os.getsid(0)
