@@ -4,7 +4,7 @@
 A recovery rewrites a file in a transaction, for which libtdb appends a copy of the old blocks. The reserved
 blocks belong to the file, but not to its size: no other program can take them, and libtdb does not see them.
 
-Source: fallocate(2), FALLOC_FL_KEEP_SIZE.
+Source: fallocate(2), FALLOC_FL_KEEP_SIZE; statfs(2).
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ RESERVE_BYTES_MAX: Final = 64 * _MIB
 #: Reserves leave this much free. On a small file system they would take the space of other databases.
 FREE_BYTES_MIN: Final = 128 * _MIB
 _KEEP_SIZE: Final = 1
+_XFS_MAGIC: Final = 0x58465342
 
 _libc: Final = ctypes.CDLL(None)
 _fallocate: Final = getattr(_libc, "fallocate64", None) or _libc.fallocate
@@ -41,19 +42,21 @@ def reserve_space(tdb: Tdb) -> None:
 
 
 def make_reserve_usable(tdb: Tdb) -> None:
-    """Before the commit of a recovery: free the reserve if libtdb could not grow the file into it.
+    """Before the commit of a recovery: free the reserve if libtdb may be unable to grow the file into it.
 
-    XFS refuses libtdb's posix_fallocate on a full disk, even for blocks that the file has already. The file
-    has to be frozen, so that no other process grows it meanwhile.
+    XFS refuses libtdb's posix_fallocate on a full disk, even for blocks that the file has already. A little
+    free space proves nothing: it may be the reserve that another database has just freed for its own commit.
+    The file has to be frozen, so that no other process grows it meanwhile.
     """
-    wanted = _wanted_bytes(tdb)
-    if tdb.is_in_memory or free_bytes(os.path.dirname(tdb.path)) >= wanted:
-        return
-    with suppress(OSError):
-        stats = os.fstat(tdb.fileno())
-        # Ask only for blocks that the file has, so that the test takes no space.
-        if _fallocate(tdb.fileno(), _KEEP_SIZE, 0, min(stats.st_blocks * 512, wanted)):
-            os.ftruncate(tdb.fileno(), stats.st_size)
+    if not tdb.is_in_memory and free_bytes(os.path.dirname(tdb.path)) < FREE_BYTES_MIN and _is_on_xfs(tdb):
+        with suppress(OSError):
+            os.ftruncate(tdb.fileno(), os.fstat(tdb.fileno()).st_size)
+
+
+def _is_on_xfs(tdb: Tdb) -> bool:
+    # The type is the first field of `struct statfs`, which has at most 120 bytes.
+    status = (ctypes.c_ulong * 64)()
+    return bool(_libc.fstatfs(tdb.fileno(), status) == 0 and status[0] == _XFS_MAGIC)
 
 
 def _wanted_bytes(tdb: Tdb) -> int:
