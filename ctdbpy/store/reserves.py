@@ -36,7 +36,8 @@ def reserve_space(tdb: Tdb) -> None:
     wanted = _wanted_bytes(tdb)
     with suppress(OSError):
         stats = os.fstat(tdb.fileno())
-        missing = stats.st_size + wanted - stats.st_blocks * 512
+        # XFS also counts blocks that it has set aside for a growing file, and takes them back later.
+        missing = wanted if _is_on_xfs(tdb) else stats.st_size + wanted - stats.st_blocks * 512
         if missing > 0 and free_bytes(os.path.dirname(tdb.path)) - missing >= FREE_BYTES_MIN:
             _fallocate(tdb.fileno(), _KEEP_SIZE, stats.st_size, wanted)
 
