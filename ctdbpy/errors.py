@@ -8,6 +8,7 @@
     ├── HostError          the machine refused: socket, process, address, privilege
     ├── ClientError        the daemon refused a request, or cannot be reached
     │   ├── InvalidArgument  an argument is wrong, whatever the state of the cluster
+    │   ├── NeedsForce     the command would do harm, and was not forced
     │   └── NotFound       the node, address or other object that a request names does not exist
     ├── ServiceError       a service is unhealthy, or an event script cannot do what an event asks
     │   └── CheckError     the script's own options, files or tools are at fault, not the service
@@ -56,6 +57,14 @@ class InvalidArgument(ClientError):
 
 class NotFound(ClientError):
     """The node, address or other object that a request names does not exist."""
+
+
+class NeedsForce(ClientError):
+    """A command refuses to do what would cost clients their service or their data, unless it is forced."""
+
+    def __init__(self, reason: str, purpose: str) -> None:
+        super().__init__(f"{reason}; use --force {purpose}")
+        self.reason, self.purpose = reason, purpose
 
 
 class ServiceError(CtdbpyError):

@@ -18,7 +18,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
-from ctdbpy.admin.checks.findings import Level
+from ctdbpy.admin.checks.findings import Finding, Level
 from ctdbpy.admin.commands.counters import IMPOSSIBLE_COUNT
 from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.admin.health.link_security import link_of, link_states
@@ -137,6 +137,14 @@ def _verdict(connection: Connection) -> Iterator[Metric]:
     for labels, number in counted.items():
         problems.add_metric(list(labels), number)
     yield problems
+    conditions = GaugeMetricFamily(
+        "ctdbpy_condition",
+        "The findings of the verdict by their code, the code of their first cause, and their subject.",
+        labels=["code", "root_code", "level", "node", "subject"],
+    )
+    for values, number in Counter(map(_condition_labels, verdict.findings)).items():
+        conditions.add_metric(values, number)
+    yield conditions
     yield GaugeMetricFamily(
         "ctdbpy_cut_off",
         "1 if this node speaks only for itself: nodes that it cannot reach may serve.",
@@ -153,6 +161,11 @@ def _verdict(connection: Connection) -> Iterator[Metric]:
     )
     own.add_metric([str(connection.pnn)], 1)
     yield own
+
+
+def _condition_labels(found: Finding) -> tuple[str, ...]:
+    condition, node = found.condition, "" if found.node is None else str(found.node)
+    return (condition.code.name, condition.root.code.name, found.level.name, node, condition.subject)
 
 
 def _nodes(connection: Connection) -> Iterator[Metric]:

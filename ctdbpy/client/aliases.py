@@ -110,7 +110,10 @@ RENAMED: Final[dict[str, dict[str, str]]] = {
         "mixed_releases": "mixed_release_notes",
         "unsafe_handles": "unsafe_handle_notes",
     },
-    "commands.configuration": {"known_tunable": "resolve_tunable"},
+    "commands.configuration": {
+        "known_tunable": "resolve_tunable",
+        "spoken": "ctdbpy.config.parsing.quantities:format_quantity",
+    },
     "commands.counters": {"counters_of": "flatten_counters", "hot_of": "to_hot_records"},
     "commands.fences": {"TEST_LIMIT_S": "TEST_TIMEOUT_S"},
     "commands.questions": {"QUESTIONS": "CONFIRMATIONS"},
@@ -143,6 +146,10 @@ RENAMED: Final[dict[str, dict[str, str]]] = {
         "Verdict": "HealthVerdict",
         "judge": "evaluate",
         "why_nowhere": "why_unserved",
+        **{
+            name: f"ctdbpy.admin.health.older_releases:{name}"
+            for name in ("CUT_OFF", "FAILING", "NO_LOCK", "STALE", "STARTED")
+        },
     },
     "remote.blocking": {"credentials_for": "ctdbpy.admin.remote.credentials:credentials_for"},
     "remote.services": {

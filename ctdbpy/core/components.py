@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.configuration.cluster_keys import ClusterKeys
 from ctdbpy.core.configuration.drift import ConfigurationDrift
 from ctdbpy.core.configuration.rollback import CommitConfirm
@@ -258,7 +259,7 @@ class Components:
         self.election.link_up(pnn)
         self.connections.link_up(pnn)
 
-    def link_down(self, pnn: int, reason: str) -> None:
+    def link_down(self, pnn: int, reason: Condition) -> None:
         """The link to a node has ended."""
         self.lease.link_down(pnn, reason)
         self.watchdogs.link_down(pnn)
@@ -272,7 +273,7 @@ class Components:
         reason = self.links.on_peer_state(event)
         self.lease.notify_change()
         if reason:
-            self.state.emit(Disconnect(event.pnn, reason))
+            self.state.emit(Disconnect(event.pnn, reason.text))
             self.link_down(event.pnn, reason)
 
     async def reload_nodes(self) -> str:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import Enum
 
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.quorum import Quorum
 from ctdbpy.wire.link_security import LinkStates
 from ctdbpy.wire.mtu import MtuFault
@@ -391,11 +392,15 @@ class PeerState(Enum):
 
 @dataclass(frozen=True, slots=True)
 class PeerStateChanged:
-    """The guard sees a new state of another node. `text` says how it knows, with figures."""
+    """The guard sees a new state of another node. `text` says how it knows, with figures.
+
+    condition: Why the node counts as dead, if something else than its heartbeats shows that.
+    """
 
     pnn: int
     state: PeerState
     text: str
+    condition: Condition | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -458,10 +463,11 @@ class LeaseLost:
 
     Others may continue without it.
     The engine already holds calls back. `text` says which nodes are missing, and since when. It is "" if
-    the engine noticed the end of the lease before the guard reported it.
+    the engine noticed the end of the lease before the guard reported it. `cause` is the same without figures.
     """
 
     text: str
+    cause: Condition | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -603,6 +609,8 @@ class StoragePrepared:
     timeout_s: float = STORAGE_TIMEOUT_S
     evicts: bool = False
     earlier_clients: tuple[int, ...] = ()
+    #: The name of the error's code, if it has one of its own.
+    error_code: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -712,7 +720,8 @@ class EventEnded:
 
     status: 0 if none failed, ENOEXEC if one failed, ETIMEDOUT if they took too long, ECANCELED if the event
     was preempted or was stopped, another errno if the event could not run.
-    text: What failed, and in which script. With status 0: the warnings of the scripts, one a line.
+    text: What failed, and in which script.
+    conditions: The same as data. After a `monitor` with status 0: the problems that the scripts report.
     is_empty: No script is enabled, so none has run.
     has_nfs: A script for NFS has run.
     """
@@ -722,13 +731,14 @@ class EventEnded:
     text: str = ""
     is_empty: bool = False
     has_nfs: bool = False
+    conditions: tuple[Condition, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class MonitorDelayed:
-    """A script of the running `monitor` event hangs. `text` names it, and what it waits for."""
+    """A script of the running `monitor` event hangs. `condition` names it, and what it waits for."""
 
-    text: str
+    condition: Condition
 
 
 @dataclass(frozen=True, slots=True)

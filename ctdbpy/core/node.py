@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Coroutine
 from typing import Any, Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core import effects, inputs, progress
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls import QUIET, TABLE, UNDECODED, messages
@@ -137,7 +138,7 @@ class Node:
                 if not components.links.needs_version_check(pnn):
                     components.link_up(pnn)
             case inputs.LinkDown(pnn, reason):
-                components.link_down(pnn, reason)
+                components.link_down(pnn, codes.LINK_BROKEN(error=reason))
             case inputs.PeerStateChanged():
                 components.on_peer_state(event)
             case inputs.HeartbeatsLate():
@@ -152,8 +153,8 @@ class Node:
                 components.rejected_heartbeats.on_signing_changed(event)
             case inputs.HeartbeatsRejected():
                 components.rejected_heartbeats.on_rejected(event)
-            case inputs.LeaseLost(text):
-                components.lease.on_lease_lost(text)
+            case inputs.LeaseLost():
+                components.lease.on_lease_lost(event)
             case inputs.LeaseHeld():
                 components.lease.on_lease_held()
             case inputs.Paused(seconds):
@@ -190,7 +191,7 @@ class Node:
                 components.shared_disk.on_peer_changed(event)
             case inputs.KeepaliveArrived(pnn):
                 if reason := components.links.on_keepalive(event):
-                    components.link_down(pnn, reason)
+                    components.link_down(pnn, codes.LINK_BROKEN(error=reason))
                 elif components.links.admit(pnn):
                     components.link_up(pnn)
                 else:
@@ -240,7 +241,7 @@ class Node:
             case inputs.EventEnded():
                 components.events.on_ended(event)
             case inputs.MonitorDelayed():
-                components.health.reports.on_hang(event.text)
+                components.health.reports.on_hang(event.condition)
             case inputs.AddressDone():
                 components.addresses.operations.on_done(event)
             case inputs.AddressesSilenced(dropped):
@@ -261,7 +262,7 @@ class Node:
     def _start(self) -> None:
         state, components = self.state, self.components
         config = state.config
-        state.started_s = state.now_s
+        state.started_s = state.recovering_since_s = state.now_s
         self._has_started = True
         state.log(
             LogLevel.NOTICE,
@@ -274,7 +275,7 @@ class Node:
         state.records.set_recovery(True)
         state.set_map(state.generation, state.lmasters)
         if config.watchdog_problem:
-            state.set_warning("watchdog", config.watchdog_problem)
+            state.set_warning("watchdog", codes.WATCHDOG_FAILING(error=config.watchdog_problem))
         components.configuration.begin()
         components.addresses.load_configured()
         components.runner.spawn("come up", self._start_up())

@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.effects import Effect, Listen, Log, LogLevel, SendMessage, Unlisten
 from ctdbpy.core.inputs import NodesFileEntry, PeerState, PublicAddressEntry
 from ctdbpy.core.model import facts
@@ -38,7 +40,7 @@ from ctdbpy.wire.link_security import LinkStates
 from ctdbpy.wire.lock_holders import LockHolders
 from ctdbpy.wire.profiles import Profile
 from ctdbpy.wire.structures import Connection, Timeval
-from ctdbpy.wire.timeouts import extended, link_allowance_s, short_watchdog_text
+from ctdbpy.wire.timeouts import extended, is_watchdog_too_short, link_allowance_s
 from ctdbpy.wire.tunables import Tunables
 
 #: States of a node that counts as dead, even if its link is up.
@@ -56,6 +58,10 @@ ALIVE: Final = (PeerState.LIVE, PeerState.QUIESCED)
 
 #: Flags of a node that has left the cluster although its daemon may run.
 LEAVING: Final = NodeFlag.STOPPED | NodeFlag.BANNED
+
+_SHUTS_DOWN: Final = codes.NOT_ELIGIBLE(why="it shuts down")
+_IS_INACTIVE: Final = codes.NOT_ELIGIBLE(why="it is stopped or banned")
+_LACKS_CAPABILITY: Final = codes.NOT_ELIGIBLE(why="it does not have the leader capability")
 
 #: Stands for a pnn where no node is meant.
 NOBODY: Final = UNKNOWN_PNN
@@ -268,7 +274,7 @@ class State:
         self.cluster_lock = config.cluster_lock
         #: Why this leader's recoveries keep failing, and why it has then stepped down for a while.
         self.recovery_failure = ""
-        self.step_down_reason = ""
+        self.step_down_reason: Condition | None = None
         self._set_nodes([self._new_peer(node) for node in config.nodes])
         #: What this node's files ask for. It applies only after all nodes have agreed on it.
         self.configured_rule = QuorumRule(config.quorum, _at_main_site(config.nodes))
@@ -289,6 +295,8 @@ class State:
         self.data_status = ""
         #: Counter: increased when this node is banned or stopped, and has to give up its databases.
         self.departures = 0
+        #: When the recovery mode last became ACTIVE. Recoveries that fail do not change that.
+        self.recovering_since_s = 0.0
         self.recovery_started_s: float | None = None
         self.recovery_ended_s: float | None = None
         self.recoveries = 0
@@ -362,14 +370,14 @@ class State:
         """True if there is no `obstacle_to_leading`."""
         return not self.obstacle_to_leading()
 
-    def obstacle_to_leading(self) -> str:
-        """Why this node must not lead, "" if it may."""
+    def obstacle_to_leading(self) -> Condition | None:
+        """Why this node must not lead, None if it may."""
         if self.runstate is RunState.SHUTDOWN:
-            return "it shuts down"
+            return _SHUTS_DOWN
         if self.is_inactive:
-            return "it is stopped or banned"
+            return _IS_INACTIVE
         if not int.__and__(self.capabilities, _RECMASTER):
-            return "it does not have the leader capability"
+            return _LACKS_CAPABILITY
         is_cut_off = bool(self._main_others) and self.linked <= self.sites.remote
         return (
             self.lock.doubt
@@ -442,7 +450,7 @@ class State:
 
     # -- changes that the record engine has to know --------------------------------------------
 
-    def set_flags(self, pnn: int, flags: NodeFlag, reason: str) -> bool:
+    def set_flags(self, pnn: int, flags: NodeFlag, reason: Condition) -> bool:
         """Set a node's flags. Returns False if it had them already."""
         node = self.nodes[pnn]
         if node.flags == flags:
@@ -471,6 +479,8 @@ class State:
             LogLevel.INFO if is_logged_elsewhere else LogLevel.NOTICE, f"recovery mode {mode.name}: {reason}"
         )
         self.recmode = mode
+        if mode is RecoveryMode.ACTIVE:
+            self.recovering_since_s = self.now_s
         self.membership.drop_map()
         self.records.set_recovery(mode is RecoveryMode.ACTIVE)
 
@@ -529,7 +539,11 @@ class State:
         if self._configured_timeout_s < before_s:
             self._previous_timeout = (before_s, self.now_s + before_s)
         self.records.set_tunables(self.tunables.pairs())
-        self.set_warning("watchdog timeout", short_watchdog_text(self.config.watchdog_ms // 1000, tunables))
+        watchdog_s = self.config.watchdog_ms // 1000
+        is_short = is_watchdog_too_short(watchdog_s, tunables)
+        self.set_warning(
+            "watchdog timeout", codes.WATCHDOG_TOO_SHORT(seconds=watchdog_s) if is_short else None
+        )
 
     def set_quorum_config(self, config: QuorumConfig) -> None:
         """Apply this quorum config from now on."""
@@ -568,18 +582,18 @@ class State:
         """Have a line logged."""
         self.effects.append(Log(level, text))
 
-    def record_event(self, kind: str, pnn: int, text: str) -> None:
+    def record_event(self, kind: str, pnn: int, what: Condition | str) -> None:
         """Record what happened to a node; `ctdbctl why` shows it. `kind` is one short word."""
-        self.history.record(self.wall_us, kind, pnn, self.nodes[pnn].flags, text)
+        self.history.record(self.wall_us, kind, pnn, self.nodes[pnn].flags, what)
 
-    def set_warning(self, key: str, text: str, *, is_urgent: bool = False) -> None:
-        """Set a warning for the administrator about a node that still serves; "" clears it.
+    def set_warning(self, key: str, condition: Condition | None, *, is_urgent: bool = False) -> None:
+        """Set a warning for the administrator about a node that still serves; None clears it.
 
-        key: The subject, such as "interface eth1"; each has one text. Other nodes are told, and `ctdbctl
+        key: The subject, such as "interface eth1"; each has one warning. Other nodes are told, and `ctdbctl
         status` and `ctdbctl why` show it. is_urgent: It is sent even if there are too many warnings to send
         all.
         """
-        self.history.set_warning(self.wall_us, self.own.flags, key, text, is_urgent=is_urgent)
+        self.history.set_warning(self.wall_us, self.own.flags, key, condition, is_urgent=is_urgent)
 
     def listen(self, srvid: int, handler: Callable[[int, bytes], None]) -> None:
         """Have `handler` called with each message for this srvid: (sending node, data)."""

@@ -232,8 +232,8 @@ class Guard:
             case ("late", pnn, boot_id, seconds):
                 if pnn in self._addresses:
                     self._on_input(inputs.HeartbeatsLate(pnn, boot_id, seconds))
-            case ("lease_lost", text):
-                self._lease.guard_lost(text)
+            case ("lease_lost", text, cause):
+                self._lease.guard_lost(text, cause)
             case ("lease_held",):
                 self._lease.guard_held()
             case ("blocked", pnn, is_blocked):

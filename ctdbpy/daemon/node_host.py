@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.daemon.addresses import AddressBackend
@@ -208,12 +209,17 @@ class NodeHost:
                 outcome = EventOutcome(0, is_empty=True)
             self.step(
                 inputs.EventEnded(
-                    effect.event_id, outcome.status, outcome.text, outcome.is_empty, outcome.has_nfs
+                    effect.event_id,
+                    outcome.status,
+                    outcome.text,
+                    outcome.is_empty,
+                    outcome.has_nfs,
+                    outcome.conditions,
                 )
             )
 
-        def on_hang(text: str) -> None:
-            self.step(inputs.MonitorDelayed(text))
+        def on_hang(hang: Condition) -> None:
+            self.step(inputs.MonitorDelayed(hang))
 
         if effect.name == "monitor":
             request = EventRequest(effect.name, effect.args, effect.timeout_s, on_hang=on_hang)

@@ -13,14 +13,16 @@ import re
 import stat
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.errors import HostError
 from ctdbpy.host.process.activity import sample_group
 from ctdbpy.host.process.children import Child, ChildExit, Children
-from ctdbpy.wire.script_reports import HANGS, TROUBLE_PREFIX, WAITING_FOR
+from ctdbpy.wire.script_reports import parse_output
 from ctdbpy.wire.timeouts import BUSY_FACTOR
 
 SUFFIX: Final = ".script"
@@ -66,6 +68,8 @@ class ScriptResult:
     result: 0, an exit status (1 to 63, 126, 127 or 255) or a negative errno. -ENOEXEC means that the script
     is not enabled, -ETIMEDOUT that it timed out, -EINTR that a signal killed it. With any other errno the
     script could not be run, or its exit status stood for that errno.
+    reports: the problems that it has marked with TROUBLE. last: the condition of its last line, if it has
+    one.
     """
 
     name: str
@@ -73,17 +77,12 @@ class ScriptResult:
     end_s: float
     result: int
     output: bytes = b""
+    reports: tuple[Condition, ...] = ()
+    last: Condition | None = None
 
     @property
     def has_failed(self) -> bool:
         return self.result not in (0, -errno.ENOEXEC)
-
-    @property
-    def warnings(self) -> list[str]:
-        """The lines that the script has marked with TROUBLE, each with the script's name."""
-        lines = self.output.decode(errors="replace").splitlines()
-        marked = (line.removeprefix(TROUBLE_PREFIX) for line in lines if line.startswith(TROUBLE_PREFIX))
-        return [f"{self.name}: {' '.join(line.split())}" for line in marked]
 
     def __str__(self) -> str:
         tail = output_tail(self.output.decode(errors="replace"))
@@ -169,15 +168,16 @@ class ScriptsRun:
         #: The script that was started last: its name, its process, and when.
         self._current: tuple[str, Child, float] | None = None
 
-    def describe_hang(self, after_s: float) -> str:
-        """Which script has been running for `after_s`, and what it waits for. "" if none has."""
+    def find_hang(self, after_s: float) -> Condition | None:
+        """Which script has been running for `after_s`, and what it waits for. None if none has."""
         if self._current is None:
-            return ""
+            return None
         name, child, began_s = self._current
         if not child.is_running or time.monotonic() - began_s < after_s:
-            return ""
-        last_line = child.output.decode(errors="replace").strip().rpartition("\n")[2]
-        return f"{name}: {HANGS}" + (f", {last_line}" if last_line.startswith(WAITING_FOR) else "")
+            return None
+        wait = parse_output(child.output).last
+        hang = codes.SCRIPT_HANGS(script=name, because=wait)
+        return replace(hang, level=max(hang.level, wait.level if wait else Level.OK))
 
     async def run(
         self,
@@ -201,7 +201,11 @@ class ScriptsRun:
             if result not in (0, -errno.ETIMEDOUT) and not _is_enabled(script.path):
                 # The administrator has disabled the script while it ran, perhaps together with its service.
                 result = -errno.ENOEXEC
-            script_result = ScriptResult(script.name, begin_s, time.time(), result, output)
+            printed = parse_output(output)
+            reports = tuple(replace(each, origin=script.name) for each in printed.reports)
+            script_result = ScriptResult(
+                script.name, begin_s, time.time(), result, printed.text, reports, printed.last
+            )
             self.results.append(script_result)
             if script_result.has_failed:
                 summary = result

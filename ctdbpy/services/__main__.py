@@ -15,10 +15,12 @@ from contextlib import ExitStack
 from dataclasses import replace
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition, condition_of
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.runtime import checks
 from ctdbpy.services.runtime.event import SERVICES, ScriptEvent
-from ctdbpy.wire.script_reports import CLIENTS_CANNOT_WORK, TROUBLE_PREFIX
+from ctdbpy.wire.script_reports import CONDITIONS_VARIABLE, TROUBLE_PREFIX, format_data, format_report
 
 #: The `monitor` of these services is a health check. The others also configure the node there, so any error
 #: fails the event.
@@ -33,7 +35,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         return 1
     name, event, *arguments = args
     script_event = ScriptEvent.from_environment(event, arguments, os.environ)
-    script_event = replace(script_event, print_now=lambda line: print(line, flush=True))
+    script_event = replace(script_event, report_wait=lambda wait: _print(wait.text, wait))
     failure: CtdbpyError | None = None
     try:
         with ExitStack() as stack:
@@ -42,7 +44,9 @@ def main(argv: Sequence[str] | None = None) -> int:
                 # An earlier event may hang, for example in a configuration file on the cluster file system.
                 with (
                     checks.tolerate_check_errors(script_event),
-                    checks.report_long_wait(script_event, lambda: "an earlier check that hangs"),
+                    checks.report_long_wait(
+                        script_event, lambda: codes.SCRIPT_WAITS(what="an earlier check that hangs")
+                    ),
                 ):
                     stack.enter_context(checks.locked(script_event.state_dir("monitor") / name))
             importlib.import_module(SERVICES[name]).run(script_event)
@@ -52,12 +56,18 @@ def main(argv: Sequence[str] | None = None) -> int:
         failure = ServiceError(f"cannot handle event '{event}' for '{name}': {error}")
     for line in (*script_event.output, *script_event.warnings):
         print(line)
-    errors = [CLIENTS_CANNOT_WORK + error for error in script_event.status_errors]
-    for warning in dict.fromkeys((*errors, *script_event.status_warnings)):
-        print(f"{TROUBLE_PREFIX}{' '.join(warning.split())}")
+    for condition in sorted(dict.fromkeys(script_event.conditions), key=lambda each: -each.level):
+        _print(TROUBLE_PREFIX + format_report(condition), condition)
     if failure:
-        print(failure)
+        _print(str(failure), condition_of(failure))
     return 1 if failure else 0
+
+
+def _print(text: str, condition: Condition | None) -> None:
+    """Print a line for people. A daemon that asks for it gets the same as data first."""
+    if condition is not None and os.environ.get(CONDITIONS_VARIABLE):
+        text = f"{format_data(condition)}\n{' '.join(text.split())}"
+    print(text, flush=True)
 
 
 if __name__ == "__main__":

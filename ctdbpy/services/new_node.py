@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import shutil
 
+from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.nfs import export_table, managed_exports
 from ctdbpy.services.runtime import configured, event_scripts, script_setup
@@ -31,7 +32,7 @@ def run(event: ScriptEvent) -> None:
     if enabled:
         # The daemon has listed this event's scripts already. It would start new ones in `monitor`, but there
         # a server that fails to start leaves the node healthy.
-        raise ServiceError(f"this new node has enabled {' and '.join(enabled)}; no action is needed")
+        raise ServiceError(codes.SERVICES_ENABLED(scripts=" and ".join(enabled)))
 
 
 def _prepare_samba(event: ScriptEvent) -> bool:

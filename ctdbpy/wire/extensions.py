@@ -7,18 +7,20 @@ Source: docs/internals/protocol.md, "Own controls and messages".
 from __future__ import annotations
 
 import struct
-from dataclasses import dataclass
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from enum import IntEnum
-from functools import partial
-from typing import Annotated, ClassVar, Final, Self
+from typing import ClassVar, Final, Self
 
+from ctdbpy.conditions import encoding
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.addresses import Connection, SockAddr
-from ctdbpy.wire.buffers import Reader, Writer, encode_text
+from ctdbpy.wire.buffers import Reader, Writer, encode_text, read_list, write_list
 from ctdbpy.wire.codecs import Numbers, Structure
 from ctdbpy.wire.fields import (
     Bool32,
-    Encoding,
     Fields,
     UInt32,
     UInt64,
@@ -48,6 +50,16 @@ REASON_TEXT_MAX: Final = 512
 #: suspended, 6 other warnings.
 ACCOUNT_MAX: Final = 16
 _KIND_MAX: Final = 16
+#: A longer condition is not sent, so only its reason's text arrives.
+_CONDITION_BYTES_MAX: Final = 1 << 15
+
+#: Kinds of reasons that can still hold: why a node has a flag, why it is suspended, and a problem that an
+#: administrator has to solve although the node serves.
+FLAGS: Final = "flags"
+SUSPENDED: Final = "suspended"
+TROUBLE: Final = "trouble"
+#: Kind of an event: an unhealthy node has a new reason for that.
+HEALTH: Final = "health"
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +70,9 @@ class Reason(Structure):
     source: the node that reports this.
     flags: if the reason still holds, the flag that it explains, or 0; for an event, the node's flags then.
     kind: the category, such as `flags`, `ban`, `recovery`.
+    text: for people, and for older releases.
+    condition: the same as data. Older releases send none, and neither do events that are only a record of
+        what was done. It is not part of this layout: a packet has its conditions at its end.
     """
 
     wall_us: int
@@ -66,6 +81,7 @@ class Reason(Structure):
     flags: int
     kind: str
     text: str
+    condition: Condition | None = None
 
     SIZE_MIN: ClassVar[int] = 28
 
@@ -101,17 +117,71 @@ def reason_text(text: str) -> str:
     return data[: REASON_TEXT_MAX - 3].decode(errors="ignore") + "…"
 
 
+def _write_conditions(writer: Writer, reasons: Sequence[Reason]) -> None:
+    """Append the condition of each reason. Older releases take these bytes for padding."""
+    writer.u32(len(reasons), "conditions")
+    for each in reasons:
+        data = b"" if each.condition is None else encoding.encode(each.condition).encode()
+        writer.counted(data if len(data) <= _CONDITION_BYTES_MAX else b"", "condition")
+
+
+def _read_conditions(reader: Reader, reasons: tuple[Reason, ...]) -> tuple[Reason, ...]:
+    """The reasons with their conditions, if the sender has appended them."""
+    if reader.remaining < 4 or reader.u32("conditions") != len(reasons):
+        return reasons
+    return tuple(
+        _with_condition(each, _read_text(reader, "condition", _CONDITION_BYTES_MAX)) for each in reasons
+    )
+
+
+def _with_condition(reason: Reason, text: str) -> Reason:
+    if text:
+        with suppress(ProtocolError):  # The reason's text still tells what is wrong.
+            return replace(reason, condition=encoding.decode(text))
+    return reason
+
+
 @dataclass(frozen=True, slots=True)
-class Reasons(Fields):
+class Reasons(Structure):
+    """A list of reasons, followed by their conditions."""
+
     entries: tuple[Reason, ...] = ()
 
+    def write(self, writer: Writer) -> None:
+        write_list(writer, self.entries)
+        if any(each.condition for each in self.entries):
+            _write_conditions(writer, self.entries)
+
+    @classmethod
+    def read(cls, reader: Reader) -> Self:
+        return cls(_read_conditions(reader, read_list(reader, Reason, Reason.SIZE_MIN)))
+
 
 @dataclass(frozen=True, slots=True)
-class ReasonReport(Fields):
-    """Why nodes are in their current state (`standing`), and what led to it (`events`, the newest last)."""
+class ReasonReport(Structure):
+    """Why nodes are in their current state (`standing`), and what led to it (`events`, the newest last).
+
+    recovering_ms: for how long the reporting node has been in recovery mode; 0 if it is not, or does not say.
+    """
 
     standing: Reasons = Reasons()
     events: Reasons = Reasons()
+    recovering_ms: int = 0
+
+    def write(self, writer: Writer) -> None:
+        write_list(writer, self.standing.entries)
+        write_list(writer, self.events.entries)
+        reasons = self.standing.entries + self.events.entries
+        if self.recovering_ms or any(each.condition for each in reasons):
+            _write_conditions(writer, reasons)
+            writer.u64(self.recovering_ms, "recovering_ms")
+
+    @classmethod
+    def read(cls, reader: Reader) -> Self:
+        standing = read_list(reader, Reason, Reason.SIZE_MIN)
+        reasons = _read_conditions(reader, standing + read_list(reader, Reason, Reason.SIZE_MIN))
+        recovering_ms = reader.u64("recovering_ms") if reader.remaining >= 8 else 0
+        return cls(Reasons(reasons[: len(standing)]), Reasons(reasons[len(standing) :]), recovering_ms)
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,14 +212,26 @@ EVENTS_TOLD_MAX: Final = 200
 
 
 @dataclass(frozen=True, slots=True)
-class NodeEvents(Fields):
+class NodeEvents(Structure):
     """Events of one node, in the order of their numbers.
 
     forgotten: the highest number that this run of the daemon has given and no longer keeps, or 0.
     """
 
-    forgotten: UInt64 = 0
+    forgotten: int = 0
     entries: tuple[NodeEvent, ...] = ()
+
+    def write(self, writer: Writer) -> None:
+        writer.u64(self.forgotten, "forgotten")
+        write_list(writer, self.entries)
+        if any(each.event.condition for each in self.entries):
+            _write_conditions(writer, [each.event for each in self.entries])
+
+    @classmethod
+    def read(cls, reader: Reader) -> Self:
+        forgotten, entries = reader.u64("forgotten"), read_list(reader, NodeEvent, NodeEvent.SIZE_MIN)
+        events = _read_conditions(reader, tuple(each.event for each in entries))
+        return cls(forgotten, tuple(map(NodeEvent, (each.number for each in entries), events)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -254,21 +336,39 @@ class ConfigurationRequest(Structure):
 
 
 @dataclass(frozen=True, slots=True)
-class ConfigurationReport(Fields):
+class ConfigurationReport(Structure):
     """A node's running configuration, and the one that it would have with the files or text in question.
 
     wall_us: the node's clock, microseconds since 1970.
     source: where its configuration comes from.
     running, found: facts, each a line `NAME = VALUE`. found is empty if problems keep the node from using it.
     problems, notes: lines of text.
+    ignored: those of the notes that are about a setting which the daemon ignores. Older releases send None.
     """
 
-    wall_us: UInt64
-    source: _LongText = ""
-    running: _LongText = ""
-    found: _LongText = ""
-    problems: _LongText = ""
-    notes: _LongText = ""
+    wall_us: int
+    source: str = ""
+    running: str = ""
+    found: str = ""
+    problems: str = ""
+    notes: str = ""
+    ignored: str | None = None
+
+    def write(self, writer: Writer) -> None:
+        writer.u64(self.wall_us, "wall_us")
+        for field in (*_REPORT_TEXTS, *(() if self.ignored is None else ("ignored",))):
+            _write_long(writer, getattr(self, field), field)
+
+    @classmethod
+    def read(cls, reader: Reader) -> Self:
+        wall_us = reader.u64("wall_us")
+        texts = [_read_text(reader, field, CONFIGURATION_TEXT_MAX) for field in _REPORT_TEXTS]
+        if reader.remaining >= 4:
+            texts.append(_read_text(reader, "ignored", CONFIGURATION_TEXT_MAX))
+        return cls(wall_us, *texts)
+
+
+_REPORT_TEXTS: Final = ("source", "running", "found", "problems", "notes")
 
 
 #: A node rolls a change back after this time at the latest.
@@ -304,6 +404,3 @@ def _write_long(writer: Writer, text: str, field: str) -> None:
     if len(data) > CONFIGURATION_TEXT_MAX:
         raise ProtocolError(f"cannot encode field '{field}': {len(data)} bytes of text are too many")
     writer.counted(data, field)
-
-
-_LongText = Annotated[str, Encoding(partial(_read_text, limit=CONFIGURATION_TEXT_MAX), _write_long)]

@@ -22,8 +22,6 @@ from ctdbpy.wire.fields import (
 
 #: `Silence.watchdog_ms` of a node that the answering one has not been linked with since it started.
 UNKNOWN_WATCHDOG: Final = 0xFFFFFFFF
-#: The prefix of the leader's warning while it waits for fencing. `admin.health.verdict` looks for it.
-WAITS_FOR_FENCING: Final = "the cluster waits until node {pnn} is fenced"
 
 
 class LeftOut(IntEnum):

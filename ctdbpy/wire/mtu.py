@@ -20,8 +20,6 @@ from ctdbpy.wire.srvids import SRVID_PADDING
 MARK: Final = struct.pack("<I4s", 1 << 18, b"CTMT")
 #: The answer to a report.
 NOTED: Final = b"\x01"
-#: How each text about such a fault begins.
-WRONG_MTU: Final = "wrong MTU"
 
 _REPORT: Final = struct.Struct("<8sII16x")
 
@@ -55,11 +53,6 @@ class MtuFault:
     outbound: int = 0
     inbound: int = 0
     is_alone: bool = False
-
-
-def loss_text(size: int, way: str) -> str:
-    """Describe the fault. way: the direction, such as "from node 0 to node 2"."""
-    return f"{WRONG_MTU}: packets of {size} bytes {way} are lost, but small ones arrive"
 
 
 def probe(size: int) -> bytes:

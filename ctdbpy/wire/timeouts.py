@@ -62,17 +62,12 @@ def watchdog_timeout_s(given_s: int, tolerance_s: int) -> int:
     return max(given_s, pause_allowance_s(tolerance_s))
 
 
-def short_watchdog_text(timeout_s: int, given: Tunables) -> str:
-    """A warning if a watchdog with this timeout fires within the tolerance; "" if not, or if there is none.
+def is_watchdog_too_short(timeout_s: int, given: Tunables) -> bool:
+    """True if there is a watchdog with this timeout, and it fires within the tolerance.
 
     A watchdog keeps its timeout until the daemon restarts, because the other nodes count on it.
     """
-    if not timeout_s or watchdog_timeout_s(timeout_s, given.pause_tolerance) == timeout_s:
-        return ""
-    return (
-        f"its watchdog resets this host after a pause of {timeout_s} s, in spite of PauseTolerance; "
-        "restart ctdbpyd there to extend the watchdog's timeout"
-    )
+    return bool(timeout_s) and watchdog_timeout_s(timeout_s, given.pause_tolerance) != timeout_s
 
 
 def _intervals(time: int, interval: int) -> int:

@@ -197,7 +197,7 @@ def test_a_node_cut_off_from_the_majority_executes_no_call(cluster: Cluster) -> 
     others = [Log(cluster, host) for host in ("n0", "n1")]
     cluster.lab.cut("n2", "private", manner="silent")
     try:
-        stopped = log.wait("suspended until the next recovery, databases are frozen: no lease")
+        stopped = log.wait("suspended until the next recovery, databases are frozen: lost contact")
         missed = [other.wait("node 2 is silent") for other in others]
         # All hosts here share one clock. A node must have stopped before it is declared silent.
         assert all(stopped < moment for moment in missed)
@@ -205,4 +205,4 @@ def test_a_node_cut_off_from_the_majority_executes_no_call(cluster: Cluster) -> 
             other.wait("recovery mode NORMAL")
     finally:
         cluster.lab.mend("n2")
-    log.wait("resumed service after a suspension: no lease")
+    log.wait("resumed service after a suspension: lost contact")

@@ -202,8 +202,8 @@ def test_a_leader_cut_off_from_two_stops_and_comes_back(begin: Begin) -> None:
     scene.tells(lost, "this node leads no more", "leader is node")
     scene.tells(
         lost,
-        "suspended until the next recovery, databases are frozen: no lease",
-        "resumed service after a suspension: no lease",
+        "suspended until the next recovery, databases are frozen: lost contact",
+        "resumed service after a suspension: lost contact",
     )
     scene.tells(
         scene.leader(),
@@ -232,7 +232,7 @@ def test_a_node_without_its_private_link_is_cut_off_although_the_public_one_is_u
     scene.lab.mend(lost)
     scene.lose(lost, began_ns)
     scene.check()
-    scene.tells(lost, "suspended .*: no lease", "resumed service after a suspension")
+    scene.tells(lost, "suspended .*: lost contact", "resumed service after a suspension")
     _tells_of_a_loss(scene, lost)
 
 
@@ -257,7 +257,7 @@ def test_a_leader_with_a_one_way_link_to_a_node_continues_without_that_node(
     scene.check()
     scene.tells(
         lost,
-        "suspended .*: no lease",
+        "suspended .*: lost contact",
         "resumed service after a suspension",
     )
     _tells_of_a_loss(scene, lost)

@@ -21,7 +21,7 @@ def _texts(node: ast.AST) -> Iterator[str]:
         case ast.Expr(value=ast.Constant()):
             pass
         case ast.Constant(value=str(text)):
-            yield re.sub(r"%[sdrg]", "…", text)
+            yield re.sub(r"%[sdrg]|\{\w[^{}]*\}", "…", text)
         case ast.JoinedStr(values=parts):
             yield "".join(str(part.value) if isinstance(part, ast.Constant) else "…" for part in parts)
         case _:

@@ -17,14 +17,11 @@ import tempfile
 from collections.abc import Iterator
 from typing import Final
 
-from ctdbpy.admin.checks.findings import Finding, warning
+from ctdbpy.admin.checks.findings import Finding, finding
+from ctdbpy.conditions import codes
 from ctdbpy.config.schema.mounts import mounts_of_type
 
 KIND: Final = "fuse.ceph-fuse"
-REPAIR: Final = (
-    "on all nodes, add 'ceph.fuse_disable_pagecache=true' to the mount's options in /etc/fstab, "
-    "and mount it again"
-)
 _TIMEOUT_S: Final = 10.0
 
 
@@ -32,8 +29,7 @@ def check_page_cache() -> Iterator[Finding]:
     """A warning for each such mount. A mount that hangs, or that this user cannot write to, is left out."""
     for mount in mounts_of_type(KIND):
         if allows_shared_mapping(mount.mount_point):
-            text = f"ceph-fuse uses the page cache at '{mount.mount_point}'"
-            yield warning(f"{text}, so clients can read old data under a lock", REPAIR)
+            yield finding(codes.CEPH_FUSE_PAGE_CACHE(mount_point=mount.mount_point))
 
 
 def allows_shared_mapping(directory: str) -> bool:

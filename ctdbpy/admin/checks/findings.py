@@ -4,45 +4,23 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
-from enum import IntEnum, StrEnum
+from dataclasses import dataclass, field
+from typing import Any
 
 from ctdbpy.client.names import format_pnns
-
-
-class Level(IntEnum):
-    """Severity. OK: only a note. WARNING: needs attention. ERROR: an outage, or a wrong configuration."""
-
-    OK = 0
-    WARNING = 1
-    ERROR = 2
-
-
-class Cause(StrEnum):
-    """The subject of a finding, as one word for programs. Each problem has an alert in etc/prometheus."""
-
-    NO_SERVICE = "no_service"
-    ADDRESS_UNSERVED = "address_unserved"
-    NO_HEALTHY_NODE = "no_healthy_node"
-    NODE_SUSPENDED = "node_suspended"
-    NODE_DISCONNECTED = "node_disconnected"
-    NODE_BANNED = "node_banned"
-    NODE_STOPPED = "node_stopped"
-    NODE_DISABLED = "node_disabled"
-    NODE_UNHEALTHY = "node_unhealthy"
-    DATABASE_DAMAGED = "database_damaged"
-    TROUBLE = "trouble"
-    #: Clients cannot work although the nodes serve, as event scripts report.
-    STORAGE = "storage"
-    DOMAIN = "domain"
-    SCRIPT = "script"
-    #: Not a problem: a node is out of service as planned.
-    MAINTENANCE = "maintenance"
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Cause as Cause
+from ctdbpy.conditions.condition import Condition
+from ctdbpy.conditions.condition import Level as Level
+from ctdbpy.config.parsing.notes import Ignored
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A problem that an administrator should know, how to repair it, and the node or address concerned."""
+    """A problem that an administrator should know, how to repair it, and the node or address concerned.
+
+    `finding` makes one. Programs read `condition`; `text` and `repair` are its words for people.
+    """
 
     level: Level
     cause: Cause
@@ -56,30 +34,41 @@ class Finding:
     reporters: tuple[int, ...] = ()
     #: The cluster still serves, but not for all clients or all their work.
     is_partial: bool = False
+    condition: Condition = field(default_factory=lambda: codes.NOTE(text=""))
 
     def __str__(self) -> str:
         return f"{self.text}; {self.repair}" if self.repair else self.text
 
     def as_data(self) -> dict[str, str]:
         """The finding as `config check` shows it."""
-        return {"level": self.level.name.lower(), "text": str(self)}
+        return {"level": self.level.name.lower(), "text": str(self), "code": self.condition.code.name}
 
 
-def error(text: str, repair: str = "") -> Finding:
-    return Finding(Level.ERROR, Cause.TROUBLE, text, repair)
+def finding(condition: Condition, *, text: str = "", **fields: Any) -> Finding:
+    """A finding for a condition. text: Its words with more context. fields: Further fields of `Finding`."""
+    # Only an error counts for the group of its cause: a full share is `storage`, a nearly full one `trouble`.
+    causes = (
+        each.code.cause for each in condition.chain() if each is condition or condition.level is Level.ERROR
+    )
+    cause = next((each for each in causes if each is not Cause.TROUBLE), Cause.TROUBLE)
+    return Finding(
+        condition.level, cause, text or condition.text, condition.repair, condition=condition, **fields
+    )
 
 
-def warning(text: str, repair: str = "") -> Finding:
-    return Finding(Level.WARNING, Cause.TROUBLE, text, repair)
+def invalid(problem: str) -> Finding:
+    """An error that the configuration's readers or validators have found."""
+    return finding(codes.SETTING_INVALID(problem=problem))
+
+
+def doubtful(problem: str) -> Finding:
+    """One of their warnings. A line that the daemon ignores is an error for a check."""
+    code = codes.SETTING_IGNORED if isinstance(problem, Ignored) else codes.SETTING_DOUBTFUL
+    return finding(code(problem=problem))
 
 
 def note(text: str) -> Finding:
-    return Finding(Level.OK, Cause.TROUBLE, text)
-
-
-def from_daemon_warning(text: str) -> Finding:
-    """The daemon only warns about a line that it ignores. For a check, that is an error."""
-    return error(text) if " is ignored" in text else warning(text)
+    return finding(codes.NOTE(text=text))
 
 
 def format_nodes(pnns: Collection[int]) -> str:

@@ -13,12 +13,13 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.admin.checks.ceph_fuse import check_page_cache
-from ctdbpy.admin.checks.findings import Finding, Level, error, from_daemon_warning, note, warning
+from ctdbpy.admin.checks.findings import Finding, Level, doubtful, finding, invalid, note
 from ctdbpy.admin.checks.network import firewall_problems, interface_of
 from ctdbpy.admin.checks.o2cb import check_ocfs2
 from ctdbpy.admin.checks.pacemaker import check_fencing_owner, is_stonith_enabled
 from ctdbpy.admin.checks.pause_tolerance import pause_warnings
 from ctdbpy.admin.checks.registry import Scope, check, run_checks
+from ctdbpy.conditions import codes
 from ctdbpy.config.configuration import (
     Configuration,
     cluster_problems,
@@ -93,7 +94,7 @@ def check_host(paths: Paths, file: Path | None) -> list[Finding]:
     except ConfigError as failure:
         return _load_errors(paths, file, failure) + run_checks(ConfigFiles(paths, file, None), scope)
     return [
-        *map(from_daemon_warning, configuration.warnings),
+        *map(doubtful, configuration.warnings),
         *run_checks(Host(configuration, paths.socket.exists()), scope),
         *run_checks(ConfigFiles(paths, file, configuration), scope),
     ]
@@ -122,21 +123,21 @@ def _load_errors(paths: Paths, file: Path | None, failure: ConfigError) -> list[
     try:
         text = None if is_directory else read_text(source)
     except ConfigError:
-        return [*map(error, messages)]
+        return [*map(invalid, messages)]
     if text is not None:
-        return [*map(error, cluster_problems(text, str(source), paths) or messages)]
+        return [*map(invalid, cluster_problems(text, str(source), paths) or messages)]
     if file is not None and not is_directory:
-        return [*map(error, messages)]
+        return [*map(invalid, messages)]
     files = UpstreamFiles(paths_in_directory(paths, source) if is_directory else paths)
     errors = (*(files.errors or messages), *host_problems_of_files(files))
-    return [*map(error, errors), *map(from_daemon_warning, files.warnings)]
+    return [*map(invalid, errors), *map(doubtful, files.warnings)]
 
 
 @check(Host, Scope.CONFIG | Scope.INIT)
 def _check_values(host: Host) -> Iterator[Finding]:
     """The cluster lock, the interfaces, and values that endanger the service."""
-    yield from map(error, (*host_problems(host.configuration), *configuration_errors(host.configuration)))
-    yield from map(warning, host_warnings(host.configuration))
+    yield from map(invalid, (*host_problems(host.configuration), *configuration_errors(host.configuration)))
+    yield from map(doubtful, host_warnings(host.configuration))
 
 
 @check(Host, Scope.INIT)
@@ -148,17 +149,13 @@ def _check_lock_probe(host: Host) -> Iterator[Finding]:
         with open(host.lock_probe, "r+b") as file:
             fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except FileNotFoundError:
-        text = f"it does not see a file that another node has just made in '{directory}'"
-        yield error(f"{text}: mount the cluster file system there")
+        yield finding(codes.LOCK_DIRECTORY_NOT_SHARED(path=directory))
     except BlockingIOError:
         pass  # The lock of the other host is visible here, as it should be.
     except OSError as failure:
-        yield error(f"it cannot lock a file in '{directory}': {failure.strerror}")
+        yield finding(codes.LOCK_DIRECTORY_UNUSABLE(path=directory, error=failure.strerror))
     else:
-        yield error(
-            f"it got a lock in '{directory}' that another node holds: the file system there has no locks "
-            "between hosts; turn them on (mount options, lock service), or have a majority without a lock"
-        )
+        yield finding(codes.LOCKS_NOT_SHARED(path=directory))
 
 
 @check(Host, Scope.INIT)
@@ -170,24 +167,25 @@ def _check_free_ports(host: Host) -> Iterator[Finding]:
             try:
                 sock.bind((address, port))
             except OSError as failure:
-                text = f"{name} port {port} of {address} is not free: {failure.strerror}"
-                yield error(text, "'ss -lnp' names the program that has it: stop it")
+                yield finding(
+                    codes.PORT_IN_USE(protocol=name, port=port, address=address, error=failure.strerror)
+                )
 
 
 @check(Host, Scope.INIT)
 def _check_free_addresses(host: Host) -> Iterator[Finding]:
     for each in () if host.has_daemon else host.configuration.public_addresses:
         if interface := interface_of(each.address):
-            command = f"ip address del {each.address}/{each.prefix} dev {interface}"
-            repair = f"remove it from the host's network configuration, then run '{command}'"
-            yield error(f"public address {each.address} is on '{interface}' already", repair)
+            yield finding(
+                codes.ADDRESS_ALREADY_ASSIGNED(address=each.address, prefix=each.prefix, interface=interface)
+            )
 
 
 @check(Host, Scope.CONFIG)
 def _check_static_addresses(host: Host) -> Iterator[Finding]:
     # A running daemon knows which addresses it has added, and checks this itself.
     if not host.has_daemon:
-        yield from map(warning, static_address_conflicts(host.configuration, ()))
+        yield from map(doubtful, static_address_conflicts(host.configuration, ()))
 
 
 @check(Host, Scope.CONFIG)
@@ -197,19 +195,20 @@ def _check_private_address(host: Host) -> Iterator[Finding]:
     nodes = [node for node in configuration.nodes if not node.deleted and configured in (None, node.address)]
     if configuration.cluster is None and nodes and not host.private_address:
         addresses = ", ".join(node.address for node in nodes)
-        text = f"{configuration.paths.nodes}:{nodes[0].line}: this host has none of the addresses {addresses}"
-        yield error(text, "is the private network up, is it the nodes file of this cluster?")
+        place = f"{configuration.paths.nodes}:{nodes[0].line}"
+        yield finding(codes.PRIVATE_ADDRESS_MISSING(place=place, addresses=addresses))
 
 
 @check(Host, Scope.CONFIG | Scope.INIT)
 def _check_firewall(host: Host) -> Iterator[Finding]:
     addresses = [node.address for node in host.configuration.nodes if not node.deleted]
-    return map(error, firewall_problems(host.configuration.port, host.private_address, addresses))
+    for problem in firewall_problems(host.configuration.port, host.private_address, addresses):
+        yield finding(codes.FIREWALL_BLOCKS(problem=problem))
 
 
 @check(Host, Scope.CONFIG)
 def _check_pause_tolerance(host: Host) -> Iterator[Finding]:
-    return map(warning, pause_warnings(host.configuration))
+    return map(finding, pause_warnings(host.configuration))
 
 
 @check(Host, Scope.CONFIG)
@@ -219,11 +218,9 @@ def _check_fence_secrets(host: Host) -> Iterator[Finding]:
         try:
             secret = read_secret(Path(path), f"the {name} of a fence device")
             if secret != secret.strip():
-                yield warning(
-                    f"the {name} in '{path}' begins or ends with a space, which counts as a part of it"
-                )
+                yield finding(codes.SECRET_HAS_SPACES(secret=name, path=path))
         except ConfigError as failure:
-            yield warning(str(failure))
+            yield doubtful(str(failure))
 
 
 @check(Host, Scope.CONFIG_IN_USE)
@@ -250,12 +247,12 @@ def _check_secret_files(host: Host) -> Iterator[Finding]:
     """The mode of the cluster file, and the cluster key if this user may read it."""
     paths = host.configuration.paths
     if text := world_readable_warning(host.configuration, paths.cluster):
-        yield warning(text)
+        yield doubtful(text)
     try:
         if os.access(paths.cluster_key, os.R_OK):
             read_keys(paths.cluster_key)
     except ConfigError as failure:
-        yield from map(error, str(failure).split("\n"))
+        yield from map(invalid, str(failure).split("\n"))
 
 
 @check(Host, Scope.CONFIG_IN_USE)
@@ -263,8 +260,7 @@ def _check_damaged_copies(host: Host) -> Iterator[Finding]:
     """Damaged databases that the daemon has put aside: they may hold records that no other copy has."""
     if copies := sorted(host.configuration.paths.persistent.glob("*.tdb.*.corrupted.*")):
         size = sum(each.stat().st_size for each in copies) / 1e6
-        text = f"{len(copies)} damaged copies of databases take {size:.1f} MB, for example '{copies[0]}'"
-        yield warning(text, "remove them when 'ctdbctl db status' shows that these databases are healthy")
+        yield finding(codes.DAMAGED_COPIES_LEFT(count=len(copies), size=f"{size:.1f}", path=copies[0]))
 
 
 @check(Host, Scope.CONFIG_IN_USE)
@@ -280,7 +276,7 @@ def _check_ceph_fuse(_host: Host) -> Iterator[Finding]:
 @check(Host, Scope.CONFIG_IN_USE)
 def _check_smb_and_nfs(host: Host) -> Iterator[Finding]:
     for name in ("50.samba", "60.nfs"):
-        yield from map(warning, _run_script_check(host.configuration.paths, name))
+        yield from map(doubtful, _run_script_check(host.configuration.paths, name))
 
 
 def _run_script_check(paths: Paths, name: str) -> list[str]:
@@ -317,7 +313,7 @@ def _check_services(files: ConfigFiles) -> Iterator[Finding]:
         except ConfigError:
             return  # The file cannot be read at all. That has been reported already.
     for each in check_service_files(paths, cluster, configuration):
-        yield error(each.text) if each.is_error else warning(each.text)
+        yield invalid(each.text) if each.is_error else doubtful(each.text)
 
 
 @check(ConfigFiles, Scope.CONFIG)
@@ -330,7 +326,7 @@ def _check_scripts(files: ConfigFiles) -> Iterator[Finding]:
     from ctdbpy.host.scripts import list_scripts
 
     paths = paths if file is None else paths_in_directory(paths, file)
-    yield from map(warning, skipped_code_warnings(paths.etc, paths.event_scripts))
+    yield from map(doubtful, skipped_code_warnings(paths.etc, paths.event_scripts))
     try:
         scripts = list_scripts(paths.event_scripts)
     except FileNotFoundError:
@@ -338,14 +334,8 @@ def _check_scripts(files: ConfigFiles) -> Iterator[Finding]:
     except OSError:
         return
     if file is None and not any(script.is_enabled for script in scripts):
-        yield warning(
-            "no event script is enabled, so this node counts as healthy even if its services fail; "
-            "choose from 'ctdbctl script list', and run 'ctdbctl script enable NAME'"
-        )
+        yield finding(codes.NO_SCRIPT_ENABLED())
     for script in scripts:
         if script.is_missing:
-            yield warning(
-                f"event script '{script.name}' is enabled, but does not exist: '{script.path}' is a link to "
-                f"'{os.path.realpath(script.path)}'; it counts as disabled: install its package again, or "
-                f"run 'ctdbctl script disable {script.name}'"
-            )
+            target = os.path.realpath(script.path)
+            yield finding(codes.SCRIPT_MISSING(script=script.name, path=script.path, target=target))

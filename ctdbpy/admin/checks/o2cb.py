@@ -9,10 +9,11 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks.findings import Finding, error, warning
+from ctdbpy.admin.checks.findings import Finding, finding
 from ctdbpy.admin.checks.multipath import DiskStall, disk_stalls, shared_disks
 from ctdbpy.admin.checks.network import firewall_problems
 from ctdbpy.admin.checks.programs import read_or_empty
+from ctdbpy.conditions import codes
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.schema.mounts import mounts_of_type
 from ctdbpy.config.schema.nodes import ConfiguredNode
@@ -108,7 +109,7 @@ def check_ocfs2(nodes: Iterable[ConfiguredNode]) -> Iterator[Finding]:
     try:
         settings = o2cb.read_settings(path)
     except ConfigError as failure:
-        yield error(str(failure))
+        yield _invalid(str(failure))
         return
     on_boot = settings[o2cb.ENABLED] == "true"
     if not on_boot and not devices():
@@ -116,19 +117,19 @@ def check_ocfs2(nodes: Iterable[ConfiguredNode]) -> Iterator[Finding]:
     if settings[o2cb.STACK] != o2cb.OWN_STACK:
         return  # The other cluster manager knows the nodes.
     if not on_boot:
-        yield warning(
+        yield _doubtful(
             f"{path}: {o2cb.ENABLED} is not 'true': OCFS2 cannot be mounted after a restart; {_REPAIR}"
         )
     yield from _check_timeouts(path, settings)
     try:
         clusters = {each.name: each for each in o2cb.read_clusters()}
     except ConfigError as failure:
-        yield from (error(line) for line in str(failure).splitlines())
+        yield from (_invalid(line) for line in str(failure).splitlines())
         return
     name = settings[o2cb.CLUSTER]
     if name not in clusters:
         what = f"cluster '{name}'" if name else f"no cluster ({o2cb.CLUSTER} is empty)"
-        yield error(
+        yield _invalid(
             f"{path}: the host brings {what} online, and {o2cb.CLUSTER_CONF} does not define it; {_REPAIR}"
         )
         return
@@ -136,32 +137,40 @@ def check_ocfs2(nodes: Iterable[ConfiguredNode]) -> Iterator[Finding]:
 
 
 def _check_timeouts(path: Path, settings: o2cb.Settings) -> Iterator[Finding]:
-    yield from (error(f"{path}: {text}") for text in o2cb.setting_errors(settings))
+    yield from (_invalid(f"{path}: {text}") for text in o2cb.setting_errors(settings))
     mounted = [os.stat(mount.mount_point).st_dev for mount in mounts_of_type("ocfs2")]
     disks = disk_stalls(mounted) if mounted else shared_disks()
     threshold = o2cb.effective_value(settings, o2cb.NUMERIC_SETTINGS[0])
-    yield from (warning(f"OCFS2: {text}") for text in threshold_notes(threshold, disks))
-    yield from (warning(f"OCFS2: {text}") for text in panic_notes())
+    yield from (_doubtful(f"OCFS2: {text}") for text in threshold_notes(threshold, disks))
+    yield from (_doubtful(f"OCFS2: {text}") for text in panic_notes())
 
 
 def _check_nodes(cluster: StackCluster, nodes: list[ConfiguredNode]) -> Iterator[Finding]:
-    yield from (error(f"{o2cb.CLUSTER_CONF}:{text}") for text in o2cb.cluster_errors(cluster))
+    yield from (_invalid(f"{o2cb.CLUSTER_CONF}:{text}") for text in o2cb.cluster_errors(cluster))
     own = own_node(cluster)
     where = f"{o2cb.CLUSTER_CONF}:{own.line if own else cluster.line}"
     if own is None:
-        yield error(
+        yield _invalid(
             f"{where}: no node has the name of this host, '{socket.gethostname().partition('.')[0]}': it "
             "cannot mount OCFS2"
         )
     elif not is_local_address(own.address):
-        yield error(
+        yield _invalid(
             f"{where}: node '{own.name}' has the address {own.address}, which this host does not have"
         )
     known = {each.name.lower() for each in cluster.nodes} | {each.address for each in cluster.nodes}
     for node in nodes:
         if node.address not in known and node.name.lower() not in known:
             title = f"node {node.pnn} ({node.name or node.address})"
-            yield warning(
+            yield _doubtful(
                 f"{where}: {title} of this cluster is not an OCFS2 node: it cannot mount the file system"
             )
-    yield from (error(f"OCFS2: {text}") for text in port_notes(cluster))
+    yield from (_invalid(f"OCFS2: {text}") for text in port_notes(cluster))
+
+
+def _invalid(problem: str) -> Finding:
+    return finding(codes.O2CB_INVALID(problem=problem))
+
+
+def _doubtful(problem: str) -> Finding:
+    return finding(codes.O2CB_DOUBTFUL(problem=problem))

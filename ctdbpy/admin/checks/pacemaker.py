@@ -8,8 +8,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks.findings import Finding, error, note
+from ctdbpy.admin.checks.findings import Finding, finding, note
 from ctdbpy.admin.checks.programs import output_of
+from ctdbpy.conditions import codes
 from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind
 
 WAIT_PROGRAM: Final = "ctdb_wait_for_pacemaker"
@@ -31,14 +32,14 @@ def check_fencing_owner(devices: Sequence[FenceDevice], stonith_enabled: bool | 
     others = [device for device in devices if device not in waiting]
     dependent = waiting or [device for device in others if _runs_program(device, FENCE_PROGRAM)]
     if dependent and stonith_enabled is None:
-        yield error(f"fence: '{dependent[0].target}' needs Pacemaker, which does not run on this host")
+        yield _unclear(f"'{dependent[0].target}' needs Pacemaker, which does not run on this host")
     elif waiting and not stonith_enabled:
         text = f"'{waiting[0].target}' waits for Pacemaker, which fences no nodes (stonith-enabled=false)"
-        yield error(f"fence: {text}: use {FENCE_PROGRAM}, or enable fencing in Pacemaker")
+        yield _unclear(f"{text}: use {FENCE_PROGRAM}, or enable fencing in Pacemaker")
     elif others and stonith_enabled:
         both = f"both Pacemaker and ctdbpyd decide which nodes are fenced, the latter by '{others[0].title}'"
         repair = f"use {WAIT_PROGRAM} for every node, or set stonith-enabled=false in Pacemaker"
-        yield error(f"fence: {both}: {repair}")
+        yield _unclear(f"{both}: {repair}")
     elif waiting:
         yield note("Pacemaker decides which nodes are fenced, and ctdbpyd waits for it")
     elif stonith_enabled:
@@ -49,6 +50,10 @@ def check_fencing_owner(devices: Sequence[FenceDevice], stonith_enabled: bool | 
         yield note("ctdbpyd decides which nodes are fenced; no action is needed")
     elif stonith_enabled is not None:
         yield note("neither Pacemaker nor ctdbpyd fences nodes")
+
+
+def _unclear(problem: str) -> Finding:
+    return finding(codes.FENCING_OWNER_UNCLEAR(problem=problem))
 
 
 def _runs_program(device: FenceDevice, program: str) -> bool:

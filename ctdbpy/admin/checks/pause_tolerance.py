@@ -5,11 +5,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.configuration import Configuration
 from ctdbpy.config.importer import keepalive_tolerance_s
 
 
-def pause_warnings(configuration: Configuration) -> Iterator[str]:
+def pause_warnings(configuration: Configuration) -> Iterator[Condition]:
     """Warn if ctdbd's keepalive tunables ask for more patience than the heartbeats have."""
     seconds, tolerance_s = (
         keepalive_tolerance_s(configuration.tunables),
@@ -22,7 +24,4 @@ def pause_warnings(configuration: Configuration) -> Iterator[str]:
         if configuration.cluster is not None
         else f"add 'PauseTolerance={seconds}' to '{configuration.paths.tunables}' on all nodes"
     )
-    yield (
-        f"a node counts as lost after a pause of {tolerance_s} s: KeepaliveInterval and KeepaliveLimit ask "
-        f"for {seconds} s, but heartbeats decide; {repair}"
-    )
+    yield codes.PAUSE_TOLERANCE_LOW(tolerance=tolerance_s, wanted=seconds, command=repair)

@@ -7,8 +7,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from ctdbpy.admin.checks.findings import Finding, warning
+from ctdbpy.admin.checks.findings import Finding, finding
 from ctdbpy.admin.checks.registry import Scope, check
+from ctdbpy.conditions import codes
 
 #: Kerberos allows five minutes. File times and logs are confusing long before.
 CLOCK_SKEW_MAX_S: Final = 1.0
@@ -33,15 +34,18 @@ class Versions:
 def _check_skew(clocks: Clocks) -> Iterator[Finding]:
     for host, ahead_s in clocks.ahead_s.items():
         if abs(ahead_s) > CLOCK_SKEW_MAX_S:
-            skew = f"{abs(ahead_s):.1f} s {'ahead of' if ahead_s > 0 else 'behind'} {clocks.reference}'s"
-            yield warning(f"{host}: its clock is {skew}", "run NTP on all nodes")
+            direction = "ahead of" if ahead_s > 0 else "behind"
+            seconds = f"{abs(ahead_s):.1f}"
+            yield finding(
+                codes.CLOCK_SKEW(host=host, seconds=seconds, direction=direction, reference=clocks.reference)
+            )
 
 
 @check(Versions, Scope.INIT | Scope.QUALIFY)
 def _check_versions(versions: Versions) -> Iterator[Finding]:
     for name, by_node in versions.components.items():
         if values := differing_values(by_node):
-            yield warning(f"{name} differs: {', '.join(values)}", "update all nodes to the same version")
+            yield finding(codes.VERSIONS_DIFFER(component=name, versions=", ".join(values)))
 
 
 def clock_ahead_s(wall_us: int, began_us: int, ended_us: int) -> float:

@@ -16,7 +16,8 @@ from collections.abc import Callable, Iterable
 from enum import Flag, auto
 from typing import Any, Final, TypeVar
 
-from ctdbpy.admin.checks.findings import Finding, warning
+from ctdbpy.admin.checks.findings import Finding, finding
+from ctdbpy.conditions import codes
 from ctdbpy.errors import HostError
 
 _Facts = TypeVar("_Facts")
@@ -60,5 +61,5 @@ def run_checks(facts: object, scope: Scope) -> list[Finding]:
             findings += function(facts)
         except HostError as failure:
             if scope is not Scope.INIT:  # There, every finding stops the command.
-                findings.append(warning(str(failure)))
+                findings.append(finding(codes.CHECK_FAILED(error=failure)))
     return findings

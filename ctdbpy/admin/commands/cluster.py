@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
+from ctdbpy.admin.checks import findings
 from ctdbpy.admin.checks.peers import differing_values
 from ctdbpy.admin.commands.answers import Answer, format_timestamp, pnn_or_none
 from ctdbpy.admin.commands.definition import Role, command
@@ -33,8 +34,14 @@ class Finding(Answer):
 
     Attributes:
         level: `WARNING` needs attention. `ERROR` means that clients cannot work. `OK` is a note.
-        cause: A machine-readable code (`admin.health.verdict.Cause`).
+        cause: The group of its code, such as `storage`. Each group has an alert.
         since_at: When it began, if that is known.
+        code: What is wrong, as a name that stays the same in later releases (`ctdbctl explain`).
+        because: The codes of its causes, the direct one first.
+        repair_code: The code that `repair` belongs to.
+        subject: The path, interface or other object that it is about.
+        facts: The values in its words and in those of its causes, by name.
+        reason: The words of its direct cause, or its own words without the nodes that report it.
     """
 
     level: str
@@ -45,6 +52,12 @@ class Finding(Answer):
     name: str | None = None
     address: str | None = None
     since_at: str | None = None
+    code: str = ""
+    because: tuple[str, ...] = ()
+    repair_code: str | None = None
+    subject: str | None = None
+    facts: Mapping[str, str] | None = None
+    reason: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,19 +178,27 @@ def judge(cluster: Cluster, *, settle_s: float = snapshot.SETTLE_S) -> Verdict:
 
 def verdict_of(found: verdict.HealthVerdict) -> Verdict:
     """Convert the result of the health evaluation to an answer."""
-    findings = (
-        Finding(
-            each.level.name,
-            each.cause.value,
-            each.text,
-            each.repair or None,
-            each.node,
-            address=each.address,
-            since_at=None if each.since_us is None else format_timestamp(each.since_us),
-        )
-        for each in found.findings
+    return Verdict(found.level.name, found.text, tuple(map(_to_answer, found.findings)), found.is_cut_off)
+
+
+def _to_answer(found: findings.Finding) -> Finding:
+    condition = found.condition
+    code, *because = (each.code.name for each in condition.chain())
+    return Finding(
+        found.level.name,
+        found.cause.value,
+        found.text,
+        found.repair or None,
+        found.node,
+        address=found.address,
+        since_at=None if found.since_us is None else format_timestamp(found.since_us),
+        code=code,
+        because=tuple(because),
+        repair_code=condition.repair_code or None,
+        subject=condition.subject or None,
+        facts=dict(fact for each in reversed([*condition.chain()]) for fact in each.facts),
+        reason=(condition if found.reporters else condition.because or condition).text,
     )
-    return Verdict(found.level.name, found.text, tuple(findings), found.is_cut_off)
 
 
 @command("Cluster", Role.VIEW)

@@ -107,10 +107,15 @@ def show(cluster: Cluster, *, node: int | None = None) -> Settings:
 
 @dataclass(frozen=True, slots=True)
 class ConfigurationFinding(Answer):
-    """A problem in the configuration. `level` is `error` (must be fixed) or `warning`."""
+    """A problem in the configuration. `level` is `error` (must be fixed) or `warning`.
+
+    Attributes:
+        code: What is wrong, as a name that stays the same in later releases (`ctdbctl explain`).
+    """
 
     level: str
     text: str
+    code: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,6 +34,7 @@ class NfsExport(Answer):
         root_squash: Unknown for an export that was made by hand.
         is_managed: False if it was made by hand. Such an export is never changed or removed.
         problem: What keeps clients from using it on the node that has answered.
+        is_full: It is writable, and its file system is full.
     """
 
     path: str
@@ -45,6 +46,7 @@ class NfsExport(Answer):
     size_bytes: int | None
     free_bytes: int | None
     problem: str
+    is_full: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +78,7 @@ def list_(cluster: Cluster) -> NfsExports:
             is_managed=root_squash is not None,
             size_bytes=usage.size_bytes,
             free_bytes=usage.free_bytes,
+            is_full=usage.is_full and not export["read_only"],
             problem=usage.problem(is_read_only=export["read_only"]) or problem,
         )
 

@@ -13,8 +13,8 @@ from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.states import ban_seconds_left, link_to
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, nodes_of, unknown_node_error
 from ctdbpy.admin.health import verdict
+from ctdbpy.admin.health.older_releases import condition_of
 from ctdbpy.admin.health.snapshot import collect
-from ctdbpy.admin.health.wording import reword
 from ctdbpy.client.addresses import all_addresses
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_sites
@@ -23,6 +23,7 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError, NotFound
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode, flag_names
 from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.extensions import SUSPENDED, TROUBLE
 from ctdbpy.wire.structures import (
     NodeEntry,
     Placements,
@@ -41,12 +42,17 @@ RECOVERIES_MAX: Final = 10
 NAMES_MAX: Final = 10
 
 #: Kinds of reasons that belong to no flag, and the word that is shown for them.
-_KINDS: Final = {verdict.SUSPENDED: "SUSPENDED", verdict.TROUBLE: "TROUBLE"}
+_KINDS: Final = {SUSPENDED: "SUSPENDED", TROUBLE: "TROUBLE"}
 
 
 @dataclass(frozen=True, slots=True)
 class StateReason(Answer):
-    """Why a node has the flag `what`, since when, and which node reported it."""
+    """Why a node has the flag `what`, since when, and which node reported it.
+
+    Attributes:
+        code: The code of the reason.
+        because: The codes of its causes, the direct one first.
+    """
 
     OLD: ClassVar[Mapping[str, str]] = {"since_at": "since"}
 
@@ -55,6 +61,8 @@ class StateReason(Answer):
     told_by: int
     reason: str
     told_by_name: str | None = None
+    code: str = ""
+    because: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +75,7 @@ class Event(Answer):
         state: The node's flags at that time.
         number: In a stream: the event's sequence number on the reporting node.
         position: In a stream: the cursor for resuming after this event.
+        code: The code of the condition that it reports; `note` if it is only a record.
     """
 
     OLD: ClassVar[Mapping[str, str]] = {"at": "time", "node": "pnn"}
@@ -81,6 +90,7 @@ class Event(Answer):
     told_by_name: str | None = None
     number: int | None = None
     position: str | None = None
+    code: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,15 +176,17 @@ def events(cluster: Cluster, *, node: int | None = None, last: int | None = None
 
 def event_of(event: Reason) -> Event:
     """Convert a daemon's event to an answer."""
-    state = flag_names(NodeFlag(event.flags))
-    return Event(
-        format_timestamp(event.wall_us), event.pnn, event.source, event.kind, state, reword(event.text)
-    )
+    state, condition = flag_names(NodeFlag(event.flags)), condition_of(event)
+    at = format_timestamp(event.wall_us)
+    return Event(at, event.pnn, event.source, event.kind, state, condition.text, code=condition.code.name)
 
 
 def _to_state_reason(reason: Reason) -> StateReason:
     what = _KINDS.get(reason.kind) or flag_names(NodeFlag(reason.flags))
-    return StateReason(what, format_timestamp(reason.wall_us), reason.source, reword(reason.text))
+    condition = condition_of(reason)
+    code, *because = (each.code.name for each in condition.chain())
+    since_at = format_timestamp(reason.wall_us)
+    return StateReason(what, since_at, reason.source, condition.text, code=code, because=tuple(because))
 
 
 def _select_nodes(connection: Connection, pnn: int | None) -> list[NodeEntry]:
@@ -249,7 +261,7 @@ def why_recovery(cluster: Cluster) -> Recoveries:
         mode != RecoveryMode.NORMAL,
         tuple(sorted(replies)),
         tuple(
-            RecoveryReason(format_timestamp(each.wall_us), each.pnn, reword(each.text))
+            RecoveryReason(format_timestamp(each.wall_us), each.pnn, condition_of(each).text)
             for each in _newest_events(reports, "recovery")
         ),
         tuple(
@@ -371,4 +383,4 @@ def _fetch_decision(connection: Connection, address: str) -> Decision | None:
     if placements is None or not placements.entries:
         return None
     why = placements.entries[0].reason
-    return Decision(pnn_or_none(why.pnn), format_timestamp(why.wall_us), why.source, reword(why.text))
+    return Decision(pnn_or_none(why.pnn), format_timestamp(why.wall_us), why.source, condition_of(why).text)

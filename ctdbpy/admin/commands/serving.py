@@ -6,11 +6,11 @@ from __future__ import annotations
 from typing import Final
 
 from ctdbpy.admin.commands.targets import nodes_of, reasons_of
-from ctdbpy.admin.health.verdict import SUSPENDED
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import active
 from ctdbpy.wire.constants import RecoveryMode
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.extensions import SUSPENDED
 
 PEER_TIMEOUT_S: Final = 2.0
 

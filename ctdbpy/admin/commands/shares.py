@@ -36,6 +36,8 @@ class SmbShare(Answer):
         allow: The users and @groups who may connect; empty for all.
         is_managed: False if it was made by hand. Such a share is never changed or removed.
         problem: What keeps clients from using it on the node that has answered.
+        is_full: It is writable, and its file system is full.
+        is_checked: The health checks look at its directory. They cannot for `[homes]`, for example.
     """
 
     share: str
@@ -49,6 +51,8 @@ class SmbShare(Answer):
     size_bytes: int | None
     free_bytes: int | None
     problem: str
+    is_full: bool = False
+    is_checked: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +84,8 @@ def list_(cluster: Cluster) -> SmbShares:
                 is_managed=each["is_managed"],
                 size_bytes=usage.size_bytes,
                 free_bytes=usage.free_bytes,
+                is_full=usage.is_full and not each["is_read_only"],
+                is_checked=each.get("is_checked", True),
                 problem=usage.problem(is_read_only=each["is_read_only"]) or each["problem"],
             )
         )

@@ -11,13 +11,13 @@ from typing import ClassVar
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S
 from ctdbpy.admin.health.link_security import link_of
-from ctdbpy.admin.health.verdict import SUSPENDED, TROUBLE
-from ctdbpy.admin.health.wording import reword
+from ctdbpy.admin.health.older_releases import condition_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.maintenance import maintenance_of
 from ctdbpy.client.names import node_sites
 from ctdbpy.wire.constants import NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.extensions import SUSPENDED, TROUBLE
 from ctdbpy.wire.structures import NodeEntry, Profile, Reason
 
 
@@ -36,6 +36,7 @@ class NodeState(Answer):
         site: Its site, in a multi-site cluster.
         service: In a status, the verdict on this node: `OK`, `WARNING`, `ERROR`, `MAINTENANCE` or `UNKNOWN`.
         maintenance: Who has taken it out of service as planned, and why.
+        reason_code: The code of `reason`.
     """
 
     OLD: ClassVar[Mapping[str, str]] = {"node": "pnn"}
@@ -56,6 +57,7 @@ class NodeState(Answer):
     site: str | None = None
     service: str | None = None
     maintenance: str | None = None
+    reason_code: str | None = None
 
 
 def node_states(
@@ -87,7 +89,8 @@ def node_states(
                 is_leader=node.pnn == leader,
                 seconds=None if newest is None else round(time.time() - newest.wall_us / 1_000_000, 3),
                 since_at=None if newest is None else format_timestamp(newest.wall_us),
-                reason=None if newest is None else reword(newest.text),
+                reason=None if newest is None else condition_of(newest).text,
+                reason_code=None if newest is None else condition_of(newest).code.name,
                 taken_back_s=left.get(node.pnn),
                 profile=dict(profiles[node.pnn].fields) if node.pnn in profiles else None,
                 link=link_to(connection, profiles, node.pnn),

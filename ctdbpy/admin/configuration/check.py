@@ -6,12 +6,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from ctdbpy.admin.checks.findings import Finding, note, warning
+from ctdbpy.admin.checks.findings import Finding, finding, note
 from ctdbpy.admin.checks.host import check_host, read_cluster_text
 from ctdbpy.admin.checks.registry import Scope
 from ctdbpy.admin.configuration.comparison import check_nodes
 from ctdbpy.admin.health.link_security import NO_KEY, query_security_notes
 from ctdbpy.client.connection import Connection, NoDaemon, TimeUp
+from ctdbpy.conditions import codes
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.errors import ConfigError
@@ -28,7 +29,7 @@ def check_configuration(paths: Paths, file: Path | None, connect: Callable[[], C
         connection = connect()
     except (NoDaemon, TimeUp) as failure:
         if text is not None:
-            findings.append(warning(f"the other nodes were not asked: {failure}"))
+            findings.append(finding(codes.NODES_NOT_ASKED(error=failure)))
         return findings if paths.cluster_key.exists() else [*findings, note(NO_KEY)]
     with connection:
         if text is not None:

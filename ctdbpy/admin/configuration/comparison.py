@@ -10,18 +10,20 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks.findings import Finding, error, format_nodes, from_daemon_warning, warning
+from ctdbpy.admin.checks.findings import Finding, Level, doubtful, finding, format_nodes, invalid
 from ctdbpy.admin.checks.network import diagnose_port
 from ctdbpy.admin.checks.peers import Clocks, clock_ahead_s
 from ctdbpy.admin.checks.registry import Scope, check, run_checks
-from ctdbpy.admin.health.verdict import TROUBLE
+from ctdbpy.admin.health import older_releases
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.conditions import codes
 from ctdbpy.config.facts import ADDRESS, NODE, TUNABLE, changes, is_shared, parse_facts
+from ctdbpy.config.parsing.notes import Ignored
 from ctdbpy.config.schema.nodes import PORT_DEFAULT
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
-from ctdbpy.wire.extensions import GIVEN_FILE
+from ctdbpy.wire.extensions import GIVEN_FILE, TROUBLE
 from ctdbpy.wire.structures import (
     ConfigurationAction,
     ConfigurationReport,
@@ -78,16 +80,14 @@ def _check_links(cluster: NodeReports) -> Iterator[Finding]:
     own = known[connection.pnn].address.host
     for pnn, node in known.items():
         if pnn not in reachable:
-            yield error(
-                f"node {pnn}: this node has no link to it: {diagnose_port(own, node.address.host, port)}"
-            )
+            diagnosis = diagnose_port(own, node.address.host, port)
+            yield finding(codes.LINK_MISSING(peer=pnn, diagnosis=diagnosis))
     maps = connection.ask_each(Control.GET_NODEMAP, nodes=[pnn for pnn in reachable if pnn != connection.pnn])
     for pnn, nodemap in sorted(maps.items()):
         for node in nodemap.nodes:
             if node.pnn in reachable and node.flags & NodeFlag.DISCONNECTED and node.pnn != pnn:
-                yield error(
-                    f"node {pnn}: it has no link to node {node.pnn} ({node.address.host}), this node has; "
-                    f"look for a firewall or a cable: run 'ctdbctl config check' on node {pnn}"
+                yield finding(
+                    codes.LINK_MISSING_ELSEWHERE(node=pnn, peer=node.pnn, address=node.address.host)
                 )
 
 
@@ -110,10 +110,7 @@ def _check_services(cluster: NodeReports) -> Iterator[Finding]:
         having = [pnn for pnn in scripts if script in scripts[pnn]]
         served = {address for pnn in having for address in addresses[pnn]}
         if lacking := [pnn for pnn in scripts if pnn not in having and addresses[pnn] & served]:
-            yield warning(
-                f"{format_nodes(lacking)}: {script} does not run, unlike on {format_nodes(having)}, so "
-                f"clients lose that service in a failover; run 'ctdbctl script enable {script}' there"
-            )
+            yield finding(codes.SCRIPT_NOT_EVERYWHERE(script=script, lacking=lacking, having=having))
 
 
 def reported_warnings(connection: Connection) -> Iterator[Finding]:
@@ -121,7 +118,9 @@ def reported_warnings(connection: Connection) -> Iterator[Finding]:
     report = connection.try_ask(Control.GET_REASONS, UNKNOWN_PNN) or ReasonReport()
     for each in report.standing.entries:
         if each.kind == TROUBLE:
-            yield warning(f"node {each.pnn}: {each.text}")
+            # The fault is not the configuration's, so it is no error here.
+            condition = replace(older_releases.condition_of(each), level=Level.WARNING)
+            yield finding(condition, text=f"node {each.pnn}: {condition}")
 
 
 def request_reports(
@@ -134,11 +133,9 @@ def request_reports(
     for pnn in sorted(nodes):
         reply = replies.get(pnn)
         if reply is None:
-            findings.append(error(f"node {pnn}: does not answer within {connection.timeout_s:g} s"))
+            findings.append(finding(codes.NODE_NOT_ANSWERING(node=pnn, seconds=connection.timeout_s)))
         elif reply.status != 0:
-            findings.append(
-                warning(f"node {pnn}: its configuration is not known: its daemon is not ctdbpyd, or is older")
-            )
+            findings.append(finding(codes.NODE_NOT_CHECKED(node=pnn)))
         else:
             reports[pnn] = decode_reply(Control.CONFIGURE, reply.data)
     return reports, findings
@@ -161,12 +158,16 @@ def reported_errors(
     """
     by_finding: dict[Finding, list[int]] = {}
     for pnn, report in reports.items():
-        for lines, to_finding in ((report.problems, error), (report.notes, from_daemon_warning)):
-            for line in lines.splitlines():
-                by_finding.setdefault(to_finding(with_file_name(line, file)), []).append(pnn)
-    for finding, pnns in by_finding.items():
-        if finding.text not in said:
-            yield replace(finding, text=f"{format_nodes(pnns)}: {finding.text}")
+        ignored = older_releases.ignored_notes(report)
+        found = [invalid(with_file_name(line, file)) for line in report.problems.splitlines()]
+        for line in report.notes.splitlines():
+            text = with_file_name(line, file)
+            found.append(doubtful(Ignored(text) if line in ignored else text))
+        for each in found:
+            by_finding.setdefault(each, []).append(pnn)
+    for each, pnns in by_finding.items():
+        if each.text not in said:
+            yield replace(each, text=f"{format_nodes(pnns)}: {each.text}")
 
 
 def with_file_name(line: str, file: Path | None) -> str:
@@ -191,7 +192,7 @@ def compare(reports: Mapping[int, ConfigurationReport], *, is_file: bool) -> Ite
         if len(texts) > CHANGES_LISTED_MAX:
             texts[CHANGES_LISTED_MAX:] = [f"and {len(texts) - CHANGES_LISTED_MAX} more"]
         if texts:
-            yield warning(f"node {pnn}: its files differ from what it runs with: {'; '.join(texts)}")
+            yield finding(codes.FILES_NOT_LOADED(node=pnn, changes="; ".join(texts)))
     yield from _check_addresses(running)
 
 
@@ -205,7 +206,7 @@ def _differences(facts: Mapping[int, Mapping[str, str]], verb: str) -> Iterator[
                 by_value.setdefault(each.get(name, "none"), []).append(pnn)
         if len(by_value) > 1:
             listed = ", ".join(f"'{value}' on {format_nodes(pnns)}" for value, pnns in by_value.items())
-            yield name, error(f"nodes {verb} a different {name}: {listed}; make it the same on all nodes")
+            yield name, finding(codes.SETTINGS_DIFFER(verb=verb, setting=name, values=listed))
 
 
 def _is_former_default(name: str, facts: Mapping[str, str]) -> bool:
@@ -236,11 +237,9 @@ def _check_addresses(running: Mapping[int, Mapping[str, str]]) -> Iterator[Findi
     for address, by_prefix in hosts.items():
         if len(by_prefix) > 1:
             listed = ", ".join(f"'{prefix}' on {format_nodes(pnns)}" for prefix, pnns in by_prefix.items())
-            yield error(f"public address {address} has different prefix lengths: {listed}")
+            yield finding(codes.ADDRESS_PREFIXES_DIFFER(address=address, values=listed))
         if address in private:
-            yield error(f"public address {address} is the private address of node {private[address]}")
+            yield finding(codes.ADDRESS_IS_PRIVATE(address=address, peer=private[address]))
     single_node = [address for address, by_prefix in hosts.items() if sum(map(len, by_prefix.values())) == 1]
     if len(running) > 1 and single_node:
-        yield warning(
-            f"only one node may host {', '.join(single_node)}: no other node can take over when it fails"
-        )
+        yield finding(codes.ADDRESS_WITHOUT_FAILOVER(addresses=", ".join(single_node)))

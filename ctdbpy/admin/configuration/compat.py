@@ -43,11 +43,15 @@ def ask_nodes(
     connection: Connection, request: ConfigurationRequest, nodes: Collection[int]
 ) -> tuple[dict[int, ConfigurationReport], list[Finding]]:
     reports, failures = comparison.request_reports(connection, request, nodes)
-    return reports, [Finding(**each.as_data()) for each in failures]
+    return reports, [_convert(each) for each in failures]
+
+
+def _convert(found: findings.Finding) -> Finding:
+    return Finding(found.level.name.lower(), str(found))
 
 
 def _adapt(check: Callable[_P, Iterable[findings.Finding]]) -> Callable[_P, Iterator[Finding]]:
-    return lambda *args, **kwargs: (Finding(**each.as_data()) for each in check(*args, **kwargs))
+    return lambda *args, **kwargs: map(_convert, check(*args, **kwargs))
 
 
 compare = _adapt(comparison.compare)

@@ -12,12 +12,12 @@ from collections.abc import Collection
 from typing import Final
 
 from ctdbpy.admin.health import snapshot
-from ctdbpy.admin.health.verdict import SUSPENDED, Snapshot, evaluate, why_unserved
+from ctdbpy.admin.health.verdict import Snapshot, evaluate, why_unserved
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.extensions import TRIAL_S_MAX, TrialRequest, TrialStep
+from ctdbpy.wire.extensions import SUSPENDED, TRIAL_S_MAX, TrialRequest, TrialStep
 
 #: The default time in which the cluster has to serve again. A takeover run may take 27 s.
 ROLLBACK_AFTER_S: Final = 30
@@ -56,7 +56,7 @@ class UnconfirmedChange:
     @property
     def was_serving(self) -> bool:
         """Whether the cluster served before the change. If not, the change may be a repair."""
-        return evaluate(self._before).outage is None
+        return evaluate(self._before, is_strict=True).outage is None
 
     @property
     def left_s(self) -> float:
@@ -124,7 +124,7 @@ class UnconfirmedChange:
 
 def find_regression(before: Snapshot, now: Snapshot) -> str:
     """What the cluster served before and does not now, "" if nothing. What was deleted does not count."""
-    verdict = evaluate(now)
+    verdict = evaluate(now, is_strict=True)
     if verdict.outage is not None:
         return verdict.outage.text
     for pnn in sorted(_serving_nodes(before) & {node.pnn for node in now.nodes} - _serving_nodes(now)):

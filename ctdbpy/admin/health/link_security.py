@@ -45,8 +45,9 @@ def security_notes(profiles: Mapping[int, Profile], own: int, connected: Collect
 
     connected: the other nodes with a link to this one.
     """
-    states = link_states(profiles.get(own))
-    if not states.has_key:
+    if own not in profiles:
+        return  # The daemon has just started, and does not say yet whether it has a key.
+    if not (link_states(profiles[own]).has_key or profiles[own].get("keys")):
         yield NO_KEY
         return
     if plain := [pnn for pnn in connected if link_of(profiles, own, pnn) == PLAIN]:
@@ -58,7 +59,8 @@ def security_notes(profiles: Mapping[int, Profile], own: int, connected: Collect
     accepting_plain = [
         pnn
         for pnn in (own, *connected)
-        if link_states(profiles.get(pnn)).security is not LinkSecurity.REQUIRE
+        # The profile of a node that has just connected may not have arrived yet.
+        if pnn in profiles and link_states(profiles[pnn]).security is not LinkSecurity.REQUIRE
     ]
     if accepting_plain:
         yield (

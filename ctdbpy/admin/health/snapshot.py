@@ -9,16 +9,19 @@ from contextlib import closing, suppress
 from ipaddress import ip_address
 from typing import Final
 
-from ctdbpy.admin.health.verdict import SUSPENDED, Snapshot
+from ctdbpy.admin.health.older_releases import condition_of
+from ctdbpy.admin.health.verdict import TRANSIENT_S, Snapshot
 from ctdbpy.client.addresses import addresses_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.maintenance import maintenance_of
 from ctdbpy.client.nodes import active, connected
+from ctdbpy.conditions import codes
 from ctdbpy.config.facts import parse_facts
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip import netlink
 from ctdbpy.wire.constants import UNKNOWN_PNN, DbFlag, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.extensions import SUSPENDED
 from ctdbpy.wire.srvids import SRVID_IPREALLOCATED, SRVID_RECONFIGURE
 from ctdbpy.wire.structures import (
     ConfigurationAction,
@@ -27,6 +30,7 @@ from ctdbpy.wire.structures import (
     Iface,
     NodeEntry,
     NodeMap,
+    Placements,
     ReasonReport,
     SockAddr,
 )
@@ -72,16 +76,16 @@ def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
     all_serve = not any(node.flags & (NodeFlag.DISCONNECTED | NodeFlag.BANNED) for node in nodes) and not any(
         each.kind == SUSPENDED for each in report.standing.entries
     )
-    is_suspended = any(
-        (each.pnn, each.kind) == (connection.pnn, SUSPENDED) for each in report.standing.entries
-    )
+    is_recovering, recovering_s = _recovery(connection, nodes, leader, report)
     return Snapshot(
         pnn=connection.pnn,
         nodes=nodes,
         reasons=report.standing.entries,
         events=report.events.entries,
         leader=None if leader == UNKNOWN_PNN else leader,
-        is_recovering=_is_recovering(connection, nodes, leader, is_suspended),
+        is_recovering=is_recovering,
+        recovering_s=recovering_s,
+        moving=[each for each in unserved[:UNSERVED_MAX] if _is_moving(connection, nodes, each)],
         addresses=addresses,
         interfaces={
             address: _interfaces(connection, address, pnns, peer_timeout_s or connection.timeout_s)
@@ -139,18 +143,44 @@ def _is_takeover_pending(snapshot: Snapshot) -> bool:
     )
 
 
-def _is_recovering(
-    connection: Connection, nodes: Collection[NodeEntry], leader: int | None, is_suspended: bool
-) -> bool:
-    """True if the cluster is in a recovery.
+def _is_moving(connection: Connection, nodes: Collection[NodeEntry], address: str) -> bool:
+    """True if the leader has just given the address to a healthy node."""
+    placements = connection.try_ask(Control.GET_PLACEMENTS, SockAddr(address)) or Placements()
+    return any(
+        node.pnn == each.reason.pnn
+        and not node.flags
+        and abs(time.time() - each.reason.wall_us / 1e6) < TRANSIENT_S
+        for each in placements.entries
+        for node in nodes
+    )
 
-    An inactive or suspended node stays in recovery mode while the others serve, so it asks the leader.
+
+def _recovery(
+    connection: Connection, nodes: Collection[NodeEntry], leader: int | None, report: ReasonReport
+) -> tuple[bool, float | None]:
+    """Whether the cluster is in a recovery, and for how many seconds if that is known.
+
+    A node that is inactive, suspended or starting is in recovery mode while the others serve, so it asks the
+    leader. One that has only just started does not know all links and flags yet, and reports its own
+    recovery.
     """
-    active_pnns = active(nodes)
-    if (connection.pnn in active_pnns and not is_suspended) or leader is None or leader not in active_pnns:
-        return connection.control(Control.GET_RECMODE).status != RecoveryMode.NORMAL
-    replies = connection.controls(Control.GET_RECMODE, nodes=[leader], timeout_s=SETTLE_S)
-    return leader not in replies or replies[leader].status != RecoveryMode.NORMAL
+    if connection.control(Control.GET_RECMODE).status == RecoveryMode.NORMAL:
+        return False, None
+    own = [each for each in report.standing.entries if each.pnn == connection.pnn]
+    is_starting = any(condition_of(each).code == codes.NODE_STARTING for each in own)
+    is_active = connection.pnn in active(nodes) and not any(each.kind == SUSPENDED for each in own)
+    is_joining = is_starting and 0 < report.recovering_ms < 1000 * TRANSIENT_S
+    is_member = is_active and (is_joining or not is_starting)
+    if not is_member and leader is not None and leader != connection.pnn and leader in active(nodes):
+        modes = connection.controls(Control.GET_RECMODE, nodes=[leader], timeout_s=SETTLE_S)
+        if leader not in modes or modes[leader].status == RecoveryMode.NORMAL:
+            return leader not in modes, None
+        reports = connection.ask_each(Control.GET_REASONS, leader, nodes=[leader], timeout_s=SETTLE_S)
+        report = reports.get(leader, ReasonReport())
+    elif not report.recovering_ms:
+        # The recovery has begun after this node was asked for its reasons.
+        report = connection.try_ask(Control.GET_REASONS, connection.pnn) or report
+    return True, report.recovering_ms / 1000 or None
 
 
 def _address_holders(

@@ -7,51 +7,53 @@ facts that `snapshot` collects. The CLI, the metrics and the web UI only show th
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from ctdbpy.admin.checks.findings import Cause, Finding, Level, format_nodes
+from ctdbpy.admin.checks.findings import Cause, Finding, Level, finding, format_nodes
 from ctdbpy.admin.checks.registry import Scope, check, checks_of, run_checks
-from ctdbpy.admin.health.wording import reword
+from ctdbpy.admin.health.older_releases import condition_of
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Code, Condition
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.fences import WAITS_FOR_FENCING
+from ctdbpy.wire.extensions import FLAGS, SUSPENDED, TROUBLE
 from ctdbpy.wire.maintenance import Maintenance
-from ctdbpy.wire.mtu import WRONG_MTU
-from ctdbpy.wire.script_reports import CLIENTS_CANNOT_WORK, HANGS, REPAIR, WAITING_FOR
 from ctdbpy.wire.structures import Iface, NodeEntry, Reason
 
-#: Kinds of reasons that do not belong to a node flag.
-SUSPENDED: Final = "suspended"
-TROUBLE: Final = "trouble"
-#: Part of the leader's text if recoveries keep failing.
-FAILING: Final = "recoveries fail"
-#: Part of a node's text if it cannot lead for lack of the lock.
-NO_LOCK: Final = "cannot take cluster lock"
-#: Part of a node's text if it cannot take the lock, if that is slow, or if it lies on a local disk.
-_LOCK_IS_UNUSABLE: Final = rf"{NO_LOCK}|cluster lock .*does not answer|not serve: cluster lock"
-#: Part of such a text if the nodes serve without the lock.
-_LOCK_IS_OPTIONAL: Final = "not needed to serve"
-#: Part of the leader's text while it waits for a node that may have newer persistent databases.
-STALE: Final = "databases may be stale"
-#: Matches the leader's text while it waits until a lost node is fenced.
-_FENCING: Final = WAITS_FOR_FENCING.format(pnn=r"(\d+)")
-#: A node's report if it keeps addresses that no client can reach.
-_NO_LINK: Final = "none of its public addresses has a link"
-#: Part of a remote node's text if it reaches no node of the main site.
-CUT_OFF: Final = "cut off from the main site"
-#: Matches a node's text if it is on the losing side of a partition.
-_OUTNUMBERED: Final = (
-    rf"{CUT_OFF}|nodes (is|are) up, \d+ (is|are) needed|cannot be reached holds the cluster lock"
+#: A recovery, or the move of an address, is an error only if it takes longer than this.
+TRANSIENT_S: Final = 15.0
+
+#: By flag, most serious first: the code for a node that has it, and one word for that state.
+_FLAG_CODES: Final = {
+    NodeFlag.DISCONNECTED: (codes.NODE_DISCONNECTED, "not reachable"),
+    NodeFlag.BANNED: (codes.NODE_BANNED, "banned"),
+    NodeFlag.STOPPED: (codes.NODE_STOPPED, "stopped"),
+    NodeFlag.PERMANENTLY_DISABLED: (codes.NODE_DISABLED, "disabled"),
+    NodeFlag.UNHEALTHY: (codes.NODE_UNHEALTHY, "unhealthy"),
+}
+#: The leader reports one of these while it does not begin a recovery.
+_RECOVERY_WAITS: Final = (codes.WAITING_FOR_FENCE, codes.DATABASES_STALE)
+_LOCK_IS_UNUSABLE: Final = (
+    codes.LOCK_FAILING,
+    codes.LOCK_TIMEOUT,
+    codes.LOCK_HANGS,
+    codes.LOCK_UNMOUNTED,
+    codes.LOCK_UNVERIFIED,
 )
-#: Why a node is unhealthy until its first check.
-STARTED: Final = "the node has just started"
-_KEPT_COPIES: Final = "replaced copies are kept"
-#: Matches the beginning of an event script's report.
-_SCRIPT: Final = r"\d\d\.[^:]*: "
-#: Matches the report of a check that waits for something that clients need, too.
-_CLIENTS_WAIT: Final = rf"{HANGS}, {WAITING_FOR}(the (share|export|iSCSI) directory|smbd|the NFS server)"
+#: A node reports one of these if it is on the losing side of a partition.
+_OUTNUMBERED: Final = (codes.SITE_CUT_OFF, codes.NO_QUORUM, codes.LOCK_HELD_ELSEWHERE)
+_INTERFACE_FAULTS: Final = (codes.INTERFACE_DOWN, codes.INTERFACE_MISSING, codes.INTERFACE_MARKED_DOWN)
+#: Findings that can be the reason why nodes have flags or are suspended. They come before those findings.
+_CAUSES_OF_FLAGS: Final = (
+    codes.LINK_DOWN,
+    codes.LINK_REFUSED,
+    codes.WRONG_MTU,
+    codes.DATABASE_LOCKED,
+    codes.REMOTE_NODE_FAILING,
+    codes.SHARED_DISK_LOST_HERE,
+    codes.SCRIPT_HANGS,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,13 +61,15 @@ class Snapshot:
     """What one node knows about its cluster.
 
     nodes: All nodes but deleted ones. reasons: Those that are valid now. events: Past events, oldest first.
-    is_recovering: A recovery has been under way for longer than one takes in a healthy cluster.
+    is_recovering: A recovery was under way, and `collect` has waited in vain for its end.
     addresses: By public address, the node that serves it, or None.
     interfaces: By address without a node, then by pnn: the interfaces that may carry it.
     damaged: By name, what is wrong with persistent databases of this node (`pnn`).
     links: By pnn, for nodes that were asked: by pnn of each other node, whether it is connected.
     maintenance: By pnn, for nodes that are out of service as planned.
     dead_interface: The interface of this node's private address, if it has no link.
+    recovering_s: For how long the cluster has been recovering; None if the node does not say.
+    moving: Addresses without a node that the leader has just given to a healthy one.
     """
 
     pnn: int
@@ -80,29 +84,38 @@ class Snapshot:
     links: Mapping[int, Mapping[int, bool]] = field(default_factory=dict)
     maintenance: Mapping[int, Maintenance] = field(default_factory=dict)
     dead_interface: str = ""
+    recovering_s: float | None = None
+    moving: Collection[str] = ()
 
     def flags(self, pnn: int) -> NodeFlag:
         return next((NodeFlag(node.flags) for node in self.nodes if node.pnn == pnn), NodeFlag(0))
 
-    def reason(self, pnn: int, flag: NodeFlag) -> str:
-        """Why a node has a flag, "" if no reason is known."""
-        return next(
-            (
-                each.text
-                for each in self.reasons
-                if (each.pnn, each.flags) == (pnn, flag) and each.kind not in (SUSPENDED, TROUBLE)
-            ),
-            "",
-        )
+    def reason(self, pnn: int, flag: NodeFlag) -> Condition | None:
+        """Why a node has a flag, None if no reason is known."""
+        reasons = (each for each in self.reasons if (each.pnn, each.flags) == (pnn, flag))
+        return next((condition_of(each) for each in reasons if each.kind not in (SUSPENDED, TROUBLE)), None)
 
     def since_us(self, pnn: int, kind: str, flag: int = 0) -> int | None:
         """When a node's oldest reason of this kind began. With `flag`, only its reason counts."""
         reasons = (each for each in self.reasons if (each.pnn, each.kind) == (pnn, kind))
         return min((each.wall_us for each in reasons if flag in (0, each.flags)), default=None)
 
+    def reported(self, pnn: int, kind: str, *wanted: Code) -> list[Condition]:
+        """A node's own conditions of this kind that do not belong to a flag; with codes, only those."""
+        found = (condition_of(each) for each in self.reasons if (each.pnn, each.kind) == (pnn, kind))
+        return [each for each in found if not wanted or each.code in wanted]
+
     def said(self, pnn: int, kind: str) -> list[str]:
-        """A node's own reports of this kind that do not belong to a flag."""
-        return [each.text for each in self.reasons if (each.pnn, each.kind) == (pnn, kind)]
+        """The words of `reported`."""
+        return [each.text for each in self.reported(pnn, kind)]
+
+    @property
+    def active(self) -> list[int]:
+        return [node.pnn for node in self.nodes if not node.flags & NodeFlag.INACTIVE]
+
+    @property
+    def unreached(self) -> list[int]:
+        return [node.pnn for node in self.nodes if node.flags & NodeFlag.DISCONNECTED]
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,15 +144,31 @@ class HealthVerdict:
 
     @property
     def text(self) -> str:
-        return f"{self.level.name}: {self.findings[0].text if self.level else self.summary}"
+        return f"{self.level.name}: {self.headline}"
+
+    @property
+    def headline(self) -> str:
+        return self.findings[0].text if self.level else self.summary
 
 
-def evaluate(sight: Snapshot) -> HealthVerdict:
-    """Look for all known problems. The worst come first, and causes before their consequences."""
-    findings = sorted(run_checks(sight, Scope.STATUS), key=lambda finding: -finding.level)
+def evaluate(sight: Snapshot, *, is_strict: bool = False) -> HealthVerdict:
+    """Look for all known problems. The worst come first, and causes before their consequences.
+
+    is_strict: Even a recovery or a move that has just begun is an error. It is for callers that need proof
+    that the cluster serves.
+    """
+    if is_strict:
+        sight = replace(sight, recovering_s=None, moving=())
+    findings = sorted(
+        run_checks(sight, Scope.STATUS),
+        key=lambda each: (
+            -each.level,
+            each.level is Level.ERROR or each.condition.code not in _CAUSES_OF_FLAGS,
+        ),
+    )
     is_cut_off = any(each.cause is Cause.NO_SERVICE and each.node is not None for each in findings)
     return HealthVerdict(
-        tuple(replace(each, text=reword(each.text)) for each in findings),
+        tuple(findings),
         _summary(sight),
         is_cut_off,
         {node.pnn: _service(sight, node, findings, is_cut_off) for node in sight.nodes},
@@ -150,7 +179,7 @@ def _service(snapshot: Snapshot, node: NodeEntry, findings: list[Finding], is_cu
     """The verdict on one node. ERROR: it cannot serve clients, although it should."""
     if node.pnn in snapshot.maintenance:
         return "MAINTENANCE"
-    is_suspended = bool(snapshot.said(node.pnn, SUSPENDED))
+    is_suspended = bool(snapshot.reported(node.pnn, SUSPENDED))
     if is_cut_off and node.pnn != snapshot.pnn and not is_suspended:
         return "UNKNOWN"
     if is_suspended or node.flags & (NodeFlag.DISCONNECTED | NodeFlag.BANNED | NodeFlag.UNHEALTHY):
@@ -179,203 +208,199 @@ def _summary(snapshot: Snapshot) -> str:
 @check(Snapshot, Scope.STATUS)
 def _check_outage(snapshot: Snapshot) -> Iterator[Finding]:
     """No reachable node serves records."""
-    active = [node for node in snapshot.nodes if not node.flags & NodeFlag.INACTIVE]
-    suspended = {node.pnn: snapshot.said(node.pnn, SUSPENDED) for node in active}
-    if active and not (snapshot.is_recovering or all(suspended.values())):
+    if not _is_interrupted(snapshot):
         return
-    reasons = [why for found in suspended.values() for why in found]
-    warnings = [text for node in active for text in snapshot.said(node.pnn, TROUBLE)]
-    # The asked node's own lock comes first.
-    lock_errors = [
-        text
-        for text in sorted(warnings, key=lambda text: text not in snapshot.said(snapshot.pnn, TROUBLE))
-        if re.search(_LOCK_IS_UNUSABLE, text) and _LOCK_IS_OPTIONAL not in text
-    ]
-    if fencing := [text for text in warnings if re.match(_FENCING, text)]:
-        reasons, suspended = fencing, {}
-    elif stale := [text for text in warnings if STALE in text]:
-        reasons, suspended = stale, {}
-    elif not active:
-        reasons = ["all nodes that can be reached are stopped or banned"]
-    elif lock_errors and (
-        snapshot.leader is None or not (reasons or any(FAILING in text for text in warnings))
-    ):
-        # A suspension names what began the outage. The lock is why it lasts.
-        suspended, reasons = (
-            {},
-            [f"no node leads: {lock_errors[0].removeprefix('this node does not serve: ')}"],
-        )
-    elif not reasons:
-        failed = [event.text for event in snapshot.events if event.kind in ("recovery", "blame")]
-        # The leader's reason comes last, because the last one is shown: it is the most precise.
-        failed += [text for text in warnings if FAILING in text]
-        up = sum(not _is_disconnected(node) for node in snapshot.nodes)
-        if 2 * up <= len(snapshot.nodes) and snapshot.leader is None:
-            reasons = [
-                f"{up} of {len(snapshot.nodes)} nodes {'is' if up == 1 else 'are'} up, and no node leads"
-            ]
-        elif failed:
-            reasons = [f"the recovery does not succeed: {failed[-1]}"]
-        elif snapshot.leader is not None:
-            reasons = [f"leader {snapshot.leader} has not finished the recovery"]
-        else:
-            reasons = ["no node leads"]
-    # If the asked node itself is suspended, its own reason is the most precise.
-    why = (suspended.get(snapshot.pnn) or reasons)[0]
-    if active and (mtu_report := _wrong_mtu(snapshot, snapshot.pnn)) and snapshot.leader is None:
-        why = mtu_report
-    yield _outage_finding(snapshot, why)
-
-
-def _outage_finding(snapshot: Snapshot, why: str) -> Finding:
-    """A node that is cut off speaks only for itself, so its finding has its number."""
-    pnn, since_us = snapshot.pnn, snapshot.since_us(snapshot.pnn, SUSPENDED)
-    unreached = [node.pnn for node in snapshot.nodes if _is_disconnected(node)]
-    repair = _repair(snapshot, why)
+    if _is_ordinary_recovery(snapshot):
+        yield finding(codes.RECOVERY_RUNNING())
+        return
+    pnn, unreached, why = snapshot.pnn, snapshot.unreached, _why_no_service(snapshot)
+    since_us = snapshot.since_us(pnn, SUSPENDED)
     if not (unreached and _is_cut_off(snapshot, why)):
-        where = f", as far as node {pnn} can see" if unreached else ""
-        return Finding(
-            Level.ERROR, Cause.NO_SERVICE, f"no node serves{where}: {why}", repair, since_us=since_us
-        )
+        code = codes.NO_SERVICE_IN_REACH if unreached else codes.NO_SERVICE
+        yield finding(code(node=pnn, because=why), since_us=since_us)
+        return
+    # A node that is cut off speaks only for itself, so its finding has its number.
+    code = codes.SITE_WITHOUT_SERVICE if why.code == codes.SITE_CUT_OFF else codes.NODE_CUT_OFF
     if snapshot.dead_interface:
-        why = f"its private interface {snapshot.dead_interface} has no link; {why}"
-        repair = f"check the cable and the switch port of {snapshot.dead_interface} on node {pnn}"
-    others = f"{format_nodes(unreached)} {'does' if len(unreached) == 1 else 'do'}"
-    what = (
-        "no node serves here"
-        if CUT_OFF in why
-        else f"node {pnn} does not serve, and cannot tell whether {others}"
+        why = codes.PRIVATE_LINK_DOWN(interface=snapshot.dead_interface, node=pnn, symptom=why)
+    yield finding(
+        code(node=pnn, absent=unreached, count=len(unreached), because=why), node=pnn, since_us=since_us
     )
-    return Finding(Level.ERROR, Cause.NO_SERVICE, f"{what}: {why}", repair, node=pnn, since_us=since_us)
 
 
-def _is_cut_off(snapshot: Snapshot, why: str) -> bool:
+def _is_interrupted(snapshot: Snapshot) -> bool:
+    return snapshot.is_recovering or all(snapshot.reported(pnn, SUSPENDED) for pnn in snapshot.active)
+
+
+def _is_ordinary_recovery(snapshot: Snapshot) -> bool:
+    """True for a recovery that has just begun, if no node knows anything that keeps it from ending."""
+    obstacles = (*_RECOVERY_WAITS, *_LOCK_IS_UNUSABLE, codes.RECOVERIES_FAIL, codes.WRONG_MTU)
+    return (
+        snapshot.recovering_s is not None
+        and snapshot.recovering_s < TRANSIENT_S
+        and not all(snapshot.reported(pnn, SUSPENDED) for pnn in snapshot.active)
+        and not (snapshot.leader is None and snapshot.reported(snapshot.pnn, SUSPENDED))
+        and not _warnings(snapshot, *obstacles)
+    )
+
+
+def _warnings(snapshot: Snapshot, *wanted: Code) -> list[Condition]:
+    """The warnings of active nodes with these codes, those of the asked node first."""
+    pnns = sorted(snapshot.active, key=lambda pnn: pnn != snapshot.pnn)
+    return [each for pnn in pnns for each in snapshot.reported(pnn, TROUBLE, *wanted)]
+
+
+def _why_no_service(snapshot: Snapshot) -> Condition:
+    """Why an outage lasts. A suspension only names what began it, so other reasons come first."""
+    if not snapshot.active:
+        return codes.ALL_NODES_INACTIVE()
+    if snapshot.leader is None and (mtu := snapshot.reported(snapshot.pnn, TROUBLE, codes.WRONG_MTU)):
+        return mtu[0]
+    if waits := [each for code in _RECOVERY_WAITS for each in _warnings(snapshot, code)]:
+        return waits[0]
+    pnns = sorted(snapshot.active, key=lambda pnn: pnn != snapshot.pnn)
+    suspensions = [each for pnn in pnns for each in _suspensions(snapshot, pnn)]
+    failures = _warnings(snapshot, codes.RECOVERIES_FAIL)
+    locks = _warnings(snapshot, *_LOCK_IS_UNUSABLE)
+    if locks and (snapshot.leader is None or not (suspensions or failures)):
+        return codes.NO_LEADER(because=locks[0].root)
+    if suspensions:
+        return suspensions[0]
+    total = len(snapshot.nodes)
+    up = total - len(snapshot.unreached)
+    if 2 * up <= total and snapshot.leader is None:
+        return codes.TOO_FEW_NODES(up=up, total=total, node=snapshot.pnn, absent=snapshot.unreached)
+    if failures := failures or [condition_of(each) for each in snapshot.events[-1:] if each.kind == "blame"]:
+        return codes.RECOVERY_BLOCKED(because=failures[0])
+    return codes.NO_LEADER() if snapshot.leader is None else codes.RECOVERY_OVERDUE(leader=snapshot.leader)
+
+
+def _suspensions(snapshot: Snapshot, pnn: int) -> list[Condition]:
+    """Why a node is suspended. Older releases do not say which nodes it misses."""
+    return [
+        each.with_facts(node=pnn, absent=each.fact("absent") or snapshot.unreached)
+        if each.code == codes.NO_QUORUM
+        else each
+        for each in snapshot.reported(pnn, SUSPENDED)
+    ]
+
+
+def _is_cut_off(snapshot: Snapshot, why: Condition) -> bool:
     """True if the nodes that the asked one does not reach may serve without it."""
-    reached = [node.pnn for node in snapshot.nodes if not _is_disconnected(node)]
-    if re.search(_OUTNUMBERED, why):
+    reached = [node.pnn for node in snapshot.nodes if node.pnn not in snapshot.unreached]
+    if why.code in _OUTNUMBERED:
         return True
     if snapshot.leader in reached:
         return False
-    serving = [
-        pnn
-        for pnn in reached
-        if not (snapshot.flags(pnn) & NodeFlag.INACTIVE or snapshot.said(pnn, SUSPENDED))
-    ]
+    serving = [pnn for pnn in snapshot.active if not snapshot.reported(pnn, SUSPENDED)]
     # If only the link to the leader is down, a third node still serves.
     return 2 * len(reached) <= len(snapshot.nodes) or (bool(serving) and snapshot.pnn not in serving)
-
-
-def _wrong_mtu(snapshot: Snapshot, pnn: int) -> str:
-    """A node's report of lost large packets, "" if it has none."""
-    return next((text for text in snapshot.said(pnn, TROUBLE) if WRONG_MTU in text), "")
 
 
 @check(Snapshot, Scope.STATUS)
 def _check_shared_fault(snapshot: Snapshot) -> Iterator[Finding]:
     """No node can serve well. The public addresses then stay, because no node is better."""
+    if snapshot.is_recovering and is_starting(snapshot, snapshot.pnn):
+        return  # The asked node takes the others for unhealthy until they have told it their flags.
     holders = sorted({pnn for pnn in snapshot.addresses.values() if pnn is not None})
-    checked = [
-        node.pnn for node in snapshot.nodes if snapshot.reason(node.pnn, NodeFlag.UNHEALTHY) != STARTED
-    ]
+    checked = [node.pnn for node in snapshot.nodes if not is_starting(snapshot, node.pnn)]
     # Without public addresses, clients connect to the nodes' own.
     in_use = holders if snapshot.addresses else checked
     unhealthy = [pnn for pnn in in_use if snapshot.flags(pnn) == NodeFlag.UNHEALTHY]
-    if holders and all(_NO_LINK in snapshot.said(pnn, TROUBLE) for pnn in holders):
-        text = "no public address has a link; they stay where they are"
-        yield Finding(Level.ERROR, Cause.NO_SERVICE, text, "check the switch of the public network")
+    if holders and all(snapshot.reported(pnn, TROUBLE, codes.PUBLIC_LINKS_DOWN) for pnn in holders):
+        yield finding(codes.PUBLIC_NETWORK_DOWN())
     elif unhealthy and all(node.flags for node in snapshot.nodes):
-        why = snapshot.reason(unhealthy[0], NodeFlag.UNHEALTHY)
-        text = "no node is healthy" + (", so the public addresses stay where they are" if holders else "")
-        text += f": {why}" if why else ""
-        repair = "repair what the nodes share; 'ctdbctl script status' shows more"
-        yield Finding(Level.ERROR, Cause.NO_HEALTHY_NODE, text, _hint(why) or repair)
+        code = codes.NO_BETTER_NODE if holders else codes.NO_HEALTHY_NODE
+        yield finding(code(because=snapshot.reason(unhealthy[0], NodeFlag.UNHEALTHY)))
+
+
+def is_starting(snapshot: Snapshot, pnn: int) -> bool:
+    """True if a node is unhealthy only because it has not been checked yet."""
+    why = snapshot.reason(pnn, NodeFlag.UNHEALTHY)
+    return why is not None and why.code in (codes.NODE_STARTING, codes.SERVICES_ENABLED)
 
 
 @check(Snapshot, Scope.STATUS)
 def _check_addresses(snapshot: Snapshot) -> Iterator[Finding]:
     """Public addresses that no node serves although nodes are in service. One finding for each cause."""
-    if any(_check_outage(snapshot)):
+    if _is_interrupted(snapshot):
         return
-    by_cause: dict[tuple[str, str], list[str]] = {}
+    is_refused = bool(_warnings(snapshot, codes.ADDRESS_REFUSED))
+    by_cause: dict[Condition | None, list[str]] = {}
     for address, pnn in snapshot.addresses.items():
         if pnn is None:
-            by_cause.setdefault(why_unserved(snapshot, address), []).append(address)
+            is_moving = address in snapshot.moving and not is_refused
+            by_cause.setdefault(None if is_moving else _why_unserved(snapshot, address), []).append(address)
     is_partial = any(pnn is not None for pnn in snapshot.addresses.values())
-    for (why, repair), unserved in by_cause.items():
-        named = unserved[0] if len(unserved) == 1 else f"{unserved[0]} and {len(unserved) - 1} more"
-        verb = "is" if len(unserved) == 1 else "are"
-        text = f"{named} {verb} served by no node: {why}"
-        yield Finding(
-            Level.ERROR, Cause.ADDRESS_UNSERVED, text, repair, address=unserved[0], is_partial=is_partial
-        )
+    for why, (first, *more) in by_cause.items():
+        code = codes.ADDRESS_MOVING if why is None else codes.ADDRESS_UNSERVED
+        named = f"{first} and {len(more)} more" if more else first
+        condition = code(address=first, addresses=named, count=1 + len(more), because=why)
+        yield finding(condition, address=first, is_partial=is_partial)
 
 
 def why_unserved(sight: Snapshot, address: str) -> tuple[str, str]:
     """What keeps each node from serving an address, and how to repair that."""
-    #: By interface name and problem, the nodes concerned. So each problem is named once.
-    interfaces: dict[tuple[str, str], list[int]] = {}
-    reasons: list[str] = []
-    for pnn, known in sorted(sight.interfaces.get(address, {}).items()):
-        if state := _why_ineligible(sight, pnn):
-            reasons.append(f"node {pnn} is {state}")
+    why = _why_unserved(sight, address)
+    return why.text, why.repair
+
+
+def _why_unserved(snapshot: Snapshot, address: str) -> Condition:
+    #: The nodes that have each fault of an interface. So each fault is named once.
+    faults: dict[Condition, list[int]] = {}
+    ineligible: list[int] = []
+    for pnn, known in sorted(snapshot.interfaces.get(address, {}).items()):
+        if _why_ineligible(snapshot, pnn):
+            ineligible.append(pnn)
         elif all(not each.link_state for each in known):
             for each in known:
-                interfaces.setdefault((each.name, _interface_problem(sight, pnn, each.name)), []).append(pnn)
-    reasons = [
-        f"interface {name} of {format_nodes(pnns)} {what}" for (name, what), pnns in interfaces.items()
-    ] + reasons
-    reasons += [
-        f"node {node.pnn} is {_why_ineligible(sight, node.pnn)}"
-        for node in sight.nodes
-        if _is_disconnected(node)
-    ]
-    if not reasons:
-        return "it is being moved, or the nodes that could take it refuse it", "see the log of the leader"
-    return "; ".join(reasons), _repair(sight, reasons[0])
+                faults.setdefault(_interface_fault(snapshot, pnn, each.name), []).append(pnn)
+    causes = [fault.with_facts(nodes=format_nodes(pnns)) for fault, pnns in faults.items()]
+    obstacles = [each.text for each in causes]
+    obstacles += (
+        f"node {pnn} is {_why_ineligible(snapshot, pnn)}" for pnn in ineligible + snapshot.unreached
+    )
+    if not obstacles:
+        return codes.ADDRESS_NOT_TAKEN()
+    return codes.NO_NODE_ELIGIBLE(obstacles="; ".join(obstacles), because=next(iter(causes), None))
 
 
-def _interface_problem(snapshot: Snapshot, pnn: int, name: str) -> str:
+def _interface_fault(snapshot: Snapshot, pnn: int, name: str) -> Condition:
     """What is wrong with an interface: the node's own report if there is one, else that it has no link."""
-    prefix = f"interface {name} "
-    reports = (text for text in snapshot.said(pnn, TROUBLE) if text.startswith(prefix))
-    return next(reports, f"{prefix}has no link").removeprefix(prefix)
+    reports = (each for each in snapshot.reported(pnn, TROUBLE, *_INTERFACE_FAULTS) if each.subject == name)
+    return next(reports, codes.INTERFACE_DOWN(interface=name, nodes=""))
 
 
-def _is_disconnected(node: NodeEntry) -> bool:
-    return bool(node.flags & NodeFlag.DISCONNECTED)
+def _why_ineligible(snapshot: Snapshot, pnn: int) -> str:
+    """Why a node may serve no public address, as one word; "" if it may."""
+    words = (word for flag, (_code, word) in _FLAG_CODES.items() if snapshot.flags(pnn) & flag)
+    return next(words, "suspended" if snapshot.reported(pnn, SUSPENDED) else "")
 
 
 @check(Snapshot, Scope.STATUS)
 def _check_suspended(snapshot: Snapshot) -> Iterator[Finding]:
-    """Nodes that are suspended while others serve."""
-    active = [node for node in snapshot.nodes if not node.flags & NodeFlag.INACTIVE]
-    suspended = [(node.pnn, why) for node in active for why in snapshot.said(node.pnn, SUSPENDED)]
-    if len(suspended) < len(active) and not snapshot.is_recovering:
-        for pnn, why in suspended:
-            text = f"node {pnn} is suspended: {why}"
-            repair, since_us = _repair(snapshot, why), snapshot.since_us(pnn, SUSPENDED)
-            yield Finding(Level.WARNING, Cause.NODE_SUSPENDED, text, repair, node=pnn, since_us=since_us)
+    """Nodes that are suspended while others serve, or while an ordinary recovery takes them back."""
+    if _is_interrupted(snapshot) and not _is_ordinary_recovery(snapshot):
+        return
+    for pnn in snapshot.active:
+        for why in _suspensions(snapshot, pnn):
+            since_us = snapshot.since_us(pnn, SUSPENDED)
+            yield finding(codes.NODE_SUSPENDED(node=pnn, because=why), node=pnn, since_us=since_us)
 
 
 @check(Snapshot, Scope.STATUS)
 def _check_node_flags(snapshot: Snapshot) -> Iterator[Finding]:
     """Nodes that are disconnected, banned, stopped, disabled or unhealthy."""
     for node in snapshot.nodes:
-        if planned := snapshot.maintenance.get(node.pnn):
-            text = f"node {node.pnn} is in {planned.text}"
-            yield Finding(Level.OK, Cause.MAINTENANCE, text, node=node.pnn, since_us=planned.wall_us)
-            continue
-        for flag, (what, repair) in _FLAG_TEXTS.items():
-            if node.flags & flag:
-                # Many reasons begin with the flag's own text. Do not repeat it.
-                why = snapshot.reason(node.pnn, flag).removeprefix(f"{what.removeprefix('is ')}: ")
-                text = f"node {node.pnn} {what}" + (f": {why}" if why else "")
-                repair = _hint(why) or repair.format(pnn=node.pnn)
-                cause = Cause(f"node_{str(flag.name).removeprefix('PERMANENTLY_').lower()}")
-                since_us = snapshot.since_us(node.pnn, "flags", flag)
-                yield Finding(Level.WARNING, cause, text, repair, node=node.pnn, since_us=since_us)
-                # Lower flags in the table are consequences of this one.
-                break
+        pnn = node.pnn
+        if planned := snapshot.maintenance.get(pnn):
+            drain = codes.DRAINED(by=planned.by, note=planned.reason)
+            yield finding(
+                codes.NODE_IN_MAINTENANCE(node=pnn, because=drain), node=pnn, since_us=planned.wall_us
+            )
+        elif flag := next((each for each in _FLAG_CODES if node.flags & each), None):
+            condition = _FLAG_CODES[flag][0](node=pnn, because=snapshot.reason(pnn, flag))
+            yield finding(condition, node=pnn, since_us=snapshot.since_us(pnn, FLAGS, flag))
 
 
 @check(Snapshot, Scope.STATUS)
@@ -389,201 +414,56 @@ def _check_links(snapshot: Snapshot) -> Iterator[Finding]:
         if not is_up and other in addresses and not snapshot.maintenance.keys() & {pnn, other}
     }
     for one, other in sorted(down):
-        if common_peers := [
-            pnn for pnn, links in snapshot.links.items() if links.get(one) and links.get(other)
-        ]:
-            third = min(common_peers)
-            text = f"the link between node {one} and node {other} is down, but node {third} reaches both"
-            between = f"{addresses[one]} and {addresses[other]}"
-            repair = f"look for a firewall rule, a route or a switch that drops packets between {between}"
-            repair = _hint(_wrong_mtu(snapshot, one) or _wrong_mtu(snapshot, other)) or repair
-            yield Finding(Level.WARNING, Cause.TROUBLE, text, repair)
+        if thirds := [pnn for pnn, links in snapshot.links.items() if links.get(one) and links.get(other)]:
+            mtu = (each for pnn in (one, other) for each in snapshot.reported(pnn, TROUBLE, codes.WRONG_MTU))
+            link = codes.LINK_DOWN(one=one, other=other, third=min(thirds), because=next(mtu, None))
+            yield finding(link.with_facts(one_address=addresses[one], other_address=addresses[other]))
 
 
 @check(Snapshot, Scope.STATUS)
 def _check_databases(snapshot: Snapshot) -> Iterator[Finding]:
     """Persistent databases that cannot be used."""
     for name, why in snapshot.damaged.items():
-        text = f"database '{name}' of node {snapshot.pnn} is damaged: {why}"
-        repair = "start a node that has a good copy, or restore a backup: 'ctdbctl db restore FILE'"
-        yield Finding(Level.WARNING, Cause.DATABASE_DAMAGED, text, repair, node=snapshot.pnn)
+        yield finding(codes.DATABASE_DAMAGED(database=name, node=snapshot.pnn, why=why), node=snapshot.pnn)
 
 
 @check(Snapshot, Scope.STATUS)
 def _check_node_warnings(snapshot: Snapshot) -> Iterator[Finding]:
     """Problems that nodes report although they serve. The same report of several nodes is one finding."""
-    by_text: dict[str, list[Reason]] = {}
-    outage = "".join(each.text for each in _check_outage(snapshot))
+    # `_check_outage` names what the leader waits for.
+    named = [each.condition.root for each in _check_outage(snapshot)]
+    by_condition: dict[Condition, list[Reason]] = {}
     for each in snapshot.reasons:
-        if each.kind != TROUBLE or not _is_relevant(snapshot, each):
+        if each.kind == TROUBLE and _is_relevant(snapshot, each.pnn, condition := condition_of(each)):
+            by_condition.setdefault(condition, []).append(each)
+    for condition, reasons in by_condition.items():
+        if condition.code == codes.DATABASES_STALE or (
+            condition.code in _RECOVERY_WAITS and condition in named
+        ):
             continue
-        # `_check_outage` reports the wait for newer databases, and for fencing.
-        if STALE not in each.text and not (re.match(_FENCING, each.text) and each.text in outage):
-            by_text.setdefault(each.text, []).append(each)
-    for report, reasons in by_text.items():
         pnns = tuple(sorted({each.pnn for each in reasons}))
-        text, _, repair = report.partition(REPAIR)
-        level, cause = Level.WARNING, Cause.TROUBLE
-        is_error = re.match(rf"{_SCRIPT}({CLIENTS_CANNOT_WORK}|{_CLIENTS_WAIT})", text)
-        if is_error and any(not snapshot.flags(pnn) or pnn in snapshot.addresses.values() for pnn in pnns):
-            level, cause = Level.ERROR, _script_cause(text)
-        yield Finding(
-            level,
-            cause,
-            f"{format_nodes(pnns)}: {re.sub(f'^{_SCRIPT}{CLIENTS_CANNOT_WORK}', '', text)}",
-            repair or _hint(text),
+        found = finding(
+            condition,
+            text=f"{format_nodes(pnns)}: {condition}",
             node=pnns[0] if len(pnns) == 1 else None,
             since_us=min(each.wall_us for each in reasons),
             reporters=pnns,
             is_partial=True,
         )
+        has_clients = any(not snapshot.flags(pnn) or pnn in snapshot.addresses.values() for pnn in pnns)
+        is_error = found.level is Level.ERROR and has_clients
+        yield found if is_error else replace(found, level=Level.WARNING, cause=Cause.TROUBLE)
 
 
-def _is_relevant(snapshot: Snapshot, report: Reason) -> bool:
+def _is_relevant(snapshot: Snapshot, pnn: int, condition: Condition) -> bool:
     """Work on a node causes warnings there. An inactive node runs no checks, so their reports are old."""
-    if report.pnn in snapshot.maintenance:
-        return _KEPT_COPIES in report.text
-    return not (snapshot.flags(report.pnn) & NodeFlag.INACTIVE and re.match(_SCRIPT, report.text))
-
-
-def _script_cause(report: str) -> Cause:
-    if report.startswith(("46.update-keytabs", "49.winbind")):
-        return Cause.DOMAIN
-    return Cause.STORAGE if re.search("directory|file system", report) else Cause.SCRIPT
+    if pnn in snapshot.maintenance:
+        return condition.code == codes.DATABASE_COPIES_KEPT
+    is_from_script = condition.origin or condition.fact("script")
+    return not (snapshot.flags(pnn) & NodeFlag.INACTIVE and is_from_script)
 
 
 CAUSES: Final = checks_of(Snapshot, Scope.STATUS)
-
-
-#: By flag, most serious first: the node's state, and what to do if the reason gives no better hint.
-_FLAG_TEXTS: Final = {
-    NodeFlag.DISCONNECTED: (
-        "cannot be reached",
-        "check that ctdbpyd runs there; 'ctdbctl config check' tests the network between the nodes",
-    ),
-    NodeFlag.BANNED: (
-        "is banned",
-        "repair what the reason names; the ban ends by itself, or with 'ctdbctl node unban {pnn}'",
-    ),
-    NodeFlag.STOPPED: ("is stopped", "run 'ctdbctl node resume {pnn}' to bring it back"),
-    NodeFlag.PERMANENTLY_DISABLED: (
-        "is disabled",
-        "run 'ctdbctl node enable {pnn}' to let it serve public addresses again",
-    ),
-    NodeFlag.UNHEALTHY: (
-        "is unhealthy",
-        "repair the service that the reason names; 'ctdbctl script status' on node {pnn} shows more",
-    ),
-}
-
-_CHECK_THE_LOCK: Final = "check the lock's file system or service"
-
-#: Patterns in the texts of reasons, and how to repair what they name.
-_HINTS: Final = (
-    (r"of \d+ nodes (is|are) up", "start ctdbpyd on the other nodes, or repair their network"),
-    (
-        r"cannot be reached holds the cluster lock",
-        "repair the private network; that node may still serve, and if it does not, power it off",
-    ),
-    (
-        STALE,
-        "start ctdbpyd there; to continue without its last changes, run 'ctdbctl db accept-stale'",
-    ),
-    (
-        _KEPT_COPIES,
-        "'ctdbctl db kept' lists the files; restore or repeat what is missing, then run 'ctdbctl db dismiss'",
-    ),
-    (
-        WRONG_MTU,
-        "set one MTU on the private interfaces of these nodes, and no smaller one on their switch ports",
-    ),
-    (
-        CUT_OFF,
-        "repair the WAN link; if the main site is lost for good, see 'ctdbctl cluster promote --help'",
-    ),
-    (
-        r"what nodes need to serve",
-        "make nodes and quorum the same in all files, start or delete the node, then 'ctdbctl node reload'",
-    ),
-    (
-        r"CephFS is mounted, but has no session",
-        "on the host with that address, 'umount -l' and 'mount' CephFS, and restart NFS-Ganesha",
-    ),
-    (
-        r"could not be fenced|a fence device of",
-        "repair the device ('ctdbctl fence status'); 'ctdbctl fence test NODE' checks it again",
-    ),
-    (
-        rf"{WAITING_FOR}the .*directory",
-        "the file system does not answer: check its servers and their network",
-    ),
-    (HANGS, "see the log of that node, which gets the script's stack when the event times out"),
-    (
-        r"file system is read-only",
-        "see the kernel's log for the reason, repair it, and mount it writable again",
-    ),
-    (r"reaches neither other nodes nor clients", "check the cables, NICs and switches of that node"),
-    (
-        r"cluster lock.*(mount the cluster file system|lies on a disk of this host)",
-        "mount the cluster file system on that node",
-    ),
-    (
-        r"cluster lock.*(no answer within|has not answered for)",
-        f"{_CHECK_THE_LOCK}; if it is only slow, raise 'cluster lock timeout'",
-    ),
-    (r"cluster lock.*daemon has been stalled", "see in that node's log what has stalled its daemon"),
-    (
-        r"cluster lock.*(is free|take it as well|holds it|the same on all nodes|names none)",
-        "make the cluster lock one file for all nodes; 'ctdbctl config check' compares them",
-    ),
-    (r"cluster lock", _CHECK_THE_LOCK),
-    (r"' is not mounted", "mount that file system; the node then returns by itself"),
-    (r"UDP port \d+ is blocked", "open that UDP port between the private addresses of the nodes"),
-    (
-        r" 4379|blocked",
-        "start ctdbpyd there; if it runs, 'ctdbctl config check' on both nodes names a firewall's rule",
-    ),
-    (r"interface \S+ .*has no link", "check its cable and switch"),
-    (
-        r"interface \S+ .*does not exist",
-        "correct the interface in the public addresses, then 'ctdbctl ip reload'",
-    ),
-    (r"link broke|flap", "check the cable, NIC, switch port and duplex setting of its private network"),
-    (
-        r"[Nn]o space left|disk is full|is used to \d+ %|file system .*is (at \d|(nearly )?full)",
-        "free some space on that file system",
-    ),
-    (r"has crashed; restarts", "see the log of that service; this warning ends by itself"),
-    (r"has just started", "wait for its first 'monitor' event; if that takes long, see its log"),
-    (r"another machine", "take the address off that machine, or out of the public addresses"),
-)
-
-
-def _hint(why: str) -> str:
-    if fencing := re.match(_FENCING, why):
-        return (
-            f"repair the fence device if it fails; or make sure that node {fencing[1]} is off, then run "
-            f"'ctdbctl node confirm-off {fencing[1]}'"
-        )
-    return next((repair for pattern, repair in _HINTS if re.search(pattern, why)), "")
-
-
-def _repair(snapshot: Snapshot, why: str) -> str:
-    disconnected = [node.pnn for node in snapshot.nodes if _is_disconnected(node)]
-    repair = _hint(why)
-    if disconnected and repair == _HINTS[0][1]:
-        others = format_nodes(disconnected)
-        return f"check the private network of node {snapshot.pnn}; if it works, start ctdbpyd on {others}"
-    return repair or "see 'ctdbctl why' and the log of the leader"
-
-
-def _why_ineligible(snapshot: Snapshot, pnn: int) -> str:
-    """Why a node may serve no public address, as one word; "" if it may."""
-    flags = snapshot.flags(pnn)
-    for flag, words in _FLAG_TEXTS.items():
-        if flags & flag:
-            return "not reachable" if flag is NodeFlag.DISCONNECTED else words[0].removeprefix("is ")
-    return "suspended" if snapshot.said(pnn, SUSPENDED) else ""
 
 
 def _format_count(number: int, what: str) -> str:

@@ -26,7 +26,7 @@ from ctdbpy.admin.maintenance import records, witness
 from ctdbpy.client.connection import Connection, TimeUp, answer_of
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, NeedsForce
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.extensions import CheckResult
@@ -180,18 +180,18 @@ class Drain:
         own_addresses = self._addresses()
         others = [node.pnn for node in self._cluster.nodes() if node.pnn != self._pnn and not node.flags]
         if not others and not force:
-            raise ClientError(
-                f"cannot drain node {self._pnn}: no other node is healthy, so no node would serve clients; "
-                "use --force to drain it anyway"
+            raise NeedsForce(
+                f"cannot drain node {self._pnn}: no other node is healthy, so no node would serve clients",
+                "to drain it anyway",
             )
         elsewhere = {
             ip.address.host for pnn in others for ip in self._ips(pnn, ControlFlag.PUBLIC_IP_ONLY_AVAILABLE)
         }
         stranded = sorted(own_addresses - elsewhere)
         if stranded and not force:
-            raise ClientError(
-                f"cannot drain node {self._pnn}: no other node can serve {_format_list(stranded)}; "
-                "use --force to drain it anyway"
+            raise NeedsForce(
+                f"cannot drain node {self._pnn}: no other node can serve {_format_list(stranded)}",
+                "to drain it anyway",
             )
         self._report(
             Step.CHECKED, f"node {self._pnn} serves {len(own_addresses)} addresses", len(own_addresses)
@@ -263,9 +263,9 @@ class Drain:
                 if force:
                     self._report(Step.CLIENTS, f"{text}; they are cut off now", served.count)
                     return
-                raise ClientError(
-                    f"cannot drain node {self._pnn}: {text}; it stays disabled, without addresses; "
-                    "use --force to cut them off"
+                raise NeedsForce(
+                    f"cannot drain node {self._pnn}: {text}; it stays disabled, without addresses",
+                    "to cut them off",
                 )
         if served is None:
             text = f"node {self._pnn} does not report its clients: it does not run ctdbpyd"
@@ -279,9 +279,10 @@ class Drain:
             self._cluster.recover(self._pnn)
         except ClientError as error:
             if not force:
-                raise ClientError(
+                raise NeedsForce(
                     f"cannot drain node {self._pnn}: no other node has its newest records: {error}; "
-                    "it stays disabled, without addresses; use --force if they may be lost"
+                    "it stays disabled, without addresses",
+                    "if they may be lost",
                 ) from error
 
     # -- resume ---------------------------------------------------------------------------------------

@@ -12,11 +12,13 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from ctdbpy.admin.checks.findings import format_nodes
+from ctdbpy.admin.health.older_releases import condition_of
 from ctdbpy.client.addresses import parse_address
 from ctdbpy.client.connection import Connection, answer_of
 from ctdbpy.client.names import node_sites, node_texts
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import profiles_of
+from ctdbpy.conditions import codes
 from ctdbpy.core.quorum import QuorumConfig, parse_quorum_config
 from ctdbpy.wire.constants import UNKNOWN_PNN, Capability, ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control
@@ -29,8 +31,8 @@ ACTIONS: Final = {
     "stop": NodeFlag.STOPPED,
     "shutdown": NodeFlag.DISCONNECTED,
 }
-#: Part of a node's warning if its last check of the lock has failed.
-_LOCK_FAILS: Final = "cannot take cluster lock"
+#: A node reports one of these if its last check of the lock has failed.
+_LOCK_FAILS: Final = (codes.LOCK_FAILING, codes.LOCK_TIMEOUT, codes.LOCK_UNMOUNTED)
 _TIMEOUT_S: Final = 2.0
 _ADDRESSES_SHOWN: Final = 5
 
@@ -100,8 +102,8 @@ def _lock_fault(profile: Profile, report: ReasonReport) -> str:
     """Why a node could not take the cluster lock, "" if nothing speaks against it."""
     if profile.lock_doubt or is_free(profile.lock):
         return profile.lock_doubt or "its cluster lock is not the leader's"
-    texts = (each.text for each in report.standing.entries if each.pnn == profile.pnn)
-    return next((text for text in texts if _LOCK_FAILS in text), "")
+    found = (condition_of(each) for each in report.standing.entries if each.pnn == profile.pnn)
+    return next((each.text for each in found if each.involves(*_LOCK_FAILS)), "")
 
 
 def after(facts: ClusterFacts, pnns: Collection[int], action: str, address: str = "") -> ClusterFacts:

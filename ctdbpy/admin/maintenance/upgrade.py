@@ -203,7 +203,7 @@ def _doubt(cluster: Cluster, ignored: int | None = None) -> str:
             return f"node {node.pnn} is {flag_names(NodeFlag(node.flags))}"
     if ignored is not None:
         return ""
-    verdict = evaluate(snapshot.collect(cluster.connection, patience_s=2.0, settle_s=10.0))
+    verdict = evaluate(snapshot.collect(cluster.connection, patience_s=2.0, settle_s=10.0), is_strict=True)
     return verdict.text if verdict.level is Level.ERROR else ""
 
 

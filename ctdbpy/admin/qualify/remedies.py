@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from ctdbpy.admin.checks import ceph_fuse
+from ctdbpy.conditions import codes
 
 _GLUSTER_DATA: Final = (
     "gluster volume set VOLUME performance.write-behind off performance.quick-read off "
@@ -37,7 +37,7 @@ _REMEDIES: Final[tuple[tuple[str, str, str], ...]] = (
     ("fuse.ceph-fuse", "locks.silent", _CEPH_LOST),
     ("fuse.ceph-fuse", "data.append", "append to each file on one node only, or test the kernel's client"),
     ("fuse.ceph-fuse", "data.mapped", ""),
-    ("fuse.ceph-fuse", "data.", ceph_fuse.REPAIR),
+    ("fuse.ceph-fuse", "data.", codes.CEPH_FUSE_PAGE_CACHE.repair),
     ("fuse.glusterfs", "locks.silent", _GLUSTER_LOST),
     ("fuse.glusterfs", "data.mapped", ""),
     ("fuse.glusterfs", "data.", _GLUSTER_DATA),

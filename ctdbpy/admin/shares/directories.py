@@ -37,6 +37,7 @@ class Usage:
     free_bytes: int | None = None
     error: str = ""
     write_error: str = ""
+    is_full: bool = False
 
     def problem(self, *, is_read_only: bool) -> str:
         """What keeps clients from using a share or export of it, or ""."""
@@ -107,6 +108,11 @@ def measure(cluster: Cluster, pnn: int, directories: Iterable[str]) -> dict[str,
     return {
         path: Usage(error=f"cannot reach its directory: {each['error']}")
         if each["error"]
-        else Usage(each["size_bytes"], each["free_bytes"], write_error=space.write_error(each))
+        else Usage(
+            each["size_bytes"],
+            each["free_bytes"],
+            write_error=space.write_error(each),
+            is_full=each["used_percent"] == 100,
+        )
         for path, each in zip(paths, results, strict=True)
     }

@@ -11,7 +11,6 @@ from contextlib import suppress
 from pathlib import PurePosixPath
 from typing import Final
 
-from ctdbpy.admin.health.verdict import SUSPENDED
 from ctdbpy.admin.remote.messages import new_message
 from ctdbpy.api.changes.ledger import Ledger, Members, Subscriber
 from ctdbpy.api.command_runner import Overloaded, exit_on_failure
@@ -22,6 +21,7 @@ from ctdbpy.errors import ClientError, ProtocolError
 from ctdbpy.wire.changes import ChangeReport
 from ctdbpy.wire.constants import RecoveryMode
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.extensions import SUSPENDED
 from ctdbpy.wire.packets import ReqMessage
 from ctdbpy.wire.srvids import SRVID_CHANGES
 

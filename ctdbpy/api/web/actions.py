@@ -21,7 +21,7 @@ from ctdbpy.admin.commands.definition import DEFINITIONS, REQUIRED, Command, Rol
 from ctdbpy.admin.commands.table import CONFIRMATIONS, ROLES
 from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.client.tasks import spawn
-from ctdbpy.errors import CtdbpyError
+from ctdbpy.errors import CtdbpyError, NeedsForce
 from ctdbpy.wire.text import printable
 
 audit = logging.getLogger("ctdbpy.api.audit")
@@ -179,6 +179,8 @@ class ActionRunner:
             result = replace(
                 task, state="done", progress=answer.done, warning=getattr(answer, "warning", None)
             )
+        except NeedsForce as error:
+            result = replace(result, progress=f"{error.reason}; try again and choose 'Go on' {error.purpose}")
         except CtdbpyError as error:
             result = replace(result, progress=str(error))
         finally:

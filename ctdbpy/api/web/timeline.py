@@ -9,26 +9,20 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
 from ctdbpy.admin.checks.findings import Level
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
+from ctdbpy.admin.health.older_releases import condition_of
 from ctdbpy.admin.health.snapshot import collect
-from ctdbpy.admin.health.verdict import (
-    FAILING,
-    STALE,
-    STARTED,
-    SUSPENDED,
-    TROUBLE,
-    HealthVerdict,
-    Snapshot,
-    evaluate,
-)
+from ctdbpy.admin.health.verdict import HealthVerdict, Snapshot, evaluate
 from ctdbpy.client.nodes import Cluster
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Code
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.fences import WAITS_FOR_FENCING
+from ctdbpy.wire.extensions import FLAGS, HEALTH, SUSPENDED, TROUBLE
 from ctdbpy.wire.maintenance import Maintenance
 from ctdbpy.wire.structures import Reason
 
@@ -36,13 +30,7 @@ from ctdbpy.wire.structures import Reason
 _PAUSE_US: Final = 1_000_000
 _BURST_MAX_US: Final = 5_000_000
 
-#: The daemon's words (`core.model.node_history`, `core.membership.flag_reasons`).
-_FLAGS: Final = "flags"
-_HEALTH: Final = "health"
-_RESUMED: Final = "serves again"
-_OVER: Final = "over: "
-_NEVER_REACHED: Final = "not reached since"
-
+_COMPARED_MAX: Final = 100
 _TAKEN_OUT: Final = NodeFlag.STOPPED | NodeFlag.PERMANENTLY_DISABLED
 
 
@@ -94,7 +82,7 @@ def replay(events: Sequence[Reason], present: Snapshot, now_us: int) -> Timeline
             format_timestamp(wall_us),
             "STARTING" if index < starting else each.level.name,
             each.findings[0].cause.value if each.findings else "",
-            each.text.partition(": ")[2],
+            each.headline,
             each.services,
             each.is_cut_off,
         )
@@ -107,7 +95,7 @@ def _count_starting(verdicts: Sequence[HealthVerdict]) -> int:
     """How many verdicts belong to the cluster's start: nodes still wait for their first check."""
     has_served = False
     for index, each in enumerate(verdicts):
-        is_waiting = any(STARTED in finding.text for finding in each.findings)
+        is_waiting = any(finding.condition.involves(codes.NODE_STARTING) for finding in each.findings)
         if not is_waiting or (has_served and each.level is Level.ERROR):
             return index
         has_served |= each.level is not Level.ERROR and set(each.services.values()) != {Level.ERROR.name}
@@ -118,29 +106,38 @@ def _state_changes(events: Sequence[Reason], present: Snapshot) -> list[Reason]:
     """The events that affect the verdict, by time. Reasons that still hold replace forgotten events."""
     known = {(each.pnn, each.text) for each in events}
     forgotten = [each for each in present.reasons if (each.pnn, each.text) not in known]
-    changes = [each for each in (*forgotten, *events) if each.kind in (_FLAGS, _HEALTH, SUSPENDED, TROUBLE)]
-    changes.sort(key=lambda each: each.wall_us)
-    # A warning whose text changes gets no "over". It ends with the node's next warning.
-    ending = {(each.pnn, each.text) for each in present.reasons}
+    changes = [each for each in (*forgotten, *events) if each.kind in (FLAGS, HEALTH, SUSPENDED, TROUBLE)]
+    changes = [
+        replace(each, condition=condition_of(each)) for each in sorted(changes, key=lambda each: each.wall_us)
+    ]
+    # A warning that is replaced by another one gets no `ended`. It ends with the node's next warning.
+    ending = {_identity(each) for each in present.reasons}
     next_us: dict[int, int] = {}
     ends = []
     for each in reversed(changes):
         if each.kind != TROUBLE:
             continue
-        if each.text.startswith(_OVER):
-            ending.add((each.pnn, _ended_text(each)))
+        if _code(each) == codes.ENDED:
+            ending.add(_identity(each))
             continue
-        ended = {(pnn, text) for pnn, text in ending if pnn == each.pnn and each.text.startswith(text)}
-        if not ended and each.pnn in next_us:
-            ends.append(replace(each, wall_us=next_us[each.pnn], text=_OVER + each.text))
-        ending -= ended
+        if _identity(each) not in ending and each.pnn in next_us:
+            ends.append(
+                replace(each, wall_us=next_us[each.pnn], condition=codes.ENDED(because=each.condition))
+            )
+        ending.discard(_identity(each))
         next_us[each.pnn] = each.wall_us
     return sorted([*changes, *ends], key=lambda each: each.wall_us)
 
 
-def _ended_text(event: Reason) -> str:
-    """How the warning begins that an event ends. The prefix may have pushed a long text over the limit."""
-    return event.text.removeprefix(_OVER).removesuffix("…")
+def _code(event: Reason) -> Code:
+    return condition_of(event).code
+
+
+def _identity(event: Reason) -> Hashable:
+    """What a warning and the event that ends it have in common. Older releases cut long texts differently."""
+    condition = condition_of(event)
+    warning = condition.because if condition.code == codes.ENDED and condition.because else condition
+    return event.pnn, warning.code, tuple(value[:_COMPARED_MAX] for _name, value in warning.facts)
 
 
 def _bursts(events: Sequence[Reason]) -> Iterator[list[Reason]]:
@@ -178,9 +175,9 @@ class _History:
         self._nodes: defaultdict[int, _Node] = defaultdict(_Node)
 
     def apply(self, event: Reason) -> None:
-        if event.text == STARTED:
-            text = f"{_NEVER_REACHED} node {event.pnn} started"
-            lost = {pnn: replace(event, pnn=pnn, text=text) for pnn in self._pnns if pnn != event.pnn}
+        if _code(event) == codes.NODE_STARTING:
+            never = codes.NEVER_REACHED()
+            lost = {pnn: replace(event, pnn=pnn, condition=never) for pnn in self._pnns if pnn != event.pnn}
             self._nodes[event.pnn] = _Node(lost=lost)
         node = self._nodes[event.source]
         node.has_reported = True
@@ -190,19 +187,18 @@ class _History:
                 node.lost.setdefault(event.pnn, event)
             elif node.lost.pop(event.pnn, None):
                 self._nodes[event.pnn].lost.pop(event.source, None)
-        elif event.kind == _HEALTH:
+        elif event.kind == HEALTH:
             # It stays unhealthy, for a new reason.
-            node.flag_reasons[NodeFlag.UNHEALTHY] = replace(event, kind=_FLAGS, flags=NodeFlag.UNHEALTHY)
-        elif event.kind == _FLAGS:
+            node.flag_reasons[NodeFlag.UNHEALTHY] = replace(event, kind=FLAGS, flags=NodeFlag.UNHEALTHY)
+        elif event.kind == FLAGS:
             node.flag_reasons = {
                 flag: node.flag_reasons.get(flag) or replace(event, flags=flag)
                 for flag in NodeFlag(event.flags)
             }
         elif event.kind == SUSPENDED:
-            node.suspension = () if event.text == _RESUMED else (event,)
-        elif event.text.startswith(_OVER):
-            text = _ended_text(event)
-            node.warnings = [each for each in node.warnings if not each.text.startswith(text)]
+            node.suspension = () if _code(event) == codes.RESUMED else (event,)
+        elif _code(event) == codes.ENDED:
+            node.warnings = [each for each in node.warnings if _identity(each) != _identity(event)]
         else:
             node.warnings.append(event)
 
@@ -218,7 +214,7 @@ class _History:
         """A node that dies reports nothing. It shows in a link whose loss only the other end has noticed."""
         node = self._nodes[pnn]
         unnoticed = (self._nodes[peer].lost.get(pnn) for peer in self._pnns if peer not in node.lost)
-        return node.has_reported and all(each.text.startswith(_NEVER_REACHED) for each in unnoticed if each)
+        return node.has_reported and all(_code(each) == codes.NEVER_REACHED for each in unnoticed if each)
 
     def _snapshot(self, pnn: int) -> Snapshot:
         lost = self._nodes[pnn].lost
@@ -232,7 +228,13 @@ class _History:
         # Events do not name the holder of each address. It is enough to know whether any node could hold one.
         holders = (each for each in active if not reached[each].flags & _TAKEN_OUT)
         holder = min(holders, key=lambda each: reached[each].flags, default=None)
-        blockers = (FAILING, STALE, *(WAITS_FOR_FENCING.format(pnn=each) for each in lost))
+        warnings = [condition_of(each) for each in reasons if each.kind == TROUBLE]
+        is_blocked = any(
+            each.fact("peer") in map(str, lost)
+            if each.code == codes.WAITING_FOR_FENCE
+            else each.code in (codes.RECOVERIES_FAIL, codes.DATABASES_STALE)
+            for each in warnings
+        )
         return Snapshot(
             pnn=pnn,
             nodes=tuple(
@@ -241,9 +243,7 @@ class _History:
             ),
             reasons=tuple(reasons),
             leader=min(active, default=None),
-            is_recovering=any(
-                text in each.text for each in reasons if each.kind == TROUBLE for text in blockers
-            ),
+            is_recovering=is_blocked,
             addresses=dict.fromkeys(self._present.addresses, holder),
             interfaces={address: dict.fromkeys(reached, ()) for address in self._present.addresses},
             # The record of a drain ends with it, so any node that was taken out by command counts as planned.

@@ -29,6 +29,7 @@ _WRITE_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 _COMMANDS: Final = {
     "status": ("status", "Show the cluster at a glance."),
     "why": ("why", "Explain the state of a node, an address, a file or a client."),
+    "explain": ("explain", "Explain the code of a problem."),
     "clients": ("clients", "Show who is connected to which node."),
     "files": ("clients", "Show the files that SMB clients have open or locked."),
     "close": ("clients", "Close an open file by force."),
@@ -58,7 +59,7 @@ _COMMANDS: Final = {
     "version": ("about", "Show the version of this program."),
 }
 _SECTIONS: Final = {
-    "See what is going on": ("status", "why", "clients", "files", "events", "top", "page"),
+    "See what is going on": ("status", "why", "explain", "clients", "files", "events", "top", "page"),
     "Run the file service": ("share", "export", "domain", "close", "node", "ip"),
     "Set up and maintain": ("cluster", "migrate", "config", "script", "fence", "backup", "api", "qualify"),
     "Troubleshoot": ("log", "db", "support-bundle", "help", "version"),

@@ -10,15 +10,17 @@ from typing import Any, Final
 
 import click
 
-from ctdbpy.admin.checks.findings import Cause, Level
+from ctdbpy.admin.checks.findings import Cause, Level, finding
 from ctdbpy.admin.commands import cluster
 from ctdbpy.admin.commands.answers import to_json_data
+from ctdbpy.admin.health.verdict import HealthVerdict
 from ctdbpy.admin.qualify.drift import with_qualification
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand, watch_option
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, terminal_width
 from ctdbpy.cli.ctdbctl.framework.tables import format_findings
+from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.link_security import PLAIN
@@ -32,14 +34,18 @@ _ADDRESSES_SHOWN: Final = 4
 @click.option(
     "--check",
     is_flag=True,
-    help="For monitoring: print only the verdict, and exit with 0 (OK), 1 (WARNING) or 2 (ERROR). "
-    "A drained node is OK, so ask 'node ok-to-stop' before you stop another.",
+    help="Print only the verdict, and exit with 0 (OK), 1 (WARNING, or a node is drained) or 2 (ERROR).",
+)
+@click.option(
+    "--allow-maintenance",
+    is_flag=True,
+    help="For monitoring: as --check, but exit with 0 if nodes are only drained.",
 )
 @watch_option
 @click.pass_obj
-def status(session: Session, check: bool) -> int:
+def status(session: Session, check: bool, allow_maintenance: bool) -> int:
     """Show whether the cluster serves, what has to be repaired, and the states of the nodes."""
-    if not check:
+    if not (check or allow_maintenance):
         result = session.run(cluster.status)
         # The API has added the last run of `qualify` that its own node knows.
         session.show(to_json_data(result if session.api else with_qualification(result)), _format_status)
@@ -47,13 +53,12 @@ def status(session: Session, check: bool) -> int:
     try:
         verdict = session.run(cluster.judge)
     except ClientError as error:
-        repair = (
-            "ask another node, or run this command on a node" if session.api else "start ctdbpyd on this node"
-        )
-        finding = cluster.Finding(Level.ERROR.name, Cause.NO_SERVICE.value, str(error), repair)
-        verdict = cluster.Verdict(Level.ERROR.name, f"{Level.ERROR.name}: {error}", (finding,))
+        code = codes.API_UNREACHABLE if session.api else codes.DAEMON_UNREACHABLE
+        verdict = cluster.verdict_of(HealthVerdict((finding(code(error=error)),), ""))
     session.show({"verdict": to_json_data(verdict)}, _format_verdict)
-    return int(Level[verdict.level])
+    # Scripts wait for the exit code 0 before they take out the next node.
+    is_drained = not allow_maintenance and any(each.cause == Cause.MAINTENANCE for each in verdict.findings)
+    return int(max(Level[verdict.level], Level.WARNING if is_drained else Level.OK))
 
 
 def _format_verdict(answer: Answer) -> str:

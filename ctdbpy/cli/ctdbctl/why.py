@@ -24,7 +24,7 @@ from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.framework.tables import format_findings, format_local_time
 from ctdbpy.cli.ctdbctl.framework.watch import follow
 from ctdbpy.cli.ctdbctl.log import tail_log
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, NotFound
 from ctdbpy.wire.text import escape_bytes
 
 LOG_LINES_SHOWN: Final = 5
@@ -114,9 +114,7 @@ def why(session: Session, about: int | str | tuple[str, ...] | _OtherName | None
 def _explain_address(session: Session, address: str) -> None:
     try:
         result = session.run(reasons.why_address, address=address)
-    except ClientError as error:
-        if "no public address" not in str(error):
-            raise
+    except NotFound as error:
         client = session.run(clients.why_client, client=address)
         if not client.clients:
             notes = client.warnings or ("no client is connected from it",)

@@ -17,6 +17,7 @@ from ctdbpy.config.legacy.script_options import parse_plain_options, skipped_opt
 from ctdbpy.config.legacy.tunables_file import parse_tunable
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.parsing.inifile import Option, parse_items
+from ctdbpy.config.parsing.notes import Ignored
 from ctdbpy.config.parsing.values import InvalidValue, ParseContext, Value
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.old_names import (
@@ -125,8 +126,10 @@ def old_file_warnings(paths: Paths) -> Iterator[str]:
     try:
         for path, _text in old_files(paths):
             yield (
-                f"'{path}' is from before Samba 4.9 and is ignored, as in newer ctdbd; "
-                "'ctdbctl config import' imports its values"
+                Ignored(
+                    f"'{path}' is from before Samba 4.9 and is ignored, as in newer ctdbd; "
+                    "'ctdbctl config import' imports its values"
+                )
             )
     except ConfigError as error:
         yield f"{error}; the daemon does not need this file"

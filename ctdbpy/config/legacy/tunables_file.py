@@ -14,6 +14,7 @@ from pathlib import Path
 
 from ctdbpy.config.parsing.files import check_symlink, read_text
 from ctdbpy.config.parsing.inifile import MalformedLine, Option, Section, parse_items
+from ctdbpy.config.parsing.notes import Ignored
 from ctdbpy.config.parsing.quantities import parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue, octal_warning, parse_c_integer
 from ctdbpy.config.schema.old_names import ALGORITHMS, REMOVED_TUNABLES, migration_hint
@@ -38,7 +39,7 @@ def load_tunables(file: Path, directory: Path) -> tuple[Tunables, tuple[str, ...
         try:
             text = read_text(path)
         except ConfigError as error:
-            errors += (f"{line}; until then the file is ignored" for line in str(error).split("\n"))
+            errors += (Ignored(f"{line}; until then the file is ignored") for line in str(error).split("\n"))
             continue
         if text is not None:
             tunables = _apply(tunables, text, str(path), errors)
@@ -52,7 +53,7 @@ def _files_of(directory: Path, errors: list[str]) -> list[Path]:
     except FileNotFoundError:
         return []
     except ConfigError as error:
-        errors.append(f"{error}; until then it is ignored")
+        errors.append(Ignored(f"{error}; until then it is ignored"))
         return []
     except OSError as error:
         errors.append(f"cannot read '{directory}': {error.strerror}")
@@ -64,15 +65,17 @@ def _apply(tunables: Tunables, text: str, source: str, errors: list[str]) -> Tun
     for item in parse_items(text):
         match item:
             case MalformedLine(line, bad, reason):
-                errors.append(f"{source}:{line}: '{bad}' is ignored: {reason}")
+                errors.append(Ignored(f"{source}:{line}: '{bad}' is ignored: {reason}"))
             case Section(line, name):
                 errors.append(
-                    f"{source}:{line}: '[{name}]' is ignored: this file has no sections; remove the line"
+                    Ignored(
+                        f"{source}:{line}: '[{name}]' is ignored: this file has no sections; remove the line"
+                    )
                 )
             case Option(line, name, value):
                 found = parse_tunable(name, value)
                 if isinstance(found, str):
-                    errors.append(f"{source}:{line}: '{name}' is ignored: {found}")
+                    errors.append(Ignored(f"{source}:{line}: '{name}' is ignored: {found}"))
                 else:
                     tunables = tunables.replaced(*found)
                     if value and (note := octal_warning(value.strip())):

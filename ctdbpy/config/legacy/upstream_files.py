@@ -12,6 +12,7 @@ from ctdbpy.config.legacy.home_nodes import load_home_nodes
 from ctdbpy.config.legacy.old_variables import old_file_warnings
 from ctdbpy.config.legacy.tunables_file import load_tunables
 from ctdbpy.config.parsing.files import read_text
+from ctdbpy.config.parsing.notes import Ignored
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.nodes import (
     ConfiguredNode,
@@ -86,7 +87,9 @@ class UpstreamFiles:
         try:
             self.homes = load_home_nodes(self.paths.home_nodes)
         except ConfigError as error:
-            self.warnings += (f"{line}; the whole file is ignored" for line in str(error).split("\n"))
+            self.warnings += (
+                Ignored(f"{line}; the whole file is ignored") for line in str(error).split("\n")
+            )
 
     def _add_errors(self, errors: str) -> None:
         self.errors += [line for line in errors.split("\n") if line and line not in self.errors]

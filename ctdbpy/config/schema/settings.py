@@ -11,6 +11,7 @@ from pathlib import Path
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.parsing.inifile import MalformedLine, Option, Section, parse_items
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS
+from ctdbpy.config.parsing.notes import Ignored
 from ctdbpy.config.parsing.values import InvalidValue, ParseContext, QuorumSetting, Value, did_you_mean
 from ctdbpy.config.schema.old_names import migration_hint
 from ctdbpy.config.schema.table import SETTINGS, SettingSpec
@@ -150,20 +151,21 @@ def _known_options(
             case Section(line, name):
                 section = name.lower() if name.lower() in _SECTIONS else None
                 if section is None:
-                    warnings.append(
-                        f"{path}:{line}: unknown section '[{name}]' is ignored{did_you_mean(name, _SECTIONS)}"
-                    )
+                    hint = did_you_mean(name, _SECTIONS)
+                    warnings.append(Ignored(f"{path}:{line}: unknown section '[{name}]' is ignored{hint}"))
             case Option(line, name, None):
-                warnings.append(f"{path}:{line}: '{name}' is ignored: it has no '='")
+                warnings.append(Ignored(f"{path}:{line}: '{name}' is ignored: it has no '='"))
             case Option(line, name, str(raw)):
                 if section is None:
                     reason = migration_hint(name) or "it is in no known section"
-                    warnings.append(f"{path}:{line}: '{name}' is ignored: {reason}")
+                    warnings.append(Ignored(f"{path}:{line}: '{name}' is ignored: {reason}"))
                 elif (spec := _BY_NAME.get((section, name))) is not None:
                     yield line, spec, raw
                 else:
                     options = {option for of, option in _BY_NAME if of == section}
                     hint = f"; {old}" if (old := migration_hint(name)) else did_you_mean(name, options)
-                    warnings.append(f"{path}:{line}: unknown option '{name}' in [{section}] is ignored{hint}")
+                    warnings.append(
+                        Ignored(f"{path}:{line}: unknown option '{name}' in [{section}] is ignored{hint}")
+                    )
             case _:
                 raise AssertionError(item)

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import ChangeKeys, ExportKeys, LogLevel, RenewLink
 from ctdbpy.core.inputs import KeysChanged, KeysExported, KeysRead, LinkRenewed
 from ctdbpy.core.messaging.routing import ControlRouter
@@ -154,4 +155,5 @@ class ClusterKeys:
         self._update_warning()
 
     def _update_warning(self) -> None:
-        self._state.set_warning(_WARNING_KEY, self._file_error or self._failure)
+        error = self._file_error or self._failure
+        self._state.set_warning(_WARNING_KEY, codes.CLUSTER_KEY_FAILING(error=error) if error else None)

@@ -6,6 +6,7 @@ Tools ask for this before they change anything.
 
 from __future__ import annotations
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import InspectConfiguration, LogLevel
 from ctdbpy.core.inputs import ConfigurationInspected, NodesFileEntry, PublicAddressEntry
 from ctdbpy.core.procedures import PendingRequests, Promise
@@ -26,7 +27,7 @@ class ConfigurationDrift:
         """Report the configuration errors found at startup, until the node gets a new cluster file."""
         for text in self._state.config.errors:
             self._state.log(LogLevel.ERROR, text)
-        self._state.set_warning("configuration", "; ".join(self._state.config.errors))
+        self._report(self._state.config.errors)
 
     def inspect(
         self,
@@ -87,8 +88,12 @@ class ConfigurationDrift:
     def on_inspected(self, result: ConfigurationInspected) -> None:
         """The pump has answered."""
         if result.names is not None:
-            self._state.set_warning("configuration", "; ".join(result.errors))
+            self._report(result.errors)
             names = dict(result.names)
             for node in self._state.nodes:
                 node.name = names.get(node.pnn, "")
         self._pending.resolve(result.request_id, result)
+
+    def _report(self, errors: tuple[str, ...]) -> None:
+        problem = codes.CONFIGURATION_ERRORS(errors="; ".join(errors)) if errors else None
+        self._state.set_warning("configuration", problem)

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.configuration.drift import ConfigurationDrift
 from ctdbpy.core.effects import LogLevel, SetLogLevel
 from ctdbpy.core.inputs import PublicAddressEntry
@@ -61,7 +62,7 @@ class CommitConfirm:
         state, change = self._state, self._change
         if request.trial_id == self._rolled_back[0] and request.step == TrialStep.ROLL_BACK:
             # The administrator learns of it from the command.
-            state.set_warning(_WARNING_KEY, self._rolled_back[1])
+            self._report(self._rolled_back[1])
             return self._rolled_back[1]
         if change is None and request.step == TrialStep.BEGIN:
             self._change = _UnconfirmedChange(
@@ -83,7 +84,7 @@ class CommitConfirm:
                 self.deadline_s = None
                 error, _is_replaced = await self._configuration.apply_step(TrialStep.CONFIRM)
                 self._change = None
-                state.set_warning(_WARNING_KEY, "")
+                self._report("")
                 return error
             case TrialStep.ROLL_BACK:
                 self.deadline_s = None
@@ -96,6 +97,9 @@ class CommitConfirm:
         if self._change is not None and self.deadline_s is not None and now_s >= self.deadline_s:
             self.deadline_s = None
             self._runner.spawn("roll back", self._roll_back(self._change, is_requested=False))
+
+    def _report(self, what: str) -> None:
+        self._state.set_warning(_WARNING_KEY, codes.CONFIGURATION_ROLLED_BACK(what=what) if what else None)
 
     async def _roll_back(self, change: _UnconfirmedChange, *, is_requested: bool) -> str:
         state = self._state
@@ -116,6 +120,6 @@ class CommitConfirm:
         if error := "; ".join(filter(None, errors)):
             error = f"the last change of the configuration was rolled back only in part: {error}"
             state.log(LogLevel.ERROR, error)
-        state.set_warning(_WARNING_KEY, error or ("" if is_requested else text))
+        self._report(error or ("" if is_requested else text))
         self._change, self._rolled_back = None, (change.trial_id, error)
         return error

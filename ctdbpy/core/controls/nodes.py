@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from functools import lru_cache
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler
 from ctdbpy.core.membership.flags import AutomaticBan
@@ -36,7 +37,8 @@ def _modify_flags(components: Components, request: ControlRequest, change: NodeF
 def _change_flags(verb: str, *, add: NodeFlag = _NO_FLAGS, remove: NodeFlag = _NO_FLAGS) -> Handler:
     def handle(components: Components, request: ControlRequest, _value: None) -> ControlReply:
         requester = components.flag_reasons.pop_attribution(request)
-        components.flags.change_own(add, remove, f"{verb}: {requester}")
+        reason = codes.REQUESTED(requester=requester) if add else codes.NOTE(text=f"{verb}: {requester}")
+        components.flags.change_own(add, remove, reason)
         return OK
 
     return handle
@@ -46,13 +48,13 @@ def _set_ban(components: Components, request: ControlRequest, ban: BanState) -> 
     if ban.pnn != components.state.pnn:
         return refuse(f"cannot ban node {ban.pnn}: this is node {components.state.pnn}")
     state = components.state
-    cause = components.flag_reasons.ban_cause(request.pnn)
+    cause, reason = components.flag_reasons.ban_cause(request.pnn)
     why = components.flag_reasons.pop_attribution(request)
     by_daemon = request.client is None and not request.control.client_id
     if by_daemon and request.pnn not in (state.leader, state.pnn):
         # Otherwise two nodes that both claim to lead would ban each other.
         return refuse(f"cannot be banned by node {request.pnn}: it does not lead node {state.pnn}")
-    automatic = AutomaticBan(cause, request.pnn, state.leadership.term) if by_daemon else None
+    automatic = AutomaticBan(cause, request.pnn, state.leadership.term, reason) if by_daemon else None
     components.flags.ban(ban.time_s, why, automatic)
     return OK
 

@@ -145,7 +145,7 @@ def _lock_problem(state: State) -> str:
     """A node that sees a different cluster lock may have a different cluster file system, too."""
     lock, leader = state.lock, state.profiles.get(state.leader)
     if is_free(lock.view) and lock.doubt:
-        return lock.doubt
+        return lock.doubt.text
     # A promotion may have split the file system. After one, a check without a result is not enough.
     was_promoted = state.quorum_config.version >= PROMOTION_STEP
     both_have_one = state.cluster_lock and (leader is None or leader.lock != NO_LOCK)

@@ -10,6 +10,8 @@ import errno
 from dataclasses import dataclass
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core import progress
 from ctdbpy.core.effects import GetScriptStatus, LogLevel, RunAction, RunEvent, StopEvent
 from ctdbpy.core.inputs import ActionFinished, EventEnded, ScriptStatusRead
@@ -53,12 +55,19 @@ EVENTS: Final = {
 class EventResult:
     """How an event ended, as in `inputs.EventEnded`. `text` explains a failure.
 
-    After a success, `text` has the scripts' warnings, one a line. is_empty: no script is enabled.
+    conditions: the failure as data, or the problems that the scripts of a good `monitor` report.
+    is_empty: no script is enabled.
     """
 
     status: int
     text: str = ""
     is_empty: bool = False
+    conditions: tuple[Condition, ...] = ()
+
+    @property
+    def failure(self) -> Condition:
+        """Why the event has failed."""
+        return self.conditions[0] if self.conditions else codes.SCRIPT_FAILED(failure=self.text)
 
     @property
     def is_good(self) -> bool:
@@ -114,7 +123,7 @@ class Events:
         if ended.has_nfs and self._state.config.scripts_first is None:
             # NFS clients reclaim their locks in a grace period, which scripts begin before an address moves.
             self._state.scripts_first = True
-        result = EventResult(ended.status, ended.text, ended.is_empty)
+        result = EventResult(ended.status, ended.text, ended.is_empty, ended.conditions)
         if result.is_good and name != "monitor":
             progress.note_progress(self._state, by_worker=False)
         if result.timed_out and EVENTS[name].ignores_timeout:

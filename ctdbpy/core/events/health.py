@@ -13,6 +13,8 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any, Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.core.effects import LogLevel, NotifyServiceManager, RunNotifyScript
 from ctdbpy.core.events.events import EventResult, Events
 from ctdbpy.core.events.script_reports import ScriptReports
@@ -21,7 +23,7 @@ from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RunState
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.extensions import CheckResult
+from ctdbpy.wire.extensions import HEALTH, CheckResult
 from ctdbpy.wire.srvids import SRVID_TAKEOVER_RUN
 from ctdbpy.wire.structures import SrvidMessage
 
@@ -55,7 +57,7 @@ class HealthMonitor:
     _runner: Runner
     _routing: ControlRouter
     _events: Events
-    _change_flags: Callable[[NodeFlag, NodeFlag, str], bool]
+    _change_flags: Callable[[NodeFlag, NodeFlag, Condition], bool]
     _is_releasing: Callable[[], bool]
     _on_checked: Callable[[bool], None]
 
@@ -65,9 +67,9 @@ class HealthMonitor:
         self._due_s: float | None = None
         self._interval_s = FIRST_INTERVAL_S
         self._timeouts = 0
-        self._unhealthy_reason = ""
-        self._disk_lost = ""
-        self._storage_fault = ""
+        self._unhealthy_reason: Condition | None = None
+        self._disk_lost: Condition | None = None
+        self._storage_fault: Condition | None = None
         #: Since when `monitor` has failed slowly each time, None if the last one did not.
         self._slow_since_s: float | None = None
         #: The node has been healthy at some time since its start.
@@ -170,9 +172,14 @@ class HealthMonitor:
             return
         if not result.is_good:
             self._due_s = state.now_s + STARTUP_RETRY_S
-            text = f"cannot start up, trying again in {STARTUP_RETRY_S:g} s: {result.text}"
-            state.log(LogLevel.ERROR, text)
-            self._update_reason(state.storage.fault or text)
+            failure = result.failure
+            if failure.level is Level.OK:
+                # A script has only asked for the event to be repeated.
+                state.log(LogLevel.NOTICE, failure.text)
+            else:
+                failure = codes.STARTUP_FAILED(seconds=STARTUP_RETRY_S, because=failure)
+                state.log(LogLevel.ERROR, failure.text)
+            self._update_reason(state.storage.fault or failure)
             return
         state.runstate = RunState.RUNNING
         state.log(LogLevel.INFO, "runstate RUNNING")
@@ -252,20 +259,20 @@ class HealthMonitor:
             state.log(LogLevel.WARNING, text)
             return False
         if state.storage.fault or not result.is_good:
-            return self._mark_unhealthy(state.storage.fault or result.text)
+            return self._mark_unhealthy(state.storage.fault or result.failure)
         if state.disk.lost:
             return self._mark_unhealthy(state.disk.lost)
         return self._mark_healthy("no event script is enabled" if result.is_empty else _HEALTHY_REASON)
 
     def _mark_healthy(self, reason: str) -> bool:
-        self._unhealthy_reason = ""
+        self._unhealthy_reason = None
         self.was_healthy = True
-        if not self._change_flags(NodeFlag(0), NodeFlag.UNHEALTHY, reason):
+        if not self._change_flags(NodeFlag(0), NodeFlag.UNHEALTHY, codes.NOTE(text=reason)):
             return False
         self._state.emit(RunNotifyScript("healthy"))
         return True
 
-    def _mark_unhealthy(self, reason: str) -> bool:
+    def _mark_unhealthy(self, reason: Condition) -> bool:
         if self._change_flags(NodeFlag.UNHEALTHY, NodeFlag(0), reason):
             self._unhealthy_reason = reason
             self._state.emit(RunNotifyScript("unhealthy"))
@@ -275,10 +282,10 @@ class HealthMonitor:
             self._update_reason(reason)
         return False
 
-    def _update_reason(self, reason: str) -> None:
+    def _update_reason(self, reason: Condition) -> None:
         """The node is unhealthy already: make this the reason that `ctdbctl why` shows."""
         state = self._state
         self._unhealthy_reason = reason
         state.history.replace_reason(
-            state.wall_us, "health", state.pnn, NodeFlag.UNHEALTHY, state.own.flags, reason
+            state.wall_us, HEALTH, state.pnn, NodeFlag.UNHEALTHY, state.own.flags, reason
         )

@@ -5,9 +5,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.core.events.events import EventResult
 from ctdbpy.core.state import State
-from ctdbpy.wire.script_reports import CLIENTS_CANNOT_WORK
 
 #: A node sends only a few warnings, and scripts must leave room for the daemon's own.
 REPORTS_MAX: Final = 4
@@ -18,31 +19,32 @@ class ScriptReports:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._reports: list[str] = []
-        self._hang = ""
+        self._reports: list[Condition] = []
+        self._hang: Condition | None = None
 
-    def on_hang(self, text: str) -> None:
+    def on_hang(self, hang: Condition) -> None:
         """A script hangs. If its last run has said what it waits for, that stays known."""
-        if not self._hang.startswith(text):
-            self._set_hang(text)
+        if hang.because or self._hang is None or self._hang.fact("script") != hang.fact("script"):
+            self._set_hang(hang)
 
     def on_result(self, result: EventResult) -> None:
         """A `monitor` event has ended. After a timeout, the earlier reports stay."""
         if result.timed_out:
-            self._set_hang(self._hang or result.text)
+            self._set_hang(self._hang or result.failure)
             return
-        self._set_hang("")
-        lines = result.text.splitlines() if result.is_good else []
-        lines.sort(key=lambda line: CLIENTS_CANNOT_WORK not in line)
-        if len(lines) > REPORTS_MAX:
-            lines[REPORTS_MAX - 1 :] = ["event scripts report more problems: see 'ctdbctl script status'"]
-        for line in (*lines, *self._reports):
-            text = line if line in lines else ""
-            self._state.set_warning(f"script {line}", text, is_urgent=CLIENTS_CANNOT_WORK in line)
-        self._reports = lines
+        self._set_hang(None)
+        reports = sorted(result.conditions if result.is_good else (), key=lambda each: -each.level)
+        if len(reports) > REPORTS_MAX:
+            reports[REPORTS_MAX - 1 :] = [codes.SCRIPT_REPORTS_OMITTED()]
+        for each in (*reports, *self._reports):
+            is_urgent = each.level is Level.ERROR
+            self._state.set_warning(
+                f"script {each!r}", each if each in reports else None, is_urgent=is_urgent
+            )
+        self._reports = reports
 
-    def _set_hang(self, text: str) -> None:
-        if text != self._hang:
-            self._state.set_warning(f"hang {text}", text, is_urgent=True)
-            self._state.set_warning(f"hang {self._hang}", "")
-            self._hang = text
+    def _set_hang(self, hang: Condition | None) -> None:
+        if hang != self._hang:
+            self._state.set_warning(f"hang {hang!r}", hang, is_urgent=True)
+            self._state.set_warning(f"hang {self._hang!r}", None)
+            self._hang = hang

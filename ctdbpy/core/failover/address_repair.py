@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.addresses import SUPERSEDED, LocalAddresses, cidr
 from ctdbpy.core.failover.table import AddressEntry, name_addresses
@@ -68,14 +69,11 @@ class AddressRepair:
 
     def on_duplicate_ip(self, report: DuplicateIpDetected) -> None:
         """Another machine uses an address that this node serves, or has stopped using it."""
-        text = ""
+        duplicate = None
         if report.hardware_address:
-            text = (
-                f"another machine, with MAC address {report.hardware_address}, has {report.address} too: "
-                "clients may reach either of them"
-            )
-            self._state.log(LogLevel.ERROR, text)
-        self._state.set_warning(f"address {report.address}", text)
+            duplicate = codes.ADDRESS_DUPLICATE(address=report.address, mac=report.hardware_address)
+            self._state.log(LogLevel.ERROR, duplicate.text)
+        self._state.set_warning(f"address {report.address}", duplicate)
 
     def mark_interface(self, name: str, is_up: bool) -> bool:
         """A script or an administrator marks an interface up or down. Returns False if no address uses it."""
@@ -175,8 +173,13 @@ class AddressRepair:
 
     def _report_refused(self) -> None:
         errors = {entry.address: entry.error for entry in self._table.entries.values() if entry.error}
-        text = f"this node cannot serve {name_addresses(errors)}: {errors[min(errors)]}" if errors else ""
-        self._state.set_warning("refused addresses", text)
+        refusal = None
+        if errors:
+            first = min(errors)
+            refusal = codes.ADDRESS_REFUSED(
+                address=first, addresses=name_addresses(errors), error=errors[first]
+            )
+        self._state.set_warning("refused addresses", refusal)
         if errors and not self._is_probing:
             self._is_probing = True
             self._runner.spawn("probe interfaces", self._probe_until_accepted())
@@ -237,9 +240,9 @@ class AddressRepair:
     def _report_interfaces(self) -> None:
         faults = self._table.interface_faults()
         for name in self._faulty_interfaces - faults.keys():
-            self._state.set_warning(f"interface {name}", "")
-        for name, text in faults.items():
-            self._state.set_warning(f"interface {name}", text)
+            self._state.set_warning(f"interface {name}", None)
+        for name, fault in faults.items():
+            self._state.set_warning(f"interface {name}", fault)
         self._faulty_interfaces = frozenset(faults)
 
     def _request_run(self, reason: str) -> None:

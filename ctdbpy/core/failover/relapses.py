@@ -14,6 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.table import AddressEntry, AddressTable, name_addresses
 from ctdbpy.core.state import State
@@ -88,15 +89,12 @@ class Relapses:
         if ended := self.refused - refused:
             self._state.log(LogLevel.NOTICE, f"this node accepts {name_addresses(ended)} again")
             self._request_run()
-        text = ""
+        warning = None
         if refused:
-            text = (
-                f"this node leaves {name_addresses(refused)} to other nodes for now: "
-                "its health check has repeatedly failed only while it had such an address"
-            )
-        if refused - self.refused:
-            self._state.log(LogLevel.WARNING, text)
-        self._state.set_warning("relapses", text)
+            warning = codes.ADDRESS_AVOIDED(address=min(refused), addresses=name_addresses(refused))
+            if refused - self.refused:
+                self._state.log(LogLevel.WARNING, warning.text)
+        self._state.set_warning("relapses", warning)
         self.refused = refused
         self._table.changes += 1
 

@@ -13,6 +13,8 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.inputs import InterfacesChanged, PublicAddressEntry
 from ctdbpy.core.state import NOBODY
 from ctdbpy.wire.names import why_not_interface
@@ -277,20 +279,18 @@ class AddressTable:
                 changes.append(f"interface {interface.name} {status}")
         return changes
 
-    def interface_faults(self) -> dict[str, str]:
+    def interface_faults(self) -> dict[str, Condition]:
         """What is wrong with interfaces of public addresses, by interface name."""
         faults = {}
-        for interface in self.interfaces.values():
-            if self._links is not None and interface.name not in self._links:
-                faults[interface.name] = f"interface {interface.name} does not exist"
+        for name, interface in self.interfaces.items():
+            if self._links is not None and name not in self._links:
+                faults[name] = codes.INTERFACE_MISSING(interface=name, nodes="")
             elif not interface.has_link:
-                faults[interface.name] = f"interface {interface.name} has no link"
+                faults[name] = codes.INTERFACE_DOWN(interface=name, nodes="")
             elif not interface.is_marked_up:
-                faults[interface.name] = (
-                    f"interface {interface.name} was marked down by an event script or an administrator"
-                )
+                faults[name] = codes.INTERFACE_MARKED_DOWN(interface=name, nodes="")
         if self.local and not any(self.interfaces[each.interface].has_link for each in self.local.values()):
-            faults["of each address"] = "none of its public addresses has a link"
+            faults["of each address"] = codes.PUBLIC_LINKS_DOWN()
         return faults
 
     # -- replies to controls -----------------------------------------------------------------------------

@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.effects import CheckFence
 from ctdbpy.core.inputs import DeviceState, FenceChecked
 from ctdbpy.core.procedures import PendingRequests, Promise, Runner
@@ -104,7 +106,7 @@ class FenceDeviceMonitor:
             for pnn in [pnn for pnn in self._results if not self._exists(pnn)]:
                 del self._results[pnn]
                 self._trusted.pop(pnn, None)
-                state.set_warning(f"fence {pnn}", "")
+                state.set_warning(f"fence {pnn}", None)
             has_failure = any(entry.error for entry in self.states().entries)
             await self._runner.with_timeout(wakeup, RETRY_S if has_failure else INTERVAL_S, None)
 
@@ -150,7 +152,7 @@ class FenceDeviceMonitor:
             tuple(FenceTime(_milliseconds(each.took_s), _milliseconds(each.timeout_s)) for each in devices),
         )
         self._results[pnn] = result
-        self._state.set_warning(f"fence {pnn}", _format_warning(pnn, result.entries))
+        self._state.set_warning(f"fence {pnn}", _warning(pnn, result.entries))
         return result
 
     def _evaluate(self, pnn: int, device: DeviceState, is_connected: bool) -> FenceState:
@@ -173,12 +175,12 @@ def _milliseconds(seconds: float) -> int:
     return min(round(seconds * 1000), 0xFFFFFFFF)
 
 
-def _format_warning(pnn: int, devices: Sequence[FenceState]) -> str:
-    """The warning for the administrator, "" if all devices work."""
+def _warning(pnn: int, devices: Sequence[FenceState]) -> Condition | None:
+    """The warning for the administrator, None if all devices work."""
     failed = [each for each in devices if each.error]
     if not failed:
-        return ""
+        return None
     text = "; ".join(f"{each.device}: {each.error}" for each in failed)
     if {each.level for each in devices} > {each.level for each in failed}:
-        return f"a fence device of node {pnn} does not work, another one does: {text}"
-    return f"node {pnn} could not be fenced if it were lost: {text}"
+        return codes.FENCE_DEVICE_FAILING(peer=pnn, errors=text)
+    return codes.FENCE_IMPOSSIBLE(peer=pnn, errors=text)

@@ -18,6 +18,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import Fence, LogLevel, StopFence
 from ctdbpy.core.fencing.device_monitor import FenceDeviceMonitor
 from ctdbpy.core.fencing.indirect_isolation import IndirectIsolation
@@ -27,7 +28,7 @@ from ctdbpy.core.inputs import Fenced, PeerState
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.fences import WAITS_FOR_FENCING, LeftOut
+from ctdbpy.wire.fences import LeftOut
 
 #: If all devices of a node have failed, they are retried after this time.
 RETRY_S: Final = 2.0
@@ -174,8 +175,8 @@ class Fencing:
         """Tell all nodes what the cluster waits for, so that `ctdbctl status` can name it."""
         waited = {pnn for pnn in self._awaited if self._is_lost(pnn)}
         for pnn in sorted(waited | self._reported):
-            text = f"{WAITS_FOR_FENCING.format(pnn=pnn)}: {self._progress(pnn)}" if pnn in waited else ""
-            self._state.set_warning(f"fencing {pnn}", text, is_urgent=True)
+            wait = codes.WAITING_FOR_FENCE(peer=pnn, progress=self._progress(pnn)) if pnn in waited else None
+            self._state.set_warning(f"fencing {pnn}", wait, is_urgent=True)
         self._reported = waited
 
     def _progress(self, pnn: int) -> str:

@@ -19,6 +19,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.effects import LogLevel, ProbeStorage, Remount
 from ctdbpy.core.inputs import MountState, ProbedMount, Remounted, StorageProbed
 from ctdbpy.core.model.roles import ServiceState
@@ -34,9 +36,6 @@ LATE_RELEASE_S: Final = 10.0
 #: Waits between attempts to mount. The last one repeats. They begin again after a pause of `STABLE_S`.
 BACKOFF_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0, 30.0)
 STABLE_S: Final = 30.0
-UNVERIFIED_MOUNTS: Final = (
-    "the other nodes went on without this one, and its file system has not answered since"
-)
 _DEAD: Final = (MountState.EVICTED, MountState.CRASHED, MountState.UNMOUNTED)
 _WARNING_KEY: Final = "mounts"
 
@@ -101,7 +100,7 @@ class MountMonitor:
         """The other nodes may have released this one. It is unhealthy until a new probe succeeds."""
         storage = self._state.storage
         if self._state.config.has_storage_driver:
-            storage.fault, storage.keeps_dead_mount = storage.fault or UNVERIFIED_MOUNTS, False
+            storage.fault, storage.keeps_dead_mount = storage.fault or codes.MOUNT_UNVERIFIED(), False
             self._is_probe_outdated = self._was_left_out = True
             self._replaced.clear()
             self._wake.resolve(None)
@@ -152,7 +151,7 @@ class MountMonitor:
             self._evaluate(mounts, needed)
         else:
             self._working_mounts = (self._working_mounts[1], working)
-        state.set_warning(_WARNING_KEY, self._describe(ignored[0]) if ignored and not storage.fault else "")
+        state.set_warning(_WARNING_KEY, self._describe(ignored[0]) if ignored and not storage.fault else None)
 
     def _must_replace(self, mount: ProbedMount, needed: set[str]) -> bool:
         if mount.state not in _DEAD or mount.obstacle or not self._state.config.remounts:
@@ -172,9 +171,9 @@ class MountMonitor:
         relevant = [found[each] for each in sorted(needed) if each in found]
         broken = [each for each in relevant if each.error]
         if gone := sorted(needed - found.keys()):
-            fault = f"'{gone[0]}' is not mounted any more; mount it again, or restart ctdbpyd to do without"
+            fault: Condition | None = codes.MOUNT_GONE(mount_point=gone[0])
         else:
-            fault = self._describe(broken[0]) if broken else ""
+            fault = self._describe(broken[0]) if broken else None
         if any(each.state is MountState.SILENT for each in relevant):
             storage.fault = fault or storage.fault
             return
@@ -184,13 +183,12 @@ class MountMonitor:
         storage.keeps_dead_mount = not gone and any(each.state in _DEAD for each in broken)
         self._was_left_out, self._failure = False, ""
 
-    def _describe(self, mount: ProbedMount) -> str:
+    def _describe(self, mount: ProbedMount) -> Condition:
         """A broken mount that this node does not replace now."""
         if mount.state not in _DEAD:
-            return mount.error
+            return codes.MOUNT_FAILING(mount_point=mount.mount_point, error=mount.error)
         obstacle = mount.obstacle if self._state.config.remounts else "the setting 'remount' is false"
-        reason = f"; it is not mounted again automatically, because {obstacle}" if obstacle else ""
-        return f"{mount.error}{reason}; unmount it with 'umount -l' and mount it again, or reboot"
+        return codes.MOUNT_DEAD(mount_point=mount.mount_point, error=mount.error, obstacle=obstacle)
 
     # -- repairing ----------------------------------------------------------------------------------
 
@@ -249,7 +247,9 @@ class MountMonitor:
             step = "this node stops its servers and mounts it again"
         else:
             step = "this node mounts it again when it is a member of the cluster"
-        self._state.storage.fault = f"{mount.error}; {step}"
+        self._state.storage.fault = codes.MOUNT_BEING_REPLACED(
+            mount_point=mount.mount_point, error=mount.error, step=step
+        )
 
     # -- facts --------------------------------------------------------------------------------------
 

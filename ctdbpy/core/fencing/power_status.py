@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.fencing.device_monitor import FenceDeviceMonitor
 from ctdbpy.core.inputs import HeartbeatsLate, PeerState, PeerStateChanged
@@ -105,5 +106,7 @@ class PowerStatus:
         report, source, until_s = self._reports[pnn]
         if state.now_s < until_s and state.liveness.late.get(pnn) == report.boot_id:
             text = f"its heartbeats are missing, and its fence device has told node {source} that it is off"
-            self._on_peer_state(PeerStateChanged(pnn, PeerState.SILENT, text))
+            self._on_peer_state(
+                PeerStateChanged(pnn, PeerState.SILENT, text, codes.NODE_POWERED_OFF(reporter=source))
+            )
             state.liveness.powered_off[pnn] = report.level

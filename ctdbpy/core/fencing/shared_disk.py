@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.inputs import DiskChanged, DiskPeerChanged, DiskPeerState, DiskState
 from ctdbpy.core.state import State
@@ -66,7 +67,7 @@ class SharedDisk:
             return
         is_alone = disk.state is DiskState.LOST and self._peers_reach_disk()
         if is_alone != bool(disk.lost):
-            disk.lost = f"{self._error}, but other nodes reach it" if is_alone else ""
+            disk.lost = codes.SHARED_DISK_LOST(error=self._error) if is_alone else None
             self._is_reported = False
         if not self._is_reported:
             self._is_reported = True
@@ -84,16 +85,13 @@ class SharedDisk:
         return any(profile is not None and profile.disk == DiskState.WORKS.value for profile in profiles)
 
     def _report(self) -> None:
-        disk, text = self._state.disk, self._error
+        disk, code = self._state.disk, codes.SHARED_DISK_SLOW
         if disk.state is DiskState.LOST:
-            text += (
-                "; its addresses go to other nodes"
-                if disk.lost
-                else "; no other node reaches it, so all keep serving"
-            )
-        if text:
-            self._state.log(LogLevel.WARNING, text)
-        self._state.set_warning("shared disk", text)
+            code = codes.SHARED_DISK_LOST_HERE if disk.lost else codes.SHARED_DISK_LOST_EVERYWHERE
+        problem = code(error=self._error) if self._error or disk.state is DiskState.LOST else None
+        if problem:
+            self._state.log(LogLevel.WARNING, problem.text)
+        self._state.set_warning("shared disk", problem)
 
     def _explain(self, pnn: int, peer_state: DiskPeerState) -> None:
         state = self._state
@@ -111,5 +109,5 @@ class SharedDisk:
             self._reported_states[pnn] = peer_state
             if (explanation := _EXPLANATIONS.get(peer_state)) is not None:
                 state.log(LogLevel.NOTICE, f"node {pnn}: {explanation}")
-                flag = NodeFlag.DISCONNECTED
-                state.history.replace_reason(state.wall_us, _KIND, pnn, flag, node.flags, explanation)
+                flag, why = NodeFlag.DISCONNECTED, codes.DISK_HEARTBEAT_SEEN(explanation=explanation)
+                state.history.replace_reason(state.wall_us, _KIND, pnn, flag, node.flags, why)

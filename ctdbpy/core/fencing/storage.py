@@ -21,6 +21,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import DisconnectStorage, LogLevel, LostBoot, ReleaseNode
 from ctdbpy.core.fencing.fencing import is_unclean
 from ctdbpy.core.fencing.indirect_isolation import IndirectIsolation
@@ -96,8 +97,10 @@ class StorageRelease:
         state.storage.addresses, state.storage.delay_reason = prepared.addresses, prepared.delay_reason
         state.storage.timeout_s, self._evicts = prepared.timeout_s, prepared.evicts
         self._earlier_clients = prepared.earlier_clients
-        text = f"the storage driver would be unable to release a lost node: {prepared.error}"
-        state.set_warning("storage driver", text if prepared.error else "")
+        error = codes.CATALOGUE.get(prepared.error_code, codes.STORAGE_DRIVER_ERROR)(error=prepared.error)
+        state.set_warning(
+            "storage driver", codes.STORAGE_DRIVER_FAILING(because=error) if prepared.error else None
+        )
         self._warn_of_shared_address()
 
     async def release_lost(self, members: Collection[int]) -> None:
@@ -166,9 +169,8 @@ class StorageRelease:
 
     def _warn_of_shared_address(self) -> None:
         state = self._state
-        texts = (
-            f"the storage driver can evict neither this node nor node {pnn}: the file system sees both at "
-            f"{address}; give each an address of its own"
+        conflicts = (
+            codes.STORAGE_ADDRESS_SHARED(peer=pnn, address=address)
             for pnn, profile in sorted(state.profiles.items())
             for address in profile.get("storage").split()
             if self._evicts
@@ -176,7 +178,7 @@ class StorageRelease:
             and address in state.storage.addresses
             and address != NO_ADDRESS
         )
-        state.set_warning("storage address", next(texts, ""))
+        state.set_warning("storage address", next(conflicts, None))
 
     def _is_lost(self, pnn: int) -> bool:
         state = self._state

@@ -20,6 +20,7 @@ from ctdbpy.core.leader.recovery_triggers import ClusterView, NodeView
 from ctdbpy.core.membership.flap_damping import FlapDamping
 from ctdbpy.core.messaging.requests import ControlReply
 from ctdbpy.core.messaging.routing import ControlRouter
+from ctdbpy.core.model.node_history import SELF_REPORTED
 from ctdbpy.core.model.roles import Term
 from ctdbpy.core.procedures import Procedure, Promise, Runner
 from ctdbpy.core.recovery.control_round import RecoveryError
@@ -344,7 +345,7 @@ class ClusterMonitor:
             old = state.nodes[view.pnn].flags
             known = [node.flags for each in maps.values() for node in each.nodes if node.pnn == view.pnn]
             if view.pnn != state.pnn:
-                state.set_flags(view.pnn, view.flags, "it says so itself")
+                state.set_flags(view.pnn, view.flags, SELF_REPORTED)
             if old != view.flags or any(flags != view.flags for flags in known):
                 change = NodeFlagChange(view.pnn, int(view.flags), int(old)).pack()
                 for pnn in state.connected():

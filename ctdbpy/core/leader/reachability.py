@@ -7,6 +7,7 @@ from collections import Counter
 from itertools import combinations
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.leader.recovery_triggers import NodeView
 from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.quorum import format_nodes
@@ -133,7 +134,7 @@ class Reachability:
 
     def _ban_node(self, pnn: int, unreachable: frozenset[int], text: str) -> None:
         self._banned[pnn] = unreachable
-        self._bans.ban(pnn, self._state.tunables.recovery_ban_period, text)
+        self._bans.ban(pnn, self._state.tunables.recovery_ban_period, codes.NODES_PARTITIONED(losses=text))
 
     def _unban_reachable(self, views: tuple[NodeView, ...]) -> None:
         by_pnn = {view.pnn: view for view in views}
@@ -153,7 +154,7 @@ class Reachability:
             elif self._is_stable(pnn):
                 self._forget_ban(pnn)
                 text = f"it and {format_nodes(unreachable)} reach each other again"
-                self._bans.ban(pnn, 0, text)
+                self._bans.ban(pnn, 0, codes.NOTE(text=text))
 
     def _forget_ban(self, pnn: int) -> None:
         del self._banned[pnn]

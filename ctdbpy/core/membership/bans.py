@@ -12,6 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.membership.flag_reasons import BanCause, FlagReasons
 from ctdbpy.core.messaging.requests import ControlReply
@@ -68,7 +69,7 @@ class Bans:
         self._credits[pnn] = _Credits(count, state.now_s, reason, cause)
         text = f"{count} of {self.limit} ban credits: {reason}"
         state.log(LogLevel.NOTICE, f"node {pnn} has {text}")
-        state.record_event("blame", pnn, text)
+        state.record_event("blame", pnn, cause.condition(text))
 
     def clear_credits(self) -> None:
         """Drop all credits: a recovery has succeeded."""
@@ -117,13 +118,13 @@ class Bans:
         last_s, ended_s = self._last_bans.get(pnn, (0, float("-inf")))
         seconds = min(max(FIRST_BAN_S, 2 * last_s if now_s - ended_s < period_s else 0), period_s)
         self._last_bans[pnn] = (seconds, now_s + seconds)
-        self.ban(pnn, seconds, reason, cause)
+        self.ban(pnn, seconds, cause.condition(reason), cause)
 
     def ban(
         self,
         pnn: int,
         seconds: int,
-        reason: str,
+        reason: Condition,
         cause: BanCause = BanCause.FAILURES,
         *,
         level: LogLevel = LogLevel.ERROR,
@@ -133,5 +134,5 @@ class Bans:
         what = f"banned for {seconds} s" if seconds else "no longer banned"
         state.log(level if seconds else LogLevel.NOTICE, f"node {pnn} is {what}: {reason}")
         state.record_event("ban", pnn, f"{what}: {reason}")
-        self._flag_reasons.send_attribution(pnn, f"node {state.pnn}: {reason}", cause)
+        self._flag_reasons.send_attribution(pnn, f"node {state.pnn}: {reason}", cause, reason)
         return self._routing.call(pnn, Control.SET_BAN_STATE, BanState(pnn, seconds).pack())

@@ -17,14 +17,16 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.messaging.requests import ControlRequest
-from ctdbpy.core.model.node_history import FLAGS, SELF_REPORTED, SUSPENDED, WARNING
+from ctdbpy.core.model.node_history import SELF_REPORTED, new_reason
 from ctdbpy.core.state import Client, State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.extensions import ACCOUNT_MAX
+from ctdbpy.wire.extensions import ACCOUNT_MAX, FLAGS, SUSPENDED, TROUBLE
 from ctdbpy.wire.packets import ReqControl
 from ctdbpy.wire.srvids import SRVID_ACCOUNT, SRVID_ORDER
 from ctdbpy.wire.structures import Reason, ReasonReport, Reasons, reason_text
@@ -44,10 +46,6 @@ ATTRIBUTED_CONTROLS: Final = frozenset(
 #: Flags that only other nodes can set. A node's own report of them is ignored.
 _OBSERVER_FLAGS: Final = frozenset({int(NodeFlag.DISCONNECTED), int(NodeFlag.DELETED)})
 
-NEVER_REACHED: Final = (
-    "not reached since this node started: its daemon does not run, or TCP port 4379 is blocked"
-)
-
 #: Kind of an attribution that is no `BanCause`.
 _ATTRIBUTION: Final = "order"
 #: Kind of a reason: the node shuts down because it was asked to.
@@ -64,12 +62,19 @@ class BanCause(StrEnum):
     #: The disk of its databases is full or read-only.
     DISK = "disk"
 
+    def condition(self, failure: str) -> Condition:
+        """The reason for a ban after this failure."""
+        return (codes.NODE_DISK_FAILING if self is BanCause.DISK else codes.NODE_CAUSES_FAILURES)(
+            failure=failure
+        )
+
 
 @dataclass(frozen=True, slots=True)
 class _Attribution:
     text: str
     until_s: float
     kind: str
+    condition: Condition | None
 
 
 class FlagReasons:
@@ -82,6 +87,7 @@ class FlagReasons:
         #: Nodes that have received the current status.
         self._sent_to: set[int] = set()
         self._own_status: tuple[Reason, ...] = ()
+        self._suspension: Condition | None = None
         self._suspended: Reason | None = None
         self._leaving: Reason | None = None
         #: By sending node: the attribution of its next control.
@@ -93,12 +99,12 @@ class FlagReasons:
         state.listen(SRVID_ACCOUNT, self._on_status)
         state.listen(SRVID_ORDER, self._on_attribution)
         state.history.flags_changed(
-            state.wall_us, state.pnn, NodeFlag(0), state.own.flags, "the node has just started"
+            state.wall_us, state.pnn, NodeFlag(0), state.own.flags, codes.NODE_STARTING()
         )
         for node in state.others():
             if not node.is_connected:
                 state.history.set_initial_reason(
-                    state.wall_us, node.pnn, NodeFlag.DISCONNECTED, NEVER_REACHED
+                    state.wall_us, node.pnn, NodeFlag.DISCONNECTED, codes.NEVER_REACHED()
                 )
 
     # -- this node's own status ----------------------------------------------------------------
@@ -110,10 +116,11 @@ class FlagReasons:
     def reconcile(self) -> None:
         """Send the status to connected nodes that do not have it yet."""
         state = self._state
-        suspended = reason_text(_suspension_reason(state)) if state.lease.suspended else ""
-        if suspended != (self._suspended.text if self._suspended else ""):
-            self._suspended = self._reason(SUSPENDED, state.pnn, suspended) if suspended else None
-            state.record_event(SUSPENDED, state.pnn, suspended or "serves again")
+        suspension = state.lease.suspended and _explain_suspension(state, state.lease.suspended)
+        if suspension != self._suspension:
+            self._suspension = suspension
+            self._suspended = self._reason(SUSPENDED, state.pnn, suspension) if suspension else None
+            state.record_event(SUSPENDED, state.pnn, suspension or codes.RESUMED())
         status = tuple(state.history.flag_reasons(state.pnn).values())
         if self._suspended is not None:
             status += (self._suspended,)
@@ -153,7 +160,7 @@ class FlagReasons:
         # Compare without times: they change when that node's clock is set.
         new = [each for each in status if replace(each, wall_us=0) not in reported]
         events = self._state.history.events
-        if new and events and (events[-1].pnn, events[-1].text) == (pnn, SELF_REPORTED):
+        if new and events and (events[-1].pnn, events[-1].condition) == (pnn, SELF_REPORTED):
             # The change of flags has been noted already. Replace it by the same event with its reason.
             events.pop()
         events.extend(new)
@@ -177,14 +184,19 @@ class FlagReasons:
 
     # -- attributions -----------------------------------------------------------------------------
 
-    def send_attribution(self, pnn: int, text: str, kind: str = _ATTRIBUTION) -> None:
-        """Send a node the reason for the control that is sent to it next. kind: for a ban, its cause."""
+    def send_attribution(
+        self, pnn: int, text: str, kind: str = _ATTRIBUTION, condition: Condition | None = None
+    ) -> None:
+        """Send a node the reason for the control that is sent to it next.
+
+        kind, condition: for a ban, its cause and its reason.
+        """
         state = self._state
         if pnn == state.pnn:
             until_s = state.now_s + _ATTRIBUTION_TIMEOUT_S
-            self._attributions[pnn] = _Attribution(reason_text(text), until_s, kind)
+            self._attributions[pnn] = _Attribution(reason_text(text), until_s, kind, condition)
         else:
-            reason = self._reason(str(kind), pnn, text)
+            reason = replace(self._reason(str(kind), pnn, text), condition=condition)
             state.send_message(pnn, SRVID_ORDER, Reasons((reason,)).pack())
 
     def attribute_to_client(self, client: Client, control: ReqControl) -> None:
@@ -205,16 +217,18 @@ class FlagReasons:
         if len(entries) == 1 and entries[0].pnn == self._state.pnn:
             text = reason_text(entries[0].text)
             until_s = self._state.now_s + _ATTRIBUTION_TIMEOUT_S
-            self._attributions[pnn] = _Attribution(text, until_s, entries[0].kind)
+            self._attributions[pnn] = _Attribution(text, until_s, entries[0].kind, entries[0].condition)
 
-    def ban_cause(self, pnn: int) -> BanCause:
-        """Why the daemon of node `pnn` bans this node. Earlier releases do not name a full disk.
+    def ban_cause(self, pnn: int) -> tuple[BanCause, Condition | None]:
+        """Why the daemon of node `pnn` bans this node. Earlier releases name no full disk, and no condition.
 
         Call this before `pop_attribution`, which removes the attribution.
         """
         attribution = self._attributions.get(pnn)
         is_disk = attribution is not None and attribution.kind == BanCause.DISK
-        return BanCause.DISK if is_disk else BanCause.FAILURES
+        is_current = attribution is not None and attribution.until_s >= self._state.now_s
+        condition = attribution.condition if attribution is not None and is_current else None
+        return BanCause.DISK if is_disk else BanCause.FAILURES, condition
 
     def pop_attribution(self, request: ControlRequest) -> str:
         """Which client or node asks for this, and its reason if it has sent one."""
@@ -233,7 +247,8 @@ class FlagReasons:
         pnns = [each.pnn for each in state.nodes] if pnn == UNKNOWN_PNN else [pnn]
         current = tuple(reason for each in pnns for reason in self._current_reasons(each))
         events = tuple(each for each in state.history.events if pnn in (UNKNOWN_PNN, each.pnn))
-        return ReasonReport(Reasons(current), Reasons(events))
+        recovering_ms = 1 + int(1000 * (state.now_s - state.recovering_since_s)) if state.is_recovering else 0
+        return ReasonReport(Reasons(current), Reasons(events), recovering_ms)
 
     def _current_reasons(self, pnn: int) -> tuple[Reason, ...]:
         """Why a node has each of its flags. What the node itself says comes before what others say."""
@@ -253,33 +268,32 @@ class FlagReasons:
         )
         if flags & NodeFlag.DISCONNECTED:
             return applicable
-        return applicable + tuple(each for each in reported if each.kind in (SUSPENDED, WARNING))
+        return applicable + tuple(each for each in reported if each.kind in (SUSPENDED, TROUBLE))
 
-    def _reason(self, kind: str, pnn: int, text: str) -> Reason:
+    def _reason(self, kind: str, pnn: int, what: Condition | str) -> Reason:
         state = self._state
-        return Reason(state.wall_us, pnn, state.pnn, int(state.nodes[pnn].flags), kind, reason_text(text))
+        return new_reason(state.wall_us, pnn, state.pnn, state.nodes[pnn].flags, kind, what)
 
 
-def _suspension_reason(state: State) -> str:
-    """Why this node is suspended. The cause of a missing quorum comes first."""
+def _explain_suspension(state: State, suspension: Condition) -> Condition:
+    """Why this node is still suspended. `suspension` only says what began that."""
     if state.own.is_remote:
         if any(node.is_connected for node in state.main_others()):
-            return state.lease.suspended
-        return f"site '{state.own.site}' is cut off from the main site '{state.sites.main}'"
-    needs_leader = state.leader == UNKNOWN_PNN and not state.is_inactive
-    if needs_leader and state.policy.lock_is_quorum and (obstacle := state.obstacle_to_leading()):
-        return f"this node may not lead: {obstacle} ({state.lease.suspended})"
-    is_partitioned = not all(node.is_connected for node in state.main_others())
-    if needs_leader and state.policy.lock_is_quorum and state.lock.is_contended and is_partitioned:
-        return f"a node that cannot be reached holds the cluster lock ({state.lease.suspended})"
-    if not state.policy.leases_from_majority:
-        return state.lease.suspended
-    total, up = len(state.main_others()) + 1, sum(node.is_connected for node in state.main_others()) + 1
-    needed = total // 2 + 1
-    if up >= needed:
-        return state.lease.suspended
-    are, are_needed = ("is" if number == 1 else "are" for number in (up, needed))
-    return f"{up} of {total} nodes {are} up, {needed} {are_needed} needed ({state.lease.suspended})"
+            return suspension
+        return codes.SITE_CUT_OFF(site=state.own.site, main=state.sites.main)
+    needs_lock = state.leader == UNKNOWN_PNN and not state.is_inactive and state.policy.lock_is_quorum
+    if needs_lock and (obstacle := state.obstacle_to_leading()):
+        return codes.MAY_NOT_LEAD(because=obstacle, suspension=suspension)
+    absent = [node.pnn for node in state.main_others() if not node.is_connected]
+    if needs_lock and state.lock.is_contended and absent:
+        return codes.LOCK_HELD_ELSEWHERE(suspension=suspension)
+    total = len(state.main_others()) + 1
+    up, needed = total - len(absent), total // 2 + 1
+    if up >= needed or not state.policy.leases_from_majority:
+        return suspension
+    return codes.NO_QUORUM(
+        up=up, total=total, needed=needed, node=state.pnn, absent=absent, suspension=suspension
+    )
 
 
 def _is_suspended(status: tuple[Reason, ...]) -> bool:

@@ -15,6 +15,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel, MeasureSpace
 from ctdbpy.core.membership.flag_reasons import BanCause
@@ -46,6 +48,8 @@ class AutomaticBan:
     cause: BanCause
     leader: int
     term: Term | None
+    #: The leader's reason. Older releases send it only as text.
+    reason: Condition | None = None
 
 
 class Flags:
@@ -65,7 +69,7 @@ class Flags:
         self._measure_at_s: float | None = None
         self._least_free_bytes: tuple[int, ...] = ()
 
-    def change_own(self, add: NodeFlag, remove: NodeFlag, reason: str) -> bool:
+    def change_own(self, add: NodeFlag, remove: NodeFlag, reason: Condition) -> bool:
         """Set and clear flags of this node. Returns False if nothing changed."""
         state = self._state
         was_inactive = state.is_inactive
@@ -73,7 +77,7 @@ class Flags:
         changed = state.set_flags(state.pnn, (state.own.flags | add) & ~remove, reason)
         if state.is_inactive and not was_inactive:
             state.departures += 1
-            state.set_recmode(RecoveryMode.ACTIVE, reason)
+            state.set_recmode(RecoveryMode.ACTIVE, reason.text)
         if changed:
             # Tell all nodes at once. The leader would notice by itself, but only within a second.
             change = NodeFlagChange(state.pnn, int(state.own.flags), int(old))
@@ -93,7 +97,7 @@ class Flags:
         if node.flags & NodeFlag.DISCONNECTED:
             return True
         flags = NodeFlag(change.new_flags & _KNOWN_FLAGS & ~NodeFlag.DISCONNECTED)
-        reason = SELF_REPORTED if source == change.pnn else f"node {source} says so"
+        reason = SELF_REPORTED if source == change.pnn else codes.NOTE(text=f"node {source} says so")
         changed = state.set_flags(change.pnn, flags, reason)
         both_at_main_site = not (node.is_remote or state.own.is_remote)
         if changed and both_at_main_site and not flags and state.runstate < RunState.STARTUP:
@@ -120,7 +124,7 @@ class Flags:
             self._start_ban(seconds, reason)
         else:
             self._ban = self._ban_expires_s = None
-            self.change_own(NodeFlag(0), NodeFlag.BANNED, f"not banned any more: {reason}")
+            self.change_own(NodeFlag(0), NodeFlag.BANNED, codes.NOTE(text=f"not banned any more: {reason}"))
 
     def reconcile(self) -> None:
         """End the ban if its time or its cause is over, but only if all databases are frozen.
@@ -169,13 +173,15 @@ class Flags:
         state = self._state
         self._ban = BanState(state.pnn, seconds)
         self._ban_expires_s = state.now_s + seconds
-        reason = f"banned for {seconds} s: {reason}"
-        if not self.change_own(NodeFlag.BANNED, NodeFlag(0), reason):
-            self._replace_reason(reason)
+        ban = codes.BANNED(seconds=seconds, requester=reason)
+        if (automatic := self._automatic) is not None and automatic.reason is not None:
+            ban = codes.BANNED_BY_LEADER(seconds=seconds, leader=automatic.leader, because=automatic.reason)
+        if not self.change_own(NodeFlag.BANNED, NodeFlag(0), ban):
+            self._replace_reason(ban)
 
-    def _replace_reason(self, reason: str) -> None:
+    def _replace_reason(self, reason: Condition) -> None:
         state = self._state
-        state.log(LogLevel.NOTICE, reason)
+        state.log(LogLevel.NOTICE, reason.text)
         state.history.replace_reason(
             state.wall_us, "ban", state.pnn, NodeFlag.BANNED, state.own.flags, reason
         )
@@ -204,5 +210,7 @@ class Flags:
             state.departures += 1
             if not was_over:
                 self._ban = BanState(state.pnn, round(FREEZE_RETRY_S))
-                self._replace_reason("the last ban is over, but not all databases are frozen")
+                self._replace_reason(
+                    codes.NOTE(text="the last ban is over, but not all databases are frozen")
+                )
         self.reconcile()

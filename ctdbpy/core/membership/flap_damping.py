@@ -14,6 +14,8 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.effects import Disconnect, LogLevel
 from ctdbpy.core.inputs import PeerState
 from ctdbpy.core.membership.bans import Bans
@@ -43,9 +45,7 @@ TOLERATED_SUSPENSIONS: Final = 2
 DEBOUNCE_S: Final = 1.0
 
 _BREAKS_MAX: Final = 1000
-_LINK_HINT: Final = "check its cable, switch port and duplex setting, and whether its CPU is overloaded"
 _RECOVERY_FAILED: Final = "it could not take part in a recovery"
-_EXIT_HINT: Final = "its log says why"
 
 
 @dataclass(slots=True)
@@ -205,7 +205,7 @@ class FlapDamping:
                 if history.wait_confirmed and not history.wait_ended and not history.was_needed
             ]:
                 self._histories[pnn].wait_ended = True
-                self._bans.ban(pnn, 0, "it is needed for a majority")
+                self._bans.ban(pnn, 0, codes.NOTE(text="it is needed for a majority"))
 
     def _check_own_link(self) -> None:
         """If all other members suspend themselves, the leader's link is at fault: ban the leader instead."""
@@ -221,7 +221,9 @@ class FlapDamping:
         seconds = round(max(self._wait_s(history) for history in excluded))
         for history in excluded:
             history.is_excluded, history.flaps = False, 1
-        self._bans.ban(state.pnn, seconds, f"all other members lose its heartbeats; {_LINK_HINT}")
+        self._bans.ban(
+            state.pnn, seconds, codes.LINK_FLAPPING(losses="all other members lose its heartbeats")
+        )
 
     # -- on the leader ----------------------------------------------------------------------------
 
@@ -329,13 +331,13 @@ class FlapDamping:
         limit_s = ALONE_WAIT_S if is_short or len(stable) == 1 else float("inf")
         return {pnn: max(1, round(min(remaining_s, limit_s))) for pnn, remaining_s in waits.items()}
 
-    def _ban_reason(self, pnn: int) -> str:
+    def _ban_reason(self, pnn: int) -> Condition:
         history, now_s = self._histories[pnn], self._state.now_s
         if history.recovery_error:
-            return f"{_RECOVERY_FAILED}: {history.recovery_error}"
+            return history.cause.condition(f"{_RECOVERY_FAILED}: {history.recovery_error}")
         number = sum(now_s - each < REPORT_WINDOW_S for each in history.breaks_s)
         times = "once" if number == 1 else f"{number} times"
         if history.has_exited:
-            return f"its daemon ended {times} in the last minute; {_EXIT_HINT}"
+            return codes.DAEMON_FLAPPING(times=times)
         what = "too many of its packets were lost" if history.was_suspended else "its link broke"
-        return f"{what} {times} in the last minute; {_LINK_HINT}"
+        return codes.LINK_FLAPPING(losses=f"{what} {times} in the last minute")

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.membership.flags import Flags
 from ctdbpy.core.messaging.routing import ControlRouter
@@ -50,7 +51,7 @@ class GracefulLeave:
             return
         until_s = state.now_s + TIMEOUT_S
         state.listen(SRVID_RECONFIGURE, self._on_reconfigure)
-        self._flags.change_own(NodeFlag.STOPPED, NodeFlag(0), "it shuts down")
+        self._flags.change_own(NodeFlag.STOPPED, NodeFlag(0), codes.NOTE(text="it shuts down"))
         try:
             while self._has_successors():
                 if state.now_s >= until_s:

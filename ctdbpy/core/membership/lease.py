@@ -12,10 +12,12 @@ from __future__ import annotations
 
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core import progress
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import Exit, LogLevel, UpdateGuard
-from ctdbpy.core.inputs import PeerState
+from ctdbpy.core.inputs import LeaseLost, PeerState
 from ctdbpy.core.model.roles import SERVICE_TRANSITIONS, ServiceState
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import LEAVING, NOBODY, FreezeState, Peer, State
@@ -31,7 +33,7 @@ LEASE_WAIT_S: Final = 0.3
 #: databases from the other nodes.
 EXIT_CANNOT_FREEZE: Final = 75
 #: Reason until the guard says which nodes do not confirm. The log line waits `_REASON_WAIT_S` for it.
-_NO_LEASE: Final = "no lease: too few nodes have acknowledged this node's heartbeats in time"
+_NO_LEASE: Final = codes.NO_LEASE()
 _REASON_WAIT_S: Final = 0.05
 
 
@@ -55,20 +57,21 @@ class NodeLease:
 
     # -- what the guard says ----------------------------------------------------------------------
 
-    def on_lease_lost(self, text: str) -> None:
-        """Suspend: others may continue without this node. `text` is "" if the guard has not said yet why."""
+    def on_lease_lost(self, loss: LeaseLost) -> None:
+        """Suspend: others may continue without this node. The guard may say why only in a second input."""
         state = self._state
         state.lease.is_held = False
         if not state.policy.uses_leases:
             return
-        if text and state.own.is_remote:
-            text = "no leader of the main site has renewed it in time"
-        if text and state.lease.suspended == _NO_LEASE:
-            self._explain_suspension(f"no lease: {text}")
+        cause = loss.cause or _NO_LEASE
+        if loss.text and state.own.is_remote:
+            cause = codes.NO_LEASE_FROM_MAIN_SITE()
+        if loss.text and state.lease.suspended == _NO_LEASE:
+            self._explain_suspension(cause)
         else:
-            self.suspend(f"no lease: {text}" if text else _NO_LEASE)
-        if text:
-            self._log_suspension()
+            self.suspend(cause, loss.text)
+        if loss.text:
+            self._log_suspension(loss.text)
 
     def on_lease_held(self) -> None:
         """Enough other nodes acknowledge this node's heartbeats."""
@@ -80,16 +83,16 @@ class NodeLease:
 
         After `State.heartbeat_timeout_s` the others have declared it dead, whatever the quorum.
         """
-        text = f"this host was paused for {seconds:.2f} s"
+        pause = codes.HOST_PAUSED(seconds=f"{seconds:.2f}")
         if seconds < self._state.heartbeat_timeout_s:
-            self._state.log(LogLevel.NOTICE, text)
+            self._state.log(LogLevel.NOTICE, pause.text)
         else:
-            self._state.lease.presumed_dead = text
+            self._state.lease.presumed_dead = pause.text
             self._state.lease.last_pause_s = self._state.now_s
             if self._state.lease.suspended == _NO_LEASE:
                 # The daemon woke before its guard, and found the lease expired.
-                self._explain_suspension(text)
-            self.suspend(text)
+                self._explain_suspension(pause)
+            self.suspend(pause)
 
     def on_addresses_silenced(self, dropped: str) -> None:
         """The host has silenced the public addresses by itself. dropped: why it has removed them, or ""."""
@@ -100,10 +103,10 @@ class NodeLease:
 
     # -- suspension ---------------------------------------------------------------------------------
 
-    def suspend(self, reason: str) -> None:
+    def suspend(self, reason: Condition, evidence: str = "") -> None:
         """Freeze all databases until the next recovery.
 
-        A node that is suspended already keeps its first reason.
+        A node that is suspended already keeps its first reason. evidence: measurements for the log.
         """
         state = self._state
         if state.is_inactive:
@@ -122,38 +125,39 @@ class NodeLease:
             ):
                 # A recovery has thawed databases and is about to end. Ask for another one, or this node would
                 # serve without a lease.
-                state.request_recovery(reason)
+                state.request_recovery(reason.text)
             return
         self._enter(ServiceState.SUSPENDED, reason)
         self._log_deadline_s = state.now_s + _REASON_WAIT_S
         if reason != _NO_LEASE:
-            self._log_suspension()
-        state.request_recovery(reason)
+            self._log_suspension(evidence)
+        state.request_recovery(reason.text)
 
-    def _enter(self, service: ServiceState, reason: str = "") -> None:
+    def _enter(self, service: ServiceState, reason: Condition | None = None) -> None:
         lease = self._state.lease
         assert service in SERVICE_TRANSITIONS[lease.service], f"{lease.service} cannot become {service}"
         lease.service, lease.suspended = service, reason
 
-    def _explain_suspension(self, reason: str) -> None:
+    def _explain_suspension(self, reason: Condition) -> None:
         """Replace `_NO_LEASE` with the cause that the guard reports."""
         state = self._state
         state.lease.suspended = reason
-        if state.recovery_reason == _NO_LEASE:
-            state.recovery_reason = reason
+        if state.recovery_reason == _NO_LEASE.text:
+            state.recovery_reason = reason.text
 
-    def _log_suspension(self) -> None:
+    def _log_suspension(self, evidence: str = "") -> None:
         if self._log_deadline_s is not None and self._state.lease.suspended:
             text = f"suspended until the next recovery, databases are frozen: {self._state.lease.suspended}"
+            text += f" ({evidence})" if evidence else ""
             # A node that shuts down gives up serving anyway.
             is_shutting_down = self._state.runstate is RunState.SHUTDOWN
             self._state.log(LogLevel.INFO if is_shutting_down else LogLevel.WARNING, text)
         self._log_deadline_s = None
 
-    def link_down(self, pnn: int, reason: str) -> None:
+    def link_down(self, pnn: int, reason: Condition) -> None:
         """The link to a node broke. If it was the leader, suspend: it will recover without this node."""
         if pnn == self._state.leader and self._state.policy.uses_leases:
-            self.suspend(f"leader {pnn} cannot be reached: {reason}")
+            self.suspend(codes.LEADER_UNREACHABLE(leader=pnn, because=reason))
 
     def obstacle_to_serving(self) -> str:
         """Why this node must not serve now, "" if it may."""
@@ -207,7 +211,7 @@ class NodeLease:
             if state.policy.lock_is_quorum and (contender := state.unreachable_contender()) is not None:
                 # That node has had no heartbeat from this one for some time, so it would not wait for its
                 # lease to end.
-                self.suspend(f"no node leads, and node {contender}, which cannot be reached, may lead next")
+                self.suspend(codes.LEADER_MAY_BE_ELSEWHERE(peer=contender))
         is_quiesced = self._is_quiesced()
         remote_peers = self._remote_peers() if state.sites.extra_timeout_s else ()
         # The core calls this after each step. Comparing facts is quicker than building an `UpdateGuard`.
@@ -344,7 +348,7 @@ class NodeLease:
     def on_lock_lost(self, reason: str) -> None:
         """Suspend if the cluster lock is the quorum: its next holder does not wait for this node."""
         if self._state.policy.lock_is_quorum:
-            self.suspend(f"the cluster lock is lost: {reason}")
+            self.suspend(codes.LOCK_LOST(why=reason))
 
     def validate(self) -> None:
         """Assert that this node serves only as a member, with its leases and a leader."""
@@ -386,4 +390,4 @@ class NodeLease:
                 self._exit_unless_frozen()
         if self._leaderless_deadline_s is not None and now_s >= self._leaderless_deadline_s:
             self._leaderless_deadline_s = None
-            self.suspend("no node leads")
+            self.suspend(codes.NO_LEADER())

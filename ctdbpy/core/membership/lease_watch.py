@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.inputs import LeaseHeld, LeaseLost
 
 #: While the core believes that there is no lease, check this often for a new one.
@@ -43,16 +44,16 @@ class LeaseWatch:
         """The core needs no lease now, and so does not wait for one."""
         self._core_lost = False
 
-    def expired(self, reason: str = "") -> None:
+    def expired(self, reason: str = "", cause: Condition | None = None) -> None:
         """The lease has expired. The engine has served nothing since."""
         self._core_lost = True
         self._schedule_poll()
-        self._notify(LeaseLost(reason))
+        self._notify(LeaseLost(reason, cause))
 
-    def guard_lost(self, reason: str) -> None:
+    def guard_lost(self, reason: str, cause: Condition | None = None) -> None:
         """The guard reports that there is no lease."""
         self._guard_lost = True
-        self.expired(reason)
+        self.expired(reason, cause)
 
     def guard_held(self) -> None:
         """The guard reports a lease. It may have run out since."""

@@ -6,26 +6,33 @@ Source: docs/reference 7.2.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core import inputs
 from ctdbpy.core.effects import Connect, Disconnect, LogLevel, ReadNodes, SendKeepalive
 from ctdbpy.core.inputs import PeerState
 from ctdbpy.core.membership.flap_damping import FlapDamping
 from ctdbpy.core.messaging.routing import ControlRouter
-from ctdbpy.core.model.node_history import FLAGS
 from ctdbpy.core.procedures import PendingRequests, Promise
 from ctdbpy.core.quorum import format_nodes
 from ctdbpy.core.state import ALIVE, DEAD, State
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.extensions import FLAGS
 from ctdbpy.wire.link_security import LinkStates
-from ctdbpy.wire.mtu import loss_text
 from ctdbpy.wire.srvids import SRVID_REMOTE_LOST
 
 #: A link that was refused because of the node's version is retried after this time, or when it restarts.
 REFUSED_S: Final = 60.0
 
+_DEATHS: Final = {
+    PeerState.SILENT: codes.NODE_SILENT,
+    PeerState.STALLED: codes.NODE_STALLED,
+    PeerState.GONE: codes.NODE_EXITED,
+}
 _MTU_HINT: Final = "set the same MTU on the private interfaces of the nodes and on their switch ports"
 
 
@@ -64,7 +71,7 @@ class PeerLinks:
         if state.liveness.peers.get(pnn) in DEAD:
             # What the guard saw before is out of date: the node was restarted, or the network was repaired.
             state.liveness.peers[pnn] = PeerState.UNKNOWN
-        state.set_flags(pnn, node.flags & ~NodeFlag.DISCONNECTED, "its link is up")
+        state.set_flags(pnn, node.flags & ~NodeFlag.DISCONNECTED, codes.LINK_UP())
         state.leaving.discard(pnn)
         self._flap_damping.link_up(pnn)
         self._locate_mtu_fault()
@@ -78,7 +85,7 @@ class PeerLinks:
             # the node only joins, the leader begins one when it is ready, and interrupts no node before.
             state.request_recovery(f"the link to node {pnn} is up again")
 
-    def link_down(self, pnn: int, reason: str) -> None:
+    def link_down(self, pnn: int, reason: Condition) -> None:
         """The link to a node broke: fail the controls sent to it, and mark it disconnected and unhealthy."""
         node = self._state.peer(pnn)
         if node is None or node.flags & (NodeFlag.DISCONNECTED | NodeFlag.DELETED):
@@ -90,7 +97,8 @@ class PeerLinks:
         if pnn in self._state.leaving:
             # It was stopped only for its shutdown (`GracefulLeave`), and will not be after a restart.
             flags &= ~NodeFlag.STOPPED
-        self._state.set_flags(pnn, flags, reason)
+        is_mtu = pnn in self._state.liveness.mtu_faults
+        self._state.set_flags(pnn, flags, self._mtu_condition([pnn]) if is_mtu else reason)
         self._locate_mtu_fault()
         self._packet_counts.pop(pnn, None)
         self._routing.node_gone(pnn)
@@ -103,7 +111,7 @@ class PeerLinks:
             # repeated only in a new generation.
             self._state.request_recovery(f"the link to node {pnn} broke: {reason}")
 
-    def _on_wan_link_down(self, pnn: int, reason: str) -> None:
+    def _on_wan_link_down(self, pnn: int, reason: Condition) -> None:
         """A remote member has lost packets. The main site serves on until the leader is ready to recover."""
         state = self._state
         text = f"the link between nodes {state.pnn} and {pnn} broke: {reason}"
@@ -118,12 +126,12 @@ class PeerLinks:
         state = self._state
         return state.is_recovering and state.membership.map_is_new and pnn not in state.membership.members
 
-    def on_peer_state(self, event: inputs.PeerStateChanged) -> str:
-        """The guard reports a new state of a node. Returns why the link to it has to be closed, or ""."""
+    def on_peer_state(self, event: inputs.PeerStateChanged) -> Condition | None:
+        """The guard reports a new state of a node. Returns why the link to it has to be closed, or None."""
         state = self._state
         node = state.peer(event.pnn)
         if node is None or event.pnn == state.pnn or node.flags & NodeFlag.DELETED:
-            return ""
+            return None
         before = state.liveness.peers.get(event.pnn, PeerState.UNKNOWN)
         state.liveness.peers[event.pnn] = event.state
         state.liveness.late.pop(event.pnn, None)
@@ -143,30 +151,22 @@ class PeerLinks:
             level = LogLevel.WARNING if is_dead else LogLevel.INFO
             state.log(level, f"node {event.pnn} is {event.state.value}: {event.text}")
         if not is_dead or not node.is_connected:
-            return ""
-        return f"it is {event.state.value}: {event.text}"
+            return None
+        return event.condition or _DEATHS[event.state]()
 
     def on_heartbeats_blocked(self, event: inputs.HeartbeatsBlocked) -> None:
         """UDP heartbeats of a node are blocked, or arrive again."""
         state = self._state
-        port = f"UDP port {event.port}"
+        blocked = state.liveness.blocked
+        condition = partial(codes.HEARTBEATS_BLOCKED, port=event.port, node=state.pnn)
         if event.is_blocked:
-            state.liveness.blocked.add(event.pnn)
-            state.log(LogLevel.WARNING, self._blocked_text(port, [event.pnn]))
-        elif event.pnn in state.liveness.blocked:
-            state.liveness.blocked.discard(event.pnn)
-            state.log(LogLevel.NOTICE, f"{port} is open again between node {event.pnn} and node {state.pnn}")
-        text = self._blocked_text(port, sorted(state.liveness.blocked)) if state.liveness.blocked else ""
-        state.set_warning("heartbeats", text)
-
-    def _blocked_text(self, port: str, pnns: list[int]) -> str:
-        own = self._state.pnn
-        nodes = format_nodes(pnns)
-        return (
-            f"{port} is blocked between {nodes} and node {own}: heartbeats use the node link, and a busy "
-            f"daemon may be declared dead. Open {port} on node {own}; 'ctdbctl config check' there names "
-            "the rule"
-        )
+            blocked.add(event.pnn)
+            state.log(LogLevel.WARNING, condition(peers=[event.pnn]).text)
+        elif event.pnn in blocked:
+            blocked.discard(event.pnn)
+            text = f"UDP port {event.port} is open again between node {event.pnn} and node {state.pnn}"
+            state.log(LogLevel.NOTICE, text)
+        state.set_warning("heartbeats", condition(peers=blocked) if blocked else None)
 
     def on_security_changed(self, states: LinkStates) -> None:
         """The TLS state of links has changed. Warn about links that are refused for lack of TLS."""
@@ -176,8 +176,8 @@ class PeerLinks:
         now = dict(states.refused)
         for pnn in sorted(before.keys() | now.keys()):
             why = now.get(pnn)
-            text = f"the link with node {pnn} is refused: {why}; 'link security' is 'require'"
-            state.set_warning(f"link with node {pnn}", text if why else "")
+            refusal = codes.LINK_REFUSED(peer=pnn, why=why) if why else None
+            state.set_warning(f"link with node {pnn}", refusal)
 
     # -- large packets ------------------------------------------------------------------------------
 
@@ -187,31 +187,31 @@ class PeerLinks:
         node = state.peer(pnn)
         if node is None:
             return
-        before = self._mtu_text([pnn]) if pnn in faults else ""
+        before = self._mtu_condition([pnn]) if pnn in faults else None
         if event.fault is None:
             faults.pop(pnn, None)
         else:
             faults[pnn] = event.fault
-        text = self._mtu_text([pnn]) if pnn in faults else ""
-        if text != before:
+        fault = self._mtu_condition([pnn]) if pnn in faults else None
+        if fault != before:
             resolved = (
                 f"probes no longer show that large packets between nodes {state.pnn} and {pnn} are lost"
             )
             state.log(
-                LogLevel.ERROR if text else LogLevel.NOTICE, f"{text}; {_MTU_HINT}" if text else resolved
+                LogLevel.ERROR if fault else LogLevel.NOTICE, f"{fault}; {_MTU_HINT}" if fault else resolved
             )
             if not node.is_connected:
-                reason = text or "its link is down"
+                reason = fault or codes.LINK_BROKEN(error="its link is down")
                 state.history.replace_reason(
                     state.wall_us, FLAGS, pnn, NodeFlag.DISCONNECTED, node.flags, reason
                 )
-            if text and state.recovery_reason.startswith(broke := f"the link to node {pnn} broke: "):
+            if fault and state.recovery_reason.startswith(broke := f"the link to node {pnn} broke: "):
                 # The other node closed the link, and has said why only now.
-                state.recovery_reason = broke + text
-            state.set_warning("MTU", self._mtu_text(sorted(faults)) if faults else "")
+                state.recovery_reason = broke + fault.text
+            state.set_warning("MTU", self._mtu_condition(sorted(faults)) if faults else None)
         self._locate_mtu_fault()
 
-    def _mtu_text(self, pnns: list[int]) -> str:
+    def _mtu_condition(self, pnns: list[int]) -> Condition:
         faults = [self._state.liveness.mtu_faults[pnn] for pnn in pnns]
         size = min(size for fault in faults for size in (fault.outbound, fault.inbound) if size)
         own = f"node {self._state.pnn}"
@@ -222,7 +222,7 @@ class PeerLinks:
             direction = f"from {others} to {own}"
         else:
             direction = f"between {own} and {others}"
-        return loss_text(size, direction)
+        return codes.WRONG_MTU(size=size, direction=direction)
 
     def _locate_mtu_fault(self) -> None:
         """Decide whether the fault is on this node's side. A node without any link is no better off."""
@@ -307,7 +307,7 @@ class PeerLinks:
         after = {node.pnn: node.address for node in nodes if not node.deleted and node.pnn != state.pnn}
         for pnn, address in before.items():
             if after.get(pnn) != address:
-                self.link_down(pnn, "it was removed from the nodes file")
+                self.link_down(pnn, codes.NOTE(text="it was removed from the nodes file"))
                 state.emit(Disconnect(pnn, "it was removed from the nodes file", forget=True))
                 self._refused.discard(pnn)
                 self.on_mtu_fault(inputs.MtuFaultChanged(pnn, None))

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.inputs import STORAGE_TIMEOUT_S, DiskPeerState, DiskState, PeerState
 from ctdbpy.core.model.roles import ServiceState
 from ctdbpy.wire.constants import INVALID_GENERATION
@@ -20,8 +21,8 @@ class LeaseFacts:
     service: ServiceState = ServiceState.STARTING
     #: Enough nodes acknowledge this node's heartbeats (`inputs.LeaseHeld`), or none has to.
     is_held: bool = False
-    #: Why this node is suspended, "" if it is not.
-    suspended: str = ""
+    #: Why this node is suspended, None if it is not.
+    suspended: Condition | None = None
     #: Counter: increased when this node is suspended, and its databases have to be frozen.
     suspensions: int = 0
     #: Why others may have taken over this node's addresses, "" if they have not. A recovery clears it.
@@ -101,8 +102,8 @@ class LockFacts:
     """What this node sees of the cluster lock: see `wire.profiles`. `membership.election` changes it."""
 
     view: str = ""
-    #: Why this node suspects that it locks another file than its peers, "" if it does not.
-    doubt: str = ""
+    #: Why this node suspects that it locks another file than its peers, None if it does not.
+    doubt: Condition | None = None
     #: The file system of the lock file, if no other host can see that file system.
     disk: str = ""
     #: Such a file system, on which two nodes have seen one and the same lock: they run on one host.
@@ -128,8 +129,8 @@ class DiskFacts:
 
     #: This node's path to the shared disk. None: there is no disk heartbeat, or nothing is known yet.
     state: DiskState | None = None
-    #: Why this node gives up its addresses: it alone has lost the disk. "" if that is not so.
-    lost: str = ""
+    #: Why this node gives up its addresses: it alone has lost the disk. None if that is not so.
+    lost: Condition | None = None
     #: By pnn: what other nodes write to the disk.
     peers: dict[int, DiskPeerState] = field(default_factory=dict)
 
@@ -240,8 +241,8 @@ class StorageFacts:
     resumed_s: float = float("-inf")
     #: How long the file system waits for a dead host.
     timeout_s: float = STORAGE_TIMEOUT_S
-    #: Why this node cannot use the file system, "" if it can.
-    fault: str = ""
+    #: Why this node cannot use the file system, None if it can.
+    fault: Condition | None = None
     #: The servers were killed for a dead mount. No event that starts them runs until it is replaced.
     holds_servers: bool = False
     #: A mount is being replaced, so a path may lead to the local disk at any moment.

@@ -10,22 +10,22 @@ from collections import deque
 from dataclasses import replace
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
+from ctdbpy.conditions.encoding import printable
 from ctdbpy.core.model.event_log import NodeEventLog
 from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.extensions import FLAGS, TROUBLE
+from ctdbpy.wire.script_reports import format_report
 from ctdbpy.wire.structures import Reason, reason_text
 
 EVENTS_MAX: Final = 256
 
-#: Kinds of reasons: why a node has a flag, and why it is suspended.
-FLAGS: Final = "flags"
-SUSPENDED: Final = "suspended"
-#: Kind of a problem that an administrator has to solve although the node serves.
-WARNING: Final = "trouble"
 #: A node reports no more warnings than this.
 WARNINGS_MAX: Final = 6
 
 #: A placeholder reason until the node itself has sent one (`membership.flag_reasons`).
-SELF_REPORTED: Final = "it says so itself"
+SELF_REPORTED: Final = codes.NOTE(text="it says so itself")
 
 
 class NodeHistory:
@@ -38,17 +38,17 @@ class NodeHistory:
         self._flag_reasons: dict[int, dict[NodeFlag, Reason]] = {}
         self._warnings: dict[str, Reason] = {}
 
-    def record(self, wall_us: int, kind: str, pnn: int, flags: NodeFlag, text: str) -> Reason:
-        """Record that something happened to a node."""
-        event = Reason(wall_us, pnn, self._pnn, int(flags), kind, reason_text(text))
+    def record(self, wall_us: int, kind: str, pnn: int, flags: NodeFlag, what: Condition | str) -> Reason:
+        """Record that something happened to a node. Text is enough for what is only a record."""
+        event = new_reason(wall_us, pnn, self._pnn, flags, kind, what)
         self.events.append(event)
-        if text != SELF_REPORTED:
+        if what != SELF_REPORTED:
             self.own.add(event)
         return event
 
-    def flags_changed(self, wall_us: int, pnn: int, old: NodeFlag, new: NodeFlag, text: str) -> None:
+    def flags_changed(self, wall_us: int, pnn: int, old: NodeFlag, new: NodeFlag, why: Condition) -> None:
         """Record a change of flags. Each new flag keeps this reason until it is cleared."""
-        event = self.record(wall_us, FLAGS, pnn, new, text)
+        event = self.record(wall_us, FLAGS, pnn, new, why)
         reasons = self._flag_reasons.setdefault(pnn, {})
         for flag in NodeFlag:
             if not new & flag:
@@ -59,30 +59,31 @@ class NodeHistory:
         if not new:
             reasons[NodeFlag(0)] = event
 
-    def set_initial_reason(self, wall_us: int, pnn: int, flag: NodeFlag, text: str) -> None:
+    def set_initial_reason(self, wall_us: int, pnn: int, flag: NodeFlag, why: Condition) -> None:
         """Set the reason for a flag that a node has from the start. This is not an event."""
-        reason = Reason(wall_us, pnn, self._pnn, int(flag), FLAGS, reason_text(text))
+        reason = new_reason(wall_us, pnn, self._pnn, flag, FLAGS, why)
         self._flag_reasons.setdefault(pnn, {})[flag] = reason
 
     def replace_reason(
-        self, wall_us: int, kind: str, pnn: int, flag: NodeFlag, flags: NodeFlag, text: str
+        self, wall_us: int, kind: str, pnn: int, flag: NodeFlag, flags: NodeFlag, why: Condition
     ) -> None:
         """Replace the reason for a flag that a node has already."""
-        event = self.record(wall_us, kind, pnn, flags, text)
+        event = self.record(wall_us, kind, pnn, flags, why)
         self._flag_reasons.setdefault(pnn, {})[flag] = replace(event, kind=FLAGS, flags=int(flag))
 
     def set_warning(
-        self, wall_us: int, flags: NodeFlag, key: str, text: str, *, is_urgent: bool = False
+        self, wall_us: int, flags: NodeFlag, key: str, condition: Condition | None, *, is_urgent: bool = False
     ) -> None:
-        """Set the warning with this key. An empty `text` clears it."""
+        """Set the warning with this key. None clears it."""
         known = self._warnings.get(key)
-        if text and (known is None or known.text != reason_text(text)):
-            self._warnings[key] = replace(self.record(wall_us, WARNING, self._pnn, flags, text), flags=0)
+        before = None if known is None else known.condition
+        if condition is not None and before != printable(condition):
+            self._warnings[key] = replace(self.record(wall_us, TROUBLE, self._pnn, flags, condition), flags=0)
             if is_urgent and known is None:
                 self._warnings = {key: self._warnings[key]} | self._warnings
-        elif not text and known is not None:
+        elif condition is None and before is not None:
             del self._warnings[key]
-            self.record(wall_us, WARNING, self._pnn, flags, f"over: {known.text}")
+            self.record(wall_us, TROUBLE, self._pnn, flags, codes.ENDED(because=before))
 
     @property
     def warnings(self) -> tuple[Reason, ...]:
@@ -105,3 +106,17 @@ class NodeHistory:
     def flag_reasons(self, pnn: int) -> dict[NodeFlag, Reason]:
         """Why a node has each of its flags, as far as this node knows. Flag 0: why it has none."""
         return self._flag_reasons.get(pnn, {})
+
+
+def new_reason(wall_us: int, pnn: int, source: int, flags: int, kind: str, what: Condition | str) -> Reason:
+    """A reason that is fit to be sent."""
+    if isinstance(what, str):
+        return Reason(wall_us, pnn, source, int(flags), kind, reason_text(what))
+    return Reason(wall_us, pnn, source, int(flags), kind, reason_text(_as_text(what)), printable(what))
+
+
+def _as_text(condition: Condition) -> str:
+    """Older releases find the level and the repair of a script's report in its text."""
+    if condition.code == codes.ENDED and condition.because is not None:
+        return codes.ENDED(because=codes.NOTE(text=_as_text(condition.because))).text
+    return f"{condition.origin}: {format_report(condition)}" if condition.origin else condition.text

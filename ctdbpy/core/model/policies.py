@@ -11,6 +11,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.model.facts import LeaseFacts, LockFacts, PeerLiveness
 from ctdbpy.core.quorum import Quorum, QuorumConfig
 
@@ -60,22 +62,22 @@ class Policy:
 
     def obstacle_to_leading(
         self, lease: LeaseFacts, lock: LockFacts, liveness: PeerLiveness, *, is_cut_off: bool
-    ) -> str:
-        """Why this node must not lead, "" if it may.
+    ) -> Condition | None:
+        """Why this node must not lead, None if it may.
 
         is_cut_off: the main site has other nodes, and this one has no link to any of them.
         """
         if not self.quorum_config.may_lead(self.pnn):
-            return "it does not count for the quorum yet"
+            return codes.NOT_ELIGIBLE(why="it does not count for the quorum yet")
         if liveness.has_wrong_mtu:
-            return "large packets between it and most other nodes are lost (wrong MTU)"
+            return codes.MTU_MINORITY()
         if self.quorum_config.needs_majority and not lease.is_held:
             return NO_MAJORITY
-        return ""
+        return None
 
 
 #: The one obstacle that usually passes within moments, so that an election waits for the node.
-NO_MAJORITY = "no majority acknowledges its heartbeats"
+NO_MAJORITY = codes.NO_MAJORITY()
 
 
 class NoQuorumPolicy(Policy):
@@ -106,13 +108,13 @@ class LockPolicy(Policy):
 
     def obstacle_to_leading(
         self, lease: LeaseFacts, lock: LockFacts, liveness: PeerLiveness, *, is_cut_off: bool
-    ) -> str:
+    ) -> Condition | None:
         if not self.has_lock:
-            return "the cluster lock decides, and this node's configuration names none"
+            return codes.LOCK_NOT_CONFIGURED()
         if is_cut_off and not lock.is_verified_shared:
-            return "no other node can be reached, and its cluster lock lies on a disk of this host"
+            return codes.LOCK_LOCAL_AND_ALONE()
         if is_cut_off and not liveness.reaches_clients:
-            return "it reaches neither other nodes nor clients"
+            return codes.NODE_ISOLATED()
         return super().obstacle_to_leading(lease, lock, liveness, is_cut_off=is_cut_off)
 
 
@@ -127,8 +129,8 @@ class RemoteSitePolicy(Policy):
 
     def obstacle_to_leading(
         self, lease: LeaseFacts, lock: LockFacts, liveness: PeerLiveness, *, is_cut_off: bool
-    ) -> str:
-        return "it is at a remote site"
+    ) -> Condition | None:
+        return codes.NOT_ELIGIBLE(why="it is at a remote site")
 
 
 def policy_for(quorum_config: QuorumConfig, pnn: int, *, has_lock: bool, is_remote: bool) -> Policy:

@@ -17,6 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import JobKind, ListKeptCopies, LogLevel, StoreHistory
 from ctdbpy.core.inputs import HistoryStored, KeptCopiesListed
 from ctdbpy.core.jobs import Jobs
@@ -249,8 +250,7 @@ class Histories:
         names = [path.rpartition("/")[2] for path in listed.paths]
         more = f" and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
         named = ", ".join(names[:_NAMED_MAX]) + more
-        text = f"changes may be missing from databases; replaced copies are kept: {named}"
-        self._state.set_warning("kept copies", text if names else "")
+        self._state.set_warning("kept copies", codes.DATABASE_COPIES_KEPT(files=named) if names else None)
         self._listings.resolve(listed.list_id, listed)
 
     # -- the history file -----------------------------------------------------------------------
@@ -286,11 +286,11 @@ class Histories:
         keep_id, promise = self._writes.new()
         state.emit(StoreHistory(keep_id, format_history_file(self._status.roster, self._missing | histories)))
         error = await promise
-        if error:
+        problem = codes.HISTORY_UNWRITABLE(error=error) if error else None
+        if problem:
             self._is_dirty, self._retry_s = True, state.now_s + RETRY_S
-            error = f"cannot write the history file: {error}"
-        state.set_warning("history file", error)
-        return error
+        state.set_warning("history file", problem)
+        return problem.text if problem else ""
 
     # -- helpers --------------------------------------------------------------------------------
 

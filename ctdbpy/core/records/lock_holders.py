@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import KillProcess, LogLevel
 from ctdbpy.core.state import Database, State
 from ctdbpy.wire.lock_holders import LockHolder, LockHolders
@@ -50,15 +51,15 @@ class FreezeBlockers:
         database.holders = None
         if self._logged.pop(database.db_id, None) is not None:
             self._state.log(LogLevel.NOTICE, f"the freeze of {database.name!r} does not wait any more")
-            self._state.set_warning(_warning_key(database), "")
+            self._state.set_warning(_warning_key(database), None)
 
     def _log_holders(self, database: Database, processes: tuple[LockHolder, ...], waited_s: float) -> None:
         self._logged[database.db_id] = processes
         names = ", ".join(map(str, processes)) or "an unknown process"
-        text = f"cannot freeze {database.name!r}: a record is locked by {names}"
+        locked = codes.DATABASE_LOCKED(database=database.name, holders=names)
         advice = "recoveries wait until the lock is released or the process ends"
-        self._state.log(LogLevel.WARNING, f"{text}; waited {waited_s:.0f} s so far; {advice}")
-        self._state.set_warning(_warning_key(database), text)
+        self._state.log(LogLevel.WARNING, f"{locked}; waited {waited_s:.0f} s so far; {advice}")
+        self._state.set_warning(_warning_key(database), locked)
 
     def _why_excluded(self) -> str:
         """Why no recovery will serve the clients of this node, "" if one may."""

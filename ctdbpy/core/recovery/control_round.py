@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from types import MappingProxyType
 from typing import Final, TypeVar
 
+from ctdbpy.core.membership.flag_reasons import BanCause
 from ctdbpy.core.messaging.requests import ControlReply, refuse
 from ctdbpy.core.messaging.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
@@ -46,6 +47,7 @@ class RecoveryError(Exception):
         self.nodes = {pnn}
         #: The disk of that node is full or read-only.
         self.is_disk_error = any(marker in text.lower() for marker in (NO_SPACE, READ_ONLY))
+        self.cause = BanCause.DISK if self.is_disk_error else BanCause.FAILURES
 
 
 class RecoverySuperseded(RecoveryError):

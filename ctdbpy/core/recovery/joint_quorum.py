@@ -14,6 +14,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.membership.election.cluster_lock import ClusterLock
 from ctdbpy.core.quorum import QUORUM_CONFIGS, Quorum, QuorumConfig, QuorumRule, parse_quorum_config
 from ctdbpy.core.recovery.control_round import ControlRound, RecoveryError
@@ -54,11 +55,13 @@ class JointQuorum:
         state, blocker = self._state, self._state.quorum_change_blocker
         if not blocker:
             self._blocked_since_s = None
-            state.set_warning("quorum", "")
+            state.set_warning("quorum", None)
         elif self._blocked_since_s is None:
             self._blocked_since_s = state.now_s
         elif state.now_s - self._blocked_since_s >= WARN_AFTER_S:
-            state.set_warning("quorum", f"what nodes need to serve stays {state.quorum_config}: {blocker}")
+            state.set_warning(
+                "quorum", codes.QUORUM_CHANGE_WAITS(quorum=state.quorum_config, blocker=blocker)
+            )
 
     async def adopt(self, controls: ControlRound) -> None:
         """When a recovery begins: have all nodes follow the newest configuration that one of them knows.

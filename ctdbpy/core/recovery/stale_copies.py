@@ -6,8 +6,10 @@ Source: docs/decisions/024.
 
 from __future__ import annotations
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.quorum import QuorumRule, format_nodes
+from ctdbpy.core.quorum import QuorumRule
 from ctdbpy.core.records.rosters import data_statuses, nodes_to_wait_for
 from ctdbpy.core.state import State
 
@@ -17,24 +19,21 @@ class StaleCopies:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._reason = ""
+        self._reason: Condition | None = None
         self._is_accepted = False
 
     def why_wait(self) -> str:
         """Why this leader must not recover now, "" if it may. Ask after all connected nodes have answered."""
         state = self._state
-        reason = ""
+        reason = None
         if state.is_recovering and not (state.membership.trusted_generations or self._is_accepted):
             # Nodes that an administrator has deleted from the files are not waited for.
             rule = state.quorum_config.rule
             voters = tuple(pnn for pnn in rule.members if pnn in state.configured_rule.voters)
             if absent := nodes_to_wait_for(QuorumRule(rule.quorum, voters), data_statuses(state)):
-                nodes = format_nodes(absent)
-                reason = (
-                    f"the persistent databases may be stale: waiting for {nodes}, which may have newer ones"
-                )
+                reason = codes.DATABASES_STALE(peers=absent)
         self._report(reason)
-        return reason
+        return reason.text if reason else ""
 
     def accept(self, requester: str) -> str:
         """An administrator lets the cluster serve with the copies that it has. Returns why not, or ""."""
@@ -42,7 +41,7 @@ class StaleCopies:
             return f"node {self._state.pnn} does not wait for newer databases"
         self._is_accepted = True
         self._state.log(LogLevel.WARNING, f"continuing with databases that may be stale: {requester}")
-        self._report("")
+        self._report(None)
         return ""
 
     def reconcile(self) -> None:
@@ -50,9 +49,9 @@ class StaleCopies:
         state = self._state
         self._is_accepted &= state.is_recovering
         if self._reason and not (state.is_leader and state.is_recovering):
-            self._report("")
+            self._report(None)
 
-    def _report(self, reason: str) -> None:
+    def _report(self, reason: Condition | None) -> None:
         if reason != self._reason:
             self._reason = reason
             self._state.set_warning("stale databases", reason)

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.membership.bans import Bans
@@ -64,7 +65,9 @@ class StepDown:
         if self._failures > 1:
             summary = f"{self._failures} recoveries have failed in {duration_s:.0f} s"
             state.recovery_failure = f"{summary}, the last: {failure}"
-            state.set_warning(_WARNING_KEY, f"recoveries fail: {failure}")
+            state.set_warning(
+                _WARNING_KEY, codes.RECOVERIES_FAIL(because=failure.cause.condition(str(failure)))
+            )
         if duration_s < GRACE_PERIOD_S or self._failures <= min(self._bans.limit, FAILURES_MAX):
             return
         culprit = next(iter(self._culprits)) if len(self._culprits) == 1 else None
@@ -87,7 +90,8 @@ class StepDown:
 
     def _step_down(self, reason: str) -> None:
         state = self._state
-        state.step_down_reason = f"{self._failures} recoveries that it led have failed, the last: {reason}"
+        why = f"{self._failures} recoveries that it led have failed, the last: {reason}"
+        state.step_down_reason = codes.NOT_ELIGIBLE(why=why)
         state.log(
             LogLevel.ERROR, f"this node does not lead for {self._backoff_s:g} s: {state.step_down_reason}"
         )
@@ -98,7 +102,7 @@ class StepDown:
     def _clear_warning(self) -> None:
         if self._state.recovery_failure:
             self._state.recovery_failure = ""
-            self._state.set_warning(_WARNING_KEY, "")
+            self._state.set_warning(_WARNING_KEY, None)
 
     # -- after this node has stepped down ---------------------------------------------------------
 
@@ -122,4 +126,4 @@ class StepDown:
         """Let this node lead again if it is time."""
         if self.deadline_s is not None and now_s >= self.deadline_s:
             self._backoff_until_s = self._leaderless_deadline_s = None
-            self._state.step_down_reason = ""
+            self._state.step_down_reason = None

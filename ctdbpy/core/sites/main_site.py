@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.membership.lease import NodeLease
 from ctdbpy.core.membership.quorum_config import QuorumStore
@@ -82,7 +83,7 @@ class MainSite:
         moved, self._remote = self._remote ^ state.sites.remote, state.sites.remote
         if state.pnn in moved:
             state.record_event("quorum", state.pnn, f"the main site is '{state.sites.main}' now")
-            self._lease.suspend(f"the main site is '{state.sites.main}' now")
+            self._lease.suspend(codes.MAIN_SITE_CHANGED(site=state.sites.main))
         if moved & {state.pnn, *state.membership.may_serve}:
             state.request_recovery("nodes have moved to or from a remote site")
 

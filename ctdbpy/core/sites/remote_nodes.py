@@ -17,6 +17,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.membership.profiles import was_shut_out
@@ -102,7 +103,7 @@ class RemoteNodes:
         for pnn in sorted(self._nodes.keys() - remote):
             self._end_lease(pnn)
             self._cancel_procedure(self._nodes.pop(pnn))
-            state.set_warning(f"remote node {pnn}", "")
+            state.set_warning(f"remote node {pnn}", None)
         if not is_leader:
             self._generation, self.reason = INVALID_GENERATION, ""
         for pnn in sorted(remote):
@@ -250,14 +251,14 @@ class RemoteNodes:
             if self._may_admit:
                 await self._join(pnn, node)
         except RecoveryError as failure:
-            text = f"remote node {pnn} cannot take part: {failure}"
-            state.log(LogLevel.WARNING if node.failures else LogLevel.INFO, text)
+            problem = codes.REMOTE_NODE_FAILING(peer=pnn, failure=failure)
+            state.log(LogLevel.WARNING if node.failures else LogLevel.INFO, problem.text)
             if pnn in state.sites.members:
                 self.on_lost(pnn, str(failure))
             elif self._may_admit:
                 node.failures += 1
             if node.failures >= FAILURES_TO_REPORT:
-                state.set_warning(f"remote node {pnn}", text)
+                state.set_warning(f"remote node {pnn}", problem)
         node.procedure = None
         self._cancel_procedure(node)
 
@@ -277,7 +278,7 @@ class RemoteNodes:
         finally:
             admission.resolve(None)
         state.log(LogLevel.NOTICE, f"remote node {pnn} takes part after {state.now_s - began_s:.3f} s")
-        state.set_warning(f"remote node {pnn}", "")
+        state.set_warning(f"remote node {pnn}", None)
         self._routing.send_noreply(pnn, Control.END_RECOVERY)
         self._on_admitted()
         await self._runner.gather("remote member", [replication.send(), self._watch(pnn, node)])

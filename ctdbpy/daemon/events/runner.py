@@ -19,6 +19,8 @@ from pathlib import Path
 from typing import Any, Final
 
 import ctdbpy
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS
 from ctdbpy.daemon.events import storage_lost
 from ctdbpy.daemon.events.script_starts import STARTUP, StartupTracker, merge_result
@@ -27,6 +29,7 @@ from ctdbpy.host import interface_script
 from ctdbpy.host.logging.logs import NOTICE
 from ctdbpy.host.process.children import Child, Children
 from ctdbpy.host.scripts import Script, ScriptResult, ScriptsRun, enable_script, list_scripts, output_tail
+from ctdbpy.wire.script_reports import CONDITIONS_VARIABLE
 
 log = logging.getLogger("ctdbpy.daemon")
 
@@ -64,7 +67,7 @@ class EventRequest:
     continue_on_error: bool = False
     component: str = COMPONENT
     queue_if_busy: bool = False
-    on_hang: Callable[[str], None] | None = None
+    on_hang: Callable[[Condition], None] | None = None
     on_busy: Callable[[], None] = lambda: None
 
 
@@ -73,8 +76,9 @@ class EventOutcome:
     """How an event ended.
 
     status: 0, ENOEXEC (a script failed), ETIMEDOUT, ECANCELED, or the errno that kept all scripts from
-    running. ENOENT means that this component has no directory of scripts. text: the reason; with status 0,
-    the scripts' warnings, and which scripts were skipped, one a line. is_empty: no script is enabled.
+    running. ENOENT means that this component has no directory of scripts. text: the reason.
+    conditions: the reason as data; with status 0, what the scripts report, and which scripts were skipped.
+    is_empty: no script is enabled.
     has_nfs: a script for NFS has run.
     """
 
@@ -82,6 +86,7 @@ class EventOutcome:
     text: str = ""
     is_empty: bool = False
     has_nfs: bool = False
+    conditions: tuple[Condition, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -232,6 +237,10 @@ class EventRunner:
 
     # -- private --------------------------------------------------------------------------------
 
+    @property
+    def _script_environ(self) -> Mapping[str, str]:
+        return {**self.environ, CONDITIONS_VARIABLE: "1"}
+
     def _component(self, name: str) -> _Component:
         component = self._components.get(name)
         if component is None:
@@ -258,7 +267,7 @@ class EventRunner:
     async def _execute(self, component: _Component, run: EventRun) -> None:
         request = run.request
         options = self._options if request.component == COMPONENT else {}
-        scripts_run = ScriptsRun(self._children, self.environ, options, request.on_busy)
+        scripts_run = ScriptsRun(self._children, self._script_environ, options, request.on_busy)
         watch = (
             self._spawn("watch for hung scripts", _report_hangs(request, scripts_run))
             if request.on_hang
@@ -292,11 +301,8 @@ class EventRunner:
             outcome = _outcome(request, summary, scripts_run.results)
             ran = tuple(result.name for result in scripts_run.results if result.result != -errno.ENOEXEC)
             if outcome.status == 0 and request.event == MONITOR:
-                warnings = [
-                    component.starts.warnings,
-                    *(t for result in scripts_run.results for t in result.warnings),
-                ]
-                outcome = EventOutcome(0, "\n".join(filter(None, warnings)), not ran)
+                reports = (each for result in scripts_run.results for each in result.reports)
+                outcome = EventOutcome(0, is_empty=not ran, conditions=(*component.starts.warnings, *reports))
             outcome = replace(outcome, has_nfs=any("nfs" in name for name in ran))
         finally:
             if watch is not None:
@@ -344,7 +350,7 @@ class EventRunner:
             log.error("%s; the script is left out of all events until its 'startup' succeeds", result)
 
     async def _run_single(self, script: Script, event: str, timeout_s: float) -> ScriptResult:
-        single = ScriptsRun(self._children, self.environ, self._options)
+        single = ScriptsRun(self._children, self._script_environ, self._options)
         await single.run([script], (event,), timeout_s=timeout_s)
         for child in single.hung:
             self._spawn(f"end hung event {event}", self._terminate_hung(event, child))
@@ -441,8 +447,8 @@ async def _report_hangs(request: EventRequest, scripts_run: ScriptsRun) -> None:
     assert request.on_hang is not None
     while True:
         await asyncio.sleep(1)
-        if text := scripts_run.describe_hang(min(HANG_AFTER_S, request.timeout_s / 2)):
-            request.on_hang(text)
+        if hang := scripts_run.find_hang(min(HANG_AFTER_S, request.timeout_s / 2)):
+            request.on_hang(hang)
 
 
 def _outcome(request: EventRequest, summary: int, results: list[ScriptResult]) -> EventOutcome:
@@ -450,4 +456,12 @@ def _outcome(request: EventRequest, summary: int, results: list[ScriptResult]) -
         return EventOutcome(0)
     failed = [result for result in results if result.has_failed]
     text = f"event '{request.event}': " + "; ".join(str(result) for result in failed)
-    return EventOutcome(errno.ETIMEDOUT if summary == -errno.ETIMEDOUT else errno.ENOEXEC, text)
+    cause = failed[0].last
+    is_retry = cause is not None and cause.level is Level.OK
+    failure = (
+        cause
+        if cause and is_retry
+        else codes.SCRIPT_FAILED(script=failed[0].name, failure=text, because=cause)
+    )
+    status = errno.ETIMEDOUT if summary == -errno.ETIMEDOUT else errno.ENOEXEC
+    return EventOutcome(status, text, conditions=(failure,))

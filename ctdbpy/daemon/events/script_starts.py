@@ -13,6 +13,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.host.scripts import Script, ScriptResult
 
 STARTUP: Final = "startup"
@@ -93,9 +95,9 @@ class StartupTracker:
         return tuple(replace(each, is_enabled=False) if each.name in new else each for each in scripts)
 
     @property
-    def warnings(self) -> str:
-        """Enabled scripts that are skipped because their `startup` failed, with the reasons; "" if none."""
-        return "; ".join(f"enabled, but left out: its 'startup': {text}" for text in self._errors.values())
+    def warnings(self) -> list[Condition]:
+        """Enabled scripts that are skipped because their `startup` failed, with the reasons."""
+        return [codes.SCRIPT_LEFT_OUT(script=name, failure=text) for name, text in self._errors.items()]
 
 
 def merge_result(

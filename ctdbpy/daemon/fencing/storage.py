@@ -175,6 +175,7 @@ class StorageDriverClient:
                 prepared.timeout_s,
                 evicts=driver_of(self.setting) == CEPHFS,
                 earlier_clients=tuple(prepared.earlier_clients),
+                error_code=prepared.problem_code,
             )
             if current != reported:
                 reported = current

@@ -22,6 +22,7 @@ from ctdbpy.config.legacy.upstream_files import private_address_conflicts
 from ctdbpy.config.parse_subprocess import load_stored, load_text
 from ctdbpy.config.parsing import values as configured
 from ctdbpy.config.parsing.files import FILE_BYTES_MAX, check_symlink
+from ctdbpy.config.parsing.notes import Ignored
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ScriptOption
 from ctdbpy.config.schema.fence_devices import FenceLevels
@@ -188,6 +189,7 @@ class ConfigurationFiles:
             found="" if problems else _truncate(format_facts(facts_of(loaded))),
             problems=_join_lines([*problems, *errors]),
             notes=_join_lines(notes),
+            ignored=_join_lines([each for each in notes if isinstance(each, Ignored)]),
             # Taken last: tools compare it with other nodes' clocks, and the checks may take long.
             wall_us=_wall_us(),
         )

@@ -10,10 +10,13 @@ import struct
 from ipaddress import ip_address
 from typing import Final, Literal
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
+
 Event = (
     tuple[Literal["seen"], int, str, str]
     | tuple[Literal["late"], int, int, float]
-    | tuple[Literal["lease_lost"], str]
+    | tuple[Literal["lease_lost"], str, Condition]
     | tuple[Literal["lease_held"]]
     | tuple[Literal["paused"], float]
     | tuple[Literal["blocked"], int, bool]
@@ -40,7 +43,7 @@ _NEVER_MS = 0xFFFFFFFF
 def decode(notice: bytes) -> Event:
     """Decode a notice.
 
-    ("seen", pnn, state, text), ("lease_lost", text), ("lease_held",), ("paused", seconds),
+    ("seen", pnn, state, text), ("lease_lost", text, condition), ("lease_held",), ("paused", seconds),
     ("late", pnn, the boot id of the guard whose heartbeats are missing, for how many seconds), which the
     next "seen" ends,
     ("blocked", pnn, True if the node's heartbeats arrive only over its TCP link),
@@ -60,7 +63,11 @@ def decode(notice: bytes) -> Event:
         )
     if kind == _LEASE_LOST:
         missing = [(extra[2 * i], extra[2 * i + 1]) for i in range(count)]
-        return "lease_lost", _describe_lease_loss(reason, pnn, first, second, missing)
+        return (
+            "lease_lost",
+            _describe_lease_loss(reason, pnn, first, second, missing),
+            _lease_loss(reason, pnn),
+        )
     if kind == _LEASE_HELD:
         return ("lease_held",)
     if kind == _BLOCKED:
@@ -109,6 +116,14 @@ def _describe_state(state: str, reason: int, age_us: int, progress_us: int, extr
             return "its heartbeats arrive, its databases are frozen"
         case _:
             return "its heartbeats arrive"
+
+
+def _lease_loss(reason: int, leader: int) -> Condition:
+    if reason == _LEADER:
+        return codes.NO_LEASE_FROM_LEADER(leader=leader)
+    return {_TOO_FEW: codes.NO_LEASE_FROM_MAJORITY, _STALLED: codes.DAEMON_STALLED}.get(
+        reason, codes.NO_LEASE
+    )()
 
 
 def _describe_lease_loss(

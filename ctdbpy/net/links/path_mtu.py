@@ -22,6 +22,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.errors import HostError
 from ctdbpy.net.links.connector import CONNECT_TIMEOUT_S, dial
 from ctdbpy.net.links.peers import LinkPeer
@@ -202,7 +203,7 @@ class PathMtu:
             self._probe_other_paths(peer)
         if peer.failed_probes >= FAILURES:
             self._set_fault(peer, replace(peer.mtu_fault, outbound=size))
-        raise ProbeLost(mtu.loss_text(size, f"from node {self._pnn} to node {peer.pnn}"))
+        raise ProbeLost(codes.WRONG_MTU(size=size, direction=f"from node {self._pnn} to node {peer.pnn}"))
 
     def _clear_outbound_fault(self, peer: LinkPeer) -> None:
         """Clear the outbound fault: there is no sign that only large packets are lost."""

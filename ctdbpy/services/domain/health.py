@@ -11,17 +11,20 @@ import re
 import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from ctdbpy.client.addresses import addresses_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.conditions import codes, encoding
+from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.errors import CheckError, CtdbpyError, ServiceError
 from ctdbpy.services.domain import ads, host_files, membership
 from ctdbpy.services.domain.membership import Membership
 from ctdbpy.services.runtime import checks, commands, state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.script_reports import format_advice
 
 CHECK_EVENT: Final = "check-domain"
 _INTERVAL_S: Final = 60
@@ -30,22 +33,28 @@ _DNS_REFRESH_S: Final = 24 * 3600
 
 
 class Report(TypedDict):
-    """The result of a check. With an `error`, domain users cannot log in."""
+    """The result of a check. With an `error`, domain users cannot log in.
+
+    conditions: `error` and `warnings` as data. A report of an older release has none.
+    """
 
     time_s: float
     controller: str
     error: str
     warnings: list[str]
+    conditions: NotRequired[list[str]]
 
 
 def monitor(event: ScriptEvent) -> None:
     """Pass on the last report, and start a check if one is due."""
     interval_s = event.option_int("CTDB_DOMAIN_CHECK_INTERVAL", _INTERVAL_S, minimum=1)
     if report := last_report(event):
-        event.status_warnings.extend(report["warnings"])
-        if report["error"]:
-            event.status_errors.append(report["error"])
-        elif 0 <= time.time() - report["time_s"] < interval_s:
+        event.conditions.extend(map(encoding.decode, report.get("conditions", ())))
+        if (
+            "conditions" in report
+            and not report["error"]
+            and 0 <= time.time() - report["time_s"] < interval_s
+        ):
             return
     if not checks.is_locked(_path(event, "lock")):
         commands.spawn_event("winbind", CHECK_EVENT)
@@ -66,12 +75,12 @@ def discard_report(event: ScriptEvent) -> None:
 def check(event: ScriptEvent) -> Report:
     """Check now, and save the report."""
     with checks.locked(_path(event, "lock")):
-        report = Report(time_s=0.0, controller="", error="", warnings=[])
+        report = Report(time_s=0.0, controller="", error="", warnings=[], conditions=[])
         try:
             if ads.configured_realm(parameters := ads.global_parameters()):
                 _check_member(event, parameters, report)
         except (CtdbpyError, OSError) as error:
-            report["warnings"].append(f"cannot check the domain: {error}")
+            _add(report, codes.CHECK_FAILED(error=f"cannot check the domain: {error}"))
         report["time_s"] = time.time()
         state.write(_path(event, "report"), report)
     return report
@@ -92,20 +101,17 @@ def _check_member(event: ScriptEvent, parameters: Mapping[str, str], report: Rep
         f"ctdbctl domain join {record['realm']} --name {record['name']}" if record else "net ads join"
     )
     if error := _find_login_error(parameters, join_command, report):
-        report["error"] = error
+        _add(report, error)
     elif record and record["is_complete"] and record["registers_dns"]:
         try:
             _update_dns(event, record)
         except ServiceError as failure:
-            report["warnings"].append(
-                f"cannot register {membership.dns_name(record)} in DNS: {failure}; "
-                "repair: if another account owns that name, delete it from DNS and join again"
-            )
+            _add(report, codes.DOMAIN_DNS_FAILING(name=membership.dns_name(record), error=failure))
 
 
-def _find_login_error(parameters: Mapping[str, str], join_command: str, report: Report) -> str:
-    """Why logins fail, or "". Adds the controller and lesser findings to the report."""
-    prefix, realm = "domain logins fail:", ads.configured_realm(parameters)
+def _find_login_error(parameters: Mapping[str, str], join_command: str, report: Report) -> Condition | None:
+    """Why logins fail, or None. Adds the controller and lesser findings to the report."""
+    realm = ads.configured_realm(parameters)
     connected_to = report["controller"] = _ping_controller()
     try:
         controller = ads.find_controller()
@@ -113,21 +119,27 @@ def _find_login_error(parameters: Mapping[str, str], join_command: str, report: 
         raise
     except ServiceError:
         if not connected_to:
-            return f"{prefix} no domain controller of {realm} answers; repair: check DNS and the network"
-        report["warnings"].append(f"cannot locate a domain controller of {realm}; repair: check DNS")
-        return ""
+            return codes.DOMAIN_UNREACHABLE(realm=realm)
+        _add(report, codes.DOMAIN_NOT_LOCATED(realm=realm))
+        return None
     if controller.clock_error:
-        return f"{prefix} {controller.clock_error}; repair: set up NTP"
+        return codes.DOMAIN_CLOCK_SKEW(realm=realm, error=controller.clock_error)
     try:
         _test_machine_password(parameters)
     except ads.Refused:
-        return f"{prefix} the trust is broken, {realm} rejects the machine account; repair: {join_command}"
+        return codes.DOMAIN_TRUST_BROKEN(realm=realm, command=join_command)
     except ServiceError as error:
-        report["warnings"].append(f"cannot check the trust with {realm}: {error}")
+        _add(report, codes.CHECK_FAILED(error=f"cannot check the trust with {realm}: {error}"))
     report["controller"] = connected_to or _ping_controller()
-    if report["controller"]:
-        return ""
-    return f"{prefix} winbindd is not connected to a domain controller of {realm}"
+    return None if report["controller"] else codes.DOMAIN_DISCONNECTED(realm=realm)
+
+
+def _add(report: Report, condition: Condition) -> None:
+    report["conditions"].append(encoding.encode(condition))
+    if condition.level is Level.ERROR:
+        report["error"] = format_advice(condition)
+    else:
+        report["warnings"].append(format_advice(condition))
 
 
 def _ping_controller() -> str:

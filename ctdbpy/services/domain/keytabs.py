@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.client import databases
+from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.domain import ads, membership
 from ctdbpy.services.runtime import checks, commands, state
@@ -34,7 +35,7 @@ def run(event: ScriptEvent) -> None:
     elif event.name == "monitor":
         last = state.read_dict(result)
         if "error" in last:
-            event.status_warnings.append(f"cannot update the keytabs: {last['error']}")
+            event.conditions.append(codes.KEYTABS_FAILING(error=last["error"]))
         if last.get("seqnum") != _secrets_seqnum(event) and not checks.is_locked(lock):
             commands.spawn_event("keytabs", _UPDATE_EVENT)
     elif event.name == _UPDATE_EVENT:

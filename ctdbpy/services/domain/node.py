@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.domain import health, host_files, membership, settings
 from ctdbpy.services.domain.membership import Membership
@@ -40,13 +41,13 @@ def run(event: ScriptEvent) -> None:
         record = membership.read(event)
         has_new_scripts = follow(event, record)
     except (CtdbpyError, OSError) as error:
-        reason = f"cannot apply the cluster's domain settings: {error}"
+        reason = codes.DOMAIN_SETTINGS_FAILING(error=error)
         if event.name == "monitor" and record and not _is_applied(event, record):
             raise ServiceError(reason) from None
-        event.status_warnings.append(reason)
+        event.conditions.append(reason)
     else:
         if event.name == "monitor" and has_new_scripts:
-            raise ServiceError("this node has just become a member of the domain, and Samba has yet to start")
+            raise ServiceError(codes.DOMAIN_JOINED())
 
 
 def follow(event: ScriptEvent, record: Membership | None) -> bool:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.domain import ads, health
 from ctdbpy.services.runtime import checks, commands, service_control, supervisor
@@ -83,6 +84,8 @@ def _supervised(event: ScriptEvent, winbindd: Daemon) -> SupervisedService:
 
 def _check(event: ScriptEvent, winbindd: Daemon) -> None:
     with checks.report_long_wait(
-        event, lambda: "winbindd's answer", lambda: service_control.check_not_stopped(winbindd)
+        event,
+        lambda: codes.SCRIPT_WAITS(what="winbindd's answer"),
+        lambda: service_control.check_not_stopped(winbindd),
     ):
         commands.run(_PING, timeout_s=None)

@@ -8,6 +8,7 @@ import shutil
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.config.paths import ISCSI_FILE
 from ctdbpy.errors import ConfigError, ServiceError
 from ctdbpy.services.iscsi import health, supervisor_client
@@ -139,7 +140,8 @@ def _monitor(event: ScriptEvent) -> None:
     served = _parse_declaration(declared)
     files = _files(served)
     with checks.report_long_wait(
-        event, lambda: f"the iSCSI directory '{directories.last_probed(directory)}'"
+        event,
+        lambda: codes.DIRECTORY_HANGS(what="the iSCSI directory", path=directories.last_probed(directory)),
     ):
         _check_directories(directory, files, timeout_s=None)
     for file in files:

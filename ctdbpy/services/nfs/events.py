@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.nfs import grace_requests, rpc_checks
@@ -188,7 +189,7 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
         _start_helpers(event)
         connections.update_tickles(event, _PORT)
     except ServiceError as error:
-        event.status_warnings.append(str(error))
+        event.conditions.append(codes.NFS_LOCKS_AT_RISK(error=error))
     if is_forwarding(event) and server.v4_clients() is None:
         return
     try:

@@ -18,6 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.services.runtime import checks, commands, configured, state
 from ctdbpy.services.runtime.event import ScriptEvent
 
@@ -46,7 +47,7 @@ def monitor(event: ScriptEvent) -> None:
         log = path(event, "log").rename(path(event, "log.old"))
         event.warnings.extend(log.read_text(encoding="utf-8").splitlines())
     if warning := state.read(path(event, "trouble")):
-        event.status_warnings.append(warning)
+        event.conditions.append(codes.NFS_LOCKS_AT_RISK(error=warning))
 
 
 def read_roles(event: ScriptEvent, name: str) -> dict[str, int]:

@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, TypedDict
 
+from ctdbpy.conditions import codes
 from ctdbpy.errors import CheckError, ClientError, CtdbpyError, InvalidArgument, ServiceError, StoreError
 from ctdbpy.services.nfs import export_table
 from ctdbpy.services.nfs.export_table import IDS, KEY, Export, ExportTable
@@ -128,9 +129,9 @@ def monitor(event: ScriptEvent, server: NfsServer) -> None:
     """Apply the table. A failure moves no address, because the other exports still work."""
     try:
         for path, reason in _apply(event, server).items():
-            event.status_errors.append(f"cannot serve the export directory '{path}': {reason}")
+            event.conditions.append(codes.EXPORT_REFUSED(path=path, error=reason))
     except (CtdbpyError, OSError) as error:
-        event.status_warnings.append(str(error))
+        event.conditions.append(codes.EXPORTS_NOT_APPLIED(error=error))
 
 
 def check_no_overlap(path: str, exported: list[str]) -> None:

@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.config.services.nfs_checks import NfsCheck, list_check_files, read_check
 from ctdbpy.errors import CheckError, ConfigError, ServiceError
 from ctdbpy.net.rpc import oncrpc
@@ -100,7 +101,7 @@ def run(
     if may_be_stalled(results):
         # Silence is the server's fault only if its storage answers.
         is_storage_healthy = wait_for_storage() and not profile.has_remote_storage
-        with report_long_wait(event, lambda: "the NFS server's answer"):
+        with report_long_wait(event, lambda: codes.SERVER_HANGS(server="the NFS server")):
             results = run_all()
             while may_be_stalled(results) and not is_storage_healthy:
                 results = run_all()
@@ -130,7 +131,7 @@ def run(
             state.write(directory / _FAILURES, counts)
             state.write(directory / _STATISTICS, statistics)
         except CheckError as error:
-            event.status_warnings.append(str(error))
+            event.conditions.append(codes.CHECK_FAILED(error=error))
             # Failures that cannot be counted would never reach the threshold.
             failure = failure or next((r.reason for r in results if r.reason and not r.is_busy), "")
     if failure:

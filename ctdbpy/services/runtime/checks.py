@@ -19,9 +19,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CheckError, CtdbpyError
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.wire.script_reports import WAITING_FOR
 
 #: Seconds after which a check reports what it is waiting for. All scripts of an event together have 30 s.
 REPORT_WAIT_AFTER_S: Final = 10
@@ -34,17 +35,18 @@ def tolerate_check_errors(event: ScriptEvent) -> Iterator[None]:
     try:
         yield
     except CheckError as error:
-        event.status_warnings.append(str(error))
+        event.conditions.append(codes.CHECK_FAILED(error=error))
     except CtdbpyError:
         raise
     except Exception as error:  # A bug in a check says nothing about the service.
-        event.status_warnings.append(f"cannot finish a check: {type(error).__name__}: {error}")
+        text = f"cannot finish a check: {type(error).__name__}: {error}"
+        event.conditions.append(codes.CHECK_FAILED(error=text))
 
 
 @contextmanager
 def report_long_wait(
     event: ScriptEvent,
-    describe: Callable[[], str],
+    describe: Callable[[], Condition],
     check_alive: Callable[[], None] = lambda: None,
     *,
     after_s: float = REPORT_WAIT_AFTER_S,
@@ -62,7 +64,7 @@ def report_long_wait(
         check_alive()
         if not is_reported:
             is_reported = True
-            event.print_now(WAITING_FOR + describe())
+            event.report_wait(describe())
         signal.setitimer(signal.ITIMER_REAL, _WATCH_INTERVAL_S)
 
     old_handler = signal.signal(signal.SIGALRM, wake)

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.parsing.quantities import parse_bool
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.errors import CheckError
@@ -48,11 +49,10 @@ class ScriptEvent:
     name: such as "monitor". arguments: those that upstream passes with this event. base: /etc/ctdb.
     state: the services' own directory. `00.ctdb` empties it when the daemon starts, except `lasting`.
     warnings: lines for the log that do not make the event fail.
-    status_warnings: like `warnings`, but `ctdbctl status` also shows those of a `monitor` event.
-    status_errors: like `status_warnings`, for faults that keep clients from working. The verdict is ERROR,
-    but the node stays healthy and keeps its addresses.
+    conditions: problems that do not make the event fail. `ctdbctl status` shows those of a `monitor` event.
+    With one of level ERROR the verdict is ERROR, but the node stays healthy and keeps its addresses.
     output: lines for callers other than the daemon, such as the `ctdb` tool.
-    print_now: prints a line at once, because the event may be killed before it finishes.
+    report_wait: prints at once what the event waits for, because it may be killed before it finishes.
     """
 
     name: str
@@ -61,10 +61,9 @@ class ScriptEvent:
     state: Path
     environ: Mapping[str, str] = field(repr=False)
     warnings: list[str] = field(default_factory=list)
-    status_warnings: list[str] = field(default_factory=list)
-    status_errors: list[str] = field(default_factory=list)
+    conditions: list[Condition] = field(default_factory=list)
     output: list[str] = field(default_factory=list)
-    print_now: Callable[[str], None] = field(default=lambda _line: None, repr=False)
+    report_wait: Callable[[Condition], None] = field(default=lambda _wait: None, repr=False)
 
     @classmethod
     def from_environment(cls, name: str, arguments: Sequence[str], environ: Mapping[str, str]) -> ScriptEvent:

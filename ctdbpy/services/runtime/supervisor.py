@@ -19,6 +19,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.errors import CheckError, ClientError, ServiceError
 from ctdbpy.services.runtime import addresses, checks, commands, configured, service_control, state
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -79,12 +80,13 @@ def monitor(event: ScriptEvent, service: SupervisedService, check: Callable[[], 
         if check_error and set(_recent_restarts(event, service)) - set(restarts):
             check_error = _error_of(check)
     if count := len(_recent_restarts(event, service)):
-        name = service.daemon.process
-        event.status_warnings.append(
-            f"{name} has crashed; restarts in the last {_WINDOW_S // 60} minutes: {count}"
+        event.conditions.append(
+            codes.SERVER_CRASHED(server=service.daemon.process, minutes=_WINDOW_S // 60, count=count)
         )
-    if check_error or failure:
-        raise ServiceError("; ".join(filter(None, (check_error, failure))))
+    if failure:
+        raise ServiceError(f"{check_error}; {failure}" if check_error else failure)
+    if check_error:
+        raise check_error
 
 
 def handle_exit(event: ScriptEvent, service: SupervisedService) -> None:
@@ -106,14 +108,14 @@ def request_check(event: ScriptEvent) -> None:
         daemon.tell(Control.CHECK_HEALTH)
 
 
-def _error_of(check: Callable[[], object]) -> str:
+def _error_of(check: Callable[[], object]) -> ServiceError | None:
     try:
         check()
     except CheckError:
         raise
     except ServiceError as error:
-        return str(error)
-    return ""
+        return error
+    return None
 
 
 # -- restarting --------------------------------------------------------------------------------

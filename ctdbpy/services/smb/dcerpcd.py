@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.services.runtime import checks, commands, service_control, state, supervisor
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -71,7 +72,7 @@ def _kill_hung(event: ScriptEvent, dcerpcd: Daemon) -> None:
     for pid in set(unresponsive).intersection(before):
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)
-            event.status_warnings.append(f"{names[pid]} (pid {pid}) did not answer, and was killed")
+            event.conditions.append(codes.SERVER_KILLED(server=names[pid], pid=pid))
 
 
 def _answers_ping(pid: int) -> bool:

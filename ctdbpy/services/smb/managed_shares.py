@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 import shutil
 from collections.abc import Iterable, Mapping
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.services.runtime import commands, script_setup
@@ -50,6 +50,8 @@ class ShareEntry(TypedDict):
     is_mounted: bool
     has_posix_locks: bool
     problem: str
+    #: The health check knows a directory for it. Older releases do not say.
+    is_checked: NotRequired[bool]
 
 
 def check_new_name(name: str, existing: Iterable[str] = ()) -> None:
@@ -169,6 +171,7 @@ def _describe(configuration: SambaConfiguration, name: str, problem: str) -> Sha
         is_continuous=configuration.value(name, "continuous availability") == "yes",
         is_managed=sections[name].get(_MANAGED) == "yes",
         is_mounted=any(not each.is_parent for each in served),
+        is_checked=bool(served),
         has_posix_locks=configuration.value(name, "posix locking") == "yes",
         problem="it has 'available = no'" if configuration.value(name, "available") == "no" else problem,
     )

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.services.runtime import checks, commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
@@ -29,7 +30,9 @@ def run(event: ScriptEvent) -> None:
             service_control.reload(event, nmbd)
         case "monitor":
             with checks.report_long_wait(
-                event, lambda: "nmbd's answer", lambda: service_control.check_not_stopped(nmbd)
+                event,
+                lambda: codes.SCRIPT_WAITS(what="nmbd's answer"),
+                lambda: service_control.check_not_stopped(nmbd),
             ):
                 commands.run(["smbcontrol", "-t", str(_PING_TIMEOUT_S), "nmbd", "ping"], timeout_s=None)
         case _:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.config.parsing.addresses import parse_address
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.services.runtime import addresses, checks, ctdb_tool, service_control, state, supervisor
@@ -107,9 +108,7 @@ def _monitor(event: ScriptEvent, smbd: Daemon) -> None:
         _check(event, smbd, fresh)
     if configuration is not None:
         if refresh_error := cache.refresh_error():
-            event.status_warnings.append(
-                f"cannot read Samba's configuration, an older copy is used: {refresh_error}"
-            )
+            event.conditions.append(codes.SAMBA_CONFIGURATION_STALE(error=refresh_error))
         cache.refresh()
 
 
@@ -168,10 +167,8 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
     with checks.tolerate_check_errors(event):
         ports = _ports(event, configuration)
     if configuration is not None:
-        event.status_warnings.extend(
-            f"the continuously available share {name!r} can lose acknowledged writes with a node, because "
-            f"smbd does not sync them; run 'ctdbctl share continuous {name}'"
-            for name in configuration.unsynced_continuous_shares()
+        event.conditions.extend(
+            codes.SHARE_NOT_SYNCED(share=name) for name in configuration.unsynced_continuous_shares()
         )
         with checks.tolerate_check_errors(event):
             shares.enforce_mounts(event, file_server)
@@ -183,7 +180,7 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
     if ports:
         with (
             checks.tolerate_check_errors(event),
-            checks.report_long_wait(event, lambda: "smbd's answer", watch, after_s=after_s),
+            checks.report_long_wait(event, lambda: codes.SERVER_HANGS(server="smbd"), watch, after_s=after_s),
         ):
             _check_negotiate(event, ports, configuration)
 
@@ -226,10 +223,7 @@ def _served_addresses(event: ScriptEvent, listeners: list[str]) -> list[str]:
     hosted = [each for each in addresses.hosted(event) if each not in skipped]
     served = [each for each in hosted if {each, "::" if ":" in each else "0.0.0.0"}.intersection(listeners)]
     if listeners and (others := [each for each in hosted if each not in served]):
-        event.status_warnings.append(
-            f"smbd does not listen at {', '.join(others)}: change 'interfaces' or 'bind interfaces only' in "
-            f"smb.conf, or list public addresses that are not for SMB in {_SKIP_OPTION}"
-        )
+        event.conditions.append(codes.SMBD_NOT_LISTENING(addresses=", ".join(others), option=_SKIP_OPTION))
     return served
 
 

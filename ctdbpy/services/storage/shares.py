@@ -15,12 +15,15 @@ import os
 import select
 import socket
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sized
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, CtdbpyError, ServiceError
 from ctdbpy.services.runtime import checks, commands, configured, directories, state, supervisor
@@ -78,7 +81,7 @@ def before_start(event: ScriptEvent, file_server: FileServer) -> None:
         if must_stop:
             _mark_stopped(event, file_server)
             file_server.stop()
-            raise ServiceError(f"{file_server.name} is not started: {reason}")
+            raise ServiceError(codes.SERVER_NOT_STARTED(server=file_server.name, because=reason))
         _clear_stopped(event, file_server)
 
 
@@ -102,9 +105,9 @@ def enforce_mounts(event: ScriptEvent, file_server: FileServer) -> None:
             _mark_stopped(event, file_server)
             try:
                 file_server.stop()
-                reason = f"{file_server.name} is stopped: {reason}"
+                reason = codes.SERVER_STOPPED(server=file_server.name, because=reason)
             except ServiceError as error:
-                reason = f"{reason}; {error}"
+                reason = codes.SERVER_NOT_STOPPED(server=file_server.name, because=reason, error=error)
         elif is_stopped(event, file_server.service) and not _waits_for_daemon(event, file_server):
             file_server.restart()
             _clear_stopped(event, file_server)
@@ -142,10 +145,14 @@ def check(
     """
     if _is_skipped(event, file_server):
         return False
-    shares, state_dir = file_server.shares(), _state_dir(event, file_server)
+    shares, state_dir, what = (
+        file_server.shares(),
+        _state_dir(event, file_server),
+        file_server.directory_label,
+    )
     with checks.report_long_wait(
         event,
-        lambda: f"{file_server.directory_label} '{directories.last_probed(state_dir)}'",
+        lambda: codes.DIRECTORY_HANGS(what=what, path=directories.last_probed(state_dir)),
         check_alive,
         after_s=after_s,
     ):
@@ -158,9 +165,9 @@ def check(
     table = mounts.read_mounts()
     read_only, used_percent = [], {}
     for share, each in zip(shares, found, strict=True):
-        name = f"{file_server.directory_label} '{share.directory}'"
+        unreachable = partial(codes.DIRECTORY_UNREACHABLE, what=what, path=share.directory, more="")
         if isinstance(each, OSError):
-            errors.append(f"cannot reach {name}: {each.strerror}")
+            errors.append(unreachable(error=each.strerror))
             continue
         nearest, missing_reason, usage, is_bare = each
         mount = mounts.containing_mount(nearest, table)
@@ -171,29 +178,29 @@ def check(
         if mount is not None and mount.mount_point != "/":
             mount_points[mount.mount_point] = mount_points.get(mount.mount_point, mount.is_local)
         if missing_reason and mount is not None and (mount.kind == "autofs" or (mount.is_local and is_bare)):
-            errors.append(f"cannot reach {name}: '{nearest}' is empty; is its file system mounted?")
+            errors.append(unreachable(error=f"'{nearest}' is empty; is its file system mounted?"))
         elif missing_reason and not share.is_parent:
-            warnings.append(f"cannot reach {name}: {missing_reason}")
+            warnings.append(unreachable(error=missing_reason))
         elif not usage["is_read_only"]:
             writable.add(share.directory)
             if share.is_writable:
-                used_percent[name] = usage["used_percent"]
+                used_percent[share.directory] = usage["used_percent"]
         elif share.is_writable:
             read_only.append(share.directory)
     writable |= _ask_peers(event, state_dir, [each for each in read_only if each not in was_writable])
     for directory in read_only:
-        reason = f"cannot write to {file_server.directory_label} '{directory}': its file system is read-only"
+        reason = codes.DIRECTORY_READ_ONLY(what=what, path=directory, more="")
         (errors if directory in was_writable | writable else warnings).append(reason)
     if errors:
         raise ServiceError(errors[0])
     if warnings:
-        event.status_warnings.append(_summarize(warnings))
+        event.conditions.append(warnings[0].with_facts(more=_more(warnings)))
     _save_mounts(event, file_server, mount_points)
     if writable - was_writable:
         state.write(
             state_file, sorted(writable | was_writable.intersection(share.directory for share in shares))
         )
-    _report_space(event, used_percent)
+    _report_space(event, what, used_percent)
     return True
 
 
@@ -244,22 +251,19 @@ def _is_skipped(event: ScriptEvent, file_server: FileServer) -> bool:
 # -- directories -------------------------------------------------------------------------------
 
 
-def _report_space(event: ScriptEvent, used_percent: dict[str, int]) -> None:
-    """The texts have no current figure, so that the verdict can merge those of all nodes."""
-    if full := [name for name, percent in used_percent.items() if percent == 100]:
-        event.status_errors.append(
-            f"cannot write to {_summarize(full)}: its file system is full; repair: delete files, or grow it"
-        )
+def _report_space(event: ScriptEvent, what: str, used_percent: dict[str, int]) -> None:
+    """The conditions have no current figure, so that the verdict can merge those of all nodes."""
+    if full := [path for path, percent in used_percent.items() if percent == 100]:
+        event.conditions.append(codes.FILE_SYSTEM_FULL(what=what, path=full[0], more=_more(full)))
     limit = event.option_int("CTDB_SHARE_USAGE_WARNING", _NEARLY_FULL_PERCENT, minimum=1, maximum=100)
-    if nearly_full := [name for name, percent in used_percent.items() if limit <= percent < 100]:
-        event.status_warnings.append(
-            f"the file system of {_summarize(nearly_full)} is nearly full: {limit} % or more is used; "
-            "repair: delete files, or grow it"
+    if paths := [path for path, percent in used_percent.items() if limit <= percent < 100]:
+        event.conditions.append(
+            codes.FILE_SYSTEM_NEARLY_FULL(what=what, path=paths[0], more=_more(paths), percent=limit)
         )
 
 
-def _summarize(texts: list[str]) -> str:
-    return texts[0] + (f" (and {len(texts) - 1} more)" if texts[1:] else "")
+def _more(found: Sized) -> str:
+    return f"(and {len(found) - 1} more)" if len(found) > 1 else ""
 
 
 def _ask_peers(event: ScriptEvent, state_dir: Path, read_only: list[str]) -> set[str]:
@@ -306,19 +310,19 @@ def _probe(directory: str) -> tuple[str, str, Space, bool]:
 # -- mounts ------------------------------------------------------------------------------------
 
 
-def _find_unmounted(event: ScriptEvent, file_server: FileServer) -> tuple[str, bool]:
-    """Why a share is not on its file system, or ""; and whether the server has to be stopped for that."""
+def _find_unmounted(event: ScriptEvent, file_server: FileServer) -> tuple[Condition | None, bool]:
+    """Why a share is not on its file system, or None; and whether the server has to be stopped for that."""
     lost = dict(_lost_mounts(event, file_server))
     if not lost or _is_skipped(event, file_server):
-        return "", False
+        return None, False
     try:
         shares = file_server.shares()
     except CheckError as error:
         if _mounts_file(event, file_server) not in lost.values():
             raise
         # The configuration itself may lie on the file system that is gone.
-        return f"'{next(iter(lost))}' is not mounted; {error}", True
-    reason, known = "", state.read_dict(_mounts_file(event, file_server))
+        return codes.CONFIGURATION_UNMOUNTED(mount_point=next(iter(lost)), error=error), True
+    reason, known = None, state.read_dict(_mounts_file(event, file_server))
     for share in shares:
         mount = mounts.mount_of(share.directory)
         if mount is None or mount.kind == "autofs" or _is_shared(mount, known):
@@ -327,9 +331,8 @@ def _find_unmounted(event: ScriptEvent, file_server: FileServer) -> tuple[str, b
         path = os.path.realpath(share.directory) if mount.is_local else os.path.normpath(share.directory)
         for mount_point, source in lost.items():
             if Path(path).is_relative_to(mount_point) and Path(mount_point).is_relative_to(mount.mount_point):
-                reason = (
-                    f"'{mount_point}' is not mounted, "
-                    f"which {file_server.directory_label} '{path}' needs (see '{source}')"
+                reason = codes.DIRECTORY_UNMOUNTED(
+                    mount_point=mount_point, what=file_server.directory_label, path=path, source=source
                 )
                 is_refused = file_server.refuses_missing and mount.is_local and not share.is_parent
                 if not is_refused or os.path.isdir(path):

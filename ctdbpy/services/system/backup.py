@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import commands, ctdb_tool, state
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -40,7 +41,7 @@ def run(event: ScriptEvent) -> None:
     # The backup directory's file system may hang, so only the separate process uses it.
     at_s, failure = _last_check(event)
     if failure:
-        event.status_warnings.append(failure)
+        event.conditions.append(codes.BACKUP_FAILING(error=failure))
     if time.time() - at_s >= _CHECK_INTERVAL_S:
         state.write(_state_file(event), {"at_s": time.time(), "trouble": failure})
         commands.spawn_event("backup", "look")

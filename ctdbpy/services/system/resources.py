@@ -15,6 +15,7 @@ from typing import Final
 
 import psutil
 
+from ctdbpy.conditions import codes
 from ctdbpy.config.schema import script_variables
 from ctdbpy.config.schema.script_variables import LOAD_MAX, PERCENT_MAX, read_directory_limits
 from ctdbpy.errors import ServiceError
@@ -50,6 +51,8 @@ class Usage:
     resource: str
     percent: int
     limits: Limits
+    #: For a file system: its directory.
+    path: str = ""
 
 
 def run(event: ScriptEvent) -> None:
@@ -75,7 +78,10 @@ def run(event: ScriptEvent) -> None:
         elif _is_over(usage.percent, usage.limits.warn):
             # Caches of storage servers often fill the memory, so its default limit is only for the log.
             if usage.resource != "memory" or event.option(MEMORY):
-                event.status_warnings.append(f"{usage.resource} is at {usage.limits.warn} % or more")
+                code = codes.DISK_USAGE_HIGH if usage.path else codes.RESOURCE_USAGE_HIGH
+                event.conditions.append(
+                    code(resource=usage.resource, path=usage.path, percent=usage.limits.warn)
+                )
             if usage.resource not in before:
                 event.warnings.append(
                     f"WARNING: {usage.resource} is at {usage.percent} % "
@@ -90,7 +96,7 @@ def run(event: ScriptEvent) -> None:
         with checks.tolerate_check_errors(event):
             state.write(state_file, sorted(warned))
     if errors:
-        raise ServiceError("; ".join(errors))
+        raise ServiceError(codes.RESOURCES_EXHAUSTED(errors="; ".join(errors)))
 
 
 def read_limits(event: ScriptEvent, option: str, text: str, maximum: int = PERCENT_MAX) -> Limits:
@@ -150,9 +156,7 @@ def _check_database_space(event: ScriptEvent) -> None:
         with suppress(FileNotFoundError):
             status = os.statvfs(directory)
             if status.f_blocks and usable_bytes(status) < _FULL_BYTES:
-                event.status_errors.append(
-                    f"the databases in '{directory}' cannot grow: their file system is full"
-                )
+                event.conditions.append(codes.DATABASE_DISK_FULL(path=directory))
 
 
 def _file_system_usage(
@@ -162,16 +166,21 @@ def _file_system_usage(
     state_dir = event.state_dir(f"system/{directory.strip('/').replace('/', '-') or 'root'}")
     timeout_s = _HUNG_TIMEOUT_S / count if limits.unhealthy is None else None
     try:
-        with checks.report_long_wait(event, lambda: f"the directory '{directory}'"):
+        with checks.report_long_wait(event, lambda: codes.SCRIPT_WAITS(what=f"the directory '{directory}'")):
             [found] = directories.probe_in_child(
                 [directory], _used_percent, state=state_dir, timeout_s=timeout_s
             )
     except TimeoutError as error:
         found = error
     if not isinstance(found, OSError):
-        return Usage(f"file system '{directory}'", found, limits)
-    reason = f"cannot reach the directory '{directory}': {found.strerror or found}"
-    (event.status_warnings if limits.unhealthy is None else errors).append(reason)
+        return Usage(f"file system '{directory}'", found, limits, directory)
+    problem = codes.DIRECTORY_UNREACHABLE(
+        what="the directory", path=directory, error=found.strerror or found, more=""
+    )
+    if limits.unhealthy is None:
+        event.conditions.append(problem)
+    else:
+        errors.append(problem.text)
     return None
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from ctdbpy.conditions import codes
 from ctdbpy.sim.checkers.history import Generation, RunHistory
 from ctdbpy.sim.checkers.invariants import Checker
 from ctdbpy.sim.machine.node import SimNode
@@ -47,7 +48,10 @@ class NothingVanishes(LineageChecker):
         ):
             raise self.fail(f"the acknowledged commits {sorted(lost)} are neither in the database nor kept")
         for node in self.history.present:
-            is_reported = any("are kept" in each.text for each in node.node.state.history.warnings)
+            is_reported = any(
+                each.condition and each.condition.involves(codes.DATABASE_COPIES_KEPT)
+                for each in node.node.state.history.warnings
+            )
             if bool(node.local_disk.kept) != is_reported:
                 raise self.fail(f"n{node.pnn} has the kept copies {list(node.local_disk.kept)}, unreported")
 

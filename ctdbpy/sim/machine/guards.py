@@ -126,8 +126,8 @@ class SimGuard:
                 self._node.step(inputs.HeartbeatsLate(pnn, boot_id, seconds))
             case ("blocked", pnn, is_blocked):
                 self._node.step(inputs.HeartbeatsBlocked(pnn, PORT, is_blocked))
-            case ("lease_lost", text):
-                self._lease.guard_lost(text)
+            case ("lease_lost", text, cause):
+                self._lease.guard_lost(text, cause)
             case ("lease_held",):
                 self._lease.guard_held()
             case ("paused", seconds):

@@ -7,11 +7,12 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
 
+from ctdbpy.conditions import codes
 from ctdbpy.core import inputs
 from ctdbpy.net.links.path_mtu import ACK_TIMEOUT_S, FAILURES, REPORT_TTL_S
 from ctdbpy.sim.machine.base import Machine
 from ctdbpy.sim.world import World
-from ctdbpy.wire.mtu import MtuFault, loss_text
+from ctdbpy.wire.mtu import MtuFault
 
 #: The size of the packets that nodes report as lost.
 FULL_BYTES: Final = 1500
@@ -112,7 +113,9 @@ class PathMtus:
             if path.failed_probes < FAILURES:
                 self._check(source, target, probe_others=probe_others)
             else:
-                reason = loss_text(FULL_BYTES, f"from node {source} to node {target}")
+                reason = codes.WRONG_MTU(
+                    size=FULL_BYTES, direction=f"from node {source} to node {target}"
+                ).text
                 self._network.drop(source, target, reason, forget=False)
 
         if not path.is_probing:

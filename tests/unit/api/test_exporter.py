@@ -21,6 +21,7 @@ from ctdbpy.api.exporter import IDLE_MAX, ExporterServer, main
 from ctdbpy.api.metrics import FLAG_NAMES
 from ctdbpy.client import databases
 from ctdbpy.client.connection import VOLATILE
+from ctdbpy.wire.controls import Control
 from tests.unit.daemon.conftest import LIMIT_S, Cluster, Daemon, wait_until
 
 Serve = Callable[[Path], str]
@@ -101,6 +102,15 @@ def test_a_daemon_is_scraped(daemon: Daemon, serve: Serve) -> None:
     assert value(metrics, "ctdbpy_public_addresses_here") == 0
     assert value(metrics, "ctdbpy_scrape_seconds") > 0
     assert all(metric.documentation for metric in metrics.values())
+
+
+def test_a_problem_has_its_code_as_a_label(daemon: Daemon, serve: Serve) -> None:
+    with daemon.connect() as connection:
+        connection.ask(Control.DISABLE_NODE)
+    metrics = scrape(serve(daemon.socket))
+    assert [(each.labels["code"], each.labels["node"]) for each in metrics["ctdbpy_condition"].samples] == [
+        ("node_disabled", "0")
+    ]
 
 
 def test_lock_waits_are_a_histogram(daemon: Daemon, serve: Serve) -> None:

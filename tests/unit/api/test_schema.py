@@ -72,7 +72,9 @@ def test_every_answer_has_the_fields_of_its_message() -> None:
 
 def test_an_answer_survives_its_way_as_a_message() -> None:
     node = NodeState(1, "10.0.0.1", "OK", True, False, name="beta", seconds=1.5, profile={"version": "1"})
-    finding = cluster.Finding("ERROR", "no_service", "text", node=0)
+    finding = cluster.Finding(
+        "ERROR", "no_service", "text", node=0, because=("no_leader",), facts={"node": "0"}
+    )
     status = cluster.ClusterStatus(
         cluster.Verdict("ERROR", "text", (finding,)), 1, "RUNNING", None, "NORMAL", 7, (0, 1), None, (node,)
     )

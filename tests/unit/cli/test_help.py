@@ -69,6 +69,17 @@ def test_a_wrong_command_gets_a_proposal(output, line, proposal):
     assert output(*line.split(), code=2).endswith(f"Did you mean 'ctdbctl {proposal}'?\n")
 
 
+@pytest.mark.parametrize("line", ["node remove", "user"])
+def test_a_command_with_another_meaning_is_not_proposed(output, line):
+    assert "Did you mean" not in output(*line.split(), code=2)
+
+
+def test_a_code_is_explained_as_it_is_copied_from_the_status(output):
+    assert output("explain", "[Lock-Hangs]").startswith("lock_hangs (WARNING): ")
+    assert "\nlock_hangs " in output("explain")
+    assert "did you mean 'lock_hangs'?" in output("explain", "lock_hang", code=1)
+
+
 def test_setting_a_tunable_says_that_it_is_temporary(run, daemon):
     result = run("tunable", "set", "MonitorInterval", "20", socket=daemon.socket)
     assert "until its daemon restarts; to keep" in result.stdout, result.stderr

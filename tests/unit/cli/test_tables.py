@@ -3,13 +3,20 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ctdbpy.cli.ctdbctl.framework.tables import format_answer, format_duration, format_fields, format_table
+from ctdbpy.cli.ctdbctl.framework.tables import (
+    format_answer,
+    format_duration,
+    format_fields,
+    format_findings,
+    format_table,
+)
 
 ROWS = [
     {"pnn": 0, "state": "OK", "reason": "no event script says otherwise", "well": True},
@@ -77,3 +84,9 @@ def test_spans_have_two_units_at_most(seconds: float, text: str) -> None:
 
 def test_values_cannot_send_control_characters_to_the_terminal() -> None:
     assert format_table([{"name": "a\x1b[2J\nb"}]) == "NAME\n" + r"a\x1b[2J\nb" + "\n"
+
+
+def test_the_age_of_a_finding_is_that_of_now():
+    since_at = (datetime.now(UTC) - timedelta(days=2)).isoformat()
+    finding = {"level": "WARNING", "text": "off", "repair": None, "since_at": since_at}
+    assert format_findings([finding]) == "WARNING: off (for 2 d)\n"

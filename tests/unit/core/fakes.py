@@ -7,6 +7,7 @@ import struct
 from dataclasses import replace
 from typing import Any
 
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.effects import (
     AddAddress,
     ChangeKeys,
@@ -77,6 +78,7 @@ from ctdbpy.wire.constants import (
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReqControl
 from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader
+from ctdbpy.wire.script_reports import parse_report
 from ctdbpy.wire.tunables import Tunables
 from tests.unit.core.fake_records import FakeRecords
 from tests.unit.core.hosts import FakeHost
@@ -394,7 +396,10 @@ class Harness:
             case RunEvent(event_id, name):
                 self.events.append(effect)
                 if not self.hold_events and name not in self.held_events:
-                    return [EventEnded(event_id, *self.verdicts.get(name, (0, "")))]
+                    ended = EventEnded(event_id, *self.verdicts.get(name, (0, "")))
+                    return [
+                        ended if ended.status else replace(ended, text="", conditions=_reports(ended.text))
+                    ]
             case AddAddress() | RemoveAddress():
                 return self.host.take(effect)
             case ProbeInterface(deed_id, address):
@@ -462,3 +467,9 @@ def of_kind(effects: list[Effect], kind: type[Any]) -> list[Any]:
 
 
 NOREPLY = int(ControlFlag.NOREPLY)
+
+
+def _reports(text: str) -> tuple[Condition, ...]:
+    """The conditions for lines `SCRIPT: REPORT`."""
+    lines = (line.partition(": ") for line in text.splitlines())
+    return tuple(replace(parse_report(report), origin=script) for script, _, report in lines)

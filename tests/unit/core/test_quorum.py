@@ -299,7 +299,7 @@ def test_a_pause_is_the_reason_for_a_suspension_even_if_the_daemon_wakes_before_
     for happened in (LeaseLost(""), Paused(2.0), LeaseLost("no node confirms")):
         harness.give(happened)
     state = harness.node.state
-    assert state.lease.suspended == state.recovery_reason == "this host was paused for 2.00 s"
+    assert state.lease.suspended.text == state.recovery_reason == "this host was paused for 2.00 s"
 
 
 def test_a_node_seen_silent_is_disconnected_until_its_link_is_back() -> None:

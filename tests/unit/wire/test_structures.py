@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire import structures
 from ctdbpy.wire.codecs import Codec, Structure
+from ctdbpy.wire.extensions import ConfigurationReport, NodeEvents, ReasonReport, Reasons
 from ctdbpy.wire.fences import FenceStates
 from ctdbpy.wire.structures import (
     AddrInfo,
@@ -73,8 +74,8 @@ from ctdbpy.wire.structures import (
 from tests.unit.wire.strategies import PLAIN, STRUCTURES, damaged
 
 KINDS = sorted(STRUCTURES, key=lambda kind: kind.__name__)
-#: In these structures more bytes are not padding, but one more entry.
-_OPEN_ENDED = (GLockRecord, ConfigurationRequest)
+#: In these structures more bytes are not padding, but one more entry or field.
+_OPEN_ENDED = (GLockRecord, ConfigurationRequest, ConfigurationReport, Reasons, ReasonReport, NodeEvents)
 ANY = SockAddr("0.0.0.0")
 CONNECTION = Connection(SockAddr("10.0.0.1", 1000), SockAddr("10.0.0.2", 445))
 ZERO = Timeval()

@@ -215,7 +215,7 @@ export function showTasks() {
       h("li", { "data-key": task.id, class: task.state },
         task.state !== "running" && h("button", { type: "button", "data-dismiss": task.id, "aria-label": "Dismiss" }, "×"),
         h("time", {}, formatClock(task.at)), " ", h("b", {}, withNodeNames(task.text)), task.by ? h("small", {}, ` by ${task.by} `) : " ",
-        h("span", { role: task.state === "failed" ? "alert" : null }, withNodeNames(task.progress.replace(/use --force (.*)/, "try again and choose 'Go on' $1"))),
+        h("span", { role: task.state === "failed" ? "alert" : null }, withNodeNames(task.progress)),
         task.warning && h("p", { class: "state ERROR" }, `Warning: ${withNodeNames(task.warning)}`),
         task.state === "running" ? h("progress", { "aria-label": "running" }) : null)))
     : null);

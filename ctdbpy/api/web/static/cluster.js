@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
 // The verdict, what to repair, and the nodes with their addresses.
 
-import { MARKS, stateLabel, now, formatCompact, byId, pluralize, h, timeElement, withNodeNames, nodeName, formatReason, show, formatDuration } from "./dom.js";
+import { MARKS, stateLabel, now, formatCompact, byId, pluralize, h, timeElement, withNodeNames, nodeName, show, formatDuration } from "./dom.js";
 import { session } from "./session.js";
 
 // This many addresses of a node are shown at once: fewer if there are many nodes.
@@ -12,7 +12,7 @@ const RESUME_ACTIONS = { node_stopped: "resume", node_disabled: "resume", node_b
 
 export const mayAct = () => session.role !== "view";
 
-const headline = (verdict) => withNodeNames(verdict.text.replace(/^\w+: /, ""));
+const headline = (verdict) => withNodeNames(verdict.text.slice(`${verdict.level}: `.length));
 const age = (at) => (at ? h("small", { title: at }, ` for ${formatDuration((now() - Date.parse(at)) / 1000)}`) : null);
 
 export function showTitle(verdict) {
@@ -36,6 +36,7 @@ export function showVerdict(status) {
         index || level === "OK" || !finding.repair ? h("p", {}, withNodeNames(finding.text)) : null,
         finding.repair ? h("p", {}, h("b", {}, "Repair: "), withNodeNames(finding.repair)) : null,
         age(finding.since_at),
+        h("small", { title: "'ctdbctl explain CODE' says more" }, ` [${[finding.code, ...finding.because].join(", ")}]`),
         mayAct() && RESUME_ACTIONS[finding.cause] && nodes.get(finding.node)?.state.includes("DISCONNECTED") === false
           ? h("button", { type: "button", "data-act": RESUME_ACTIONS[finding.cause], "data-node": finding.node },
               `Resume ${nodeName(nodes.get(finding.node))}`)
@@ -95,17 +96,17 @@ function summary(status) {
 }
 
 // Words for the verdict on a node (`service`), and its reason.
-function stateOf(node, findings) {
+export function stateOf(node, findings) {
   const own = (...causes) => findings.find((finding) => causes.includes(finding.cause) && finding.node === node.node);
   const flags = node.state.split("|");
   const isLost = flags.includes("DISCONNECTED");
-  if (node.service === "MAINTENANCE") return { words: `in maintenance${isLost ? ", disconnected" : ""}`, why: own("maintenance")?.text.replace(/^.*? maintenance /, "") };
+  if (node.service === "MAINTENANCE") return { words: `in maintenance${isLost ? ", disconnected" : ""}`, why: own("maintenance")?.reason };
   if (node.service === "UNKNOWN") return { words: "unknown", why: node.reason };
   if (isLost) return { words: "disconnected", why: node.reason };
   const suspended = own("node_suspended");
-  if (suspended) return { words: "suspended", why: suspended.text.replace(/^.*? is suspended: /, "") };
+  if (suspended) return { words: "suspended", why: suspended.reason };
   if (!["OK", "PARTIALLYONLINE"].includes(flags[0])) return { words: flags.join(", ").toLowerCase(), why: node.reason };
-  const why = own("trouble", "storage", "domain", "script")?.text.replace(/^nodes? \d+: /, "");
+  const why = own("trouble", "storage", "domain", "script")?.reason;
   if (node.service === "ERROR") return { words: findings.some((each) => each.cause === "no_service") ? "not serving" : "serving with errors", why };
   if (flags[0] === "PARTIALLYONLINE") return { words: "healthy, an interface has no link" };
   return { words: node.service === "OK" ? "healthy" : "healthy, with a problem", why };
@@ -125,7 +126,7 @@ function nodeRow(node, figures, status) {
       stateLabel(node.service, state.words),
       isDated ? h("small", {}, " since ", timeElement(node.since_at)) : null,
       node.taken_back_s ? h("small", {}, `, ban ends in ${formatDuration(node.taken_back_s)}`) : null,
-      state.why ? h("p", { class: "why" }, formatReason(state.why)) : null),
+      state.why ? h("p", { class: "why" }, withNodeNames(state.why)) : null),
     h("td", { "data-title": "Public addresses" }, node.addresses.length ? addressList(node.addresses, node.node, addressesMax(status.nodes)) : h("small", {}, "none")),
     h("td", { "data-title": "SMB clients", class: "number", title: "Connections to its public addresses" }, formatCompact(figures?.clients)),
     h("td", { class: "acts" },

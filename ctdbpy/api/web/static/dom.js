@@ -83,9 +83,6 @@ export const note = (...words) => h("p", { class: "note" }, words);
 
 export const byId = (id) => document.getElementById(id);
 
-// Strips the state prefix from a reason, for places that already show the state.
-export const formatReason = (text) => withNodeNames(text?.replace(/^(disabled|enabled|stopped|banned|unhealthy|disconnected): /, ""));
-
 // -- times ------------------------------------------------------------------------------------------
 
 // How far the node's clock is ahead of the browser's. All times of the page are by the node's clock.

@@ -2,7 +2,7 @@
 // What happened. Events that follow each other closely are one incident. It opens into a table with a column for
 // each node and a row for each second. Titles and lanes show the verdict of that time, which the server supplies.
 
-import { MARKS, byId, formatClock, pluralize, h, timeElement, withNodeNames, nodeName, now, formatReason, secondOf, show, formatDuration, svg } from "./dom.js";
+import { MARKS, byId, formatClock, pluralize, h, timeElement, withNodeNames, nodeName, now, secondOf, show, formatDuration, svg } from "./dom.js";
 
 // A pause this long ends an incident, unless an error or the cluster's start goes on.
 const PAUSE_S = 5;
@@ -32,7 +32,7 @@ export function add(found) {
 }
 
 // A node that starts is unhealthy until its first check. That is no problem.
-const isStart = (event) => event.kind === "flags" && /^(the node has just started|its link is up)/.test(event.text);
+const isStart = (event) => event.kind === "flags" && ["node_starting", "link_up"].includes(event.code);
 
 // The severity of an event. The most severe one is the title of an incident that has not changed the verdict.
 function severity(event) {
@@ -43,8 +43,8 @@ function severity(event) {
     // An administrator has disabled or stopped the node.
     case "flags": return event.state.includes("DISCONNECTED") ? 8 : /UNHEALTHY|BANNED/.test(event.state) ? 7 : isBad ? 4 : 2;
     case "ban": return 7;
-    case "suspended": return event.text === "serves again" ? 2 : 6;
-    case "trouble": return event.text.startsWith("over: ") ? 1 : 5;
+    case "suspended": return event.code === "resumed" ? 2 : 6;
+    case "trouble": return event.code === "ended" ? 1 : 5;
     case "blame": return 4;
     case "address": return 3;
     default: return 1;
@@ -54,13 +54,13 @@ function severity(event) {
 const levelOf = (severity) => (severity >= 6 ? "ERROR" : severity >= 4 ? "WARNING" : "OK");
 
 function describeEvent(event) {
-  if (event.text === "serves again") return event.text;
+  if (event.code === "resumed") return event.text;
   if (event.kind !== "flags") return `${event.kind}: ${withNodeNames(event.text)}`;
   if (isStart(event)) return withNodeNames(event.text);
   const flags = event.state.split("|");
   const words = event.state === "OK" ? "healthy" : flags.includes("DISCONNECTED") ? "disconnected" : event.state.toLowerCase().replaceAll("|", ", ");
   const reporter = event.told_by === event.node ? "" : withNodeNames(`, says node ${event.told_by}`);
-  return `${words}${reporter}: ${formatReason(event.text)}`;
+  return `${words}${reporter}: ${withNodeNames(event.text)}`;
 }
 
 // The incidents, the newest first. Each has its events, the periods that begin `during` it, and the one `before`.

@@ -18,7 +18,7 @@ const allRows = () => [...lists.shares.rows, ...lists.exports.rows];
 const isComplete = () => Object.values(lists).every((list) => list.at);
 const placeholder = () => (Object.values(lists).some((list) => list.error) ? "Unknown" : "…");
 const percentUsed = (row) => Math.floor(100 * (1 - row.free_bytes / row.size_bytes));
-const spaceLevel = (row) => (/is full/.test(row.problem) ? "ERROR" : percentUsed(row) >= NEARLY_FULL_PERCENT ? "WARNING" : "OK");
+const spaceLevel = (row) => (row.is_full ? "ERROR" : percentUsed(row) >= NEARLY_FULL_PERCENT ? "WARNING" : "OK");
 const freeSpace = (row) => `${formatBytes(row.free_bytes)} free of ${formatBytes(row.size_bytes)}`;
 
 // The verdict is newer than the list and covers all nodes, so it comes first.
@@ -27,14 +27,15 @@ export function stateOf(row, { verdict, nodes }) {
   const errors = verdict.findings.filter((each) => each.level === "ERROR");
   const hasAddress = nodes.some((node) => node.addresses.length);
   if (errors.some((each) => each.cause === "no_service" || (each.cause === "address_unserved" && !hasAddress))) return { level: "ERROR", words: "not served" };
-  const own = verdict.findings.find((each) => each.text.includes(`'${row.path}'`));
+  const own = verdict.findings.find((each) => each.subject === row.path);
   const why = row.problem || withNodeNames(own?.text);
   if (own?.level === "ERROR" || row.problem) return { level: "ERROR", words: "failing", why };
   // The list shows each share that is full. But a check that hangs names only its first directory.
-  const general = errors.find((each) => !/its file system is full/.test(each.text) && (row.share || each.cause !== "domain"));
+  const general = errors.find((each) => each.code !== "file_system_full" && (row.share || each.cause !== "domain"));
   if (general?.cause === "address_unserved") return { level: "ERROR", words: "partly served", why: withNodeNames(general.text) };
   if (general) return { level: "UNKNOWN", words: "may be failing", why: withNodeNames(general.text) };
   if (lists[row.share ? "shares" : "exports"].error) return { level: "UNKNOWN", words: "unknown", why };
+  if (row.is_checked === false) return { level: "", words: "not checked", why: "It has no directory of its own on the nodes." };
   return { level: why ? "WARNING" : "OK", words: "served", why };
 }
 
@@ -44,7 +45,7 @@ export function served(status) {
   if (!rows.length) return { value: isComplete() ? "None yet" : placeholder() };
   const states = rows.map((row) => stateOf(row, status));
   const level = ["ERROR", "UNKNOWN"].find((each) => states.some((state) => state.level === each));
-  if (!level) return { level: "OK", value: `${rows.length} served`, detail: `${pluralize(lists.shares.rows.length, "SMB share")}, ${pluralize(lists.exports.rows.length, "NFS export")}` };
+  if (!level) return { level: "OK", value: `${states.filter((state) => state.level).length} served`, detail: `${pluralize(lists.shares.rows.length, "SMB share")}, ${pluralize(lists.exports.rows.length, "NFS export")}` };
   const affected = rows.filter((row, index) => states[index].level === level);
   return { level, value: `${affected.length} of ${rows.length} ${stateOf(affected[0], status).words}`, detail: affected.map((row) => row.share ?? row.path).join(", ") };
 }

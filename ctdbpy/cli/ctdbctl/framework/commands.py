@@ -44,6 +44,9 @@ _PLUMBING: Final = "For scripts and special cases"
 #: Names of nodes in cluster.yaml: letters, digits, dots and hyphens, at least one of them a letter.
 _NODE_NAME: Final = re.compile(r"(?=.*[A-Za-z])[A-Za-z0-9][A-Za-z0-9.-]*")
 
+#: How similar a command has to be to be proposed. `remove` and `resume`, with 0.67, are different words.
+_TYPO_RATIO = 0.75
+
 
 class NodeType(click.ParamType):  # type: ignore[type-arg]  # click before 8.2 has none
     """A node, given by its number or its name. The command gets the number."""
@@ -207,7 +210,10 @@ class Group(click.Group):
             for name in names
             if isinstance(member := self.get_command(ctx, name), Group) and word in member._names()
         ]
-        return [f"{ctx.command_path} {each}" for each in nested or difflib.get_close_matches(word, names, 1)]
+        return [
+            f"{ctx.command_path} {each}"
+            for each in nested or difflib.get_close_matches(word, names, 1, _TYPO_RATIO)
+        ]
 
 
 class LazyGroup(Group):

@@ -116,10 +116,16 @@ def format_duration(seconds: float) -> str:
 def format_findings(findings: Sequence[Mapping[str, Any]]) -> str:
     """Each finding (a problem of the cluster) with its age, and its repair below it."""
     return "".join(
-        f"{each['level']}: {each['text']}{_format_age(each.get('since_at'))}\n"
+        f"{each['level']}: {each['text']}{_format_age(each.get('since_at'))}{_format_code(each)}\n"
         + (f"    repair: {each['repair']}\n" if each["repair"] else "")
         for each in findings
     )
+
+
+def _format_code(finding: Mapping[str, Any]) -> str:
+    """The code that `ctdbctl explain` says most about. The API of an older release gives none."""
+    code = finding.get("repair_code") or finding.get("code")
+    return f" [{code}]" if code else ""
 
 
 def _format_age(since_at: str | None) -> str:

@@ -141,7 +141,7 @@ def _place_unassigned(table: Assignment, distances: AddressDistances) -> Iterato
         if len(table.addresses[index].available_on) == 1:
             table.place(index, pnn, f"only node {pnn} can serve it")
         else:
-            table.place(index, pnn, f"node {pnn} has the fewest similar addresses (cost {cost})")
+            table.place(index, pnn, f"node {pnn} has the fewest similar addresses")
         costs.drop(position)
         costs.add(pnn, distances.squares(index, costs.rows))
 
@@ -293,7 +293,7 @@ class _Failback:
         self._table.place(
             index,
             target,
-            f"node {target} gets its share from node {source} (cost {move.added} instead of {move.saved})",
+            f"node {target} takes it to balance the addresses",
         )
         # Each row was changed once for the source and once for the target.
         return 2 * sum(len(costs.rows) for costs in self._costs.values())

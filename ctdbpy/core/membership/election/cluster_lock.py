@@ -11,6 +11,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import AcquireLock, LogLevel, ReleaseLock, WriteLockValue
 from ctdbpy.core.inputs import LockAnswered, LockLost, LockOutcome, LockStalled, LockValueWritten
@@ -201,10 +203,10 @@ class ClusterLock:
             return
         self._state.lock.is_stalled = stall.is_stalled
         if stall.is_stalled:
-            self._report(LogLevel.WARNING, f"{self.name} does not answer: {_HANG_HINT}")
+            self._report(LogLevel.WARNING, codes.LOCK_HANGS(lock=self._state.cluster_lock))
         else:
             self._state.log(LogLevel.NOTICE, f"{self.name} answers again")
-            self._state.set_warning(_WARNING_KEY, "")
+            self._state.set_warning(_WARNING_KEY, None)
 
     def write_value(self, generation: int) -> Promise[None]:
         """Store a generation for later holders. Done when it is on the storage, or the lock is gone."""
@@ -263,7 +265,7 @@ class ClusterLock:
         state.lock.is_contended = answer.outcome is LockOutcome.CONTENDED
         if answer.outcome is LockOutcome.HELD and answer.disk and self.was_mounted:
             state.emit(ReleaseLock(answer.attempt))
-            self._fail(f"it lies on a disk of this host now ({answer.disk}): mount the cluster file system")
+            self._fail(codes.LOCK_UNMOUNTED(lock=state.cluster_lock, disk=answer.disk))
         elif answer.outcome is LockOutcome.HELD:
             took_s = state.now_s - self._began_s
             self._enter(LockState.HELD)
@@ -282,21 +284,23 @@ class ClusterLock:
         elif answer.outcome is LockOutcome.TIMEOUT:
             self._time_out(answer.text or _HANG_HINT)
         else:
-            self._fail(answer.text or "no reason was given")
+            self._fail(
+                codes.LOCK_FAILING(lock=state.cluster_lock, error=answer.text or "no reason was given")
+            )
 
-    def _fail(self, why: str) -> None:
+    def _fail(self, failure: Condition) -> None:
         self._state.lock.is_failing = True
-        self._report(LogLevel.ERROR, f"cannot take {self.name}: {why}")
+        self._report(LogLevel.ERROR, failure)
         self._retry()
 
     def _time_out(self, why: str) -> None:
         self._state.lock.is_failing = False
-        self._report(self._hang_level, f"cannot take {self.name}: {why}")
+        self._report(self._hang_level, codes.LOCK_TIMEOUT(lock=self._state.cluster_lock, error=why))
         self._retry()
 
     def _clear_failure(self) -> None:
         self._state.lock.is_failing = False
-        self._state.set_warning(_WARNING_KEY, "")
+        self._state.set_warning(_WARNING_KEY, None)
 
     def _retry(self) -> None:
         self._enter(LockState.WAITING, RETRY_WAITS_S[min(self._failures, len(RETRY_WAITS_S) - 1)])
@@ -382,7 +386,8 @@ class ClusterLock:
             self._log(LogLevel.WARNING, f"checking {self.name} failed: {why}")
             if not self.uses_helper:
                 state.lock.is_failing = answer.outcome is LockOutcome.ERROR
-                self._set_warning(f"cannot take {self.name}: {why}")
+                code = codes.LOCK_FAILING if state.lock.is_failing else codes.LOCK_TIMEOUT
+                self._set_warning(code(lock=state.cluster_lock, error=why))
         if check.waiters:
             self._resolve(check, reason)
         elif check.is_periodic:
@@ -426,7 +431,7 @@ class ClusterLock:
         elif now_s < self._began_s + timeout_s:
             self._due_s = self._began_s + timeout_s
             state.lock.is_failing = False
-            self._report(LogLevel.WARNING, f"{self.name} does not answer: {_HANG_HINT}")
+            self._report(LogLevel.WARNING, codes.LOCK_HANGS(lock=self._state.cluster_lock))
         else:
             state.emit(ReleaseLock(self._attempt))
             self._time_out(f"no answer within {timeout_s:g} s ('cluster lock timeout'); {_HANG_HINT}")
@@ -462,17 +467,14 @@ class ClusterLock:
             self._state.lock.disk = answer.disk
             self.was_mounted |= not answer.disk
 
-    def _report(self, level: LogLevel, text: str) -> None:
-        self._set_warning(text)
-        self._log(level, text)
+    def _report(self, level: LogLevel, problem: Condition) -> None:
+        self._set_warning(problem)
+        self._log(level, problem.text)
 
-    def _set_warning(self, text: str) -> None:
-        # `admin.health.verdict` knows by these words that the lock does not explain an outage.
-        is_needed = self._state.policy.needs_lock or (
-            self._state.lock.is_failing and self._state.leader == NOBODY
-        )
-        remark = "" if is_needed else " (not needed to serve: a majority decides)"
-        self._state.set_warning(_WARNING_KEY, text + remark)
+    def _set_warning(self, problem: Condition) -> None:
+        state = self._state
+        is_needed = state.policy.needs_lock or (state.lock.is_failing and state.leader == NOBODY)
+        state.set_warning(_WARNING_KEY, problem if is_needed else codes.LOCK_NOT_NEEDED(because=problem))
 
     def _log(self, level: LogLevel, text: str) -> None:
         """Log a problem that may repeat with every attempt.

@@ -20,6 +20,8 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.inputs import PeerState
@@ -88,7 +90,7 @@ class LockConsistency:
         self._leader_since_s = 0.0
         #: Since when this node has had no leader but itself, and a lock that is not verified to be shared.
         self._unverified_since_s: float | None = None
-        self._reported = ""
+        self._reported: Condition | None = None
         #: This node has held its lock, or has seen a leader hold it.
         self._is_proven = False
         #: How many packets had come from the leader when its lock was first found free.
@@ -152,7 +154,9 @@ class LockConsistency:
             self._enter(LockVerdict.EXCLUDED)
             state.lock.shared_disk = ""
             state.log(LogLevel.ERROR, f"this node is left out: {state.lock.doubt}")
-            self._flags.change_own(NodeFlag.BANNED, NodeFlag(0), f"left out: {state.lock.doubt}")
+            self._flags.change_own(
+                NodeFlag.BANNED, NodeFlag(0), codes.LOCK_EXCLUDES_NODE(because=state.lock.doubt)
+            )
         if self._check_s is None and state.cluster_lock and not self._lock.is_wanted:
             self._check_s = state.now_s + self._interval_s
         if self._check_s is not None and is_free(state.lock.view) and not self._sees_free:
@@ -285,32 +289,29 @@ class LockConsistency:
         if self._verdict is not LockVerdict.TRUSTED:
             return
         if state.lock.view == NO_LOCK:
-            text = f"it has no cluster lock, and {evidence}: make 'cluster lock' the same on all nodes"
+            doubt = codes.LOCK_MISSING(evidence=evidence)
             # A node without a lock is not left out, so its status has to show the problem.
-            state.set_warning(_WARNING_KEY, f"it may not lead: {text}")
+            state.set_warning(_WARNING_KEY, codes.LOCK_BARS_LEADING(because=doubt))
         elif state.lock.disk:
-            text = self._local_disk_message(evidence)
+            doubt = self._on_local_disk(evidence)
         else:
-            text = (
-                f"{self._lock.name} is not that of the other nodes: {evidence}; make 'cluster lock' the same "
-                "on all nodes, and make sure that its file system keeps locks between them"
-            )
+            doubt = codes.LOCK_DIFFERS(lock=state.cluster_lock, evidence=evidence)
         self._enter(verdict)
-        state.lock.doubt = text
+        state.lock.doubt = doubt
         self._since_s, self._leader_at_doubt, self._disk = state.now_s, state.leader, state.lock.disk
         level = LogLevel.ERROR if verdict is LockVerdict.WRONG else LogLevel.INFO
-        state.log(level, f"this node may not lead: {text}")
+        state.log(level, f"this node may not lead: {doubt}")
 
     def _trust(self) -> None:
         state = self._state
         if self._verdict is LockVerdict.TRUSTED:
             return
         if self._verdict is LockVerdict.EXCLUDED:
-            reason = "its cluster lock is the same as that of the other nodes"
+            reason = codes.NOTE(text="its cluster lock is the same as that of the other nodes")
             self._flags.change_own(NodeFlag(0), NodeFlag.BANNED, reason)
         self._enter(LockVerdict.TRUSTED)
-        state.lock.doubt = ""
-        state.set_warning(_WARNING_KEY, "")
+        state.lock.doubt = None
+        state.set_warning(_WARNING_KEY, None)
         state.log(LogLevel.INFO, "this node may lead again: its cluster lock is no longer in doubt")
 
     def _enter(self, verdict: LockVerdict) -> None:
@@ -327,22 +328,22 @@ class LockConsistency:
     # -- a lock on a local disk -------------------------------------------------------------------
 
     def _report_unverified(self) -> None:
-        state, text = self._state, ""
+        state, problem = self._state, None
         if not state.lock_is_unverified or state.is_following:
             self._unverified_since_s = None
         elif self._unverified_since_s is None:
             self._unverified_since_s = state.now_s
         elif state.now_s >= self._unverified_since_s + UNVERIFIED_WARNING_S:
-            text = f"this node does not serve: {self._local_disk_message('no other node is known to use it')}"
-        if text != self._reported:
-            self._reported = text
-            state.set_warning("disk of the cluster lock", text)
-            if text:
-                state.log(LogLevel.ERROR, text)
+            problem = codes.LOCK_UNVERIFIED(because=self._on_local_disk("no other node is known to use it"))
+        if problem != self._reported:
+            self._reported = problem
+            state.set_warning("disk of the cluster lock", problem)
+            if problem:
+                state.log(LogLevel.ERROR, problem.text)
 
-    def _local_disk_message(self, evidence: str) -> str:
-        where = f"{self._lock.name} lies on a disk of this host ({self._state.lock.disk})"
-        return f"{where}, and {evidence}: mount the cluster file system"
+    def _on_local_disk(self, evidence: str) -> Condition:
+        state = self._state
+        return codes.LOCK_ON_LOCAL_DISK(lock=state.cluster_lock, disk=state.lock.disk, evidence=evidence)
 
     # -- time -------------------------------------------------------------------------------------
 

@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.membership.election.cluster_lock import ClusterLock
@@ -212,9 +213,9 @@ class Election:
 
         lacks_lock = self._lock.is_lost or (state.policy.needs_lock and not self._lock.is_held)
         if self._role is Role.LEADER and lacks_lock:
-            self.step_down(obstacle or f"the cluster lock is lost: {self._lock.release_reason}")
+            self.step_down((obstacle or codes.LOCK_LOST(why=self._lock.release_reason)).text)
         elif self._role in _LOCKING_ROLES and obstacle:
-            self.step_down(obstacle)
+            self.step_down(obstacle.text)
         elif self._role is Role.ACQUIRING_LOCK and lock_fails_now and state.linked:
             self.step_down("it cannot take the cluster lock")
         elif self._role is Role.LEADERLESS and not obstacle and not state.main_others():

@@ -19,6 +19,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from ctdbpy.conditions import codes
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.schema.mounts import Mount
 from ctdbpy.config.schema.storage import CEPHFS, mounts_of
@@ -99,8 +100,9 @@ class CephFsDriver:
         own = hosts_in(self._ceph.addresses())
         sessions = _from(self._sessions(), own)
         maps = [each for each in _maps(self._ceph.ask_monitors("fs dump")) if self._is_used(each["fs_name"])]
-        timeout_s, problem = max(each["session_timeout"] for each in maps), ""
+        timeout_s, problem, code = max(each["session_timeout"] for each in maps), "", ""
         if not sessions and mounts_of(CEPHFS):
+            code = codes.CEPHFS_SESSION_MISSING.name
             problem = (
                 f"CephFS is mounted, but has no session from this node's address {own[0]}; "
                 "a mount of a container's host is never evicted"
@@ -111,7 +113,7 @@ class CephFsDriver:
         # A container may have a boot id of its own, and share its address with the mounts of its host.
         ours = [each.client_id for each in _from(sessions, own) if each.hostname == socket.gethostname()]
         used = sorted(each["fs_name"] for each in maps)
-        return Prepared(own, timeout_s, problem, used, self._note_sessions(ours))
+        return Prepared(own, timeout_s, problem, used, self._note_sessions(ours), code)
 
     def check_rights(self) -> None:
         """Raise HostError unless the user may change the blocklist. Changes nothing."""

@@ -25,6 +25,8 @@ class Prepared:
     problem: str = ""
     used: Sequence[str] = ()
     earlier_clients: Sequence[int] = ()
+    #: The name of the problem's code, if it has one of its own.
+    problem_code: str = ""
 
 
 class Driver(Protocol):

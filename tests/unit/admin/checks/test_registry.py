@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.admin.checks import registry
-from ctdbpy.admin.checks.findings import error, warning
+from ctdbpy.admin.checks.findings import invalid
 from ctdbpy.admin.checks.peers import Clocks, Versions
 from ctdbpy.admin.checks.registry import Scope, check, run_checks
 from ctdbpy.errors import HostError
@@ -30,9 +30,10 @@ def test_a_check_that_cannot_inspect_the_host_hides_no_finding_and_stops_no_new_
 
     @check(str, Scope.CONFIG | Scope.INIT)
     def broken(_facts):
-        yield error("before")
+        yield invalid("before")
         raise HostError("no firewall")
 
-    check(str, Scope.CONFIG | Scope.INIT)(lambda _facts: [error("after")])
-    assert run_checks("", Scope.CONFIG_FILE) == [error("before"), warning("no firewall"), error("after")]
-    assert run_checks("", Scope.INIT) == [error("before"), error("after")]
+    check(str, Scope.CONFIG | Scope.INIT)(lambda _facts: [invalid("after")])
+    found = [(each.level.name, each.text) for each in run_checks("", Scope.CONFIG_FILE)]
+    assert found == [("ERROR", "before"), ("WARNING", "no firewall"), ("ERROR", "after")]
+    assert run_checks("", Scope.INIT) == [invalid("before"), invalid("after")]

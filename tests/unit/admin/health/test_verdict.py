@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A cluster's problems and their repairs, found from its nodes' reports."""
+"""A cluster's problems and their repairs, found from the conditions that its nodes report."""
 
 from __future__ import annotations
 
@@ -9,225 +9,124 @@ import pytest
 
 from ctdbpy.admin.checks.findings import Level
 from ctdbpy.admin.configuration.rollback import find_regression
-from ctdbpy.admin.health.verdict import SUSPENDED, TROUBLE, Snapshot, evaluate
+from ctdbpy.admin.health.verdict import SUSPENDED, TRANSIENT_S, TROUBLE, evaluate
+from ctdbpy.conditions import codes
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.maintenance import Maintenance
-from ctdbpy.wire.structures import Iface, NodeEntry, Reason, SockAddr
+from ctdbpy.wire.structures import Reason
+from tests.unit.admin.health.snapshots import DOWN, GONE, ONE, TWO, UP, sight
 
-ONE, TWO = "192.0.2.11", "192.0.2.12"
-UP, DOWN = Iface("eth1", 1, 0), Iface("eth1", 0, 0)
-MINORITY = "1 of 3 nodes is up, 2 are needed (leader 1 cannot be reached: the connection was closed)"
-HANGS = "cluster lock '/c' does not answer: its file system or its service is slow or hangs"
-UNKILLABLE = "cannot take cluster lock '/c': cannot end 4 old lock helpers (processes 5, 6, 7, 8): they hang"
+#: The text of each reason would mean something else, if the verdict read it.
+DECOY = "50.samba: clients cannot work: UDP port 1 is blocked, wrong MTU, no space left"
 
 
-def sight(*flags: NodeFlag, **more: object) -> Snapshot:
-    """Three nodes, healthy except for these flags, with two addresses."""
-    worn = (*flags, *[NodeFlag(0)] * 3)[:3]
-    nodes = tuple(NodeEntry(pnn, int(each), SockAddr(f"10.0.0.{pnn + 1}")) for pnn, each in enumerate(worn))
-    return replace(Snapshot(0, nodes, leader=1, addresses={ONE: 0, TWO: 1}), **more)  # type: ignore[arg-type]
+def said(pnn, condition, kind=TROUBLE, flag=0):
+    return Reason(1, pnn, pnn, flag, kind, DECOY, condition)
 
 
-def said(pnn: int, text: str, flag: int = 0, kind: str = "flags") -> Reason:
-    return Reason(1, pnn, pnn, flag, kind, text)
+def unhealthy(pnn, condition):
+    return said(pnn, condition, "flags", NodeFlag.UNHEALTHY)
 
 
-ALONE = "node 0 does not serve, and cannot tell whether nodes 1, 2 do"
-GONE = NodeFlag.DISCONNECTED
-LOST = "wrong MTU: packets of 9000 bytes between node 0 and nodes 1, 2 are lost, but small ones arrive"
+FULL = replace(codes.FILE_SYSTEM_FULL(what="the share directory", path="/a", more=""), origin="50.samba")
+HANGS = codes.LOCK_HANGS(lock="/c")
+MINORITY = said(0, codes.NO_QUORUM(up=1, total=3, needed=2, node=0, absent=[1, 2]), SUSPENDED)
+OUTNUMBERED = sight(NodeFlag(0), GONE, GONE, reasons=(MINORITY,), is_recovering=True)
+JOIN = sight(is_recovering=True, recovering_s=1.0)
+MOVE = sight(addresses={ONE: None, TWO: 1}, interfaces={ONE: {0: (UP,)}}, moving=[ONE])
+DISK = codes.RECOVERIES_FAIL(because=codes.NODE_DISK_FAILING(failure="ENOSPC"))
+#: By name: what is seen; the level and codes of the first finding; the code of its repair.
 CAUSES = {
-    "this node loses large packets": (
-        sight(
-            *(NodeFlag(0), GONE, GONE),
-            reasons=(said(0, MINORITY, kind=SUSPENDED), said(0, LOST, kind=TROUBLE)),
-            leader=None,
-        ),
-        f"ERROR: {ALONE}: {LOST}",
-        "set one MTU on the private interfaces of these nodes, and no smaller one on their switch ports",
+    "the majority is missing": (OUTNUMBERED, "ERROR node_cut_off no_quorum", "no_quorum"),
+    "large packets are lost": (
+        replace(OUTNUMBERED, leader=None, reasons=(MINORITY, said(0, codes.WRONG_MTU(size=9000)))),
+        "ERROR node_cut_off wrong_mtu",
+        "wrong_mtu",
     ),
-    "a database is damaged": (
-        sight(damaged={"secrets.tdb": "a record is cut off"}),
-        "WARNING: database 'secrets.tdb' of node 0 is damaged: a record is cut off",
-        "start a node that has a good copy, or restore a backup: 'ctdbctl db restore FILE'",
+    "a node joins": (JOIN, "WARNING recovery_running", "recovery_running"),
+    "a recovery takes too long": (
+        replace(JOIN, recovering_s=TRANSIENT_S),
+        "ERROR no_service recovery_overdue",
+        "no_service",
     ),
-    "all is well": (sight(), "OK: 3 nodes serve, and 2 public addresses", ""),
-    "the majority is missing": (
-        sight(NodeFlag(0), GONE, GONE, reasons=(said(0, MINORITY, kind=SUSPENDED),), is_recovering=True),
-        f"ERROR: {ALONE}: {MINORITY}",
-        "check the private network of node 0; if it works, start ctdbpyd on nodes 1, 2",
+    "a young recovery fails": (
+        replace(JOIN, reasons=(said(1, DISK),)),
+        "ERROR no_service recovery_blocked recoveries_fail node_disk_failing",
+        "node_disk_failing",
     ),
-    "recoveries fail": (
-        sight(
-            events=(said(2, "cluster lock '/c' is free", kind="blame"),),
-            is_recovering=True,
-        ),
-        "ERROR: no node serves: the recovery does not succeed: cluster lock '/c' is free",
-        "make the cluster lock one file for all nodes; 'ctdbctl config check' compares them",
+    "the leader waits for a fence": (
+        replace(JOIN, reasons=(said(1, codes.WAITING_FOR_FENCE(peer=2, progress="")),)),
+        "ERROR no_service waiting_for_fence",
+        "waiting_for_fence",
     ),
-    "the leader says why recoveries fail": (
-        sight(
-            events=(said(1, "node 2 leads now", kind="recovery"),),
-            reasons=(said(1, "recoveries fail: SET_RECMODE on node 2: no space left", kind=TROUBLE),),
-            is_recovering=True,
-        ),
-        (
-            "ERROR: no node serves: the recovery does not succeed: recoveries fail: "
-            "SET_RECMODE on node 2: no space left"
-        ),
-        "free some space on that file system",
+    "the lock hangs": (
+        replace(JOIN, leader=None, reasons=(said(1, HANGS),)),
+        "ERROR no_service no_leader lock_hangs",
+        "lock_hangs",
     ),
-    "too few nodes have started": (
-        sight(NodeFlag(0), GONE, GONE, leader=None, is_recovering=True),
-        f"ERROR: {ALONE}: 1 of 3 nodes is up, and no node leads",
-        "check the private network of node 0; if it works, start ctdbpyd on nodes 1, 2",
+    "a lock hangs that is not needed": (
+        sight(reasons=(said(1, codes.LOCK_NOT_NEEDED(because=HANGS)),)),
+        "WARNING lock_not_needed lock_hangs",
+        "lock_hangs",
     ),
-    "no node leads": (
-        sight(is_recovering=True, leader=None),
-        "ERROR: no node serves: no node leads",
-        "'ctdbctl why'",
-    ),
-    "a node leads, and nothing else is known": (
-        sight(is_recovering=True),
-        "ERROR: no node serves: leader 1 has not finished the recovery",
-        "'ctdbctl why'",
-    ),
-    "no node gets the cluster lock": (
-        sight(
-            reasons=(said(1, "cannot take cluster lock '/a/l': there is no directory '/a'", kind=TROUBLE),),
-            is_recovering=True,
-        ),
-        "ERROR: no node serves: no node leads: cannot take cluster lock '/a/l': there is no directory '/a'",
-        "",
-    ),
-    "all are stopped": (
-        sight(*[NodeFlag.STOPPED] * 3),
-        "ERROR: no node serves: all nodes that can be reached are stopped or banned",
-        "",
-    ),
+    "an address moves": (MOVE, "WARNING address_moving", "address_moving"),
     "an interface has no link": (
-        sight(
-            addresses={ONE: None, TWO: 1},
-            interfaces={ONE: {0: (DOWN,)}},
-            reasons=(said(0, "interface eth1 has no link", kind=TROUBLE),),
-        ),
-        f"ERROR: {ONE} is served by no node: interface eth1 of node 0 has no link",
-        "check its cable and switch",
+        replace(MOVE, interfaces={ONE: {0: (DOWN,)}}, moving=()),
+        "ERROR address_unserved no_node_eligible interface_down",
+        "interface_down",
     ),
-    "an interface does not exist": (
-        sight(
-            addresses={ONE: None, TWO: None},
-            interfaces={each: dict.fromkeys((0, 2), (replace(DOWN, name="vl0"),)) for each in (ONE, TWO)},
-            reasons=tuple(said(pnn, "interface vl0 does not exist", kind=TROUBLE) for pnn in (0, 2)),
-        ),
-        f"ERROR: {ONE} and 1 more are served by no node: interface vl0 of nodes 0, 2 does not exist",
-        "correct the interface in the public addresses, then 'ctdbctl ip reload'",
-    ),
-    "the node of an address is banned": (
-        sight(
-            NodeFlag.BANNED,
-            addresses={ONE: None, TWO: 1},
-            interfaces={ONE: {0: (UP,)}},
-        ),
-        f"ERROR: {ONE} is served by no node: node 0 is banned",
-        "",
-    ),
-    "a port is closed": (
-        sight(NodeFlag(0), GONE, reasons=(said(1, "ETIMEDOUT (is TCP port 4379 blocked?)", GONE),)),
-        "WARNING: node 1 cannot be reached: ETIMEDOUT (is TCP port 4379 blocked?)",
-        "start ctdbpyd there; if it runs, 'ctdbctl config check' on both nodes",
-    ),
-    "only the port of heartbeats is closed": (
-        sight(reasons=(said(1, "UDP port 4379 is blocked", kind=TROUBLE),)),
-        "WARNING: node 1: UDP port 4379 is blocked",
-        "open that UDP port",
-    ),
-    "a file system is not mounted": (
-        sight(reasons=(said(1, "cannot take cluster lock: mount the cluster file system", kind=TROUBLE),)),
-        "WARNING: node 1: cannot take cluster lock: mount the cluster file system",
-        "mount the cluster file system on that node",
-    ),
-    "a node starts": (
-        sight(NodeFlag.UNHEALTHY, reasons=(said(0, "the node has just started", NodeFlag.UNHEALTHY),)),
-        "WARNING: node 0 is unhealthy: the node has just started",
-        "wait for its first 'monitor' event",
-    ),
-    "a service is ill": (
-        sight(NodeFlag.UNHEALTHY, reasons=(said(0, "50.samba failed", NodeFlag.UNHEALTHY),)),
-        "WARNING: node 0 is unhealthy: 50.samba failed",
-        "'ctdbctl script status' on node 0",
-    ),
-    "all nodes share a fault": (
-        sight(*[NodeFlag.UNHEALTHY] * 3, reasons=(said(0, "50.samba failed", NodeFlag.UNHEALTHY),)),
-        "ERROR: no node is healthy, so the public addresses stay where they are: 50.samba failed",
-        "repair what the nodes share",
-    ),
-    "all nodes share a fault, and there is no public address": (
+    "all nodes start": (
         sight(
             *[NodeFlag.UNHEALTHY] * 3,
-            reasons=(said(0, "'/a' is not mounted", NodeFlag.UNHEALTHY),),
+            reasons=tuple(unhealthy(pnn, codes.NODE_STARTING()) for pnn in range(3)),
             addresses={},
         ),
-        "ERROR: no node is healthy: '/a' is not mounted",
-        "mount that file system",
+        "WARNING node_unhealthy node_starting",
+        "node_starting",
     ),
-    "the public switch is off": (
+    "a node that joins does not know the others' flags yet": (
         sight(
-            reasons=tuple(
-                said(pnn, "none of its public addresses has a link", kind=TROUBLE) for pnn in (0, 1)
-            )
-        ),
-        "ERROR: no public address has a link; they stay where they are",
-        "check the switch",
-    ),
-    "a link flaps": (
-        sight(reasons=(said(2, "its link broke 12 times", kind=TROUBLE),)),
-        "WARNING: node 2: its link broke 12 times",
-        "check the cable, NIC, switch port and duplex setting of its private network",
-    ),
-    "one node is suspended": (
-        sight(reasons=(said(2, "the cluster lock is lost: EIO", kind=SUSPENDED),)),
-        "WARNING: node 2 is suspended: the cluster lock is lost: EIO",
-        "check the lock's file system or service",
-    ),
-    "the lock hangs, and nodes were suspended before": (
-        sight(
-            reasons=(said(0, "no lease", kind=SUSPENDED), said(1, HANGS, kind=TROUBLE)),
-            leader=None,
+            *[NodeFlag.UNHEALTHY] * 3,
+            reasons=(unhealthy(0, codes.NODE_STARTING()),),
             is_recovering=True,
+            recovering_s=1.0,
         ),
-        f"ERROR: no node serves: no node leads: {HANGS}",
-        "check the lock's file system or service",
+        "WARNING recovery_running",
+        "recovery_running",
     ),
-    "the lock hangs, but it is the majority that is missing": (
-        sight(
-            NodeFlag(0),
-            GONE,
-            GONE,
-            reasons=(said(0, f"{HANGS} (not needed to serve: a majority decides)", kind=TROUBLE),),
-            leader=None,
-            is_recovering=True,
-        ),
-        f"ERROR: {ALONE}: 1 of 3 nodes is up, and no node leads",
-        "start ctdbpyd on nodes 1, 2",
+    "a new node enables its services": (
+        sight(NodeFlag.UNHEALTHY, reasons=(unhealthy(0, codes.SERVICES_ENABLED(scripts="50.samba")),)),
+        "WARNING node_unhealthy services_enabled",
+        "services_enabled",
     ),
-    "lock helpers hang": (
-        sight(reasons=(said(1, UNKILLABLE, kind=TROUBLE),)),
-        f"WARNING: node 1: {UNKILLABLE}",
-        "check the lock's file system or service",
+    "a share is full": (
+        sight(reasons=(said(0, FULL), said(1, FULL))),
+        "ERROR file_system_full",
+        "file_system_full",
+    ),
+    "a site's script says something": (
+        sight(reasons=(said(0, codes.REPORTED_TEXT(text=DECOY)),)),
+        "WARNING reported_text",
+        "",
     ),
 }
 
 
 @pytest.mark.parametrize("name", CAUSES)
-def test_the_worst_cause_and_its_repair_come_first(name: str) -> None:
-    seen, text, repair = CAUSES[name]
-    verdict = evaluate(seen)
-    assert verdict.text == text
-    assert repair in (verdict.findings[0].repair if verdict.findings else "")
+def test_the_worst_cause_and_its_repair_come_first(name):
+    seen, expected, repair = CAUSES[name]
+    first = evaluate(seen).findings[0]
+    assert [first.level.name, *(each.code.name for each in first.condition.chain())] == expected.split()
+    assert first.condition.repair_code == repair
+
+
+@pytest.mark.parametrize("seen", [JOIN, MOVE])
+def test_a_caller_that_needs_proof_of_service_gets_an_error_for_a_transient_state(seen):
+    assert evaluate(seen, is_strict=True).level is Level.ERROR
 
 
 def test_consequences_of_an_outage_come_after_it() -> None:
-    found = evaluate(CAUSES["the majority is missing"][0]).findings
+    found = evaluate(OUTNUMBERED).findings
     assert [(each.level, each.node) for each in found] == [
         (Level.ERROR, 0),
         (Level.WARNING, 1),
@@ -242,61 +141,21 @@ def test_a_stopped_node_is_a_warning_and_no_outage() -> None:
 
 def test_a_link_is_named_only_if_a_third_node_reaches_both_ends() -> None:
     own = {1: True, 2: False}
-    (_, cut) = evaluate(sight(NodeFlag(0), NodeFlag(0), GONE, links={0: own, 1: {0: True, 2: True}})).findings
+    (cut, _) = evaluate(sight(NodeFlag(0), NodeFlag(0), GONE, links={0: own, 1: {0: True, 2: True}})).findings
     assert cut.text == "the link between node 0 and node 2 is down, but node 1 reaches both"
     assert "between 10.0.0.1 and 10.0.0.3" in cut.repair
     dead = evaluate(sight(NodeFlag(0), NodeFlag(0), GONE, links={0: own, 1: {0: True, 2: False}}))
     assert len(dead.findings) == 1
 
 
-FULL = "50.samba: clients cannot work: cannot write to the share directory '/a': its file system is full"
-
-
-@pytest.mark.parametrize(
-    ("report", "level", "cause", "repair"),
-    [
-        (FULL, "ERROR", "storage", "free some space"),
-        ("49.winbind: clients cannot work: no trust; repair: join again", "ERROR", "domain", "join again"),
-        (
-            "50.samba: its check hangs, waiting for the share directory '/a'",
-            "ERROR",
-            "storage",
-            "its servers",
-        ),
-        ("50.samba: its check hangs, waiting for smbd's answer", "ERROR", "script", "stack"),
-        ("60.own: its check hangs", "WARNING", "trouble", "stack"),
-        ("50.samba: cannot reach '/clients cannot work: '", "WARNING", "trouble", ""),
-        ("node 2 could not be fenced if it were lost: pdu: timeout", "WARNING", "trouble", "fence status"),
-        (
-            "node 2 could not be fenced if it were lost: CephFS is mounted, but has no session",
-            "WARNING",
-            "trouble",
-            "umount -l",
-        ),
-        (
-            "changes may be missing from databases; replaced copies are kept: a",
-            "WARNING",
-            "trouble",
-            "db kept",
-        ),
-    ],
-)
-def test_the_same_report_of_two_nodes_is_one_finding(report, level, cause, repair):
-    verdict = evaluate(sight(reasons=tuple(said(pnn, report, kind=TROUBLE) for pnn in (0, 1))))
-    (found,) = verdict.findings
-    assert (found.level.name, found.cause, found.since_us) == (level, cause, 1)
-    assert repair in found.repair
-    assert verdict.services == {0: level, 1: level, 2: "OK"}
-
-
 @pytest.mark.parametrize("flag", [NodeFlag.STOPPED, NodeFlag.PERMANENTLY_DISABLED])
 def test_a_full_share_on_a_node_without_clients_is_no_error(flag):
-    seen = sight(NodeFlag(0), NodeFlag(0), flag, reasons=(said(2, FULL, kind=TROUBLE),))
+    seen = sight(NodeFlag(0), NodeFlag(0), flag, reasons=(said(2, FULL),))
     assert evaluate(seen).level is Level.WARNING
 
 
 def test_a_full_share_rolls_no_configuration_back():
-    assert not find_regression(sight(), sight(reasons=(said(0, FULL, kind=TROUBLE),)))
+    assert not find_regression(sight(), sight(reasons=(said(0, FULL),)))
 
 
 def test_an_address_that_had_no_node_before_rolls_no_configuration_back():
@@ -306,7 +165,7 @@ def test_an_address_that_had_no_node_before_rolls_no_configuration_back():
 
 
 def test_a_node_that_is_cut_off_speaks_only_for_itself():
-    verdict = evaluate(replace(CAUSES["the majority is missing"][0], dead_interface="eth0"))
+    verdict = evaluate(replace(OUTNUMBERED, dead_interface="eth0"))
     assert verdict.is_cut_off
     assert verdict.services == {0: "ERROR", 1: "UNKNOWN", 2: "UNKNOWN"}
     assert verdict.findings[0].repair == "check the cable and the switch port of eth0 on node 0"

@@ -8,6 +8,7 @@ import itertools
 
 import pytest
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import (
     Exit,
     NotifyServiceManager,
@@ -133,10 +134,10 @@ def test_scripts_make_a_node_unhealthy_and_healthy_again() -> None:
 
 def test_a_healthy_node_reports_which_scripts_are_left_out() -> None:
     harness = Harness()
-    harness.verdicts["monitor"] = (0, "50.samba is enabled, but left out")
+    harness.verdicts["monitor"] = (0, "50.samba: enabled, but left out")
     harness.advance(15)
     story = harness.node.state.history
-    assert [each.text for each in story.warnings] == ["50.samba is enabled, but left out"]
+    assert [each.text for each in story.warnings] == ["50.samba: enabled, but left out"]
     harness.verdicts.clear()
     harness.advance(15)
     assert story.warnings == ()
@@ -305,7 +306,11 @@ def test_many_warnings_of_scripts_do_not_hide_an_error() -> None:
 def test_a_script_that_hangs_is_a_warning_until_a_check_ends() -> None:
     harness = Harness()
     assert warnings_after(harness, SLOW) == [SLOW[1]]
-    harness.give(MonitorDelayed(detailed := "50.b: its check hangs, waiting for smbd"))
-    harness.give(MonitorDelayed("50.b: its check hangs"))
-    assert warnings_after(harness, SLOW) == [detailed]
+    harness.give(
+        MonitorDelayed(
+            detailed := codes.SCRIPT_HANGS(script="50.b", because=codes.SERVER_HANGS(server="smbd"))
+        )
+    )
+    harness.give(MonitorDelayed(codes.SCRIPT_HANGS(script="50.b")))
+    assert warnings_after(harness, SLOW) == [detailed.text]
     assert warnings_after(harness, (0, "")) == []

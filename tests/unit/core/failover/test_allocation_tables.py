@@ -159,18 +159,18 @@ def test_an_algorithm_number_that_upstream_does_not_know_means_lcp2(value: int, 
             _table("1:-", 2, down={1: "disconnected"}, owners={"10.0.0.1": 1}),
             "it belongs to node 1, which is disconnected; only node 0 can serve it",
         ),
-        (_table("1:- 2:0", 2), "no node had it; node 1 has the fewest similar addresses (cost 0)"),
+        (_table("1:- 2:0", 2), "no node had it; node 1 has the fewest similar addresses"),
         (
             _table("1:2 2:0 3:1 4:1", 3, down={2: "disabled"}),
-            "node 2 is disabled; node 0 has the fewest similar addresses (cost 15876)",
+            "node 2 is disabled; node 0 has the fewest similar addresses",
         ),
         (
             _table("1:2 2:0", 3, known="1:0,1"),
-            "node 2 is not configured for it; node 1 has the fewest similar addresses (cost 0)",
+            "node 2 is not configured for it; node 1 has the fewest similar addresses",
         ),
         (
             _table("1:0 2:0 3:-", 2, known="2:0 3:0"),
-            "moves from node 0; node 1 gets its share from node 0 (cost 0 instead of 31752)",
+            "moves from node 0; node 1 takes it to balance the addresses",
         ),
         (_table("1:0", 2, down={0: "banned"}, no_takeover=True), "no node may take it: NoIPTakeover is set"),
         (

@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.admin.health.verdict import HealthVerdict, Snapshot, evaluate
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import CheckFence, Fence, StopFence
 from ctdbpy.core.inputs import (
     DeviceState,
@@ -496,7 +497,7 @@ def test_the_verdict_of_each_node_names_the_fencing_that_all_wait_for() -> None:
     cluster = running()
     answer_checks(cluster, 2, DeviceState("ipmi", 0, "on"), DeviceState("snmp", 1, "on"))
     for number in range(WARNINGS_MAX):
-        cluster.nodes[2].node.state.set_warning(f"other {number}", f"trouble {number}")
+        cluster.nodes[2].node.state.set_warning(f"other {number}", codes.NOTE(text=f"trouble {number}"))
     lose(cluster, 0)
     cluster.advance(1)
     waits = "the cluster waits until node 0 is fenced"

@@ -84,7 +84,7 @@ def test_an_evicted_node_kills_its_servers_at_once_and_mounts_only_when_it_is_a_
     hosts = Hosts()
     hosts.leave_out(nas=EVICTED)
     assert (hosts.events().count("storagelost"), hosts.attempts) == (1, [])
-    assert hosts.state.storage.fault.startswith("evicted; this node mounts it again when")
+    assert hosts.state.storage.fault.text.startswith("evicted; this node mounts it again when")
     hosts.readmit()
     assert [event for _time_s, event in hosts.attempts] == ["storagelost"]
     assert hosts.is_healthy
@@ -97,7 +97,7 @@ def test_a_failed_mount_is_retried_with_a_backoff_and_no_event_starts_a_server_m
     waits_s = [later[0] - earlier[0] for earlier, later in pairwise(hosts.attempts)]
     assert [round(each) for each in waits_s[: len(BACKOFF_S) + 1]] == [*BACKOFF_S, BACKOFF_S[-1]]
     assert "monitor" not in hosts.events()[hosts.events().index("storagelost") :]
-    assert "no MDS" in hosts.state.storage.fault
+    assert "no MDS" in hosts.state.storage.fault.text
     hosts.error = ""
     hosts.advance(BACKOFF_S[-1] + 5)
     assert hosts.is_healthy
@@ -109,7 +109,7 @@ def test_no_mount_is_made_while_a_server_cannot_be_stopped():
     hosts.table["/nas"] = EVICTED
     hosts.advance(60)
     assert not hosts.attempts
-    assert "60.nfs failed" in hosts.state.storage.fault
+    assert "60.nfs failed" in hosts.state.storage.fault.text
     hosts.nodes[0].verdicts.clear()
     hosts.advance(60)
     assert hosts.is_healthy
@@ -151,7 +151,7 @@ def test_a_mount_that_this_node_may_not_or_cannot_replace_waits_for_the_administ
     hosts.obstacle = obstacle
     hosts.leave_out(nas=EVICTED)
     hosts.readmit()
-    assert reason in hosts.state.storage.fault
+    assert reason in hosts.state.storage.fault.text
     assert hosts.state.storage.keeps_dead_mount
     for table in ({}, {"/nas": WORKS}):
         assert not hosts.is_healthy

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import JobKind, Log
 from ctdbpy.core.inputs import NodeControlArrived
 from ctdbpy.core.state import Quorum
@@ -321,7 +322,7 @@ def test_the_reason_of_a_refused_order_is_not_used_for_a_later_ban() -> None:
     cluster = running()
     target = cluster.nodes[(leader(cluster) + 1) % 3]
     outsider = cluster.nodes[(leader(cluster) + 2) % 3]
-    outsider.node.components.bans.ban(target.config.pnn, 60, "it thinks it leads")
+    outsider.node.components.bans.ban(target.config.pnn, 60, codes.NOTE(text="it thinks it leads"))
     cluster.advance(0.1)
     assert not target.node.state.is_inactive
     by_daemon(target, outsider.config.pnn, 60, client_id=9)

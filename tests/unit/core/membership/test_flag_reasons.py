@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import SendMessage
 from ctdbpy.core.inputs import ClockSet, LinkDown, LinkUp, MessageArrived, Paused
 from ctdbpy.core.model.node_history import EVENTS_MAX
@@ -61,20 +62,20 @@ def test_a_change_of_flags_is_one_event_on_the_other_nodes() -> None:
     before = len(events(cluster.nodes[1], 0))
     order(cluster, 0, 0, Control.DISABLE_NODE)
     (event,) = events(cluster.nodes[1], 0)[before:]
-    assert event.text == "disabled: asked for by process 4711 (uid 0) on this node"
+    assert event.text == "asked for by process 4711 (uid 0) on this node"
 
 
 @pytest.mark.parametrize(
-    ("control", "flag", "text"),
+    ("control", "flag"),
     [
-        (Control.STOP_NODE, NodeFlag.STOPPED, "stopped"),
-        (Control.DISABLE_NODE, NodeFlag.PERMANENTLY_DISABLED, "disabled"),
+        (Control.STOP_NODE, NodeFlag.STOPPED),
+        (Control.DISABLE_NODE, NodeFlag.PERMANENTLY_DISABLED),
     ],
 )
-def test_an_order_names_its_client(control: Control, flag: NodeFlag, text: str) -> None:
+def test_an_order_names_its_client(control: Control, flag: NodeFlag) -> None:
     cluster = running(2)
     order(cluster, 1, 0, control)
-    assert why(cluster, 1, 0) == [(flag, 0, f"{text}: asked for by process 4711 (uid 0) on node 1")]
+    assert why(cluster, 1, 0) == [(flag, 0, "asked for by process 4711 (uid 0) on node 1")]
     order(cluster, 0, 0, Control.CONTINUE_NODE if flag is NodeFlag.STOPPED else Control.ENABLE_NODE)
     ((none, source, reason),) = why(cluster, 1, 0)
     assert (none, source) == (NodeFlag(0), 0)
@@ -90,7 +91,7 @@ def test_each_flag_keeps_its_own_reason() -> None:
     who = "asked for by process 4711 (uid 0) on this node"
     standing = ReasonReport.unpack(reply.data).standing.entries
     assert {NodeFlag(each.flags): each.text for each in standing} == {
-        NodeFlag.PERMANENTLY_DISABLED: f"disabled: {who}",
+        NodeFlag.PERMANENTLY_DISABLED: f"{who}",
         NodeFlag.BANNED: f"banned for 90 s: {who}",
     }
 
@@ -106,7 +107,7 @@ def test_a_node_that_starts_later_is_told_and_a_lost_one_has_its_link_as_the_rea
     assert (
         NodeFlag.STOPPED,
         1,
-        "stopped: asked for by process 4711 (uid 0) on node 2",
+        "asked for by process 4711 (uid 0) on node 2",
     ) in why(cluster, 0, 1)
 
 
@@ -152,11 +153,13 @@ def test_only_the_newest_events_are_kept() -> None:
 
 def test_every_node_learns_of_problems_that_an_administrator_has_to_solve_on_another() -> None:
     cluster = running(2)
-    cluster.nodes[1].node.state.set_warning("interface eth1", "interface eth1 has no link")
+    cluster.nodes[1].node.state.set_warning(
+        "interface eth1", codes.INTERFACE_DOWN(interface="eth1", nodes="")
+    )
     cluster.advance(1)
     healthy = (NodeFlag(0), 1, "no event script reports a problem")
     assert why(cluster, 0, 1) == [healthy, (NodeFlag(0), 1, "interface eth1 has no link")]
-    cluster.nodes[1].node.state.set_warning("interface eth1", "")
+    cluster.nodes[1].node.state.set_warning("interface eth1", None)
     cluster.advance(1)
     assert why(cluster, 0, 1) == [healthy]
 

@@ -153,12 +153,13 @@ def test_an_event_tells_that_a_script_for_nfs_has_run(tmp_path):
     at(tmp_path, body)
 
 
-def test_troubles_of_scripts_are_the_text_of_a_successful_monitor_event(tmp_path: Path) -> None:
+def test_troubles_of_scripts_are_the_conditions_of_a_successful_monitor_event(tmp_path: Path) -> None:
     script(tmp_path, "10.a.script", "echo TROUBLE: one; echo only for the log")
     script(tmp_path, "20.b.script", "echo TROUBLE: two")
 
     async def body(place: Place) -> None:
-        assert await place.run("monitor") == EventOutcome(0, "10.a: one\n20.b: two")
+        outcome = await place.run("monitor")
+        assert (outcome.status, [each.text for each in outcome.conditions]) == (0, ["10.a: one", "20.b: two"])
 
     at(tmp_path, body)
 
@@ -169,7 +170,8 @@ def test_output_of_scripts_is_logged_and_kept(tmp_path: Path) -> None:
 
     async def body(place: Place) -> None:
         outcome = await place.run("releaseip", "eth0")
-        assert outcome == EventOutcome(errno.ENOEXEC, "event 'releaseip': 20.b failed with status 1: 'gone'")
+        assert outcome.status == errno.ENOEXEC
+        assert outcome.text == "event 'releaseip': 20.b failed with status 1: 'gone'"
         assert place.said == ["10.a: one", "10.a: two eth0", "20.b: gone"]
         last = place.runner.last_run("legacy", "releaseip")
         assert isinstance(last, LastEventRun)
@@ -296,7 +298,7 @@ def test_a_script_is_left_out_if_its_later_start_fails(tmp_path: Path) -> None:
         script(tmp_path, "50.b.script", f"[ -e {tmp_path}/licence ] || {{ echo no licence; exit 1; }}")
         outcome = await place.run("monitor")
         assert outcome.status == 0
-        assert "50.b failed with status 1: 'no licence'" in outcome.text
+        assert "50.b failed with status 1: 'no licence'" in outcome.conditions[0].text
         (tmp_path / "licence").touch()
         assert await place.run("monitor") == EventOutcome(0)
         (tmp_path / "licence").unlink()

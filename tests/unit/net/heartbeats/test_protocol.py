@@ -65,7 +65,7 @@ def test_the_leader_has_to_be_among_the_nodes_that_confirm() -> None:
     net.run(S)
     assert not net.holds(0)
     assert [kind for kind in net.kinds(0) if kind.startswith("lease")] == ["lease_held", "lease_lost"]
-    texts = [str(event[-1]) for event in net.events[0] if event[0] == "lease_lost"]
+    texts = [str(event[1]) for event in net.events[0] if event[0] == "lease_lost"]
     assert "its leader, node 2, does not confirm" in texts[-1]
 
 

@@ -87,7 +87,7 @@ def test_a_link_in_place_of_the_file_is_a_trouble_and_costs_a_fixed_wait(node: N
     assert node.tells_at(0, 59, 60) == [False, False, True]
     assert not node.file.exists()
     grace_requests.monitor(node.event)
-    assert node.event.status_warnings[0].startswith(f"cannot lock '{NAME}' in the export ")
+    assert node.event.conditions[0].text.startswith(f"cannot lock '{NAME}' in the export ")
 
 
 def test_the_lock_lasts_as_long_as_the_role_even_if_its_file_is_deleted(node: Node) -> None:

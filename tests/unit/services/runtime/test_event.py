@@ -10,9 +10,9 @@ from types import ModuleType
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.host.scripts import TROUBLE_PREFIX
 from ctdbpy.services.__main__ import main
 from ctdbpy.services.runtime.event import SERVICES, ScriptEvent
+from ctdbpy.wire.script_reports import TROUBLE_PREFIX
 
 
 def event(**options: str) -> ScriptEvent:

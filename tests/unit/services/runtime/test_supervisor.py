@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import service_control, state, supervisor
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -49,7 +50,7 @@ def service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Service
     service.monitor()
     yield service
     service_control.stop(service.event, service.daemon)
-    assert all("has crashed; restarts" in each for each in service.event.status_warnings)
+    assert all(each.code == codes.SERVER_CRASHED for each in service.event.conditions)
 
 
 def test_a_check_that_meets_the_crash_is_repeated(service: Service) -> None:
@@ -69,7 +70,7 @@ def test_a_crash_between_a_start_and_the_first_check_is_one_too(service: Service
     service_control.restart(service.event, service.daemon)
     service.crash()
     service.monitor()
-    assert service.pid() and service.event.status_warnings
+    assert service.pid() and service.event.conditions
 
 
 def test_our_own_stop_is_no_crash_even_if_the_pid_file_stays(service: Service) -> None:

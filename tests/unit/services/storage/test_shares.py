@@ -52,7 +52,7 @@ def test_a_lack_of_space_is_reported_and_fails_no_check(tmp_path, status, warnin
     monitor = event(tmp_path)
     with file_system(**status):
         shares.check(monitor, sharing_of(tmp_path))
-    assert (len(monitor.status_warnings), len(monitor.status_errors)) == (warnings, errors)
+    assert [each.level.name for each in monitor.conditions] == ["WARNING"] * warnings + ["ERROR"] * errors
 
 
 def test_a_read_only_share_is_a_fault_only_if_it_was_writable(tmp_path: Path) -> None:
@@ -60,7 +60,9 @@ def test_a_read_only_share_is_a_fault_only_if_it_was_writable(tmp_path: Path) ->
     read_only = file_system(flags=os.ST_RDONLY)
     with read_only:
         shares.check(first, sharing)
-    assert first.status_warnings == [f"cannot write to the share '{tmp_path}': its file system is read-only"]
+    assert [each.text for each in first.conditions] == [
+        f"cannot write to the share '{tmp_path}': its file system is read-only"
+    ]
     shares.check(event(tmp_path), sharing)
     with read_only, pytest.raises(ServiceError, match="read-only"):
         shares.check(event(tmp_path), sharing)

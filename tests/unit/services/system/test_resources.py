@@ -82,7 +82,8 @@ def test_a_warning_and_its_end_are_logged_once_and_it_stays_in_the_verdict(stand
     name = re.escape(f"file system '{stand.directory}'")
     used = psutil.disk_usage(str(stand.directory)).percent
     if used < 99:
-        standing = f"TROUBLE: file system '{stand.directory}' is at 0 % or more\n"
+        repair = "repair: free some space on that file system"
+        standing = f"TROUBLE: file system '{stand.directory}' is at 0 % or more; {repair}\n"
         assert re.match(
             rf"WARNING: {name} is at \d+ % \(warning from 0 % on\)\n{re.escape(standing)}$", told[0].said
         )

@@ -1,0 +1,1412 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The catalogue: for each code its level, its words, its meaning and its repair, in this order.
+
+Names and facts are promised to users: add, never rename or remove. The sentences may change at any time.
+`python -m ctdbpy.conditions.manual` prints docs/reference/conditions.md from this file.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ctdbpy.conditions.condition import Cause, Code, Level
+
+#: All codes by name, and by the title of their subject.
+CATALOGUE: Final[dict[str, Code]] = {}
+SECTIONS: Final[dict[str, list[Code]]] = {}
+
+_OK, _WARNING, _ERROR = Level
+
+
+def _section(title: str) -> None:
+    SECTIONS[title] = []
+
+
+def _code(
+    name: str,
+    level: Level,
+    words: str,
+    meaning: str,
+    repair: str = "",
+    *,
+    subject: str = "",
+    cause: Cause = Cause.TROUBLE,
+) -> Code:
+    assert name not in CATALOGUE, name
+    code = CATALOGUE[name] = Code(name, level, words, meaning, repair, subject, cause)
+    SECTIONS[next(reversed(SECTIONS))].append(code)
+    return code
+
+
+_section("The whole cluster")
+
+NO_SERVICE: Final = _code(
+    "no_service",
+    _ERROR,
+    "no node serves: {because}",
+    "No node serves clients. The cause says why.",
+    "see 'ctdbctl why' and the log of the leader",
+    cause=Cause.NO_SERVICE,
+)
+NO_SERVICE_IN_REACH: Final = _code(
+    "no_service_in_reach",
+    _ERROR,
+    "no node serves, as far as node {node} can see: {because}",
+    "None of the nodes that the asked node reaches serves clients. The others are too few to serve alone.",
+    "see 'ctdbctl why' and the log of the leader",
+    cause=Cause.NO_SERVICE,
+)
+NODE_CUT_OFF: Final = _code(
+    "node_cut_off",
+    _ERROR,
+    "node {node} does not serve, and cannot tell whether {absent:nodes} {count:does/do}: {because}",
+    "The asked node is on the losing side of a partition. The nodes beyond its reach may serve, so ask one "
+    "of them.",
+    "see 'ctdbctl why' and the log of the leader",
+    cause=Cause.NO_SERVICE,
+)
+SITE_WITHOUT_SERVICE: Final = _code(
+    "site_without_service",
+    _ERROR,
+    "no node serves here: {because}",
+    "The asked node is at a remote site that cannot serve. The main site may serve.",
+    "see 'ctdbctl why' and the log of the leader",
+    cause=Cause.NO_SERVICE,
+)
+DAEMON_UNREACHABLE: Final = _code(
+    "daemon_unreachable",
+    _ERROR,
+    "{error}",
+    "The command cannot ask this node's daemon.",
+    "start ctdbpyd on this node",
+    cause=Cause.NO_SERVICE,
+)
+API_UNREACHABLE: Final = _code(
+    "api_unreachable",
+    _ERROR,
+    "{error}",
+    "The command cannot ask the daemon through the API.",
+    "ask another node, or run this command on a node",
+    cause=Cause.NO_SERVICE,
+)
+RECOVERY_RUNNING: Final = _code(
+    "recovery_running",
+    _WARNING,
+    "a recovery is running, and clients wait until it has ended",
+    "The databases are being recovered, as after each start, stop or loss of a node. Clients wait for a "
+    "moment. If it takes longer than 15 s, it is reported as an error.",
+    "wait; it ends by itself",
+)
+RECOVERY_OVERDUE: Final = _code(
+    "recovery_overdue",
+    _ERROR,
+    "leader {leader} has not finished the recovery",
+    "A recovery has been running for too long, and no node reports a reason.",
+)
+RECOVERY_BLOCKED: Final = _code(
+    "recovery_blocked",
+    _ERROR,
+    "the recovery does not succeed: {because}",
+    "Recoveries fail, and the leader repeats them.",
+)
+RECOVERIES_FAIL: Final = _code(
+    "recoveries_fail",
+    _WARNING,
+    "recoveries fail: {because}",
+    "More than one recovery in a row has failed. The leader bans the node at fault, or lets another node "
+    "lead.",
+)
+NO_LEADER: Final = _code(
+    "no_leader",
+    _WARNING,
+    "no node leads{because:: }",
+    "The nodes have not elected a leader, so no recovery can run.",
+)
+TOO_FEW_NODES: Final = _code(
+    "too_few_nodes",
+    _WARNING,
+    "{up} of {total} nodes {up:is/are} up, and no node leads",
+    "At most half of the nodes can be reached, and none of them leads.",
+    "check the private network of node {node}; if it works, start ctdbpyd on {absent:nodes}",
+)
+ALL_NODES_INACTIVE: Final = _code(
+    "all_nodes_inactive",
+    _ERROR,
+    "all nodes that can be reached are stopped or banned",
+    "No node that can be reached takes part in the cluster.",
+)
+NO_HEALTHY_NODE: Final = _code(
+    "no_healthy_node",
+    _ERROR,
+    "no node is healthy{because:: }",
+    "The health checks fail on all nodes, so the cause is probably one that they share.",
+    "repair what the nodes share; 'ctdbctl script status' shows more",
+    cause=Cause.NO_HEALTHY_NODE,
+)
+NO_BETTER_NODE: Final = _code(
+    "no_better_node",
+    _ERROR,
+    "no node is healthy, so the public addresses stay where they are{because:: }",
+    "The health checks fail on all nodes. Moving an address would help no client, so none is moved.",
+    "repair what the nodes share; 'ctdbctl script status' shows more",
+    cause=Cause.NO_HEALTHY_NODE,
+)
+QUORUM_CHANGE_WAITS: Final = _code(
+    "quorum_change_waits",
+    _WARNING,
+    "what nodes need to serve stays {quorum}: {blocker}",
+    "The configuration asks for other nodes or another quorum, but the nodes cannot agree on the change yet.",
+    "make nodes and quorum the same in all files, start or delete the node, then 'ctdbctl node reload'",
+)
+REMOTE_NODE_FAILING: Final = _code(
+    "remote_node_failing",
+    _WARNING,
+    "remote node {peer} cannot take part: {failure}",
+    "The leader has repeatedly failed to admit a node of a remote site.",
+    subject="peer",
+)
+
+_section("States of a node")
+
+NODE_DISCONNECTED: Final = _code(
+    "node_disconnected",
+    _WARNING,
+    "node {node} cannot be reached{because:: }",
+    "The asked node has no link to this node.",
+    "check that ctdbpyd runs there; 'ctdbctl config check' tests the network between the nodes",
+    cause=Cause.NODE_DISCONNECTED,
+)
+NODE_BANNED: Final = _code(
+    "node_banned",
+    _WARNING,
+    "node {node} is banned{because:: }",
+    "The node takes no part in the cluster until its ban ends.",
+    "repair what the reason names; the ban ends by itself, or with 'ctdbctl node unban {node}'",
+    cause=Cause.NODE_BANNED,
+)
+NODE_STOPPED: Final = _code(
+    "node_stopped",
+    _WARNING,
+    "node {node} is stopped{because:: }",
+    "The node's daemon runs, but takes no part in the cluster.",
+    "run 'ctdbctl node resume {node}' to bring it back",
+    cause=Cause.NODE_STOPPED,
+)
+NODE_DISABLED: Final = _code(
+    "node_disabled",
+    _WARNING,
+    "node {node} is disabled{because:: }",
+    "The node takes part in the cluster, but serves no public addresses.",
+    "run 'ctdbctl node enable {node}' to let it serve public addresses again",
+    cause=Cause.NODE_DISABLED,
+)
+NODE_UNHEALTHY: Final = _code(
+    "node_unhealthy",
+    _WARNING,
+    "node {node} is unhealthy{because:: }",
+    "The node's health check has failed, or has not run yet. Healthy nodes take its public addresses.",
+    "repair the service that the reason names; 'ctdbctl script status' on node {node} shows more",
+    cause=Cause.NODE_UNHEALTHY,
+)
+NODE_SUSPENDED: Final = _code(
+    "node_suspended",
+    _WARNING,
+    "node {node} is suspended: {because}",
+    "The node cannot be sure that it is still a member, so it has stopped serving. The next recovery with "
+    "it ends that.",
+    "see 'ctdbctl why' and the log of the leader",
+    cause=Cause.NODE_SUSPENDED,
+)
+NODE_IN_MAINTENANCE: Final = _code(
+    "node_in_maintenance",
+    _OK,
+    "node {node} is in planned maintenance {because}",
+    "The node was drained. `ctdbctl node resume` ends the maintenance.",
+    cause=Cause.MAINTENANCE,
+)
+DRAINED: Final = _code("drained", _OK, "by {by}{note:: }", "Who has drained a node, and why.")
+NODE_STARTING: Final = _code(
+    "node_starting",
+    _OK,
+    "the node has just started",
+    "A node counts as unhealthy until its first health check has passed.",
+    "wait for its first 'monitor' event; if that takes long, see its log",
+)
+REQUESTED: Final = _code(
+    "requested", _OK, "{requester}", "An administrator or a program has asked for this state."
+)
+BANNED: Final = _code(
+    "banned",
+    _WARNING,
+    "banned for {seconds} s: {requester}",
+    "An administrator, or a leader that reports no code, has banned the node.",
+)
+BANNED_BY_LEADER: Final = _code(
+    "banned_by_leader",
+    _WARNING,
+    "banned for {seconds} s: asked for by node {leader}: {because}",
+    "The leader has banned the node. The ban ends early if its cause ends.",
+)
+NODE_CAUSES_FAILURES: Final = _code(
+    "node_causes_failures", _WARNING, "{failure}", "Recoveries or address moves have failed at this node."
+)
+NODE_DISK_FAILING: Final = _code(
+    "node_disk_failing",
+    _WARNING,
+    "{failure}",
+    "A recovery has failed because the disk of the node's databases is full or read-only.",
+    "free some space on the file system of its databases, or make it writable",
+)
+LINK_FLAPPING: Final = _code(
+    "link_flapping",
+    _WARNING,
+    "{losses}; check its cable, switch port and duplex setting, and whether its CPU is overloaded",
+    "The node keeps leaving and joining. Each time interrupts all clients, so the leader holds it back.",
+    "check the cable, NIC, switch port and duplex setting of its private network",
+)
+DAEMON_FLAPPING: Final = _code(
+    "daemon_flapping",
+    _WARNING,
+    "its daemon ended {times} in the last minute; its log says why",
+    "The node's daemon keeps exiting, so the leader holds the node back.",
+    "see the log of that node",
+)
+NODES_PARTITIONED: Final = _code(
+    "nodes_partitioned",
+    _WARNING,
+    "{losses}",
+    "Two nodes do not reach each other, although the leader reaches both. It has banned one of them.",
+    "repair the private network between these nodes; the ban then ends by itself",
+)
+NOTE: Final = _code("note", _OK, "{text}", "A remark that needs no action.")
+REPORTED_TEXT: Final = _code(
+    "reported_text",
+    _WARNING,
+    "{text}",
+    "A report without a code of its own, such as one from a node that runs an older release.",
+)
+RESUMED: Final = _code("resumed", _OK, "serves again", "In events: a suspension has ended.")
+ENDED: Final = _code("ended", _OK, "over: {because}", "In events: a warning has ended.")
+
+_section("Links between nodes")
+
+LINK_UP: Final = _code("link_up", _OK, "its link is up", "In events: a node has connected.")
+LINK_BROKEN: Final = _code("link_broken", _WARNING, "{error}", "The TCP connection to the node has ended.")
+NEVER_REACHED: Final = _code(
+    "never_reached",
+    _WARNING,
+    "not reached since this node started: its daemon does not run, or TCP port 4379 is blocked",
+    "The asked node has had no link to this node since its own start.",
+    "start ctdbpyd there; if it runs, 'ctdbctl config check' on both nodes names a firewall's rule",
+)
+NODE_SILENT: Final = _code(
+    "node_silent",
+    _WARNING,
+    "it is silent: its host is off or paused, or the private network is cut",
+    "The node's heartbeats have been missing for longer than PauseTolerance.",
+)
+NODE_POWERED_OFF: Final = _code(
+    "node_powered_off",
+    _WARNING,
+    "it is silent: its heartbeats are missing, and its fence device has told node {reporter} that it is off",
+    "The node's fence device has reported that its power is off.",
+)
+NODE_STALLED: Final = _code(
+    "node_stalled",
+    _WARNING,
+    "it is stalled: its host runs, but ctdbpyd hangs",
+    "The node's heartbeats arrive, and say that its daemon makes no progress.",
+)
+NODE_EXITED: Final = _code(
+    "node_exited",
+    _WARNING,
+    "it is gone: its daemon has exited",
+    "The node's last heartbeat said that its daemon has exited.",
+)
+DISK_HEARTBEAT_SEEN: Final = _code(
+    "disk_heartbeat_seen",
+    _WARNING,
+    "{explanation}",
+    "What the heartbeat on the shared disk shows about a node that cannot be reached.",
+)
+LINK_DOWN: Final = _code(
+    "link_down",
+    _WARNING,
+    "the link between node {one} and node {other} is down, but node {third} reaches both",
+    "Two running nodes do not reach each other.",
+    "look for a firewall rule, a route or a switch that drops packets between {one_address} and "
+    "{other_address}",
+)
+PRIVATE_LINK_DOWN: Final = _code(
+    "private_link_down",
+    _WARNING,
+    "its private interface {interface} has no link; {symptom}",
+    "The interface with the node's private address has no carrier.",
+    "check the cable and the switch port of {interface} on node {node}",
+    subject="interface",
+)
+WRONG_MTU: Final = _code(
+    "wrong_mtu",
+    _WARNING,
+    "wrong MTU: packets of {size} bytes {direction} are lost, but small ones arrive",
+    "A switch port or an interface on the private network drops large packets.",
+    "set one MTU on the private interfaces of these nodes, and no smaller one on their switch ports",
+)
+HEARTBEATS_BLOCKED: Final = _code(
+    "heartbeats_blocked",
+    _WARNING,
+    "UDP port {port} is blocked between {peers:nodes} and node {node}: heartbeats use the node link, and a "
+    "busy daemon may be declared dead. Open UDP port {port} on node {node}; 'ctdbctl config check' there "
+    "names the rule",
+    "A firewall drops the heartbeats between nodes.",
+    "open that UDP port between the private addresses of the nodes",
+)
+LINK_REFUSED: Final = _code(
+    "link_refused",
+    _WARNING,
+    "the link with node {peer} is refused: {why}; 'link security' is 'require'",
+    "The other node cannot prove that it has the cluster key.",
+    subject="peer",
+)
+CLUSTER_KEY_FAILING: Final = _code(
+    "cluster_key_failing", _WARNING, "{error}", "The node cannot read, fetch or change its cluster keys."
+)
+
+_section("Why a node is suspended, or may not lead")
+
+NO_LEASE: Final = _code(
+    "no_lease",
+    _WARNING,
+    "lost contact with the other nodes",
+    "Too few nodes have acknowledged the node's heartbeats in time.",
+)
+NO_LEASE_FROM_LEADER: Final = _code(
+    "no_lease_from_leader",
+    _WARNING,
+    "lost contact with the leader, node {leader}",
+    "The leader has not acknowledged the node's heartbeats in time.",
+)
+NO_LEASE_FROM_MAJORITY: Final = _code(
+    "no_lease_from_majority",
+    _WARNING,
+    "lost contact with the majority",
+    "No majority has acknowledged the node's heartbeats in time.",
+)
+NO_LEASE_FROM_MAIN_SITE: Final = _code(
+    "no_lease_from_main_site",
+    _WARNING,
+    "no lease: no leader of the main site has renewed it in time",
+    "A node at a remote site has not heard from the leader in time.",
+)
+DAEMON_STALLED: Final = _code(
+    "daemon_stalled",
+    _WARNING,
+    "ctdbpyd hung, or its host was paused",
+    "The node's own daemon made no progress for longer than a lease lasts.",
+)
+HOST_PAUSED: Final = _code(
+    "host_paused",
+    _WARNING,
+    "this host was paused for {seconds} s",
+    "The host did not run for longer than PauseTolerance, so the other nodes have declared it dead.",
+)
+LEADER_UNREACHABLE: Final = _code(
+    "leader_unreachable",
+    _WARNING,
+    "leader {leader} cannot be reached: {because}",
+    "The node's link to its leader has ended.",
+)
+LEADER_MAY_BE_ELSEWHERE: Final = _code(
+    "leader_may_be_elsewhere",
+    _WARNING,
+    "no node leads, and node {peer}, which cannot be reached, may lead next",
+    "The cluster lock is the quorum, and a node beyond the reach of this one may take it.",
+)
+MAIN_SITE_CHANGED: Final = _code(
+    "main_site_changed",
+    _WARNING,
+    "the main site is '{site}' now",
+    "Another site was promoted. The next recovery ends the suspension.",
+)
+NO_QUORUM: Final = _code(
+    "no_quorum",
+    _WARNING,
+    "{up} of {total} nodes {up:is/are} up, {needed} {needed:is/are} needed ({suspension})",
+    "The node does not reach a majority of the nodes.",
+    "check the private network of node {node}; if it works, start ctdbpyd on {absent:nodes}",
+)
+SITE_CUT_OFF: Final = _code(
+    "site_cut_off",
+    _WARNING,
+    "site '{site}' is cut off from the main site '{main}'",
+    "A node at a remote site reaches no node of the main site.",
+    "repair the WAN link; if the main site is lost for good, see 'ctdbctl cluster promote --help'",
+    subject="site",
+)
+MAY_NOT_LEAD: Final = _code(
+    "may_not_lead",
+    _WARNING,
+    "this node may not lead: {because} ({suspension})",
+    "No node leads, and this one is not allowed to.",
+)
+NOT_ELIGIBLE: Final = _code(
+    "not_eligible", _WARNING, "{why}", "The node's state or role does not allow it to lead."
+)
+NO_MAJORITY: Final = _code(
+    "no_majority",
+    _WARNING,
+    "no majority acknowledges its heartbeats",
+    "The node may lead as soon as a majority acknowledges its heartbeats.",
+)
+NODE_ISOLATED: Final = _code(
+    "node_isolated",
+    _WARNING,
+    "it reaches neither other nodes nor clients",
+    "The node could take the cluster lock, but would serve no client.",
+    "check the cables, NICs and switches of that node",
+)
+MTU_MINORITY: Final = _code(
+    "mtu_minority",
+    _WARNING,
+    "large packets between it and most other nodes are lost (wrong MTU)",
+    "The node's MTU differs from that of most nodes.",
+    "set one MTU on the private interfaces of these nodes, and no smaller one on their switch ports",
+)
+
+_section("The cluster lock")
+
+LOCK_FAILING: Final = _code(
+    "lock_failing",
+    _WARNING,
+    "cannot take cluster lock {lock!r}: {error}",
+    "An attempt to take the cluster lock has ended with an error.",
+    "check the lock's file system or service",
+    subject="lock",
+)
+LOCK_TIMEOUT: Final = _code(
+    "lock_timeout",
+    _WARNING,
+    "cannot take cluster lock {lock!r}: {error}",
+    "An attempt to take the cluster lock has timed out.",
+    "check the lock's file system or service; if it is only slow, raise 'cluster lock timeout'",
+    subject="lock",
+)
+LOCK_HANGS: Final = _code(
+    "lock_hangs",
+    _WARNING,
+    "cluster lock {lock!r} does not answer: its file system or its service is slow or hangs",
+    "The node holds the lock, or tries to take it, and gets no answer.",
+    "check the lock's file system or service",
+    subject="lock",
+)
+LOCK_UNMOUNTED: Final = _code(
+    "lock_unmounted",
+    _WARNING,
+    "cannot take cluster lock {lock!r}: it lies on a disk of this host now ({disk}): mount the cluster "
+    "file system",
+    "The lock's file system was unmounted. A lock on the bare mount point would keep out no other node.",
+    "mount the cluster file system on that node",
+    subject="lock",
+)
+LOCK_NOT_NEEDED: Final = _code(
+    "lock_not_needed",
+    _WARNING,
+    "{because} (not needed to serve: a majority decides)",
+    "The cluster lock has a problem, but the nodes serve without it.",
+)
+LOCK_LOST: Final = _code(
+    "lock_lost",
+    _WARNING,
+    "the cluster lock is lost: {why}",
+    "The leader has lost the cluster lock, which is the quorum.",
+    "check the lock's file system or service, and see in that node's log whether its daemon was stalled",
+)
+LOCK_HELD_ELSEWHERE: Final = _code(
+    "lock_held_elsewhere",
+    _WARNING,
+    "a node that cannot be reached holds the cluster lock ({suspension})",
+    "The private network is cut, and the other side has the cluster lock.",
+    "repair the private network; that node may still serve, and if it does not, power it off",
+)
+LOCK_ON_LOCAL_DISK: Final = _code(
+    "lock_on_local_disk",
+    _WARNING,
+    "cluster lock {lock!r} lies on a disk of this host ({disk}), and {evidence}: mount the cluster file "
+    "system",
+    "The lock file is not on a file system that other nodes can see.",
+    "mount the cluster file system on that node",
+    subject="lock",
+)
+LOCK_LOCAL_AND_ALONE: Final = _code(
+    "lock_local_and_alone",
+    _WARNING,
+    "no other node can be reached, and its cluster lock lies on a disk of this host",
+    "A lock on a local disk cannot show that no other node serves.",
+    "mount the cluster file system on that node",
+)
+LOCK_UNVERIFIED: Final = _code(
+    "lock_unverified",
+    _WARNING,
+    "this node does not serve: {because}",
+    "The cluster lock is the quorum, and the node cannot verify that the others use the same one.",
+)
+LOCK_DIFFERS: Final = _code(
+    "lock_differs",
+    _WARNING,
+    "cluster lock {lock!r} is not that of the other nodes: {evidence}; make 'cluster lock' the same on all "
+    "nodes, and make sure that its file system keeps locks between them",
+    "The node could take its lock while the leader held the cluster's.",
+    "make the cluster lock one file for all nodes; 'ctdbctl config check' compares them",
+    subject="lock",
+)
+LOCK_MISSING: Final = _code(
+    "lock_missing",
+    _WARNING,
+    "it has no cluster lock, and {evidence}: make 'cluster lock' the same on all nodes",
+    "Other nodes have a cluster lock, and this one has none.",
+    "make the cluster lock one file for all nodes; 'ctdbctl config check' compares them",
+)
+LOCK_NOT_CONFIGURED: Final = _code(
+    "lock_not_configured",
+    _WARNING,
+    "the cluster lock decides, and this node's configuration names none",
+    "The nodes have agreed on the cluster lock as their quorum, and this node has none.",
+    "make the cluster lock one file for all nodes; 'ctdbctl config check' compares them",
+)
+LOCK_BARS_LEADING: Final = _code(
+    "lock_bars_leading",
+    _WARNING,
+    "it may not lead: {because}",
+    "The node serves, but may not lead, because of its cluster lock.",
+)
+LOCK_EXCLUDES_NODE: Final = _code(
+    "lock_excludes_node",
+    _WARNING,
+    "left out: {because}",
+    "The node has banned itself because of its cluster lock. It returns when the lock is right.",
+)
+
+_section("Databases")
+
+DATABASES_STALE: Final = _code(
+    "databases_stale",
+    _WARNING,
+    "the persistent databases may be stale: waiting for {peers:nodes}, which may have newer ones",
+    "A node that is absent may have commits that all running nodes lack, so the leader does not recover.",
+    "start ctdbpyd there; to continue without its last changes, run 'ctdbctl db accept-stale'",
+)
+DATABASE_COPIES_KEPT: Final = _code(
+    "database_copies_kept",
+    _WARNING,
+    "changes may be missing from databases; replaced copies are kept: {files}",
+    "A recovery has replaced a copy that had commits of its own, and has saved it.",
+    "'ctdbctl db kept' lists the files; restore or repeat what is missing, then run 'ctdbctl db dismiss'",
+)
+DATABASE_DAMAGED: Final = _code(
+    "database_damaged",
+    _WARNING,
+    "database '{database}' of node {node} is damaged: {why}",
+    "The node cannot use its copy of a persistent database.",
+    "start a node that has a good copy, or restore a backup: 'ctdbctl db restore FILE'",
+    subject="database",
+    cause=Cause.DATABASE_DAMAGED,
+)
+DATABASE_LOCKED: Final = _code(
+    "database_locked",
+    _WARNING,
+    "cannot freeze {database!r}: a record is locked by {holders}",
+    "A recovery waits until a local process releases a record.",
+    subject="database",
+)
+DATABASE_DISK_FULL: Final = _code(
+    "database_disk_full",
+    _ERROR,
+    "the databases in '{path}' cannot grow: their file system is full",
+    "Samba cannot store new records on this node.",
+    "free some space on that file system",
+    subject="path",
+    cause=Cause.STORAGE,
+)
+HISTORY_UNWRITABLE: Final = _code(
+    "history_unwritable",
+    _WARNING,
+    "cannot write the history file: {error}",
+    "The node cannot record the history of its persistent databases. It keeps trying.",
+    "check that the directory of the persistent databases is writable and has free space",
+)
+
+_section("Public addresses")
+
+ADDRESS_UNSERVED: Final = _code(
+    "address_unserved",
+    _ERROR,
+    "{addresses} {count:is/are} served by no node: {because}",
+    "Clients of these public addresses have no service.",
+    "see 'ctdbctl why' and the log of the leader",
+    subject="address",
+    cause=Cause.ADDRESS_UNSERVED,
+)
+ADDRESS_MOVING: Final = _code(
+    "address_moving",
+    _WARNING,
+    "{addresses} {count:is/are} being moved to another node",
+    "The leader has just moved the address. If no node serves it after 15 s, that is reported as an error.",
+    "wait; it ends by itself",
+    subject="address",
+)
+NO_NODE_ELIGIBLE: Final = _code(
+    "no_node_eligible",
+    _ERROR,
+    "{obstacles}",
+    "What keeps each node from serving an address.",
+    "see 'ctdbctl why' and the log of the leader",
+)
+ADDRESS_NOT_TAKEN: Final = _code(
+    "address_not_taken",
+    _ERROR,
+    "it is being moved, or the nodes that could take it refuse it",
+    "A node could serve the address, but none does.",
+    "see the log of the leader",
+)
+PUBLIC_NETWORK_DOWN: Final = _code(
+    "public_network_down",
+    _ERROR,
+    "no public address has a link; they stay where they are",
+    "The public interfaces of all nodes that have addresses are down.",
+    "check the switch of the public network",
+    cause=Cause.NO_SERVICE,
+)
+PUBLIC_LINKS_DOWN: Final = _code(
+    "public_links_down",
+    _WARNING,
+    "none of its public addresses has a link",
+    "The node keeps addresses that no client can reach, because no other node is better.",
+)
+INTERFACE_DOWN: Final = _code(
+    "interface_down",
+    _WARNING,
+    "interface {interface}{nodes: of } has no link",
+    "An interface for public addresses has no carrier.",
+    "check its cable and switch",
+    subject="interface",
+)
+INTERFACE_MISSING: Final = _code(
+    "interface_missing",
+    _WARNING,
+    "interface {interface}{nodes: of } does not exist",
+    "The configuration names an interface that the node does not have.",
+    "correct the interface in the public addresses, then 'ctdbctl ip reload'",
+    subject="interface",
+)
+INTERFACE_MARKED_DOWN: Final = _code(
+    "interface_marked_down",
+    _WARNING,
+    "interface {interface}{nodes: of } was marked down by an event script or an administrator",
+    "The interface has a link, but is not used for public addresses.",
+    subject="interface",
+)
+ADDRESS_REFUSED: Final = _code(
+    "address_refused",
+    _WARNING,
+    "this node cannot serve {addresses}: {error}",
+    "The kernel or an event script has refused a public address on this node.",
+    subject="address",
+)
+ADDRESS_AVOIDED: Final = _code(
+    "address_avoided",
+    _WARNING,
+    "this node leaves {addresses} to other nodes for now: its health check has repeatedly failed only "
+    "while it had such an address",
+    "The node's health depends on having the address, so the address would move back and forth.",
+    subject="address",
+)
+ADDRESS_DUPLICATE: Final = _code(
+    "address_duplicate",
+    _WARNING,
+    "another machine, with MAC address {mac}, has {address} too: clients may reach either of them",
+    "A machine outside the cluster answers for a public address.",
+    "take the address off that machine, or out of the public addresses",
+    subject="address",
+)
+
+_section("Fencing and the cluster file system")
+
+WAITING_FOR_FENCE: Final = _code(
+    "waiting_for_fence",
+    _WARNING,
+    "the cluster waits until node {peer} is fenced: {progress}",
+    "No recovery runs until the lost node is certainly off.",
+    "repair the fence device if it fails; or make sure that node {peer} is off, then run 'ctdbctl node "
+    "confirm-off {peer}'",
+    subject="peer",
+)
+FENCE_IMPOSSIBLE: Final = _code(
+    "fence_impossible",
+    _WARNING,
+    "node {peer} could not be fenced if it were lost: {errors}",
+    "No level of the node's fence devices works.",
+    "repair the device ('ctdbctl fence status'); 'ctdbctl fence test {peer}' checks it again",
+    subject="peer",
+)
+FENCE_DEVICE_FAILING: Final = _code(
+    "fence_device_failing",
+    _WARNING,
+    "a fence device of node {peer} does not work, another one does: {errors}",
+    "One level of the node's fence devices does not work.",
+    "repair the device ('ctdbctl fence status'); 'ctdbctl fence test {peer}' checks it again",
+    subject="peer",
+)
+WATCHDOG_FAILING: Final = _code(
+    "watchdog_failing", _WARNING, "{error}", "The configured watchdog cannot be used as configured."
+)
+WATCHDOG_TOO_SHORT: Final = _code(
+    "watchdog_too_short",
+    _WARNING,
+    "its watchdog resets this host after a pause of {seconds} s, in spite of PauseTolerance; restart "
+    "ctdbpyd there to extend the watchdog's timeout",
+    "PauseTolerance was raised. A watchdog keeps its timeout until the daemon restarts.",
+)
+SHARED_DISK_SLOW: Final = _code(
+    "shared_disk_slow",
+    _WARNING,
+    "{error}",
+    "The disk for the disk heartbeat is slow, or has another problem.",
+)
+SHARED_DISK_LOST: Final = _code(
+    "shared_disk_lost",
+    _WARNING,
+    "{error}, but other nodes reach it",
+    "Only this node has lost the shared disk, so it is unhealthy.",
+)
+SHARED_DISK_LOST_HERE: Final = _code(
+    "shared_disk_lost_here",
+    _WARNING,
+    "{error}; its addresses go to other nodes",
+    "Only this node has lost the shared disk.",
+)
+SHARED_DISK_LOST_EVERYWHERE: Final = _code(
+    "shared_disk_lost_everywhere",
+    _WARNING,
+    "{error}; no other node reaches it, so all keep serving",
+    "All nodes have lost the shared disk.",
+)
+STORAGE_DRIVER_FAILING: Final = _code(
+    "storage_driver_failing",
+    _WARNING,
+    "the storage driver would be unable to release a lost node: {because}",
+    "After the loss of a node, clients would wait for the file system's own timeout.",
+)
+STORAGE_DRIVER_ERROR: Final = _code(
+    "storage_driver_error", _WARNING, "{error}", "What the storage driver has reported."
+)
+CEPHFS_SESSION_MISSING: Final = _code(
+    "cephfs_session_missing",
+    _WARNING,
+    "{error}",
+    "CephFS is mounted on a host, but its metadata server has no session of that host.",
+    "on the host with that address, 'umount -l' and 'mount' CephFS, and restart NFS-Ganesha",
+)
+STORAGE_ADDRESS_SHARED: Final = _code(
+    "storage_address_shared",
+    _WARNING,
+    "the storage driver can evict neither this node nor node {peer}: the file system sees both at "
+    "{address}; give each an address of its own",
+    "An eviction by address would hit both nodes.",
+    subject="peer",
+)
+MOUNT_UNVERIFIED: Final = _code(
+    "mount_unverified",
+    _WARNING,
+    "the other nodes went on without this one, and its file system has not answered since",
+    "The node may have been evicted. It is unhealthy until a probe of its mounts succeeds.",
+)
+MOUNT_FAILING: Final = _code(
+    "mount_failing",
+    _WARNING,
+    "{error}",
+    "A mount of the cluster file system does not answer, or has an error.",
+    subject="mount_point",
+)
+MOUNT_DEAD: Final = _code(
+    "mount_dead",
+    _WARNING,
+    "{error}{obstacle:; it is not mounted again automatically, because }; unmount it with 'umount -l' and "
+    "mount it again, or reboot",
+    "A mount was evicted, or its FUSE process has ended, and the node does not replace it.",
+    subject="mount_point",
+)
+MOUNT_BEING_REPLACED: Final = _code(
+    "mount_being_replaced",
+    _WARNING,
+    "{error}; {step}",
+    "A mount was evicted, or its FUSE process has ended. The node mounts it again by itself.",
+    subject="mount_point",
+)
+MOUNT_GONE: Final = _code(
+    "mount_gone",
+    _WARNING,
+    "'{mount_point}' is not mounted any more; mount it again, or restart ctdbpyd to do without",
+    "A mount that worked before a fault has disappeared.",
+    "mount that file system; the node then returns by itself",
+    subject="mount_point",
+)
+
+_section("Event scripts")
+
+SCRIPT_FAILED: Final = _code(
+    "script_failed",
+    _WARNING,
+    "{failure}",
+    "An event script has failed or timed out. The words quote the end of its output.",
+    subject="script",
+)
+STARTUP_FAILED: Final = _code(
+    "startup_failed",
+    _WARNING,
+    "cannot start up, trying again in {seconds} s: {because}",
+    "The event `startup` has failed. The node repeats it.",
+)
+SCRIPT_LEFT_OUT: Final = _code(
+    "script_left_out",
+    _WARNING,
+    "enabled, but left out: its 'startup': {failure}",
+    "A script that was enabled while the node ran has failed to start. The node keeps trying.",
+    subject="script",
+)
+SERVICES_ENABLED: Final = _code(
+    "services_enabled",
+    _OK,
+    "this new node has enabled {scripts}, and starts them next",
+    "A node that joins a cluster with shares or exports sets up their servers by itself.",
+    "wait; it ends by itself",
+)
+DOMAIN_JOINED: Final = _code(
+    "domain_joined",
+    _OK,
+    "this node has just become a member of the domain, and Samba has yet to start",
+    "A node that joins a cluster in a domain takes over its membership by itself.",
+    "wait; it ends by itself",
+)
+SCRIPT_WARNING: Final = _code(
+    "script_warning",
+    _WARNING,
+    "{text}",
+    "A script of the site has printed a line that begins with `TROUBLE: `.",
+)
+SCRIPT_ERROR: Final = _code(
+    "script_error",
+    _ERROR,
+    "{text}",
+    "A script of the site has printed a line that begins with `TROUBLE: clients cannot work: `.",
+    cause=Cause.SCRIPT,
+)
+SCRIPT_ADVICE: Final = _code(
+    "script_advice",
+    _OK,
+    "{text}",
+    "The repair that a script of the site has printed behind `; repair: `.",
+    "{text}",
+)
+SCRIPT_REPORTS_OMITTED: Final = _code(
+    "script_reports_omitted",
+    _WARNING,
+    "event scripts report more problems: see 'ctdbctl script status'",
+    "A node sends only the first few reports of its scripts.",
+)
+SCRIPT_HANGS: Final = _code(
+    "script_hangs",
+    _WARNING,
+    "{script}: its check hangs{because:, }",
+    "A health check has been running for 12 s. It has the level of what it waits for.",
+    "see the log of that node, which gets the script's stack when the event times out",
+    subject="script",
+)
+SCRIPT_WAITS: Final = _code(
+    "script_waits",
+    _WARNING,
+    "waiting for {what}",
+    "What a health check waits for. Clients do not depend on it.",
+)
+SERVER_HANGS: Final = _code(
+    "server_hangs",
+    _ERROR,
+    "waiting for {server}'s answer",
+    "A file server does not answer its health check, so clients probably wait, too.",
+    subject="server",
+    cause=Cause.SCRIPT,
+)
+DIRECTORY_HANGS: Final = _code(
+    "directory_hangs",
+    _ERROR,
+    "waiting for {what} '{path}'",
+    "The file system of a share, an export or a LUN does not answer.",
+    "the file system does not answer: check its servers and their network",
+    subject="path",
+    cause=Cause.STORAGE,
+)
+CHECK_FAILED: Final = _code(
+    "check_failed",
+    _WARNING,
+    "{error}",
+    "A health check has an error of its own. That says nothing about the service, so the node stays healthy.",
+)
+
+_section("Shares, exports and their servers")
+
+DIRECTORY_UNREACHABLE: Final = _code(
+    "directory_unreachable",
+    _WARNING,
+    "cannot reach {what} '{path}': {error}{more: }",
+    "A directory that is served or watched is missing, or its file system has an error.",
+    subject="path",
+)
+DIRECTORY_UNMOUNTED: Final = _code(
+    "directory_unmounted",
+    _WARNING,
+    "'{mount_point}' is not mounted, which {what} '{path}' needs (see '{source}')",
+    "Clients would write to the local disk below the empty mount point.",
+    "mount that file system; the node then returns by itself",
+    subject="path",
+)
+CONFIGURATION_UNMOUNTED: Final = _code(
+    "configuration_unmounted",
+    _WARNING,
+    "'{mount_point}' is not mounted; {error}",
+    "A file system with shares is gone, and the server's configuration cannot be read either.",
+    "mount that file system; the node then returns by itself",
+    subject="mount_point",
+)
+SERVER_STOPPED: Final = _code(
+    "server_stopped",
+    _WARNING,
+    "{server} is stopped: {because}",
+    "A file server is stopped until its file systems are mounted.",
+    subject="server",
+)
+SERVER_NOT_STARTED: Final = _code(
+    "server_not_started",
+    _WARNING,
+    "{server} is not started: {because}",
+    "A file server is started only when its file systems are mounted.",
+    subject="server",
+)
+SERVER_NOT_STOPPED: Final = _code(
+    "server_not_stopped",
+    _WARNING,
+    "{because}; {error}",
+    "A file server has lost a file system, and could not be stopped.",
+    subject="server",
+)
+DIRECTORY_READ_ONLY: Final = _code(
+    "directory_read_only",
+    _WARNING,
+    "cannot write to {what} '{path}': its file system is read-only{more: }",
+    "A writable share or export lies on a read-only file system.",
+    "see the kernel's log for the reason, repair it, and mount it writable again",
+    subject="path",
+)
+FILE_SYSTEM_FULL: Final = _code(
+    "file_system_full",
+    _ERROR,
+    "cannot write to {what} '{path}'{more: }: its file system is full",
+    "Clients cannot write. The node stays healthy, because no other node is better.",
+    "delete files, or grow it",
+    subject="path",
+    cause=Cause.STORAGE,
+)
+FILE_SYSTEM_NEARLY_FULL: Final = _code(
+    "file_system_nearly_full",
+    _WARNING,
+    "the file system of {what} '{path}'{more: } is nearly full: {percent} % or more is used",
+    "The limit is CTDB_SHARE_USAGE_WARNING.",
+    "delete files, or grow it",
+    subject="path",
+)
+EXPORT_REFUSED: Final = _code(
+    "export_refused",
+    _ERROR,
+    "cannot serve the export directory '{path}': {error}",
+    "The NFS server refuses a managed export. The other exports still work.",
+    subject="path",
+    cause=Cause.STORAGE,
+)
+EXPORTS_NOT_APPLIED: Final = _code(
+    "exports_not_applied", _WARNING, "{error}", "The node cannot apply the cluster's managed exports."
+)
+NFS_LOCKS_AT_RISK: Final = _code(
+    "nfs_locks_at_risk",
+    _WARNING,
+    "{error}",
+    "A helper that protects the locks of NFS clients in a failover has a problem.",
+)
+SERVER_CRASHED: Final = _code(
+    "server_crashed",
+    _WARNING,
+    "{server} has crashed; restarts in the last {minutes} minutes: {count}",
+    "A server has ended unexpectedly, and was restarted.",
+    "see the log of that service; this warning ends by itself",
+    subject="server",
+)
+SERVER_KILLED: Final = _code(
+    "server_killed",
+    _WARNING,
+    "{server} (pid {pid}) did not answer, and was killed",
+    "A helper of Samba hung. It is restarted, and its clients register again.",
+    subject="server",
+)
+SAMBA_CONFIGURATION_STALE: Final = _code(
+    "samba_configuration_stale",
+    _WARNING,
+    "cannot read Samba's configuration, an older copy is used: {error}",
+    "The health checks use the last smb.conf that could be read.",
+)
+SHARE_NOT_SYNCED: Final = _code(
+    "share_not_synced",
+    _WARNING,
+    "the continuously available share {share!r} can lose acknowledged writes with a node, because smbd "
+    "does not sync them; run 'ctdbctl share continuous {share}'",
+    "Persistent handles promise that acknowledged writes survive the loss of a node.",
+    subject="share",
+)
+SMBD_NOT_LISTENING: Final = _code(
+    "smbd_not_listening",
+    _WARNING,
+    "smbd does not listen at {addresses}: change 'interfaces' or 'bind interfaces only' in smb.conf, or "
+    "list public addresses that are not for SMB in {option}",
+    "SMB clients cannot use these public addresses.",
+)
+
+_section("The domain")
+
+DOMAIN_UNREACHABLE: Final = _code(
+    "domain_unreachable",
+    _ERROR,
+    "domain logins fail: no domain controller of {realm} answers",
+    "Domain users cannot log in on this node.",
+    "check DNS and the network",
+    subject="realm",
+    cause=Cause.DOMAIN,
+)
+DOMAIN_CLOCK_SKEW: Final = _code(
+    "domain_clock_skew",
+    _ERROR,
+    "domain logins fail: {error}",
+    "Kerberos refuses tickets if the clocks differ by more than five minutes.",
+    "set up NTP",
+    subject="realm",
+    cause=Cause.DOMAIN,
+)
+DOMAIN_TRUST_BROKEN: Final = _code(
+    "domain_trust_broken",
+    _ERROR,
+    "domain logins fail: the trust is broken, {realm} rejects the machine account",
+    "The computer account was deleted or reset.",
+    "{command}",
+    subject="realm",
+    cause=Cause.DOMAIN,
+)
+DOMAIN_DISCONNECTED: Final = _code(
+    "domain_disconnected",
+    _ERROR,
+    "domain logins fail: winbindd is not connected to a domain controller of {realm}",
+    "A domain controller answers, but winbindd has no connection to one.",
+    subject="realm",
+    cause=Cause.DOMAIN,
+)
+DOMAIN_NOT_LOCATED: Final = _code(
+    "domain_not_located",
+    _WARNING,
+    "cannot locate a domain controller of {realm}",
+    "winbindd is still connected, but could not find another controller.",
+    "check DNS",
+    subject="realm",
+)
+DOMAIN_DNS_FAILING: Final = _code(
+    "domain_dns_failing",
+    _WARNING,
+    "cannot register {name} in DNS: {error}",
+    "The cluster's name may lead to old addresses.",
+    "if another account owns that name, delete it from DNS and join again",
+    subject="name",
+)
+DOMAIN_SETTINGS_FAILING: Final = _code(
+    "domain_settings_failing",
+    _WARNING,
+    "cannot apply the cluster's domain settings: {error}",
+    "The node cannot follow the cluster's domain membership.",
+)
+KEYTABS_FAILING: Final = _code(
+    "keytabs_failing",
+    _WARNING,
+    "cannot update the keytabs: {error}",
+    "Services that use a keytab fail after the next change of the machine password.",
+)
+
+_section("The host")
+
+DISK_USAGE_HIGH: Final = _code(
+    "disk_usage_high",
+    _WARNING,
+    "file system '{path}' is at {percent} % or more",
+    "A file system in CTDB_MONITOR_FILESYSTEM_USAGE is above its limit for a warning.",
+    "free some space on that file system",
+    subject="path",
+)
+RESOURCE_USAGE_HIGH: Final = _code(
+    "resource_usage_high",
+    _WARNING,
+    "{resource} is at {percent} % or more",
+    "The use of memory or swap is above its limit for a warning.",
+    subject="resource",
+)
+RESOURCES_EXHAUSTED: Final = _code(
+    "resources_exhausted",
+    _WARNING,
+    "{errors}",
+    "A file system or the memory is above the limit that makes the node unhealthy, or cannot be measured.",
+    "free some space or memory on that node",
+)
+BACKUP_FAILING: Final = _code(
+    "backup_failing", _WARNING, "{error}", "The scheduled backup of the persistent databases has failed."
+)
+CONFIGURATION_ERRORS: Final = _code(
+    "configuration_errors",
+    _WARNING,
+    "{errors}",
+    "The daemon has started although its configuration has errors.",
+    "'ctdbctl config check' shows more",
+)
+CONFIGURATION_ROLLED_BACK: Final = _code(
+    "configuration_rolled_back",
+    _WARNING,
+    "{what}",
+    "A change of the configuration was not confirmed, so the node has returned to the one before.",
+)
+
+_section("Checks of the configuration")
+
+SETTING_INVALID: Final = _code(
+    "setting_invalid",
+    _ERROR,
+    "{problem}",
+    "A file, or a value in it, is wrong or does not fit this host. The words name the file and the line.",
+)
+SETTING_IGNORED: Final = _code(
+    "setting_ignored",
+    _ERROR,
+    "{problem}",
+    "The daemon starts in spite of this line, but does not do what it says.",
+)
+SETTING_DOUBTFUL: Final = _code(
+    "setting_doubtful",
+    _WARNING,
+    "{problem}",
+    "A value is valid, but probably not what was meant, or it endangers the service.",
+)
+LOCK_DIRECTORY_NOT_SHARED: Final = _code(
+    "lock_directory_not_shared",
+    _ERROR,
+    "it does not see a file that another node has just made in '{path}': mount the cluster file system there",
+    "The directory of the cluster lock is not the same on all hosts.",
+    subject="path",
+)
+LOCK_DIRECTORY_UNUSABLE: Final = _code(
+    "lock_directory_unusable",
+    _ERROR,
+    "it cannot lock a file in '{path}': {error}",
+    "The directory of the cluster lock does not support locks.",
+    subject="path",
+)
+LOCKS_NOT_SHARED: Final = _code(
+    "locks_not_shared",
+    _ERROR,
+    "it got a lock in '{path}' that another node holds: the file system there has no locks between hosts",
+    "Two nodes could both hold the cluster lock.",
+    "turn them on (mount options, lock service), or have a majority without a lock",
+    subject="path",
+)
+PORT_IN_USE: Final = _code(
+    "port_in_use",
+    _ERROR,
+    "{protocol} port {port} of {address} is not free: {error}",
+    "Another program has the daemon's port.",
+    "'ss -lnp' names the program that has it: stop it",
+    subject="port",
+)
+ADDRESS_ALREADY_ASSIGNED: Final = _code(
+    "address_already_assigned",
+    _ERROR,
+    "public address {address} is on '{interface}' already",
+    "Only the cluster may assign a public address.",
+    "remove it from the host's network configuration, then run 'ip address del {address}/{prefix} dev "
+    "{interface}'",
+    subject="address",
+)
+PRIVATE_ADDRESS_MISSING: Final = _code(
+    "private_address_missing",
+    _ERROR,
+    "{place}: this host has none of the addresses {addresses}",
+    "The host is not in its own nodes file.",
+    "is the private network up, is it the nodes file of this cluster?",
+)
+FIREWALL_BLOCKS: Final = _code(
+    "firewall_blocks",
+    _ERROR,
+    "{problem}",
+    "A rule of this host's firewall blocks other nodes. The words name the rule, and a command that opens "
+    "the port.",
+)
+PAUSE_TOLERANCE_LOW: Final = _code(
+    "pause_tolerance_low",
+    _WARNING,
+    "a node counts as lost after a pause of {tolerance} s: KeepaliveInterval and KeepaliveLimit ask for "
+    "{wanted} s, but heartbeats decide",
+    "The tunables of ctdbd ask for more patience than PauseTolerance gives.",
+    "{command}",
+)
+SECRET_HAS_SPACES: Final = _code(
+    "secret_has_spaces",
+    _WARNING,
+    "the {secret} in '{path}' begins or ends with a space, which counts as a part of it",
+    "A password of a fence device looks mistyped.",
+    subject="path",
+)
+DAMAGED_COPIES_LEFT: Final = _code(
+    "damaged_copies_left",
+    _WARNING,
+    "{count} damaged copies of databases take {size} MB, for example '{path}'",
+    "The daemon has put damaged databases aside. They may hold records that no other copy has.",
+    "remove them when 'ctdbctl db status' shows that these databases are healthy",
+    subject="path",
+)
+NO_SCRIPT_ENABLED: Final = _code(
+    "no_script_enabled",
+    _WARNING,
+    "no event script is enabled, so this node counts as healthy even if its services fail",
+    "Only event scripts check the services of a node.",
+    "choose from 'ctdbctl script list', and run 'ctdbctl script enable NAME'",
+)
+SCRIPT_MISSING: Final = _code(
+    "script_missing",
+    _WARNING,
+    "event script '{script}' is enabled, but does not exist: '{path}' is a link to '{target}'; it counts "
+    "as disabled: install its package again, or run 'ctdbctl script disable {script}'",
+    "The package of an enabled script was removed.",
+    subject="script",
+)
+SCRIPT_NOT_EVERYWHERE: Final = _code(
+    "script_not_everywhere",
+    _WARNING,
+    "{lacking:nodes}: {script} does not run, unlike on {having:nodes}, so clients lose that service in a "
+    "failover",
+    "A node can take an address without running the service that its clients use.",
+    "run 'ctdbctl script enable {script}' there",
+    subject="script",
+)
+CEPH_FUSE_PAGE_CACHE: Final = _code(
+    "ceph_fuse_page_cache",
+    _WARNING,
+    "ceph-fuse uses the page cache at '{mount_point}', so clients can read old data under a lock",
+    "ceph-fuse does not drop the kernel's cached pages when another node has written.",
+    "on all nodes, add 'ceph.fuse_disable_pagecache=true' to the mount's options in /etc/fstab, and mount "
+    "it again",
+    subject="mount_point",
+)
+O2CB_INVALID: Final = _code(
+    "o2cb_invalid", _ERROR, "{problem}", "With these files of o2cb, the host cannot mount OCFS2."
+)
+O2CB_DOUBTFUL: Final = _code(
+    "o2cb_doubtful",
+    _WARNING,
+    "{problem}",
+    "With these settings of o2cb or of the kernel, a fault costs more than it has to.",
+)
+FENCING_OWNER_UNCLEAR: Final = _code(
+    "fencing_owner_unclear",
+    _ERROR,
+    "fence: {problem}",
+    "Either ctdbpyd or Pacemaker has to decide which nodes are fenced, and not both.",
+)
+CLOCK_SKEW: Final = _code(
+    "clock_skew",
+    _WARNING,
+    "{host}: its clock is {seconds} s {direction} {reference}'s",
+    "File times and logs are confusing, and Kerberos fails at five minutes.",
+    "run NTP on all nodes",
+    subject="host",
+)
+VERSIONS_DIFFER: Final = _code(
+    "versions_differ",
+    _WARNING,
+    "{component} differs: {versions}",
+    "The hosts have different versions of a program.",
+    "update all nodes to the same version",
+    subject="component",
+)
+LINK_MISSING: Final = _code(
+    "link_missing",
+    _ERROR,
+    "node {peer}: this node has no link to it: {diagnosis}",
+    "The words say what a connection to the node's port has shown.",
+    subject="peer",
+)
+LINK_MISSING_ELSEWHERE: Final = _code(
+    "link_missing_elsewhere",
+    _ERROR,
+    "node {node}: it has no link to node {peer} ({address}), this node has",
+    "Two other nodes do not reach each other.",
+    "look for a firewall or a cable: run 'ctdbctl config check' on node {node}",
+    subject="peer",
+)
+NODE_NOT_ANSWERING: Final = _code(
+    "node_not_answering",
+    _ERROR,
+    "node {node}: does not answer within {seconds} s",
+    "A connected node has not reported its configuration.",
+)
+NODE_NOT_CHECKED: Final = _code(
+    "node_not_checked",
+    _WARNING,
+    "node {node}: its configuration is not known: its daemon is not ctdbpyd, or is older",
+    "The node cannot report its configuration.",
+)
+NODES_NOT_ASKED: Final = _code(
+    "nodes_not_asked",
+    _WARNING,
+    "the other nodes were not asked: {error}",
+    "Without a running daemon, only this host is checked.",
+)
+FILES_NOT_LOADED: Final = _code(
+    "files_not_loaded",
+    _WARNING,
+    "node {node}: its files differ from what it runs with: {changes}",
+    "The node's files were edited, and it has not loaded them.",
+)
+SETTINGS_DIFFER: Final = _code(
+    "settings_differ",
+    _ERROR,
+    "nodes {verb} a different {setting}: {values}",
+    "This setting has to be the same on all nodes.",
+    "make it the same on all nodes",
+    subject="setting",
+)
+ADDRESS_PREFIXES_DIFFER: Final = _code(
+    "address_prefixes_differ",
+    _ERROR,
+    "public address {address} has different prefix lengths: {values}",
+    "The nodes disagree on the network of an address.",
+    subject="address",
+)
+ADDRESS_IS_PRIVATE: Final = _code(
+    "address_is_private",
+    _ERROR,
+    "public address {address} is the private address of node {peer}",
+    "A private address must never move.",
+    subject="address",
+)
+ADDRESS_WITHOUT_FAILOVER: Final = _code(
+    "address_without_failover",
+    _WARNING,
+    "only one node may host {addresses}: no other node can take over when it fails",
+    "Clients of these addresses depend on one node.",
+)
