@@ -6,6 +6,7 @@
     ├── ConfigError        a file or setting an administrator has to fix
     ├── StoreError         a TDB file that cannot be opened, read or written
     ├── HostError          the machine refused: socket, process, address, privilege
+    │   └── ProgramError   another program has failed, cannot be started, or does not end in time
     ├── ClientError        the daemon refused a request, or cannot be reached
     │   ├── InvalidArgument  an argument is wrong, whatever the state of the cluster
     │   ├── NeedsForce     the command would do harm, and was not forced
@@ -45,6 +46,26 @@ class StoreError(CtdbpyError):
 
 class HostError(CtdbpyError):
     """The operating system refused something the daemon needs."""
+
+
+class ProgramError(HostError):
+    """Another program has failed. `reason` is the part of the message that says why."""
+
+    def __init__(self, what: str, reason: str) -> None:
+        super().__init__(f"{what}: {reason}")
+        self.reason = reason
+
+
+class ProgramNotStarted(ProgramError):
+    """A program is missing, or cannot be executed."""
+
+    def __init__(self, program: str, error: OSError) -> None:
+        super().__init__(f"cannot run '{program}'", str(error.strerror))
+        self.errno = error.errno
+
+
+class ProgramTimeout(ProgramError):
+    """A program did not end in time, and was killed."""
 
 
 class ClientError(CtdbpyError):

@@ -19,7 +19,8 @@ from pathlib import Path
 from typing import IO, Final
 
 from ctdbpy.config.parsing.addresses import is_local_address
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, ProgramError
+from ctdbpy.programs import kill_program, run_program
 
 #: The address value that means this host.
 LOCAL: Final = ""
@@ -85,8 +86,7 @@ def run_ctdbctl(
         try:
             code = process.wait(timeout_s)
         except subprocess.TimeoutExpired:
-            # Do not wait for it to exit: it may hang in the kernel.
-            process.kill()
+            kill_program(process)
             raise ClientError(f"no answer in {timeout_s:g} s") from None
         if code != 0:
             stderr.seek(0)
@@ -142,22 +142,17 @@ def run_script(address: str, script: str, stdin: bytes, *, via: str | None, name
         login = shlex.split(via.format(address=address, name=name)) if via else [*ssh_argv(), address]
     except (ValueError, LookupError) as error:
         return f"cannot use '{via}': {error}"
-    with memory_file() as file:
-        file.write(stdin)
-        file.seek(0)
-        argv = [*login, script]
-        failure = _run(argv, file, QUERY_TIMEOUT_S)
+    argv = [*login, script]
+    failure = _run(argv, stdin, QUERY_TIMEOUT_S)
     return failure and f"'{argv[0]}' says: {failure}"
 
 
-def _run(argv: list[str], stdin: IO[bytes], timeout_s: float | None) -> str:
+def _run(argv: list[str], stdin: bytes | IO[bytes], timeout_s: float | None) -> str:
     try:
-        result = subprocess.run(argv, stdin=stdin, capture_output=True, timeout=timeout_s, check=False)
-    except (OSError, subprocess.TimeoutExpired) as error:
+        result = run_program(argv, input=stdin, timeout_s=timeout_s, title=argv[0])
+    except ProgramError as error:
         return str(error)
-    if result.returncode == 0:
-        return ""
-    return result.stderr.decode(errors="replace").strip() or f"status {result.returncode}"
+    return (result.errors.strip() or f"status {result.status}") if result.status else ""
 
 
 # -- shell commands -------------------------------------------------------------------------------
@@ -230,8 +225,7 @@ class RemoteCommand:
             rest_s = None if timeout_s is None else max(0.0, self._started_s + timeout_s - time.monotonic())
             code = self._process.wait(rest_s)
         except subprocess.TimeoutExpired:
-            self._process.kill()
-            self._process.wait()
+            kill_program(self._process)
             timed_out, code = True, _EXIT_TIMEOUT
         for reader in self._readers:
             # A background child of the command may keep the pipe open.

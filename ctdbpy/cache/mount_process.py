@@ -12,7 +12,6 @@ import select
 import signal
 import socket
 import sqlite3
-import subprocess
 import threading
 import time
 from argparse import Namespace
@@ -38,6 +37,7 @@ from ctdbpy.cache.shell.loop import Loop
 from ctdbpy.cache.shell.nfs import Nfs
 from ctdbpy.cache.shell.store import Descriptor, DiskStore, pack_attr, unpack_attr
 from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.programs import run_program
 
 log = logging.getLogger("ctdbpy.cache")
 
@@ -91,7 +91,7 @@ class _Mount:
             await self._subscribe()
         with closing(Listener(args.place, self._handle_request)) as listener:
             if is_abandoned:  # not earlier: programs would write into the bare directory meanwhile
-                subprocess.run(["umount", "--lazy", args.place], check=False, timeout=_FLUSH_TIMEOUT_S)  # noqa: ASYNC221
+                run_program(["umount", "--lazy", args.place], timeout_s=_FLUSH_TIMEOUT_S)
             options = ",".join(["fsname=" + re.sub(r"[,\\]", r"\\\g<0>", self._source), *args.flag])
             session = Session(loop, self._fs, args.place, options, waits=args.when_cut == "wait")
             for number in (signal.SIGTERM, signal.SIGINT):
@@ -118,7 +118,7 @@ class _Mount:
         directory.mkdir(parents=True, exist_ok=True)
         # The process of the last mount ends a moment after `umount` has returned.
         self._lock = Descriptor(directory / "lock", os.O_RDWR | os.O_CREAT)
-        if subprocess.run(["flock", "--wait", "5", "0"], stdin=self._lock, check=False).returncode:
+        if run_program(["flock", "--wait", "5", "0"], input=self._lock, timeout_s=None).status:
             raise ServiceError("another mount uses it; give each mount a directory of its own")
         self._store = DiskStore(self._loop, directory, self._args.size, keep_free_percent)
         self._journal = DiskJournal(self._loop, self._store, source)

@@ -11,7 +11,7 @@ from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
 from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind, FenceLevels
 from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.schema.settings import Settings
-from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS, driver_of
+from ctdbpy.config.schema.storage import driver_of, file_system_of
 
 NEEDS_QUORUM: Final = (
     "it needs a quorum, or both sides of a split cluster run it; set 'cluster lock' or 'quorum' too"
@@ -85,6 +85,6 @@ def _default_levels(settings: Settings) -> FenceLevels:
     timeout_s = settings.fence_timeout_s
     if command := settings.fence_command:
         return ((FenceDevice(FenceKind.COMMAND, command, timeout_s=timeout_s, name="the fence command"),),)
-    if driver_of(settings.storage_driver) == CEPHFS:
-        return ((FenceDevice(FenceKind.STORAGE, FILE_SYSTEMS[CEPHFS].title, timeout_s=timeout_s),),)
+    if (known := file_system_of(settings.storage_driver)) and known.evicts:
+        return ((FenceDevice(FenceKind.STORAGE, known.title, timeout_s=timeout_s),),)
     return ()

@@ -7,9 +7,7 @@ runs one thread at a time, and the daemon has to answer clients and other nodes.
 
 from __future__ import annotations
 
-import os
 import pickle
-import subprocess
 import sys
 from pathlib import Path
 from typing import Final
@@ -17,7 +15,8 @@ from typing import Final
 import ctdbpy
 from ctdbpy.config.configuration import Configuration, load, load_cluster
 from ctdbpy.config.paths import Paths
-from ctdbpy.errors import ConfigError
+from ctdbpy.errors import ConfigError, ProgramError
+from ctdbpy.programs import run_program
 
 #: In bytes. Parsing a smaller file takes less time than starting a process.
 IN_PROCESS_BYTES_MAX: Final = 32 * 1024
@@ -46,18 +45,13 @@ def load_text(text: str, source: str, paths: Paths, number: int) -> Configuratio
 
 def _load_in_subprocess(text: str | None, source: str, paths: Paths, number: int) -> Configuration:
     # Not `__file__`: the daemon runs from its own copy of the package, which upgrades do not replace.
-    environ = {**os.environ, "PYTHONPATH": str(Path(ctdbpy.__path__[0]).parent)}
+    environ = {"PYTHONPATH": str(Path(ctdbpy.__path__[0]).parent)}
+    argv = [sys.executable, "-P", "-m", "ctdbpy.config.parse_subprocess"]
+    request = pickle.dumps((text, source, paths, number))
     try:
-        process = subprocess.run(
-            [sys.executable, "-P", "-m", "ctdbpy.config.parse_subprocess"],
-            input=pickle.dumps((text, source, paths, number)),
-            stdout=subprocess.PIPE,
-            env=environ,
-            timeout=_TIMEOUT_S,
-            check=True,
-        )
-    except (OSError, subprocess.SubprocessError) as error:
-        raise ConfigError(f"cannot read the cluster file in a separate process: {error}") from error
+        process = run_program(argv, input=request, environ=environ, timeout_s=_TIMEOUT_S, check=True)
+    except ProgramError as error:
+        raise ConfigError(f"cannot read the cluster file in a separate process: {error.reason}") from error
     result: Configuration | str = pickle.loads(process.stdout)
     if isinstance(result, str):
         raise ConfigError(result)

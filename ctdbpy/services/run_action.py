@@ -11,12 +11,12 @@ import importlib
 import inspect
 import json
 import os
-import subprocess
 import sys
 import traceback
 from typing import Any, Final
 
 from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.programs import run_program
 from ctdbpy.services.runtime.actions import REGISTRY
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.text import valid_utf8
@@ -86,9 +86,9 @@ def _run(request: bytes, *, is_trusted: bool) -> Any:
 
 def _load_options(script: str) -> None:
     """Add a script's options to the environment. Their files are shell scripts."""
-    result = subprocess.run(["/bin/sh", "-c", _PRINT_OPTIONS, "sh", script], capture_output=True)
-    if result.returncode:
-        raise ServiceError(f"cannot load the options of {script}: {result.stderr.decode(errors='replace')}")
+    result = run_program(["/bin/sh", "-c", _PRINT_OPTIONS, "sh", script], timeout_s=None)
+    if result.status:
+        raise ServiceError(f"cannot load the options of {script}: {result.errors}")
     for entry in result.stdout.split(b"\0")[:-1]:
         variable, _, value = entry.partition(b"=")
         os.environb[variable] = value

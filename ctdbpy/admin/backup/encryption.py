@@ -20,6 +20,7 @@ from typing import IO, Final
 
 from ctdbpy.config.parsing.files import is_utf_16
 from ctdbpy.errors import ClientError
+from ctdbpy.programs import kill_program
 
 #: A pipe buffers this much without a reader, so writing the passphrase never blocks.
 _KEY_BYTES_MAX: Final = 4096
@@ -130,9 +131,7 @@ def _gpg(
         try:
             yield process, last_error
         finally:
-            if process.poll() is None:
-                process.kill()
-                process.wait()
+            kill_program(process)
             for stream in (process.stdin, process.stdout):
                 if stream is not None:
                     stream.close()

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import os
 import select
-import subprocess
 import sys
 from contextlib import suppress
 from dataclasses import asdict
@@ -28,8 +27,9 @@ from ctdbpy.admin.configuration.storage_driver import probe_driver
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.key_file import MODE
 from ctdbpy.config.paths import Paths
-from ctdbpy.errors import ClientError, CtdbpyError
+from ctdbpy.errors import ClientError, CtdbpyError, ProgramError
 from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.programs import run_program
 from ctdbpy.wire.cluster_keys import parse_keys
 from ctdbpy.wire.controls import Control
 
@@ -131,11 +131,8 @@ def _journal_tail() -> str:
 
 def _run(args: list[str]) -> None:
     try:
-        result = subprocess.run(
-            args, stdin=subprocess.DEVNULL, capture_output=True, timeout=_START_TIMEOUT_S, check=False
-        )
-    except (OSError, subprocess.TimeoutExpired) as error:
+        result = run_program(args, timeout_s=_START_TIMEOUT_S)
+    except ProgramError as error:
         raise ClientError(f"cannot start the daemon: {error}") from error
-    if result.returncode:
-        output = result.stderr.decode(errors="replace").strip() or f"status {result.returncode}"
-        raise ClientError(f"cannot start the daemon: {output}")
+    if result.status:
+        raise ClientError(f"cannot start the daemon: {result.errors.strip() or result.failure}")

@@ -10,9 +10,6 @@ Source: Ceph's src/client/fuse_ll.cc (`fuse_disable_pagecache` sets `direct_io`)
 from __future__ import annotations
 
 import mmap
-import os
-import select
-import signal
 import tempfile
 from collections.abc import Iterator
 from typing import Final
@@ -20,6 +17,8 @@ from typing import Final
 from ctdbpy.admin.checks.findings import Finding, finding
 from ctdbpy.conditions import codes
 from ctdbpy.config.schema.mounts import mounts_of_type
+from ctdbpy.errors import ProgramError
+from ctdbpy.programs import run_forked
 
 KIND: Final = "fuse.ceph-fuse"
 _TIMEOUT_S: Final = 10.0
@@ -34,22 +33,14 @@ def check_page_cache() -> Iterator[Finding]:
 
 def allows_shared_mapping(directory: str) -> bool:
     """True if a new file there can be mapped. A child process tries it, as the file system may hang."""
-    read, write = os.pipe()
-    child = os.fork()
-    if child == 0:
-        try:
-            # A child that hangs must not keep the command's output open.
-            os.closerange(0, 3)
-            with tempfile.TemporaryFile(prefix=".ctdbpy-check-", dir=directory) as file:
-                file.truncate(1)
-                mmap.mmap(file.fileno(), 1, prot=mmap.PROT_READ).close()
-            os.write(write, b"+")
-        finally:
-            os._exit(0)
-    os.close(write)
-    with open(read, "rb") as answer:
-        if not select.select([answer], [], [], _TIMEOUT_S)[0]:
-            os.kill(child, signal.SIGKILL)
-            return False
-        os.waitpid(child, 0)
-        return bool(answer.read())
+
+    def map_file() -> int:
+        with tempfile.TemporaryFile(prefix=".ctdbpy-check-", dir=directory) as file:
+            file.truncate(1)
+            mmap.mmap(file.fileno(), 1, prot=mmap.PROT_READ).close()
+        return 0
+
+    try:
+        return run_forked(map_file, timeout_s=_TIMEOUT_S, title="mmap").status == 0
+    except ProgramError:
+        return False

@@ -6,7 +6,6 @@ from __future__ import annotations
 import fcntl
 import os
 import socket
-import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -42,8 +41,9 @@ from ctdbpy.config.validation.plausibility import configuration_errors, static_a
 from ctdbpy.config.validation.secrets import world_readable_warning
 from ctdbpy.config.validation.service_files import check_service_files
 from ctdbpy.config.yaml.reader import read_cluster_leniently
-from ctdbpy.errors import ConfigError
+from ctdbpy.errors import ConfigError, ProgramError
 from ctdbpy.host.interface_script import skipped_code_warnings
+from ctdbpy.programs import run_program
 
 _SCRIPT_TIMEOUT_S: Final = 20.0
 
@@ -285,17 +285,12 @@ def _run_script_check(paths: Paths, name: str) -> list[str]:
     if not os.access(script, os.X_OK):
         return []
     try:
-        result = subprocess.run(
-            [script, "check"],
-            env={**os.environ, "CTDB_BASE": str(paths.etc)},
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=_SCRIPT_TIMEOUT_S,
+        result = run_program(
+            [script, "check"], timeout_s=_SCRIPT_TIMEOUT_S, environ={"CTDB_BASE": str(paths.etc)}
         )
-    except (OSError, subprocess.TimeoutExpired) as failure:
-        return [f"cannot ask event script '{script}' about its configuration: {failure}"]
-    return [f"{name}: {line}" for line in result.stdout.splitlines()]
+    except ProgramError as failure:
+        return [f"cannot ask event script '{script}' about its configuration: {failure.reason}"]
+    return [f"{name}: {line}" for line in result.output.splitlines()]
 
 
 @check(ConfigFiles, Scope.CONFIG)

@@ -3,17 +3,18 @@
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
+
+from ctdbpy.errors import ProgramError
+from ctdbpy.programs import run_program
 
 
 def output_of(argv: list[str], timeout_s: float = 10.0, *, must_succeed: bool = True) -> str:
     """The standard output of a program; "" if it is missing, times out or fails."""
     try:
-        result = subprocess.run(argv, capture_output=True, text=True, errors="replace", timeout=timeout_s)
-    except (OSError, subprocess.TimeoutExpired):
+        return run_program(argv, timeout_s=timeout_s, check=must_succeed).output
+    except ProgramError:
         return ""
-    return "" if result.returncode and must_succeed else result.stdout
 
 
 def read_or_empty(path: Path) -> str:

@@ -4,8 +4,6 @@
 from __future__ import annotations
 
 import json
-import os
-import subprocess
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -13,7 +11,9 @@ from pathlib import Path
 from typing import Any, Final
 
 import ctdbpy
-from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS, detect_driver, driver_of
+from ctdbpy.config.schema.storage import FILE_SYSTEMS, detect_driver, driver_of
+from ctdbpy.errors import ProgramError, ProgramTimeout
+from ctdbpy.programs import run_program
 
 #: Longer than Ceph's timeouts for two users.
 _PROBE_TIMEOUT_S: Final = 60.0
@@ -34,20 +34,14 @@ def probe_driver() -> dict[str, Any]:
     if not (driver := detect_driver()):
         return {}
     # In a process of its own, because the file system's libraries can hang.
-    environ = {**os.environ, "PYTHONPATH": str(Path(ctdbpy.__path__[0]).parent)}
+    environ = {"PYTHONPATH": str(Path(ctdbpy.__path__[0]).parent)}
     argv = [sys.executable, "-S", "-P", "-m", _DETECTION]
     try:
-        done = subprocess.run(
-            argv, env=environ, capture_output=True, errors="replace", timeout=_PROBE_TIMEOUT_S, check=False
-        )
-    except subprocess.TimeoutExpired:
+        done = run_program(argv, timeout_s=_PROBE_TIMEOUT_S, check=True, environ=environ)
+    except ProgramTimeout:
         return {"driver": driver, "problem": f"the file system has not answered in {_PROBE_TIMEOUT_S:g} s"}
-    if done.returncode:
-        last = done.stderr.strip().splitlines()[-1:]
-        return {
-            "driver": driver,
-            "problem": ": ".join([f"the probe ended with status {done.returncode}", *last]),
-        }
+    except ProgramError as error:
+        return {"driver": driver, "problem": f"the probe has failed: {error.reason}"}
     return {"driver": driver, **json.loads(done.stdout)}
 
 
@@ -70,9 +64,9 @@ def _problem(probes: Mapping[str, Mapping[str, Any]], title: str) -> str:
     for host, probe in probes.items():
         if problem := probe.get("problem", f"{title} is not mounted"):
             return f"{host}: {problem}"
-        for address in probe["addresses"] if probe["driver"] == CEPHFS else ():
+        for address in probe["addresses"] if FILE_SYSTEMS[probe["driver"]].evicts else ():
             if owners.setdefault(address, host) != host:
-                return f"Ceph sees {owners[address]} and {host} at the same address, {address}"
+                return f"{title} sees {owners[address]} and {host} at the same address, {address}"
     if len(settings := sorted({each["setting"] for each in probes.values()})) > 1:
         return f"some hosts need '{settings[0]}', and others '{settings[1]}'"
     if not (names := _shared_names(probes)):
@@ -85,7 +79,7 @@ def _problem(probes: Mapping[str, Mapping[str, Any]], title: str) -> str:
 
 def _with_name(setting: str, name: str) -> str:
     """The setting for one file system or volume, so that none that is mounted later counts as the NAS's."""
-    return f"{setting} {'fs' if driver_of(setting) == CEPHFS else 'volume'}={name}"
+    return f"{setting} {FILE_SYSTEMS[driver_of(setting)].name_option}={name}"
 
 
 def _shared_names(probes: Mapping[str, Mapping[str, Any]]) -> list[str]:

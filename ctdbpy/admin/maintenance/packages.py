@@ -17,7 +17,8 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.admin import ssh
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, ProgramError
+from ctdbpy.programs import run_program
 
 _STAGE: Final = "/var/cache/ctdbpy-upgrade"
 _APT_LOG: Final = "/var/log/ctdb/upgrade.log"
@@ -66,16 +67,21 @@ class Package:
         return self.version.rpartition("-")[0]
 
     def is_older_than(self, version: str) -> bool:
-        return subprocess.run(["dpkg", "--compare-versions", self.version, "lt", version]).returncode == 0
+        return (
+            run_program(
+                ["dpkg", "--compare-versions", self.version, "lt", version], timeout_s=_TIMEOUT_S
+            ).status
+            == 0
+        )
 
 
 def _dpkg_deb(option: str, path: Path, *arguments: str) -> bytes:
     try:
-        result = subprocess.run(["dpkg-deb", option, path.absolute(), *arguments], capture_output=True)
-    except OSError as error:
-        raise ClientError(f"cannot run 'dpkg-deb': {error.strerror}") from None
-    if result.returncode:
-        why = " ".join(result.stderr.decode(errors="replace").split()).removeprefix("dpkg-deb: error: ")
+        result = run_program(["dpkg-deb", option, path.absolute(), *arguments], timeout_s=_TIMEOUT_S)
+    except ProgramError as error:
+        raise ClientError(str(error)) from None
+    if result.status:
+        why = " ".join(result.errors.split()).removeprefix("dpkg-deb: error: ")
         raise ClientError(f"cannot read the package: {why}")
     return result.stdout
 
@@ -186,14 +192,14 @@ class Host:
     def _run(self, what: str, script: str, stdin: bytes = b"") -> str:
         argv = ssh.script_argv(self.address, _PREAMBLE + script)
         try:
-            result = subprocess.run(argv, input=stdin, capture_output=True, timeout=_TIMEOUT_S)
-        except subprocess.TimeoutExpired:
-            raise ClientError(f"cannot {what} on node {self.pnn}: no end within {_TIMEOUT_S:g} s") from None
-        if result.returncode:
-            text = result.stderr.decode(errors="replace")
+            result = run_program(argv, input=stdin, timeout_s=_TIMEOUT_S)
+        except ProgramError as error:
+            raise ClientError(f"cannot {what} on node {self.pnn}: {error.reason}") from None
+        if result.status:
+            text = result.errors
             apt_errors = [
                 line.strip() for line in text.splitlines() if line[:2] == "E:" or "Depends:" in line
             ]
             why = "; ".join(apt_errors[:3]) or ssh.extract_error(text, self.address)
-            raise ClientError(f"cannot {what} on node {self.pnn}: {why or f'status {result.returncode}'}")
-        return result.stdout.decode(errors="replace")
+            raise ClientError(f"cannot {what} on node {self.pnn}: {why or f'status {result.status}'}")
+        return result.output

@@ -5,12 +5,12 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
 from collections.abc import Collection
 from typing import Final
 
 from ctdbpy.client.connection import Connection
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, ProgramError
+from ctdbpy.programs import run_program
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 
@@ -37,10 +37,12 @@ def _run_net_witness(verb: str, addresses: Collection[str], *options: str) -> se
     pattern = "|".join(map(re.escape, addresses))
     argv = ["net", "witness", verb, "--json", f"--witness-ip-address=^({pattern})$", *options]
     try:
-        result = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=_TIMEOUT_S)
-        if result.returncode == 0:
+        result = run_program(argv, timeout_s=_TIMEOUT_S)
+        if result.status == 0:
             return set(json.loads(result.stdout)["registrations"])
-        reason = " ".join((result.stderr or result.stdout).decode(errors="replace").split())
-    except (OSError, subprocess.TimeoutExpired, ValueError, KeyError) as error:
+        reason = " ".join((result.errors or result.output).split())
+    except ProgramError as error:
+        reason = error.reason
+    except (ValueError, KeyError) as error:
         reason = str(error)
     raise ClientError(f"cannot run 'net witness {verb}': {reason}")

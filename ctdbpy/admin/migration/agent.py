@@ -24,7 +24,6 @@ import os
 import re
 import select
 import shutil
-import subprocess
 import sys
 import syslog
 import time
@@ -43,6 +42,7 @@ from ctdbpy.admin.migration.programs import (
 )
 from ctdbpy.admin.qualify.actions.state import wait_until
 from ctdbpy.errors import ClientError, CtdbpyError
+from ctdbpy.programs import run_program
 
 #: The name in the journal, and of the unit. It also begins each answer, because a login may print lines, too.
 NAME: Final = "ctdbpy-migrate"
@@ -433,7 +433,7 @@ def _fetch_ctdb_package() -> None:
 def _edited_files() -> list[str]:
     """The files of the package ctdb whose checksum has changed."""
     argv = ["dpkg", "--verify", "--verify-format=rpm", "ctdb"]
-    report = subprocess.run(argv, capture_output=True, text=True, timeout=60, check=False).stdout
+    report = run_program(argv, timeout_s=60).output
     return re.findall(r"^..5\S+ . (/.+)$", report, re.MULTILINE)
 
 

@@ -6,11 +6,11 @@ from __future__ import annotations
 import csv
 import re
 import socket
-import subprocess
 from contextlib import suppress
 from typing import Final
 
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, ProgramError
+from ctdbpy.programs import run_program
 
 #: Longer than systemd waits for a daemon to start or stop.
 _TIMEOUT_S: Final = 200.0
@@ -24,17 +24,13 @@ def run(*argv: str, timeout_s: float = _TIMEOUT_S) -> str:
     """Return the output of a command. Raises ClientError with the end of it if the command fails."""
     name = " ".join(argv[:8])[:120]
     try:
-        done = subprocess.run(
-            argv, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", timeout=timeout_s
-        )
-    except subprocess.TimeoutExpired:
-        raise ClientError(f"'{name}' did not end within {timeout_s:g} s") from None
-    except OSError as error:
-        raise ClientError(f"cannot run '{argv[0]}': {error.strerror}") from error
-    if done.returncode:
-        lines = (done.stdout + done.stderr).strip().splitlines()[-_ERROR_LINES_MAX:]
-        raise ClientError(f"'{name}' failed: " + ("\n".join(lines) or f"exit code {done.returncode}"))
-    return done.stdout
+        done = run_program(argv, timeout_s=timeout_s, title=name)
+    except ProgramError as error:
+        raise ClientError(str(error)) from None
+    if done.status:
+        lines = (done.output + done.errors).strip().splitlines()[-_ERROR_LINES_MAX:]
+        raise ClientError(f"'{name}' failed: " + ("\n".join(lines) or f"exit code {done.status}"))
+    return done.output
 
 
 def succeeds(*argv: str) -> bool:

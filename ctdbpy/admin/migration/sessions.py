@@ -20,7 +20,8 @@ from typing import Any, Final
 from ctdbpy.admin.migration import agent
 from ctdbpy.admin.ssh import extract_error, memory_file, ssh_argv
 from ctdbpy.config.parsing.addresses import is_local_address
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, ProgramError
+from ctdbpy.programs import run_program
 
 Step = Callable[..., object]
 
@@ -62,15 +63,13 @@ class AgentSession:
         )
         try:
             with package.open("rb") as file:
-                done = subprocess.run(
-                    [*shell, script], stdin=file, capture_output=True, timeout=_COPY_TIMEOUT_S
-                )
-        except subprocess.TimeoutExpired:
-            raise ClientError(f"{self.label}: no answer in {_COPY_TIMEOUT_S:g} s") from None
+                done = run_program([*shell, script], input=file, timeout_s=_COPY_TIMEOUT_S, title=shell[0])
+        except ProgramError as error:
+            raise ClientError(f"{self.label}: {error}") from None
         except OSError as error:
             raise ClientError(f"{self.label}: '{error.filename}': {error.strerror}") from error
-        if done.returncode:
-            reason = extract_error(done.stderr.decode(errors="replace"), self._address)
+        if done.status:
+            reason = extract_error(done.errors, self._address)
             raise ClientError(f"{self.label}: {reason or 'cannot copy the package'}")
 
     def fileno(self) -> int:

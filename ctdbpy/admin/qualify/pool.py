@@ -20,6 +20,7 @@ from typing import IO, Any, Final
 
 from ctdbpy.admin.qualify.protocol import HEARTBEAT_INTERVAL_S, PROTOCOL_VERSION
 from ctdbpy.errors import ClientError
+from ctdbpy.programs import kill_program
 
 #: How long an answer may take, besides the time that the action needs by itself.
 REPLY_TIMEOUT_S: Final = 20.0
@@ -185,9 +186,7 @@ class WorkerPool:
             return
 
     def _reap(self, node: WorkerNode) -> None:
-        if node.process.poll() is None:
-            node.process.kill()
-            node.process.wait()
+        kill_program(node.process)
         for stream in (node.process.stdin, node.process.stdout, node.stderr):
             if stream is not None:
                 with suppress(OSError):

@@ -4,13 +4,13 @@
 from __future__ import annotations
 
 import os
-import subprocess
 from collections.abc import Callable
 from typing import Final
 
 from ctdbpy.admin.ssh import LOCAL, query_ctdbctl
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
+from ctdbpy.programs import run_program
 from ctdbpy.services.runtime.event_scripts import event_paths
 from ctdbpy.wire.constants import NodeFlag
 
@@ -77,15 +77,11 @@ def run_local_step(step: str, name: str) -> str:
     script = paths.event_scripts / "50.samba.script"
     if not os.access(script, os.X_OK):
         raise ClientError(f"cannot change {name!r}: the event script 50.samba is not enabled")
-    result = subprocess.run(
-        [script, "continuous", step, name],
-        env={**os.environ, "CTDB_BASE": str(paths.etc)},
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        errors="surrogateescape",
+    result = run_program(
+        [script, "continuous", step, name], timeout_s=None, environ={"CTDB_BASE": str(paths.etc)}
     )
-    lines = (result.stdout or result.stderr).splitlines()
-    if result.returncode or not lines:
+    lines = os.fsdecode(result.stdout or result.stderr).splitlines()
+    if result.status or not lines:
         reason = lines[-1] if lines else f"'{script}' is not the script of this release"
         raise ClientError(f"cannot change {name!r}: {reason}")
     return lines[0]

@@ -8,7 +8,6 @@ import json
 import os
 import shlex
 import socket
-import subprocess
 import sys
 import tarfile
 import time
@@ -18,11 +17,11 @@ from pathlib import Path
 from typing import Any, Final
 
 import ctdbpy
-from ctdbpy.admin.support_bundle.forked import run_forked
 from ctdbpy.admin.support_bundle.masking import mask_data, mask_text
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
-from ctdbpy.errors import ClientError, ConfigError
+from ctdbpy.errors import ClientError, ConfigError, ProgramError
+from ctdbpy.programs import run_forked, run_program
 from ctdbpy.wire.text import format_json
 
 #: Longer logs and files are truncated to their tail.
@@ -154,14 +153,14 @@ class _Bundle:
         """Run ctdbctl. Returns its JSON answer, or None with an entry in `missing` that says why."""
         try:
             # A process for each query: one that hangs or crashes must not abort the whole bundle.
-            out, errors = run_forked(self.prepare(query.split()), _TIMEOUT_S)
-        except OSError as error:
-            self.missing.append(f"{query}: {error.strerror or f'no answer in {_TIMEOUT_S:g} s'}")
+            result = run_forked(self.prepare(query.split()), timeout_s=_TIMEOUT_S, title=query)
+        except ProgramError as error:
+            self.missing.append(f"{query}: {error.reason}")
             return None
         try:
-            data = json.loads(out)
+            data = json.loads(result.stdout)
         except ValueError:
-            data = {"error": errors.decode(errors="replace")}
+            data = {"error": result.errors}
         if "error" not in data:
             return data
         if _NEVER_RUN in data["error"]:
@@ -177,11 +176,9 @@ class _Bundle:
 
     def _add_output(self, file: str, argv: list[str]) -> None:
         try:
-            result = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=_TIMEOUT_S)
-        except subprocess.TimeoutExpired:
-            self.missing.append(f"{argv[0]}: no answer in {_TIMEOUT_S:g} s")
-        except OSError as error:
-            self.missing.append(f"{argv[0]}: {error.strerror}")
+            result = run_program(argv, timeout_s=_TIMEOUT_S)
+        except ProgramError as error:
+            self.missing.append(f"{argv[0]}: {error.reason}")
         else:
             text = (result.stdout + result.stderr)[-TAIL_BYTES:].decode(errors="replace")
             self._add(file, f"# {shlex.join(argv)}\n{mask_text(text)}")

@@ -20,7 +20,8 @@ from typing import Final
 from ctdbpy.cli.compat.ctdb.nodes import configured_nodes, nodes_path
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.config.paths import Paths
-from ctdbpy.errors import CtdbpyError
+from ctdbpy.errors import CtdbpyError, ProgramError
+from ctdbpy.programs import run_program
 
 _USAGE: Final = """\
 Usage: onnode [OPTION] ... <NODES> <COMMAND> ...
@@ -153,14 +154,12 @@ def _node_address(nodes: list[str], number: int) -> str:
 def _pnns_by_status(state: str) -> list[int]:
     """The nodes in one of _STATES, as `ctdb status` prints them."""
     try:
-        result = subprocess.run(
-            ["ctdb", "-X", "status"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False
-        )
-    except OSError as error:
-        raise _Failed(f"onnode: unable to get status of CTDB nodes\nctdb: {error.strerror}") from None
-    output = result.stdout.decode(errors="replace")
-    if result.returncode:
-        raise _Failed(f"onnode: unable to get status of CTDB nodes\n{output.rstrip()}")
+        result = run_program(["ctdb", "-X", "status"], timeout_s=None)
+    except ProgramError as error:
+        raise _Failed(f"onnode: unable to get status of CTDB nodes\nctdb: {error.reason}") from None
+    output = result.output
+    if result.status:
+        raise _Failed(f"onnode: unable to get status of CTDB nodes\n{(output + result.errors).rstrip()}")
     found = []
     header, *lines = output.splitlines() or [""]
     for line in lines:
@@ -193,8 +192,9 @@ def _ssh_argv() -> list[str]:
     program = os.environ.get("ONNODE_SSH") or ""
     if os.access(conf, os.R_OK):
         script = '. "$0"; printf %s "$ONNODE_SSH"'
-        result = subprocess.run(["sh", "-c", script, str(conf)], stdout=subprocess.PIPE, check=False)
-        program = result.stdout.decode(errors="replace")
+        result = run_program(["sh", "-c", script, conf], timeout_s=None)
+        print(result.errors, end="", file=sys.stderr)
+        program = result.output
     return [*shlex.split(program or "ssh"), "-n"]
 
 
@@ -262,8 +262,8 @@ def _push_all(options: _Options, nodes: list[str]) -> int:
             path = os.path.join(os.getcwd(), name)
             if is_verbose:
                 print(f"Pushing {name}", flush=True)
-            result = subprocess.run(["rsync", path, f"[{node}]:{path}"], env=environ, check=False)
-            code = result.returncode or code
+            argv = ["rsync", path, f"[{node}]:{path}"]
+            code = run_program(argv, timeout_s=None, environ=environ, uses_terminal=True).status or code
     return code
 
 

@@ -17,7 +17,8 @@ from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.settings import Settings
-from ctdbpy.errors import ClientError, ConfigError
+from ctdbpy.errors import ClientError, ConfigError, ProgramError
+from ctdbpy.programs import run_program
 
 _TAIL_TIMEOUT_S: Final = 2.0
 
@@ -64,12 +65,11 @@ def tail_log(count: int) -> list[str]:
     """The last lines of this node's log; none if it cannot be read."""
     try:
         location = load(Paths.from_environment(os.environ)).settings.log_location
-        result = subprocess.run(
-            _reader_argv(location, count, False), capture_output=True, timeout=_TAIL_TIMEOUT_S, check=False
-        )
-    except (ClientError, ConfigError, OSError, subprocess.TimeoutExpired):
+        return run_program(
+            _reader_argv(location, count, False), timeout_s=_TAIL_TIMEOUT_S
+        ).output.splitlines()
+    except (ClientError, ConfigError, ProgramError, OSError):
         return []
-    return result.stdout.decode(errors="replace").splitlines()
 
 
 def _reader_argv(location: str, lines: int, follow: bool) -> list[str]:

@@ -13,6 +13,7 @@ from ctdbpy.admin.migration.coordinator import Migration
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.config.parsing.values import InvalidValue, ParseContext
+from ctdbpy.config.schema import storage
 from ctdbpy.config.schema.storage import read_storage_driver
 
 
@@ -30,8 +31,7 @@ from ctdbpy.config.schema.storage import read_storage_driver
 @click.option(
     "--storage-driver",
     metavar="DRIVER",
-    help="Makes the file system release a lost node: cephfs, glusterfs, a program, or none. Default: the "
-    "one for the mounted file system, if it works on all nodes.",
+    help=storage.OPTION_HELP,
 )
 @yes_option
 @click.pass_obj

@@ -7,14 +7,14 @@ Source: ctdb(7) "PRIVATE ADDRESSES"; checked against `ctdb listnodes` of 4.17.
 from __future__ import annotations
 
 import socket
-import subprocess
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from ctdbpy.config.parsing.addresses import parse_address, why_not_an_address
 from ctdbpy.config.parsing.files import decode_text, read_text
-from ctdbpy.errors import ConfigError
+from ctdbpy.errors import ConfigError, ProgramError
+from ctdbpy.programs import run_program
 
 PORT_DEFAULT = 4379
 DELETED_ADDRESS = "0.0.0.0"
@@ -159,19 +159,7 @@ def _output_of(command: str) -> str:
             "cannot load the nodes: '!' has no command after it; name it in '[cluster] nodes list'"
         )
     try:
-        result = subprocess.run(
-            argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=NODES_COMMAND_TIMEOUT_S, check=False
-        )
-    except subprocess.TimeoutExpired:
-        raise ConfigError(
-            f"cannot load the nodes from '!{command}': it did not end within {NODES_COMMAND_TIMEOUT_S:g} s"
-        ) from None
-    except OSError as error:
-        raise ConfigError(f"cannot load the nodes from '!{command}': {error.strerror}") from error
-    if result.returncode != 0:
-        stderr = result.stderr.decode(errors="replace").strip()
-        raise ConfigError(
-            f"cannot load the nodes from '!{command}': it ended with status {result.returncode}"
-            + (f" and said '{stderr}'" if stderr else "")
-        )
+        result = run_program(argv, timeout_s=NODES_COMMAND_TIMEOUT_S, check=True, has_pipe=True)
+    except ProgramError as error:
+        raise ConfigError(f"cannot load the nodes from '!{command}': {error.reason}") from error
     return decode_text(result.stdout, f"!{command}")

@@ -22,18 +22,52 @@ NONE: Final = "none"
 
 @dataclass(frozen=True, slots=True)
 class FileSystem:
-    """A file system with a built-in driver. `timeout_s`: how long it waits for a dead node by default."""
+    """A file system with a built-in driver.
+
+    The driver is the module of the same name in `daemon.helpers.storage_drivers`.
+
+    mount_kinds: Its types in the table of mounts. timeout_s: How long it waits for a dead node by default.
+    options: Those of the setting. name_option: The one that names the NAS's file system or volume.
+    evicts: A release shuts all clients at a host's address out of the file system. So it also fences that
+    host, and the leader does it for all nodes. Otherwise each node releases the lost one for itself.
+    summary: What the driver does, for the manual.
+    """
 
     title: str
     mount_kinds: tuple[str, ...]
     timeout_s: int
-    options: tuple[str, ...] = ()
+    options: tuple[str, ...]
+    name_option: str
+    evicts: bool
+    summary: str
 
 
 FILE_SYSTEMS: Final[Mapping[str, FileSystem]] = {
-    CEPHFS: FileSystem("CephFS", ("ceph", "fuse.ceph-fuse"), 60, ("user", "conf", "keyring", "fs")),
-    GLUSTERFS: FileSystem("GlusterFS", ("fuse.glusterfs",), 42, ("volume",)),
+    CEPHFS: FileSystem(
+        "CephFS",
+        ("ceph", "fuse.ceph-fuse"),
+        timeout_s=60,
+        options=("user", "conf", "keyring", "fs"),
+        name_option="fs",
+        evicts=True,
+        summary="evicts the node, which also fences it; its options are user=NAME, conf=FILE, "
+        "keyring=FILE and fs=NAME",
+    ),
+    GLUSTERFS: FileSystem(
+        "GlusterFS",
+        ("fuse.glusterfs",),
+        timeout_s=42,
+        options=("volume",),
+        name_option="volume",
+        evicts=False,
+        summary="closes the connections of the NAS's volumes to the node; its option is volume=NAME",
+    ),
 }
+#: For the option `--storage-driver`.
+OPTION_HELP: Final = (
+    f"Makes the file system release a lost node: {', '.join(FILE_SYSTEMS)}, a program, or none. Default: the "
+    "one for the mounted file system, if it works on all hosts."
+)
 
 
 def read_storage_driver(text: str, context: ParseContext) -> str:
@@ -55,6 +89,11 @@ def read_storage_driver(text: str, context: ParseContext) -> str:
 def driver_of(setting: str | None) -> str:
     """The name of the driver or the path of the program; "" if there is none."""
     return "" if setting is None or setting == NONE else setting.split()[0]
+
+
+def file_system_of(setting: str | None) -> FileSystem | None:
+    """The file system of a built-in driver; None for a program, and without a driver."""
+    return FILE_SYSTEMS.get(driver_of(setting))
 
 
 def options_of(setting: str) -> dict[str, str]:

@@ -14,7 +14,7 @@ from ctdbpy.config.parsing import values
 from ctdbpy.config.parsing.quantities import parse_bool, parse_quantity
 from ctdbpy.config.parsing.values import ParseContext, Value
 from ctdbpy.config.schema.cluster_lock import read_deprecated_lock, read_lock
-from ctdbpy.config.schema.storage import read_storage_driver
+from ctdbpy.config.schema.storage import FILE_SYSTEMS, read_storage_driver
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,13 +219,12 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "cluster",
         "storage driver",
         "storage_driver",
-        "cephfs [OPTIONS], glusterfs [volume=NAME], FILE [ARGUMENTS], none",
+        "".join(f"{name} [OPTIONS], " for name in FILE_SYSTEMS) + "FILE [ARGUMENTS], none",
         "none",
         (
             "Makes the cluster file system release a lost node, so that clients do not wait for its timeout. "
-            "cephfs evicts the node, which also fences it; its options are user=NAME, conf=FILE, "
-            "keyring=FILE and fs=NAME. glusterfs closes the connections of the NAS's volumes to the node. "
-            "The leader runs a program as 'FILE ARGUMENTS release PNN ADDRESS'. Needs a quorum."
+            + "".join(f"{name} {each.summary}. " for name, each in FILE_SYSTEMS.items())
+            + "The leader runs a program as 'FILE ARGUMENTS release PNN ADDRESS'. Needs a quorum."
         ),
         read_storage_driver,
         is_extension=True,
@@ -237,7 +236,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "remount",
         _BOOL,
         "true",
-        "With the storage driver cephfs or glusterfs: whether a node that was evicted, or whose FUSE process "
+        "With a built-in storage driver: whether a node that was evicted, or whose FUSE process "
         "has ended, kills its servers and mounts again, by its mount unit or /etc/fstab.",
         values.read_boolean,
         is_extension=True,

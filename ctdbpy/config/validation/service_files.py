@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,7 +21,8 @@ from ctdbpy.config.schema.script_variables import why_invalid, why_unknown
 from ctdbpy.config.services import iscsi_targets
 from ctdbpy.config.services.lists import AUTO, read_members, read_routes
 from ctdbpy.config.services.nfs_checks import list_check_files, read_check
-from ctdbpy.errors import ConfigError, ServiceError
+from ctdbpy.errors import ConfigError, ProgramError, ServiceError
+from ctdbpy.programs import run_program
 
 _ETC: Final = "/etc/ctdb/"
 _SHELL_TIMEOUT_S: Final = 10.0
@@ -100,17 +100,12 @@ def _read_options(script: str, path: Path, base: str, options: list[_Option]) ->
 def _syntax_errors(text: str, path: Path) -> Iterator[str]:
     """Syntax errors according to `sh -n`, which runs nothing. Such a file makes every event script fail."""
     try:
-        result = subprocess.run(
-            ["/bin/sh", "-n"],
-            input=text.encode(errors="surrogateescape"),
-            capture_output=True,
-            timeout=_SHELL_TIMEOUT_S,
-            check=False,
-        )
-    except (OSError, subprocess.TimeoutExpired):
+        script = text.encode(errors="surrogateescape")
+        result = run_program(["/bin/sh", "-n"], input=script, timeout_s=_SHELL_TIMEOUT_S)
+    except ProgramError:
         return
-    if result.returncode:
-        message = (result.stderr.decode(errors="replace").splitlines() or ["it is not shell text"])[0]
+    if result.status:
+        message = (result.errors.splitlines() or ["it is not shell text"])[0]
         found = _SYNTAX_ERROR.fullmatch(message)
         line, reason = (found[1], found[2]) if found else ("1", message)
         yield f"{path}:{line}: the shell cannot read it, so no event script runs: {reason}"

@@ -13,7 +13,7 @@ from dataclasses import KW_ONLY, asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS, driver_of
+from ctdbpy.config.schema.storage import driver_of, file_system_of
 from ctdbpy.core.effects import DisconnectStorage, LostBoot, ReleaseNode, Remount
 from ctdbpy.core.inputs import (
     Input,
@@ -107,14 +107,15 @@ class StorageDriverClient:
     def release(self, effect: ReleaseNode) -> None:
         """Release a lost node and log the result.
 
-        With GlusterFS each node does so. Otherwise the leader does, and any node for the earlier boot of a
-        host, unless the driver is a program: that would hit the new boot.
+        If the file system does not evict, each node does so. Otherwise the leader does, and any node for the
+        earlier boot of a host, unless the driver is a program: that would hit the new boot.
         """
-        driver = driver_of(self.setting)
+        known = file_system_of(self.setting)
         if effect.boot.has_rebooted:
-            is_due = driver in (CEPHFS, GLUSTERFS)
+            is_due = known is not None
         else:
-            is_due = driver == GLUSTERFS or (effect.is_leader and effect.pnn not in self._fenced)
+            is_local = known is not None and not known.evicts
+            is_due = is_local or (effect.is_leader and effect.pnn not in self._fenced)
             self._fenced.discard(effect.pnn)
         if is_due:
             self.spawn(f"release node {effect.pnn}", self._release_with_retries(effect))
@@ -158,6 +159,11 @@ class StorageDriverClient:
 
         self.spawn("mount again", run())
 
+    @property
+    def _evicts(self) -> bool:
+        known = file_system_of(self.setting)
+        return known is not None and known.evicts
+
     async def _prepare_periodically(self) -> None:
         reported = StoragePrepared()
         answer: asyncio.Future[_Reply] | None = None
@@ -173,7 +179,7 @@ class StorageDriverClient:
                 error or prepared.problem,
                 await asyncio.to_thread(self.failover_cost),
                 prepared.timeout_s,
-                evicts=driver_of(self.setting) == CEPHFS,
+                evicts=self._evicts,
                 earlier_clients=tuple(prepared.earlier_clients),
                 error_code=prepared.problem_code,
             )
@@ -188,7 +194,7 @@ class StorageDriverClient:
         """On CephFS the MDS may have died with the host. That was fenced, so no eviction comes too late."""
         boot = replace(effect.boot, silent_s=effect.boot.silent_s or time.monotonic())
         while error := await self._release(effect.pnn, effect.address, boot, self.timeout_s):
-            if driver_of(self.setting) != CEPHFS or time.monotonic() >= boot.expires_s:
+            if not self._evicts or time.monotonic() >= boot.expires_s:
                 log.error("cannot release node %d: %s; clients wait for the file system", effect.pnn, error)
                 return
             await asyncio.sleep(_EVICT_RETRY_S)

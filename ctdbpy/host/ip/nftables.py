@@ -14,12 +14,12 @@ import ctypes
 import json
 import shutil
 import struct
-import subprocess
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
-from ctdbpy.errors import HostError
+from ctdbpy.errors import HostError, ProgramError
 from ctdbpy.host.ip.netlink import ACK, CREATE, Netlink, attribute
+from ctdbpy.programs import run_program
 
 _COMMAND_TIMEOUT_S: Final = 5.0
 _LIST_TIMEOUT_S: Final = 10.0
@@ -179,15 +179,12 @@ def _refill_requests(sets: tuple[TimedSet, ...], timeout_ms: int) -> tuple[tuple
 
 def _list(*args: str) -> list[Mapping[str, Any]]:
     try:
-        result = subprocess.run(
-            ["nft", "-j", "list", *args], capture_output=True, timeout=_LIST_TIMEOUT_S, check=False
-        )
-    except (OSError, subprocess.TimeoutExpired) as error:
+        result = run_program(["nft", "-j", "list", *args], timeout_s=_LIST_TIMEOUT_S, title="nft")
+    except ProgramError as error:
         raise HostError(f"cannot inspect the firewall: {error}") from error
-    if result.returncode != 0:
-        stderr = result.stderr.decode(errors="replace").strip()
+    if result.status:
         raise HostError(
-            f"cannot inspect the firewall: 'nft' exited with status {result.returncode}: {stderr}"
+            f"cannot inspect the firewall: 'nft' exited with status {result.status}: {result.errors.strip()}"
         )
     listed: list[Mapping[str, Any]] = json.loads(result.stdout)["nftables"]
     return listed

@@ -19,6 +19,7 @@ from functools import cache, cached_property
 from typing import Any, Final
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.programs import ProgramResult
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 
@@ -110,7 +111,7 @@ class SmbStatus:
         result = self._run("smbstatus", "--locks", "--byterange")
         # A record that migrates during the traverse is listed twice, and smbstatus itself causes migrations.
         opens = list(dict.fromkeys(self._parse_opens(result.output)))
-        if "list truncated" in result.stderr or (not opens and "\nLocked files:\n" in result.output):
+        if "list truncated" in result.errors or (not opens and "\nLocked files:\n" in result.output):
             raise ServiceError(f"cannot read the open files from smbstatus: {result.last_line}")
         return _resolve_streams(opens)
 
@@ -177,7 +178,7 @@ class SmbStatus:
         except (ValueError, KeyError):
             raise ServiceError(f"cannot read the JSON of smbstatus: {result.last_line[:200]}") from None
 
-    def _run(self, *argv: str) -> commands.CommandResult:
+    def _run(self, *argv: str) -> ProgramResult:
         timeout_s = max(1, round(self._deadline_s - time.monotonic()))
         return commands.run(argv, timeout_s=timeout_s, environ={"TZ": "UTC"})
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Final, TypedDict
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.programs import ProgramResult
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 
@@ -164,8 +165,8 @@ def delete_dns_tombstone(name: str, login: Login) -> None:
         raise ServiceError(f"cannot free the name {name!r} in DNS: {error}") from None
 
 
-def _is_refusal(result: commands.CommandResult) -> bool:
-    return bool(_REFUSALS.search(result.stderr + result.output))
+def _is_refusal(result: ProgramResult) -> bool:
+    return bool(_REFUSALS.search(result.errors + result.output))
 
 
 def _skipped_controllers(realm: str) -> list[str]:

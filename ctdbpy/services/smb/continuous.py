@@ -96,7 +96,7 @@ def _find_share(configuration: SambaConfiguration, name: str) -> str:
 
 def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguration) -> Iterator[str]:
     if PERSISTENT not in configuration.sections["global"]:
-        output = commands.run(["testparm", "-s"], timeout_s=_TIMEOUT_S).stderr
+        output = commands.run(["testparm", "-s"], timeout_s=_TIMEOUT_S).errors
         if re.search("continuous *availability|persistent *handles", output, re.IGNORECASE):
             yield "this Samba ignores the settings for persistent handles: they need Samba 4.25"
     for share in configuration.sections:

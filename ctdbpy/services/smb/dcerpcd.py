@@ -81,6 +81,6 @@ def _answers_ping(pid: int) -> bool:
         result = commands.run(ping, timeout_s=3 * _PING_TIMEOUT_S, check=False)
     except ServiceError as error:
         raise CheckError(str(error)) from None
-    if result.status and "No replies" not in result.output + result.stderr and os.path.exists(f"/proc/{pid}"):
+    if result.status and "No replies" not in result.output + result.errors and os.path.exists(f"/proc/{pid}"):
         raise CheckError(f"cannot ping process {pid} of the witness service: {result.last_line}")
     return result.status == 0

@@ -182,7 +182,7 @@ def read_configuration() -> SambaConfiguration:
     result = commands.run(["testparm", "-v", "-s"], timeout_s=_TIMEOUT_S, check=False)
     if result.status:
         # Its last line is only a summary.
-        lines = result.stderr.strip().splitlines()[-5:] if main_file().exists() else ["it does not exist"]
+        lines = result.errors.strip().splitlines()[-5:] if main_file().exists() else ["it does not exist"]
         raise ServiceError(f"cannot load '{main_file()}': {'; '.join(filter(None, lines))}")
     return SambaConfiguration.parse(result.output)
 

@@ -10,16 +10,17 @@ from __future__ import annotations
 
 import os
 import re
-import select
 import shutil
-import signal
+import sys
 import time
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.errors import ServiceError, StoreError
+from ctdbpy.errors import ProgramTimeout, ServiceError, StoreError
 from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.programs import run_forked
 from ctdbpy.services.runtime import configured, state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.store import tdb
@@ -96,44 +97,28 @@ def _find_corruption(event: ScriptEvent, path: Path, deadline_s: float, *, is_pe
 
     A child process does the check, because libtdb may crash on a corrupt file or wait for a lock.
     """
-    read, write = os.pipe()
-    child = os.fork()
-    if child == 0:
-        _check_in_child(path, write, is_persistent=is_persistent)
-    os.close(write)
+    check = partial(_check_in_child, path, is_persistent=is_persistent)
     try:
-        remaining_s = max(0.0, deadline_s - time.monotonic())
-        if not select.select([read], [], [], remaining_s)[0]:
-            os.kill(child, signal.SIGKILL)
-            event.warnings.append(
-                f"WARNING: '{path}' is not checked: there was no time left, or another process has it locked"
-            )
-            return ""
-        with open(read, "rb", closefd=False) as file:
-            output = file.read().decode(errors="replace")
-    finally:
-        os.close(read)
-    _, status = os.waitpid(child, 0)
-    if output:
-        return output[1:]
-    return f"{_CRASHED} {os.waitstatus_to_exitcode(status)}"
+        result = run_forked(check, timeout_s=deadline_s - time.monotonic(), title=f"the check of {path}")
+    except ProgramTimeout:
+        event.warnings.append(
+            f"WARNING: '{path}' is not checked: there was no time left, or another process has it locked"
+        )
+        return ""
+    return result.output or (f"{_CRASHED} {result.status}" if result.status else "")
 
 
-def _check_in_child(path: Path, write: int, *, is_persistent: bool) -> None:
-    """Runs in the child: write `+`, or `-` and what is wrong. Does not return."""
+def _check_in_child(path: Path, *, is_persistent: bool) -> int:
+    """Runs in the child: print what is wrong, if anything."""
     try:
-        try:
-            # A crash may have interrupted a transaction in a persistent file. Opening the file for writing
-            # completes or undoes it. Locks in a volatile file mean nothing while no daemon runs.
-            flags, open_flags = (tdb.DEFAULT, os.O_RDWR) if is_persistent else (tdb.NOLOCK, os.O_RDONLY)
-            with tdb.Tdb.open(path, flags=flags, open_flags=open_flags) as file:
-                file.check()
-            output = "+"
-        except StoreError as error:
-            output = f"-{error}"
-        os.write(write, output.encode())
-    finally:
-        os._exit(1)
+        # A crash may have interrupted a transaction in a persistent file. Opening the file for writing
+        # completes or undoes it. Locks in a volatile file mean nothing while no daemon runs.
+        flags, open_flags = (tdb.DEFAULT, os.O_RDWR) if is_persistent else (tdb.NOLOCK, os.O_RDONLY)
+        with tdb.Tdb.open(path, flags=flags, open_flags=open_flags) as file:
+            file.check()
+    except StoreError as error:
+        sys.stdout.write(str(error))
+    return 0
 
 
 def _replace_with_note(path: Path) -> None:

@@ -550,7 +550,7 @@ BROKEN: dict[str, tuple[dict[str, str], str, str]] = {
     "nodes command fails": (
         {"ctdb.conf": "[cluster]\nnodes list = !/bin/false\n"},
         "{}/ctdb.conf:2: [cluster] nodes list: ",
-        "it ended with status 1",
+        "exit status 1",
     ),
     "no prefix": ({"public_addresses": "192.0.2.1 lo\n"}, "{}/public_addresses:1: ", "ADDRESS/BITS"),
     "no interface": ({"public_addresses": "192.0.2.1/24\n"}, "{}/public_addresses:1: ", "INTERFACE"),

@@ -198,5 +198,5 @@ def test_a_question_that_hangs_or_crashes_does_not_cost_the_bundle(tmp_path: Pat
     argv = [sys.executable, "-c", code, "support-bundle", "-o", str(tmp_path / "b.tar.gz")]
     subprocess.run(argv, env=environ, timeout=LIMIT_S, check=True)
     absent = json.loads(_files(tmp_path / "b.tar.gz")["about.json"])["absent"]
-    assert "status: no answer in 0.5 s" in absent
+    assert "status: timed out after 0.5 s" in absent
     assert any(line.startswith("config show: ") for line in absent)

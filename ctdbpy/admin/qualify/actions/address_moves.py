@@ -7,16 +7,17 @@ import errno
 import ipaddress
 import select
 import socket
-import subprocess
 import time
 from contextlib import suppress
 from typing import Final
 
 from ctdbpy.admin.checks.network import assigned_addresses
 from ctdbpy.admin.qualify.actions.state import AgentState
+from ctdbpy.errors import ProgramError
 from ctdbpy.host.ip import netlink
 from ctdbpy.host.ip.announcements import Announcer, format_address, pack_address
 from ctdbpy.host.ip.duplicate_ip import DuplicateIpDetector
+from ctdbpy.programs import run_program
 
 _COMMAND_TIMEOUT_S: Final = 10.0
 #: The kernel removes the address by itself after this time, if the worker has not.
@@ -66,9 +67,10 @@ def await_answer(_state: AgentState, *, to: str, port: int, limit_s: float) -> f
 
 def _run_ip(verb: str, address: str, interface: str, *args: str) -> None:
     argv = ["ip", "address", verb, address, "dev", interface, *args]
-    result = subprocess.run(argv, capture_output=True, text=True, timeout=_COMMAND_TIMEOUT_S, check=False)
-    if result.returncode:
-        raise OSError(0, f"'{' '.join(argv)}': {result.stderr.strip()}")
+    try:
+        run_program(argv, timeout_s=_COMMAND_TIMEOUT_S, check=True)
+    except ProgramError as error:
+        raise OSError(0, str(error)) from None
 
 
 def _link_for(address: str) -> netlink.Link:

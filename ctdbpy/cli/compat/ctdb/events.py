@@ -10,7 +10,6 @@ from __future__ import annotations
 import errno
 import os
 import stat
-import subprocess
 import time
 from pathlib import Path
 from typing import Final
@@ -19,8 +18,9 @@ from ctdbpy.cli.compat.ctdb.tool import CommandFailed, Tool, leading_number, war
 from ctdbpy.cli.ctdbctl.ip.service_programs import program_path
 from ctdbpy.client import event_socket
 from ctdbpy.config.paths import Paths
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, ProgramNotStarted
 from ctdbpy.host.scripts import enable_script, list_scripts
+from ctdbpy.programs import run_program
 from ctdbpy.wire.events import RUN_ALL, RunRequest, ScriptStatus, StatusRequest
 
 _ERRNO_EXIT_BASE: Final = 64
@@ -45,8 +45,8 @@ def do_lvs(_tool: Tool, what: str) -> int:
 
 def _run_helper(name: str, path: str, *arguments: str) -> int:
     try:
-        status = subprocess.run([path, *arguments], check=False).returncode
-    except OSError as error:
+        status = run_program([path, *arguments], timeout_s=None, uses_terminal=True).status
+    except ProgramNotStarted as error:
         status = _ERRNO_EXIT_BASE + (error.errno or errno.ENOEXEC)
     if status < 0:
         raise CommandFailed(errno.EINTR, f"{name} terminated with signal {-status}")

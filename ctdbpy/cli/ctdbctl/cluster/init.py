@@ -27,6 +27,7 @@ from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.cli.ctdbctl.framework.tables import format_findings
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema import storage
 from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.services.smb.managed_shares import check_new_name
 from ctdbpy.services.storage.shared_directory import normalize
@@ -80,8 +81,7 @@ _UNHEALTHY_HINT: Final = (
 @click.option(
     "--storage-driver",
     metavar="DRIVER",
-    help="Makes the file system release a lost node: cephfs, glusterfs, a program, or none. Default: the "
-    "one for the mounted file system, if it works on all hosts.",
+    help=storage.OPTION_HELP,
 )
 @click.option(
     "--share",

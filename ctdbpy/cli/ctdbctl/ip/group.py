@@ -22,7 +22,7 @@ from ctdbpy.cli.ctdbctl.framework.completers import complete_addresses, complete
 from ctdbpy.cli.ctdbctl.framework.derived import confirm, derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
-from ctdbpy.cli.ctdbctl.ip.service_programs import run_program
+from ctdbpy.cli.ctdbctl.ip.service_programs import run_helper
 from ctdbpy.client import addresses
 from ctdbpy.client.addresses import parse_endpoint
 from ctdbpy.errors import ClientError, HostError
@@ -99,11 +99,11 @@ def delete(session: Session, address: str, node: int | None) -> None:
 def gateway(session: Session, what: str, lvs: bool) -> int:
     """Show which node is the NAT gateway of this node's group, or with --lvs the LVS director."""
     capture = session.as_json or bool(session.only)
-    result = run_program("ctdb_lvs" if lvs else "ctdb_natgw", what, capture=capture)
+    result = run_helper("ctdb_lvs" if lvs else "ctdb_natgw", what, capture=capture)
     if capture:
         lines = result.stdout.decode(errors="replace").splitlines()
-        session.show({"lines": lines, "exit_code": result.returncode})
-    return result.returncode
+        session.show({"lines": lines, "exit_code": result.status})
+    return result.status
 
 
 _PAIR = "[CLIENT:PORT ADDRESS:PORT]"

@@ -7,10 +7,11 @@ They are installed at the same place as upstream's.
 from __future__ import annotations
 
 import os
-import subprocess
+import sys
 from typing import Final
 
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, ProgramError
+from ctdbpy.programs import ProgramResult, run_program
 
 _VARIABLES: Final = {"ctdb_lvs": "CTDB_LVS_HELPER", "ctdb_natgw": "CTDB_NATGW_HELPER"}
 _DIRECTORY: Final = "/usr/libexec/ctdb"
@@ -22,15 +23,14 @@ def program_path(program: str) -> str:
     return os.environ.get(_VARIABLES[program]) or f"{directory}/{program}"
 
 
-def run_program(program: str, *arguments: str, capture: bool) -> subprocess.CompletedProcess[bytes]:
+def run_helper(program: str, *arguments: str, capture: bool) -> ProgramResult:
     """Run the program. capture: return its output, and do not print it. Raises ClientError."""
     path = program_path(program)
     try:
-        result = subprocess.run([path, *arguments], stdout=subprocess.PIPE if capture else None, check=False)
-    except OSError as error:
-        raise ClientError(
-            f"cannot run '{path}': {error.strerror}; is the package installed completely?"
-        ) from error
-    if result.returncode < 0:
-        raise ClientError(f"cannot run '{path}': signal {-result.returncode} killed it")
+        result = run_program([path, *arguments], timeout_s=None, uses_terminal=not capture)
+    except ProgramError as error:
+        raise ClientError(f"{error}; is the package installed completely?") from error
+    print(result.errors, end="", file=sys.stderr)
+    if result.status < 0:
+        raise ClientError(f"cannot run '{path}': signal {-result.status} killed it")
     return result

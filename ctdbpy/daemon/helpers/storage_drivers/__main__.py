@@ -18,11 +18,9 @@ from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 
-from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS, driver_of, options_of
+from ctdbpy.config.schema.storage import FILE_SYSTEMS, driver_of, options_of
 from ctdbpy.core.effects import LostBoot
-from ctdbpy.daemon.helpers.storage_drivers.cephfs import CephFsDriver
-from ctdbpy.daemon.helpers.storage_drivers.driver import Driver
-from ctdbpy.daemon.helpers.storage_drivers.glusterfs import GlusterFsDriver
+from ctdbpy.daemon.helpers.storage_drivers.driver import Driver, load
 from ctdbpy.daemon.helpers.storage_drivers.mount_probes import MountProbes
 from ctdbpy.daemon.helpers.storage_drivers.own_sessions import note_sessions
 from ctdbpy.daemon.helpers.storage_drivers.program import ExternalDriver
@@ -57,11 +55,10 @@ def main() -> None:
 
 
 def _driver(setting: str, port: int, sessions_file: str, boot_id: str) -> Driver:
-    if driver_of(setting) == CEPHFS:
-        return CephFsDriver(port, partial(note_sessions, Path(sessions_file), boot_id), **options_of(setting))
-    if driver_of(setting) == GLUSTERFS:
-        return GlusterFsDriver(**options_of(setting))
-    return ExternalDriver(setting.split())
+    if driver_of(setting) not in FILE_SYSTEMS:
+        return ExternalDriver(setting.split())
+    sessions = partial(note_sessions, Path(sessions_file), boot_id)
+    return load(driver_of(setting)).create(options_of(setting), port, sessions)
 
 
 if __name__ == "__main__":

@@ -8,12 +8,14 @@ Source: "Ceph file system client eviction" in Ceph's manual; MDSRank::apply_bloc
 
 from __future__ import annotations
 
+import errno
+import os
 import re
 import select
 import socket
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from functools import partial
@@ -24,7 +26,7 @@ from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.schema.mounts import Mount
 from ctdbpy.config.schema.storage import CEPHFS, mounts_of
 from ctdbpy.core.effects import LostBoot
-from ctdbpy.daemon.helpers.storage_drivers.driver import Prepared
+from ctdbpy.daemon.helpers.storage_drivers.driver import SILENT, WORKS, MountFinding, NoteSessions, Prepared
 from ctdbpy.daemon.helpers.storage_drivers.libceph import CephClient
 from ctdbpy.errors import HostError
 from ctdbpy.wire.profiles import NO_ADDRESS
@@ -51,6 +53,44 @@ _BLOCKLIST_S: Final = 365 * 86400.0
 #: Finds the host in "v1:10.0.0.1:0/123" and in "[fd00::1]:0/123".
 _HOST: Final = re.compile(r"(?:(\d+(?:\.\d+){3})|\[([0-9a-f:.]+)\]):\d+/")
 _TIMEOUTS: Final = {"client_mount_timeout": "15", "rados_mon_op_timeout": "15"}
+#: What ceph-fuse and the kernel's client return after an eviction.
+_EVICTED: Final = (errno.ESHUTDOWN, errno.EACCES, errno.EIO)
+#: The user that the manual makes for the driver, and the driver's default.
+_USERS: Final = ("ctdbpy", "admin")
+
+
+def create(options: Mapping[str, str], port: int, note_sessions: NoteSessions) -> CephFsDriver:
+    """See `DriverModule`."""
+    return CephFsDriver(port, note_sessions, **options)
+
+
+def detect() -> tuple[str, Prepared]:
+    """See `DriverModule`."""
+    errors = []
+    for user in _USERS:
+        driver = CephFsDriver(user=user)
+        try:
+            prepared = driver.prepare()
+            driver.check_rights()
+            return f"{CEPHFS} user={user}", prepared
+        except HostError as error:
+            errors.append(str(error))
+    raise HostError("; ".join(dict.fromkeys(errors)))
+
+
+def probe_mount(mount_point: str) -> MountFinding:
+    """See `DriverModule`."""
+    try:
+        # The client asks the MDS for this attribute, whatever it has cached.
+        os.getxattr(mount_point, "ceph.dir.rbytes")
+    except OSError as error:
+        if error.errno in _EVICTED:
+            return "evicted", f"CephFS has probably evicted this node: '{mount_point}': {error.strerror}"
+        if error.errno == errno.ENOTCONN:
+            return "crashed", f"cannot use CephFS at '{mount_point}': its client has ended"
+        if error.errno == errno.ECONNABORTED:
+            return SILENT
+    return WORKS
 
 
 class Rank(NamedTuple):
@@ -78,7 +118,7 @@ class CephFsDriver:
     def __init__(
         self,
         port: int = 0,
-        note_sessions: Callable[[Iterable[int]], Sequence[int]] = lambda _client_ids: (),
+        note_sessions: NoteSessions = lambda _client_ids: (),
         user: str = "admin",
         conf: str = "",
         keyring: str = "",

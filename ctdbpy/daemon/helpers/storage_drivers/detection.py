@@ -9,15 +9,10 @@ from __future__ import annotations
 import json
 import os
 from dataclasses import asdict
-from typing import Final
 
-from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS, GLUSTERFS, mounts_of
-from ctdbpy.daemon.helpers.storage_drivers.cephfs import CephFsDriver
-from ctdbpy.daemon.helpers.storage_drivers.glusterfs import GlusterFsDriver
+from ctdbpy.config.schema.storage import FILE_SYSTEMS, mounts_of
+from ctdbpy.daemon.helpers.storage_drivers.driver import load
 from ctdbpy.errors import HostError
-
-#: The user that the manual makes for the driver, and the driver's default.
-_CEPH_USERS: Final = ("ctdbpy", "admin")
 
 
 def main() -> None:
@@ -33,20 +28,13 @@ def main() -> None:
 
 def _detect() -> dict[str, object]:
     mounted = [name for name in FILE_SYSTEMS if mounts_of(name)]
-    if len(mounted) > 1:
-        raise HostError("both CephFS and GlusterFS are mounted")
-    if mounted == [GLUSTERFS]:
-        return {"setting": GLUSTERFS, **asdict(GlusterFsDriver().prepare())}
-    errors = []
-    for user in _CEPH_USERS:
-        driver = CephFsDriver(user=user)
-        try:
-            prepared = driver.prepare()
-            driver.check_rights()
-            return {"setting": f"{CEPHFS} user={user}", **asdict(prepared)}
-        except HostError as error:
-            errors.append(str(error))
-    raise HostError("; ".join(dict.fromkeys(errors)))
+    if len(mounted) != 1:
+        titles = " and ".join(FILE_SYSTEMS[name].title for name in mounted)
+        raise HostError(
+            f"both {titles} are mounted" if mounted else "its file system is not mounted any more"
+        )
+    setting, prepared = load(mounted[0]).detect()
+    return {"setting": setting, **asdict(prepared)}
 
 
 if __name__ == "__main__":

@@ -3,12 +3,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import importlib
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Final, Protocol
 
 from ctdbpy.core.effects import LostBoot
 from ctdbpy.core.inputs import STORAGE_TIMEOUT_S
+
+#: A value of `inputs.MountState`, and why the mount does not work.
+MountFinding = tuple[str, str]
+WORKS: Final = ("works", "")
+SILENT: Final = ("silent", "")
+#: See `own_sessions.note_sessions`.
+NoteSessions = Callable[[Iterable[int]], Sequence[int]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,3 +51,22 @@ class Driver(Protocol):
 
         It is idempotent. private: the node's private address. The times of `boot` are on the monotonic clock.
         """
+
+
+class DriverModule(Protocol):
+    """The functions in the module of a built-in driver."""
+
+    def create(self, options: Mapping[str, str], port: int, note_sessions: NoteSessions) -> Driver:
+        """The driver with the setting's options. port: that of the daemons."""
+
+    def detect(self) -> tuple[str, Prepared]:
+        """A setting that works on this host, and what its driver finds. Changes nothing. Raises HostError."""
+
+    def probe_mount(self, mount_point: str) -> MountFinding:
+        """Whether a mount works, as its servers say and no cache. It may hang."""
+
+
+def load(name: str) -> DriverModule:
+    """The module of a driver in `config.schema.storage.FILE_SYSTEMS`."""
+    module: DriverModule = importlib.import_module(f"{__package__}.{name}")
+    return module

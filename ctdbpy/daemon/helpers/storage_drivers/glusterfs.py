@@ -12,6 +12,7 @@ Source: "Arbiter volumes and quorum options in gluster" in GlusterFS's manual.
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import select
@@ -19,22 +20,23 @@ import socket
 import struct
 import threading
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import closing, suppress
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 from xml.etree import ElementTree
 
+from ctdbpy.config.schema.mounts import read_mounts
 from ctdbpy.config.schema.storage import FILE_SYSTEMS, GLUSTERFS, mounts_of
 from ctdbpy.core.effects import LostBoot
-from ctdbpy.daemon.helpers.storage_drivers.driver import Prepared
-from ctdbpy.daemon.helpers.storage_drivers.program import output_of
+from ctdbpy.daemon.helpers.storage_drivers.driver import SILENT, WORKS, MountFinding, NoteSessions, Prepared
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.connections import TcpSocket
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.host.ip.raw_packets import tickle
+from ctdbpy.programs import run_program
 
 _PROGRAMS: Final = (b"glusterd\n", b"glusterfs\n", b"glusterfsd\n")
 _GLUSTERD_PORT: Final = 24007
@@ -51,6 +53,34 @@ _PING: Final = struct.pack("!11I", 0x80000000 | 40, 1, 0, 2, 123451501, 1, 2, 0,
 _CONNECT_TIMEOUT_S: Final = 0.2
 _PING_TIMEOUT_S: Final = 1.0
 _TICKLE_INTERVAL_S: Final = 0.25
+
+
+def create(options: Mapping[str, str], _port: int, _note_sessions: NoteSessions) -> GlusterFsDriver:
+    """See `DriverModule`."""
+    return GlusterFsDriver(**options)
+
+
+def detect() -> tuple[str, Prepared]:
+    """See `DriverModule`."""
+    return GLUSTERFS, GlusterFsDriver().prepare()
+
+
+def probe_mount(mount_point: str) -> MountFinding:
+    """See `DriverModule`."""
+    try:
+        # No cache knows this name, so the client has to ask a quorum of bricks.
+        os.stat(f"{mount_point}/.ctdbpy-{os.urandom(8).hex()}")
+    except OSError as error:
+        if error.errno == errno.ENOTCONN and _has_gluster_client(mount_point):
+            return (
+                "unreachable",
+                f"cannot use GlusterFS at '{mount_point}': it is not connected to enough bricks",
+            )
+        if error.errno == errno.ENOTCONN:
+            return "crashed", f"cannot use GlusterFS at '{mount_point}': its client has ended"
+        if error.errno == errno.ECONNABORTED:
+            return SILENT
+    return WORKS
 
 
 class GlusterFsDriver:
@@ -148,7 +178,8 @@ def _volume_info(sockets: Sequence[TcpSocket]) -> str:
     servers = [ip_address(each.client) for each in sockets if each.client_port == _GLUSTERD_PORT]
     is_server = any(each.port == _GLUSTERD_PORT for each in sockets)
     remote = [f"--remote-host={servers[0]}"] if servers and not is_server else []
-    return output_of(["gluster", "--mode=script", "--xml", "--log-file=/dev/null", *remote, "volume", "info"])
+    argv = ["gluster", "--mode=script", "--xml", "--log-file=/dev/null", *remote, "volume", "info"]
+    return run_program(argv, timeout_s=None, check=True, title="gluster").output
 
 
 def _is_alive(host: str) -> bool:
@@ -207,3 +238,18 @@ def _gluster_sockets(netlink: Netlink, volumes: Collection[str]) -> list[TcpSock
         if f"socket:[{each.inode}]" in owners and not (volumes and each.client_port == _GLUSTERD_PORT)
     }
     return [each for each in sockets if (each.client, each.client_port) in peers]
+
+
+def _has_gluster_client(mount_point: str) -> bool:
+    """Whether a process serves this mount, or the one that it is bound from. The errors do not tell."""
+    table = read_mounts()
+    if mount_point not in table:
+        return True
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if (process / "comm").read_bytes() == b"glusterfs\n":
+                last = os.fsdecode((process / "cmdline").read_bytes()).rstrip("\0").rpartition("\0")[2]
+                served = table.get(os.path.normpath(last))
+                if served is not None and served.device == table[mount_point].device:
+                    return True
+    return False

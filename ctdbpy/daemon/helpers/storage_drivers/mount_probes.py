@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import errno
 import json
 import os
 import threading
@@ -13,18 +12,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.config.schema.mounts import MOUNTS, Mount, mount_of, read_mounts
-from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS, mount_points, mounts_of
+from ctdbpy.config.schema.mounts import MOUNTS, Mount, mount_of
+from ctdbpy.config.schema.storage import FILE_SYSTEMS, mount_points, mounts_of
 from ctdbpy.daemon.helpers.storage_drivers import remount
+from ctdbpy.daemon.helpers.storage_drivers.driver import SILENT, MountFinding, load
 
 TIMEOUT_S: Final = 2.0
-#: What ceph-fuse and the kernel's client return after an eviction.
-_EVICTED: Final = (errno.ESHUTDOWN, errno.EACCES, errno.EIO)
-
-#: A value of `inputs.MountState`, and why the mount does not work.
-_Finding = tuple[str, str]
-_WORKS: Final = ("works", "")
-_SILENT: Final = ("silent", "")
 _DEAD: Final = ("evicted", "crashed")
 
 
@@ -34,7 +27,7 @@ class MountProbes:
     def __init__(self, driver: str) -> None:
         self._driver = driver
         self._table = b""
-        self._probes: dict[str, Future[_Finding]] = {}
+        self._probes: dict[str, Future[MountFinding]] = {}
 
     def probe(self, journal: str, cluster_lock: str) -> list[tuple[str, str, str, str, bool]]:
         """The fields of each `inputs.ProbedMount`. journal: that of `remount`; "" if that is off."""
@@ -43,7 +36,7 @@ class MountProbes:
         found = self._run()
         if journal:
             for each in remount.read_journal(Path(journal))["mounts"]:
-                if found.get(each, _SILENT)[0] not in _DEAD:
+                if found.get(each, SILENT)[0] not in _DEAD:
                     found[each] = ("unmounted", f"'{each}' did not work, and was unmounted")
         unused = unused_mounts(mounts_of(self._driver), cluster_lock)
         return [
@@ -57,7 +50,7 @@ class MountProbes:
             for each, (state, error) in found.items()
         ]
 
-    def _run(self) -> dict[str, _Finding]:
+    def _run(self) -> dict[str, MountFinding]:
         if (table := MOUNTS.read_bytes()) != self._table:
             self._table, self._probes = table, {}
         mounts = mount_points(self._driver)
@@ -68,14 +61,14 @@ class MountProbes:
         if MOUNTS.read_bytes() != table:
             # A probe may have reached the directory below its mount.
             done = set()
-        return {each: new[each].result() if new.get(each) in done else _SILENT for each in mounts}
+        return {each: new[each].result() if new.get(each) in done else SILENT for each in mounts}
 
     def _is_hung(self, mount_point: str) -> bool:
         return mount_point in self._probes and not self._probes[mount_point].done()
 
-    def _start(self, mount_point: str) -> Future[_Finding]:
-        answer: Future[_Finding] = Future()
-        probe = _probe_cephfs if self._driver == CEPHFS else _probe_glusterfs
+    def _start(self, mount_point: str) -> Future[MountFinding]:
+        answer: Future[MountFinding] = Future()
+        probe = load(self._driver).probe_mount
         threading.Thread(target=lambda: answer.set_result(probe(mount_point)), daemon=True).start()
         return answer
 
@@ -99,49 +92,3 @@ def unused_mounts(mounts: Sequence[Mount], cluster_lock: str) -> set[str]:
         each.device for each in mounts if any(Path(each.mount_point).is_relative_to(at) for at in named)
     }
     return {each.mount_point for each in mounts if each.device not in devices}
-
-
-def _probe_cephfs(mount_point: str) -> _Finding:
-    try:
-        # The client asks the MDS for this attribute, whatever it has cached.
-        os.getxattr(mount_point, "ceph.dir.rbytes")
-    except OSError as error:
-        if error.errno in _EVICTED:
-            return "evicted", f"CephFS has probably evicted this node: '{mount_point}': {error.strerror}"
-        if error.errno == errno.ENOTCONN:
-            return "crashed", f"cannot use CephFS at '{mount_point}': its client has ended"
-        if error.errno == errno.ECONNABORTED:
-            return _SILENT
-    return _WORKS
-
-
-def _probe_glusterfs(mount_point: str) -> _Finding:
-    try:
-        # No cache knows this name, so the client has to ask a quorum of bricks.
-        os.stat(f"{mount_point}/.ctdbpy-{os.urandom(8).hex()}")
-    except OSError as error:
-        if error.errno == errno.ENOTCONN and _has_gluster_client(mount_point):
-            return (
-                "unreachable",
-                f"cannot use GlusterFS at '{mount_point}': it is not connected to enough bricks",
-            )
-        if error.errno == errno.ENOTCONN:
-            return "crashed", f"cannot use GlusterFS at '{mount_point}': its client has ended"
-        if error.errno == errno.ECONNABORTED:
-            return _SILENT
-    return _WORKS
-
-
-def _has_gluster_client(mount_point: str) -> bool:
-    """Whether a process serves this mount, or the one that it is bound from. The errors do not tell."""
-    table = read_mounts()
-    if mount_point not in table:
-        return True
-    for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):
-            if (process / "comm").read_bytes() == b"glusterfs\n":
-                last = os.fsdecode((process / "cmdline").read_bytes()).rstrip("\0").rpartition("\0")[2]
-                served = table.get(os.path.normpath(last))
-                if served is not None and served.device == table[mount_point].device:
-                    return True
-    return False

@@ -4,12 +4,12 @@
 from __future__ import annotations
 
 import os
-import subprocess
 from collections.abc import Sequence
 
 from ctdbpy.core.effects import LostBoot
 from ctdbpy.daemon.helpers.storage_drivers.driver import Prepared
 from ctdbpy.errors import HostError
+from ctdbpy.programs import run_program
 
 
 class ExternalDriver:
@@ -27,19 +27,7 @@ class ExternalDriver:
         """The program has no such action."""
 
     def release(self, pnn: int, private: str, boot: LostBoot) -> str:
-        output_of([*self._argv, "release", str(pnn), private])
-        return f"'{self._argv[0]}' has succeeded"
-
-
-def output_of(argv: Sequence[str]) -> str:
-    """Run a program. Raises HostError with its last line if it fails."""
-    try:
-        result = subprocess.run(
-            argv, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False
+        run_program(
+            [*self._argv, "release", str(pnn), private], timeout_s=None, check=True, title=self._argv[0]
         )
-    except OSError as error:
-        raise HostError(f"cannot start '{argv[0]}': {error.strerror}") from None
-    if result.returncode:
-        last = (result.stderr.strip() or result.stdout.strip()).splitlines()[-1:]
-        raise HostError(": ".join([f"'{argv[0]}' ended with status {result.returncode}", *last]))
-    return result.stdout
+        return f"'{self._argv[0]}' has succeeded"

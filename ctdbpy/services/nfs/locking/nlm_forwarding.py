@@ -112,7 +112,7 @@ def flush_conntrack(ports: Sequence[int]) -> None:
         argv = ["conntrack", "-D", "-p", protocol, f"--orig-port-{end}", str(port)]
         result = commands.run(argv, timeout_s=_TIMEOUT_S, check=False)
         # conntrack also fails if there was nothing to delete.
-        if result.status != 0 and "0 flow entries" not in result.stderr:
+        if result.status != 0 and "0 flow entries" not in result.errors:
             raise ServiceError(f"cannot delete connections with '{' '.join(argv)}': {result.last_line}")
 
 

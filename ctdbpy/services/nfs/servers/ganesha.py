@@ -15,6 +15,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
+from ctdbpy.programs import ProgramResult
 from ctdbpy.services.nfs.export_table import Export, format_for_ganesha
 from ctdbpy.services.nfs.servers import base
 from ctdbpy.services.nfs.servers.base import (
@@ -226,7 +227,7 @@ class Ganesha(NfsServer):
             result = commands.run([self.daemon.command[0], "-v"], timeout_s=base.COMMAND_TIMEOUT_S)
         except ServiceError:
             return 0  # The start of the server reports the reason.
-        found = re.search(r"Release = V(\d+)", result.output + result.stderr)
+        found = re.search(r"Release = V(\d+)", result.output + result.errors)
         return int(found[1]) if found else 0
 
     def begin_grace(self, address: str) -> None:
@@ -333,7 +334,7 @@ class Ganesha(NfsServer):
             else:
                 continue
             if result.status:
-                refused[path] = f"see '{self._log}': {' '.join(result.stderr.partition(': ')[2].split())}"
+                refused[path] = f"see '{self._log}': {' '.join(result.errors.partition(': ')[2].split())}"
         return refused
 
     def check_ready(self) -> None:
@@ -346,7 +347,7 @@ class Ganesha(NfsServer):
             raise ServiceError(f"cannot list the exports of NFS-Ganesha: {result.last_line}")
         return set(map(int, re.findall(r"(?m)^ *uint16 (\d+)$", result.output)))
 
-    def _call_export_manager(self, method: str, *arguments: str) -> commands.CommandResult:
+    def _call_export_manager(self, method: str, *arguments: str) -> ProgramResult:
         argv = [
             "dbus-send",
             "--system",

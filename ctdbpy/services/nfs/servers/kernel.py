@@ -143,7 +143,7 @@ class KernelServer(NfsServer):
         wanted = {each["export_id"] for each in exports}
         refused = {}
         for number, path in changed.items():
-            if message := re.search(rf"(?m)^.* {re.escape(path)}[ :].*", result.stderr):
+            if message := re.search(rf"(?m)^.* {re.escape(path)}[ :].*", result.errors):
                 refused[path] = message[0]
             elif (number in served) != (number in wanted):
                 refused[path] = result.last_line or "exportfs has ignored it"

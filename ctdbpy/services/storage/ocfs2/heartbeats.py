@@ -13,7 +13,6 @@ import os
 import select
 import stat
 import struct
-import subprocess
 import time
 import zlib
 from collections.abc import Callable, Iterator
@@ -22,7 +21,8 @@ from enum import Enum
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.errors import HostError
+from ctdbpy.errors import HostError, ProgramTimeout
+from ctdbpy.programs import run_program
 
 CONFIGFS: Final = Path("/sys/kernel/config")
 #: Each node writes its heartbeat at this interval.
@@ -225,19 +225,18 @@ def _read(device: str, block_bytes: int, first: int, count: int) -> bytes:
     argv = ["dd", f"if={device}", f"bs={block_bytes}", f"skip={first}", f"count={count}", "status=none"]
     if stat.S_ISBLK(_stat(device).st_mode):
         argv.append("iflag=direct,fullblock")
-    reader = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
     try:
-        data, stderr = reader.communicate(timeout=_READ_TIMEOUT_S)
-    except subprocess.TimeoutExpired:
-        reader.kill()
+        result = run_program(argv, timeout_s=_READ_TIMEOUT_S)
+    except ProgramTimeout:
         raise HostError(
             f"cannot read '{device}': it does not answer within {_READ_TIMEOUT_S:g} s; look at the paths to "
             "this disk"
         ) from None
-    if reader.returncode != 0 or len(data) != block_bytes * count:
-        reason = stderr.decode(errors="replace").strip().rpartition(": ")[2] or "short read"
-        raise HostError(f"cannot read '{device}': {reason}")
-    return data
+    if result.status or len(result.stdout) != block_bytes * count:
+        raise HostError(
+            f"cannot read '{device}': {result.errors.strip().rpartition(': ')[2] or 'short read'}"
+        )
+    return result.stdout
 
 
 def _stat(device: str) -> os.stat_result:

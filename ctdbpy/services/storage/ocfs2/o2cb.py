@@ -11,12 +11,12 @@ from __future__ import annotations
 
 import os
 import shutil
-import subprocess
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.errors import HostError
+from ctdbpy.errors import HostError, ProgramNotStarted, ProgramTimeout
+from ctdbpy.programs import run_program
 
 CONFIGFS: Final = Path("/sys/kernel/config")
 _STACK: Final = Path("/sys/fs/ocfs2/cluster_stack")
@@ -55,11 +55,11 @@ def start(cluster: str, attributes: Mapping[str, int], *, is_global: bool) -> No
             _run("begin the heartbeats", ["o2cb", "start-heartbeat", cluster])
     except HostError:
         if not heartbeats(cluster):
-            subprocess.run(["o2cb", "unregister-cluster", cluster], capture_output=True, timeout=_TIMEOUT_S)
+            run_program(["o2cb", "unregister-cluster", cluster], timeout_s=_TIMEOUT_S)
         raise
     if (monitor := shutil.which("o2hbmonitor")) is not None:
         # It writes a line to the system's log when heartbeats become slow. A second instance exits by itself.
-        subprocess.run([monitor], capture_output=True, timeout=_TIMEOUT_S)
+        run_program([monitor], timeout_s=_TIMEOUT_S)
 
 
 def stop(cluster: str, *, is_global: bool) -> None:
@@ -139,18 +139,12 @@ def _run(action: str, argv: Sequence[str]) -> None:
     if os.geteuid() != 0:
         raise HostError(f"cannot {action}: only root may do that")
     try:
-        result = subprocess.run(
-            argv,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            errors="replace",
-            timeout=_TIMEOUT_S,
-        )
-    except FileNotFoundError:
+        result = run_program(argv, timeout_s=_TIMEOUT_S)
+    except ProgramNotStarted:
         raise HostError(f"cannot {action}: there is no program '{argv[0]}'; install ocfs2-tools") from None
-    except subprocess.TimeoutExpired:
+    except ProgramTimeout:
         raise HostError(f"cannot {action}: '{argv[0]}' has not ended after {_TIMEOUT_S:g} s") from None
-    if result.returncode != 0:
-        output = (result.stderr.strip() or result.stdout.strip()).splitlines() or ["it gives no reason"]
-        raise HostError(f"cannot {action}: '{' '.join(argv)}' says: {output[-1]}")
+    if result.status:
+        raise HostError(
+            f"cannot {action}: '{' '.join(argv)}' says: {result.last_line or 'it gives no reason'}"
+        )

@@ -46,7 +46,7 @@ def test_the_driver_is_set_for_the_file_system_that_all_hosts_use(first, second,
     [
         (ceph(1), {"driver": "cephfs", "problem": "no key"}, "n1: no key"),
         ({}, ceph(2), "n0: CephFS is not mounted"),
-        (ceph(1), ceph(1), "Ceph sees n0 and n1 at the same address"),
+        (ceph(1), ceph(1), "CephFS sees n0 and n1 at the same address"),
         (ceph(1), ceph(2, user="admin"), "some hosts need 'cephfs user=admin'"),
         (ceph(1), ceph(2, "other"), "different file systems"),
         (gluster("nas", "vms"), gluster("nas", "vms"), "as in 'glusterfs volume=nas'"),

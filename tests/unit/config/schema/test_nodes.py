@@ -73,8 +73,8 @@ def test_a_command_can_print_the_nodes(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("body", "why"),
     [
-        ("echo no >&2; exit 3", "status 3 and said 'no'"),
-        ("kill -9 $$", "status -9"),
+        ("echo no >&2; exit 3", "exit status 3: no"),
+        ("kill -9 $$", "signal 9"),
         ("printf '\\377'", "not UTF-8"),
         ("echo x", "'x' is not valid"),
     ],
@@ -96,7 +96,7 @@ def test_a_missing_command_is_reported(source: str, why: str) -> None:
 
 def test_a_hanging_command_is_ended(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ctdbpy.config.schema.nodes.NODES_COMMAND_TIMEOUT_S", 0.05)
-    with pytest.raises(ConfigError, match="did not end within"):
+    with pytest.raises(ConfigError, match="timed out after"):
         load_nodes("!sleep 30")
 
 

@@ -16,7 +16,7 @@ def test_a_command_gets_its_input_and_its_environment() -> None:
     done = commands.run(
         ["sh", "-c", 'cat; echo "$WORD" >&2'], timeout_s=30, input="in\n", environ={"WORD": "so"}
     )
-    assert (done.status, done.output, done.stderr) == (0, "in\n", "so\n")
+    assert (done.status, done.output, done.errors) == (0, "in\n", "so\n")
 
 
 def test_a_failure_is_reported_with_the_last_line_of_output() -> None:

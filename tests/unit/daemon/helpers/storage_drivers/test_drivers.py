@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.config.schema.storage import FILE_SYSTEMS
 from ctdbpy.core.effects import LostBoot
 from ctdbpy.daemon.helpers.storage_drivers.cephfs import (
     CephFsDriver,
@@ -15,9 +16,16 @@ from ctdbpy.daemon.helpers.storage_drivers.cephfs import (
     opened_before,
     ranks_in,
 )
+from ctdbpy.daemon.helpers.storage_drivers.driver import load
 from ctdbpy.daemon.helpers.storage_drivers.glusterfs import quorum_risk
 from ctdbpy.errors import HostError
 from ctdbpy.wire.profiles import NO_ADDRESS
+
+
+@pytest.mark.parametrize("name", FILE_SYSTEMS)
+def test_each_row_of_the_table_has_its_module(name):
+    assert all(callable(getattr(load(name), each)) for each in ("create", "detect", "probe_mount"))
+    assert FILE_SYSTEMS[name].name_option in FILE_SYSTEMS[name].options
 
 
 @pytest.mark.parametrize(
