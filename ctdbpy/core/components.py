@@ -363,12 +363,19 @@ class Components:
                 database.inactive_generation = INVALID_GENERATION
         self.rtt.reconcile()
 
-    def validate_membership(self) -> None:
-        """Assert the invariants of docs/internals/membership.md that one node can check."""
+    def validate(self) -> None:
+        """Assert the invariants of docs/internals/membership.md and recovery.md that one node can check."""
+        state = self.state
+        state.membership.validate(state.sites.remote, is_recovering=state.is_recovering)
         self.election.validate()
         self.lease.validate()
         self.cluster_lock.validate()
         self.lock_consistency.validate()
+        self.monitor.validate()
+        self.fencing.validate()
+        self.recovery.validate()
+        self.sites.validate()
+        self.remote_nodes.validate()
 
     def memory_used(self) -> int:
         """Bytes in tables of nodes, databases and clients. Monitoring polls this, so it omits the rest."""

@@ -452,10 +452,27 @@ class Node:
             assert not serves or database.generation == state.generation, database
         assert max(state.lmasters, default=0) < len(state.nodes), state.lmasters
         if self._has_joined:
-            self.components.validate_membership()
+            self.components.validate()
         self.components.addresses.validate()
         assert not self.components.routing.inbox
         assert not self.components.runner.has_ready
+
+    def validate_fixed_point(self) -> None:
+        """Check that one more round of `reconcile` has nothing to do. The simulator does so after each step.
+
+        `_reconcile` stops after a round without effects. That is too early if a component changes a fact
+        silently, and an earlier one in the order depends on it.
+        """
+        if self._has_joined:
+            components = self.components
+            components.reconcile()
+            assert not self.state.effects, self.state.effects
+            assert not (components.routing.inbox or components.runner.has_ready)
+            due_s = components.deadline_s
+            assert due_s is None or (self.deadline_s is not None and self.deadline_s <= due_s), (
+                self.deadline_s,
+                due_s,
+            )
 
 
 def _describe_requester(request: ControlRequest) -> str:

@@ -264,8 +264,15 @@ class Testbed:
     def request_recovery(self, node: SimNode) -> None:
         """`ctdb recover`."""
         self.world.log(f"n{node.pnn} is told to recover")
-        node.node.state.request_recovery("told to")
-        node.later(0.0, node.pump)
+
+        def request() -> None:
+            node.node.state.request_recovery("told to")
+            node.step(inputs.TimeElapsed())
+
+        if node.is_blocked or node.is_slow:
+            node.later(0.0, request)
+        else:
+            request()
 
     def confirm_off(self, node: SimNode, target: SimNode) -> None:
         """Run `ctdbctl node confirm-off` on `node`, for the machine `target`."""

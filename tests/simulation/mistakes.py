@@ -66,7 +66,7 @@ from ctdbpy.wire.records import RecBuffer, RecordHeader
 
 def without_invariants(patch: pytest.MonkeyPatch) -> None:
     """For a mistake that a node's own asserts would stop before its checker could notice it."""
-    patch.setattr(Components, "validate_membership", lambda _self: None)
+    patch.setattr(Components, "validate", lambda _self: None)
 
 
 class KeepsTheFirstCopy(MergeTable):

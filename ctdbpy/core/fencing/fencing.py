@@ -169,6 +169,16 @@ class Fencing:
                 self._change.resolve(None)
         self._report()
 
+    def validate(self) -> None:
+        """Assert that only the leader fences, only lost nodes, and that what it waits for is reported."""
+        state, acting = self._state, self._running.keys() - self._cancelled
+        assert self._cancelled <= self._running.keys(), self._cancelled
+        assert state.pnn not in (*self._running, *self._fenced, *self._awaited)
+        assert state.is_leader or not (acting or self._awaited or self._fenced)
+        assert not any(map(self._is_connected, acting)), acting
+        assert all(term == self._term for term, _broken_s in self._fenced.values()), self._fenced
+        assert self._reported == set(filter(self._is_lost, self._awaited)), (self._reported, self._awaited)
+
     # -- helpers ------------------------------------------------------------------------------------
 
     def _report(self) -> None:

@@ -125,6 +125,14 @@ class ClusterMonitor:
         if self._next_poll_at_s is not None and self._next_poll_at_s <= state.now_s:
             self._start_poll()
 
+    def validate(self) -> None:
+        """Assert that a leader always polls or will poll, that no other node does, and that polls recover."""
+        state, is_polling = self._state, self._poll_procedure is not None
+        assert self._term == (state.leadership.term if state.is_leader else None), self._term
+        assert (is_polling or self._next_poll_at_s is not None) is state.is_leader
+        assert self._recovering is (self._recovery.phase is not None), self._recovery.phase
+        assert is_polling or not self._recovering
+
     def _stop(self) -> None:
         self._next_poll_at_s = self._last_inputs = None
         self._remote.reconcile(is_leader=False)

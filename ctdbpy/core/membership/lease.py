@@ -63,15 +63,16 @@ class NodeLease:
         state.lease.is_held = False
         if not state.policy.uses_leases:
             return
-        cause = loss.cause or _NO_LEASE
-        if loss.text and state.own.is_remote:
-            cause = codes.NO_LEASE_FROM_MAIN_SITE()
-        if loss.text and state.lease.suspended == _NO_LEASE:
+        if not loss.text:
+            self.suspend(_NO_LEASE)
+            return
+        cause = codes.NO_LEASE_FROM_MAIN_SITE() if state.own.is_remote else loss.cause or _NO_LEASE
+        cause = cause.with_facts(evidence=loss.text)
+        if state.lease.suspended == _NO_LEASE:
             self._explain_suspension(cause)
         else:
-            self.suspend(cause, loss.text)
-        if loss.text:
-            self._log_suspension(loss.text)
+            self.suspend(cause)
+        self._log_suspension()
 
     def on_lease_held(self) -> None:
         """Enough other nodes acknowledge this node's heartbeats."""
@@ -103,10 +104,10 @@ class NodeLease:
 
     # -- suspension ---------------------------------------------------------------------------------
 
-    def suspend(self, reason: Condition, evidence: str = "") -> None:
+    def suspend(self, reason: Condition) -> None:
         """Freeze all databases until the next recovery.
 
-        A node that is suspended already keeps its first reason. evidence: measurements for the log.
+        A node that is suspended already keeps its first reason.
         """
         state = self._state
         if state.is_inactive:
@@ -130,7 +131,7 @@ class NodeLease:
         self._enter(ServiceState.SUSPENDED, reason)
         self._log_deadline_s = state.now_s + _REASON_WAIT_S
         if reason != _NO_LEASE:
-            self._log_suspension(evidence)
+            self._log_suspension()
         state.request_recovery(reason.text)
 
     def _enter(self, service: ServiceState, reason: Condition | None = None) -> None:
@@ -145,10 +146,11 @@ class NodeLease:
         if state.recovery_reason == _NO_LEASE.text:
             state.recovery_reason = reason.text
 
-    def _log_suspension(self, evidence: str = "") -> None:
+    def _log_suspension(self) -> None:
         if self._log_deadline_s is not None and self._state.lease.suspended:
             text = f"suspended until the next recovery, databases are frozen: {self._state.lease.suspended}"
-            text += f" ({evidence})" if evidence else ""
+            if evidence := self._state.lease.suspended.fact("evidence"):
+                text += f" ({evidence})"
             # A node that shuts down gives up serving anyway.
             is_shutting_down = self._state.runstate is RunState.SHUTDOWN
             self._state.log(LogLevel.INFO if is_shutting_down else LogLevel.WARNING, text)
@@ -361,7 +363,6 @@ class NodeLease:
         assert lease.service is ServiceState.MEMBER, lease
         assert not state.is_inactive
         assert state.generation in state.membership.trusted_generations
-        assert state.membership.admitted <= state.membership.may_serve | state.sites.remote
         if state.policy.uses_leases:
             assert lease.is_held
             assert state.leader != NOBODY or self._leaderless_deadline_s is not None

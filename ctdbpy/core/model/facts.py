@@ -137,7 +137,12 @@ class DiskFacts:
 
 @dataclass(slots=True)
 class Membership:
-    """Which nodes take part, as recoveries decided. Only `announced` changes without a method here."""
+    """Which nodes take part, as recoveries decided. Only `announced` changes without a method here.
+
+    Each set contains the one before it: `members`, `participants`, `may_serve`. `admitted` is what `members`
+    was when the last recovery ended. `validate` has the exact rules, and docs/internals/recovery.md their
+    reasons.
+    """
 
     #: Generations whose copies this node knows to be current. Empty after a suspension, because others
     #: may have recovered without this node.
@@ -160,6 +165,17 @@ class Membership:
     lock_owners: set[int] = field(default_factory=set)
     #: Connected nodes that the map leaves out, and since when. Their leases are not confirmed either.
     excluded_since_s: dict[int, float] = field(default_factory=dict)
+
+    def validate(self, remote: frozenset[int], *, is_recovering: bool) -> None:
+        """Assert the relations between the sets. remote: the nodes that come and go without a recovery."""
+        assert self.members <= self.participants, self
+        assert self.members <= self.lock_owners, self
+        assert is_recovering or not self.map_is_new, self
+        if not is_recovering:
+            assert self.admitted == self.members == self.lock_owners, self
+        if self.trusted_generations:
+            # No node is forgotten before a recovery without it has ended, so it is fenced if it is lost.
+            assert self.admitted | self.participants <= self.may_serve | remote, self
 
     def note_leader(self, pnn: int) -> None:
         """Until this node gets its first map, its leader is the only node that it knows to serve."""

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Recovery: all active nodes get the same map, the same generation and the same copy of every record.
 
-Source: docs/reference 7.10.
+Source: docs/internals/recovery.md; docs/reference 7.10.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.fencing.storage import StorageRelease
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.membership.bans import Bans
-from ctdbpy.core.membership.flag_reasons import BanCause
 from ctdbpy.core.membership.flap_damping import FlapDamping
 from ctdbpy.core.membership.members import announce
 from ctdbpy.core.membership.profiles import forward_profiles
@@ -29,6 +28,7 @@ from ctdbpy.core.recovery.control_round import RecoveryError, RecoverySuperseded
 from ctdbpy.core.recovery.generations import latest, next_generation
 from ctdbpy.core.recovery.inactive_copies import INACTIVE_STEP_TIMEOUT_S, copies_to_merge
 from ctdbpy.core.recovery.joint_quorum import JointQuorum
+from ctdbpy.core.recovery.phases import Attempt, Phase, broken_postcondition
 from ctdbpy.core.recovery.rebuild import KIND_FLAGS, DatabaseToRebuild, Rebuild
 from ctdbpy.core.recovery.remote_copies import RemoteSnapshot
 from ctdbpy.core.recovery.stale_copies import StaleCopies
@@ -77,6 +77,14 @@ class Recovery:
     def __post_init__(self) -> None:
         #: Nodes that have asked for another recovery since this one sent its map.
         self._requesters: set[int] = set()
+        self._attempt: Attempt | None = None
+        #: A postcondition that did not hold. That is a bug, unless a client has set the map or the mode.
+        self._broken = ""
+
+    @property
+    def phase(self) -> Phase | None:
+        """The phase of the recovery that this node leads, None if there is none."""
+        return None if self._attempt is None else self._attempt.phase
 
     def on_request(self, pnn: int) -> None:
         """A node asks for a recovery. It will refuse to complete the current one."""
@@ -92,7 +100,60 @@ class Recovery:
         state.log(LogLevel.NOTICE, f"recovery begins: {reason}")
         state.record_event("recovery", state.pnn, reason)
         state.recovery_reason = ""
-        nodes = state.main_active()
+        attempt = self._attempt = Attempt(state.main_active(), lmasters, map_generations)
+        try:
+            rebuild = await self._survey(attempt)
+            if rebuild is None:
+                state.log(LogLevel.NOTICE, "recovery ends: this node may not lead any more")
+                # It is still needed, whichever node leads next.
+                state.request_recovery(reason)
+                return False
+            for phase, step in (
+                (Phase.DRY_RUN, self._dry_run),
+                (Phase.START, self._start),
+                (Phase.MAP, self._set_map),
+                (Phase.RELEASE, self._release),
+                (Phase.REBUILD, self._rebuild),
+                (Phase.QUORUM, self._change_quorum),
+                (Phase.RESUME, self._resume),
+                (Phase.END, self._end),
+            ):
+                self._check_postcondition(attempt)
+                attempt.enter(phase)
+                await step(attempt, rebuild)
+        except RecoveryError as failure:
+            self._on_failure(attempt.phase, failure)
+            return False
+        finally:
+            # This also runs if the leader's term ends, which cancels the recovery.
+            if self._attempt is attempt:
+                self._attempt = None
+        self._remote.on_recovered(rebuild.current_remote_copies)
+        self._bans.clear_credits()
+        self.step_down.on_success()
+        state.send_message(BROADCAST_CONNECTED, SRVID_RECONFIGURE, b"")
+        state.log(
+            LogLevel.NOTICE,
+            f"recovery done in {state.now_s - began_s:.3f} s: generation {attempt.generation}, "
+            f"{len(state.databases)} databases, lmasters {list(lmasters)}",
+        )
+        return True
+
+    def validate(self) -> None:
+        """Assert that only a leader recovers, and that what earlier phases have achieved still holds."""
+        assert not self._broken, self._broken
+        if (attempt := self._attempt) is not None:
+            assert self._state.is_leader, attempt
+            assert self._state.pnn in attempt.nodes, attempt
+            if attempt.phase in (Phase.RELEASE, Phase.REBUILD, Phase.QUORUM):
+                broken = broken_postcondition(self._state, attempt, Phase(attempt.phase - 1))
+                assert not broken, (broken, attempt)
+
+    # -- the phases; each raises RecoveryError -----------------------------------------------------------
+
+    async def _survey(self, attempt: Attempt) -> Rebuild | None:
+        """Returns the plan for the databases, or None if this node may not lead any more."""
+        state, nodes = self._state, attempt.nodes
         forward_profiles(state, nodes)
         main_site = [pnn for pnn in state.connected() if pnn not in state.sites.remote]
         query = self._collect_generations(main_site, Control.GET_LEFT_GENERATIONS, INACTIVE_STEP_TIMEOUT_S)
@@ -102,83 +163,98 @@ class Recovery:
         )
         inactive = await pending
         if not state.can_lead():
-            state.log(LogLevel.NOTICE, "recovery ends: this node may not lead any more")
-            # It is still needed, whichever node leads next.
-            state.request_recovery(reason)
-            return False
+            return None
         remote = self._remote.fetched_copies()
         for pnn, fetched in remote.items():
             copies[pnn] = {db_id: each.generation for db_id, each in fetched.copies.items() if each.number}
-        generation = self._next_generation(tuple(map_generations.values()), copies)
+        attempt.generation = self._next_generation(tuple(attempt.map_generations.values()), copies)
         effective = self._effective_generations(copies)
         timeouts = self._flap_damping.step_timeouts(nodes)
-        rebuild = Rebuild(
+        return Rebuild(
             state,
             self._runner,
             self._routing,
             self._jobs,
             self._histories,
             nodes,
-            generation,
+            attempt.generation,
             effective,
             {pnn: INACTIVE_STEP_TIMEOUT_S for pnn in inactive if pnn not in nodes} | timeouts,
             copies_to_merge(inactive, copies, effective),
             remote,
         )
-        is_resuming = False
-        try:
-            if not state.is_recovering:
-                await self._runner.gather("rehearse", [rebuild.dry_run(pnn) for pnn in timeouts])
-            await rebuild.call_all(nodes, Control.SET_RECMODE, U32.pack(RecoveryMode.ACTIVE))
-            await rebuild.call_all(nodes, Control.START_RECOVERY)
-            await self._joint_quorum.adopt(rebuild)
-            await self._continuity.announce(generation, nodes, map_generations)
-            vnnmap = VnnMap(generation, lmasters)
-            announce(state, vnnmap, nodes)
-            # A node that still wants another recovery says so again when it has the new map.
-            self._requesters.clear()
-            await rebuild.call_all(nodes, Control.SETVNNMAP, vnnmap.pack())
-            if lost := self._fencing.lost(state.membership.may_serve):
-                # A stopped or banned node was lost before it reported that its databases are frozen.
-                raise RecoveryError(f"nodes {list(lost)} were lost during the recovery, and may still run")
-            # Before the freeze: a client may hold a record while it waits for the file system.
-            await self.storage.release_lost(nodes)
-            await self._recover_databases(rebuild, nodes, generation)
-            await self._joint_quorum.change(rebuild, nodes)
-            # A node refuses this if it wants another recovery or has lost its lease. Neither is its fault.
-            is_resuming = True
-            await rebuild.call_all(nodes, Control.SET_RECMODE, U32.pack(RecoveryMode.NORMAL))
-            is_resuming = False
-            await rebuild.call_all(nodes, Control.END_RECOVERY)
-        except RecoveryError as failure:
-            state.log(LogLevel.ERROR, f"recovery failed: {failure}")
-            if failure.pnn is not None and failure.pnn in state.sites.remote:
-                self._remote.discard(failure.pnn)
-                return False
-            self.step_down.on_failure(failure)
-            is_refusal = isinstance(failure, RecoverySuperseded) or (is_resuming and not failure.timed_out)
-            if failure.pnn is not None and not is_refusal:
-                self._blame(failure.pnn, failure)
-            return False
-        self._remote.on_recovered(rebuild.current_remote_copies)
-        self._bans.clear_credits()
-        self.step_down.on_success()
-        state.send_message(BROADCAST_CONNECTED, SRVID_RECONFIGURE, b"")
-        state.log(
-            LogLevel.NOTICE,
-            f"recovery done in {state.now_s - began_s:.3f} s: generation {generation}, "
-            f"{len(state.databases)} databases, lmasters {list(lmasters)}",
+
+    async def _dry_run(self, attempt: Attempt, rebuild: Rebuild) -> None:
+        if not self._state.is_recovering:
+            joining = self._flap_damping.step_timeouts(attempt.nodes)
+            await self._runner.gather("rehearse", [rebuild.dry_run(pnn) for pnn in joining])
+
+    async def _start(self, attempt: Attempt, rebuild: Rebuild) -> None:
+        await rebuild.call_all(attempt.nodes, Control.SET_RECMODE, U32.pack(RecoveryMode.ACTIVE))
+        await rebuild.call_all(attempt.nodes, Control.START_RECOVERY)
+        await self._joint_quorum.adopt(rebuild)
+
+    async def _set_map(self, attempt: Attempt, rebuild: Rebuild) -> None:
+        await self._continuity.announce(attempt.generation, attempt.nodes, attempt.map_generations)
+        vnnmap = VnnMap(attempt.generation, attempt.lmasters)
+        announce(self._state, vnnmap, attempt.nodes)
+        # A node that still wants another recovery says so again when it has the new map.
+        self._requesters.clear()
+        await rebuild.call_all(attempt.nodes, Control.SETVNNMAP, vnnmap.pack())
+
+    async def _release(self, attempt: Attempt, _rebuild: Rebuild) -> None:
+        """This comes before the freeze: a client may hold a record while it waits for the file system."""
+        if lost := self._fencing.lost(self._state.membership.may_serve):
+            # A stopped or banned node was lost before it reported that its databases are frozen.
+            raise RecoveryError(f"nodes {list(lost)} were lost during the recovery, and may still run")
+        await self.storage.release_lost(attempt.nodes)
+
+    async def _rebuild(self, attempt: Attempt, rebuild: Rebuild) -> None:
+        attempt.databases = frozenset(self._state.databases)
+        await self._recover_databases(rebuild, attempt.nodes, attempt.generation)
+
+    async def _change_quorum(self, attempt: Attempt, rebuild: Rebuild) -> None:
+        await self._joint_quorum.change(rebuild, attempt.nodes)
+
+    async def _resume(self, attempt: Attempt, rebuild: Rebuild) -> None:
+        await rebuild.call_all(attempt.nodes, Control.SET_RECMODE, U32.pack(RecoveryMode.NORMAL))
+
+    async def _end(self, attempt: Attempt, rebuild: Rebuild) -> None:
+        await rebuild.call_all(attempt.nodes, Control.END_RECOVERY)
+
+    # -- failures -------------------------------------------------------------------------------------------
+
+    def _check_postcondition(self, attempt: Attempt) -> None:
+        """A daemon repeats the recovery. Tests and the simulator fail, in `validate`."""
+        self._broken = broken_postcondition(self._state, attempt, attempt.phase)
+        if self._broken:
+            raise RecoveryError(f"it is not true that {self._broken}")
+
+    def _on_failure(self, phase: Phase, failure: RecoveryError) -> None:
+        state = self._state
+        state.log(LogLevel.ERROR, f"recovery failed: {failure} (phase {phase.name})")
+        if failure.pnn is not None and failure.pnn in state.sites.remote:
+            self._remote.discard(failure.pnn)
+            return
+        self.step_down.on_failure(failure)
+        # A node refuses to resume if it wants another recovery or has lost its lease. Neither is its fault.
+        is_refusal = isinstance(failure, RecoverySuperseded) or (
+            phase is Phase.RESUME and not failure.timed_out
         )
-        return True
+        if failure.pnn is not None and not is_refusal:
+            self._blame(failure.pnn, failure)
 
     def _blame(self, pnn: int, failure: RecoveryError) -> None:
         """Hold a node back if it was joining, or if its disk is full. Otherwise give it ban credits."""
         if failure.is_disk_error and self._flap_damping.on_disk_failure(pnn, str(failure)):
             return
-        cause = BanCause.DISK if failure.is_disk_error else BanCause.FAILURES
-        if not (failure.is_node_fault and self._flap_damping.on_failed_join(pnn, str(failure), cause)):
+        if not (
+            failure.is_node_fault and self._flap_damping.on_failed_join(pnn, str(failure), failure.cause)
+        ):
             credits = self._bans.severe_credits if failure.timed_out else 1
-            self._bans.add_credits(pnn, credits, f"a recovery failed: {failure}", cause)
+            self._bans.add_credits(pnn, credits, f"a recovery failed: {failure}", failure.cause)
+
+    # -- generations and databases ------------------------------------------------------------------------
 
     async def _collect_generations(
         self, nodes: list[int], opcode: Control, timeout_s: float

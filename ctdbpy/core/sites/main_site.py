@@ -87,6 +87,15 @@ class MainSite:
         if moved & {state.pnn, *state.membership.may_serve}:
             state.request_recovery("nodes have moved to or from a remote site")
 
+    def validate(self) -> None:
+        """Assert that remote nodes neither vote nor lead, and that members are shut out only all together."""
+        state, sites = self._state, self._state.sites
+        assert sites.remote == {node.pnn for node in state.nodes if node.is_remote}, sites
+        assert sites.members <= sites.remote, sites
+        assert sites.members & state.shut_out_nodes() in (frozenset(), sites.members), sites
+        assert not (state.own.is_remote and state.is_leader)
+        assert state.policy.is_voter is not state.own.is_remote
+
     def _adopt_newer_configs(self) -> None:
         state = self._state
         for profile in list(state.profiles.values()):

@@ -120,6 +120,17 @@ class RemoteNodes:
             elif node.procedure is None and self._may_admit and pnn in sites.rtt_s:
                 node.procedure = self._runner.spawn(f"take in node {pnn}", self._supervise(pnn, node))
 
+    def validate(self) -> None:
+        """Assert that only the leader handles remote nodes, and that none can serve without its knowledge."""
+        state, sites = self._state, self._state.sites
+        assert self._nodes.keys() == (sites.remote if state.is_leader else set()), self._nodes.keys()
+        assert sites.leased <= self._nodes.keys(), sites.leased
+        assert all(state.nodes[pnn].is_connected for pnn in sites.leased), sites.leased
+        for pnn, node in self._nodes.items():
+            assert node.procedure is not None or not (node.is_serving or node.replication), pnn
+            if node.is_serving:
+                assert node.may_own_records and node.fetched is None and pnn in sites.leased, pnn
+
     def on_lost(self, pnn: int, why: str) -> None:
         """If this node is a remote member, the main site has to reclaim its records."""
         if pnn in self._nodes and pnn in self._state.sites.members and not self.reason:

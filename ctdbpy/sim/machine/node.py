@@ -273,6 +273,7 @@ class SimNode(Machine):
                         self._detect_recovery_end(effect)
                 self._core_due_s = self.node.deadline_s
                 self.node.validate()
+                self.node.validate_fixed_point()
                 if self.node.state.lease.suspended or self.node.state.is_inactive:
                     self.out_of_service_s = now_s
             self.records.run(now_s)
