@@ -137,7 +137,7 @@ def test_only_an_outage_is_critical_and_planned_maintenance_fires_nothing(tmp_pa
         for host in ("n0", "n2"):
             site.wait(host, "status", "^OK: 2 nodes serve.*node 2 is in planned maintenance by .*: new disk")
         assert site.alerts() == set()
-        lab.shell("n2", "ctdbctl status --check")
+        lab.shell("n2", "ctdbctl status --allow-maintenance; ! ctdbctl status --check")
         assert not any(float(value) for name, value in site.scrape().items() if "ctdbpy_health" in name)
         site.power_off("n2")
         site.wait("n0", "status", "^OK: 2 nodes serve.*DISCONNECTED")
