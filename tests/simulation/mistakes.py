@@ -34,6 +34,7 @@ from ctdbpy.core.messaging.process_checks import ProcessChecks
 from ctdbpy.core.messaging.requests import OK, ControlReply
 from ctdbpy.core.model.facts import LockFacts, Membership
 from ctdbpy.core.model.policies import Policy
+from ctdbpy.core.node import Node
 from ctdbpy.core.quorum import QuorumConfig
 from ctdbpy.core.records.commits import Commits
 from ctdbpy.core.records.freezes import Freezes
@@ -65,7 +66,8 @@ from ctdbpy.wire.records import RecBuffer, RecordHeader
 
 
 def without_invariants(patch: pytest.MonkeyPatch) -> None:
-    """For a mistake that a node's own asserts would stop before its checker could notice it."""
+    """A node's own asserts would stop many mistakes before their checker could notice them."""
+    patch.setattr(Node, "validate_fixed_point", lambda _self: None)
     patch.setattr(Components, "validate", lambda _self: None)
 
 
@@ -140,7 +142,6 @@ def rsn_stays(patch: pytest.MonkeyPatch) -> None:
 
 
 def lease_is_ignored(patch: pytest.MonkeyPatch) -> None:
-    without_invariants(patch)
     patch.setattr(SimGuard, "lease_expired", lambda _self: False)
     patch.setattr(NodeLease, "suspend", lambda _self, _reason: None)
 
@@ -173,7 +174,6 @@ def generation_is_used_again(patch: pytest.MonkeyPatch) -> None:
 
 
 def lock_is_not_taken(patch: pytest.MonkeyPatch) -> None:
-    without_invariants(patch)
     patch.setattr(Policy, "needs_lock", False)
     patch.setattr(ClusterLock, "acquire", lambda _self: None)
     patch.setattr(ClusterLock, "_may_check", False)
@@ -263,7 +263,6 @@ def answer_is_lost(patch: pytest.MonkeyPatch) -> None:
 
 
 def suspended_for_ever(patch: pytest.MonkeyPatch) -> None:
-    without_invariants(patch)
     right = NodeLease.on_recovered
     patch.setattr(NodeLease, "on_recovered", lambda self: self._state.lease.suspended or right(self))
 
@@ -320,7 +319,6 @@ def who_is_silent_is_harmless(patch: pytest.MonkeyPatch) -> None:
 
 
 def nobody_remembers_who_serves(patch: pytest.MonkeyPatch) -> None:
-    without_invariants(patch)
     nobody = property(lambda _self: set(), lambda _self, _serving: None)
     patch.setattr(Membership, "may_serve", nobody)
 

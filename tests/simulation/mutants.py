@@ -54,6 +54,11 @@ class Mutant:
     pushes: bool = False
     locks: bool = False
 
+    def apply(self, patch: pytest.MonkeyPatch) -> None:
+        """Make the mistake, in nodes that do not check themselves."""
+        mistakes.without_invariants(patch)
+        self.patch(patch)
+
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
@@ -75,7 +80,7 @@ def hunt(mutant: Mutant) -> Verdict:
     for seed in range(mutant.first, mutant.first + SEEDS):
         with pytest.MonkeyPatch.context() as patch:
             try:
-                mutant.patch(patch)
+                mutant.apply(patch)
                 run(
                     seed,
                     nodes=mutant.nodes,

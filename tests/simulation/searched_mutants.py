@@ -53,7 +53,7 @@ def searched(name: str, bound: str) -> str:
             return fix.run("ctdbpy.sim.search", *bound.split()).stdout
     (mutant,) = (each for each in TABLE if each.name == name)
     with pytest.MonkeyPatch.context() as patch, contextlib.redirect_stdout(io.StringIO()) as printed:
-        mutant.patch(patch)
+        mutant.apply(patch)
         search(bound.split())
     return printed.getvalue()
 

@@ -44,7 +44,7 @@ def test_a_reverted_fix_still_fits_the_code_and_names_a_test(fix: RevertedFix) -
 def test_every_mistake_replaces_attributes_that_exist() -> None:
     for mutant in TABLE:
         with pytest.MonkeyPatch.context() as patch:
-            mutant.patch(patch)
+            mutant.apply(patch)
 
 
 def test_every_searched_mutant_exists() -> None:
