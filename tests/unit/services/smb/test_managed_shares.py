@@ -9,4 +9,4 @@ from ctdbpy.services.smb.smb_conf import SambaConfiguration
 
 def test_a_share_without_a_directory_does_not_count_as_checked():
     configuration = SambaConfiguration.parse("[homes]\nbrowseable = No\n[docs]\npath = /cluster/docs\n")
-    assert [_describe(configuration, name, "").is_checked for name in ("homes", "docs")] == [False, True]
+    assert [_describe(configuration, name, "")["is_checked"] for name in ("homes", "docs")] == [False, True]
