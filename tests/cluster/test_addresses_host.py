@@ -625,8 +625,8 @@ def _leased_holder(stage: Stage, owner: str) -> Holder:
 
 
 def _wait_for_filter(holder: Holder) -> None:
-    """The helper updates the packet filter between two requests."""
-    for _ in range(2):
+    """The helper updates the packet filter between two requests. Removing its rules takes two updates."""
+    for _ in range(3):
         assert holder.do("remove", "10.78.1.1") == ""
 
 
