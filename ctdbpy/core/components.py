@@ -234,6 +234,7 @@ class Components:
             self.routing,
             self.links,
             self.quorum_store,
+            self.histories,
             self.rollback,
             self.flags,
             self.health,

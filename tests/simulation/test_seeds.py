@@ -75,6 +75,7 @@ FOUND_MIXED = [
     510466,
     511230,
     516827,
+    2000180,
 ]
 #: The same, from runs in which nodes had wrong cluster locks at times.
 FOUND_WITH_ODD_LOCKS = [

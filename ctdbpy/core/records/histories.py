@@ -117,6 +117,14 @@ class Histories:
         if self._is_dirty and state.now_s >= self._retry_s:
             self._write()
 
+    @property
+    def deadline_s(self) -> float | None:
+        """When a failed write is repeated."""
+        return self._retry_s if self._is_dirty and not self._state.is_recovering else None
+
+    def wake(self, _now_s: float) -> None:
+        self.reconcile()
+
     def is_live(self, database: Database) -> bool:
         """True if the copy's epoch has begun since this daemon started."""
         return self._entry(database).is_live
