@@ -389,6 +389,7 @@ class Testbed:
         """A node boots: have it report its generations, and the contents that recoveries replace."""
         node.records.on_generation = partial(self._on_new_map, node)
         node.records.on_db_generation = partial(self._record_empty_copy, node)
+        node.records.on_serving = partial(self._on_serving, node)
         node.records.on_shut_out = self._on_shut_out
         self.history.shut_out.discard(node.pnn)
         node.workers.on_commit = partial(self._record_replaced_copy, node)
@@ -406,6 +407,13 @@ class Testbed:
         callbacks, self._recovery_callbacks = self._recovery_callbacks, []
         for callback in callbacks:
             callback()
+
+    def _on_serving(self, node: SimNode) -> None:
+        """A node that serves without the database uses its generation, too: a client would find no record."""
+        state = node.node.state
+        is_without = not (state.is_recovering or node.is_remote or self._db_id in state.databases)
+        if is_without and self.history.is_newer(state.generation):
+            self._on_new_generation(state.generation)
 
     def _record_remote_copies(self, generation: Generation, leader: SimNode) -> None:
         """The records of remote nodes that have answered the leader count. With harmless faults, all do."""

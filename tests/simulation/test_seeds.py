@@ -76,6 +76,7 @@ FOUND_MIXED = [
     511230,
     516827,
     2000180,
+    2000457,
 ]
 #: The same, from runs in which nodes had wrong cluster locks at times.
 FOUND_WITH_ODD_LOCKS = [

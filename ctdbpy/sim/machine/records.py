@@ -46,6 +46,8 @@ class MemoryRecords(Engine):
         self.on_generation: Callable[[int, tuple[int, ...]], None] = lambda _generation, _lmasters: None
         #: Called with a database and the generation that it has just got.
         self.on_db_generation: Callable[[int, int], None] = lambda _db_id, _generation: None
+        #: Called when this node begins to execute calls again.
+        self.on_serving: Callable[[], None] = lambda: None
         #: Called with the remote nodes that this node has just shut out.
         self.on_shut_out: Callable[[set[int]], None] = lambda _pnns: None
         self._shut: set[int] = set()
@@ -69,6 +71,8 @@ class MemoryRecords(Engine):
         if not active:
             self._is_suspended = self._expired
         super().set_recovery(active or self._is_suspended)
+        if not active:
+            self.on_serving()
 
     def check_lease(self, expired: bool) -> bool:
         """Check the lease. When it has ended, serve no record until a recovery is over.
