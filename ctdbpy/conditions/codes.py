@@ -305,6 +305,12 @@ NODE_SILENT: Final = _code(
     "it is silent: its host is off or paused, or the private network is cut",
     "The node's heartbeats have been missing for longer than PauseTolerance.",
 )
+SILENCE_TOLERATED: Final = _code(
+    "silence_tolerated",
+    _OK,
+    "it was silent for {seconds} s: its host was paused, or the private network was cut",
+    "In events: the node's heartbeats have come back within PauseTolerance. Clients may have waited.",
+)
 NODE_POWERED_OFF: Final = _code(
     "node_powered_off",
     _WARNING,
@@ -409,6 +415,12 @@ HOST_PAUSED: Final = _code(
     _WARNING,
     "this host was paused for {seconds} s",
     "The host did not run for longer than PauseTolerance, so the other nodes have declared it dead.",
+)
+PAUSE_TOLERATED: Final = _code(
+    "pause_tolerated",
+    _OK,
+    "its host was paused for {seconds} s",
+    "In events: the host has run again within PauseTolerance. Clients may have waited.",
 )
 LEADER_UNREACHABLE: Final = _code(
     "leader_unreachable",

@@ -59,6 +59,8 @@ ALIVE: Final = (PeerState.LIVE, PeerState.QUIESCED)
 #: Flags of a node that has left the cluster although its daemon may run.
 LEAVING: Final = NodeFlag.STOPPED | NodeFlag.BANNED
 
+#: Shorter pauses are common on a busy host, and would push other events out of the history.
+_NOTICEABLE_PAUSE_S: Final = 0.9
 _SHUTS_DOWN: Final = codes.NOT_ELIGIBLE(why="it shuts down")
 _IS_INACTIVE: Final = codes.NOT_ELIGIBLE(why="it is stopped or banned")
 _LACKS_CAPABILITY: Final = codes.NOT_ELIGIBLE(why="it does not have the leader capability")
@@ -585,6 +587,12 @@ class State:
     def record_event(self, kind: str, pnn: int, what: Condition | str) -> None:
         """Record what happened to a node; `ctdbctl why` shows it. `kind` is one short word."""
         self.history.record(self.wall_us, kind, pnn, self.nodes[pnn].flags, what)
+
+    def record_pause(self, pnn: int, seconds: float) -> None:
+        """Record a pause that caused no failover. Nothing else would explain why clients had to wait."""
+        if seconds >= _NOTICEABLE_PAUSE_S:
+            code = codes.PAUSE_TOLERATED if pnn == self.pnn else codes.SILENCE_TOLERATED
+            self.record_event("pause", pnn, code(seconds=f"{seconds:.1f}"))
 
     def set_warning(self, key: str, condition: Condition | None, *, is_urgent: bool = False) -> None:
         """Set a warning for the administrator about a node that still serves; None clears it.

@@ -242,3 +242,13 @@ def test_a_checker_notices_if_earlier_leases_are_forgotten(monkeypatch: pytest.M
 def test_a_gap_does_harm_if_timeouts_are_not_extended(monkeypatch: pytest.MonkeyPatch, name, instead) -> None:
     monkeypatch.setattr(core_state, name, instead)
     assert harm_of(running(3), "switch", 7)
+
+
+@pytest.mark.parametrize(("seconds", "count"), [(0.6, 0), (4, 1)])
+def test_a_tolerated_pause_that_clients_notice_is_an_event(seconds: float, count: int) -> None:
+    cluster = running(3)
+    cluster.nodes[1].pause(seconds)
+    cluster.world.run(seconds + 2)
+    for node, words in zip(cluster.nodes, ("was silent for 4.", "was paused for 4."), strict=False):
+        pauses = [each for each in node.node.state.history.events if each.kind == "pause"]
+        assert [(each.pnn, words in each.text) for each in pauses] == [(1, True)] * count

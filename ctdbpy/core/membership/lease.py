@@ -87,6 +87,7 @@ class NodeLease:
         pause = codes.HOST_PAUSED(seconds=f"{seconds:.2f}")
         if seconds < self._state.heartbeat_timeout_s:
             self._state.log(LogLevel.NOTICE, pause.text)
+            self._state.record_pause(self._state.pnn, seconds)
         else:
             self._state.lease.presumed_dead = pause.text
             self._state.lease.last_pause_s = self._state.now_s

@@ -134,7 +134,8 @@ class PeerLinks:
             return None
         before = state.liveness.peers.get(event.pnn, PeerState.UNKNOWN)
         state.liveness.peers[event.pnn] = event.state
-        state.liveness.late.pop(event.pnn, None)
+        if state.liveness.late.pop(event.pnn, None) is not None and before is event.state is PeerState.LIVE:
+            state.record_pause(event.pnn, state.now_s - state.liveness.quiet_since_s[event.pnn])
         if event.state is PeerState.SILENT:
             state.liveness.quiet_since_s.setdefault(event.pnn, state.now_s - state.heartbeat_timeout_s)
         else:
