@@ -120,9 +120,11 @@ def test_the_survivor_of_two_nodes_keeps_its_sessions():
 def test_a_pause_of_all_hosts_costs_no_session(nodes):
     with sessions_on(nodes) as sessions:
         lab = sessions.lab
+        # The leader of two has the cluster lock in place of a lease, so its address is not silenced.
+        (address,) = sessions.carried(next(host for host in lab.nodes if host != sessions.leader))
         for host in lab.nodes:
             lab.freeze(host)
-        ping = ["ping", "-c1", "-W0.3", "10.78.0.200"]
+        ping = ["ping", "-c1", "-W0.3", address]
         wait_until(
             "the kernel silences the address",
             lambda: lab.run("c0", ping, timeout_s=10, check=False).returncode,
