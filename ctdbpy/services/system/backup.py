@@ -20,7 +20,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import commands, ctdb_tool, state
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.system.backup_series import BackupSeries, create_backup_file
+from ctdbpy.services.system.backup_series import CLOCK_SKEW_S, BackupSeries, create_backup_file
 
 _PREFIX: Final = "persistent-databases."
 _DAY_S: Final = 24 * 3600
@@ -42,7 +42,7 @@ def run(event: ScriptEvent) -> None:
     at_s, failure = _last_check(event)
     if failure:
         event.conditions.append(codes.BACKUP_FAILING(error=failure))
-    if time.time() - at_s >= _CHECK_INTERVAL_S:
+    if not 0 <= time.time() - at_s < _CHECK_INTERVAL_S:
         state.write(_state_file(event), {"at_s": time.time(), "trouble": failure})
         commands.spawn_event("backup", "look")
 
@@ -96,7 +96,7 @@ def _is_due_here(event: ScriptEvent, options: BackupOptions) -> bool:
     """Whether no backup is younger than a day, and this node is the leader."""
     backups = BackupSeries(options.directory, _PREFIX).paths()
     return (
-        all(time.time() - path.stat().st_mtime >= _DAY_S for path in backups)
+        not any(-CLOCK_SKEW_S < time.time() - path.stat().st_mtime < _DAY_S for path in backups)
         and ctdb_tool.run(event, "leader").strip() == ctdb_tool.run(event, "pnn").strip()
     )
 

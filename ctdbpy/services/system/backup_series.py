@@ -13,6 +13,9 @@ from typing import IO, Final
 
 from ctdbpy.host.files.atomic import rename_durably
 
+#: A backup that is further in the future was made with a wrong clock. Its age is unknown.
+CLOCK_SKEW_S: Final = 3600
+
 _SUFFIX: Final = ".tar.gz"
 #: Suffix of incomplete backups.
 _PARTIAL: Final = ".partial.tar.gz"
@@ -33,16 +36,17 @@ class BackupSeries:
 
     def new_path(self, *, is_complete: bool) -> Path:
         """The path for a backup that is made now."""
-        now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-        return self.directory / f"{self.prefix}{now}{_SUFFIX if is_complete else _PARTIAL}"
+        return self.directory / f"{self._stem(time.time())}{_SUFFIX if is_complete else _PARTIAL}"
 
     def prune(self, keep: int) -> list[Path]:
         """Delete and return all but the newest `keep` backups. Also deletes abandoned temporary files.
 
         Incomplete backups are counted separately, or they would push out the last copy of a database that
-        can no longer be read. Raises OSError.
+        can no longer be read. Those that are dated in the future are neither counted nor deleted. Raises
+        OSError.
         """
-        paths = self.paths()
+        future = self._stem(time.time() + CLOCK_SKEW_S)
+        paths = [path for path in self.paths() if path.name < future]
         partial = [path for path in paths if path.name.endswith(_PARTIAL)]
         old = [path for path in paths if path not in partial][keep:] + partial[keep:]
         for path in old:
@@ -52,6 +56,9 @@ class BackupSeries:
                 if time.time() - path.stat().st_mtime > _ABANDONED_AFTER_S:
                     path.unlink()
         return old
+
+    def _stem(self, time_s: float) -> str:
+        return self.prefix + time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(time_s))
 
 
 @contextmanager

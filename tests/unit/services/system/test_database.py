@@ -263,6 +263,17 @@ def test_the_leader_makes_one_backup_a_day(stand: Stand) -> None:
     assert len(backups(stand)) == 2
 
 
+def test_a_backup_that_is_dated_in_the_future_neither_stops_nor_displaces_later_ones(stand: Stand) -> None:
+    stand.set_options(**options(stand) | {"CTDB_PERSISTENT_DB_BACKUP_LIMIT": "1"})
+    stand.program("ctdb", _TOOL.format(pnn=1, bad="none"))
+    future = stand.directory / "backups" / "persistent-databases.21000101T000000Z.tar.gz"
+    future.parent.mkdir(exist_ok=True)
+    future.touch()
+    os.utime(future, (4_102_444_800,) * 2)
+    assert stand.shell("run_service backup look") == Ended(0, "")
+    assert len(backups(stand)) == 2
+
+
 def test_monitor_does_not_wait_for_a_backup(stand: Stand) -> None:
     turn = stand.directory / "turn"
     os.mkfifo(turn)
