@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections import Counter
 from contextlib import closing, suppress
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from ctdbpy.client.connection import Connection, TimeUp
 from ctdbpy.client.nodes import Cluster
@@ -14,7 +14,7 @@ from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.announcements import format_address
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.services.clients import hot_files, locking
-from ctdbpy.services.clients.names import matches_name, matches_path
+from ctdbpy.services.clients.names import is_guess, matches_name, matches_path
 from ctdbpy.services.clients.smbstatus import SmbOpen, SmbStatus, join_path
 from ctdbpy.services.runtime import addresses, configured
 from ctdbpy.services.runtime.actions import action
@@ -65,6 +65,7 @@ class FileRow(TypedDict):
     locks: int
     ranges: list[tuple[str, int, int]]
     connection_handles: int
+    share_path: NotRequired[str]
 
 
 class FileRows(TypedDict):
@@ -140,6 +141,8 @@ def list_files(
         # Names that differ only in case are different files on the nodes.
         exact = [] if is_part else [each for each in opens if path in (each.path, each.file_path)]
         opens = exact or [each for each in opens if _has_path(status, each, path, is_part=is_part)]
+        if not is_part:
+            opens = [each for each in opens if not _is_guess(status, each, path)] or opens
     opens = [
         each
         for each in opens
@@ -225,6 +228,10 @@ def _has_path(status: SmbStatus, handle: SmbOpen, typed: str, *, is_part: bool) 
     )
 
 
+def _is_guess(status: SmbStatus, handle: SmbOpen, typed: str) -> bool:
+    return is_guess(typed, [f"/{handle.name.removesuffix(':$DATA')}", f"/{handle.file_name}"])
+
+
 def _to_row(status: SmbStatus, handle: SmbOpen, connection_handles: int) -> FileRow:
     return FileRow(
         path=handle.path,
@@ -242,4 +249,5 @@ def _to_row(status: SmbStatus, handle: SmbOpen, connection_handles: int) -> File
         locks=len(handle.locks),
         ranges=list(handle.locks[:_RANGES_MAX]),
         connection_handles=connection_handles,
+        share_path=handle.share_path,
     )

@@ -36,3 +36,9 @@ def matches_path(typed: str, path: str, share_paths: Iterable[str], *, is_part: 
     if typed.startswith("/"):
         return path == typed.rstrip("/")
     return any(f"/{fold(each)}".endswith(f"/{typed.rstrip('/')}") for each in (path, *share_paths))
+
+
+def is_guess(typed: str, share_paths: Iterable[str]) -> bool:
+    r"""Whether `typed` is X:\NAME, and names this file only if that drive is mapped to a subdirectory."""
+    drive = re.fullmatch(r"[a-z]:/+(.*?)/*", fold(typed))
+    return drive is not None and all(fold(each).partition("/")[2] != drive[1] for each in share_paths)

@@ -1,14 +1,17 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The SMB sessions and open files of the whole cluster, from smbstatus.
 
-Sessions come as JSON. Open files come as text: for each file `--json` copies all earlier ones, which takes
-quadratic time, and Samba 4.17 cuts its inodes and lock ranges to 32 bits.
+Its tables are read as text: for each row `--json` copies all earlier ones, which takes quadratic time and
+memory, and Samba 4.17 cuts inodes and lock ranges to 32 bits. But only JSON has the channels of a session,
+and tells the shares of one connection's users apart. So it is read, too, while there are few sessions.
+
 Source: Samba's source3/utils/status.c and status_json.c.
 """
 
 from __future__ import annotations
 
 import json
+import pwd
 import re
 import time
 from collections import defaultdict
@@ -33,6 +36,12 @@ _OPEN: Final = re.compile(
     r"(?P<location>/.*?)   (?P<time>\w{3} \w{3} [ \d]\d \d\d:\d\d:\d\d \d{4})$",
     re.MULTILINE | re.DOTALL,
 )
+_SESSION: Final = re.compile(r"^((?:\d+:)?\d+) +(\d+) +\d+ +.*\((ipv[46]:\S+)\)", re.MULTILINE)
+_CONNECTION: Final = re.compile(
+    r"^(.+?) +((?:\d+:)?\d+) +\S+ +(\w{3} \w{3} [ \d]\d \d\d:\d\d:\d\d \d{4}) UTC ", re.MULTILINE
+)
+#: With so many rows, the JSON takes a few megabytes.
+_JSON_ROWS_MAX: Final = 250
 _LOCK: Final = re.compile(r"^(\S+) +\S+ +([RW]) +(-?\d+) +(-?\d+) +(/.*?) *$", re.MULTILINE)
 
 
@@ -97,6 +106,36 @@ class SmbStatus:
 
     def read_sessions(self) -> dict[str, list[SmbSession]]:
         """The sessions that each process has now."""
+        rows = _SESSION.findall(self._run("smbstatus", "--numeric", "--processes").output)
+        connections = self._read_connections() if rows else {}
+        if max(len(rows), sum(map(len, connections.values()))) <= _JSON_ROWS_MAX:
+            return self._read_json_sessions() if rows else {}
+        sessions = defaultdict(list)
+        for process, uid, endpoint in rows:
+            shares = connections.get(process, [])
+            since_s = min((each for _, each in shares), default=0)
+            sessions[process].append(
+                SmbSession(
+                    process=process,
+                    uid=int(uid),
+                    user=_user_name(int(uid)),
+                    endpoints=_parse_endpoints([endpoint]),
+                    shares=tuple(sorted({name for name, _ in shares} - {"IPC$"})),
+                    since_at=datetime.fromtimestamp(since_s, UTC).isoformat(timespec="milliseconds")
+                    if shares
+                    else None,
+                )
+            )
+        return dict(sessions)
+
+    def _read_connections(self) -> dict[str, list[tuple[str, int]]]:
+        """By process: the name of each share that it is connected to, and since when."""
+        connections = defaultdict(list)
+        for name, process, since in _CONNECTION.findall(self._run("smbstatus", "--shares").output):
+            connections[process].append((name, _parse_asctime(since)))
+        return connections
+
+    def _read_json_sessions(self) -> dict[str, list[SmbSession]]:
         tcons = defaultdict(list)
         for tcon in self._json("--shares", "tcons"):
             tcons[tcon["session_id"]].append(tcon)
@@ -180,7 +219,7 @@ class SmbStatus:
 
     def _run(self, *argv: str) -> ProgramResult:
         timeout_s = max(1, round(self._deadline_s - time.monotonic()))
-        return commands.run(argv, timeout_s=timeout_s, environ={"TZ": "UTC"})
+        return commands.run(argv, timeout_s=timeout_s, environ={"TZ": "UTC", "LC_ALL": "C.UTF-8"})
 
 
 def join_path(share_path: str, name: str) -> str:
@@ -211,16 +250,28 @@ def _resolve_streams(opens: list[SmbOpen]) -> list[SmbOpen]:
 def _parse_session(entry: dict[str, Any], tcons: list[dict[str, Any]]) -> SmbSession:
     # Samba 4.17 has neither channels nor the time of the login.
     remotes = [each["remote_address"] for each in entry.get("channels", {}).values()] or [entry["hostname"]]
-    endpoints = (re.fullmatch(r"ipv[46]:(?:::ffff:)?([^%]+)(?:%.*)?:(\d+)", each) for each in remotes)
     since = entry.get("creation_time") or min((each["connected_at"] for each in tcons), default=None)
     return SmbSession(
         process="{vnn}:{pid}".format_map(entry["server_id"]),
         uid=entry["uid"] % 2**32,
         user=entry["username"],
-        endpoints=tuple((each[1], int(each[2])) for each in endpoints if each),
+        endpoints=_parse_endpoints(remotes),
         shares=tuple(sorted({each["service"] for each in tcons} - {"IPC$"})),
         since_at=datetime.fromisoformat(since).isoformat(timespec="milliseconds") if since else None,
     )
+
+
+def _parse_endpoints(texts: list[str]) -> tuple[tuple[str, int], ...]:
+    found = (re.fullmatch(r"ipv[46]:(?:::ffff:)?([^%]+)(?:%.*)?:(\d+)", each) for each in texts)
+    return tuple((each[1], int(each[2])) for each in found if each)
+
+
+@cache
+def _user_name(uid: int) -> str:
+    try:
+        return pwd.getpwuid(uid).pw_name
+    except KeyError:
+        return str(uid)
 
 
 @cache

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.services.clients.names import matches_name, matches_path
+from ctdbpy.services.clients.names import is_guess, matches_name, matches_path
 
 
 @pytest.mark.parametrize(
@@ -30,6 +30,11 @@ def test_only_whole_components_name_a_file(typed, is_file, is_listed):
     file = "/srv/data/q1/Büro.xlsx", ["Sales/q1/Büro.xlsx"]
     assert matches_path(typed, *file, is_part=False) == is_file
     assert matches_path(typed, *file, is_part=True) == is_listed
+
+
+def test_a_path_with_a_drive_is_a_guess_unless_it_begins_at_the_top_of_a_share():
+    typed = [r"S:\budget.txt", r"s:\Q1\Budget.txt", "budget.txt"]
+    assert [is_guess(each, ["sales/q1/budget.txt"]) for each in typed] == [True, False, False]
 
 
 def test_the_domain_of_a_user_is_optional():
