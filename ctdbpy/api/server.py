@@ -37,7 +37,7 @@ from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, CtdbpyError, HostError
 from ctdbpy.host.unix_socket import ListeningSocket
-from ctdbpy.services.network.host_names import host_names
+from ctdbpy.services.system.host import host_names
 from ctdbpy.store.tdb import robust_mutexes_supported
 from ctdbpy.wire.text import printable
 

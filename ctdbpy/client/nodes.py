@@ -269,6 +269,18 @@ def active(nodes: Iterable[NodeEntry], *, without: int = UNKNOWN_PNN) -> list[in
     return [each.pnn for each in nodes if not each.flags & NodeFlag.INACTIVE and each.pnn != without]
 
 
+def absent(nodes: Iterable[NodeEntry]) -> list[int]:
+    """Numbers of the nodes that are disconnected, stopped or banned."""
+    return [
+        each.pnn for each in nodes if each.flags & NodeFlag.INACTIVE and not each.flags & NodeFlag.DELETED
+    ]
+
+
+def process_exists(connection: Connection, pnn: int, pid: int) -> bool:
+    """Whether a process is a client of a node's daemon. False if that node cannot be reached."""
+    return connection.control(Control.PROCESS_EXISTS, pid, destnode=pnn).status == 0
+
+
 def _format_flags(flags: NodeFlag) -> str:
     words = {
         NodeFlag.PERMANENTLY_DISABLED: "disabled",

@@ -12,15 +12,17 @@ from __future__ import annotations
 import os
 import struct
 import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from typing import Final, Self
 
 from ctdbpy.client.connection import Connection, Refused, TimeUp
 from ctdbpy.client.databases import Database, attach, open_file
-from ctdbpy.client.records import locked
+from ctdbpy.client.nodes import Cluster, active, process_exists
+from ctdbpy.client.records import Locked, locked
 from ctdbpy.errors import ClientError, ProtocolError
 from ctdbpy.wire.buffers import Reader, read_entries
 from ctdbpy.wire.constants import UNKNOWN_PNN, DbFlag
-from ctdbpy.wire.controls import Control
 from ctdbpy.wire.misc import GLock, GLockRecord, ServerId
 from ctdbpy.wire.records import SEQNUM_KEY, RecData, RecordHeader
 
@@ -50,36 +52,30 @@ class Transaction:
             raise ClientError(f"cannot begin a transaction on '{database.name}': it is volatile")
         self._connection = connection
         self._database = database
-        self._limit_s = limit_s
         self._records: dict[bytes, RecData] = {}
+        self._mutex = ClusterMutex(
+            connection,
+            f"transaction_db_0x{database.db_id:08x}",
+            limit_s=limit_s,
+            is_shared=readonly,
+            task=database.db_id,
+            purpose=f"begin a transaction on '{database.name}'",
+        )
         self._tdb = open_file(connection, database)
-        self._lock_name = f"transaction_db_0x{database.db_id:08x}".encode() + b"\0"
-        pid, db_id = os.getpid(), database.db_id
-        self._own_lock = GLock(not readonly, ServerId(pid, db_id, connection.pnn, db_id << 32 | pid))
-        try:
-            self._lock_database = attach(connection, LOCK_DATABASE, DbFlag(0))
-            self._locks = open_file(connection, self._lock_database)
-        except BaseException:
-            self._tdb.close()
-            raise
+        self._held = ExitStack()
 
     def __enter__(self) -> Self:
-        try:
-            self._lock()
-        except BaseException:
-            self._close()
-            raise
+        with ExitStack() as held:
+            held.callback(self._tdb.close)
+            held.enter_context(self._mutex)
+            self._began_at = self._read(SEQNUM_KEY)[1]
+            self._held = held.pop_all()
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_error: object) -> None:
-        try:
+        with self._held:
             if kind is None and self._records:
                 self._commit()
-        finally:
-            try:
-                self._unlock()
-            finally:
-                self._close()
 
     def fetch(self, key: bytes) -> bytes:
         """The value as this transaction sees it, b"" if the record does not exist."""
@@ -113,6 +109,9 @@ class Transaction:
 
     def _commit(self) -> None:
         before = self._seqnum()
+        if self._read(SEQNUM_KEY)[1] != self._began_at:
+            # This node was out of service meanwhile, and so has lost the lock.
+            raise ClientError(f"cannot commit to '{self._database.name}': another process has changed it")
         self.store(SEQNUM_KEY, _SEQNUM.pack(before + 1))
         records = tuple(self._records.values())
         for _ in range(_COMMIT_TRIES):
@@ -129,14 +128,54 @@ class Transaction:
                 )
         raise Refused(f"cannot commit to '{self._database.name}': recoveries keep interrupting it", status)
 
-    # -- the lock ----------------------------------------------------------------------
+
+class ClusterMutex:
+    """`with ClusterMutex(…):` excludes the processes of all nodes that use the same name.
+
+    A process loses the lock when it ends, or when its node is out of service.
+    Raises TimeUp if another process holds the lock for longer than `limit_s`.
+    """
+
+    def __init__(
+        self,
+        connection: Connection,
+        name: str,
+        *,
+        limit_s: float,
+        is_shared: bool = False,
+        task: int = 0,
+        purpose: str = "",
+    ) -> None:
+        self._connection = connection
+        self._limit_s = limit_s
+        self._purpose = purpose or f"take the lock '{name}'"
+        self._lock_name = name.encode() + b"\0"
+        pid = os.getpid()
+        self._own_lock = GLock(not is_shared, ServerId(pid, task, connection.pnn, task << 32 | pid))
+
+    def __enter__(self) -> Self:
+        self._lock()
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self._unlock()
+
+    @contextmanager
+    def _record(self) -> Iterator[Locked]:
+        # The file is open only meanwhile: a process may hold several locks, but libtdb opens a file once.
+        database = attach(self._connection, LOCK_DATABASE, DbFlag(0))
+        with (
+            open_file(self._connection, database) as tdb,
+            locked(self._connection, tdb, database, self._lock_name) as record,
+        ):
+            yield record
 
     def _lock(self) -> None:
         deadline = time.monotonic() + self._limit_s
         while (holder := self._try_lock()) is not None:
             if time.monotonic() >= deadline:
                 raise TimeUp(
-                    f"cannot begin a transaction on '{self._database.name}': process {holder.pid} "
+                    f"cannot {self._purpose}: process {holder.pid} "
                     f"of node {holder.vnn} has held the lock for {self._limit_s:g} s"
                 )
             # There is no message when a lock is released. Messages that arrive meanwhile are kept.
@@ -144,23 +183,23 @@ class Transaction:
 
     def _try_lock(self) -> ServerId | None:
         """Take the lock. Returns None, or the process that holds it. Locks of dead processes are ignored."""
-        with locked(self._connection, self._locks, self._lock_database, self._lock_name) as record:
+        with self._record() as record:
             foreign = _samba_holders(record.value)
             for holder in foreign or ():
-                if self._exists(holder):
+                if process_exists(self._connection, holder.vnn, holder.pid):
                     return holder
             holders = [] if foreign is not None else _holders(record.value)
             for each in list(holders):
                 if not (each.is_write or self._own_lock.is_write):
                     continue
-                if self._exists(each.server_id):
+                if self._is_at_work(each.server_id):
                     return each.server_id
                 holders.remove(each)
             record.store(GLockRecord((*holders, self._own_lock)).pack())
         return None
 
     def _unlock(self) -> None:
-        with locked(self._connection, self._locks, self._lock_database, self._lock_name) as record:
+        with self._record() as record:
             if _samba_holders(record.value) is not None:
                 return
             holders = [each for each in _holders(record.value) if each != self._own_lock]
@@ -169,13 +208,10 @@ class Transaction:
             else:
                 record.delete()
 
-    def _exists(self, holder: ServerId) -> bool:
-        reply = self._connection.control(Control.PROCESS_EXISTS, holder.pid, destnode=holder.vnn)
-        return reply.status == 0
-
-    def _close(self) -> None:
-        self._tdb.close()
-        self._locks.close()
+    def _is_at_work(self, holder: ServerId) -> bool:
+        """On a stopped or banned node it would wait for frozen databases, and keep the lock meanwhile."""
+        is_active = holder.vnn in active(Cluster(self._connection).nodes())
+        return is_active and process_exists(self._connection, holder.vnn, holder.pid)
 
 
 def _holders(value: bytes) -> list[GLock]:

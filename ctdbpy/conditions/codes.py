@@ -217,11 +217,26 @@ NODE_SUSPENDED: Final = _code(
     "see 'ctdbctl why' and the log of the leader",
     cause=Cause.NODE_SUSPENDED,
 )
+CLUSTER_FILES_DIFFER: Final = _code(
+    "cluster_files_differ",
+    _WARNING,
+    "cluster.yaml on {peers:nodes} differs from that on node {other}",
+    "A node has missed a change of the configuration, or has rolled it back alone.",
+    "see 'ctdbctl config check', and run 'ctdbctl config apply' on a node that has the right file",
+)
 NODE_IN_MAINTENANCE: Final = _code(
     "node_in_maintenance",
     _OK,
     "node {node} is in planned maintenance {because}",
     "The node was drained. `ctdbctl node resume` ends the maintenance.",
+    cause=Cause.MAINTENANCE,
+)
+STAYS_STOPPED: Final = _code(
+    "stays_stopped",
+    _OK,
+    "this node stays stopped: it is in planned maintenance {because}",
+    "The node was drained with a reason, and has learnt that from the other nodes, as after a new disk.",
+    "run 'ctdbctl node resume' when the work is done",
     cause=Cause.MAINTENANCE,
 )
 DRAINED: Final = _code("drained", _OK, "by {by}{note:: }", "Who has drained a node, and why.")
@@ -892,6 +907,49 @@ SERVICES_ENABLED: Final = _code(
     "A node that joins a cluster with shares or exports sets up their servers by itself.",
     "wait; it ends by itself",
 )
+NOT_APPLIED: Final = _code(
+    "not_applied",
+    _ERROR,
+    "cannot apply {what}: {error}",
+    "A node's server refuses a part of the desired state that the other nodes have accepted.",
+    "repair that on the node; it tries again at each health check",
+    subject="what",
+    cause=Cause.SCRIPT,
+)
+RECONCILE_FAILED: Final = _code(
+    "reconcile_failed",
+    _WARNING,
+    "cannot bring this node in line with the desired state: {error}",
+    "The node may serve an earlier state, and changes of shares, exports or LUNs wait for it.",
+    "repair that on the node; it tries again at each health check",
+)
+SERVICE_DISABLED: Final = _code(
+    "service_disabled",
+    _ERROR,
+    "the desired state needs {script}, but it was disabled by hand",
+    "The node keeps its public addresses without that server.",
+    "run 'ctdbctl script enable {script}' there; to do without it there, "
+    "add it to {option} in script.options",
+    subject="script",
+    cause=Cause.SCRIPT,
+)
+SAMBA_NOT_SET_UP: Final = _code(
+    "samba_not_set_up",
+    _ERROR,
+    "smb.conf was changed by hand, and no longer has '{parameter} = yes'",
+    "Without these settings smbd does not serve the cluster's shares, "
+    "or does not see the other nodes' locks.",
+    "run 'ctdbctl share setup'",
+    cause=Cause.SCRIPT,
+)
+SHARE_CHANGED_BY_HAND: Final = _code(
+    "share_changed_by_hand",
+    _WARNING,
+    "by hand, the share {share!r} was {how}",
+    "A managed share differs from the desired state. The change stays in effect.",
+    "keep that with 'ctdbctl share set' or 'share remove', or undo it with 'ctdbctl apply'",
+    subject="share",
+)
 DOMAIN_JOINED: Final = _code(
     "domain_joined",
     _OK,
@@ -1079,6 +1137,22 @@ SHARE_NOT_SYNCED: Final = _code(
     "does not sync them; run 'ctdbctl share continuous {share}'",
     "Persistent handles promise that acknowledged writes survive the loss of a node.",
     subject="share",
+)
+SHARE_LOCKS_UNSHARED: Final = _code(
+    "share_locks_unshared",
+    _ERROR,
+    "the nodes do not see each other's locks on the share {share!r}{more: }: it lacks the VFS module fileid",
+    "Its file system has another device number on each node. Clients can overwrite each other's data.",
+    "add fileid at the end of its 'vfs objects', and have its clients connect again",
+    subject="share",
+    cause=Cause.STORAGE,
+)
+HOST_NAME_HANGS: Final = _code(
+    "host_name_hangs",
+    _WARNING,
+    "logins wait or fail, because DNS does not answer for this host's name {name!r}",
+    "smbd resolves the host's name for each login by NTLM.",
+    "add the name to /etc/hosts, or repair DNS",
 )
 SMBD_NOT_LISTENING: Final = _code(
     "smbd_not_listening",

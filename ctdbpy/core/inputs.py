@@ -321,12 +321,14 @@ class ConfigurationInspected:
 
     names: By pnn: node names of a configuration file that was stored now. None: no file was stored.
     errors: Those of that file. Only a file that was restored by a rollback can have any.
+    digest: That of the cluster file that this node has read last.
     """
 
     request_id: int
     report: bytes
     names: tuple[tuple[int, str], ...] | None = None
     errors: tuple[str, ...] = ()
+    digest: str = ""
 
 
 @dataclass(frozen=True, slots=True)

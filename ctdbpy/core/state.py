@@ -93,6 +93,7 @@ class NodeConfig:
     watchdog_ms: A watchdog resets this host after this time if its guard does not feed it; 0: there is none.
     watchdog_problem: What is wrong with the configured watchdog.
     errors: What is wrong with the configuration, although the node can start with it.
+    file_digest: Identifies the text of cluster.yaml; "" without that file.
     scripts_first: Event scripts run before an address is put on an interface or removed from it. None: as
     soon as a script for NFS has run.
     shutdown_wait_s: How long a node that shuts down waits until others have taken its addresses.
@@ -121,6 +122,7 @@ class NodeConfig:
     watchdog_ms: int = 0
     watchdog_problem: str = ""
     errors: tuple[str, ...] = ()
+    file_digest: str = ""
     databases: tuple[FoundDatabase, ...] = ()
     history: str = ""
     public_addresses: tuple[PublicAddressEntry, ...] = ()
@@ -295,6 +297,8 @@ class State:
         self.attaches = 0
         #: What this node says about its persistent databases: the text of a `records.rosters.DataStatus`.
         self.data_status = ""
+        #: That of the cluster file that this node has read last.
+        self.file_digest = config.file_digest
         #: Counter: increased when this node is banned or stopped, and has to give up its databases.
         self.departures = 0
         #: When the recovery mode last became ACTIVE. Recoveries that fail do not change that.

@@ -341,4 +341,6 @@ class NodeHost:
         report = await asyncio.to_thread(self.files.inspect, request)
         is_stored = request.action is ConfigurationAction.STORE and not report.problems
         names = self.files.node_names() if is_stored else None
-        self.step(inputs.ConfigurationInspected(request.request_id, report.pack(), names))
+        self.step(
+            inputs.ConfigurationInspected(request.request_id, report.pack(), names, digest=self.files.digest)
+        )

@@ -576,6 +576,7 @@ class _Daemon:
             has_storage_driver=bool(driver_of(settings.storage_driver)),
             remounts=_remounts(settings),
             errors=tuple(configuration_errors(configuration)),
+            file_digest=configuration.cluster.digest if configuration.cluster else "",
             databases=tuple(
                 FoundDatabase(name, health.reason(name) or "")
                 for name in persistent_files(configuration.paths.persistent, self.pnn)

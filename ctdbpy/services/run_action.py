@@ -16,9 +16,7 @@ import traceback
 from typing import Any, Final
 
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.programs import run_program
-from ctdbpy.services.runtime.actions import REGISTRY
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.actions import REGISTRY, script_options
 from ctdbpy.wire.text import valid_utf8
 
 #: The first word of an action's name, and the module that defines such actions.
@@ -28,18 +26,18 @@ SUBJECTS: Final = {
     "directory": "ctdbpy.services.storage.shared_directory",
     "domain": "ctdbpy.services.domain.steps",
     "exports": "ctdbpy.services.nfs.managed_exports",
-    "host": "ctdbpy.services.network.host_names",
+    "host": "ctdbpy.services.system.host",
+    "nas": "ctdbpy.services.nas.commit",
+    "document": "ctdbpy.services.nas.store",
+    "inspection": "ctdbpy.services.nas.inspection",
+    "membership": "ctdbpy.services.nas.domain",
+    "validation": "ctdbpy.services.nas.validation",
     "samba": "ctdbpy.services.smb.setup",
     "script": "ctdbpy.services.runtime.script_setup",
-    "shares": "ctdbpy.services.smb.managed_shares",
+    "shares": "ctdbpy.services.smb.share_list",
     "api": "ctdbpy.services.system.api_database",
     "space": "ctdbpy.services.storage.space",
 }
-
-_PRINT_OPTIONS: Final = """
-if [ -r "$CTDB_BASE/functions" ]; then . "$CTDB_BASE/functions"; load_script_options legacy "$1"; fi >&2
-exec env -0
-"""
 
 
 def main() -> int:
@@ -80,18 +78,8 @@ def _run(request: bytes, *, is_trusted: bool) -> Any:
         inspect.signature(action.function).bind(None, **arguments)
     except TypeError as error:
         raise ServiceError(f"cannot run {name!r} with this node's release: {error}") from None
-    _load_options(action.script)
-    return action.function(ScriptEvent.from_environment(name, (), os.environ), **arguments)
-
-
-def _load_options(script: str) -> None:
-    """Add a script's options to the environment. Their files are shell scripts."""
-    result = run_program(["/bin/sh", "-c", _PRINT_OPTIONS, "sh", script], timeout_s=None)
-    if result.status:
-        raise ServiceError(f"cannot load the options of {script}: {result.errors}")
-    for entry in result.stdout.split(b"\0")[:-1]:
-        variable, _, value = entry.partition(b"=")
-        os.environb[variable] = value
+    with script_options(action.script, name) as event:
+        return action.function(event, **arguments)
 
 
 if __name__ == "__main__":

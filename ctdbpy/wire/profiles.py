@@ -31,6 +31,8 @@ PERSISTENT_HANDLES: Final = "persistent-handles"
 EARLY_COMMITS: Final = "early-commits"
 #: Feature: the node answers CHECK_HEALTH and GET_FALLBACK_IPS.
 HEALTH_CHECKS: Final = "health-checks"
+#: Feature: the node reconciles itself with the desired state.
+DESIRED_STATE: Final = "desired-state"
 
 #: The field `storage` if other hosts have the same address for the file system.
 NO_ADDRESS: Final = "none"

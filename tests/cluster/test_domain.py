@@ -36,10 +36,10 @@ def hosts(request: pytest.FixtureRequest) -> Iterator[BootedLab]:
         yield lab
 
 
-def init_cluster(lab: BootedLab) -> None:
+def init_cluster(lab: BootedLab, count: int | None = None) -> None:
     # The nodes know nothing of the domain.
     lab.on_nodes("echo nameserver 127.0.0.1 >/etc/resolv.conf; sed -i 's/ winbind//' /etc/nsswitch.conf")
-    words = [f"--node {node.name}={node.private}" for node in lab.nodes]
+    words = [f"--node {node.name}={node.private}" for node in lab.nodes[:count]]
     words += [f"--address {address}/24" for address in ADDRESSES]
     ctdbctl(lab, f"cluster init {' '.join(words)} --lock /clusterfs/.ctdb/lock --pause-tolerance 10s --yes")
     lab.nodes[0].wait_for("ctdb nodestatus all")
@@ -111,7 +111,7 @@ def test_a_join_that_fails_leaves_nothing_behind(standalone: BootedLab) -> None:
         assert "(n2): packages are missing: apt-get install winbind" in refusal(lab, JOIN)
         # This join fails late, when the account exists and the other nodes run winbindd.
         last.shell("cp /bin/false /usr/sbin/winbindd")
-        assert "cannot enable '49.winbind'" in refusal(lab, JOIN)
+        assert "49.winbind" in refusal(lab, JOIN)
     finally:
         last.shell("mv /root/winbindd /usr/sbin")
     assert lab.on_nodes(SET_UP) == before
@@ -119,7 +119,7 @@ def test_a_join_that_fails_leaves_nothing_behind(standalone: BootedLab) -> None:
     assert "realm" not in last.shell("net conf list --option=clustering=yes")
 
 
-def test_after_a_killed_join_only_a_forced_leave_cleans_up(standalone: BootedLab) -> None:
+def test_the_nodes_clean_up_after_a_killed_join(standalone: BootedLab) -> None:
     lab, first = standalone, standalone.nodes[0]
     before = lab.on_nodes(SET_UP)
     # The join has not found out yet that this name is another computer's.
@@ -130,10 +130,8 @@ def test_after_a_killed_join_only_a_forced_leave_cleans_up(standalone: BootedLab
         kill -KILL $!
         """
     )
-    for command in (JOIN, LEAVE):
-        assert "run 'ctdbctl domain leave --force'" in refusal(lab, command)
-    assert "delete the computer" not in ctdbctl(lab, "domain leave --force --yes")
-    assert lab.on_nodes(SET_UP) == before
+    wait_until("the nodes are as before", lambda: lab.on_nodes(SET_UP) == before, timeout_s=120, pause_s=2)
+    assert "DC$" in lab.controller.shell("samba-tool computer list")
 
 
 def test_after_three_commands_a_domain_user_writes_with_kerberos(member: BootedLab) -> None:

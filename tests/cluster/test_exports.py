@@ -7,7 +7,6 @@ import itertools
 import json
 import shutil
 from contextlib import ExitStack, closing
-from pathlib import Path
 
 import pytest
 
@@ -32,8 +31,8 @@ until grep -qs 'flags UNHEALTHY -> OK' {DAEMON_LOG}; do sleep 2; done
 """
 
 
-def prepare_ganesha(lab: Lab) -> None:
-    for host in lab.nodes:
+def prepare_ganesha(lab: Lab, hosts=()) -> None:
+    for host in hosts or lab.nodes:
         lab.path(host, "/etc/ganesha").mkdir(exist_ok=True)
         lab.path(host, "/etc/ganesha/ganesha.conf").write_text(for_this_release(CONFIGURATION))
         shutil.rmtree(lab.path(host, "/etc/ctdb/nfs-checks.d"), ignore_errors=True)
@@ -85,10 +84,6 @@ def test_exports_change_on_all_nodes_and_one_that_was_off_catches_up() -> None:
         nas.ctl("export remove /cluster/a --yes")
         assert "node 1 is out of service" in nas.ctl("export add '/cluster/b ü' '*' --group 4000")
         # It returns as a newly installed host.
-        shutil.copy(
-            Path(__file__).parents[2] / "eventscripts/00.ctdb.script",
-            lab.path("n1", "/etc/ctdb/events/legacy"),
-        )
         lab.shell("n1", "chmod -x /etc/ctdb/events/legacy/60.nfs.script; rm -r /var/lib/ctdb/scripts/lasting")
         nas.cluster.start("n1")
         nas.cluster.wait_healthy()

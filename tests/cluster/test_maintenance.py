@@ -90,6 +90,32 @@ def test_maintenance_ends_however_the_node_returns(site):
 
 
 @pytest.mark.long
+def test_a_node_with_a_new_disk_stays_in_maintenance(site):
+    site.run("n0", "node drain 1 --yes --reason", "new disk")
+    site.cluster.stop("n1")
+    site.lab.shell("n1", "rm -r /var/lib/ctdb/persistent/* /var/lib/ctdb/state/* /var/lib/ctdb/scripts")
+    site.start(1)
+    wait_until("it stops itself", lambda: site.view("n1", 1)[0] & NodeFlag.STOPPED, timeout_s=90)
+    assert "10.78.0.20" not in site.lab.shell("n1", "ip -4 address show dev pub0")
+    site.run("n0", "node resume 1 --wait")
+    assert site.view("n0", 1) == (0, None)
+
+
+@pytest.mark.long
+def test_a_node_finishes_the_drain_of_a_command_that_has_died(site):
+    # The drain's recovery waits for this script, so the command is killed in the middle.
+    slow = site.lab.path("n1", "/etc/ctdb/events/legacy/51.slow.script")
+    slow.write_text('#!/bin/sh\nif [ "$1" = startrecovery ]; then touch /cluster/draining; sleep 2; fi\n')
+    slow.chmod(0o755)
+    drain = f"{sys.executable} -P -m ctdbpy.cli node drain 1 --yes"
+    site.lab.shell(
+        "n0", f"{drain} & until [ -e /cluster/draining ]; do sleep 0.05; done; kill -KILL $!", timeout_s=60
+    )
+    assert site.view("n0", 1)[0] == NodeFlag.PERMANENTLY_DISABLED
+    wait_until("it is stopped", lambda: site.view("n0", 1)[0] & NodeFlag.STOPPED, timeout_s=90)
+
+
+@pytest.mark.long
 def test_resume_fails_with_the_reason_if_a_service_broke_during_the_maintenance(site):
     site.run("n0", "node drain 1 --yes")
     site.lab.path("n1", "/tmp/broken").touch()

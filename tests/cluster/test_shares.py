@@ -22,15 +22,15 @@ LIMIT_S = 180
 
 
 class Nas:
-    """Two nodes on which an event script is installed, but not enabled."""
+    """Nodes on which event scripts are installed, but not enabled."""
 
-    def __init__(self, lab: Lab, script: str, **options: str) -> None:
+    def __init__(self, lab: Lab, *scripts: str, **options: str) -> None:
         self.lab = lab
         addresses = [f"{each}/24" for each in ADDRESSES]
         self.cluster = Cluster(
             lab,
             "ctdbpy",
-            scripts=[script],
+            scripts=["00.ctdb", *scripts],
             options=options,
             public_addresses=addresses,
             patient=True,
@@ -38,7 +38,8 @@ class Nas:
         )
         self.cluster.configure()
         for host in lab.nodes:
-            lab.path(host, f"/etc/ctdb/events/legacy/{script}.script").chmod(0o644)
+            for script in scripts:
+                lab.path(host, f"/etc/ctdb/events/legacy/{script}.script").chmod(0o644)
             lab.path(host, SMB_CONF).write_bytes(STOCK.read_bytes())
             self.cluster.start(host)
         self.cluster.wait_healthy()
@@ -130,7 +131,8 @@ def test_a_share_that_is_refused_or_fails_changes_nothing(nas: Nas) -> None:
     for host in lab.nodes:
         assert lab.path(host, SMB_CONF).read_bytes() == STOCK.read_bytes()
         assert nas.run(host, "pgrep", "-x", "smbd").returncode == 1
-    assert nas.run("n0", "find", "/cluster", "-name", "docs", "-o", "-name", "*probe*").stdout == ""
+    assert nas.run("n0", "find", "/cluster", "-name", "*probe*").stdout == ""
+    assert "docs" not in nas.ctl("dump")
 
 
 @pytest.mark.long
@@ -149,11 +151,12 @@ def test_shares_are_changed_and_removed_beside_those_made_by_hand(nas: Nas, tmp_
     assert "by hand" in nas.refusal("share remove old --yes")
     assert "by hand" in nas.refusal("share set other --read-only")
 
-    nas.ctl("share set 'büro 1' --allow anna --allow '@no such group'", "n1")
+    assert "no such user or @group" in nas.refusal("share set 'büro 1' --allow @usres")
+    nas.ctl("share set 'büro 1' --allow anna --allow @staff", "n1")
     assert nas.put("n0", "Büro 1", "anna") == "written"
     assert "ACCESS_DENIED" in nas.put("n0", "Büro 1", "bert")
     shown = nas.shares()["Büro 1"]
-    assert (shown["comment"], shown["allow"]) == ("-5 % ; # [x]", ["anna", "@no such group"])
+    assert (shown["comment"], shown["allow"]) == ("-5 % ; # [x]", ["anna", "@staff"])
     nas.ctl("node stop 1 --yes")
     nas.ctl("share set 'Büro 1' --allow-all --read-only")
     assert "hand" in nas.ctl("share list", "n1")

@@ -27,7 +27,6 @@ from ctdbpy.admin.access.replica import Replica, update_replica
 from ctdbpy.admin.commands import addresses, domain
 from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.commands.targets import require_active
-from ctdbpy.admin.node_actions import run_on_nodes
 from ctdbpy.admin.remote.channels import SERVER_NAME
 from ctdbpy.admin.remote.credentials import Credentials
 from ctdbpy.client.connection import TimeUp
@@ -35,8 +34,9 @@ from ctdbpy.client.databases import attach
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError, InvalidArgument
-from ctdbpy.services.network.host_names import names_and_addresses
+from ctdbpy.services.runtime.node_actions import run_on_nodes
 from ctdbpy.services.system.api_database import DATABASE, GRANT_PREFIX
+from ctdbpy.services.system.host import names_and_addresses
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 
 AUDIT_LOG: Final = "/var/log/ctdb/api-audit.log"

@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from ctdbpy.admin.node_actions import run_on_nodes
 from ctdbpy.client.connection import Connection, answer_of
 from ctdbpy.client.nodes import Cluster, active, connected
+from ctdbpy.services.runtime.node_actions import run_on_nodes
 from ctdbpy.services.system.api_database import DATABASE, GRANT_PREFIX, export_grants, read_local_copy
 from ctdbpy.wire.codecs import U64
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode

@@ -12,14 +12,14 @@ from ctdbpy.admin.commands.answers import Answer, Done, format_timestamp
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import PEER_TIMEOUT_S, find_serving_node
 from ctdbpy.admin.commands.targets import nodes_of, resolve_node
-from ctdbpy.admin.node_actions import run_on_node, run_on_nodes
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.services.clients import actions, locking
 from ctdbpy.services.clients.actions import FileRow
-from ctdbpy.services.clients.names import matches_name
+from ctdbpy.services.clients.names import is_guess, matches_name
 from ctdbpy.services.clients.smbstatus import ACCESS
+from ctdbpy.services.runtime.node_actions import run_on_node, run_on_nodes
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 
@@ -383,6 +383,16 @@ def _select_handles(
     if len(paths := {row["file_path"] for row in rows}) > 1:
         names = _enumerate([f"'{each}'" for each in sorted(paths)])
         raise InvalidArgument(f"cannot close '{path}': several files match, so give one of {names}")
+    names_in_share = [
+        f"/{row[each].removeprefix(row.get('share_path', '')).lstrip('/')}"
+        for row in rows
+        for each in ("path", "file_path")
+    ]
+    if is_guess(path, names_in_share):
+        raise InvalidArgument(
+            f"cannot close '{path}': no share has that file open at its top; if you mean '{min(paths)}', "
+            "give that"
+        )
     if found["total"] > LIMIT_MAX and not handles:
         raise InvalidArgument(
             f"cannot close '{path}': it is open {found['total']} times; give a client or user"

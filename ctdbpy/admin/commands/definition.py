@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import inspect
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import IntEnum
 from types import NoneType, UnionType
@@ -90,6 +90,15 @@ def command(
         return function
 
     return register
+
+
+def loggable(function: Command, arguments: Mapping[str, Any]) -> dict[str, Any]:
+    """A command's arguments without secrets and record data. Samba's tools take a user as NAME%PASSWORD."""
+    return {
+        name: re.sub(r"(?s)%.*", "%...", value) if name == "user" and isinstance(value, str) else value
+        for name, value in arguments.items()
+        if name not in DEFINITIONS[function].secrets and not isinstance(value, bytes)
+    }
 
 
 def description_of(documented: object) -> str:

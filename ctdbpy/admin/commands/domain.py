@@ -10,11 +10,11 @@ from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.admin.domain.change import INCOMPLETE, MembershipChange
-from ctdbpy.admin.node_actions import run_on_nodes
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument, ServiceError
 from ctdbpy.services.domain import ads, membership, steps
 from ctdbpy.services.domain.membership import Membership
+from ctdbpy.services.runtime.node_actions import run_on_nodes
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ def join(
     ou: str = "",
     register_dns: bool | None = None,
 ) -> Done:
-    """Join an Active Directory domain, or repair the trust with it. A join that fails is rolled back.
+    """Join an Active Directory domain, or repair the trust with it. A join that fails leaves nothing.
 
     Args:
         realm: The domain's DNS name, such as ad.example.com.

@@ -3,26 +3,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
-from ctdbpy.admin.node_actions import run_on_node, run_on_nodes
-from ctdbpy.admin.shares import directories
-from ctdbpy.admin.shares.directories import Usage
-from ctdbpy.admin.shares.setup import active_nodes, enable_script, require_all
+from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, run_here
+from ctdbpy.admin.nas.usage import Usage, measure
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
-from ctdbpy.services.nfs import managed_exports
-from ctdbpy.services.nfs.export_table import Export, normalize_clients
-from ctdbpy.services.nfs.managed_exports import SCRIPT, NfsState
+from ctdbpy.services.nas.entries import NFS, Export
+from ctdbpy.services.nfs import export_table, managed_exports
+from ctdbpy.services.nfs.export_table import normalize_clients
 from ctdbpy.services.nfs.servers.base import ConfiguredExport
-from ctdbpy.services.smb import managed_shares
-from ctdbpy.services.storage.shared_directory import normalize, overlaps
+from ctdbpy.services.runtime.node_actions import run_on_node
+from ctdbpy.services.storage.shared_directory import normalize
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,9 +59,9 @@ def list_(cluster: Cluster) -> NfsExports:
     pnn, outage = find_serving_node(cluster.connection)
     state = run_on_node(cluster.connection, pnn, managed_exports.inspect, cached=bool(outage))
     mounted = [each["path"] for each in state["by_hand"] if each["is_mounted"]]
-    usages = directories.measure(cluster, pnn, mounted + [each["path"] for each in state["managed"]])
+    usages = measure(cluster, pnn, mounted + [each["path"] for each in state["managed"]])
 
-    def describe(export: Export | ConfiguredExport, root_squash: bool | None) -> NfsExport:
+    def describe(export: export_table.Export | ConfiguredExport, root_squash: bool | None) -> NfsExport:
         path = export["path"]
         usage = usages.get(path, Usage())
         problem = state["refused"].get(path, "") if state["is_running"] else "the NFS server does not run"
@@ -109,39 +105,17 @@ def add(
         read_only: Clients cannot write.
         root_squash: A client's root counts as an anonymous user.
     """
-    path, allowed = normalize(path), normalize_clients(clients)
-    connection, nodes, states = cluster.connection, active_nodes(cluster), _inspect(cluster)
-    _check_new_export(cluster, path, states)
-    directory = directories.verify(
-        cluster, path, owner=owner, group=group, default_group="users", read_only=read_only
-    )
-    used_ids = [each["export_id"] or 0 for state in states.values() for each in state["by_hand"]]
-    with ExitStack() as undo:
-        notes = []
-        if not all(each["is_enabled"] for each in states.values()):
-            enable_script(cluster, SCRIPT, undo)
-            notes.append(f"{SCRIPT} is enabled")
-        notes += directories.create(cluster, directory)
-        run_on_node(
-            connection,
-            connection.pnn,
-            managed_exports.add,
-            path=path,
-            clients=allowed,
-            read_only=read_only,
-            root_squash=root_squash,
-            used_ids=used_ids,
-        )
-        undo.callback(run_on_nodes, connection, nodes, managed_exports.apply)
-        undo.callback(run_on_node, connection, connection.pnn, managed_exports.remove, path=path)
-        if errors := _apply(cluster, path):
-            raise ClientError(f"cannot export {path!r}: {errors[0]}")
-        undo.pop_all()
-    if any(view["is_fuse"] for view in directory.views):
-        notes.append("WARNING: it is on a FUSE mount, so clients may get stale file handles after a failover")
-    if any(each["has_warnings"] for each in states.values()):
-        notes.append("the server's settings need changes for failover: see 'ctdbctl config check'")
-    return Done("; ".join([f"{path!r} is exported to {', '.join(allowed)}", *notes]))
+    new = Export(normalize(path), normalize_clients(clients), read_only, root_squash, owner, group)
+
+    def edit(current: Current) -> Changes:
+        if current.document.find(new):
+            raise InvalidArgument(f"cannot export {new.path!r}: it is exported already")
+        return put(new)
+
+    outcome = change(cluster, edit, scripts=[NFS])
+    outcome.require_success(f"cannot export {new.path!r}")
+    text = f"{new.path!r} is exported to {', '.join(new.clients)}"
+    return Done(outcome.describe(text), warning=outcome.warning)
 
 
 @command("Exports", Role.ADMINISTER)
@@ -163,84 +137,37 @@ def set_(
     if not clients and read_only is None and root_squash is None:
         raise InvalidArgument(f"cannot change {path!r}: no setting is given")
     allowed = normalize_clients(clients) if clients else []
-    connection, old = cluster.connection, _find_managed(cluster, path)
-    path = old["path"]
-    run_on_node(
-        connection,
-        connection.pnn,
-        managed_exports.set_,
-        path=path,
-        clients=allowed,
-        read_only=read_only,
-        root_squash=root_squash,
-    )
-    if errors := _apply(cluster, path):
-        run_on_node(
-            connection,
-            connection.pnn,
-            managed_exports.set_,
-            path=path,
-            clients=old["clients"],
-            read_only=old["read_only"],
-            root_squash=old["root_squash"],
+    path = str(Path(path))
+
+    def edit(current: Current) -> Changes:
+        old = _find_managed(cluster, current, path)
+        return put(
+            replace(
+                old,
+                clients=allowed or old.clients,
+                read_only=old.read_only if read_only is None else read_only,
+                root_squash=old.root_squash if root_squash is None else root_squash,
+            )
         )
-        _apply(cluster, path)
-        raise ClientError(f"cannot change {path!r}, it keeps its settings: {errors[0]}")
-    return Done(f"the export {path!r} is changed")
+
+    outcome = change(cluster, edit)
+    outcome.require_success(f"cannot change {path!r}, it keeps its settings")
+    return Done(f"the export {path!r} is changed", warning=outcome.warning)
 
 
 @command("Exports", Role.ADMINISTER, confirm="the NFS clients of '{path}' will lose access; its files stay")
 def remove(cluster: Cluster, *, path: str) -> Done:
     """Remove an export from all nodes. No file is deleted."""
-    path = _find_managed(cluster, path)["path"]
-    run_on_node(cluster.connection, cluster.connection.pnn, managed_exports.remove, path=path)
-    if errors := _apply(cluster, path):
-        raise ClientError(f"{path!r} is removed, but may be served until the next health check: {errors[0]}")
-    return Done(f"{path!r} is no longer exported; its files stay")
+    path = str(Path(path))
+    outcome = change(cluster, lambda current: drop(_find_managed(cluster, current, path)))
+    return Done(f"{path!r} is no longer exported; its files stay", warning=outcome.warning)
 
 
-def _inspect(cluster: Cluster) -> dict[int, NfsState]:
-    return require_all(run_on_nodes(cluster.connection, active_nodes(cluster), managed_exports.inspect))
-
-
-def _check_new_export(cluster: Cluster, path: str, states: Mapping[int, NfsState]) -> None:
-    for pnn, state in states.items():
-        if not state["is_installed"]:
-            hint = (
-                "nfs-ganesha and nfs-ganesha-vfs"
-                if state["is_ganesha"]
-                else f"nfs-kernel-server, or: 'ctdbctl config set CTDB_NFS_SERVER ganesha --script {SCRIPT}'"
-            )
-            raise ClientError(f"cannot export {path!r}: node {pnn} lacks the NFS server; install {hint}")
-        if state["by_hand"] and state["is_running"] and not state["is_enabled"]:
-            raise ClientError(
-                f"cannot export {path!r}: node {pnn} serves NFS without {SCRIPT}; "
-                "enable that script first, which restarts the server"
-            )
-        by_hand = [each["path"] for each in state["by_hand"] if each["is_mounted"]]
-        managed_exports.check_no_overlap(path, by_hand + [each["path"] for each in state["managed"]])
-    for share in run_on_node(cluster.connection, cluster.connection.pnn, managed_shares.list_):
-        if share["is_mounted"] and not share["has_posix_locks"] and overlaps(path, share["path"]):
-            raise ClientError(
-                f"cannot export {path!r}: the share {share['share']!r} has 'posix locking = no', "
-                "so NFS and SMB clients could lock the same range"
-            )
-
-
-def _find_managed(cluster: Cluster, path: str) -> Export:
-    # All nodes are asked, because one of an older release would ignore the change.
-    state = _inspect(cluster)[cluster.connection.pnn]
-    for export in state["managed"]:
-        if Path(export["path"]) == Path(path):
-            return export
-    if any(Path(each["path"]) == Path(path) for each in state["by_hand"]):
+def _find_managed(cluster: Cluster, current: Current, path: str) -> Export:
+    if export := current.document.find(Export(path, [])):
+        return export
+    if any(
+        Path(each["path"]) == Path(path) for each in run_here(cluster, managed_exports.inspect)["by_hand"]
+    ):
         raise ClientError(f"cannot change {path!r}: it was made by hand; edit the NFS server's files")
     raise NotFound(f"cannot find the export {path!r}; see 'ctdbctl export list'")
-
-
-def _apply(cluster: Cluster, path: str) -> list[str]:
-    """Have all nodes apply the table. Returns their errors, without those of other exports."""
-    cluster.progress("all NFS servers have the change")
-    refused, errors = run_on_nodes(cluster.connection, active_nodes(cluster), managed_exports.apply)
-    errors |= {pnn: each[path] for pnn, each in refused.items() if path in each}
-    return [f"node {pnn}: {error}" for pnn, error in errors.items()]

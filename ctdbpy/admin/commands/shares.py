@@ -3,28 +3,21 @@
 
 from __future__ import annotations
 
-import os
-from contextlib import ExitStack
-from dataclasses import dataclass
+from collections.abc import Collection
+from dataclasses import dataclass, replace
+from typing import Any
 
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
-from ctdbpy.admin.node_actions import run_on_node, run_on_nodes
-from ctdbpy.admin.shares import directories
-from ctdbpy.admin.shares.directories import SharedDirectory, Usage
-from ctdbpy.admin.shares.setup import (
-    active_nodes,
-    all_nodes,
-    inspect_samba,
-    revert_samba,
-    set_up_samba,
-)
+from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, read, require_ready
+from ctdbpy.admin.nas.usage import Usage, measure
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
-from ctdbpy.services.smb import managed_shares
-from ctdbpy.services.smb.managed_shares import Settings, ShareEntry
-from ctdbpy.services.smb.setup import record_setup
+from ctdbpy.services.nas.entries import SAMBA, Continuous, SambaSetup, Service, Share, canonical, key_of
+from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
+from ctdbpy.services.smb import setup as samba
+from ctdbpy.services.smb import share_list
 from ctdbpy.services.storage.shared_directory import normalize
 
 
@@ -38,6 +31,7 @@ class SmbShare(Answer):
         problem: What keeps clients from using it on the node that has answered.
         is_full: It is writable, and its file system is full.
         is_checked: The health checks look at its directory. They cannot for `[homes]`, for example.
+        modules: All its VFS modules, in their order.
     """
 
     share: str
@@ -53,6 +47,7 @@ class SmbShare(Answer):
     problem: str
     is_full: bool = False
     is_checked: bool = True
+    modules: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,12 +58,25 @@ class SmbShares(Answer):
     warnings: tuple[str, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class HandlesSet(Answer):
+    """A share's continuous availability has changed.
+
+    Attributes:
+        handles: The kind that it grants: `persistent` or `durable`.
+    """
+
+    done: str
+    handles: str | None = None
+    warning: str | None = None
+
+
 @command("Shares", Role.VIEW)
 def list_(cluster: Cluster) -> SmbShares:
     """Show the SMB shares and their free space."""
     pnn, outage = find_serving_node(cluster.connection)
-    entries = run_on_node(cluster.connection, pnn, managed_shares.list_, cached=bool(outage))
-    usages = directories.measure(cluster, pnn, (each["path"] for each in entries if each["is_mounted"]))
+    entries = run_on_node(cluster.connection, pnn, share_list.list_, cached=bool(outage))
+    usages = measure(cluster, pnn, (each["path"] for each in entries if each["is_mounted"]))
     rows = []
     for each in sorted(entries, key=lambda each: each["share"].casefold()):
         usage = usages[each["path"]] if each["is_mounted"] else Usage()
@@ -86,6 +94,7 @@ def list_(cluster: Cluster) -> SmbShares:
                 free_bytes=usage.free_bytes,
                 is_full=usage.is_full and not each["is_read_only"],
                 is_checked=each.get("is_checked", True),
+                modules=tuple(each.get("modules", ())),
                 problem=usage.problem(is_read_only=each["is_read_only"]) or each["problem"],
             )
         )
@@ -104,6 +113,7 @@ def add(
     read_only: bool = False,
     browseable: bool = True,
     allow: tuple[str, ...] = (),
+    module: tuple[str, ...] = (),
 ) -> Done:
     """Share a directory by SMB on all nodes.
 
@@ -118,36 +128,21 @@ def add(
         read_only: Clients cannot write.
         browseable: Clients see it in the list of shares.
         allow: Only these users or @groups may connect.
+        module: A VFS module, beside those of [global] and fileid.
     """
-    path = normalize(path)
-    settings = Settings(
-        comment=comment, read_only=read_only, browseable=browseable, allow=list(allow) or None
+    new = Share(
+        share, normalize(path), comment.strip(" "), read_only, browseable, [*allow], [*module], owner, group
     )
-    managed_shares.to_parameters(settings)
-    managed_shares.check_new_name(share)
-    connection, states = cluster.connection, inspect_samba(cluster)
-    managed_shares.check_new_name(share, (name for each in states.values() for name in each["sections"]))
-    default_group = states[connection.pnn]["default_group"]
-    directory = directories.verify(
-        cluster, path, owner=owner, group=group, default_group=default_group, read_only=read_only
-    )
-    fileid = _fileid_algorithm(
-        directory, has_module=all(each["has_fileid_module"] for each in states.values())
-    )
-    with ExitStack() as undo:
-        setup_notes = set_up_samba(cluster, undo, states)
-        notes = directories.create(cluster, directory)
-        run_on_node(
-            connection,
-            connection.pnn,
-            managed_shares.add,
-            share=share,
-            path=path,
-            settings=settings,
-            fileid=fileid,
-        )
-        undo.pop_all()
-    return _reload(cluster, f"{path!r} is shared as {share!r}", *notes, *setup_notes)
+    new.check()
+
+    def edit(current: Current) -> Changes:
+        if current.document.find(new) or new.identity in map(canonical, _sections(current, new)):
+            raise InvalidArgument(f"cannot add {share!r}: a share with this name exists")
+        return put(new)
+
+    outcome = change(cluster, edit, scripts=[SAMBA], with_shares=True)
+    outcome.require_success(f"cannot add {share!r}")
+    return Done(outcome.describe(f"{new.path!r} is shared as {share!r}"), warning=outcome.warning)
 
 
 @command("Shares", Role.ADMINISTER)
@@ -160,8 +155,12 @@ def set_(
     browseable: bool | None = None,
     allow: tuple[str, ...] = (),
     allow_all: bool = False,
+    module: tuple[str, ...] = (),
+    no_modules: bool = False,
 ) -> Done:
     """Change a share on all nodes. Connected clients keep their access until they reconnect.
+
+    What was changed by hand in this share becomes a part of the desired state.
 
     Args:
         comment: The description that clients see.
@@ -169,38 +168,79 @@ def set_(
         browseable: Clients see it in the list of shares.
         allow: Only these users or @groups may connect. Replaces the list.
         allow_all: All users may connect.
+        module: A VFS module, beside those of [global] and fileid. Replaces the list.
+        no_modules: It has no VFS modules of its own.
     """
     if allow and allow_all:
         raise InvalidArgument(f"cannot change {share!r}: give --allow or --allow-all, not both")
-    users = list(allow) if allow or allow_all else None
-    settings = Settings(comment=comment, read_only=read_only, browseable=browseable, allow=users)
-    if not managed_shares.to_parameters(settings):
+    if module and no_modules:
+        raise InvalidArgument(f"cannot change {share!r}: give --module or --no-modules, not both")
+    settings: dict[str, Any] = {
+        "comment": comment and comment.strip(" "),
+        "read_only": read_only,
+        "browseable": browseable,
+        "allow": [*allow] if allow or allow_all else None,
+        "modules": [*module] if module or no_modules else None,
+    }
+    settings = {name: value for name, value in settings.items() if value is not None}
+    key = key_of(Share(share, ""))
+    if not settings and key not in read(cluster, with_shares=True).changed_by_hand:
         raise InvalidArgument(f"cannot change {share!r}: no setting is given")
-    share = _find_managed(cluster, share)["share"]
-    run_on_node(
-        cluster.connection, cluster.connection.pnn, managed_shares.set_, share=share, settings=settings
-    )
-    return _reload(cluster, f"{share!r} is changed for new connections")
+
+    def edit(current: Current) -> Changes:
+        return put(replace(_find_managed(current, share), **settings))
+
+    outcome = change(cluster, edit, with_shares=True, keep=[key])
+    name = _find_managed(Current(outcome.before), share).name
+    outcome.require_success(f"cannot change {name!r}, it keeps its settings")
+    return Done(f"{name!r} is changed for new connections", warning=outcome.warning)
 
 
 @command("Shares", Role.ADMINISTER, confirm="the clients of '{share}' will be disconnected; its files stay")
 def remove(cluster: Cluster, *, share: str) -> Done:
     """Remove a share from all nodes, and disconnect its clients. No file is deleted."""
-    entry = _find_managed(cluster, share)
-    share = entry["share"]
-    run_on_node(cluster.connection, cluster.connection.pnn, managed_shares.remove, share=share)
-    return _reload(cluster, f"{share!r} is removed; its files stay in {entry['path']!r}", removed=share)
+
+    def edit(current: Current) -> Changes:
+        continuous = current.document.find(Continuous(share))
+        return drop(_find_managed(current, share), *filter(None, [continuous]))
+
+    outcome = change(cluster, edit, with_shares=True)
+    old = _find_managed(Current(outcome.before), share)
+    return Done(f"{old.name!r} is removed; its files stay in {old.path!r}", warning=outcome.warning)
+
+
+@command("Shares", Role.ADMINISTER)
+def continuous(cluster: Cluster, *, share: str, off: bool = False) -> HandlesSet:
+    """Make a share continuously available: its open files and locks survive the loss of a node.
+
+    That needs Samba 4.25, and restarts smbd for the first such share. With an older Samba the share gets
+    durable handles, which survive a drain.
+
+    Args:
+        off: Grant no persistent handles on it any more, and stop syncing.
+    """
+
+    def edit(current: Current) -> Changes:
+        names = [each for each in current.sections if each.casefold() == share.casefold()]
+        return put(Continuous(names[0] if names else share, is_on=not off))
+
+    outcome = change(cluster, edit, with_shares=True)
+    outcome.require_success(f"cannot change {share!r}")
+    if off:
+        text = f"new connections to {share!r} get no persistent handles"
+    elif outcome.handles == "persistent":
+        text = f"{share!r} is continuously available for new connections"
+    else:
+        text = f"{share!r} has durable handles, which survive a drain; the loss of a node needs Samba 4.25"
+    return HandlesSet(text, None if off else outcome.handles, outcome.warning)
 
 
 @command("Shares", Role.ADMINISTER)
 def setup(cluster: Cluster) -> Done:
     """Set up Samba on all nodes, as the first share does."""
-    all_nodes(cluster)
-    with ExitStack() as undo:
-        notes = set_up_samba(cluster, undo, inspect_samba(cluster))
-        run_on_node(cluster.connection, cluster.connection.pnn, record_setup, is_set_up=True)
-        undo.pop_all()
-    return _reload(cluster, "Samba is set up on all nodes", *notes)
+    outcome = change(cluster, lambda _current: {}, scripts=[SAMBA])
+    outcome.require_success("cannot set up Samba")
+    return Done(outcome.describe("Samba is set up on all nodes"), warning=outcome.warning)
 
 
 @command("Shares", Role.ADMINISTER, confirm="no node will serve the shares in the registry any more")
@@ -209,44 +249,26 @@ def undo_setup(cluster: Cluster) -> Done:
 
     Where they made Samba clustered, smbd is stopped and 50.samba is disabled. Files and the registry stay.
     """
-    if not revert_samba(cluster):
+    require_ready(cluster)
+    states = require_all(run_on_nodes(cluster.connection, active(cluster.nodes()), samba.inspect)).values()
+    if any(each["is_member"] and each["has_registry_globals"] for each in states):
+        raise ClientError("cannot undo the set-up: the cluster is a member of a domain; leave it first")
+    outcome = change(cluster, lambda _current: put(SambaSetup(is_on=False)) | drop(Service(SAMBA)))
+    outcome.require_success("cannot undo the set-up")
+    if not any(each["has_block"] for each in states):
         return Done("nothing to undo: smb.conf has no lines of ctdbctl")
-    return _reload(
-        cluster, "ctdbctl's lines are removed from smb.conf; 'ctdbctl share setup' adds them again"
-    )
+    text = "ctdbctl's lines are removed from smb.conf; 'ctdbctl share setup' adds them again"
+    return Done(text, warning=outcome.warning)
 
 
-def _find_managed(cluster: Cluster, share: str) -> ShareEntry:
-    active_nodes(cluster)
-    for each in run_on_node(cluster.connection, cluster.connection.pnn, managed_shares.list_):
-        if each["share"].lower() != share.lower():
-            continue
-        if not each["is_managed"]:
-            raise ClientError(f"cannot change {share!r}: it was made by hand; use smb.conf or 'net conf'")
-        return each
-    raise NotFound(f"cannot find the share {share!r}; see 'ctdbctl share list'")
+def _sections(current: Current, share: Share) -> Collection[str]:
+    """Samba's sections. That of a share that is being removed is not in the way of a new one."""
+    return () if key_of(share) in current.document.entries else current.sections
 
 
-def _fileid_algorithm(directory: SharedDirectory, *, has_module: bool) -> str:
-    """How Samba identifies the file system."""
-    if has_module and directory.agrees_on("fsname"):
-        return "fsname"
-    if has_module and directory.agrees_on("fsid"):
-        return "fsid"
-    # Without a block device, the kernel picks a number at each mount. Equal numbers are then a coincidence.
-    if directory.agrees_on("device") and os.major(directory.views[0]["device"]):
-        return ""
-    repair = "mount it from the same source" if has_module else "install samba-vfs-modules"
-    raise ClientError(
-        f"cannot share {directory.path!r}: its device number can differ between the nodes, "
-        f"so they would not see each other's locks; {repair} on all nodes"
-    )
-
-
-def _reload(cluster: Cluster, *sentences: str, removed: str = "") -> Done:
-    """Tell the nodes of a change. It is committed, so a failure here is only a note."""
-    _, errors = run_on_nodes(
-        cluster.connection, active(cluster.nodes()), managed_shares.reload, removed=removed
-    )
-    notes = [f"open connections to node {pnn} may not notice: {error}" for pnn, error in errors.items()]
-    return Done("; ".join([*sentences, *notes]))
+def _find_managed(current: Current, name: str) -> Share:
+    if share := current.document.find(Share(name, "")):
+        return share
+    if canonical(name) in map(canonical, _sections(current, Share(name, ""))):
+        raise ClientError(f"cannot change {name!r}: it was made by hand; use smb.conf or 'net conf'")
+    raise NotFound(f"cannot find the share {name!r}; see 'ctdbctl share list'")

@@ -15,6 +15,7 @@ from ctdbpy.client.addresses import addresses_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.maintenance import maintenance_of
 from ctdbpy.client.nodes import active, connected
+from ctdbpy.client.quorum import profiles_of
 from ctdbpy.conditions import codes
 from ctdbpy.config.facts import parse_facts
 from ctdbpy.errors import HostError
@@ -94,6 +95,7 @@ def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
         damaged=_damaged_databases(connection),
         links=_links(connection, nodes, peer_timeout_s) if peer_timeout_s and not all_serve else {},
         maintenance=maintenance_of(connection, nodes),
+        files={pnn: each.get("file") for pnn, each in profiles_of(connection).items() if each.get("file")},
         dead_interface="" if all_serve else _dead_interface(nodes, connection.pnn),
     )
 

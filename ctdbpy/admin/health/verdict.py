@@ -70,6 +70,7 @@ class Snapshot:
     dead_interface: The interface of this node's private address, if it has no link.
     recovering_s: For how long the cluster has been recovering; None if the node does not say.
     moving: Addresses without a node that the leader has just given to a healthy one.
+    files: By pnn, for the nodes that say so: the digest of their cluster.yaml.
     """
 
     pnn: int
@@ -86,6 +87,7 @@ class Snapshot:
     dead_interface: str = ""
     recovering_s: float | None = None
     moving: Collection[str] = ()
+    files: Mapping[int, str] = field(default_factory=dict)
 
     def flags(self, pnn: int) -> NodeFlag:
         return next((NodeFlag(node.flags) for node in self.nodes if node.pnn == pnn), NodeFlag(0))
@@ -425,6 +427,16 @@ def _check_databases(snapshot: Snapshot) -> Iterator[Finding]:
     """Persistent databases that cannot be used."""
     for name, why in snapshot.damaged.items():
         yield finding(codes.DATABASE_DAMAGED(database=name, node=snapshot.pnn, why=why), node=snapshot.pnn)
+
+
+@check(Snapshot, Scope.STATUS)
+def _check_files(snapshot: Snapshot) -> Iterator[Finding]:
+    """Nodes whose cluster.yaml is not that of most nodes."""
+    digests = list(snapshot.files.values())
+    if len(set(digests)) > 1:
+        usual = max(sorted(snapshot.files), key=lambda pnn: digests.count(snapshot.files[pnn]))
+        peers = [pnn for pnn, each in sorted(snapshot.files.items()) if each != snapshot.files[usual]]
+        yield finding(codes.CLUSTER_FILES_DIFFER(peers=peers, other=usual))
 
 
 @check(Snapshot, Scope.STATUS)

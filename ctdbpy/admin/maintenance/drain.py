@@ -148,7 +148,12 @@ class Drain:
             return
         self._check_takeover_possible(force=force)
         self._move_witness_clients()
-        self._record(reason, by, force=force)
+        with records.draining(self._connection, self._pnn, force=force):
+            self._record(reason, by, force=force)
+            self._take_out(node, clients_limit_s, force=force)
+        self._report(Step.DONE, f"node {self._pnn} is stopped, out of service")
+
+    def _take_out(self, node: NodeEntry, clients_limit_s: float, *, force: bool) -> None:
         was_disabled = bool(node.flags & NodeFlag.PERMANENTLY_DISABLED)
         if not was_disabled:
             self._send_control(Control.DISABLE_NODE)
@@ -164,7 +169,6 @@ class Drain:
             self._send_control(Control.ENABLE_NODE)
         if active(self._cluster.nodes()):
             self._reallocate()
-        self._report(Step.DONE, f"node {self._pnn} is stopped, out of service")
 
     def _record(self, reason: str, by: str, *, force: bool) -> None:
         """Record the maintenance. A drain without a reason also works where no node can do that."""

@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import os
 import pwd
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.maintenance import OUT_OF_SERVICE, find_record
@@ -20,7 +21,7 @@ from ctdbpy.wire.records import db_id_of
 def begin(connection: Connection, pnn: int, reason: str, by: str) -> None:
     """Record why a node leaves service. `by` defaults to the user of this process. Raises ClientError."""
     # Imported here because they load libtdb, which most commands do not need.
-    from ctdbpy.admin.node_actions import run_on_node
+    from ctdbpy.services.runtime.node_actions import run_on_node
     from ctdbpy.services.system import maintenance
 
     by = by or _user_name()
@@ -31,26 +32,61 @@ def begin(connection: Connection, pnn: int, reason: str, by: str) -> None:
     )
 
 
+@contextmanager
+def draining(connection: Connection, pnn: int, *, force: bool) -> Iterator[None]:
+    """If this process is interrupted or dies within the block, a node that it has disabled drains itself."""
+    from ctdbpy.services.runtime.node_actions import run_on_nodes
+    from ctdbpy.services.system import maintenance
+
+    def expect(process: list[int] | None) -> bool:
+        return bool(run_on_nodes(connection, [pnn], maintenance.expect, process=process, force=force)[0])
+
+    goes_on = expect([connection.pnn, os.getpid()])
+    try:
+        yield
+    except KeyboardInterrupt:
+        # The connection may be in the middle of a packet, so the node's flags are not asked for.
+        then = "it goes on with the drain by itself" if goes_on else "it stays so"
+        raise ClientError(
+            f"interrupted; if node {pnn} is disabled already, {then}: 'ctdbctl node resume {pnn}' undoes that"
+        ) from None
+    except ClientError:
+        with suppress(ClientError):
+            expect(None)
+        raise
+    expect(None)
+
+
 def end(connection: Connection, pnn: int) -> None:
     """Delete a node's record, unless the node is still stopped or disabled. Raises ClientError."""
-    if not any(each.db_id == db_id_of(DATABASE) for each in connection.ask(Control.GET_DBMAP).entries):
+    if not _has_database(connection):
         return
     node = connection.ask(Control.GET_NODEMAP, destnode=pnn).nodes[pnn]
     if node.flags & OUT_OF_SERVICE:
         return
-    from ctdbpy.admin.node_actions import run_on_node
-    from ctdbpy.services.system import maintenance
-
     try:
         # Also if this node's copy has no record: the copy may be stale.
+        delete(connection, pnn)
+    except ClientError:
+        if find_record(connection, node):
+            raise
+
+
+def delete(connection: Connection, pnn: int) -> None:
+    """Delete a node's record, whatever its state. Raises ClientError."""
+    from ctdbpy.services.runtime.node_actions import run_on_node
+    from ctdbpy.services.system import maintenance
+
+    if _has_database(connection):
         _on_active_node(
             connection,
             f"end the maintenance of node {pnn}",
             lambda writer: run_on_node(connection, writer, maintenance.end, node=pnn),
         )
-    except ClientError:
-        if find_record(connection, node):
-            raise
+
+
+def _has_database(connection: Connection) -> bool:
+    return any(each.db_id == db_id_of(DATABASE) for each in connection.ask(Control.GET_DBMAP).entries)
 
 
 def _on_active_node(connection: Connection, what: str, write: Callable[[int], None]) -> None:

@@ -16,6 +16,9 @@ from ctdbpy.admin.commands import databases as _databases
 from ctdbpy.admin.commands import domain as _domain
 from ctdbpy.admin.commands import exports as _exports
 from ctdbpy.admin.commands import fences as _fences
+from ctdbpy.admin.commands import luns as _luns
+from ctdbpy.admin.commands import membership as _membership
+from ctdbpy.admin.commands import nas as _nas
 from ctdbpy.admin.commands import nodes as _nodes
 from ctdbpy.admin.commands import reasons as _reasons
 from ctdbpy.admin.commands import scripts as _scripts
@@ -39,6 +42,8 @@ class AddressesService(Service[C]):
     announce = Method(_addresses.announce)
     connection_add = Method(_addresses.connection_add)
     connection_delete = Method(_addresses.connection_delete)
+    create = Method(_membership.create)
+    destroy = Method(_membership.destroy)
 
 
 class ClientsService(Service[C]):
@@ -92,6 +97,7 @@ class NodesService(Service[C]):
     pid = Method(_daemons.pid)
     process = Method(_daemons.process)
     reload = Method(_daemons.reload)
+    remove = Method(_membership.remove)
     list = Method(_nodes.list_)
     ping = Method(_nodes.ping)
     uptime = Method(_nodes.uptime)
@@ -156,6 +162,21 @@ class FencesService(Service[C]):
     history = Method(_fences.history)
 
 
+class LunsService(Service[C]):
+    """iSCSI LUNs: list, add and remove them on all nodes."""
+
+    list = Method(_luns.list_)
+    add = Method(_luns.add)
+    remove = Method(_luns.remove)
+
+
+class NasService(Service[C]):
+    """The desired state as one file: show it, and make the cluster so."""
+
+    dump = Method(_nas.dump)
+    apply = Method(_nas.apply)
+
+
 class ScriptsService(Service[C]):
     """The event scripts of this node: run them, and show their results and output."""
 
@@ -170,6 +191,7 @@ class SharesService(Service[C]):
     add = Method(_shares.add)
     set = Method(_shares.set_)
     remove = Method(_shares.remove)
+    continuous = Method(_shares.continuous)
     setup = Method(_shares.setup)
     undo_setup = Method(_shares.undo_setup)
 
@@ -187,5 +209,7 @@ class Services(Generic[C]):
         self.domain: DomainService[C] = DomainService(client)
         self.exports: ExportsService[C] = ExportsService(client)
         self.fences: FencesService[C] = FencesService(client)
+        self.luns: LunsService[C] = LunsService(client)
+        self.nas: NasService[C] = NasService(client)
         self.scripts: ScriptsService[C] = ScriptsService(client)
         self.shares: SharesService[C] = SharesService(client)

@@ -14,7 +14,7 @@ import grpc
 from google.protobuf.message import Message
 
 from ctdbpy.admin.commands.answers import Answer
-from ctdbpy.admin.commands.definition import DEFINITIONS, Command, Role
+from ctdbpy.admin.commands.definition import Command, Role, loggable
 from ctdbpy.admin.commands.table import COMMANDS, is_change, method_name
 from ctdbpy.admin.remote import messages
 from ctdbpy.admin.remote.channels import POSITION_KEY
@@ -229,9 +229,7 @@ def _is_api_database(name: str) -> bool:
 def _format_arguments(command: Command, arguments: Mapping[str, Any]) -> str:
     """Format arguments for the audit log, without secrets and record data."""
     words = (
-        f"{name}={value!r}"[:_LOGGED_ARGUMENT_MAX]
-        for name, value in arguments.items()
-        if name not in DEFINITIONS[command].secrets and not isinstance(value, bytes)
+        f"{name}={value!r}"[:_LOGGED_ARGUMENT_MAX] for name, value in loggable(command, arguments).items()
     )
     return " ".join(words)
 

@@ -17,7 +17,7 @@ from typing import Any, Final, get_origin
 
 from ctdbpy.admin.commands import addresses, clients, cluster, domain, exports, nodes, shares
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
-from ctdbpy.admin.commands.definition import DEFINITIONS, REQUIRED, Command, Role, parameters_of
+from ctdbpy.admin.commands.definition import REQUIRED, Command, Role, loggable, parameters_of
 from ctdbpy.admin.commands.table import CONFIRMATIONS, ROLES
 from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.client.tasks import spawn
@@ -167,10 +167,7 @@ class ActionRunner:
             self._update(replace(task, progress=f"waiting until {what}"))
 
         audit_prefix = f"{task.by} on the web page: {task.text}"
-        public = {
-            name: value for name, value in arguments.items() if name not in DEFINITIONS[command].secrets
-        }
-        audit.info("%s: begins, with %r", audit_prefix, public)
+        audit.info("%s: begins, with %r", audit_prefix, loggable(command, arguments))
         result = replace(
             task, state="failed", progress="it has ended unexpectedly; see the log of ctdbpy-api"
         )

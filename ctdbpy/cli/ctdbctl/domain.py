@@ -20,10 +20,10 @@ _PASSWORD_BYTES_MAX: Final = 4096
 
 domain = group("Join or leave an Active Directory domain.")
 
-_user_option = click.option(
+user_option = click.option(
     "--user", default="Administrator", show_default=True, help="An account that may add and delete computers."
 )
-_password_option = click.option(
+password_option = click.option(
     "--password-file",
     type=click.File("rb"),
     metavar="FILE",
@@ -35,8 +35,8 @@ _password_option = click.option(
 @supports_api
 @click.argument("realm")
 @click.option("--name", required=True, help="The cluster's name. Clients connect to NAME.REALM.")
-@_user_option
-@_password_option
+@user_option
+@password_option
 @click.option(
     "--dns-server",
     multiple=True,
@@ -54,11 +54,11 @@ _password_option = click.option(
 def join(session: Session, /, password_file: BinaryIO | None, **arguments: Any) -> None:
     """Join the domain whose DNS name is REALM, or repair the trust with it.
 
-    Checks packages, DNS and clocks on all nodes, configures Samba, creates one computer account, and starts
-    winbindd and smbd. A join that fails is rolled back.
+    Checks packages, DNS and clocks on all nodes, creates one computer account, configures Samba, and starts
+    winbindd and smbd. If one of these steps fails, the nodes return to their earlier state.
     """
     confirm(session, commands.join, **arguments)
-    password = _read_password(arguments["user"], password_file)
+    password = read_password(arguments["user"], password_file)
     session.show_result(session.run(commands.join, password=password, **arguments))
 
 
@@ -72,19 +72,20 @@ derive(domain, commands.status, show=_show_status, epilog="The exit code is 1 if
 
 @domain.command("leave")
 @supports_api
-@_user_option
-@_password_option
+@user_option
+@password_option
 @click.option("--force", is_flag=True, help="Only remove the settings, without a domain controller.")
 @yes_option
 @click.pass_obj
 def leave(session: Session, user: str, password_file: BinaryIO | None, force: bool) -> None:
     """Leave the domain: delete the computer account, its DNS records, and the settings on all nodes."""
     confirm(session, commands.leave)
-    password = "" if force else _read_password(user, password_file)
+    password = "" if force else read_password(user, password_file)
     session.show_result(session.run(commands.leave, user=user, password=password, force=force))
 
 
-def _read_password(user: str, file: BinaryIO | None) -> str:
+def read_password(user: str, file: BinaryIO | None) -> str:
+    """The first line of the file, or the answer to a prompt. Raises ClientError."""
     if file is None or file.isatty():
         if not sys.stdin.isatty():
             raise ClientError("cannot ask for the password without a terminal: add --password-file")

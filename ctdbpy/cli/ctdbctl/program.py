@@ -40,6 +40,9 @@ _COMMANDS: Final = {
     "ip": ("ip.group", "Public addresses, their interfaces and connections."),
     "share": ("share", "SMB shares."),
     "export": ("export", "NFS exports."),
+    "lun": ("lun", "iSCSI disks."),
+    "apply": ("nas", "Make shares, exports and LUNs as a file says."),
+    "dump": ("nas", "Print shares, exports and LUNs as such a file."),
     "db": ("db.group", "Databases, their records, backups and modes."),
     "domain": ("domain", "Join or leave an Active Directory domain."),
     "script": ("script", "Event scripts: show their results, run and enable them."),
@@ -60,7 +63,7 @@ _COMMANDS: Final = {
 }
 _SECTIONS: Final = {
     "See what is going on": ("status", "why", "explain", "clients", "files", "events", "top", "page"),
-    "Run the file service": ("share", "export", "domain", "close", "node", "ip"),
+    "Run the file service": ("share", "export", "lun", "domain", "apply", "dump", "close", "node", "ip"),
     "Set up and maintain": ("cluster", "migrate", "config", "script", "fence", "backup", "api", "qualify"),
     "Troubleshoot": ("log", "db", "support-bundle", "help", "version"),
 }
@@ -160,7 +163,11 @@ def _run(argv: Sequence[str] | None, session: Session) -> int:
         session.as_json |= "--json" in (sys.argv if argv is None else argv)
         session.show_error(error.format_message(), error.exit_code)
         return error.exit_code
-    except click.Abort:
+    except click.Abort as abort:
+        if isinstance(abort.__cause__, KeyboardInterrupt):
+            sys.stderr.write(
+                "ctdbctl: interrupted; a change that has begun may go on: see 'ctdbctl status'\n"
+            )
         return EXIT_FAILED
     return code if isinstance(code, int) else 0
 

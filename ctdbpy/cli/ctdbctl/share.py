@@ -9,11 +9,12 @@ from functools import partial
 import click
 
 from ctdbpy.admin.commands import exports, shares
-from ctdbpy.admin.shares import continuous as handles
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, yes_option
 from ctdbpy.cli.ctdbctl.framework.derived import derive
+from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note, terminal_width
 from ctdbpy.cli.ctdbctl.framework.tables import format_table
+from ctdbpy.errors import ClientError
 from ctdbpy.wire.text import printable
 
 share = group("SMB shares.", plumbing=("setup", "undo-setup"))
@@ -67,35 +68,23 @@ derive(share, shares.undo_setup)
 
 
 @share.command("continuous")
+@supports_api
 @click.argument("name", metavar="SHARE")
 @click.option("--off", is_flag=True, help="Grant no persistent handles on it any more, and stop syncing.")
-@click.option("--this-node", is_flag=True, help="Change only this node. The others are reached by ssh.")
+@click.option("--this-node", is_flag=True, hidden=True, expose_value=False)
 @click.option("--step", type=click.Choice(["try", "on", "off"]), hidden=True)
 @yes_option
 @click.pass_obj
-def continuous(session: Session, name: str, off: bool, this_node: bool, step: str | None) -> None:
+def continuous(session: Session, name: str, off: bool, step: str | None) -> None:
     """Make a share continuously available: its open files and locks survive the loss of a node.
 
     That needs Samba 4.25. With an older one the share gets durable handles, which survive a drain.
     """
     if step:
-        session.done(handles.run_local_step(step, name))
-        return
-    with session.cluster() as cluster:
-        hosts = handles.active_hosts(cluster, this_node=this_node)
-    if off:
-        handles.disable_handles(hosts, name, session.progress)
-        session.done(f"new connections to {name!r} get no persistent handles")
-        return
-    kind = handles.supported_handles(hosts, name, session.progress)
-    session.clear_progress()
-    question = f"Programs on the nodes will no longer see the locks of {name!r}"
-    if kind == "persistent":
-        question += ". For the first such share smbd restarts, which ends all SMB connections"
-    session.confirm(question)
-    handles.enable_handles(hosts, name, kind, session.progress)
-    if kind == "persistent":
-        text = f"{name!r} is continuously available for new connections"
-    else:
-        text = f"{name!r} has durable handles, which survive a drain; the loss of a node needs Samba 4.25"
-    session.done(text, handles=kind)
+        raise ClientError("cannot change the share from a node with an older release: upgrade that one first")
+    if not off:
+        session.confirm(
+            f"Programs on the nodes will no longer see the locks of {name!r}. With Samba 4.25, smbd restarts "
+            "for the first such share, which ends all SMB connections"
+        )
+    session.show_result(session.run(shares.continuous, share=name, off=off))

@@ -159,6 +159,7 @@ VARIABLES: Final = {
     "CTDB_SAMBA_CHECK_PORTS": ValueRule("TCP ports, separated by spaces", _list_of(_PORT.read)),
     "CTDB_SAMBA_CHECK_SESSION": _FLAG,
     "CTDB_SAMBA_CHECK_TIMEOUT": number(1),
+    "CTDB_SKIP_SERVICES": _TEXT,
     "CTDB_SHARE_USAGE_WARNING": number(1, 100),
     "CTDB_SAMBA_INTERFACES_EXTRA": _TEXT,
     "CTDB_SAMBA_INTERFACES_FILE": _TEXT,

@@ -13,6 +13,7 @@ import json
 import os
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -113,6 +114,15 @@ def parse(text: str, source: str) -> IscsiConfig:
     return _Reader(source).read(parse_yaml(text, source))
 
 
+def find_problem(text: str, *, with_passwords: bool) -> str:
+    """The first error in a text that a program has written, without its line; "" if there is none."""
+    reader = _Reader("", with_passwords=with_passwords)
+    with suppress(ConfigError):
+        reader.read(parse_yaml(text, ""))
+        return ""
+    return min(reader.problems, default=(0, "it has a character that YAML does not allow"))[1]
+
+
 def identifier_of(target: str, lun: int) -> str:
     """The default NAA identifier (type 6) of a LUN: 100 bits of a hash of the target's name and `lun`."""
     digest = hashlib.sha256(f"{target} {lun}".encode()).hexdigest()
@@ -128,9 +138,10 @@ def number_of(target: str) -> int:
 class _Reader:
     """Reads the tree once and collects all problems. Invalid entries are missing in the result."""
 
-    def __init__(self, source: str) -> None:
+    def __init__(self, source: str, *, with_passwords: bool = True) -> None:
         self._source = source
-        self._problems: list[tuple[int, str]] = []
+        self._with_passwords = with_passwords
+        self.problems: list[tuple[int, str]] = []
         self._files: dict[str, int] = {}
         self._names: dict[str, int] = {}
         self._numbers: dict[int, str] = {}
@@ -140,8 +151,8 @@ class _Reader:
     def read(self, tree: Tree) -> IscsiConfig:
         top = self._fields(tree, "the file", ("targets",))
         targets = [self._target(item) for item in self._items(top.get("targets"), "targets")]
-        if self._problems:
-            lines = (f"{self._source}:{line}: {text}" for line, text in sorted(set(self._problems)))
+        if self.problems:
+            lines = (f"{self._source}:{line}: {text}" for line, text in sorted(set(self.problems)))
             raise ConfigError("cannot load the iSCSI targets: " + "\n".join(lines))
         return IscsiConfig(tuple(target for target in targets if target is not None))
 
@@ -245,7 +256,7 @@ class _Reader:
         path = self._text(fields.get("password file"), "password file")
         if (user is None) != (path is None):
             self._add_error(line, "'user' and 'password file' go together; write both, or none")
-        if user is None or path is None:
+        if user is None or path is None or not self._with_passwords:
             return "", ""
         where = fields["password file"].line
         try:
@@ -392,7 +403,7 @@ class _Reader:
             self._add_error(line, f"{what} is on line {seen[key]} already; {remedy}")
 
     def _add_error(self, line: int, text: str) -> None:
-        self._problems.append((line, text))
+        self.problems.append((line, text))
 
 
 def _is_network(text: str) -> bool:

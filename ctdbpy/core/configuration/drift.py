@@ -87,6 +87,7 @@ class ConfigurationDrift:
 
     def on_inspected(self, result: ConfigurationInspected) -> None:
         """The pump has answered."""
+        self._state.file_digest = result.digest
         if result.names is not None:
             self._report(result.errors)
             names = dict(result.names)

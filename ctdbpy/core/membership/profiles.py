@@ -16,7 +16,14 @@ from ctdbpy.core.quorum import QUORUM_CONFIGS
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import Capability
-from ctdbpy.wire.profiles import EARLY_COMMITS, HEALTH_CHECKS, PERSISTENT_HANDLES, Profile, Profiles
+from ctdbpy.wire.profiles import (
+    DESIRED_STATE,
+    EARLY_COMMITS,
+    HEALTH_CHECKS,
+    PERSISTENT_HANDLES,
+    Profile,
+    Profiles,
+)
 from ctdbpy.wire.srvids import SRVID_PROFILES
 
 #: Feature: as leader, the node wants the reply to a freeze to say whether the copy is empty.
@@ -37,6 +44,7 @@ FEATURES: Final = (
     HEALTH_CHECKS,
     PERSISTENT_HANDLES,
     TOLERANT_DEFAULT,
+    DESIRED_STATE,
 )
 
 
@@ -49,6 +57,7 @@ def own_profile(state: State) -> Profile:
         "shut_out": " ".join(map(str, (generation, *sorted(shut_out)))) if shut_out else "",
         "storage": " ".join(state.storage.addresses),
         "boot": state.config.boot_id if state.config.has_storage_driver else "",
+        "file": state.file_digest,
         "storage_cost": state.storage.delay_reason,
     }
     return Profile.of(
@@ -108,7 +117,7 @@ class NodeProfiles:
                 state.step_down_reason,
             ),
             *(state.link_states, state.keys, state.disk.state, state.capabilities, state.sites.shut_out),
-            *(state.data_status, state.storage.addresses, state.storage.delay_reason),
+            *(state.data_status, state.storage.addresses, state.storage.delay_reason, state.file_digest),
         )
         if inputs != self._last_inputs:
             self._last_inputs = inputs

@@ -113,6 +113,11 @@ class ConfigurationFiles:
         loaded = self._load_cluster_file()
         return tuple(load_home_nodes(self.paths.home_nodes).items()) if loaded is None else loaded.home_nodes
 
+    @property
+    def digest(self) -> str:
+        """That of the cluster file that was read last, or "" without one."""
+        return self._active_file.digest if self._active_file else ""
+
     def node_names(self) -> tuple[tuple[int, str], ...]:
         """Return the nodes' numbers and names from the cluster file that was stored last."""
         file = self.running.cluster
@@ -212,9 +217,9 @@ class ConfigurationFiles:
                 problems = _join_lines([f"cannot confirm or roll back '{self.paths.cluster}': {error}"])
         report = ConfigurationReport(_wall_us(), problems=problems).pack()
         if not is_restored:
-            return inputs.ConfigurationInspected(request_id, report)
+            return inputs.ConfigurationInspected(request_id, report, digest=self.digest)
         return inputs.ConfigurationInspected(
-            request_id, report, self.node_names(), tuple(configuration_errors(self.running))
+            request_id, report, self.node_names(), tuple(configuration_errors(self.running)), self.digest
         )
 
     def _refusal_reasons(self, request: effects.InspectConfiguration, loaded: Configuration) -> list[str]:

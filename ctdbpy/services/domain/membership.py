@@ -6,7 +6,7 @@ from __future__ import annotations
 import ipaddress
 import json
 import re
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from ctdbpy.client import databases
 from ctdbpy.client.connection import Connection
@@ -31,7 +31,8 @@ class Membership(TypedDict):
     """The cluster's place in a domain.
 
     name: the computer account, which all nodes share.
-    is_complete: false during a join. Only the command changes the nodes then.
+    is_complete: false during a join or a leave. The record then has `process`: the node and pid of that
+    command. During a join it also has `after_revision`: the revision of the desired state when it began.
     replaced: what the registry had for each parameter that the join has set; None if it had nothing.
     """
 
@@ -42,6 +43,17 @@ class Membership(TypedDict):
     registers_dns: bool
     is_complete: bool
     replaced: dict[str, str | None]
+    process: NotRequired[list[int]]
+    after_revision: NotRequired[int]
+
+
+def completed(membership: Membership) -> Membership:
+    """The record without what it has only during a change."""
+    complete = membership.copy()
+    complete.pop("process", None)
+    complete.pop("after_revision", None)
+    complete["is_complete"] = True
+    return complete
 
 
 def dns_name(membership: Membership) -> str:
@@ -101,7 +113,7 @@ def _parse(value: bytes) -> Membership | None:
         return None
     try:
         membership: Membership = json.loads(value)
-        if membership.keys() >= Membership.__required_keys__:
+        if membership.keys() >= Membership.__annotations__.keys() - {"process", "after_revision"}:
             validate(membership)
             return membership
     except (ValueError, TypeError, AttributeError):

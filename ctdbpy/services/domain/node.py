@@ -70,6 +70,13 @@ def follow(event: ScriptEvent, record: Membership | None) -> bool:
     return bool(new_scripts)
 
 
+def ensure_applied(event: ScriptEvent, record: Membership) -> None:
+    """Write this node's files during a join, before winbindd starts."""
+    with checks.locked(event.state_dir("domain") / "follow.lock"):
+        if not _is_applied(event, record):
+            apply(event, record)
+
+
 def require_packages() -> None:
     """Raise ServiceError if this node lacks a package."""
     missing = [package for program, package in _PACKAGES.items() if not shutil.which(program)]

@@ -36,8 +36,12 @@ def identity(record: Membership) -> dict[str, str]:
 
 def to_replace(record: Membership) -> dict[str, str | None]:
     """The registry's values of the parameters that a join will set. An administrator's id mapping stays."""
-    has_idmap = _RANGE.replace(" ", "") in (name.replace(" ", "").lower() for name in ads.global_parameters())
-    current = registry.read()["global"]
+    parameters = ads.global_parameters()
+    has_idmap = _RANGE.replace(" ", "") in (name.replace(" ", "").lower() for name in parameters)
+    current = dict(registry.read()["global"])
+    if parameters.get("clustering", "").lower() == "no":
+        # After a leave, the nodes still need one name.
+        current.setdefault("netbios name", parameters["netbios name"])
     return {name: current.get(name) for name in _all(record) if not (has_idmap and name in _IDMAP)}
 
 

@@ -21,6 +21,8 @@ from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import setup
 from ctdbpy.wire.extensions import ACTION_TIMEOUT_S
 
+#: The account's password belongs into the cluster's secrets.tdb, even before smb.conf is clustered.
+_CLUSTERED: Final = {"clustering": "yes"}
 _ACCOUNT_TIMEOUT_S: Final = ACTION_TIMEOUT_S - 5
 
 
@@ -128,13 +130,18 @@ def join(_event: ScriptEvent, *, record: Membership, login: Login, ou: str) -> N
     """Create the computer account or reset its password. secrets.tdb carries that to all nodes."""
     arguments = ["join", "--no-dns-updates", f"dnshostname={membership.dns_name(record)}"]
     arguments += [f"createcomputer={ou}"] if ou else []
-    ads.run(*arguments, login=login, overrides=settings.identity(record), timeout_s=_ACCOUNT_TIMEOUT_S)
+    ads.run(
+        *arguments,
+        login=login,
+        overrides=settings.identity(record) | _CLUSTERED,
+        timeout_s=_ACCOUNT_TIMEOUT_S,
+    )
 
 
 @action("domain.leave", script=WINBIND)
 def leave(_event: ScriptEvent, *, record: Membership, login: Login) -> bool:
     """Delete the computer account and its password. Returns False if the user could only disable it."""
-    overrides = settings.identity(record)
+    overrides = settings.identity(record) | _CLUSTERED
     return "Deleted account" in ads.run(
         "leave", login=login, overrides=overrides, timeout_s=_ACCOUNT_TIMEOUT_S
     )
@@ -161,14 +168,16 @@ def plan_settings(_event: ScriptEvent, *, record: Membership) -> dict[str, str |
 
 
 @action("domain.store-settings", script=WINBIND)
-def store_settings(_event: ScriptEvent, *, record: Membership, is_member: bool) -> None:
+def store_settings(event: ScriptEvent, *, record: Membership, is_member: bool) -> None:
     """See `settings.store`."""
+    if is_member and membership.read(event) is None:
+        raise ServiceError("the join has been given up")
     settings.store(record, is_member=is_member)
 
 
 @action("domain.apply", script=WINBIND)
 def apply(event: ScriptEvent, *, record: Membership) -> None:
-    """See `node.apply`."""
+    """`node.apply` for the commands of older releases."""
     membership.validate(record)
     node.apply(event, record)
 

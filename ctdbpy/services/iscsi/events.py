@@ -4,7 +4,10 @@
 from __future__ import annotations
 
 import os
+import select
 import shutil
+import time
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -13,7 +16,7 @@ from ctdbpy.config.paths import ISCSI_FILE
 from ctdbpy.errors import ConfigError, ServiceError
 from ctdbpy.services.iscsi import health, supervisor_client
 from ctdbpy.services.iscsi.stgt import PORT
-from ctdbpy.services.runtime import addresses, checks, directories
+from ctdbpy.services.runtime import addresses, checks, directories, state
 from ctdbpy.services.runtime.event import ScriptEvent
 
 if TYPE_CHECKING:
@@ -22,6 +25,7 @@ if TYPE_CHECKING:
 _UPSTREAM_OPTION: Final = "CTDB_START_ISCSI_SCRIPTS"
 #: Timeout for the request `load`, which may stop the tgtds of changed addresses one by one.
 LOAD_TIMEOUT_S: Final = 20.0
+_POLL_INTERVAL_S: Final = 0.1
 _UNKNOWN_STATUS: Final = {"phase": "unknown", "standing": False}
 
 
@@ -223,8 +227,61 @@ def _check_lock(address: str, file: str, pid: int) -> None:
 # -- what there is to serve ---------------------------------------------------------------------------------
 
 
+def managed_file(event: ScriptEvent) -> Path:
+    """The targets of the desired state, in the format of iscsi.yaml. The node's reconciler writes it."""
+    return state.persistent_path(event, "iscsi-targets.yaml")
+
+
+def load_managed(event: ScriptEvent) -> IscsiConfig | None:
+    """The targets of the desired state, None if there are none. Raises ConfigError."""
+    from ctdbpy.config.services.iscsi_targets import load
+
+    return load(managed_file(event))
+
+
+def merge(by_hand: IscsiConfig | None, managed: IscsiConfig) -> IscsiConfig:
+    """All targets. Raises ServiceError if both have a target or a file."""
+    own = by_hand.targets if by_hand else ()
+    for what, used, wanted in (
+        ("target", {each.name for each in own}, {each.name for each in managed.targets}),
+        ("file", set(_files(by_hand) if by_hand else ()), set(_files(managed))),
+    ):
+        if both := used & wanted:
+            raise ServiceError(f"cannot serve the {what} '{min(both)}' twice: it is in {ISCSI_FILE}, too")
+    return replace(managed, targets=(*own, *managed.targets))
+
+
+def wait_served(event: ScriptEvent, name: str) -> None:
+    """If this node has a target's address, wait until all its LUNs are served. Raises ServiceError."""
+    directory, deadline_s = _directory(event), time.monotonic() + LOAD_TIMEOUT_S
+    declared = _load(event)
+    target = next((each for each in (declared.targets if declared else ()) if each.name == name), None)
+    while target is not None:
+        portal = supervisor_client.send_request(directory, "status").get(target.address, _UNKNOWN_STATUS)
+        is_served = portal["phase"] == "serving" and all(lun.file in portal["lockers"] for lun in target.luns)
+        if not portal["standing"] or (is_served and not portal["reason"]):
+            return
+        if portal["phase"] == "failed" or time.monotonic() >= deadline_s:
+            raise ServiceError(
+                portal["reason"] or portal["failure"] or f"the tgtd of '{target.address}' is not ready"
+            )
+        # Poll, because the supervisor tells nobody of its changes.
+        select.select([], [], [], _POLL_INTERVAL_S)
+
+
 def _load(event: ScriptEvent) -> IscsiConfig | None:
-    """The declared targets whose addresses this node may have.
+    """All targets whose addresses this node may have. Raises as `load_by_hand`."""
+    by_hand = load_by_hand(event)
+    if (managed := load_managed(event)) is None:
+        return by_hand
+    known = addresses.public(event)
+    return merge(
+        by_hand, replace(managed, targets=tuple(each for each in managed.targets if each.address in known))
+    )
+
+
+def load_by_hand(event: ScriptEvent) -> IscsiConfig | None:
+    """The targets in iscsi.yaml whose addresses this node may have.
 
     None if there is no file and CTDB_ISCSI_TARGETS is not set. Raises ConfigError if the file is wrong,
     ServiceError if it cannot be reached.

@@ -7,11 +7,20 @@ and results travel as JSON between releases: add fields, and never rename an act
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
+from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar
 
+from ctdbpy.errors import CheckError
+from ctdbpy.programs import run_program
 from ctdbpy.services.runtime.event import ScriptEvent
+
+_PRINT_OPTIONS: Final = """
+if [ -r "$CTDB_BASE/functions" ]; then . "$CTDB_BASE/functions"; load_script_options legacy "$1"; fi >&2
+exec env -0
+"""
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -45,3 +54,23 @@ def action(
         return registered
 
     return register
+
+
+@contextmanager
+def script_options(script: str, name: str) -> Iterator[ScriptEvent]:
+    """For the block, add a script's options to this process's environment. Their files are shell scripts.
+
+    Yields an event of this name with these options. Raises CheckError.
+    """
+    result = run_program(["/bin/sh", "-c", _PRINT_OPTIONS, "sh", script], timeout_s=None)
+    if result.status:
+        raise CheckError(f"cannot load the options of {script}: {result.errors}")
+    before = dict(os.environb)
+    for entry in result.stdout.split(b"\0")[:-1]:
+        variable, _, value = entry.partition(b"=")
+        os.environb[variable] = value
+    try:
+        yield ScriptEvent.from_environment(name, (), dict(os.environ))
+    finally:
+        os.environb.clear()
+        os.environb.update(before)

@@ -19,7 +19,9 @@ _UNITS: Final = {
     "49.winbind": ("winbind",),
     "50.samba": ("smbd", "nmbd"),
     "60.nfs": ("nfs-ganesha", "nfs-server"),
+    "70.iscsi": ("tgt",),
 }
+_SHOW_TARGETS: Final = ("tgtadm", "--mode", "target", "--op", "show")
 _TIMEOUT_S: Final = 30
 
 
@@ -55,16 +57,21 @@ def disable(event: ScriptEvent, *, script: str) -> None:
 
 def disable_units(event: ScriptEvent, script: str) -> None:
     """Keep systemd from starting a script's service at boot. Raises ServiceError."""
-    units = _UNITS[script] if service_control.is_systemd(event) else ()
+    units = _UNITS.get(script, ()) if service_control.is_systemd(event) else ()
     if enabled := [unit for unit in units if _systemctl("is-enabled", unit, check=False) == "enabled"]:
         state.write(_units_file(event, script), enabled)
         _systemctl("disable", "--no-reload", *enabled)
     if "nmbd" in enabled and not event.is_enabled("48.netbios"):
         _systemctl("stop", "nmbd")  # Each node would claim the cluster's name for its own address.
+    if (
+        "tgt" in enabled
+        and "Target" not in commands.run(_SHOW_TARGETS, timeout_s=_TIMEOUT_S, check=False).output
+    ):
+        _systemctl("stop", "tgt")  # It serves nothing, but has port 3260 of every address.
 
 
 def is_set_up(event: ScriptEvent, script: str) -> bool:
-    """Whether this node has ever served the cluster's shares or exports with a script."""
+    """Whether this node has ever served the cluster's shares or exports with a script. Older releases ask."""
     return state.persistent_path(event, f"{script}.set-up").exists()
 
 
@@ -87,8 +94,8 @@ def _stopped_file(event: ScriptEvent, script: str) -> Path:
 
 
 def _units_file(event: ScriptEvent, script: str) -> Path:
-    if script not in _UNITS:
-        raise ServiceError(f"cannot change {script!r} on all nodes: use 'ctdbctl script' on each")
+    if "/" in script:
+        raise ServiceError(f"cannot change {script!r}: it is not the name of an event script")
     return state.persistent_path(event, f"{script}.units")
 
 

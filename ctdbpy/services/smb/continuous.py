@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Continuously available SMB shares: the settings that they need on one node, and a check of them.
 
-`ctdbctl` runs 50.samba with these events, and no daemon sends them:
+`ctdbctl` runs 50.samba with these events, and no daemon sends them. Only older releases use the last two.
 
     check                     print what is wrong with such shares
     continuous try SHARE      print the kind of handles that the share can have, or fail with the reason
@@ -24,7 +24,7 @@ from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import dcerpcd, registry, smbd
+from ctdbpy.services.smb import dcerpcd, file_ids, registry, smbd
 from ctdbpy.services.smb.smb_conf import (
     CONTINUOUS,
     PERSISTENT,
@@ -43,6 +43,7 @@ _DURABLE_SHARE: Final = {
 }
 SHARE_SETTINGS: Final = {**_DURABLE_SHARE, **SYNCED_WRITES, CONTINUOUS: "yes"}
 GLOBAL_SETTINGS: Final = {PERSISTENT: "yes", "rpc start on demand helpers": "no"}
+PERSISTENT_KIND: Final = "persistent"
 #: smb.conf includes this file last, so its settings win.
 _INCLUDE_FILE: Final = "ctdbpy-continuous.conf"
 #: In the registry, this prefix and a name of SYNCED_WRITES keep the section's own earlier value, or _UNSET.
@@ -58,24 +59,48 @@ def run(event: ScriptEvent) -> None:
     if event.name == "check":
         # Without the daemon, testparm cannot read the registry. `monitor` reports its other errors.
         with suppress(CheckError):
-            event.output.extend(_configuration_warnings(event, _read(event)))
+            configuration = _read(event)
+            event.output.extend(_configuration_warnings(event, configuration))
+            event.output.extend(file_ids.warnings(configuration))
         return
-    configuration = _read(event)
     action, name = event.arguments
+    is_on = action != "off"
+    event.output.append(
+        check(event, name, is_on=is_on) if action == "try" else change(event, name, is_on=is_on)[0]
+    )
+
+
+def check(event: ScriptEvent, name: str, *, is_on: bool) -> str:
+    """The kind of handles that a share can have. Raises ServiceError if it can have none."""
+    return _plan(event, _read(event), name, is_on=is_on)[0]
+
+
+def change(event: ScriptEvent, name: str, *, is_on: bool) -> tuple[str, bool]:
+    """Change a share's settings. Returns the kind of handles, and whether any was missing."""
+    configuration = _read(event)
+    kind, required = _plan(event, configuration, name, is_on=is_on)
+    if is_missing := bool(_missing_settings(configuration, required)):
+        _apply(event, configuration, required)
+    smbd.reconfigure(event, needs_persistent_handles="global" in required)
+    return kind, is_missing
+
+
+def _plan(
+    event: ScriptEvent, configuration: SambaConfiguration, name: str, *, is_on: bool
+) -> tuple[str, _Sections]:
     share = _find_share(configuration, name)
     is_persistent = PERSISTENT in configuration.sections["global"]
-    if action == "off":
+    kind = PERSISTENT_KIND if is_persistent else "durable"
+    if not is_on:
         # The other settings stay: they change how smbd keeps the locks that clients hold at this moment.
-        _apply(event, configuration, {share: {CONTINUOUS: "no"}} if is_persistent else {})
-    elif conflict := _nfs_conflict(event, configuration, share):
+        return kind, {share: {CONTINUOUS: "no"}} if is_persistent else {}
+    if conflict := _nfs_conflict(event, configuration, share):
         raise ServiceError(conflict)
-    elif not is_persistent and configuration.value(share, "oplocks") == "no":
+    if is_persistent:
+        return kind, {"global": GLOBAL_SETTINGS, share: SHARE_SETTINGS}
+    if configuration.value(share, "oplocks") == "no":
         raise ServiceError("with 'oplocks = no', smbd grants no durable handles")
-    elif action == "on" and is_persistent:
-        _apply(event, configuration, {"global": GLOBAL_SETTINGS, share: SHARE_SETTINGS})
-    elif action == "on":
-        _apply(event, configuration, {share: _DURABLE_SHARE})
-    event.output.append("persistent" if is_persistent else "durable")
+    return kind, {share: _DURABLE_SHARE}
 
 
 def _read(event: ScriptEvent) -> SambaConfiguration:
@@ -128,8 +153,8 @@ def _missing_settings(configuration: SambaConfiguration, required: _Sections) ->
 def _nfs_conflict(event: ScriptEvent, configuration: SambaConfiguration, share: str) -> str:
     if not event.is_enabled("60.nfs"):
         return ""
-    single_share = SambaConfiguration({name: configuration.sections[name] for name in ("global", share)})
-    for shared in (Path(each.directory).resolve() for each in single_share.shares()):
+    if directory := configuration.directory_of(share):
+        shared = Path(directory.directory).resolve()
         for exported in (Path(each.directory).resolve() for each in configured_server(event).exports()):
             if shared.is_relative_to(exported) or exported.is_relative_to(shared):
                 return (
@@ -143,7 +168,7 @@ def _nfs_conflict(event: ScriptEvent, configuration: SambaConfiguration, share: 
 
 
 def _apply(event: ScriptEvent, before: SambaConfiguration, required: _Sections) -> None:
-    """Write settings to the registry or file that defines each section, and reload. Rolls back on error.
+    """Write settings to the registry or file that defines each section. Rolls back on error.
 
     A section gets its own values of SYNCED_WRITES back unless they are required.
     """
@@ -161,7 +186,6 @@ def _apply(event: ScriptEvent, before: SambaConfiguration, required: _Sections) 
         if set(before.shares()) != set(after.shares()):
             raise ServiceError(f"with {_INCLUDE_FILE}, Samba would have other shares than now")
         undo.pop_all()
-    smbd.reconfigure(event, needs_persistent_handles="global" in required)
 
 
 def _set_in_registry(section: str, options: Mapping[str, str], undo: ExitStack) -> None:

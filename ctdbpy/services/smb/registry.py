@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Samba's configuration in registry.tdb, through `net conf`. Each change is one transaction on all nodes.
+"""Samba's configuration in registry.tdb, through `net`. A change of a section is one transaction.
 
 All functions raise ServiceError.
 """
@@ -7,44 +7,56 @@ All functions raise ServiceError.
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 
-_TIMEOUT_S: Final = 20
+#: A node changes the cluster's registry even while its own smb.conf is not clustered.
+_CLUSTERED: Final = "--option=clustering=yes"
+_KEY: Final = r"HKLM\SOFTWARE\Samba\smbconf"
+#: Samba's time for a transaction grows with the square of its size.
+_BATCH: Final = 40
+_TIMEOUT_S: Final = 60
 
 
-def read() -> Mapping[str, Mapping[str, str]]:
-    """The parameters of each section. "global" is always there."""
-    return SambaConfiguration.parse(_net_conf("list")).sections
-
-
-def replace_section(name: str, parameters: Mapping[str, str]) -> None:
-    """Create a section with all its parameters, or replace it."""
-    _import(name, parameters.items())
+def read(*, is_clustered: bool = True) -> Mapping[str, Mapping[str, str]]:
+    """The parameters of each section. "global" is always there. Of several includes it has only the last."""
+    argv = ["net", "conf", "list", *[_CLUSTERED] * is_clustered]
+    return SambaConfiguration.parse(
+        commands.run(argv, timeout_s=_TIMEOUT_S, title="net conf list").output
+    ).sections
 
 
 def update_section(name: str, changes: Mapping[str, str | None]) -> None:
     """Set parameters of a section. None deletes one."""
-    section = {**read().get(name, {}), **changes}
-    # `read` has only the last of several includes.
-    includes = _net_conf("getincludes", name).splitlines() if section.pop("include", None) else []
-    parameters = [(key, value) for key, value in section.items() if value is not None]
-    _import(name, [*parameters, *(line.partition(" = ")[::2] for line in includes)])
+    old = read().get(name, {})
+    update_sections({name: {key: value for key, value in changes.items() if value != old.get(key)}})
 
 
-def _import(name: str, parameters: Iterable[tuple[str, str]]) -> None:
-    lines = [f"[{name}]", *(f"{key} = {value}" for key, value in parameters)]
-    for line in lines:
-        if not line.isprintable() or line.endswith("\\"):
-            raise ServiceError(f"cannot store {line!r}: Samba would not read it as one line")
-    with tempfile.NamedTemporaryFile("w", encoding="utf-8") as file:
-        file.writelines(f"{line}\n" for line in lines)
-        file.flush()
-        _net_conf("import", file.name, name)
+def update_sections(changes: Mapping[str, Mapping[str, str | None]]) -> None:
+    """Create sections, or set some of their parameters. None deletes one, which has to exist.
+
+    The names have to be those that testparm prints. `net conf` would take one process for each parameter, or
+    replace whole sections.
+    """
+    names = [name for name, parameters in changes.items() if parameters]
+    for start in range(0, len(names), _BATCH):
+        lines = ["Windows Registry Editor Version 5.00"]
+        for name in names[start : start + _BATCH]:
+            lines += ["", f"[{_KEY}\\{name}]"]
+            for key, value in changes[name].items():
+                lines.append(f"{_quoted(key)}={'-' if value is None else _quoted(value)}")
+        if bad := [line for line in lines if set(line) & set("\r\n\0")]:
+            raise ServiceError(f"cannot store {bad[0]!r}: Samba would not read it as one line")
+        with tempfile.NamedTemporaryFile("w", encoding="utf-8-sig") as file:
+            # Without an empty line at the end, `net` drops the last value, and reports no error.
+            file.write("\n".join([*lines, "", ""]))
+            file.flush()
+            argv = ["net", "registry", "import", file.name, _CLUSTERED]
+            commands.run(argv, timeout_s=_TIMEOUT_S, title="net registry import")
 
 
 def set_parameter(section: str, name: str, value: str | None) -> None:
@@ -60,6 +72,11 @@ def delete_section(name: str) -> None:
     _net_conf("delshare", name)
 
 
-def _net_conf(verb: str, *arguments: str) -> str:
-    argv = ["net", "conf", verb, "--", *arguments]
-    return commands.run(argv, timeout_s=_TIMEOUT_S, title=f"net conf {verb}").output
+def _net_conf(verb: str, *arguments: str) -> None:
+    argv = ["net", "conf", verb, _CLUSTERED, "--", *arguments]
+    commands.run(argv, timeout_s=_TIMEOUT_S, title=f"net conf {verb}")
+
+
+def _quoted(text: str) -> str:
+    escaped = text.replace("\\", "\\\\").replace('"', '\\"')
+    return f'"{escaped}"'

@@ -20,12 +20,9 @@ from ctdbpy.services.runtime import checks, commands
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import registry, smbd
-from ctdbpy.services.smb.smb_conf import SambaConfiguration, build_option, main_file
-from ctdbpy.services.storage import share_database
+from ctdbpy.services.smb.smb_conf import FILEID, SambaConfiguration, build_option, main_file
 
 SCRIPT: Final = "50.samba"
-#: In `share_database`. Has a value if new nodes are to set up Samba.
-SETUP_KEY: Final = b"samba-setup"
 _BEGIN: Final = "# Added by ctdbctl. 'net conf list' shows the settings and shares in the registry."
 _END: Final = "# End of ctdbctl's lines."
 _BLOCK: Final = re.compile(
@@ -60,6 +57,10 @@ class SambaState(TypedDict):
     netbios_name: str
     default_group: str
     sections: list[str]
+    #: smb.conf has lines of `configure_node`.
+    has_block: bool
+    #: The VFS modules that are installed.
+    modules: list[str]
 
 
 @action("samba.inspect", script=SCRIPT, needs_trust=False)
@@ -68,6 +69,7 @@ def inspect(event: ScriptEvent) -> SambaState:
     configuration, text = read_configuration(), main_file().read_bytes()
     options = configuration.sections["global"]
     is_clustered = configuration.value("global", "clustering") == "yes"
+    modules = [each.stem for each in Path(build_option("MODULESDIR"), "vfs").glob("*.so")]
     domain_users = f"{options['workgroup']}{options['winbind separator']}domain users"
     return SambaState(
         is_clustered=is_clustered,
@@ -76,25 +78,27 @@ def inspect(event: ScriptEvent) -> SambaState:
         has_registry_globals=bool(_USES_REGISTRY.search(text)),
         has_local_users=not is_clustered
         and bool(commands.run(["pdbedit", "--list"], timeout_s=_TIMEOUT_S, check=False).output),
-        has_fileid_module=has_fileid_module(),
+        has_fileid_module=FILEID in modules,
         is_member=_is_in_domain(configuration),
         is_enabled=event.is_enabled(SCRIPT),
         is_running=smbd.is_running(event),
         netbios_name=options["netbios name"],
         default_group=domain_users if _is_in_domain(configuration) else "users",
         sections=list(configuration.sections),
+        has_block=bool(_BLOCK.search(text)),
+        modules=modules,
     )
 
 
 @action("samba.configure", script=SCRIPT)
 def configure(_event: ScriptEvent, *, netbios_name: str, registry_globals: bool) -> bool:
-    """See `configure_node`."""
+    """`configure_node` for the commands of older releases."""
     return configure_node(netbios_name=netbios_name, registry_globals=registry_globals)
 
 
 @action("samba.revert", script=SCRIPT)
 def revert(_event: ScriptEvent) -> bool:
-    """See `revert_node`."""
+    """`revert_node` for the commands of older releases."""
     return revert_node()
 
 
@@ -103,13 +107,6 @@ def restart(event: ScriptEvent, *, start: bool) -> None:
     """Restart smbd, or only stop it. A reload cannot turn clustering on or off."""
     with checks.locked(event.state_dir("monitor") / "samba"):
         smbd.run(replace(event, name="startup" if start else "shutdown"))
-
-
-@action("samba.record_setup", script=SCRIPT)
-def record_setup(event: ScriptEvent, *, is_set_up: bool) -> None:
-    """Tell nodes that are added later whether to set up Samba."""
-    with share_database.transaction(event) as transaction:
-        transaction.store(SETUP_KEY, b"yes" if is_set_up and event.is_enabled(SCRIPT) else b"")
 
 
 def configure_node(*, netbios_name: str = "", registry_globals: bool = True) -> bool:
@@ -170,11 +167,6 @@ def remove_block(text: bytes) -> bytes:
     return text[: block.start()] + kept + below
 
 
-def has_fileid_module() -> bool:
-    """Whether Samba's VFS module `fileid` is installed. Raises ServiceError."""
-    return Path(build_option("MODULESDIR"), "vfs/fileid.so").exists()
-
-
 def read_configuration() -> SambaConfiguration:
     """The configuration as it is now. Raises ServiceError."""
     if not shutil.which("smbd"):
@@ -195,4 +187,6 @@ def _is_in_domain(configuration: SambaConfiguration) -> bool:
 
 
 def _uses_registry(configuration: SambaConfiguration) -> bool:
-    return configuration.value("global", "registry shares") == "yes" and any(registry.read().values())
+    return configuration.value("global", "registry shares") == "yes" and any(
+        registry.read(is_clustered=False).values()
+    )

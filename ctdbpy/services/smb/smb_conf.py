@@ -8,33 +8,57 @@ from __future__ import annotations
 
 import os
 import re
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
-from ctdbpy.errors import CheckError, ServiceError
-from ctdbpy.services.runtime import commands
+from ctdbpy.errors import CheckError, ClientError, ServiceError
+from ctdbpy.services.runtime import commands, configured
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage.shares import Share
 
 _TESTPARM: Final = ("testparm", "-v", "-s")
-_TESTPARM_TIMEOUT_S: Final = 10
+_TESTPARM_TIMEOUT_S: Final = 20
+_DAEMON_TIMEOUT_S: Final = 2
 #: smbd reaches these file systems itself, so the paths of their shares are not directories of this host.
 _REMOTE_MODULES: Final = frozenset({"glusterfs", "ceph", "ceph_new"})
+#: Samba keeps other spaces, such as the ideographic one.
+_BLANKS: Final = " \t\r"
 _TRANSPORT_PORTS: Final = {"tcp": 445, "nbt": 139}
+MODULES: Final = "vfs objects"
+FILEID: Final = "fileid"
+#: The mark of a share of the desired state. Samba stores a parameter with a colon, and ignores it.
+MANAGED: Final = "ctdbpy:managed"
 CONTINUOUS: Final = "continuous availability"
 PERSISTENT: Final = "persistent handles"
 #: smbd opens a persistent handle with O_SYNC, but reopens it without when its client reclaims it. The client
 #: does not repeat acknowledged writes, so smbd has to sync each. Source: Samba 4.25's source3/smbd/durable.c.
 SYNCED_WRITES: Final = {"strict sync": "yes", "sync always": "yes"}
 
-# $1: the cache file. If another refresh runs, this one exits at once. The shell writes the file, because
-# testparm does not notice a full disk.
-_REFRESH_SCRIPT: Final = f"""
+# $1: the cache file. $2: the registry's sequence number. If another refresh runs, this one exits at once.
+# testparm takes seconds for thousands of shares, so it runs only if a file or the registry has changed, and
+# once an hour for an include that was missed. The shell writes the file, because testparm does not notice a
+# full disk.
+_REFRESH_SCRIPT: Final = rf"""
 exec 9>"$1.lock"
 flock -n 9 || exit 0
+includes() {{
+    tr -d '\r' <"$1" | sed -nE 's,^\s*(include|config *file)\s*=\s*(/.*\S)\s*$,\2,Ip' | sort -u |
+        while read -r file; do echo "$file"; [ -z "$2" ] || includes "$file" "${{2#.}}"; done
+}}
+stamp() {{
+    main=$(sed -n 's/^Load smb config files from //p' "$1.said")
+    {{ echo "$main"; includes "$main" ...; includes "$1" ...; }} | sort -u |
+        xargs -d '\n' stat -Lc '%n %i %s %z'
+    echo "$2 $(date +%H)"
+}}
+now=$(stamp "$@" 2>&1)
+if [ -s "$1" ] && [ -s "$1.said" ] && [ "$now" = "$(cat "$1.stamp")" ]; then exit 0; fi
 if output=$(timeout -k 1 {_TESTPARM_TIMEOUT_S} testparm -v -s 2>"$1.said"); then
-    printf '%s\\n' "$output" >"$1.new" && mv "$1.new" "$1" && rm -f "$1.trouble"
+    printf '%s\n' "$output" >"$1.new" && mv "$1.new" "$1" && rm -f "$1.trouble" &&
+        printf %s "$now" >"$1.stamp"
 else
     echo "exit status $?" >>"$1.said"
     mv "$1.said" "$1.trouble"
@@ -53,13 +77,13 @@ class SambaConfiguration:
         """Parse the output of testparm."""
         sections: dict[str, dict[str, str]] = {}
         section = sections.setdefault("global", {})
-        for line in text.splitlines():
-            line = line.strip()
+        for line in text.split("\n"):
+            line = line.strip(_BLANKS)
             if line.startswith("[") and line.endswith("]"):
                 section = sections.setdefault(line[1:-1], {})
             elif "=" in line and not line.startswith(("#", ";")):
                 name, _, value = line.partition("=")
-                section[name.strip()] = value.strip()
+                section[name.strip()] = value.strip(_BLANKS)
         return cls(sections)
 
     def ports(self) -> list[int]:
@@ -86,8 +110,7 @@ class SambaConfiguration:
         found = []
         for name, options in self.sections.items():
             directory = options.get("path", "").replace('"', "")
-            modules = self._option(options, "vfs objects").replace(",", " ").split()
-            is_remote = any(Path(each.partition(":")[0]).stem in _REMOTE_MODULES for each in modules)
+            is_remote = any(map(is_remote_module, split_list(self._option(options, MODULES))))
             is_off = self._option(options, "available").lower() == "no"
             if name == "global" or not directory.startswith("/") or is_remote or is_off:
                 continue
@@ -97,6 +120,23 @@ class SambaConfiguration:
                 is_writable = self._option(options, "read only").lower() == "no"
                 found.append(Share(directory, is_writable or bool(self._option(options, "write list"))))
         return list(dict.fromkeys(found))
+
+    def directory_of(self, name: str) -> Share | None:
+        """What `shares` has for one section."""
+        single = SambaConfiguration({each: self.sections[each] for each in ("global", name)})
+        return next(iter(single.shares()), None)
+
+    def without_fileid(self) -> dict[str, str]:
+        """The directories, by name, of the shares whose files smbd identifies by their device number."""
+        names = [name for name in self.sections if FILEID not in split_list(self.text(name, MODULES))]
+        return {name: each.directory for name in names if (each := self.directory_of(name))}
+
+    def without_posix_locks(self) -> dict[str, str]:
+        """The directories, by name, of the shares whose locks NFS clients do not see."""
+        names = [name for name in self.sections if self.value(name, "posix locking") == "no"]
+        return {
+            name: each.directory for name in names if (each := self.directory_of(name)) and not each.is_parent
+        }
 
     def unsynced_continuous_shares(self) -> list[str]:
         """The names of the shares that grant persistent handles, but lack `SYNCED_WRITES`."""
@@ -129,10 +169,14 @@ class ConfigurationCache:
 
     def load(self) -> SambaConfiguration | None:
         """The cached configuration; None if there is none yet."""
+        return SambaConfiguration.parse(text) if (text := self.text()) else None
+
+    def text(self) -> str:
+        """The cached output; "" if there is none yet."""
         try:
-            return SambaConfiguration.parse(self._cache_file.read_text(encoding="utf-8", errors="replace"))
+            return self._cache_file.read_text(encoding="utf-8", errors="replace").strip()
         except FileNotFoundError:
-            return None
+            return ""
 
     def run_testparm(self) -> SambaConfiguration:
         """Run testparm now, and cache its output. Raises CheckError."""
@@ -146,9 +190,19 @@ class ConfigurationCache:
         self._error_file.unlink(missing_ok=True)
         return SambaConfiguration.parse(result.output)
 
-    def refresh(self) -> None:
-        """Run testparm in the background, for the next event."""
-        commands.spawn_detached(["sh", "-c", _REFRESH_SCRIPT, "sh", str(self._cache_file)])
+    def refresh(self, event: ScriptEvent) -> None:
+        """In the background, run testparm for the next event if the configuration may have changed."""
+        # Imported here, because no other event of 50.samba needs them.
+        from ctdbpy.client.connection import Connection
+        from ctdbpy.wire.controls import Control
+        from ctdbpy.wire.records import db_id_of
+
+        try:
+            with Connection(configured.paths(event).socket, timeout_s=_DAEMON_TIMEOUT_S) as connection:
+                number = connection.try_ask(Control.GET_DB_SEQNUM, db_id_of("registry.tdb"))
+        except ClientError:
+            number = time.time()
+        commands.spawn_detached(["sh", "-c", _REFRESH_SCRIPT, "sh", str(self._cache_file), str(number)])
 
     def refresh_error(self) -> str | None:
         """Why the last refresh failed; None if it succeeded."""
@@ -161,6 +215,16 @@ class ConfigurationCache:
     def invalidate(self) -> None:
         """Delete the cache file, so that the next event runs testparm."""
         self._cache_file.unlink(missing_ok=True)
+
+
+def split_list(text: str) -> list[str]:
+    """The items of a parameter such as `valid users`."""
+    return [each.replace('"', "") for each in re.findall(r'(?:"[^"]*"|[^ \t,"])+', text)]
+
+
+def is_remote_module(module: str) -> bool:
+    """Whether smbd reaches the file system itself with this VFS module."""
+    return os.path.basename(module.partition(":")[0]).removesuffix(".so") in _REMOTE_MODULES
 
 
 def main_file() -> Path:

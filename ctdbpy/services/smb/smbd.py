@@ -3,25 +3,39 @@
 
 from __future__ import annotations
 
+import socket
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.parsing.addresses import parse_address
-from ctdbpy.errors import CheckError, ServiceError
-from ctdbpy.services.runtime import addresses, checks, ctdb_tool, service_control, state, supervisor
+from ctdbpy.errors import CheckError, ProgramTimeout, ServiceError
+from ctdbpy.programs import run_program
+from ctdbpy.services.runtime import (
+    addresses,
+    checks,
+    commands,
+    configured,
+    ctdb_tool,
+    service_control,
+    state,
+    supervisor,
+)
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.services.runtime.supervisor import SupervisedService
-from ctdbpy.services.smb import probe
+from ctdbpy.services.smb import file_ids, probe
 from ctdbpy.services.smb.smb_conf import PERSISTENT, ConfigurationCache, SambaConfiguration
 from ctdbpy.services.storage import shares
 from ctdbpy.services.storage.shares import FileServer
 
 _SMBD: Final = Daemon(("smbd", "smb"), ("smbd", "-D"), "smbd", Path("/run/samba/smbd.pid"), listens=True)
 _SKIP_OPTION: Final = "CTDB_SAMBA_SKIP_ADDRESSES"
+_CONTROL_TIMEOUT_S: Final = 20
+_RESOLVE_TIMEOUT_S: Final = 3
 _PORT_MAX: Final = 65535
 _NETBIOS_PORT: Final = 139
 
@@ -63,6 +77,25 @@ def reconfigure(event: ScriptEvent, *, needs_persistent_handles: bool) -> None:
         # A health check waits for this lock, so it does not run during the restart.
         with checks.locked(event.state_dir("monitor") / "samba"):
             run(replace(event, name="startup" if restarts else "reload"))
+
+
+def reload_shares(event: ScriptEvent, *, removed: list[str]) -> None:
+    """Have smbd read its shares, and disconnect the clients of removed ones. Raises ServiceError."""
+    if is_running(event):
+        for message in (["reload-config"], *(["close-share", name] for name in removed)):
+            commands.run(["smbcontrol", "--", "smbd", *message], timeout_s=_CONTROL_TIMEOUT_S)
+
+
+def is_standalone(event: ScriptEvent) -> bool:
+    """Whether an smbd runs that is no client of the daemon. Raises CtdbpyError."""
+    from ctdbpy.client.connection import Connection
+    from ctdbpy.client.nodes import process_exists
+
+    if not is_running(event):
+        return False
+    with Connection(configured.paths(event).socket, timeout_s=_CONTROL_TIMEOUT_S) as connection:
+        pids = service_control.processes(_smbd(event))
+        return not any(process_exists(connection, connection.pnn, pid) for pid in pids)
 
 
 def is_running(event: ScriptEvent) -> bool:
@@ -109,7 +142,7 @@ def _monitor(event: ScriptEvent, smbd: Daemon) -> None:
     if configuration is not None:
         if refresh_error := cache.refresh_error():
             event.conditions.append(codes.SAMBA_CONFIGURATION_STALE(error=refresh_error))
-        cache.refresh()
+        cache.refresh(event)
 
 
 def _cache(event: ScriptEvent) -> ConfigurationCache:
@@ -176,13 +209,29 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
     # Directories first: if a file system stalls, smbd often waits, too, and this check names the cause.
     if configuration is not None:
         with checks.tolerate_check_errors(event):
-            shares.check(event, file_server, watch, after_s=after_s)
+            if shares.check(event, file_server, watch, after_s=after_s):
+                event.conditions.extend(file_ids.find_unshared_locks(event, configuration))
+    with checks.tolerate_check_errors(event):
+        event.conditions.extend(_check_host_name())
     if ports:
         with (
             checks.tolerate_check_errors(event),
             checks.report_long_wait(event, lambda: codes.SERVER_HANGS(server="smbd"), watch, after_s=after_s),
         ):
             _check_negotiate(event, ports, configuration)
+
+
+def _check_host_name() -> list[Condition]:
+    """For each login by NTLM, smbd resolves the host's name, and waits as long as the resolver does."""
+    name = socket.gethostname()
+    with suppress(OSError):
+        if name.lower() in Path("/etc/hosts").read_text(encoding="utf-8", errors="replace").lower().split():
+            return []
+    try:
+        run_program(["getent", "ahosts", "--", name], timeout_s=_RESOLVE_TIMEOUT_S)
+    except ProgramTimeout:
+        return [codes.HOST_NAME_HANGS(name=name)]
+    return []
 
 
 def _ports(event: ScriptEvent, configuration: SambaConfiguration | None) -> list[int]:

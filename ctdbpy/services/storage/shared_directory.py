@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Node actions that check and create the directory of a new share or export.
+"""Checks and creates the directory of a new share, export or LUN.
 
 To prove that all nodes have the same directory, one node creates a marker file, and all look for it.
 """
@@ -12,7 +12,9 @@ import os
 import pwd
 import re
 import struct
+import unicodedata
 from contextlib import ExitStack, suppress
+from functools import cache
 from pathlib import Path
 from typing import Final, TypedDict
 
@@ -22,9 +24,11 @@ from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 
 #: A share of these would let its users take over the node.
-_SYSTEM: Final = re.compile(r"/(bin|boot|dev|etc|lib(32|64|x32)?|proc|root|run|sbin|sys|usr)(/.*)?|/")
+_SYSTEM: Final = re.compile(r"/(bin|boot|dev|etc|lib(32|64|x32)?|proc|root|sbin|sys|usr)(/.*)?|/")
 #: The same, unless a cluster file system is mounted there.
-_SYSTEM_IF_LOCAL: Final = re.compile(r"/(home|opt|tmp|var)(/.*)?")
+_SYSTEM_IF_LOCAL: Final = re.compile(r"/(home|opt|run|tmp|var)(/.*)?")
+#: Controls, line and paragraph separators, and bytes that are not UTF-8.
+_UNSAFE_CATEGORIES: Final = ("Cc", "Zl", "Zp", "Cs")
 _MARKER_PREFIX: Final = ".ctdbctl-probe-"
 _PATH_BYTES_MAX: Final = 1000
 #: "u::rwx,g::rwx,o::-" as in linux/posix_acl_xattr.h. A default ACL overrides the umask of a file's creator.
@@ -50,14 +54,24 @@ def normalize(path: str) -> str:
     if not path.startswith("/") or ".." in Path(path).parts:
         raise InvalidArgument(f"cannot use {path!r}: give an absolute path without '..'")
     path = os.path.normpath("/" + path.lstrip("/"))
-    if not path.isprintable() or re.search(r'["%\\]|  | $', path) or len(path.encode()) > _PATH_BYTES_MAX:
+    reject_control_characters(path, "use")
+    if re.search(r'["%\\]|  | $', path) or len(path.encode()) > _PATH_BYTES_MAX:
         raise InvalidArgument(
             f'cannot use {path!r}: a path has up to {_PATH_BYTES_MAX} bytes, without " % \\, '
-            "control characters, and double or final spaces"
+            "and double or final spaces"
         )
     if _SYSTEM.fullmatch(path):
         raise InvalidArgument(f"cannot use {path!r}: it is a system directory")
     return path
+
+
+def reject_control_characters(text: str, verb: str) -> None:
+    """Raise InvalidArgument for a character that cannot stand in a line of a server's configuration."""
+    for character in text:
+        if not character.isprintable() and unicodedata.category(character) in _UNSAFE_CATEGORIES:
+            raise InvalidArgument(
+                f"cannot {verb} {text!r}: it has the control character U+{ord(character):04X}"
+            )
 
 
 def overlaps(one: str, other: str) -> bool:
@@ -65,51 +79,67 @@ def overlaps(one: str, other: str) -> bool:
     return Path(one).is_relative_to(other) or Path(other).is_relative_to(one)
 
 
-def nearest_existing(path: str) -> Path:
-    """The directory or its nearest parent. Raises CtdbpyError if this node must not serve the path."""
+def require_servable(path: str) -> None:
+    """Raise CtdbpyError if this node must not serve the path."""
     path = normalize(path)
     if (real := os.path.realpath(path)) != path:
         raise ServiceError(f"cannot use {path!r}: it leads through a symbolic link; give {real!r}")
-    if _SYSTEM_IF_LOCAL.fullmatch(path) and _mount(path).is_local:
+    # A directory that is bound from a disk may be a container's volume, but not in /run.
+    mount = _mount(path) if _SYSTEM_IF_LOCAL.fullmatch(path) else None
+    if mount and mount.is_disk and (mount.is_local or overlaps(path, "/run")):
         raise ServiceError(f"cannot use {path!r}: it is a system directory on the node's own disk")
+
+
+def nearest_existing(path: str) -> Path:
+    """The directory or its nearest parent. Raises CtdbpyError if this node must not serve the path."""
+    require_servable(path)
     nearest = next(each for each in (Path(path), *Path(path).parents) if each.exists())
     if not nearest.is_dir():
         raise ServiceError(f"cannot use {path!r}: '{nearest}' is not a directory")
     return nearest
 
 
-@action("directory.mark", script="00.ctdb")
-def mark(_event: ScriptEvent, *, path: str, token: int) -> bool:
-    """Create the marker. Returns False if the file system is read-only."""
+def mark(path: str, token: int, markers: ExitStack) -> bool:
+    """Create the marker, which `markers` deletes. Returns False if the file system is read-only."""
+    marker = _marker(nearest_existing(path), token)
     try:
-        _marker(path, token).touch(0o600, exist_ok=False)
+        marker.touch(0o600, exist_ok=False)
+        markers.callback(marker.unlink, missing_ok=True)
+    except FileExistsError:
+        pass  # Several new directories have this parent.
     except OSError as error:
         if error.errno == errno.EROFS:
             return False
-        raise ServiceError(f"cannot write to '{nearest_existing(path)}': {error.strerror}") from None
+        raise ServiceError(f"cannot write to '{marker.parent}': {error.strerror}") from None
     return True
-
-
-@action("directory.unmark", script="00.ctdb")
-def unmark(_event: ScriptEvent, *, path: str, token: int) -> None:
-    """Delete the marker."""
-    _marker(path, token).unlink(missing_ok=True)
 
 
 @action("directory.inspect", script="00.ctdb", needs_trust=False)
 def inspect(
     _event: ScriptEvent, *, path: str, token: int, owner: str, group: str, default_group: str
 ) -> DirectoryView:
-    """Look for the marker, and resolve the names. default_group: for a new directory without these."""
+    """`view` for the commands of older releases."""
+    return view(path, token, owner, group, default_group, is_strict=True)
+
+
+def view(
+    path: str, token: int, owner: str, group: str, default_group: str, *, is_strict: bool
+) -> DirectoryView:
+    """Look for the marker, and resolve the names. default_group: for a new directory without these.
+
+    is_strict: a directory that has files must have this owner and group already.
+    """
     nearest, mount = nearest_existing(path), _mount(path)
     exists, status = nearest == Path(path), nearest.stat()
     ids = _resolve(owner, group if exists or owner or group else default_group)
-    # `create` checks this too, but by then smbd may have been restarted.
-    if exists and _has_files(path):
-        _require_owner(path, status, *ids)
+    is_owned = ids[0] in (-1, status.st_uid) and ids[1] in (-1, status.st_gid)
+    if is_strict and exists and not is_owned and _has_files(path):
+        raise ServiceError(
+            f"cannot change the owner of {path!r}: it has files; leave out --owner and --group"
+        )
     return DirectoryView(
         exists=exists,
-        has_marker=_marker(path, token).exists(),
+        has_marker=_marker(nearest, token).exists(),
         is_local=mount.is_local,
         is_fuse=mount.kind.startswith("fuse"),
         inode=status.st_ino,
@@ -120,9 +150,11 @@ def inspect(
     )
 
 
-@action("directory.create", script="00.ctdb")
-def create(_event: ScriptEvent, *, path: str, uid: int, gid: int) -> None:
-    """Create a directory for an owner or a group (-1: none). One that has files is never changed."""
+def create(path: str, uid: int, gid: int) -> bool:
+    """Create a directory for an owner or a group (-1: none).
+
+    False if it has files: it is not changed then.
+    """
     nearest_existing(path)
     os.umask(0o022)
     try:
@@ -135,11 +167,10 @@ def create(_event: ScriptEvent, *, path: str, uid: int, gid: int) -> None:
                 directory = os.open(part, os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=directory)
                 stack.callback(os.close, directory)
             assert directory is not None
-            status = os.fstat(directory)
-            if not _has_files(directory):
-                _set_owner(directory, uid, gid)
-            else:
-                _require_owner(path, status, uid, gid)
+            if _has_files(directory):
+                return False
+            _set_owner(directory, uid, gid)
+            return True
     except OSError as error:
         raise ServiceError(f"cannot create {path!r}: {error.strerror}") from None
 
@@ -147,13 +178,6 @@ def create(_event: ScriptEvent, *, path: str, uid: int, gid: int) -> None:
 def _has_files(directory: str | int) -> bool:
     with os.scandir(directory) as entries:
         return any(not each.name.startswith(_MARKER_PREFIX) for each in entries)
-
-
-def _require_owner(path: str, status: os.stat_result, uid: int, gid: int) -> None:
-    if uid not in (-1, status.st_uid) or gid not in (-1, status.st_gid):
-        raise ServiceError(
-            f"cannot change the owner of {path!r}: it has files; leave out --owner and --group"
-        )
 
 
 def _set_owner(directory: int, uid: int, gid: int) -> None:
@@ -164,6 +188,7 @@ def _set_owner(directory: int, uid: int, gid: int) -> None:
             os.setxattr(directory, "system.posix_acl_default", _GROUP_ACL)
 
 
+@cache
 def _resolve(owner: str, group: str) -> list[int]:
     ids = []
     for kind, name, look_up in (("user", owner, pwd.getpwnam), ("group", group, grp.getgrnam)):
@@ -174,11 +199,15 @@ def _resolve(owner: str, group: str) -> list[int]:
     return ids
 
 
-def _marker(path: str, token: int) -> Path:
-    return nearest_existing(path) / f"{_MARKER_PREFIX}{token:x}"
+def _marker(directory: Path, token: int) -> Path:
+    return directory / f"{_MARKER_PREFIX}{token:x}"
+
+
+#: An action is short, and may have thousands of paths.
+_read_mounts = cache(mounts.read_mounts)
 
 
 def _mount(path: str) -> mounts.Mount:
-    if (mount := mounts.containing_mount(path, mounts.read_mounts())) is None:
+    if (mount := mounts.containing_mount(path, _read_mounts())) is None:
         raise ServiceError(f"cannot find the file system of {path!r}")
     return mount

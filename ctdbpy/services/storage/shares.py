@@ -14,7 +14,7 @@ import errno
 import os
 import select
 import socket
-import time
+import zlib
 from collections.abc import Callable, Collection, Iterator, Sized
 from contextlib import suppress
 from dataclasses import dataclass
@@ -37,8 +37,8 @@ WATCH_EVENT: Final = "watch-mounts"
 LOST_EVENT: Final = "storagelost"
 _RETRY_MS: Final = 1000
 _NEARLY_FULL_PERCENT: Final = 90
-#: Asking starts a process on each node, and a snapshot stays read-only for ever.
-_ASK_PEERS_INTERVAL_S: Final = 60
+#: Of more shares than this, a check probes so many in turn, beside those that it must not lose sight of.
+_PROBES_MAX: Final = 50
 #: Users can cause these errors by renaming or changing a directory.
 _MISSING_ERRNOS: Final = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP)
 
@@ -145,11 +145,12 @@ def check(
     """
     if _is_skipped(event, file_server):
         return False
-    shares, state_dir, what = (
+    all_shares, state_dir, what = (
         file_server.shares(),
         _state_dir(event, file_server),
         file_server.directory_label,
     )
+    shares, turn = _choose_shares(all_shares, state_dir)
     with checks.report_long_wait(
         event,
         lambda: codes.DIRECTORY_HANGS(what=what, path=directories.last_probed(state_dir)),
@@ -164,6 +165,7 @@ def check(
     was_writable, writable = set(state.read(state_file) or ()), set()
     table = mounts.read_mounts()
     read_only, used_percent = [], {}
+    first_on_mount: dict[tuple[mounts.Mount | None, bool], str] = {}
     for share, each in zip(shares, found, strict=True):
         unreachable = partial(codes.DIRECTORY_UNREACHABLE, what=what, path=share.directory, more="")
         if isinstance(each, OSError):
@@ -171,6 +173,7 @@ def check(
             continue
         nearest, missing_reason, usage, is_bare = each
         mount = mounts.containing_mount(nearest, table)
+        first_on_mount.setdefault((mount, share.is_writable), share.directory)
         if mount is not None and not _is_shared(mount, known):
             # A mount that has gone since `enforce_mounts` must not be forgotten.
             paths = (Path(share.directory), Path(nearest))
@@ -191,6 +194,10 @@ def check(
     for directory in read_only:
         reason = codes.DIRECTORY_READ_ONLY(what=what, path=directory, more="")
         (errors if directory in was_writable | writable else warnings).append(reason)
+    if turn:
+        troubled = [each.fact("path") for each in (*errors, *warnings)[:_PROBES_MAX]]
+        with suppress(CheckError):  # The node's own disk may be full.
+            state.write(state_dir / "turn", {**turn, "always": [*first_on_mount.values(), *troubled]})
     if errors:
         raise ServiceError(errors[0])
     if warnings:
@@ -198,7 +205,7 @@ def check(
     _save_mounts(event, file_server, mount_points)
     if writable - was_writable:
         state.write(
-            state_file, sorted(writable | was_writable.intersection(share.directory for share in shares))
+            state_file, sorted(writable | was_writable.intersection(share.directory for share in all_shares))
         )
     _report_space(event, what, used_percent)
     return True
@@ -251,6 +258,27 @@ def _is_skipped(event: ScriptEvent, file_server: FileServer) -> bool:
 # -- directories -------------------------------------------------------------------------------
 
 
+def _choose_shares(shares: list[Share], state_dir: Path) -> tuple[list[Share], dict[str, int]]:
+    """The shares to probe now, and what the next check has to know of this one.
+
+    All are probed after a change of the shares or the mounts. Otherwise the work does not grow with their
+    number: one share on each file system, those that had a problem, and the next few of the others.
+    """
+    if len(shares) <= _PROBES_MAX:
+        return shares, {}
+    last = state.read_dict(state_dir / "turn")
+    digest = zlib.crc32(repr((shares, sorted(mounts.read_mounts()))).encode())
+    if last.get("digest") != digest:
+        return shares, {"digest": digest, "next": 0}
+    start, always = last["next"] % len(shares), set(last["always"])
+    chosen = [
+        share
+        for index, share in enumerate(shares)
+        if share.directory in always or (index - start) % len(shares) < _PROBES_MAX
+    ]
+    return chosen, {"digest": digest, "next": start + _PROBES_MAX}
+
+
 def _report_space(event: ScriptEvent, what: str, used_percent: dict[str, int]) -> None:
     """The conditions have no current figure, so that the verdict can merge those of all nodes."""
     if full := [path for path, percent in used_percent.items() if percent == 100]:
@@ -272,14 +300,8 @@ def _ask_peers(event: ScriptEvent, state_dir: Path, read_only: list[str]) -> set
     paths = [
         each for each in read_only if (mount := mounts.mount_of(each)) and mount.kind != "fuse.ctdbpy-cache"
     ]
-    if not paths:
-        return set()
-    cached, now_s = state.read_dict(state_dir / "peers"), time.monotonic()
-    if cached.get("paths") != paths or not 0 <= now_s - cached["at_s"] < _ASK_PEERS_INTERVAL_S:
-        cached = {"paths": paths, "at_s": now_s, "writable": sorted(space.writable_on_peers(event, paths))}
-        with suppress(CheckError):  # The node's own disk may be full.
-            state.write(state_dir / "peers", cached)
-    return set(cached["writable"])
+    answers = space.ask_peers(event, state_dir / "peers", paths)
+    return {path for path in paths if not all(each["is_read_only"] for each in answers[path])}
 
 
 def _probe(directory: str) -> tuple[str, str, Space, bool]:

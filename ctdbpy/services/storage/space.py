@@ -3,17 +3,21 @@
 
 from __future__ import annotations
 
-import json
 import os
-from typing import Final, TypedDict
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NotRequired, TypedDict
 
 from ctdbpy.config.schema import mounts
-from ctdbpy.errors import ClientError, ServiceError
-from ctdbpy.services.runtime import configured, directories
+from ctdbpy.errors import CheckError, ClientError, ServiceError
+from ctdbpy.services.runtime import configured, directories, state
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 
 _TIMEOUT_S: Final = 5.0
+#: Asking starts a process on each node.
+_ASK_PEERS_INTERVAL_S: Final = 60
 #: File systems refuse writes a little before their last block is used.
 _FULL_BELOW_BYTES: Final = 1 << 20
 
@@ -31,16 +35,17 @@ class Space(TypedDict):
     is_on_root: bool
     is_read_only: bool
     error: str
+    device: NotRequired[int]
 
 
 @action("space.measure", script="00.ctdb", needs_trust=False)
 def measure(event: ScriptEvent, *, paths: list[str]) -> list[Space]:
     """Measure each directory. Raises ServiceError if a file system hangs."""
-    state = event.state_dir("space")
+    state_dir = event.state_dir("space")
     try:
-        results = directories.probe_in_child(paths, read_space, state=state, timeout_s=_TIMEOUT_S)
+        results = directories.probe_in_child(paths, read_space, state=state_dir, timeout_s=_TIMEOUT_S)
     except TimeoutError as error:
-        raise ServiceError(f"cannot reach '{directories.last_probed(state)}': {error}") from None
+        raise ServiceError(f"cannot reach '{directories.last_probed(state_dir)}': {error}") from None
     return [
         Space(
             size_bytes=0,
@@ -63,37 +68,48 @@ def write_error(space: Space) -> str:
     return "its file system is full" if space["used_percent"] == 100 else ""
 
 
-def writable_on_peers(event: ScriptEvent, paths: list[str]) -> set[str]:
-    """Those directories that another node has mounted writable. Nodes that do not answer are ignored."""
+def ask_peers(event: ScriptEvent, cache_file: Path, paths: list[str]) -> dict[str, list[Space]]:
+    """By directory, how the other nodes see it that have it mounted and answer. The answer is cached."""
+    cached, now_s = state.read_dict(cache_file), time.monotonic()
+    if paths and (cached.get("paths") != paths or not 0 <= now_s - cached["at_s"] < _ASK_PEERS_INTERVAL_S):
+        cached = {"paths": paths, "at_s": now_s, "answers": _measure_on_peers(event, paths)}
+        with suppress(CheckError):  # The node's own disk may be full.
+            state.write(cache_file, cached)
+    return {
+        path: [
+            each[index]
+            for each in cached["answers"]
+            if not (each[index]["error"] or each[index]["is_on_root"])
+        ]
+        for index, path in enumerate(paths)
+    }
+
+
+def _measure_on_peers(event: ScriptEvent, paths: list[str]) -> list[list[Space]]:
     # Imported here, because few health checks need them.
     from ctdbpy.client.connection import Connection
     from ctdbpy.client.nodes import Cluster, active
-    from ctdbpy.wire.controls import Control
+    from ctdbpy.services.runtime.node_actions import ask_nodes
 
-    request = json.dumps({"action": measure.name, "arguments": {"paths": paths}})
     try:
         with Connection(configured.paths(event).socket, timeout_s=_TIMEOUT_S) as connection:
             peers = active(Cluster(connection).nodes(), without=connection.pnn)
-            replies = connection.controls(Control.RUN_ACTION, request, nodes=peers)
+            answers = ask_nodes(connection, peers, measure.name, {"paths": paths}, _TIMEOUT_S)[0]
     except ClientError:
-        return set()
-    return {
-        path
-        for reply in replies.values()
-        if reply.status == 0
-        for path, each in zip(paths, json.loads(reply.data), strict=True)
-        if not (each["error"] or each["is_read_only"] or each.get("is_on_root", True))
-    }
+        return []
+    # The first release with this action does not say whether a file system is mounted.
+    return [answer for answer in answers.values() if all("is_on_root" in each for each in answer)]
 
 
 def read_space(path: str) -> Space:
     """Measure a directory in this process. May hang. Raises OSError."""
-    status = os.statvfs(f"{path}/.")
+    status, device = os.statvfs(f"{path}/."), os.stat(path).st_dev
     return Space(
         size_bytes=status.f_blocks * status.f_frsize,
         free_bytes=status.f_bavail * status.f_frsize,
         used_percent=_used_percent(path, status),
-        is_on_root=os.stat(path).st_dev == os.stat("/").st_dev,
+        device=device,
+        is_on_root=device == os.stat("/").st_dev,
         is_read_only=bool(status.f_flag & os.ST_RDONLY),
         error="",
     )

@@ -23,6 +23,7 @@ from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.programs import run_forked
 from ctdbpy.services.runtime import configured, state
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.system import maintenance
 from ctdbpy.store import tdb
 
 #: Timeout for all files together. The event has 30 s, and if it fails the daemon exits.
@@ -36,6 +37,7 @@ def run(event: ScriptEvent) -> None:
     if event.name == "init":
         clear_state(event)
         check_files(event)
+        maintenance.note_start(event)
         # Lets shell scripts see whether a database exists, without starting a program.
         (event.state / "persistent-databases").symlink_to(configured.paths(event).persistent)
 

@@ -1,36 +1,94 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Writes maintenance records. This is a node action, because only an active node can commit."""
+"""Writes maintenance records, and keeps this node in line with its own.
+
+Records are written by node actions, because only an active node can commit.
+"""
 
 from __future__ import annotations
 
+import shutil
+import sys
 import time
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.databases import attach
 from ctdbpy.client.maintenance import OUT_OF_SERVICE, find_record
-from ctdbpy.client.nodes import Cluster
+from ctdbpy.client.nodes import Cluster, process_exists
 from ctdbpy.client.transactions import Transaction
-from ctdbpy.errors import CtdbpyError
-from ctdbpy.services.runtime import configured
+from ctdbpy.conditions import codes
+from ctdbpy.errors import ClientError, ServiceError
+from ctdbpy.services.runtime import commands, configured, state
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.wire.constants import DbFlag
+from ctdbpy.store.maintenance import read_maintenance
+from ctdbpy.wire.constants import DbFlag, NodeFlag
+from ctdbpy.wire.controls import Control
 from ctdbpy.wire.maintenance import DATABASE, TEXT_MAX, Maintenance, record_key
+from ctdbpy.wire.structures import NodeEntry
 
 _TIMEOUT_S: Final = 10.0
+_DRAIN_TIMEOUT_S: Final = 600.0
 
 
 def run(event: ScriptEvent) -> None:
-    """At `startup`: a node that was drained without a reason serves again, so its maintenance is over."""
+    """Handle an event, or `finish` a drain. Raises ServiceError if the node is to stay stopped."""
+    if event.name == "finish":
+        _finish_drain(event)
+        return
     try:
         with _connect(event) as connection:
             node = Cluster(connection).node(connection.pnn)
             record = find_record(connection, node)
-            if record and not record.reason and not node.flags & OUT_OF_SERVICE:
-                _store(connection, node.pnn, b"")
-    except CtdbpyError as error:
+            if event.name == "startup" and record and record.reason and _is_new(event, node, record):
+                connection.ask(Control.STOP_NODE)
+                (_directory(event) / "stopped").touch()
+                raise ServiceError(
+                    codes.STAYS_STOPPED(because=codes.DRAINED(by=record.by, note=record.reason))
+                )
+            _follow(event, connection, node, record)
+    except ClientError as error:
         event.warnings.append(f"WARNING: cannot check whether this node's maintenance is over: {error}")
+
+
+def note_start(event: ScriptEvent) -> None:
+    """At `init`: keep the records as the daemon finds them, before it fetches those of the other nodes."""
+    for path in configured.paths(event).persistent.glob(f"{DATABASE}.*"):
+        if path.suffix[1:].isdigit():
+            with suppress(OSError):
+                shutil.copyfile(path, _directory(event) / "at-start")
+
+
+def _is_new(event: ScriptEvent, node: NodeEntry, record: Maintenance) -> bool:
+    """Whether the daemon has started without knowing the record, as it does on a new disk."""
+    directory = _directory(event)
+    known = read_maintenance(directory / "at-start", node.address.host)
+    return known != record and not (directory / "stopped").exists()
+
+
+def _follow(event: ScriptEvent, connection: Connection, node: NodeEntry, record: Maintenance | None) -> None:
+    """Finish a drain whose command has died. Delete the record when the node serves again."""
+    marker = _directory(event) / "drain"
+    process = state.read_dict(marker).get("process")
+    if process and process_exists(connection, *process):
+        return
+    if record and node.flags & OUT_OF_SERVICE:
+        state.write(marker, {"force": state.read_dict(marker).get("force", False)})
+        if process and not node.flags & NodeFlag.STOPPED:
+            commands.spawn_event("maintenance", "finish")
+        return
+    if record:
+        _store(connection, node.pnn, b"")
+    marker.unlink(missing_ok=True)
+
+
+def _finish_drain(event: ScriptEvent) -> None:
+    force = ["--force"] * bool(state.read_dict(_directory(event) / "drain").get("force"))
+    with _connect(event) as connection:
+        drain = ["node", "drain", str(connection.pnn), "--yes", *force]
+    commands.run([sys.executable, "-P", "-m", "ctdbpy.cli", *drain], timeout_s=_DRAIN_TIMEOUT_S)
 
 
 # These actions need no trust: a peer on a link without TLS can stop nodes and commit records anyway.
@@ -49,6 +107,16 @@ def end(event: ScriptEvent, *, node: int) -> None:
     """Delete a node's record."""
     with _connect(event) as connection:
         _store(connection, node, b"")
+
+
+@action("maintenance.expect", script="00.ctdb", needs_trust=False)
+def expect(event: ScriptEvent, *, process: list[int] | None, force: bool) -> None:
+    """This node is being drained by the command with this node and pid. None: that command has ended."""
+    state.write(_directory(event) / "drain", {"process": process, "force": force})
+
+
+def _directory(event: ScriptEvent) -> Path:
+    return event.state_dir("maintenance")
 
 
 def _connect(event: ScriptEvent) -> Connection:

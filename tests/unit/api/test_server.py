@@ -478,7 +478,7 @@ def test_both_clients_read_the_same_streams_even_inside_an_event_loop(api: Api) 
     async def compare(blocking: Client) -> None:
         async with AsyncClient(api.unix) as client:
             await client.databases.attach(database="both.tdb", kind="persistent")
-            await client.databases.put(database="both.tdb", records=(Record(b"key", b"password"),))
+            await client.databases.put(database="both.tdb", records=(Record(b"key", b"Secr3t"),))
             pairs = [each async for each in client.traverse_with_headers("both.tdb")]
             assert pairs and pairs == list(blocking.traverse_with_headers("both.tdb"))
             assert await anext(client.events()) == next(blocking.events())
@@ -487,7 +487,7 @@ def test_both_clients_read_the_same_streams_even_inside_an_event_loop(api: Api) 
 
     with Client(api.unix) as blocking:
         asyncio.run(compare(blocking))
-    assert "password" not in api.audit_log.read_text()
+    assert "Secr3t" not in api.audit_log.read_text()
 
 
 def test_control_characters_are_escaped_in_the_audit_log(api: Api) -> None:

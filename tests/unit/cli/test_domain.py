@@ -7,8 +7,10 @@ import io
 
 import pytest
 
+from ctdbpy.admin.commands import domain as commands
+from ctdbpy.admin.commands.definition import loggable
 from ctdbpy.admin.commands.domain import join
-from ctdbpy.cli.ctdbctl.domain import _read_password, domain
+from ctdbpy.cli.ctdbctl.domain import domain, read_password
 from ctdbpy.errors import InvalidArgument
 from tests.tidy.tree import ROOT
 
@@ -35,10 +37,15 @@ def test_bad_input_is_refused_before_the_cluster_is_asked(bad):
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_a_password_file_may_come_from_windows(encoding):
-    assert _read_password("admin", io.BytesIO(" pä%s \r\n".encode(encoding))) == " pä%s "
+    assert read_password("admin", io.BytesIO(" pä%s \r\n".encode(encoding))) == " pä%s "
 
 
 def test_the_manual_has_all_options_of_a_join():
     manual = (ROOT / "docs/how-to/domain.md").read_text()
     options = {(each.secondary_opts or each.opts)[0] for each in domain.commands["join"].params}
     assert {each for each in options if each not in manual} <= {"--yes", "-y", "--json", "--only"}
+
+
+def test_a_password_in_the_user_name_is_not_logged():
+    logged = loggable(commands.join, {"user": "Administrator%Secr3t", "password": "Secr3t"})
+    assert "Administrator" in logged["user"] and "Secr3t" not in repr(logged)

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar, Final, TypedDict
+from typing import TYPE_CHECKING, ClassVar, Final, NotRequired, TypedDict
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import replace_file
@@ -53,13 +53,17 @@ class ServerProfile:
 
 
 class ConfiguredExport(TypedDict):
-    """An export in an administrator's own file. is_mounted: its path is a directory of this host."""
+    """An export in an administrator's own file. is_mounted: its path is a directory of this host.
+
+    pseudo: where NFSv4 clients of NFS-Ganesha find its files.
+    """
 
     path: str
     export_id: int | None
     clients: list[str]
     read_only: bool
     is_mounted: bool
+    pseudo: NotRequired[str]
 
 
 class NfsServer(ABC):

@@ -60,19 +60,21 @@ class GaneshaConfiguration:
 
     def describe_exports(self) -> list[ConfiguredExport]:
         """All exports, also those of storage that is not mounted here."""
-        return [
-            ConfiguredExport(
-                path=path,
-                export_id=next(
-                    (int(each) for each in _values(export, "Export_Id") if each.isdecimal()), None
-                ),
-                clients=self._allowed_clients(export),
-                read_only=not self._is_writable(export),
-                is_mounted=_is_local(export),
-            )
-            for export in _blocks(self._text, "EXPORT")
-            for path in _values(export, "Path")[:1]
-        ]
+        found = []
+        for export in _blocks(self._text, "EXPORT"):
+            for path in _values(export, "Path")[:1]:
+                number = next((int(each) for each in _values(export, "Export_Id") if each.isdecimal()), None)
+                described = ConfiguredExport(
+                    path=path,
+                    export_id=number,
+                    clients=self._allowed_clients(export),
+                    read_only=not self._is_writable(export),
+                    is_mounted=_is_local(export),
+                )
+                if (pseudo := _values(export, "Pseudo")) and "PSEUDO" not in _fsals(export):
+                    described["pseudo"] = pseudo[0]
+                found.append(described)
+        return found
 
     def includes(self, path: Path) -> bool:
         """Whether this file is included."""
@@ -283,7 +285,9 @@ def _files(target: Path) -> list[Path]:
 
 
 def _values(text: str, name: str, value: str = _VALUE) -> list[str]:
-    return [_unquote(each.strip()) for each in re.findall(rf"\b{name}\s*=\s*({value})", text, re.IGNORECASE)]
+    """The values of a parameter. What only looks like one inside a quoted string does not count."""
+    found = re.finditer(rf"{_QUOTED}|\b{name}\s*=\s*({value})", text, re.IGNORECASE)
+    return [_unquote(each[1].strip()) for each in found if each[1] is not None]
 
 
 def _blocks(text: str, name: str) -> Iterator[str]:

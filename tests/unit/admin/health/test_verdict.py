@@ -181,3 +181,10 @@ def test_planned_maintenance_is_ok_until_clients_lose_something(flag):
     assert verdict.text == "OK: 2 nodes serve, and 2 public addresses; node 2 in maintenance"
     assert [each.text for each in verdict.findings] == ["node 2 is in planned maintenance by anna: new disk"]
     assert evaluate(replace(seen, addresses={ONE: None})).level is Level.ERROR
+
+
+def test_a_node_with_another_cluster_file_is_a_warning():
+    assert not evaluate(sight(files={0: "a", 1: "a"})).findings
+    assert evaluate(sight(files={0: "b", 1: "a", 2: "a"})).text.startswith(
+        "WARNING: cluster.yaml on node 0 differs"
+    )

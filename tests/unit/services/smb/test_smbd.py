@@ -372,3 +372,25 @@ def test_a_configuration_without_ports_is_reported(stage: Stage) -> None:
     configure(stage, ports="")
     said = "cannot check smbd: 'smb ports' of its configuration names none; set CTDB_SAMBA_CHECK_PORTS\n"
     assert run(stage, "monitor") == (0, f"TROUBLE: {said}")
+
+
+def test_testparm_runs_again_only_after_a_change_of_a_file_or_the_registry(tmp_path: Path) -> None:
+    main, included, runs = tmp_path / "smb.conf", tmp_path / "more.conf", tmp_path / "runs"
+    main.write_text(f"[global]\r\n Include = {included}\r\n")
+    for name, script in {
+        "testparm": f"echo >>{runs}; echo Load smb config files from {main} >&2; echo '[global]'",
+        "date": "echo 12",
+    }.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+
+    def refresh(registry: int) -> int:
+        runs.write_text("")
+        argv = ["sh", "-c", smb_conf._REFRESH_SCRIPT, "sh", tmp_path / "cache", str(registry)]
+        subprocess.run(argv, env={"PATH": f"{tmp_path}:{os.defpath}"}, check=True, timeout=60)
+        return len(runs.read_text())
+
+    # The first run only finds out which files there are.
+    assert [refresh(each) for each in (1, 1, 1, 2, 2)] == [1, 1, 0, 1, 0]
+    included.write_text("[a]\n")
+    assert [refresh(2), refresh(2)] == [1, 0]

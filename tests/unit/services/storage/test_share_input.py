@@ -7,15 +7,14 @@ import os
 
 import pytest
 
-from ctdbpy.admin.commands import shares
-from ctdbpy.admin.shares.directories import SharedDirectory
-from ctdbpy.errors import CheckError, ClientError, InvalidArgument
+from ctdbpy.errors import CheckError, InvalidArgument, ServiceError
+from ctdbpy.services.nas.entries import Share, check_share_name
+from ctdbpy.services.nas.validation import fileid_parameters, why_not_export
 from ctdbpy.services.nfs import export_table
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import setup
-from ctdbpy.services.smb.managed_shares import check_new_name, to_parameters
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage.shared_directory import normalize
 
@@ -23,15 +22,24 @@ EXPORT = {"path": "/fs/ü #", "export_id": 1000, "clients": ["*"], "read_only": 
 
 
 def settings(given):
-    return to_parameters(dict.fromkeys(["comment", "allow", "read_only", "browseable"]) | given)
+    Share("docs", "/fs/docs", **given).check()
 
 
 @pytest.mark.parametrize(
     ("check", "values"),
     [
         (normalize, ["", "docs", "/", "//etc/", "/fs/../etc", "/fs/a\nb", "/fs/%U", "/fs/a /", "/fs/\udce9"]),
-        (check_new_name, ["", "Global", "glo bal", "IPC$", "a]", "a\nb", "-a", " a", "*", "a" * 81]),
-        (settings, [{"comment": "a\nb"}, {"comment": "a\\ "}, {"allow": [""]}, {"allow": ["a,b"]}]),
+        (check_share_name, ["", "Global", "glo bal", "IPC$", "a]", "a\nb", "-a", " a", "*", "a" * 81]),
+        (
+            settings,
+            [
+                {"comment": "a\nb"},
+                {"comment": "a\\ "},
+                {"allow": [""]},
+                {"allow": ["a,b"]},
+                {"modules": ["/tmp/x.so"]},
+            ],
+        ),
         (export_table.normalize_clients, [[], [""], ["a(rw)"], ["a;"], ["192.0.2.1/24"], ["0.0.0.0/0"]]),
     ],
 )
@@ -90,6 +98,20 @@ def test_undoing_the_setup_keeps_later_edits_in_their_section(newline, inside, b
 
 
 def test_equal_device_numbers_of_a_network_file_system_are_not_trusted() -> None:
-    directory = SharedDirectory("/fs", [{"device": os.makedev(0, 45)}] * 2, "")
-    with pytest.raises(ClientError, match="install samba-vfs-modules"):
-        shares._fileid_algorithm(directory, has_module=False)
+    with pytest.raises(ServiceError, match="install samba-vfs-modules"):
+        fileid_parameters("/fs", [{"device": os.makedev(0, 45)}] * 2, has_module=False)
+
+
+@pytest.mark.parametrize("text", ["営業\u3000部", "Service\u00a0ventes"])
+def test_spaces_of_other_scripts_are_ordinary_text(text) -> None:
+    Share(text, f"/fs/{text}", text).check()
+
+
+def test_an_export_below_anothers_pseudo_path_is_refused_and_a_quoted_path_stays_text(tmp_path) -> None:
+    (own := tmp_path / "ganesha.conf").write_text(
+        'EXPORT { Path = "/lake/path=2026"; Pseudo = /; Export_Id = 1; }'
+    )
+    server = Ganesha(ScriptEvent("monitor", (), tmp_path, tmp_path, {"CTDB_GANESHA_CONF": str(own)}))
+    state = {"is_installed": True, "is_running": False, "by_hand": server.exports_by_hand()}
+    assert [each["path"] for each in state["by_hand"]] == ["/lake/path=2026"]
+    assert "give that one another Pseudo" in why_not_export("/fs/new", 0, state)

@@ -4,8 +4,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
-from typing import Final, ParamSpec, TypeVar
+from collections.abc import Iterable, Mapping
+from typing import Any, Final, ParamSpec, TypeVar
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import ClientError
@@ -25,14 +25,21 @@ def run_on_nodes(
 ) -> tuple[dict[int, R], dict[int, str]]:
     """Returns the results and the errors, both by pnn. Give the action's arguments by keyword."""
     assert not args
+    return ask_nodes(connection, nodes, action.name, kwargs, _TIMEOUT_S)
+
+
+def ask_nodes(
+    connection: Connection, nodes: Iterable[int], name: str, arguments: Mapping[str, object], timeout_s: float
+) -> tuple[dict[int, Any], dict[int, str]]:
+    """`run_on_nodes` for a caller that cannot wait as long as an action may take."""
     pnns = list(nodes)
-    request = json.dumps({"action": action.name, "arguments": kwargs})
-    replies = connection.controls(Control.RUN_ACTION, request, nodes=pnns, timeout_s=_TIMEOUT_S)
-    results: dict[int, R] = {}
+    request = json.dumps({"action": name, "arguments": arguments})
+    replies = connection.controls(Control.RUN_ACTION, request, nodes=pnns, timeout_s=timeout_s)
+    results: dict[int, Any] = {}
     errors: dict[int, str] = {}
     for pnn in pnns:
         if (reply := replies.get(pnn)) is None:
-            errors[pnn] = f"no answer within {_TIMEOUT_S:g} s"
+            errors[pnn] = f"no answer within {timeout_s:g} s"
         elif reply.status == 0:
             results[pnn] = json.loads(reply.data)
         elif reply.status == ACTION_FAILED:
@@ -40,6 +47,24 @@ def run_on_nodes(
         else:
             errors[pnn] = f"it cannot be reached, or runs an older release ({reply.error or reply.status})"
     return results, errors
+
+
+def start_on_nodes(connection: Connection, nodes: Iterable[int], action: Action[[], None]) -> None:
+    """Start an action, and wait for neither its end nor its errors."""
+    for pnn in nodes:
+        connection.tell(
+            Control.RUN_ACTION, json.dumps({"action": action.name, "arguments": {}}), destnode=pnn
+        )
+    # The daemon has sent them on when it answers this.
+    connection.control(Control.PING)
+
+
+def require_all(outcome: tuple[dict[int, R], dict[int, str]]) -> dict[int, R]:
+    """The results of `run_on_nodes`. Raises ClientError with the first error."""
+    results, errors = outcome
+    for pnn, error in errors.items():
+        raise ClientError(f"node {pnn}: {error}")
+    return results
 
 
 def run_on_node(

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from ctdbpy.services.smb.managed_shares import _describe
+from ctdbpy.services.smb.share_list import _describe
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 
 

@@ -1,0 +1,250 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The desired state as one file: show it, and make the cluster so."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+
+from ctdbpy.admin.commands import domain as domain_commands
+from ctdbpy.admin.commands.answers import Answer
+from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.nas import change
+from ctdbpy.admin.nas.change import Current, EntryRefused, Outcome
+from ctdbpy.admin.nas.file import Domain, NasFile, format_file, format_value, parse
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.errors import ClientError, InvalidArgument
+from ctdbpy.services.domain import steps
+from ctdbpy.services.nas import entries, inspection
+from ctdbpy.services.nas.document import Document, EntryError
+from ctdbpy.services.nas.entries import Continuous, Export, SambaSetup, Service, Share, Target, Value
+from ctdbpy.services.nfs import managed_exports
+
+
+@dataclass(frozen=True, slots=True)
+class NasText(Answer):
+    """The desired state in the format of nas.yaml. It has no passwords.
+
+    Attributes:
+        warnings: What the cluster serves, but the text lacks.
+    """
+
+    text: str
+    warnings: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class NasApplied(Answer):
+    """The result of applying nas.yaml, or of a dry run.
+
+    Attributes:
+        changes: One line for each entry that changes. It is empty if the cluster is as the file says.
+        diff: The same, field by field.
+        failed: The entries that a server has refused. They have their earlier values again.
+        warning: Set if the change is committed, but not all nodes have applied it yet.
+    """
+
+    done: str
+    changed: bool
+    changes: tuple[str, ...] = ()
+    diff: str = ""
+    failed: tuple[str, ...] = ()
+    warning: str | None = None
+
+
+@command("Nas", Role.ADMINISTER, read_only=True)
+def dump(cluster: Cluster) -> NasText:
+    """Print the shares, exports, LUNs, services and the domain, as `apply` takes them."""
+    current = change.read(cluster, with_shares=True)
+    document = current.document
+    by_hand = {
+        "shares": [
+            name
+            for name in current.sections
+            if name.lower() not in ("global", "homes", "printers", "print$")
+            and not document.find(Share(name, ""))
+        ],
+        "exports": [each["path"] for each in change.run_here(cluster, managed_exports.inspect)["by_hand"]],
+        "targets": [
+            each["target"]
+            for each in change.run_here(cluster, inspection.list_luns)
+            if not each["is_managed"]
+        ],
+    }
+    warnings = [
+        f"the {kind} that were made by hand are left out: {_enumerate(names)}"
+        for kind, names in by_hand.items()
+        if names
+    ]
+    if changed := [
+        each.name for key in current.changed_by_hand if isinstance(each := document.value(key), Share)
+    ]:
+        warnings.append(f"what was changed by hand in these shares is left out: {_enumerate(changed)}")
+    return NasText(format_file(document, _domain_of(cluster)), tuple(warnings))
+
+
+@command("Nas", Role.ADMINISTER, secrets=("text", "password"))
+def apply(
+    cluster: Cluster,
+    *,
+    text: str,
+    source: str = "nas.yaml",
+    prune: bool = False,
+    dry_run: bool = False,
+    user: str = "Administrator",
+    password: str = "",
+) -> NasApplied:
+    """Make the cluster as nas.yaml says, in one transaction. If the file has an error, nothing is changed.
+
+    Args:
+        text: The content of the file.
+        source: Its name for messages.
+        prune: Remove the shares, exports, targets and services that the file lacks. No file is deleted.
+        dry_run: Only check the file, and report what would change.
+        user: An account that may add computers to the domain.
+        password: That user's password. It is needed only to join the file's domain, and is not stored.
+    """
+    file = parse(text, source)
+    change.require_ready(cluster)
+    is_member = (domain := _domain_of(cluster)) is not None or file.domain is not None
+    joined = _join(cluster, file, domain, user, password, is_dry_run=dry_run)
+
+    def edit(current: Current) -> change.Changes:
+        return dict(_differences(file, current, prune=prune, is_member=is_member))
+
+    try:
+        if joined and dry_run:
+            # The hosts do not know the domain's users yet.
+            current = change.read(cluster, with_shares=True)
+            outcome = Outcome(current.document, dict(edit(current)))
+        else:
+            scripts = {each.script for each in file.values.values()}
+            outcome = change.change(
+                cluster, edit, scripts=scripts, with_shares=True, is_strict=False, is_dry_run=dry_run
+            )
+    except (EntryError, EntryRefused) as error:
+        kind = InvalidArgument if isinstance(error, EntryError) else ClientError
+        done = "only the domain was joined" if joined else "nothing was changed"
+        raise kind(f"cannot apply '{file.place(error.key)}', {done}: {error}") from None
+    return _report(file, outcome, joined, is_dry_run=dry_run)
+
+
+def _domain_of(cluster: Cluster) -> Domain | None:
+    record = change.run_here(cluster, steps.read_record)
+    if record is None or not record["is_complete"]:
+        return None
+    return Domain(record["realm"], record["name"], record["dns_servers"], record["registers_dns"])
+
+
+def _join(
+    cluster: Cluster, file: NasFile, now: Domain | None, user: str, password: str, *, is_dry_run: bool
+) -> list[str]:
+    """Join the file's domain if needed. Returns that as a line of the changes."""
+    if (wanted := file.domain) is None:
+        return []
+    realm, name, place = wanted.realm.removesuffix(".").upper(), wanted.name.upper(), file.place("domain")
+    if now and (now.realm, now.name) != (realm, name):
+        raise ClientError(
+            f"cannot apply '{place}': the cluster is {now.name} in {now.realm}; leave that first"
+        )
+    if now and now == Domain(realm, name, wanted.dns_servers or now.dns_servers, wanted.register_dns):
+        return []
+    if not is_dry_run:
+        if not password:
+            raise InvalidArgument(
+                f"cannot apply '{place}': joining {realm} needs a password; add --password-file"
+            )
+        # The join cannot be part of the transaction, so the file's own errors have to show before it.
+        try:
+            Document().propose(file.values)
+        except EntryError as error:
+            raise InvalidArgument(
+                f"cannot apply '{file.place(error.key)}', nothing was changed: {error}"
+            ) from None
+        domain_commands.join(
+            cluster,
+            realm=realm,
+            name=name,
+            user=user,
+            password=password,
+            dns_server=tuple(wanted.dns_servers),
+            ou=wanted.ou,
+            register_dns=wanted.register_dns,
+        )
+    return [f"join the domain {realm}"]
+
+
+def _differences(
+    file: NasFile, current: Current, *, prune: bool, is_member: bool
+) -> Iterator[tuple[str, Value | None]]:
+    document = current.document
+    for key, value in file.values.items():
+        value = _with_derived(value, old := document.value(key))
+        share_key = entries.key_of(Share(value.share, "")) if isinstance(value, Continuous) else key
+        if value != old or share_key in current.changed_by_hand:
+            yield key, value
+    needed = {each.script for each in file.values.values()} | (
+        {entries.SAMBA, entries.WINBIND} if is_member else set()
+    )
+    for key in document.entries.keys() - file.values.keys():
+        match present := document.value(key):
+            case Continuous(share, is_on):
+                share_key = entries.key_of(Share(share, ""))
+                if prune and share_key in document.entries and share_key not in file.values:
+                    yield key, None
+                elif is_on and (prune or share_key in file.values):
+                    yield key, replace(present, is_on=False)
+            case Service(script, is_on) if prune and is_on and script not in needed:
+                yield key, replace(present, is_on=False)
+            case Share() | Export() | Target() if prune:
+                yield key, None
+            case _:
+                pass
+
+
+def _with_derived(value: Value, old: Value | None) -> Value:
+    """Add what the cluster has found out, and the file need not say."""
+    if isinstance(value, Share) and isinstance(old, Share):
+        return replace(value, name=old.name, fileid=old.fileid)
+    if isinstance(value, Export) and isinstance(old, Export):
+        return replace(value, id=value.id or old.id)
+    if isinstance(value, Target) and isinstance(old, Target):
+        sizes = {each.file: each.size for each in old.luns}
+        return replace(
+            value, luns=[replace(each, size=each.size or sizes.get(each.file, 0)) for each in value.luns]
+        )
+    return old if isinstance(old, Continuous) and old.is_on else value
+
+
+def _report(file: NasFile, outcome: Outcome, joined: list[str], *, is_dry_run: bool) -> NasApplied:
+    changes, diff = list(joined), []
+    for key, new in sorted(outcome.changes.items()):
+        old = outcome.before.value(key)
+        if isinstance(new, Service | Continuous | SambaSetup):
+            verb = "enable" if new.is_on else "disable"
+        else:
+            verb = (
+                "add" if old is None else "remove" if new is None else "restore" if new == old else "change"
+            )
+        changes.append(f"{verb} {new or old}")
+        before, after = (format_value(each) if each else [] for each in (old, new))
+        diff += [changes[-1], *(f"  {line}" for line in difflib.ndiff(before, after) if line[0] in "+-")]
+    failed = [
+        f"'{file.place(key)}': {outcome.changes.get(key)} is refused: {error}"
+        for key, error in outcome.failures.items()
+    ]
+    count = len(changes) - len(failed)
+    if not changes:
+        done = "nothing to change: the cluster is as the file says"
+    elif is_dry_run:
+        done = f"{count} change{'s' * (count != 1)} would be made"
+    else:
+        done = "; ".join([f"{count} change{' is' if count == 1 else 's are'} made", *outcome.notes])
+    text = "".join(f"{line}\n" for line in diff)
+    return NasApplied(done, count > 0, tuple(changes), text, tuple(failed), outcome.warning)
+
+
+def _enumerate(names: list[str]) -> str:
+    names = list(dict.fromkeys(names))
+    return ", ".join(map(repr, names[:5])) + (f" and {len(names) - 5} more" if len(names) > 5 else "")

@@ -1,0 +1,272 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""How every command changes the desired state: validate, commit in one transaction, and watch the nodes.
+
+Nothing is undone here. After the commit the nodes finish the change, or return from it, without the command.
+"""
+
+from __future__ import annotations
+
+import signal
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Final, ParamSpec, TypeVar
+
+from ctdbpy.client.names import format_pnns
+from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.client.quorum import profiles_of
+from ctdbpy.errors import ClientError
+from ctdbpy.services.nas import commit, entries, inspection, validation
+from ctdbpy.services.nas.commit import Refusal
+from ctdbpy.services.nas.document import Document, EntryError
+from ctdbpy.services.nas.entries import SambaSetup, Service, Value
+from ctdbpy.services.runtime.actions import Action
+from ctdbpy.services.runtime.node_actions import run_on_nodes
+from ctdbpy.wire.profiles import DESIRED_STATE
+
+_P = ParamSpec("_P")
+_R = TypeVar("_R")
+
+Changes = Mapping[str, Value | None]
+
+#: A large change may take this much longer for each entry.
+_ENTRY_S: Final = 0.2
+
+
+class EntryRefused(ClientError):
+    """A node cannot serve an entry. Nothing was committed."""
+
+    def __init__(self, key: str, text: str) -> None:
+        super().__init__(text)
+        self.key = key
+
+
+@dataclass(frozen=True, slots=True)
+class Current:
+    """What a command bases its change on.
+
+    The last two fields are empty unless it has asked for the shares.
+    """
+
+    document: Document
+    sections: Collection[str] = ()
+    changed_by_hand: Collection[str] = ()
+
+
+@dataclass(slots=True)
+class Outcome:
+    """A change that was committed, or that would be.
+
+    failures: by key, why an entry is back at its last good value. warning: the change has not settled yet.
+    """
+
+    before: Document
+    changes: dict[str, Value | None] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
+    directory_notes: list[str] = field(default_factory=list)
+    handles: str = ""
+    failures: dict[str, str] = field(default_factory=dict)
+    warning: str | None = None
+
+    def require_success(self, what: str) -> None:
+        """Raise ClientError with the first failure."""
+        for error in self.failures.values():
+            raise ClientError(f"{what}: {error}")
+
+    def describe(self, text: str) -> str:
+        """The answer's sentence, with the notes."""
+        return "; ".join([text, *self.directory_notes, *self.notes])
+
+
+def put(*values: Value) -> dict[str, Value | None]:
+    """The change that stores these values."""
+    return {entries.key_of(each): each for each in values}
+
+
+def drop(*values: Value) -> dict[str, Value | None]:
+    """The change that removes the entries of these values."""
+    return dict.fromkeys(map(entries.key_of, values))
+
+
+def read(cluster: Cluster, *, with_shares: bool = False, keep: Collection[str] = ()) -> Current:
+    """The document as this node has it. keep: see `inspection.read_shares`. Raises ClientError."""
+    if not with_shares:
+        data = run_here(cluster, commit.read)
+        return Current(Document.from_data(data))
+    found = run_here(cluster, inspection.read_shares, keep=list(keep))
+    return Current(Document.from_data(found["document"]), found["sections"], found["changed_by_hand"])
+
+
+def change(
+    cluster: Cluster,
+    edit: Callable[[Current], Changes],
+    *,
+    scripts: Collection[str] = (),
+    with_shares: bool = False,
+    keep: Collection[str] = (),
+    is_strict: bool = True,
+    is_dry_run: bool = False,
+) -> Outcome:
+    """Make the change that `edit` returns. If another command was quicker, `edit` is called again.
+
+    scripts: the services that have to run for it. Raises ClientError only if nothing was committed, if that
+    is not known, or after Ctrl-C; the text says which.
+    """
+    deadline_s = time.monotonic() + cluster.limit_s
+    basis = [
+        *map(entries.key_of, map(Service, scripts)),
+        *(put(SambaSetup()) if entries.SAMBA in scripts else ()),
+    ]
+    revision = None
+    try:
+        require_ready(cluster)
+        while revision is None:
+            current = read(cluster, with_shares=with_shares, keep=keep)
+            document, changes = current.document, edit(current)
+            involved = {*basis, *(key for key, value in changes.items() if value)}
+            if busy := [
+                each for key, each in document.entries.items() if key in involved and not each.is_settled
+            ]:
+                _wait_for_other(cluster, busy[0].revision, deadline_s)
+                continue
+            if changes:
+                # This finds the errors that need no node, and so refuses quickly.
+                Document.from_data(document.to_data()).propose(changes)
+            outcome = Outcome(document)
+            used_ids = _validate(
+                cluster, outcome, changes, scripts, is_strict=is_strict, is_dry_run=is_dry_run
+            )
+            if is_dry_run or not outcome.changes:
+                return outcome
+            expected = {key: document.revision_of(key) for key in (*outcome.changes, *basis)}
+            with _interrupts_deferred():
+                revision = _commit(cluster, outcome.changes, expected, used_ids)
+            if revision is None and time.monotonic() > deadline_s:
+                raise ClientError("cannot commit, nothing was changed: other commands keep changing the same")
+        _watch(cluster, revision, outcome)
+    except KeyboardInterrupt:
+        if revision is None:
+            raise ClientError("interrupted; nothing was committed") from None
+        raise ClientError(
+            "interrupted, but the change is committed: the nodes go on with it; see 'ctdbctl dump'"
+        ) from None
+    return outcome
+
+
+def require_ready(cluster: Cluster) -> None:
+    """Raise ClientError unless this node can commit, and all active nodes can follow."""
+    nodes, profiles = active(cluster.nodes()), profiles_of(cluster.connection)
+    if cluster.connection.pnn not in nodes:
+        raise ClientError("cannot change the NAS: this node is out of service; run this on another node")
+    if old := [pnn for pnn in nodes if pnn not in profiles or DESIRED_STATE not in profiles[pnn].features]:
+        raise ClientError(f"cannot change the NAS: node {old[0]} runs an older release; upgrade it first")
+
+
+def run_here(cluster: Cluster, action: Action[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
+    """Run an action on this node. Raises ClientError."""
+    results, errors = run_on_nodes(cluster.connection, [cluster.connection.pnn], action, *args, **kwargs)
+    for error in errors.values():
+        raise ClientError(error)
+    return results[cluster.connection.pnn]
+
+
+def _validate(
+    cluster: Cluster,
+    outcome: Outcome,
+    changes: Changes,
+    scripts: Collection[str],
+    *,
+    is_strict: bool,
+    is_dry_run: bool,
+) -> list[int]:
+    """Fill in the outcome. Returns the ids of exports that were made by hand."""
+    outcome.changes = dict(changes)
+    if not scripts and not any(changes.values()):
+        return []
+    cluster.progress("all nodes have checked the change")
+    result = run_here(
+        cluster,
+        validation.validate,
+        changes=_encode(changes),
+        scripts=sorted(scripts),
+        is_strict=is_strict,
+        is_dry_run=is_dry_run,
+    )
+    _raise_refusal(result["refusal"])
+    outcome.changes = commit.decode_changes(result["changes"])
+    outcome.notes, outcome.directory_notes = result["notes"], result["directory_notes"]
+    outcome.handles = result["handles"]
+    return result["used_ids"]
+
+
+def _commit(
+    cluster: Cluster, changes: Changes, expected: dict[str, int | None], used_ids: list[int]
+) -> int | None:
+    try:
+        result = run_here(
+            cluster, commit.commit, changes=_encode(changes), expected=expected, used_ids=used_ids
+        )
+    except ClientError as error:
+        raise ClientError(
+            f"it is not known whether the change is committed, see 'ctdbctl dump': {error}"
+        ) from None
+    _raise_refusal(result["refusal"])
+    return result["revision"]
+
+
+def _watch(cluster: Cluster, revision: int, outcome: Outcome) -> None:
+    deadline_s = time.monotonic() + cluster.limit_s + _ENTRY_S * len(outcome.changes)
+    why = "the nodes have not applied it yet"
+    cluster.progress("all nodes have applied the change")
+    while time.monotonic() < deadline_s:
+        try:
+            found = run_here(cluster, commit.wait, revision=revision)
+        except ClientError as error:
+            why = str(error)
+            try:
+                # During a recovery the database cannot be read.
+                cluster.generation()
+            except ClientError:
+                break
+            continue
+        if not found["waits_for"]:
+            outcome.failures = {key: f"node {pnn}: {error}" for key, pnn, error in found["failures"]}
+            return
+        why = f"node {format_pnns(found['waits_for'])} has not applied it yet"
+        for _key, pnn, error_text in found["failures"][:1]:
+            why = f"node {pnn} has refused it ({error_text}), and the nodes have not yet returned from it"
+    outcome.warning = f"the change is committed, but {why}; see 'ctdbctl status' and 'ctdbctl dump'"
+
+
+def _wait_for_other(cluster: Cluster, revision: int, deadline_s: float) -> None:
+    cluster.progress("an earlier change has settled")
+    waits_for = run_here(cluster, commit.wait, revision=revision)["waits_for"]
+    if time.monotonic() > deadline_s:
+        raise ClientError(
+            f"cannot commit, nothing was changed: node {format_pnns(waits_for or [cluster.connection.pnn])} "
+            "has not applied an earlier change of the same yet; see 'ctdbctl status'"
+        )
+
+
+def _encode(changes: Changes) -> dict[str, entries.Fields | None]:
+    return {key: entries.encode(each) if each else None for key, each in changes.items()}
+
+
+def _raise_refusal(refusal: Refusal | None) -> None:
+    if refusal:
+        raise (EntryError if refusal["is_invalid"] else EntryRefused)(refusal["key"], refusal["text"])
+
+
+@contextmanager
+def _interrupts_deferred() -> Iterator[None]:
+    """Ctrl-C takes effect after the block, when it is known whether the change is committed."""
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
+    try:
+        yield
+    except ClientError:
+        # Its text says more than "interrupted".
+        signal.sigtimedwait([signal.SIGINT], 0)
+        raise
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)

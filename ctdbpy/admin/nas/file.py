@@ -1,0 +1,237 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""nas.yaml: what `ctdbctl apply` reads and `ctdbctl dump` prints.
+
+docs/how-to/desired-state.md has its format.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import MISSING, dataclass, field, fields, replace
+from difflib import get_close_matches
+from typing import Any, Final, get_args, get_origin, get_type_hints
+
+from ctdbpy.config.parsing.addresses import parse_address
+from ctdbpy.config.parsing.quantities import parse_bool, parse_quantity
+from ctdbpy.config.parsing.values import InvalidValue
+from ctdbpy.config.yaml.parser import Mapping, Scalar, Sequence, Tree, describe_value, parse_yaml
+from ctdbpy.config.yaml.writer import quoted
+from ctdbpy.errors import ConfigError, InvalidArgument
+from ctdbpy.services.nas import entries
+from ctdbpy.services.nas.document import BYTES_MAX, Document
+from ctdbpy.services.nas.entries import Continuous, Export, Lun, Service, Share, Target, Value
+from ctdbpy.services.nfs.export_table import normalize_clients
+from ctdbpy.services.storage.shared_directory import normalize
+
+_HEADING: Final = "# The shares, exports, LUNs and services of the cluster. 'ctdbctl apply FILE' makes it so."
+_LISTS: Final[dict[str, type[Share | Export | Target]]] = {
+    "shares": Share,
+    "exports": Export,
+    "targets": Target,
+}
+_TOP: Final = ("domain", "services", "shares", "continuous shares", "exports", "targets")
+#: It depends on the hosts, so it is found out, and not written.
+_DERIVED: Final = "fileid"
+
+
+@dataclass(frozen=True, slots=True)
+class Domain:
+    """The arguments of `ctdbctl domain join`."""
+
+    realm: str
+    name: str
+    dns_servers: list[str] = field(default_factory=list)
+    register_dns: bool = True
+    ou: str = ""
+
+
+@dataclass(slots=True)
+class NasFile:
+    """The values by key, and the line of each. The domain's line has the key "domain"."""
+
+    source: str
+    values: dict[str, Value] = field(default_factory=dict)
+    lines: dict[str, int] = field(default_factory=dict)
+    domain: Domain | None = None
+
+    def place(self, key: str) -> str:
+        """FILE:LINE of an entry, or only the file."""
+        return f"{self.source}:{self.lines[key]}" if key in self.lines else self.source
+
+
+def parse(text: str, source: str) -> NasFile:
+    """Read the file. Raises InvalidArgument with one line, which names the place and the cause."""
+    if len(text) > BYTES_MAX:
+        raise InvalidArgument(f"cannot apply '{source}': it is larger than {BYTES_MAX // 1_000_000} MB")
+    if not text.strip():
+        # With --prune, the output of a program that has failed would remove everything.
+        raise InvalidArgument(f"cannot apply '{source}': it is empty")
+    file = NasFile(source)
+    try:
+        _read(file, parse_yaml(text, source))
+    except ConfigError as error:
+        raise InvalidArgument(str(error)) from None
+    except _Invalid as error:
+        raise InvalidArgument(f"cannot apply '{source}:{error.line}': {error}") from None
+    return file
+
+
+def format_file(document: Document, domain: Domain | None) -> str:
+    """The text for a document. Applying it changes nothing."""
+    lines = [_HEADING]
+    if domain:
+        lines += ["domain:", *(f"  {each}" for each in format_value(domain))]
+    services = [each.script for each in document.values(Service) if each.is_on]
+    by_hand = [each.share for each in document.values(Continuous) if each.is_on]
+    for name, items in (
+        ("services", [each for each in services if not (domain and each == entries.WINBIND)]),
+        ("continuous shares", [each for each in by_hand if not document.find(Share(each, ""))]),
+    ):
+        lines += [f"{name}: [{', '.join(map(quoted, items))}]"] if items else []
+    for name, kind in _LISTS.items():
+        values: list[Any] = document.values(kind)
+        lines += [f"{name}:"] if values else []
+        for value in values:
+            first, *rest = format_value(value)
+            is_continuous = isinstance(value, Share) and document.is_on(Continuous(value.name))
+            lines += [f"  - {first}", *(f"    {each}" for each in rest + ["continuous: yes"] * is_continuous)]
+    return "".join(f"{_escaped(line)}\n" for line in lines)
+
+
+def format_value(value: Value | Lun | Domain) -> list[str]:
+    """The lines of one value, without the fields that have their default."""
+    lines = []
+    for each in fields(value):
+        item, name = getattr(value, each.name), each.name.replace("_", " ")
+        default = each.default if each.default_factory is MISSING else each.default_factory()
+        if item == default or each.name == _DERIVED:
+            continue
+        if each.name == "luns":
+            lines += ["luns:", *(f"  - {{{', '.join(format_value(lun))}}}" for lun in item)]
+        elif isinstance(item, list):
+            lines.append(f"{name}: [{', '.join(map(quoted, item))}]")
+        else:
+            lines.append(
+                f"{name}: {('yes' if item else 'no') if isinstance(item, bool) else quoted(str(item))}"
+            )
+    return lines
+
+
+def _escaped(line: str) -> str:
+    """Such characters stand only between double quotes, where YAML has escapes. A terminal may obey them."""
+    return line if line.isprintable() else "".join(c if c.isprintable() else f"\\U{ord(c):08X}" for c in line)
+
+
+class _Invalid(Exception):
+    def __init__(self, tree: Tree, text: object) -> None:
+        super().__init__(str(text))
+        self.line = tree.line
+
+
+def _read(file: NasFile, tree: Tree) -> None:
+    top = _fields(tree, "the file", _TOP)
+    if "domain" in top:
+        file.domain, file.lines["domain"] = _record(Domain, top["domain"]), top["domain"].line
+    for item in _items(top.get("services")):
+        _add(file, Service(_text(item, "a service").removesuffix(".script")), item)
+    for item in _items(top.get("continuous shares")):
+        _add(file, Continuous(_text(item, "a share")), item)
+    for name, kind in _LISTS.items():
+        if len(items := _items(top.get(name))) > entries.LIMITS[kind.KIND]:
+            raise _Invalid(top[name], f"it has {len(items)} {name}; the most is {entries.LIMITS[kind.KIND]}")
+        for item in items:
+            extra: dict[str, Tree | None] = {"continuous": None} if kind is Share else {}
+            value = _record(kind, item, extra)
+            _add(file, value, item)
+            if (flag := extra.get("continuous")) and _convert(bool, "continuous", flag):
+                _add(file, Continuous(value.name), flag)
+
+
+def _add(file: NasFile, value: Value, tree: Tree) -> None:
+    try:
+        value = _normalized(value)
+    except InvalidArgument as error:
+        raise _Invalid(tree, error) from None
+    if (key := entries.key_of(value)) in file.values:
+        raise _Invalid(tree, f"{value} is on line {file.lines[key]} already")
+    file.values[key], file.lines[key] = value, tree.line
+
+
+def _normalized(value: Value) -> Value:
+    match value:
+        case Share():
+            return replace(value, path=normalize(value.path), comment=value.comment.strip(" "))
+        case Export():
+            return replace(value, path=normalize(value.path), clients=normalize_clients(value.clients))
+        case Target():
+            luns = [replace(each, file=normalize(each.file)) for each in value.luns]
+            luns.sort(key=lambda each: each.number)
+            return replace(value, address=parse_address(value.address) or value.address, luns=luns)
+        case _:
+            return value
+
+
+_HINTS: Final = {each: get_type_hints(each) for each in (Share, Export, Target, Lun, Domain)}
+
+
+def _record(kind: type[Any], tree: Tree, extra: dict[str, Tree | None] | None = None) -> Any:
+    """A dataclass from names with values. extra: further names; their values are put there."""
+    what = f"a{'n' * (kind is Export)} {'LUN' if kind is Lun else kind.__name__.lower()}"
+    known = {each.name.replace("_", " "): each for each in fields(kind) if each.name != _DERIVED}
+    given = _fields(tree, what, (*known, *(extra or ())))
+    arguments = {}
+    for name, each in known.items():
+        if name in given:
+            arguments[each.name] = _convert(_HINTS[kind][each.name], name, given[name])
+        elif each.default is MISSING and each.default_factory is MISSING:
+            raise _Invalid(tree, f"{what} needs '{name}'")
+    if extra:
+        extra |= {name: given.get(name) for name in extra}
+    return kind(**arguments)
+
+
+def _convert(hint: Any, name: str, tree: Tree) -> Any:
+    if get_origin(hint) is list:
+        return [_convert(get_args(hint)[0], name, each) for each in _items(tree)]
+    if hint is Lun:
+        return _record(Lun, tree)
+    text = _text(tree, f"'{name}'")
+    try:
+        if hint is bool:
+            return parse_bool(text)
+        return parse_quantity(text, "bytes" if name == "size" else "") if hint is int else text
+    except InvalidValue as error:
+        raise _Invalid(tree, f"{text!r} cannot be used for '{name}'; {error}") from None
+
+
+def _fields(tree: Tree, what: str, known: tuple[str, ...]) -> dict[str, Tree]:
+    """The values that are not empty. Names may have any case, and '-' or '_' for a space."""
+    if not isinstance(tree, Mapping):
+        raise _Invalid(tree, f"{what} is {describe_value(tree)}; write names with values: {', '.join(known)}")
+    found = dict(_named(tree, what, known))
+    return {name: each for name, each in found.items() if not (isinstance(each, Scalar) and each.is_null)}
+
+
+def _named(tree: Mapping, what: str, known: tuple[str, ...]) -> Iterator[tuple[str, Tree]]:
+    seen = set()
+    for key, value in tree:
+        name = key.text.lower().replace("_", " ").replace("-", " ")
+        if name not in known:
+            similar = get_close_matches(name, known, n=1)
+            hint = f"did you mean '{similar[0]}'?" if similar else f"known are {', '.join(known)}"
+            raise _Invalid(key, f"{what} has no {key.text!r}; {hint}")
+        if name in seen:
+            raise _Invalid(key, f"{what} has '{name}' twice")
+        seen.add(name)
+        yield name, value
+
+
+def _items(tree: Tree | None) -> tuple[Tree, ...]:
+    """A single item needs no list."""
+    return () if tree is None else tree.items if isinstance(tree, Sequence) else (tree,)
+
+
+def _text(tree: Tree, what: str) -> str:
+    if not isinstance(tree, Scalar):
+        raise _Invalid(tree, f"{what} is {describe_value(tree)}; write one value")
+    return tree.text

@@ -1,0 +1,47 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The space below shares and exports, for their lists."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.errors import ClientError
+from ctdbpy.services.runtime.node_actions import run_on_node
+from ctdbpy.services.storage import space
+
+
+@dataclass(frozen=True, slots=True)
+class Usage:
+    """The file system of a directory."""
+
+    size_bytes: int | None = None
+    free_bytes: int | None = None
+    error: str = ""
+    write_error: str = ""
+    is_full: bool = False
+
+    def problem(self, *, is_read_only: bool) -> str:
+        """What keeps clients from using a share or export of it, or ""."""
+        return self.error or ("" if is_read_only else self.write_error)
+
+
+def measure(cluster: Cluster, pnn: int, directories: Iterable[str]) -> dict[str, Usage]:
+    """The usage by directory. A file system that hangs gives errors in the result, not an exception."""
+    paths = sorted(set(directories))
+    try:
+        results = run_on_node(cluster.connection, pnn, space.measure, paths=paths) if paths else []
+    except ClientError as error:
+        return dict.fromkeys(paths, Usage(error=f"free space is unknown: {error}"))
+    return {
+        path: Usage(error=f"cannot reach its directory: {each['error']}")
+        if each["error"]
+        else Usage(
+            each["size_bytes"],
+            each["free_bytes"],
+            write_error=space.write_error(each),
+            is_full=each["used_percent"] == 100,
+        )
+        for path, each in zip(paths, results, strict=True)
+    }

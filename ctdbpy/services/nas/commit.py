@@ -1,0 +1,136 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The node actions with which a command reads the document, commits a change, and waits for the nodes."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, Final, TypedDict
+
+from ctdbpy.client.connection import TimeUp
+from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.errors import CtdbpyError, InvalidArgument
+from ctdbpy.services.nas import entries, store
+from ctdbpy.services.nas.document import Document, EntryError
+from ctdbpy.services.nas.entries import Export, Fields, Share, Target, Value
+from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.storage import share_database, shared_directory
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import db_id_of
+
+#: After this time `wait` returns, and the command calls it again.
+_WAIT_S: Final = 10.0
+
+
+class Refusal(TypedDict):
+    """Why nothing was committed. key: the entry that is to blame, or ""."""
+
+    key: str
+    text: str
+    is_invalid: bool
+
+
+class Committed(TypedDict):
+    """revision: None if nothing was committed. Without a refusal, another change was in the way."""
+
+    revision: int | None
+    refusal: Refusal | None
+
+
+class Convergence(TypedDict):
+    """waits_for: the nodes that have not applied a change yet. failures: key, node and error of each."""
+
+    waits_for: list[int]
+    failures: list[tuple[str, int, str]]
+
+
+@action("nas.read", script="00.ctdb")
+def read(event: ScriptEvent) -> dict[str, Any]:
+    """The document."""
+    return store.read(event).to_data()
+
+
+@action("nas.commit", script="00.ctdb")
+def commit(
+    event: ScriptEvent,
+    *,
+    changes: dict[str, Fields | None],
+    expected: dict[str, int | None],
+    used_ids: list[int],
+) -> Committed:
+    """Commit a change, if these entries still have the expected revisions. After an error, it may be in."""
+    revision = None
+    try:
+        values = decode_changes(changes)
+        _check_paths(values, store.read(event))
+        with store.transaction(event) as document:
+            if all(document.revision_of(key) == each for key, each in expected.items()):
+                revision = document.propose(values, used_ids)
+    except CtdbpyError as error:
+        if revision is not None:
+            raise
+        return Committed(revision=None, refusal=to_refusal(error))
+    return Committed(revision=revision, refusal=None)
+
+
+@action("nas.wait", script="00.ctdb")
+def wait(event: ScriptEvent, *, revision: int) -> Convergence:
+    """Wait some seconds for a change to settle, and for the nodes to return from what has failed of it."""
+    with store.connect(event) as connection:
+        cluster, seen = Cluster(connection, limit_s=_WAIT_S), None
+        document = store.read(event)
+
+        def is_settled() -> bool | None:
+            nonlocal document, seen
+            if (
+                number := connection.try_ask(Control.GET_DB_SEQNUM, db_id_of(share_database.DATABASE))
+            ) != seen:
+                document, seen = store.read(event), number
+            return not _waits_for(document, revision, cluster) or None
+
+        with suppress(TimeUp):
+            cluster.until("it has settled", is_settled)
+        waits_for = _waits_for(document, revision, cluster)
+        store.notify(connection, waits_for)
+        if not waits_for and document.unsettled(revision):
+            # The node that it was waiting for has left.
+            with store.transaction(event) as document:
+                pass
+            waits_for = _waits_for(document, revision, cluster)
+    failures = [(key, each.node, each.error) for each in document.failures_of(revision) for key in each.keys]
+    return Convergence(waits_for=waits_for, failures=failures)
+
+
+def decode_changes(changes: dict[str, Fields | None]) -> dict[str, Value | None]:
+    """The values of a request. Raises InvalidArgument."""
+    values = {key: entries.decode(key, each) for key, each in changes.items()}
+    for key, value in values.items():
+        if changes[key] is not None and (value is None or entries.key_of(value) != key):
+            raise InvalidArgument(f"cannot change {key!r}: this node's release does not know such an entry")
+    return values
+
+
+def to_refusal(error: Exception) -> Refusal:
+    """An error as data."""
+    key = error.key if isinstance(error, EntryError) else ""
+    return Refusal(key=key, text=str(error), is_invalid=isinstance(error, InvalidArgument))
+
+
+def _check_paths(values: dict[str, Value | None], document: Document) -> None:
+    """The API has no privileges, and must not get them by sharing the node's own files."""
+    for key, value in values.items():
+        for path in set(_paths(value)).difference(_paths(document.value(key))):
+            shared_directory.require_servable(path)
+
+
+def _paths(value: Value | None) -> list[str]:
+    if isinstance(value, Target):
+        return [lun.file for lun in value.luns]
+    return [value.path] if isinstance(value, Share | Export) else []
+
+
+def _waits_for(document: Document, revision: int, cluster: Cluster) -> list[int]:
+    nodes = active(cluster.nodes())
+    return sorted(
+        {pnn for each in document.unsettled(revision) for pnn in nodes if pnn not in each.applied_by}
+    )

@@ -1,0 +1,316 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The document that says what the NAS shall be, and the life of a change in it. This module does no I/O.
+
+    PROPOSED -- all active nodes have applied it --> SETTLED
+    PROPOSED -- a node refuses it --> FINAL, with its last good value -- all have applied that --> SETTLED
+
+A removal begins as FINAL: no node can refuse it.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import asdict, dataclass, field, replace
+from enum import StrEnum
+from pathlib import PurePosixPath
+from typing import Any, Final, Self
+
+from ctdbpy.errors import CheckError, InvalidArgument
+from ctdbpy.services.nas import entries
+from ctdbpy.services.nas.entries import (
+    Continuous,
+    Export,
+    Fields,
+    SambaSetup,
+    Service,
+    Share,
+    Target,
+    V,
+    Value,
+)
+from ctdbpy.services.nfs.export_table import IDS
+
+#: The document has to fit into the result of a node action.
+BYTES_MAX: Final = 3_000_000
+#: So many failures are kept for the commands that wait for them.
+_FAILURES_MAX: Final = 50
+
+
+class Phase(StrEnum):
+    """How far the newest revision of an entry has come."""
+
+    PROPOSED = "proposed"
+    FINAL = "final"
+    SETTLED = "settled"
+
+
+@dataclass(slots=True)
+class Entry:
+    """One share, export, target or service.
+
+    wanted: None for a removal. good: the value to return to, while it is PROPOSED.
+    applied_by: the nodes that have applied this revision, until it is SETTLED.
+    """
+
+    revision: int
+    wanted: Fields | None
+    phase: Phase = Phase.SETTLED
+    good: Fields | None = None
+    applied_by: list[int] = field(default_factory=list)
+
+    @property
+    def is_settled(self) -> bool:
+        return self.phase == Phase.SETTLED
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """A node has refused this revision of some entries."""
+
+    revision: int
+    keys: list[str]
+    node: int
+    error: str
+
+
+class EntryError(InvalidArgument):
+    """The value of an entry cannot be used."""
+
+    def __init__(self, key: str, text: object) -> None:
+        super().__init__(str(text))
+        self.key = key
+
+
+@dataclass(slots=True)
+class Document:
+    """revision: counts the changes. Each entry has the number of the last one that has touched it."""
+
+    revision: int = 0
+    entries: dict[str, Entry] = field(default_factory=dict)
+    failures: list[Failure] = field(default_factory=list)
+    next_export_id: int = IDS.start
+
+    @classmethod
+    def from_data(cls, data: Mapping[str, Any]) -> Self:
+        """Raises CheckError: a damaged document must not be taken for an empty one."""
+        try:
+            document = cls(
+                int(data["revision"]),
+                {
+                    key: Entry(
+                        int(each["revision"]),
+                        each["wanted"],
+                        Phase(each.get("phase", Phase.SETTLED)),
+                        each.get("good"),
+                        each.get("applied_by", []),
+                    )
+                    for key, each in data["entries"].items()
+                },
+                [Failure(e["revision"], e["keys"], e["node"], e["error"]) for e in data["failures"]],
+                int(data["next_export_id"]),
+            )
+            for key in document.entries:
+                document.value(key)
+        except (ValueError, TypeError, KeyError, AttributeError) as error:
+            raise CheckError(f"cannot read the cluster's desired state: {error!r}") from None
+        return document
+
+    def to_data(self) -> dict[str, Any]:
+        """The document for JSON."""
+        return {
+            "revision": self.revision,
+            "entries": {
+                key: {"revision": each.revision, "wanted": each.wanted}
+                | ({} if each.is_settled else {"phase": each.phase, "good": each.good})
+                | ({"applied_by": each.applied_by} if each.applied_by else {})
+                for key, each in self.entries.items()
+            },
+            "failures": [asdict(each) for each in self.failures],
+            "next_export_id": self.next_export_id,
+        }
+
+    # -- reading ---------------------------------------------------------------------------------
+
+    def value(self, key: str) -> Value | None:
+        """What is wanted for a key."""
+        return entries.decode(key, self.entries[key].wanted) if key in self.entries else None
+
+    def find(self, like: V) -> V | None:
+        """What is wanted for the key of this value."""
+        found = self.value(entries.key_of(like))
+        return found if isinstance(found, type(like)) else None
+
+    def values(self, kind: type[V]) -> list[V]:
+        """All wanted values of a kind, sorted by key."""
+        found = (self.value(key) for key in sorted(self.keys(kind)))
+        return [each for each in found if isinstance(each, kind)]
+
+    def keys(self, kind: type[Value]) -> list[str]:
+        """The keys of a kind, also those that are being removed."""
+        return [key for key in self.entries if key.startswith(f"{kind.KIND}/")]
+
+    def is_on(self, like: Service | SambaSetup | Continuous) -> bool:
+        """Whether this is wanted to be on."""
+        found = self.value(entries.key_of(like))
+        return isinstance(found, Service | SambaSetup | Continuous) and found.is_on
+
+    def revision_of(self, key: str) -> int | None:
+        """None if there is no such entry."""
+        return self.entries[key].revision if key in self.entries else None
+
+    def has_failed(self, key: str, revision: int) -> bool:
+        """Whether a node has refused this revision of an entry."""
+        return any(each.revision == revision and key in each.keys for each in self.failures)
+
+    def failures_of(self, revision: int) -> list[Failure]:
+        """What the nodes have refused of a change."""
+        return [each for each in self.failures if each.revision == revision]
+
+    def unsettled(self, revision: int) -> list[Entry]:
+        """The entries of a change that have not settled yet, or that have not yet returned from it."""
+        failed = {key for each in self.failures_of(revision) for key in each.keys}
+        return [
+            each
+            for key, each in self.entries.items()
+            if not each.is_settled and (each.revision == revision or key in failed)
+        ]
+
+    # -- changing ---------------------------------------------------------------------------------
+
+    def propose(self, changes: Mapping[str, Value | None], used_ids: Collection[int] = ()) -> int:
+        """Make a change, and return its revision. Raises InvalidArgument, and is then no longer usable.
+
+        used_ids: those of exports that were made by hand.
+        """
+        counts = self._count()
+        taken = {*used_ids, *(each.id for each in self.values(Export) if entries.key_of(each) not in changes)}
+        asked = {each.id for each in changes.values() if isinstance(each, Export)}
+        self.revision += 1
+        for key, value in changes.items():
+            if value is None:
+                self.entries[key] = Entry(self.revision, None, Phase.FINAL)
+                continue
+            old = self.value(key)
+            try:
+                value.check(old)  # type: ignore[arg-type]
+                if isinstance(value, Export):
+                    value = self._with_id(value, taken, asked, is_new=old is None)
+            except InvalidArgument as error:
+                raise EntryError(key, error) from None
+            good = self.entries[key].wanted if key in self.entries else None
+            self.entries[key] = Entry(self.revision, entries.encode(value), Phase.PROPOSED, good)
+        for kind, count in self._count().items():
+            if count > max(entries.LIMITS.get(kind, count), counts[kind]):
+                raise InvalidArgument(
+                    f"cannot have {count} entries '{kind}': the most is {entries.LIMITS[kind]}"
+                )
+        for key, text in self._conflicts():
+            if key in changes:
+                raise EntryError(key, text)
+        if any(changes.values()) and len(json.dumps(self.to_data())) > BYTES_MAX:
+            raise InvalidArgument(
+                f"cannot store more than {BYTES_MAX // 1_000_000} MB: change less at a time"
+            )
+        return self.revision
+
+    def adopt(self, changes: Mapping[str, Value | None]) -> None:
+        """Take over what the servers have already."""
+        self.revision += bool(changes)
+        for key, value in changes.items():
+            self.entries[key] = Entry(self.revision, entries.encode(value) if value else None, Phase.FINAL)
+
+    def report(self, pnn: int, tried: Mapping[str, int], refused: Mapping[str, str]) -> None:
+        """A node has tried these revisions of entries. refused: why its servers do not accept some."""
+        current = [
+            key
+            for key, revision in tried.items()
+            if self.revision_of(key) == revision and not self.entries[key].is_settled
+        ]
+        for key in current:
+            if pnn not in self.entries[key].applied_by:
+                self.entries[key].applied_by.append(pnn)
+        # Services come first: the entries that fail with one get its reason.
+        for key in sorted(set(current).intersection(refused), key=lambda each: not self._is_basis(each)):
+            if self.entries[key].phase == Phase.PROPOSED:
+                self._fail(self._dependents(key), pnn, refused[key])
+
+    def settle(self, active: Collection[int]) -> None:
+        """End the changes that all of these nodes have applied."""
+        for key, each in list(self.entries.items()):
+            if not each.is_settled and set(active) <= set(each.applied_by):
+                self.entries[key] = Entry(each.revision, each.wanted)
+                if each.wanted is None:
+                    del self.entries[key]
+
+    def _fail(self, keys: list[str], pnn: int, error: str) -> None:
+        for revision in sorted({self.entries[key].revision for key in keys}):
+            failed = [key for key in keys if self.entries[key].revision == revision]
+            same = next((each for each in self.failures_of(revision) if each.error == error), None)
+            if same is None:
+                self.failures.append(Failure(revision, failed, pnn, error))
+            else:
+                same.keys.extend(failed)
+        recent = sorted({each.revision for each in self.failures})[-_FAILURES_MAX:]
+        self.failures = [each for each in self.failures if each.revision in recent]
+        self.revision += 1
+        for key in keys:
+            self.entries[key] = Entry(self.revision, self.entries[key].good, Phase.FINAL)
+
+    def _is_basis(self, key: str) -> bool:
+        return isinstance(self.value(key), Service | SambaSetup)
+
+    def _dependents(self, key: str) -> list[str]:
+        """What fails with this entry: with a service, all that is proposed for its server."""
+        if not self._is_basis(key):
+            return [key]
+        proposed = [each for each, entry in self.entries.items() if entry.phase == Phase.PROPOSED]
+        return [each for each in proposed if _server_of(each) == _server_of(key)]
+
+    def _count(self) -> Counter[str]:
+        return Counter(key.partition("/")[0] for key, each in self.entries.items() if each.wanted is not None)
+
+    def _with_id(self, export: Export, taken: set[int], asked: set[int], *, is_new: bool) -> Export:
+        free = (
+            each for each in range(self.next_export_id, IDS.stop) if each not in taken and each not in asked
+        )
+        if not (number := export.id or next(free, 0)):
+            raise InvalidArgument(f"cannot export {export.path!r}: all export ids have been used")
+        if is_new and number in taken:
+            raise InvalidArgument(f"cannot give {export} the id {number}: another export has it")
+        taken.add(number)
+        self.next_export_id = max(self.next_export_id, number + 1)
+        return replace(export, id=number)
+
+    def _conflicts(self) -> Iterator[tuple[str, str]]:
+        """Entries that exclude each other: both keys, each with the reason."""
+        exports = {each.path: each for each in self.values(Export)}
+        continuous = {each.path: each for each in self.values(Share) if self.is_on(Continuous(each.name))}
+        for path in (*exports, *continuous):
+            for above in (path, *map(str, PurePosixPath(path).parents)):
+                if path in exports and above in exports and above != path:
+                    # The clients of the outer one would reach the inner one's files.
+                    for one, other in ((path, above), (above, path)):
+                        text = f"cannot export {one!r}: it overlaps the export {other!r}"
+                        yield entries.key_of(exports[one]), text
+                for exported, shared in ((path, above), (above, path)):
+                    if exported in exports and shared in continuous:
+                        export, share = exports[exported], continuous[shared]
+                        text = (
+                            f"cannot have {export} beside {share}, which is continuously available: "
+                            "NFS and SMB clients could lock the same range"
+                        )
+                        for value in (export, share, Continuous(share.name)):
+                            yield entries.key_of(value), text
+        users: dict[str, Target] = {}
+        for target in self.values(Target):
+            for lun in target.luns:
+                if (other_target := users.setdefault(lun.file, target)) is not target:
+                    for each in (target, other_target):
+                        yield entries.key_of(each), f"cannot use {lun.file!r} for {other_target} and {target}"
+
+
+def _server_of(key: str) -> str:
+    script = entries.script_of(key)
+    return entries.SAMBA if script == entries.WINBIND else script

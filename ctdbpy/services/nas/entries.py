@@ -1,0 +1,310 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What the administrator can ask for: the values of the document's entries, and the rules for each.
+
+Values are stored as JSON, without the fields that have their default. Add fields, and never rename one.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from dataclasses import MISSING, dataclass, field, fields
+from typing import Any, ClassVar, Final, TypeVar
+
+from ctdbpy.errors import InvalidArgument
+from ctdbpy.services.nfs.export_table import IDS, normalize_clients
+from ctdbpy.services.storage.shared_directory import normalize, reject_control_characters
+
+SAMBA: Final = "50.samba"
+WINBIND: Final = "49.winbind"
+NFS: Final = "60.nfs"
+ISCSI: Final = "70.iscsi"
+
+#: A value as it is stored.
+Fields = dict[str, Any]
+
+_RESERVED: Final = ("global", "globals", "homes", "printers", "print$", "ipc$", "admin$")
+#: Samba's INVALID_SHARENAME_CHARS, and the brackets of a section.
+_NOT_IN_NAMES: Final = '%<>*?|/\\+=;:",[]'
+_NAME_MAX: Final = 80
+_COMMENT_MAX: Final = 256
+
+
+@dataclass(frozen=True, slots=True)
+class Share:
+    """An SMB share.
+
+    owner, group: for its directory, if that is new or empty. modules: its own VFS modules.
+    fileid: the parameters of that module, None to go without it. They are found out when the share is added.
+    """
+
+    KIND: ClassVar = "share"
+    script: ClassVar = SAMBA
+
+    name: str
+    path: str
+    comment: str = ""
+    read_only: bool = False
+    browseable: bool = True
+    allow: list[str] = field(default_factory=list)
+    modules: list[str] = field(default_factory=list)
+    owner: str = ""
+    group: str = ""
+    fileid: dict[str, str] | None = None
+
+    @property
+    def identity(self) -> str:
+        return canonical(self.name)
+
+    def __str__(self) -> str:
+        return f"the share {self.name!r}"
+
+    def check(self, old: Share | None = None) -> None:
+        """Raise InvalidArgument for text that Samba would misread. What `old` has already is accepted."""
+        if old is None or self.name != old.name:
+            check_share_name(self.name)
+        if (old is None or self.path != old.path) and normalize(self.path) != self.path:
+            raise InvalidArgument(f"cannot use {self.path!r}: give {normalize(self.path)!r}")
+        for name in set(self.allow).difference(old.allow if old else ()):
+            reject_control_characters(name, "allow")
+            if not name.strip("@+& ") or set(name) & set('"%,'):
+                raise InvalidArgument(f"cannot allow {name!r}: give one user, or one group as @GROUP")
+        for name in set(self.modules).difference(old.modules if old else ()):
+            # smbd would load a path as root.
+            if not re.fullmatch(r"\w+(:\w+)?", name, re.ASCII) or name == "fileid":
+                raise InvalidArgument(
+                    f"cannot use the module {name!r}: give one name; fileid is added anyway"
+                )
+        for name, value in (self.fileid or {}).items() - ((old and old.fileid) or {}).items():
+            if not re.fullmatch(r"fileid:[\w ]+=[^\n\r\0]*", f"{name}={value}"):
+                raise InvalidArgument(f"cannot use {name!r}: it is no parameter of the module fileid")
+        if old is None or self.comment != old.comment:
+            reject_control_characters(self.comment, "use the comment")
+            if len(self.comment) > _COMMENT_MAX or re.search(r'%[A-Za-z$]|\\ *$|"', self.comment):
+                raise InvalidArgument(
+                    f"cannot use the comment {self.comment!r}: give one line of up to {_COMMENT_MAX} "
+                    "characters, without double quotes, variables such as %U, or a final backslash"
+                )
+
+
+@dataclass(frozen=True, slots=True)
+class Continuous:
+    """Whether a share is continuously available. That share may have been made by hand."""
+
+    KIND: ClassVar = "continuous"
+    script: ClassVar = SAMBA
+
+    share: str
+    is_on: bool = True
+
+    @property
+    def identity(self) -> str:
+        return canonical(self.share)
+
+    def __str__(self) -> str:
+        return f"the continuous availability of {self.share!r}"
+
+    def check(self, _old: Continuous | None = None) -> None:
+        """Raises InvalidArgument."""
+        reject_control_characters(self.share, "change")
+
+
+@dataclass(frozen=True, slots=True)
+class Export:
+    """An NFS export. id: part of each file handle, so it is never reused; 0 until it is committed."""
+
+    KIND: ClassVar = "export"
+    script: ClassVar = NFS
+
+    path: str
+    clients: list[str]
+    read_only: bool = False
+    root_squash: bool = True
+    owner: str = ""
+    group: str = ""
+    id: int = 0
+
+    @property
+    def identity(self) -> str:
+        return self.path
+
+    def __str__(self) -> str:
+        return f"the export {self.path!r}"
+
+    def check(self, old: Export | None = None) -> None:
+        """Raises InvalidArgument."""
+        if (normalize(self.path), normalize_clients(self.clients)) != (self.path, self.clients):
+            raise InvalidArgument(f"cannot export {self.path!r}: its path or clients are not in normal form")
+        if old and self.id != old.id:
+            raise InvalidArgument(f"cannot give {self} the id {self.id}: its clients know it as {old.id}")
+        if self.id and self.id not in IDS:
+            raise InvalidArgument(f"cannot give {self} the id {self.id}: use {IDS[0]} to {IDS[-1]}")
+
+
+@dataclass(frozen=True, slots=True)
+class Lun:
+    """A disk of a target.
+
+    size: in bytes, for a file that does not exist yet. The rest is as in iscsi.yaml.
+    """
+
+    number: int
+    file: str
+    size: int = 0
+    read_only: bool = False
+    write_cache: bool = False
+    sparse: bool = False
+    serial: str = ""
+    identifier: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """An iSCSI target, as in iscsi.yaml."""
+
+    KIND: ClassVar = "target"
+    script: ClassVar = ISCSI
+
+    name: str
+    address: str
+    initiators: list[str]
+    luns: list[Lun]
+    user: str = ""
+    password_file: str = ""
+    reservations: str = ""
+
+    @property
+    def identity(self) -> str:
+        return self.name
+
+    def __str__(self) -> str:
+        return f"the target {self.name!r}"
+
+    def check(self, _old: Target | None = None) -> None:
+        """Raises InvalidArgument."""
+        # Imported here, because few commands need the YAML parser.
+        from ctdbpy.config.services import iscsi_targets
+
+        if problem := iscsi_targets.find_problem(declare([self]), with_passwords=False):
+            raise InvalidArgument(f"cannot use {self}: {problem}")
+        for lun in self.luns:
+            if normalize(lun.file) != lun.file or lun.size % 512:
+                raise InvalidArgument(f"cannot use {lun.file!r}: give a plain path, and blocks of 512 bytes")
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """Whether all nodes run an event script."""
+
+    KIND: ClassVar = "service"
+
+    script: str
+    is_on: bool = True
+
+    @property
+    def identity(self) -> str:
+        return self.script
+
+    def __str__(self) -> str:
+        return f"the service {self.script}"
+
+    def check(self, _old: Service | None = None) -> None:
+        """Raises InvalidArgument."""
+        # The scripts below 11 belong to the node itself.
+        if not re.fullmatch(r"(1[1-9]|[2-9]\d)\.[\w-]{1,60}", self.script, re.ASCII):
+            raise InvalidArgument(f"cannot use {self.script!r} as a service: see 'ctdbctl script list'")
+
+
+@dataclass(frozen=True, slots=True)
+class SambaSetup:
+    """Whether smb.conf is clustered and uses the registry. See `smb.setup.configure_node`."""
+
+    KIND: ClassVar = "samba"
+    script: ClassVar = SAMBA
+    identity: ClassVar = "setup"
+
+    is_on: bool = True
+    netbios_name: str = ""
+    registry_globals: bool = False
+
+    def __str__(self) -> str:
+        return "the set-up of smb.conf"
+
+    def check(self, _old: SambaSetup | None = None) -> None:
+        """Raises InvalidArgument."""
+        reject_control_characters(self.netbios_name, "use the name")
+
+
+Value = Share | Continuous | Export | Target | Service | SambaSetup
+V = TypeVar("V", Share, Continuous, Export, Target, Service, SambaSetup)
+
+KINDS: Final[dict[str, type[Value]]] = {
+    each.KIND: each for each in (Share, Continuous, Export, Target, Service, SambaSetup)
+}
+#: The most entries of a kind. Samba's time to store and to load shares grows with the square of their number.
+LIMITS: Final = {Share.KIND: 3000, Continuous.KIND: 200, Export.KIND: 1000, Target.KIND: 250}
+
+
+def key_of(value: Value) -> str:
+    """The name of a value's entry."""
+    return f"{value.KIND}/{value.identity}"
+
+
+def encode(value: Value | Lun) -> Fields:
+    """A value as it is stored."""
+    stored = {}
+    for each in fields(value):
+        default = each.default if each.default_factory is MISSING else each.default_factory()
+        if (item := getattr(value, each.name)) != default:
+            stored[each.name] = [encode(lun) for lun in item] if each.name == "luns" else item
+    return stored
+
+
+def decode(key: str, stored: Fields | None) -> Value | None:
+    """The value of an entry. None if it has none, or if its kind is one of a later release."""
+    kind = KINDS.get(key.partition("/")[0])
+    if kind is None or stored is None:
+        return None
+    if kind is Target:
+        stored = {**stored, "luns": [Lun(**_known(Lun, lun)) for lun in stored["luns"]]}
+    return kind(**_known(kind, stored))
+
+
+def script_of(key: str) -> str:
+    """The event script that serves an entry; "" for a kind of a later release."""
+    kind, _, identity = key.partition("/")
+    return identity if kind == Service.KIND else getattr(KINDS.get(kind), "script", "")
+
+
+def canonical(name: str) -> str:
+    """A section's name as Samba's `strwicmp` compares it: without case and spaces."""
+    return name.lower().replace(" ", "")
+
+
+def check_share_name(name: str) -> None:
+    """Raise InvalidArgument unless a share can have this name."""
+    reject_control_characters(name, "add")
+    if set(name) & set(_NOT_IN_NAMES) or not 0 < len(name) <= _NAME_MAX or re.search(r"^[-\s]|\s$|  ", name):
+        raise InvalidArgument(
+            f"cannot add {name!r}: a name has 1 to {_NAME_MAX} characters, "
+            f"without {_NOT_IN_NAMES}, extra spaces, or a leading '-'"
+        )
+    if canonical(name) in _RESERVED:
+        raise InvalidArgument(f"cannot add {name!r}: Samba reserves this name")
+
+
+def declare(targets: list[Target]) -> str:
+    """The targets in the format of iscsi.yaml. JSON is YAML."""
+
+    def spelled(stored: Fields) -> Fields:
+        return {
+            name.replace("_", " "): list(map(spelled, item)) if name == "luns" else item
+            for name, item in stored.items()
+            if name != "size"
+        }
+
+    return json.dumps({"targets": [spelled(encode(each)) for each in targets]}, indent=1, ensure_ascii=False)
+
+
+def _known(kind: type[Any], stored: Fields) -> Fields:
+    return {each.name: stored[each.name] for each in fields(kind) if each.name in stored}

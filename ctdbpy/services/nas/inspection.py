@@ -1,0 +1,199 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Node actions that tell a command what a node has, and whether it could serve a change.
+
+They change nothing.
+"""
+
+from __future__ import annotations
+
+import grp
+import pwd
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import cache
+from typing import Any, Final, TypedDict
+
+from ctdbpy.errors import CtdbpyError, InvalidArgument, ServiceError
+from ctdbpy.services.iscsi import events as iscsi
+from ctdbpy.services.nas import samba, services, store, targets
+from ctdbpy.services.nas.commit import Refusal, decode_changes
+from ctdbpy.services.nas.entries import ISCSI, NFS, SAMBA, Continuous, Fields, Share, Target
+from ctdbpy.services.nfs import managed_exports
+from ctdbpy.services.nfs.managed_exports import NfsState
+from ctdbpy.services.runtime import addresses, commands
+from ctdbpy.services.runtime.actions import action, script_options
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.smb import continuous, setup
+from ctdbpy.services.smb.setup import SambaState
+from ctdbpy.services.storage import shared_directory
+from ctdbpy.services.storage.shared_directory import DirectoryView
+
+_TIMEOUT_S: Final = 20
+
+
+class Directory(TypedDict):
+    """A directory that an entry needs.
+
+    is_strict: one that has files must have its owner and group already.
+    """
+
+    key: str
+    path: str
+    owner: str
+    group: str
+    is_strict: bool
+
+
+class NodeCheck(TypedDict):
+    """samba, nfs: None if not asked for, or if the node need not run that server.
+
+    enabled: by script that it has to run, whether it does. handles: the kind that its Samba can grant.
+    """
+
+    samba: SambaState | None
+    nfs: NfsState | None
+    enabled: dict[str, bool]
+    views: list[DirectoryView]
+    default_groups: dict[str, str]
+    addresses: list[str]
+    handles: str
+    refusal: Refusal | None
+
+
+class SambaShares(TypedDict):
+    """The document, all sections of this node's Samba, and the managed shares that were changed by hand."""
+
+    document: dict[str, Any]
+    sections: list[str]
+    changed_by_hand: list[str]
+
+
+class ListedLun(TypedDict):
+    """A LUN that this node's 70.iscsi has declared."""
+
+    target: str
+    address: str
+    initiators: list[str]
+    number: int
+    file: str
+    is_read_only: bool
+    is_managed: bool
+
+
+@action("inspection.shares", script=SAMBA)
+def read_shares(event: ScriptEvent, *, keep: list[str]) -> SambaShares:
+    """This first takes over the shares of older releases. keep: also what was changed by hand in these."""
+    document = store.read(event)
+    if not shutil.which("smbd"):
+        return SambaShares(document=document.to_data(), sections=[], changed_by_hand=[])
+    configuration, changed = setup.read_configuration(), {}
+    if document.keys(Share):
+        changed = samba.read_registry(configuration).changed_by_hand(document)
+    if kept := [key for key in keep if changed.get(key)] or samba.has_unknown_shares(configuration, document):
+        samba.take_over(event, configuration, keep)
+    return SambaShares(
+        document=(store.read(event) if kept else document).to_data(),
+        sections=list(configuration.sections),
+        changed_by_hand=sorted(changed),
+    )
+
+
+@action("inspection.luns", script=ISCSI, needs_trust=False)
+def list_luns(event: ScriptEvent) -> list[ListedLun]:
+    """This works in an outage, too."""
+    return [
+        ListedLun(
+            target=target.name,
+            address=target.address,
+            initiators=list(target.initiators),
+            number=lun.number,
+            file=lun.file,
+            is_read_only=lun.read_only,
+            is_managed=is_managed,
+        )
+        for is_managed, declared in ((True, iscsi.load_managed(event)), (False, iscsi.load_by_hand(event)))
+        for target in (declared.targets if declared else ())
+        for lun in target.luns
+    ]
+
+
+@action("inspection.check", script=SAMBA, needs_trust=False)
+def check(
+    event: ScriptEvent,
+    *,
+    servers: list[str],
+    directories: list[Directory],
+    token: int,
+    names: dict[str, list[str]],
+    others: dict[str, Fields | None],
+) -> NodeCheck:
+    """servers: the scripts to describe. names: users and groups by key. others: targets and the like."""
+    result = NodeCheck(
+        samba=None, nfs=None, enabled={}, views=[], default_groups={}, addresses=[], handles="", refusal=None
+    )
+
+    @contextmanager
+    def blaming(key: str) -> Iterator[None]:
+        try:
+            yield
+        except (CtdbpyError, OSError) as error:
+            is_invalid = isinstance(error, InvalidArgument)
+            result["refusal"] = result["refusal"] or Refusal(key=key, text=str(error), is_invalid=is_invalid)
+
+    with blaming(""):
+        _describe_servers(event, servers, result)
+    groups = result["default_groups"] = {
+        "share": result["samba"]["default_group"] if result["samba"] else "users",
+        "export": "users",
+    }
+    for each in directories:
+        with blaming(each["key"]):
+            default = groups.get(each["key"].partition("/")[0], "")
+            result["views"].append(
+                shared_directory.view(
+                    each["path"], token, each["owner"], each["group"], default, is_strict=each["is_strict"]
+                )
+            )
+    for key, allowed in names.items() if result["samba"] else ():
+        with blaming(key):
+            if unknown := [each for each in allowed if not _is_known(each)]:
+                raise ServiceError(f"cannot allow {unknown[0]!r}: there is no such user or @group")
+    for key, value in decode_changes(others).items():
+        with blaming(key):
+            if isinstance(value, Target) and ISCSI in result["enabled"]:
+                with script_options(ISCSI, event.name) as iscsi_event:
+                    targets.check(iscsi_event, [value])
+            elif isinstance(value, Continuous) and result["samba"]:
+                result["handles"] = continuous.check(event, value.share, is_on=value.is_on)
+    return result
+
+
+def _describe_servers(event: ScriptEvent, servers: list[str], result: NodeCheck) -> None:
+    for script in servers:
+        if services.require_server(event, script):
+            result["enabled"][script] = event.is_enabled(script)
+    if ISCSI in result["enabled"]:
+        result["addresses"] = addresses.public(event)
+    if SAMBA in result["enabled"]:
+        result["samba"] = setup.inspect.function(event)
+    if NFS in result["enabled"]:
+        with script_options(NFS, event.name) as nfs_event:
+            result["nfs"] = managed_exports.inspect.function(nfs_event)
+
+
+@cache
+def _is_known(entry: str) -> bool:
+    """Whether smbd can resolve an entry of `valid users`. Source: smb.conf(5), "invalid users"."""
+    name = entry.lstrip("@+&")
+    with suppress(KeyError):
+        return bool(pwd.getpwnam(name) if name == entry else grp.getgrnam(name))
+    if name.startswith("S-1-"):
+        return True
+    # Samba also knows names in another case, its own groups, and netgroups.
+    lookups = [["net", "sam", "show", "--", name], ["wbinfo", f"--name-to-sid={name}"]]
+    lookups += [] if name == entry else [["getent", "netgroup", "--", name]]
+    return any(
+        shutil.which(argv[0]) and not commands.run(argv, timeout_s=_TIMEOUT_S, check=False).status
+        for argv in lookups
+    )

@@ -1,0 +1,177 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Managed shares as sections of Samba's registry. This module does no I/O.
+
+A section has the parameters of its share's fields, and two marks. Its other parameters belong to the
+administrator. `vfs objects` is computed: the modules of [global], the share's own, and `fileid`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from ctdbpy.services.nas import entries
+from ctdbpy.services.nas.document import Document
+from ctdbpy.services.nas.entries import Continuous, Share, Value
+from ctdbpy.services.smb.smb_conf import CONTINUOUS, FILEID, MANAGED, MODULES, is_remote_module, split_list
+
+#: The value that was last computed for MODULES. Any other one was set by hand.
+_COMPUTED: Final = "ctdbpy:vfs objects"
+#: These are set once, and may be changed by hand.
+_INITIAL: Final = {"guest ok": "no", "inherit permissions": "yes", MANAGED: "yes"}
+_PARAMETERS: Final = {
+    "path": "path",
+    "comment": "comment",
+    "read_only": "read only",
+    "browseable": "browseable",
+    "allow": "valid users",
+    "modules": MODULES,
+}
+
+Section = Mapping[str, str]
+
+
+@dataclass(slots=True)
+class Plan:
+    """What to do with the registry.
+
+    updates: by section, its new parameters; None deletes one. refused: by key, the reason.
+    """
+
+    updates: dict[str, dict[str, str | None]] = field(default_factory=dict)
+    deletions: list[str] = field(default_factory=list)
+    refused: dict[str, str] = field(default_factory=dict)
+
+
+class RegistryShares:
+    """The sections of the registry, and the [global] section that is in effect on this node."""
+
+    def __init__(self, sections: Mapping[str, Section], defaults: Section) -> None:
+        self._names = {entries.key_of(Share(name, "")): name for name in sections if name != "global"}
+        self._sections = sections
+        self._defaults = defaults
+        self._global_modules = split_list(defaults.get(MODULES, ""))
+        # A managed share lies in a directory of the host.
+        self._inherited = [each for each in self._global_modules if not is_remote_module(each)]
+
+    def unknown(self, document: Document) -> dict[str, Value]:
+        """The managed shares that the document lacks: those of an older release or a restored registry."""
+        found: list[Value] = []
+        for key, name in self._names.items():
+            if key not in document.entries and (section := self._managed(key)):
+                found.append(self._to_share(name, section))
+                if section.get(CONTINUOUS, section.get("durable handles")) == "yes":
+                    found.append(Continuous(name))
+        return {entries.key_of(each): each for each in found}
+
+    def changed_by_hand(self, document: Document) -> dict[str, Share | None]:
+        """The settled shares that differ from the document, as they are served. None: it was removed."""
+        changed: dict[str, Share | None] = {}
+        for share in document.values(Share):
+            if document.entries[key := entries.key_of(share)].is_settled:
+                served = self._served(share)
+                if served != share:
+                    changed[key] = served
+        return changed
+
+    def plan(self, document: Document, *, is_leader: bool) -> Plan:
+        """Write the entries that are not settled. In the others only `vfs objects` is kept up to date.
+
+        is_leader: [global] may differ between the nodes, so only one of them may pass on its modules.
+        """
+        plan = Plan()
+        for key in document.keys(Share):
+            share, section = document.value(key), self._managed(key)
+            if not isinstance(share, Share):
+                plan.deletions += [self._names[key]] if section else []
+                continue
+            if document.entries[key].is_settled:
+                wanted = self._renewed_modules(share, section, is_leader=is_leader) if section else {}
+            elif key in self._names and not section:
+                plan.refused[key] = "a share with this name was made by hand"
+                continue
+            else:
+                wanted = self._parameters(share, section)
+            if update := {name: value for name, value in wanted.items() if section.get(name) != value}:
+                plan.updates[self._names.get(key, share.name)] = update
+        return plan
+
+    def _managed(self, key: str) -> Section:
+        section = self._sections[self._names[key]] if key in self._names else {}
+        return section if section.get(MANAGED) == "yes" else {}
+
+    def _parameters(self, share: Share, section: Section) -> dict[str, str | None]:
+        served = self._served(share)
+        texts = {
+            "path": share.path,
+            "comment": share.comment,
+            "read_only": "yes" if share.read_only else "no",
+            "browseable": "yes" if share.browseable else "no",
+            "allow": " ".join(f'"{each}"' for each in share.allow),
+        }
+        if served is None and not share.allow:
+            del texts["allow"]  # That of [global] applies.
+        changed = {
+            _PARAMETERS[name]: text
+            for name, text in texts.items()
+            if served is None or getattr(served, name) != getattr(share, name)
+        }
+        return {**({} if section else _INITIAL), **changed, **(share.fileid or {}), **self._modules(share)}
+
+    def _modules(self, share: Share) -> dict[str, str | None]:
+        modules = [each for each in self._inherited if each not in share.modules] + share.modules
+        if share.fileid is not None and FILEID not in modules:
+            modules.append(FILEID)
+        return dict.fromkeys(
+            (MODULES, _COMPUTED), None if modules == self._global_modules else " ".join(modules)
+        )
+
+    def _renewed_modules(self, share: Share, section: Section, *, is_leader: bool) -> dict[str, str | None]:
+        if section.get(MODULES) == section.get(_COMPUTED):
+            return self._modules(share) if is_leader else {}
+        # The administrator's list stays. But without fileid the nodes would not see each other's locks.
+        modules = self._effective_modules(section)
+        is_safe = share.fileid is None or FILEID in modules
+        return {} if is_safe else {MODULES: " ".join([*modules, FILEID])}
+
+    def _effective_modules(self, section: Section) -> list[str]:
+        return split_list(section[MODULES]) if MODULES in section else self._global_modules
+
+    def _served(self, share: Share) -> Share | None:
+        if not (section := self._managed(entries.key_of(share))):
+            return None
+        served = self._to_share(share.name, section)
+        is_computed = section.get(MODULES) == section.get(_COMPUTED)
+        modules = share.modules if is_computed else served.modules
+        return replace(served, modules=modules, owner=share.owner, group=share.group, fileid=share.fileid)
+
+    def _to_share(self, name: str, section: Section) -> Share:
+        def is_set(parameter: str) -> bool:
+            text = section.get(parameter, self._defaults.get(parameter, "yes"))
+            return text.lower() in ("yes", "true", "on", "1")
+
+        modules = self._effective_modules(section)
+        fileid = {key: value for key, value in section.items() if key.startswith(f"{FILEID}:")}
+        own = [each for each in modules if each != FILEID and not is_remote_module(each)]
+        inherited = [each for each in self._inherited if each != FILEID]
+        return Share(
+            name,
+            section.get("path", "").replace('"', ""),
+            section.get("comment", ""),
+            is_set("read only"),
+            is_set("browseable"),
+            split_list(section.get("valid users", "")),
+            # If they are mixed with those of [global], the order is the administrator's.
+            own[len(inherited) :] if own[: len(inherited)] == inherited else own,
+            fileid=fileid if fileid or FILEID in modules else None,
+        )
+
+
+def describe_change(wanted: Share, served: Share | None) -> str:
+    """What was done by hand to a share, as the end of a sentence."""
+    if served is None:
+        return "removed"
+    names = [text for name, text in _PARAMETERS.items() if getattr(served, name) != getattr(wanted, name)]
+    kept = f" ({FILEID} is kept in it)" if MODULES in names and wanted.fileid is not None else ""
+    return f"changed in {', '.join(map(repr, names))}{kept}"

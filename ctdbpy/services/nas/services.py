@@ -1,0 +1,103 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Makes this node run the event scripts that the document names."""
+
+from __future__ import annotations
+
+import shutil
+from functools import partial
+from typing import Final
+
+from ctdbpy.conditions import codes
+from ctdbpy.errors import ServiceError
+from ctdbpy.services.domain import membership
+from ctdbpy.services.domain import node as domain
+from ctdbpy.services.nas import entries
+from ctdbpy.services.nas.entries import ISCSI, NFS, SAMBA, WINBIND, SambaSetup, Service
+from ctdbpy.services.nas.run import Run
+from ctdbpy.services.runtime import configured, event_scripts, script_setup
+from ctdbpy.services.runtime.event import ScriptEvent
+
+#: The scripts that one node is not to run, although the document names them.
+SKIP_OPTION: Final = "CTDB_SKIP_SERVICES"
+#: By script: the packages of its server, and programs of which one has to be installed.
+_SERVERS: Final = {
+    SAMBA: ("samba", ("smbd",)),
+    WINBIND: ("winbind", ("winbindd",)),
+    NFS: ("the NFS server", ("exportfs", "ganesha.nfsd")),
+    ISCSI: ("tgt", ("tgtd",)),
+}
+
+
+def follow(run: Run) -> None:
+    """Enable and disable scripts. One that was disabled by hand later stays so, and is reported."""
+    for value in reversed(run.gone(Service)):
+        if value.is_on and run.to_revert(value):
+            script_setup.disable.function(run.event, script=value.script)
+        run.record(value)
+    for value in run.due(Service):
+        if (
+            value.script in (WINBIND, SAMBA)
+            and any(each.is_on for each in run.due(SambaSetup))
+            and shutil.which("smbd")
+        ):
+            continue  # An smbd that is not clustered would not see the locks of the others.
+        run.apply(value, partial(_switch, run))
+    for value in set(run.document.values(Service)).difference(run.due(Service)):
+        if value.is_on and not run.event.is_enabled(value.script) and _is_needed(run.event, value.script):
+            run.conditions.append(codes.SERVICE_DISABLED(script=value.script, option=SKIP_OPTION))
+
+
+def enable(run: Run, script: str) -> bool:
+    """Enable a script, and start its server unless the daemon is about to. False if it was enabled."""
+    if run.event.is_enabled(script):
+        return False
+    if run.is_starting:
+        script_setup.disable_units(run.event, script)
+        event_scripts.link(script)
+    else:
+        script_setup.enable.function(run.event, script=script)
+    return True
+
+
+def is_skipped(event: ScriptEvent, script: str) -> bool:
+    """Whether this node's administrator has exempted it from a service."""
+    return script in event.option_list(SKIP_OPTION)
+
+
+def require_server(event: ScriptEvent, script: str) -> bool:
+    """Whether this node is to run a script. Raises ServiceError if it lacks the server, but has addresses."""
+    if is_skipped(event, script):
+        return False
+    if (package := missing_package(script)) and configured.public_addresses(event):
+        raise ServiceError(f"cannot run {script}: install {package}")
+    return not package
+
+
+def missing_package(script: str) -> str:
+    """What has to be installed on this host for a script, or ""."""
+    package, programs = _SERVERS.get(script, ("", ()))
+    return "" if any(map(shutil.which, programs)) else package
+
+
+def was_set_up_earlier(run: Run, value: Service | SambaSetup) -> bool:
+    """Whether an older release has set this up here. What the administrator has changed since then stays."""
+    is_taken_over = run.document.revision_of(entries.key_of(value)) == 0
+    return is_taken_over and script_setup.is_set_up(run.event, value.script)
+
+
+def _switch(run: Run, value: Service) -> str:
+    event, script = run.event, value.script
+    if not value.is_on:
+        script_setup.disable.function(event, script=script)
+        return ""
+    if was_set_up_earlier(run, value) or not require_server(event, script):
+        return ""
+    if script == WINBIND and (record := membership.read(event)):
+        domain.ensure_applied(event, record)
+    is_changed = enable(run, script)
+    script_setup.mark_set_up(event, script)
+    return "enabled" if is_changed else ""
+
+
+def _is_needed(event: ScriptEvent, script: str) -> bool:
+    return not is_skipped(event, script) and bool(configured.public_addresses(event))

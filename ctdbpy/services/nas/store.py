@@ -1,0 +1,130 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Keeps the document in a persistent database. All functions raise CtdbpyError.
+
+Older releases know only two other records of that database: the table of exports, and whether to set up
+Samba. Each commit writes these, too, so going back works. If they differ from the document, an older release
+has changed them, and the document takes that over.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Final
+
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.errors import CheckError
+from ctdbpy.services.nas import entries
+from ctdbpy.services.nas.document import Document, Entry
+from ctdbpy.services.nas.entries import NFS, SAMBA, Export, SambaSetup, Service, Value
+from ctdbpy.services.nfs import export_table
+from ctdbpy.services.runtime import commands, configured
+from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.node_actions import start_on_nodes
+from ctdbpy.services.storage import share_database
+
+_KEY: Final = b"nas"
+_SETUP_KEY: Final = b"samba-setup"
+_TIMEOUT_S: Final = 20.0
+
+
+def connect(event: ScriptEvent) -> Connection:
+    """A connection to this node's daemon."""
+    return Connection(configured.paths(event).socket, timeout_s=_TIMEOUT_S)
+
+
+def read(event: ScriptEvent) -> Document:
+    """This node's copy of the document. A commit changes the copies of all active nodes at once."""
+    records = share_database.fetch(event, _KEY, _SETUP_KEY, export_table.KEY)
+    return decode(records.__getitem__)
+
+
+@contextmanager
+def transaction(event: ScriptEvent) -> Iterator[Document]:
+    """Commit the block's changes of the document. If that asks for something new, tell the nodes."""
+    with connect(event) as connection:
+        with share_database.transaction(connection) as started:
+            document = decode(started.fetch)
+            before = document.revision
+            yield document
+            document.settle(active(Cluster(connection).nodes()))
+            for key, value in encode(document).items():
+                started.store(key, value)
+        if document.revision != before:
+            notify(connection, active(Cluster(connection).nodes()))
+
+
+def notify(connection: Connection, nodes: list[int]) -> None:
+    """Have these nodes reconcile themselves now. One that misses this does so at its next health check."""
+    start_on_nodes(connection, nodes, wake)
+
+
+@action("document.wake", script="00.ctdb", needs_trust=False)
+def wake(_event: ScriptEvent) -> None:
+    """Start to reconcile. That may take longer than an action or an event has."""
+    commands.spawn_event("nas", "reconcile")
+
+
+def encode(document: Document) -> dict[bytes, bytes]:
+    """The records of the database."""
+    table = export_table.ExportTable(next_id=document.next_export_id, exports=_old_exports(document))
+    return {
+        _KEY: json.dumps(document.to_data(), separators=(",", ":")).encode(),
+        export_table.KEY: json.dumps(table).encode() if table["next_id"] > export_table.IDS.start else b"",
+        _SETUP_KEY: b"yes" if _has_samba(document) else b"",
+    }
+
+
+def decode(fetch: Callable[[bytes], bytes]) -> Document:
+    """The document in these records."""
+    try:
+        document = Document.from_data(json.loads(fetch(_KEY))) if fetch(_KEY) else Document()
+    except ValueError as error:
+        raise CheckError(f"cannot read the cluster's desired state: {error}") from None
+    _take_over_exports(document, export_table.decode(fetch(export_table.KEY)))
+    if bool(fetch(_SETUP_KEY)) != _has_samba(document):
+        for value in (SambaSetup(), Service(SAMBA)):
+            document.entries.pop(entries.key_of(value), None)
+            if fetch(_SETUP_KEY):
+                _take_over(document, value)
+    return document
+
+
+def _has_samba(document: Document) -> bool:
+    return document.is_on(SambaSetup()) and document.is_on(Service(SAMBA))
+
+
+def _old_exports(document: Document) -> list[export_table.Export]:
+    return [
+        export_table.Export(
+            path=each.path,
+            export_id=each.id,
+            clients=each.clients,
+            read_only=each.read_only,
+            root_squash=each.root_squash,
+        )
+        for each in sorted(document.values(Export), key=lambda each: each.id)
+    ]
+
+
+def _take_over_exports(document: Document, table: export_table.ExportTable) -> None:
+    document.next_export_id = max(document.next_export_id, table["next_id"])
+    known = {each["path"]: each for each in _old_exports(document)}
+    for each in table["exports"]:
+        if known.pop(each["path"], None) != each:
+            export = Export(each["path"], each["clients"], each["read_only"], each["root_squash"])
+            old = document.find(export) or export
+            _take_over(document, replace(export, id=each["export_id"], owner=old.owner, group=old.group))
+            if document.find(Service(NFS)) is None:
+                _take_over(document, Service(NFS))
+    for path in known:
+        del document.entries[entries.key_of(Export(path, []))]
+
+
+def _take_over(document: Document, value: Value) -> None:
+    """Each node does this alike when it reads the records, so it takes no new revision."""
+    document.entries[entries.key_of(value)] = Entry(0, entries.encode(value))

@@ -1,0 +1,67 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Makes this node serve the document's iSCSI targets. 70.iscsi reads them from a file on the node's disk."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterable
+from typing import Final
+
+from ctdbpy.client import event_socket
+from ctdbpy.errors import ServiceError
+from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.services.iscsi import events
+from ctdbpy.services.nas import entries
+from ctdbpy.services.nas.entries import ISCSI, Target
+from ctdbpy.services.nas.run import Run
+from ctdbpy.services.runtime import event_scripts
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.wire.events import RunRequest
+
+_TIMEOUT_S: Final = 60
+
+
+def write_file(run: Run) -> None:
+    """Write the targets that this node can serve. One that it refuses keeps its last value here."""
+    if not (run.due(Target) or run.gone(Target)) or not shutil.which("tgtd"):
+        return
+    accepted: list[Target] = []
+    for target in run.document.values(Target):
+        with run.refusing(target):
+            check(run.event, [target])
+        key = entries.key_of(target)
+        last = entries.decode(key, run.applied[key]["wanted"]) if key in run.applied else None
+        if isinstance(kept := last if key in run.refused else target, Target):
+            accepted.append(kept)
+    path = events.managed_file(run.event)
+    if accepted:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        replace_file(path, entries.declare(accepted).encode(), 0o600)
+    else:
+        path.unlink(missing_ok=True)
+
+
+def load(run: Run) -> None:
+    """Have the tgtds serve the file."""
+    due, gone = run.due(Target), run.gone(Target)
+    if (due or gone) and run.event.is_enabled(ISCSI) and run.has_started:
+        # Through the daemon, so that it does not run beside an event that moves an address.
+        request = RunRequest(event_scripts.COMPONENT, "ipreallocated", None, _TIMEOUT_S)
+        event_socket.ask(event_scripts.event_paths().event_socket, request, timeout_s=2 * _TIMEOUT_S)
+        for target in due:
+            if entries.key_of(target) not in run.refused:
+                with run.refusing(target):
+                    events.wait_served(run.event, target.name)
+    for target in (*due, *gone):
+        if entries.key_of(target) not in run.refused:
+            run.record(target)
+
+
+def check(event: ScriptEvent, targets: Iterable[Target]) -> None:
+    """Raise ServiceError unless this node has their passwords, and they fit beside those made by hand."""
+    from ctdbpy.config.services import iscsi_targets
+
+    text = entries.declare(list(targets))
+    if problem := iscsi_targets.find_problem(text, with_passwords=True):
+        raise ServiceError(problem)
+    events.merge(events.load_by_hand(event), iscsi_targets.parse(text, "targets"))

@@ -1,0 +1,78 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The node action that lists SMB shares: those of the desired state, and those that were made by hand."""
+
+from __future__ import annotations
+
+import shutil
+from typing import NotRequired, TypedDict
+
+from ctdbpy.errors import ServiceError
+from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.smb import smbd
+from ctdbpy.services.smb.setup import SCRIPT, read_configuration
+from ctdbpy.services.smb.smb_conf import MANAGED, MODULES, ConfigurationCache, SambaConfiguration, split_list
+
+
+class ShareEntry(TypedDict):
+    """A share. is_mounted: its path is one directory of this host."""
+
+    share: str
+    path: str
+    comment: str
+    allow: list[str]
+    is_read_only: bool
+    is_browseable: bool
+    is_continuous: bool
+    is_managed: bool
+    is_mounted: bool
+    has_posix_locks: bool
+    problem: str
+    #: The health check knows a directory for it. Older releases do not say.
+    is_checked: NotRequired[bool]
+    modules: NotRequired[list[str]]
+
+
+@action("shares.list", script=SCRIPT, needs_trust=False)
+def list_(event: ScriptEvent, *, cached: bool = False) -> list[ShareEntry]:
+    """The file shares of this node, from smb.conf and the registry. cached: as of the last check."""
+    if not shutil.which("smbd"):
+        return []
+    known = ConfigurationCache(event.state_dir("samba")).load() if cached else None
+    configuration = known or read_configuration()
+    problem = "" if smbd.is_running(event) else "smbd does not run"
+    return [
+        _describe(configuration, name, problem)
+        for name in configuration.sections
+        if name not in ("global", "print$") and configuration.value(name, "printable") != "yes"
+    ]
+
+
+@action("shares.reload", script=SCRIPT, needs_trust=False)
+def reload(event: ScriptEvent, *, removed: str = "") -> None:
+    """For the commands of older releases, which change the registry themselves."""
+    sections = ConfigurationCache(event.state_dir("samba")).run_testparm().sections
+    if removed.lower() in map(str.lower, sections) or "*" in removed:
+        raise ServiceError(f"cannot close {removed!r}: it is not a share that was removed")
+    smbd.reload_shares(event, removed=[removed] if removed else [])
+
+
+def _describe(configuration: SambaConfiguration, name: str, problem: str) -> ShareEntry:
+    sections = configuration.sections
+    path = configuration.text(name, "path").replace('"', "")
+    served = configuration.directory_of(name)
+    return ShareEntry(
+        share=name,
+        path=path,
+        comment=configuration.text(name, "comment"),
+        allow=split_list(configuration.text(name, "valid users")),
+        is_read_only=configuration.value(name, "read only") == "yes",
+        is_browseable=configuration.value(name, "browseable") == "yes",
+        is_continuous=configuration.value(name, "continuous availability") == "yes",
+        is_managed=sections[name].get(MANAGED) == "yes",
+        is_mounted=served is not None and not served.is_parent,
+        is_checked=served is not None,
+        modules=split_list(configuration.text(name, MODULES)),
+        has_posix_locks=configuration.value(name, "posix locking") == "yes",
+        problem="it has 'available = no'" if configuration.value(name, "available") == "no" else problem,
+    )

@@ -1,0 +1,66 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Node actions about the host: its names, addresses, cluster file and units."""
+
+from __future__ import annotations
+
+import socket
+from typing import Final, TypedDict
+
+from ctdbpy.config.parsing.files import read_text
+from ctdbpy.config.paths import Paths
+from ctdbpy.services.network.iproute import query_ip
+from ctdbpy.services.runtime import commands, service_control
+from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.event import ScriptEvent
+
+#: The units that run on each node.
+UNITS: Final = ("ctdbpyd", "ctdbpy-exporter")
+_TIMEOUT_S: Final = 30
+
+
+class StoredFile(TypedDict):
+    """text: None if there is no such file."""
+
+    path: str
+    text: str | None
+
+
+def host_names() -> list[str]:
+    """The short and the full name. May block on DNS."""
+    name = socket.gethostname()
+    return [
+        each for each in dict.fromkeys((name, name.partition(".")[0], socket.getfqdn())) if each.isascii()
+    ]
+
+
+@action("host.names", script="00.ctdb", needs_trust=False)
+def names_and_addresses(_event: ScriptEvent) -> list[str]:
+    """Where a browser may ask for this host, without `localhost`, loopback and link-local addresses."""
+    links = query_ip("address", "show")
+    return [
+        *(name for name in host_names() if "localhost" not in name),
+        *(each["local"] for link in links for each in link["addr_info"] if each["scope"] == "global"),
+    ]
+
+
+@action("host.interfaces", script="00.ctdb", needs_trust=False)
+def interfaces(_event: ScriptEvent) -> dict[str, list[str]]:
+    """By interface, its addresses with their prefix lengths."""
+    return {
+        link["ifname"]: [f"{each['local']}/{each['prefixlen']}" for each in link["addr_info"]]
+        for link in query_ip("address", "show")
+    }
+
+
+@action("host.cluster-file", script="00.ctdb")
+def read_cluster_file(event: ScriptEvent) -> StoredFile:
+    """This node's cluster.yaml."""
+    path = Paths.from_environment(event.environ).cluster
+    return StoredFile(path=str(path), text=read_text(path))
+
+
+@action("host.retire", script="00.ctdb")
+def retire(event: ScriptEvent) -> None:
+    """Do not start the daemon at boot any more."""
+    if service_control.is_systemd(event):
+        commands.run(["systemctl", "disable", *UNITS], timeout_s=_TIMEOUT_S)

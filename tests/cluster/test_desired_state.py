@@ -1,0 +1,373 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The desired state on real servers: `apply` and `dump`, LUNs, changes by hand, and commands that die."""
+
+from __future__ import annotations
+
+import json
+import random
+import shlex
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+import yaml
+
+from ctdbpy.lab import Lab, wait_until
+from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from tests.cluster.test_exports import prepare_ganesha
+from tests.cluster.test_iscsi_service import INITIATOR, Initiator, target_of
+from tests.cluster.test_shares import ADDRESSES, LIMIT_S, SMB_CONF, Nas
+from tests.cluster.test_upgrade import build_release
+
+pytestmark = pytest.mark.timeout(900)
+
+TARGET = target_of(ADDRESSES[0])
+SHARES = """\
+shares:
+  - name: docs
+    path: /cluster/docs
+    comment: "Büro: 1"
+  - {name: archive, path: /cluster/archive, read only: yes}
+"""
+EVERYTHING = f"""{SHARES}\
+  - {{name: db, path: /cluster/db, continuous: yes, allow: ["@users"], modules: [catia]}}
+exports:
+  - {{path: /cluster/data, clients: [10.78.0.0/24], root squash: no}}
+targets:
+  - name: {TARGET}
+    address: {ADDRESSES[0]}
+    initiators: [{INITIATOR}]
+    luns: [{{number: 1, file: /cluster/disks/one, size: 4MiB}}]
+"""
+#: The last release whose commands changed the nodes one by one.
+RELEASE_WITHOUT_DOCUMENT = "f8a0479a"
+#: The event scripts that differ in that release.
+SCRIPT_FILES = (
+    "events/legacy/00.ctdb.script",
+    "events/legacy/50.samba.script",
+    "events/legacy/60.nfs.script",
+    "functions",
+)
+ROOT = Path(__file__).resolve().parents[2]
+#: Waits for a node action, but not for long: a command that is refused at once sends none.
+WAIT_FOR_ACTION = "until pgrep -f 'services[.]run_action'; do sleep 0.05; done"
+
+
+def all_services(lab):
+    nas = Nas(lab, "50.samba", "60.nfs", "70.iscsi", CTDB_NFS_SERVER="ganesha")
+    prepare_ganesha(lab)
+    return nas
+
+
+def write(nas, text):
+    nas.lab.path("n0", "/tmp/nas.yaml").write_text(text)
+    return "/tmp/nas.yaml"
+
+
+def smb_shares(nas, host):
+    """The shares that a client finds on a node, with their comments."""
+    listed = nas.run("c0", "smbclient", "-s", "/dev/null", "-gNL", nas.lab.address(host)).stdout
+    rows = (line.split("|") for line in listed.splitlines() if line.startswith("Disk|"))
+    return {name: comment for _kind, name, comment in rows if name not in ("print$", "nobody")}
+
+
+def nfs_exports(nas, host):
+    listed = nas.run("c0", "showmount", "--no-headers", "-e", nas.lab.address(host)).stdout
+    return {line.split()[0] for line in listed.splitlines()} - {"/cluster/old"}
+
+
+def test_apply_makes_the_cluster_as_the_file_says_and_only_once():
+    with Lab(nodes=2, clients=1) as lab:
+        nas = Nas(lab, "50.samba")
+        wrong = write(nas, SHARES.replace("/cluster/archive", "/home/archive"))
+        assert "nas.yaml:5', nothing was changed" in nas.refusal(f"apply {wrong}")
+        assert not lab.path("n0", "/cluster/docs").exists()
+        file = write(nas, SHARES)
+        assert "add the share 'docs'" in nas.ctl(f"apply {file}")
+        assert smb_shares(nas, "n1") == {"docs": "Büro: 1", "archive": ""}
+        assert not json.loads(nas.ctl(f"--json apply {write(nas, nas.ctl('dump', 'n1'))}"))["changed"]
+
+
+@pytest.mark.long
+def test_the_dump_of_one_cluster_makes_the_same_nas_of_a_new_one():
+    def describe(nas):
+        nas.add_users("anna")
+        assert nas.put("n1", "db", "anna") == "written"
+        with closing(Initiator(nas.lab, ADDRESSES[0])) as initiator:
+            assert initiator.ask("login").startswith("in") and initiator.ask("write 0 8 word") == "done"
+            identity = initiator.ask("identity")
+        shown = [
+            SambaConfiguration.parse(nas.run("n1", "testparm", "-s").stdout).sections,
+            nas.ctl("lun list", "n1"),
+            identity,
+        ]
+        return [nas.ctl("dump"), *shown, smb_shares(nas, "n1"), nfs_exports(nas, "n1")]
+
+    with Lab(nodes=2, clients=1) as lab:
+        nas = all_services(lab)
+        file = write(nas, EVERYTHING)
+        assert "+ path: /cluster/docs" in nas.ctl(f"apply {file} --dry-run --diff")
+        assert "docs" not in nas.ctl("dump") and not lab.path("n0", "/cluster/disks").exists()
+        nas.ctl(f"apply {file}")
+        assert "nothing to change" in nas.ctl(f"apply {file} --prune")
+        first = describe(nas)
+        assert first[-1] == {"/cluster/data"}
+
+        file = write(nas, SHARES)
+        assert "nothing to change" in nas.ctl(f"apply {file}")
+        nas.ctl(f"apply {file} --prune")
+        assert (set(smb_shares(nas, "n1")), nfs_exports(nas, "n1")) == ({"docs", "archive"}, set())
+        assert "no LUNs" in nas.ctl("lun list") and lab.path("n0", "/cluster/disks/one").exists()
+    with Lab(nodes=2, clients=1) as lab:
+        nas = all_services(lab)
+        nas.ctl(f"apply {write(nas, first[0])}")
+        for found, expected in zip(describe(nas), first, strict=True):
+            assert found == expected
+
+
+@pytest.mark.long
+def test_two_thousand_shares_are_applied_and_more_than_the_limit_are_refused():
+    def shares(count):
+        return "shares:\n" + "".join(f"- {{name: s{n}, path: /cluster/s/{n}}}\n" for n in range(count))
+
+    with Lab(nodes=2, clients=1) as lab:
+        nas = Nas(lab, "50.samba")
+        assert "the most is 3000" in nas.refusal(f"apply {write(nas, shares(3001))}")
+        nas.ctl(f"apply {write(nas, shares(2000))}")
+        nas.add_users("anna")
+        assert nas.put("n0", "s0", "anna") == nas.put("n1", "s1999", "anna") == "written"
+        assert "nothing to change" in nas.ctl("apply /tmp/nas.yaml")
+        nas.ctl("share add one /cluster/one")
+        assert len(nas.shares()) > 2000
+        nas.cluster.wait_healthy()
+
+
+@pytest.mark.long
+def test_luns_are_added_to_a_target_in_use_and_follow_its_address():
+    with Lab(nodes=2, clients=1) as lab:
+        nas = Nas(lab, "70.iscsi")
+        add = f"lun add {TARGET} /cluster/disks/one --size 4MiB --initiator {INITIATOR} --address"
+        assert "not a public address" in nas.refusal(f"{add} 10.78.0.1")
+        nas.ctl(f"{add} {ADDRESSES[0]}")
+        assert "it is no file" in nas.refusal(f"lun add {TARGET} /cluster/disks/two")
+        with closing(Initiator(lab, ADDRESSES[0])) as initiator:
+            assert initiator.ask("login").startswith("in") and initiator.ask("write 0 8 one") == "done"
+            assert "LUN 2" in nas.ctl(f"lun add {TARGET} /cluster/disks/two --size 1MiB", "n1")
+            assert [initiator.ask(each) for each in ("lun 2", "write 0 8 two", "lun 1")] == ["done"] * 3
+            assert not initiator.again
+            holder = nas.hosts_of_addresses()[0]
+            nas.ctl(f"node drain {holder} --yes")
+            nas.ctl(f"lun remove {TARGET} 2 --yes", f"n{1 - int(holder)}")
+            nas.ctl(f"node resume {holder} --wait")
+            nas.ctl(f"ip move {ADDRESSES[0]} {holder}")
+        with closing(Initiator(lab, ADDRESSES[0])) as initiator:
+            assert initiator.ask("login").startswith("in") and initiator.ask("read 0 8 one") == "done"
+            assert initiator.ask("lun 2").startswith("failed")
+        assert lab.path("n0", "/cluster/disks/two").read_bytes().startswith(b"two")
+
+
+@pytest.mark.long
+def test_what_is_changed_by_hand_stays_but_is_checked():
+    with Lab(nodes=2, clients=1) as lab:
+        nas = Nas(lab, "50.samba")
+        nas.ctl(f"apply {write(nas, SHARES)}")
+
+        def modules():
+            return nas.shares()["docs"]["modules"]
+
+        own = modules()
+        for host in lab.nodes:
+            lab.shell(host, f"sed -i '0,/^.global./s//&\\nvfs objects = catia/' {SMB_CONF}")
+            nas.ctl("script run monitor", host)
+        wait_until("the share has [global]'s module", lambda: modules() == ["catia", *own], timeout_s=90)
+
+        lab.shell("n0", "net conf setparm docs 'read only' yes; net conf setparm docs 'hide files' /x/")
+        nas.wait_for_status("WARNING", "by hand, the share 'docs' was changed in 'read only'")
+        assert "restore the share 'docs'" in nas.ctl("apply /tmp/nas.yaml")
+        assert not nas.shares()["docs"]["is_read_only"]
+        assert lab.shell("n1", "net conf getparm docs 'hide files'") == "/x/\n"
+
+        lab.shell("n1", "net conf setparm docs 'vfs objects' recycle")
+        wait_until("fileid is back", lambda: modules() == ["recycle", "fileid"], timeout_s=90, pause_s=2)
+
+        nas.ctl("script disable 50.samba", "n1")
+        nas.wait_for_status("ERROR", "disabled by hand")
+
+
+@pytest.mark.long
+def test_the_status_names_a_share_without_shared_locks_and_a_silent_name_server():
+    with Lab(nodes=2, clients=1) as lab:
+        nas = Nas(lab, "50.samba")
+        for host in lab.nodes:
+            lab.shell(host, "mkdir -p /run/gluster/shared /var/lib/samba/printers")
+            lab.shell(host, "bindfs /cluster /run/gluster/shared; touch /etc/samba/a /etc/samba/b")
+        nas.ctl("share add docs /run/gluster/shared/docs")
+        lab.shell("n0", "net conf setincludes docs /etc/samba/a /etc/samba/b")
+        nas.ctl("share set docs --comment new")
+        assert lab.shell("n1", "net conf getincludes docs").count("include =") == 2
+
+        lab.shell("n0", "mkdir /cluster/own; net conf addshare own /run/gluster/shared/own")
+        nas.wait_for_status("ERROR", "do not see each other's locks on the share 'own'")
+        lab.shell("n0", "net conf delshare own")
+
+        lab.shell("n1", "echo 127.0.0.1 localhost >/etc/hosts; rm -f /etc/resolv.conf")
+        lab.shell("n1", "echo nameserver 10.78.0.250 >/etc/resolv.conf")
+        lab.shell("n1", "sed -i 's/^hosts:.*/hosts: files dns/' /etc/nsswitch.conf")
+        lab.shell("n1", "ip neighbour add 10.78.0.250 lladdr 02:00:00:00:00:01 dev pub0")
+        nas.wait_for_status("WARNING", "DNS does not answer")
+
+
+class Administrators:
+    """Two at a time run random commands, and some of these are interrupted or killed."""
+
+    def __init__(self, nas, seed):
+        self.nas, self.random = nas, random.Random(seed)
+        #: By the unique word of a command: its answer.
+        self.answers = {}
+
+    def round(self, number, hosts, fault):
+        lines = [self._command(f"w{number}{each}") for each in "ab"]
+        with ThreadPoolExecutor() as pool:
+            results = [
+                pool.submit(self.nas.run, self.random.choice(hosts), *self._cut_short(), "ctdbctl", *words)
+                for _word, words in lines
+            ]
+            fault()
+        for (word, words), result in zip(lines, results, strict=True):
+            done = self.answers[word] = result.result()
+            print(shlex.join(words), done.returncode, done.stdout, done.stderr)
+
+    def _command(self, word):
+        name = self.random.choice("xyz")
+        lines = (
+            f"share add {name} /cluster/{name} --comment {word}",
+            f"share add {name} /cluster/{name} --comment {word}",
+            f"share set {name} --comment {word}",
+            f"share remove {name} --yes",
+            f"export add /cluster/e/{word} *",
+            # NFS-Ganesha refuses this name of a client.
+            f"export add /cluster/e/{word} yes",
+        )
+        return word, self.random.choice(lines).split()
+
+    def _cut_short(self):
+        name = self.random.choice(["INT", "KILL", None])
+        return (
+            ["timeout", "--preserve-status", "-s", name, f"{self.random.uniform(0.5, 7):.2f}"] if name else []
+        )
+
+    def refused(self):
+        """The words of the commands that have said that they changed nothing."""
+        return {
+            word
+            for word, done in self.answers.items()
+            if done.returncode == 1 and "is committed" not in done.stderr
+        }
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [1, 2])
+def test_all_nodes_agree_with_the_dump_after_commands_that_overlap_and_die(seed):
+    with Lab(nodes=3, clients=1) as lab:
+        nas = all_services(lab)
+        administrators, off = Administrators(nas, seed), []
+
+        def power_off():
+            # In the middle of the commands' work.
+            nas.run(off[0], "timeout", "8", "sh", "-c", WAIT_FOR_ACTION)
+            lab.power_off(off[0])
+
+        def power_on():
+            lab.power_on(off[0])
+            prepare_ganesha(lab, off)
+            nas.cluster.start(off.pop())
+
+        for number in range(12):
+            if number % 4 == 1:
+                off.append(administrators.random.choice(lab.nodes))
+            hosts = [each for each in lab.nodes if each not in off]
+            administrators.round(number, hosts, {1: power_off, 3: power_on}.get(number % 4, lambda: None))
+            if number % 4 == 3:
+                nas.cluster.wait_healthy()
+
+        def agree():
+            dumps = [nas.ctl("dump", host) for host in lab.nodes]
+            wanted = yaml.safe_load(dumps[0])
+            shares = {each["name"]: each["comment"] for each in wanted.get("shares", ())}
+            exports = {each["path"] for each in wanted.get("exports", ())}
+            served = [(smb_shares(nas, host), nfs_exports(nas, host)) for host in lab.nodes]
+            print(served)
+            return len(set(dumps)) == 1 and served == [(shares, exports)] * 3 and (shares, exports)
+
+        shares, exports = wait_until("all nodes agree", agree, timeout_s=LIMIT_S, pause_s=3)
+        words = {*shares.values(), *(each.rpartition("/")[2] for each in exports)}
+        assert words and not words & administrators.refused()
+        for word, done in administrators.answers.items():
+            # Python prints one for a signal that arrives before it has loaded the program.
+            assert "Traceback" not in done.stderr or done.returncode == 130
+            assert "cannot be reached" not in done.stderr
+            assert word in words or "is exported" not in done.stdout or done.stderr
+
+
+@pytest.mark.long
+def test_shares_and_exports_of_the_last_release_are_taken_over_and_going_back_works():
+    old = build_release(RELEASE_WITHOUT_DOCUMENT)
+    with Lab(nodes=2, clients=1) as lab:
+        nas = all_services(lab)
+        scripts = {name: lab.path("n0", f"/etc/ctdb/{name}").read_bytes() for name in SCRIPT_FILES}
+
+        def change_release(host, tree):
+            nas.cluster.stop(host)
+            nas.cluster.install(host, str(tree))
+            for name, text in scripts.items():
+                source = tree / "eventscripts" / name.rpartition("/")[2]
+                lab.path(host, f"/etc/ctdb/{name}").write_bytes(source.read_bytes() if tree == old else text)
+            nas.cluster.start(host)
+            nas.cluster.wait_healthy()
+
+        def old_ctl(line):
+            argv = ["env", f"PYTHONPATH={old}", sys.executable, "-P", "-m", "ctdbpy.cli", *line.split()]
+            return lab.run("n0", argv, timeout_s=LIMIT_S).stdout
+
+        def served():
+            (shares, exports), other = [(smb_shares(nas, host), nfs_exports(nas, host)) for host in lab.nodes]
+            assert (shares, exports) == other
+            return shares, exports
+
+        for host in lab.nodes:
+            change_release(host, old)
+        old_ctl("share add docs /cluster/docs --comment old --allow @users --no-browseable")
+        old_ctl("share add team /cluster/team --comment old")
+        old_ctl("export add /cluster/a 10.78.0.0/24 --read-only")
+        before = lab.shell("n0", "testparm -s")
+
+        change_release("n0", ROOT)
+        assert "upgrade it first" in nas.refusal("share add new /cluster/new")
+        change_release("n1", ROOT)
+        dump = yaml.safe_load(nas.ctl("dump"))
+        assert dump["shares"][0] == {
+            "name": "docs",
+            "path": "/cluster/docs",
+            "comment": "old",
+            "browseable": False,
+            "allow": ["@users"],
+        }
+        assert dump["exports"] == [
+            {"path": "/cluster/a", "clients": ["10.78.0.0/24"], "read only": True, "id": 1001}
+        ]
+        after = [line for line in lab.shell("n0", "testparm -s").splitlines() if "ctdbpy:vfs" not in line]
+        assert after == before.splitlines()
+        nas.ctl("share add new /cluster/new")
+        nas.ctl("export add /cluster/b '*'")
+
+        for host in lab.nodes:
+            change_release(host, old)
+        assert served() == ({"team": "old", "new": ""}, {"/cluster/a", "/cluster/b"})
+        old_ctl("share add back /cluster/back")
+        old_ctl("export remove /cluster/a --yes")
+        for host in lab.nodes:
+            change_release(host, ROOT)
+        assert served() == ({"team": "old", "new": "", "back": ""}, {"/cluster/b"})
+        assert "back" in (text := nas.ctl("dump")) and "/cluster/a" not in text

@@ -1,0 +1,174 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The life of a change in the document, and its records for older releases."""
+
+from __future__ import annotations
+
+import json
+import random
+from dataclasses import replace
+
+import pytest
+
+from ctdbpy.errors import CheckError, InvalidArgument
+from ctdbpy.services.nas import store
+from ctdbpy.services.nas.document import Document, EntryError
+from ctdbpy.services.nas.entries import (
+    LIMITS,
+    NFS,
+    SAMBA,
+    Continuous,
+    Export,
+    SambaSetup,
+    Service,
+    Share,
+    key_of,
+)
+from ctdbpy.services.nfs import export_table
+
+NODES = (0, 1, 2)
+DOCS = Share("Docs", "/fs/docs")
+DATA = Export("/fs/data", ["*"])
+
+
+def put(*values):
+    return {key_of(each): each for each in values}
+
+
+def apply_on(document, nodes, refused=None):
+    tried = {key: each.revision for key, each in document.entries.items()}
+    for pnn in nodes:
+        document.report(pnn, tried, refused or {})
+    document.settle(NODES)
+
+
+def settled(*values):
+    document = Document()
+    document.propose(put(*values))
+    apply_on(document, NODES)
+    return document
+
+
+def test_a_change_settles_when_all_active_nodes_have_applied_it():
+    document = Document()
+    revision = document.propose(put(DOCS))
+    apply_on(document, [0, 1])
+    assert document.unsettled(revision)
+    document.settle([0, 1])
+    assert not document.unsettled(revision) and document.find(Share("d ocs", "")) == DOCS
+
+
+def test_one_refusal_returns_only_that_entry_to_its_last_good_value():
+    document = settled(DOCS)
+    revision = document.propose(put(replace(DOCS, comment="new"), DATA))
+    apply_on(document, [0])
+    apply_on(document, [1], {key_of(DOCS): "no"})
+    assert document.find(DOCS) == DOCS and document.find(DATA)
+    assert [(each.keys, each.node, each.error) for each in document.failures_of(revision)] == [
+        (["share/docs"], 1, "no")
+    ]
+    # The node that has applied the refused value has to return from it.
+    apply_on(document, [1, 2])
+    assert document.unsettled(revision)
+    apply_on(document, [0])
+    assert not document.unsettled(revision)
+
+
+def test_what_is_proposed_for_a_server_fails_with_its_service():
+    document = Document()
+    document.propose(put(Service(SAMBA), SambaSetup(), DOCS, Service(NFS), DATA))
+    apply_on(document, [0], {key_of(Service(SAMBA)): "smbd does not start"})
+    apply_on(document, NODES)
+    assert sorted(document.entries) == ["export//fs/data", "service/60.nfs"]
+
+
+def test_a_late_refusal_rolls_nothing_back():
+    document = settled(DOCS)
+    old = {key_of(DOCS): document.revision}
+    document.report(2, old, {key_of(DOCS): "no"})
+    document.propose(put(new := replace(DOCS, comment="new")))
+    document.report(2, old, {key_of(DOCS): "no"})
+    assert document.find(DOCS) == new and not document.failures
+
+
+def test_an_export_id_is_never_used_again():
+    document = settled(DATA)
+    document.propose({key_of(DATA): None})
+    document.propose(put(DATA), used_ids=[1001])
+    assert document.find(DATA).id == 1002
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        Export("/fs/data/below", ["*"]),
+        Export("/fs", ["*"]),
+        Export("/fs/docs", ["*"]),
+        Export("/fs/x", ["*"], id=1000),
+    ],
+)
+def test_an_entry_that_conflicts_with_another_is_refused_by_its_key(value):
+    with pytest.raises(EntryError) as refusal:
+        settled(DATA, DOCS, Continuous("docs")).propose(put(value))
+    assert refusal.value.key == key_of(value)
+
+
+def test_more_than_the_limit_is_refused():
+    with pytest.raises(InvalidArgument, match="the most is 3000"):
+        Document().propose(put(*(Share(f"s{n}", f"/fs/{n}") for n in range(LIMITS["share"] + 1))))
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_in_any_order_of_reports_a_refused_value_does_not_stay(seed):
+    chance, document, served, runs = random.Random(seed), Document(), dict.fromkeys(NODES), {}
+    key, accepted = key_of(DOCS), None
+
+    def step(pnn):
+        """A node either reads the document and applies it, or reports on that."""
+        if pnn in runs:
+            document.report(pnn, *runs.pop(pnn))
+            document.settle(NODES)
+            return
+        value = document.value(key)
+        is_refused = value is not None and value.comment.startswith(f"bad on {pnn}")
+        served[pnn] = served[pnn] if is_refused else value
+        runs[pnn] = (
+            ({key: document.revision_of(key)} if key in document.entries else {}),
+            ({key: "no"} if is_refused else {}),
+        )
+
+    for number in range(200):
+        if chance.random() < 0.3 and all(each.is_settled for each in document.entries.values()):
+            word = chance.choice(["good", "bad on 0", "bad on 2", ""])
+            value = replace(DOCS, comment=f"{word} {number}") if word else None
+            document.propose({key: value})
+            accepted = accepted if word.startswith("bad") else value
+        step(chance.choice(NODES))
+        document = Document.from_data(json.loads(json.dumps(document.to_data())))
+    for pnn in NODES * 8:
+        step(pnn)
+    assert [document.value(key), *served.values()] == [accepted] * 4
+
+
+def test_an_older_release_finds_its_records_and_its_changes_are_taken_over():
+    records = store.encode(settled(DATA, Service(NFS), SambaSetup(), Service(SAMBA)))
+    table = export_table.decode(records[export_table.KEY])
+    assert records[b"samba-setup"] and [each["path"] for each in table["exports"]] == ["/fs/data"]
+    table = {"next_id": 1002, "exports": [{**table["exports"][0], "path": "/fs/other", "export_id": 1001}]}
+    document = store.decode((records | {export_table.KEY: json.dumps(table).encode()}).get)
+    assert (
+        document.values(Export) == [Export("/fs/other", ["*"], id=1001)] and document.next_export_id == 1002
+    )
+
+
+def test_entries_and_fields_of_a_later_release_are_kept():
+    data = settled(DOCS).to_data()
+    data["entries"]["share/docs"]["wanted"]["colour"] = "red"
+    data["entries"]["bucket/one"] = {"revision": 1, "wanted": {"name": "one"}}
+    document = Document.from_data(json.loads(json.dumps(data)))
+    assert document.find(DOCS) == DOCS and document.to_data() == data
+
+
+@pytest.mark.parametrize("record", [b"{", b"[]", b'{"revision": 1}'])
+def test_a_damaged_document_is_not_taken_for_an_empty_one(record):
+    with pytest.raises(CheckError):
+        store.decode(lambda key: record if key == b"nas" else b"")
