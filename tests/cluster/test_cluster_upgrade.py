@@ -7,6 +7,7 @@ import re
 import shutil
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -16,6 +17,7 @@ from ctdbpy import __version__
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.services import PASSWORD, PATIENT, USER
 from ctdbpy.lab.stack import booted
+from tests.cluster.test_domain import init_cluster
 from tests.cluster.test_upgrade import _RELEASE_WITHOUT_TERMS, build_release
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
@@ -52,6 +54,20 @@ while [ ! -e /clusterfs/stop ]; do
     sleep 1
 done
 """
+#: Offers the installed samba-libs again as version $1, from a directory.
+OFFER_SAMBA = r"""
+rm -rf /srv/offer; mkdir -p /srv/offer/root/DEBIAN; cd /srv/offer
+dpkg -L samba-libs | tar c --no-recursion --ignore-failed-read -T - | tar x -C root
+dpkg -s samba-libs >root/DEBIAN/control
+sed -i "/^Status:/d; s/^Version:.*/Version: $1\nProvides: samba-libs (= $old)/" root/DEBIAN/control
+dpkg-deb -Znone -b root samba-libs.deb
+cp root/DEBIAN/control Packages
+echo Filename: ./samba-libs.deb >>Packages
+echo Size: $(stat -c %s samba-libs.deb) >>Packages
+echo SHA256: $(sha256sum <samba-libs.deb | cut -c-64) >>Packages
+rm -f /etc/apt/sources.list.d/*
+echo 'deb [trusted=yes] file:/srv/offer ./' >/etc/apt/sources.list
+"""
 #: Makes dpkg fail.
 FAULT = "/etc/dpkg/dpkg.cfg.d/fault"
 
@@ -85,6 +101,28 @@ def create_old_cluster(lab, package):
     lab.nodes[0].shell(f"smbpasswd -s -a {USER}", stdin=f"{PASSWORD}\n" * 2)
 
 
+def start_writers(lab, stack, directory, user):
+    """A client writes at each public address until `stack` closes. Returns the files with their notes."""
+    blocks = [directory / address for address in booted.ADDRESSES]
+    for path in blocks:
+        argv = lab.client.network_argv(sys.executable, "-c", SMB_WRITER, path.name, user, PASSWORD)
+        writer = subprocess.Popen(
+            ["setpriv", "--pdeathsig", "KILL", *argv], stdout=stack.enter_context(path.open("w"))
+        )
+        stack.callback(stack.enter_context(writer).kill)
+    return blocks
+
+
+def check_blocks(node, blocks):
+    for path in blocks:
+        data, numbers = (
+            node.shell(f"cat /clusterfs/docs/{path.name}"),
+            list(map(int, path.read_text().split())),
+        )
+        print(f"{path.name}: {len(numbers)} acknowledged writes")
+        assert [each for each in numbers if data[8 * each : 8 * each + 8] != f"{each:08d}"] == []
+
+
 def wait_for_writes(notes):
     sizes = {path: path.stat().st_size for path in notes}
     wait_until(
@@ -107,13 +145,7 @@ def test_an_upgrade_stops_at_a_failure_goes_on_and_loses_no_acknowledged_write(t
     with booted.BootedLab(image, nodes=3) as lab, ExitStack() as stack:
         n0, n1, n2 = lab.nodes
         create_old_cluster(lab, old)
-        blocks = [tmp_path / address for address in booted.ADDRESSES]
-        for path in blocks:
-            argv = lab.client.network_argv(sys.executable, "-c", SMB_WRITER, path.name, USER, PASSWORD)
-            writer = subprocess.Popen(
-                ["setpriv", "--pdeathsig", "KILL", *argv], stdout=stack.enter_context(path.open("w"))
-            )
-            stack.callback(stack.enter_context(writer).kill)
+        blocks = start_writers(lab, stack, tmp_path, USER)
         lab.on_nodes("touch commits")
         commits = [node.path("/root/commits") for node in lab.nodes]
         committers = [node.spawn(COMMITTER) for node in lab.nodes]
@@ -150,14 +182,40 @@ def test_an_upgrade_stops_at_a_failure_goes_on_and_loses_no_acknowledged_write(t
         n0.shell("touch /clusterfs/stop")
         for committer in committers:
             committer.wait(120)
-        for path in blocks:
-            data, numbers = (
-                n0.shell(f"cat /clusterfs/docs/{path.name}"),
-                list(map(int, path.read_text().split())),
-            )
-            print(f"{path.name}: {len(numbers)} acknowledged writes")
-            assert [each for each in numbers if data[8 * each : 8 * each + 8] != f"{each:08d}"] == []
+        check_blocks(n0, blocks)
         keys = {key for path in commits for key in path.read_text().split()}
         print(f"{len(keys)} acknowledged commits")
         for listing in lab.on_nodes("net registry enumerate 'HKLM\\Software'"):
             assert keys - set(listing.split()) == set()
+
+
+def test_samba_is_patched_and_each_host_reboots_while_a_client_writes(tmp_path):
+    with (
+        booted.BootedLab(booted.image("4.17"), nodes=3) as lab,
+        ThreadPoolExecutor() as pool,
+        ExitStack() as stack,
+    ):
+        n0 = lab.nodes[0]
+        init_cluster(lab)
+        lab.on_nodes(f"useradd -u 2000 -G users {USER}; touch /run/not-rebooted")
+        n0.shell("ctdbctl share add docs /clusterfs/docs")
+        n0.shell(f"smbpasswd -s -a {USER}", stdin=f"{PASSWORD}\n" * 2)
+        blocks = start_writers(lab, stack, tmp_path, USER)
+        wait_for_writes(blocks)
+        old = n0.shell("dpkg-query -W -f '${Version}' samba-libs")
+
+        lab.on_nodes(f"old={old}; set -- 2:4.99.0-1\n{OFFER_SAMBA}")
+        assert "cannot run in one cluster" in upgrade(n0, "ctdbctl", "--samba --yes", 1)
+        lab.on_nodes(f"old={old}; set -- {old}+patch\n{OFFER_SAMBA}")
+        reboots = [pool.submit(lab.complete_reboot, node, 900) for node in lab.nodes]
+        assert "this host reboots now" in upgrade(n0, "ctdbctl", "--samba --reboot --yes", 0)
+        for each in reboots:
+            each.result()
+        n0.wait_for("ctdb nodestatus all")
+        assert set(lab.on_nodes("test ! -e /run/not-rebooted; dpkg-query -W -f '${Version}' samba-libs")) == {
+            f"{old}+patch"
+        }
+        assert "already" in upgrade(n0, "ctdbctl", "--samba --yes", 0)
+        wait_for_writes(blocks)
+        stack.close()
+        check_blocks(n0, blocks)

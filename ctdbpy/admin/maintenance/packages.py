@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The Debian package of an upgrade, and the steps that install it on a host.
+"""The Debian package of an upgrade, and the steps that install it, patch Samba, and reboot a host.
 
 The steps are shell commands, because a host's own `ctdbctl` may be of any release, and is being replaced.
 """
@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 import select
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -25,21 +26,32 @@ _APT_LOG: Final = "/var/log/ctdb/upgrade.log"
 #: Exists from just before a node's drain until its last check. It tells our drain from an administrator's.
 MARKER: Final = "/var/lib/ctdb/upgrade-unfinished"
 _LOCK: Final = "/run/ctdbpy-upgrade.lock"
+#: Exists while a host waits for its turn to reboot. It is in /run, so the reboot removes it.
+_REBOOT_DUE: Final = "/run/ctdbpy-upgrade.reboot"
 _TIMEOUT_S: Final = 900.0
 #: PYTHONPATH is set if this program runs from an unpacked package. The installed one must not get it.
 _PREAMBLE: Final = "unset PYTHONPATH; export LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive; umask 022; cd /\n"
 #: NEEDRESTART_SUSPEND keeps needrestart from restarting the daemon before the configuration is checked.
-_APT: Final = (
-    "env NEEDRESTART_SUSPEND=1 apt-get -q -y --reinstall --allow-downgrades --no-remove "
-    "--no-install-recommends -o DPkg::Lock::Timeout=120 -o Dpkg::Options::=--force-confold "
-    f"install {_STAGE}/ctdbpy.deb"
+_APT_GET: Final = (
+    "env NEEDRESTART_SUSPEND=1 apt-get -q -y --no-remove --no-install-recommends "
+    "-o DPkg::Lock::Timeout=120 -o Dpkg::Options::=--force-confold"
 )
+_APT: Final = f"{_APT_GET} --reinstall --allow-downgrades install {_STAGE}/ctdbpy.deb"
+#: Upgrades the installed packages that are built from Samba's source.
+_APT_SAMBA: Final = (
+    f"{_APT_GET} --only-upgrade install $(dpkg-query -W -f '${{source:Package}} ${{db:Status-Status}} "
+    f"${{Package}}\\n' "
+    '| awk \'$1 == "samba" && $2 != "config-files" && $2 != "not-installed" { print $3 }\')'
+)
+#: A line of `apt-get --simulate`. The package is one that every Samba has.
+_SAMBA_UPGRADE: Final = re.compile(r"^Inst samba-libs(?::\S+)? \[(\S+)\] \((\S+)", re.MULTILINE)
 _INSPECT: Final = f"""
 command -v systemctl >/dev/null || {{ echo 'it has no systemd' >&2; exit 1; }}
 package=$(dpkg-query -W -f '${{Version}} ${{db:Status-Status}}' ctdbpy)
 files=/var/lib/dpkg/info/ctdbpy.md5sums
 echo "$package" $(sha256sum <$files | cut -c-64) $(stat -c %.3Z $files) \\
-    $(systemctl is-active ctdbpyd) $(test -e {MARKER} && echo yes || echo no)
+    $(systemctl is-active ctdbpyd) $(test -e {MARKER} && echo yes || echo no) \\
+    $(test -e {_REBOOT_DUE} && echo yes || echo no)
 """
 
 
@@ -95,6 +107,7 @@ class Installation:
     installed_s: float
     is_unit_active: bool
     is_unfinished: bool
+    is_reboot_due: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,9 +150,11 @@ class Host:
     def inspect(self) -> Installation:
         line = self._run("find the installed package", _INSPECT).strip().rpartition("\n")[2]
         try:
-            version, status, build, installed_s, unit, marker = line.split()
+            version, status, build, installed_s, unit, marker, reboot = line.split()
             build = build if status == "installed" else ""
-            return Installation(version, build, float(installed_s), unit == "active", marker == "yes")
+            return Installation(
+                version, build, float(installed_s), unit == "active", marker == "yes", reboot == "yes"
+            )
         except ValueError:
             raise ClientError(
                 f"cannot upgrade node {self.pnn}: the package ctdbpy is not installed"
@@ -162,9 +177,48 @@ class Host:
         self._run("begin the upgrade", f"touch {MARKER}; sync {MARKER}")
 
     def install(self) -> None:
-        # With its own session and log, dpkg finishes even after Ctrl-C or the loss of the ssh connection.
-        script = f"setsid -fw {_APT} </dev/null >{_APT_LOG} 2>&1 || {{ cat {_APT_LOG} >&2; exit 1; }}"
-        self._run(f"install the package (see {_APT_LOG})", script)
+        self._run_apt("install the package", _APT)
+
+    def find_samba_patch(self) -> str:
+        """The version of Samba that apt would install, "" if there is no newer one.
+
+        Nodes of one cluster may differ only in the last part of Samba's version.
+        """
+        output = self._run("look for a newer Samba", f"apt-get -q update >&2; {_APT_SAMBA} --simulate")
+        if (found := _SAMBA_UPGRADE.search(output)) is None:
+            return ""
+        if len({tuple(each.rpartition(":")[2].split(".")[:2]) for each in found.groups()}) > 1:
+            raise ClientError(
+                f"cannot patch Samba on node {self.pnn}: "
+                f"{found[1]} and {found[2]} cannot run in one cluster; "
+                "stop all nodes for that upgrade"
+            )
+        return found[2]
+
+    def download_samba(self) -> None:
+        self._run("download Samba", f"{_APT_SAMBA} --download-only >&2")
+
+    def patch_samba(self) -> None:
+        # Its packages restart the servers that run, and those would wait for the drained node's databases.
+        self._run("stop ctdbpyd", "systemctl stop ctdbpyd")
+        self._run_apt("patch Samba", _APT_SAMBA)
+
+    def mark_reboot_due(self) -> None:
+        self._run("plan the reboot", f"touch {_REBOOT_DUE}")
+
+    def begin_reboot(self) -> None:
+        """The reboot begins after this login has ended."""
+        self._run(
+            "reboot",
+            "systemctl -q is-enabled ctdbpyd || { echo 'ctdbpyd would not start at boot' >&2; exit 1; }; "
+            "systemd-run -q --on-active=1 --timer-property=AccuracySec=1 systemctl reboot",
+        )
+
+    def has_rebooted(self) -> bool:
+        """Also False while it cannot be reached, or its daemon has not started."""
+        with suppress(ClientError):
+            return (found := self.inspect()).is_unit_active and not found.is_reboot_due
+        return False
 
     def restart(self) -> None:
         if not self._check_configuration("/usr/bin/ctdbctl"):
@@ -174,8 +228,13 @@ class Host:
     def finish(self) -> None:
         self._run(
             "restart the API and the exporter",
-            f"systemctl try-restart ctdbpy-api ctdbpy-exporter; rm -f {MARKER}",
+            f"systemctl try-restart ctdbpy-api ctdbpy-exporter; rm -rf {MARKER} {_STAGE}",
         )
+
+    def _run_apt(self, what: str, command: str) -> None:
+        # With its own session and log, dpkg finishes even after Ctrl-C or the loss of the ssh connection.
+        script = f"setsid -fw {command} </dev/null >{_APT_LOG} 2>&1 || {{ cat {_APT_LOG} >&2; exit 1; }}"
+        self._run(f"{what} (see {_APT_LOG})", script)
 
     def _check_configuration(self, program: str) -> bool:
         """Raise the first error that this `ctdbctl` finds. Returns False if it does not run."""

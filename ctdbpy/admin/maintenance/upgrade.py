@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The rolling upgrade: drain, install, restart, resume and check one node after the other.
+"""The rolling upgrade: drain, install, restart or reboot, resume and check one node after the other.
 
 A run keeps no state of its own. It asks each host what is installed and each daemon when it started, so
 another run continues an interrupted one, also on another node.
@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from ctdbpy.admin.checks.findings import Level
@@ -28,37 +28,56 @@ from ctdbpy.wire.controls import Control
 
 #: How long the cluster has to settle after a node has restarted or resumed.
 _SETTLE_S: Final = 60.0
+#: Servers check their memory for many minutes.
+_REBOOT_S: Final = 1800.0
 
 
 @dataclass(frozen=True, slots=True)
 class NodePlan:
-    """A node, and whether it runs the package already."""
+    """A node, and whether all is done there already. samba: the version to install, "" for none."""
 
     host: Host
     is_done: bool
     is_unfinished: bool
+    samba: str = ""
+    reboots: bool = False
 
 
 class RollingUpgrade:
     """Call `prepare`, then `run`. Both raise ClientError.
 
     connect: Connects to the local daemon, which the upgrade restarts, too.
+    samba: Install the patches of Samba that apt offers. reboot: Reboot each host.
     force: Go on although a service ends while a node is out, and cut off clients that do not leave.
     """
 
     def __init__(
-        self, connect: Callable[[], Connection], package: Package, progress: Progress, *, force: bool
+        self,
+        connect: Callable[[], Connection],
+        package: Package | None,
+        progress: Progress,
+        *,
+        force: bool,
+        samba: bool = False,
+        reboot: bool = False,
     ) -> None:
         self._connect = connect
         self._package = package
         self._progress = progress
         self._force = force
+        self._samba = samba
+        self._own_pnn: int | None = None
+        self._reboot = reboot
+        #: This host, if it is drained and only its reboot is left. That ends this process, so the caller
+        #: begins it.
+        self.own_reboot: Host | None = None
         #: The losses that `force` has accepted.
         self.warnings: list[str] = []
 
     def prepare(self, locks: ExitStack) -> list[NodePlan]:
         """Check the cluster and all hosts. Returns the nodes in the order of their upgrade."""
         with self._cluster() as cluster:
+            self._own_pnn = cluster.connection.pnn
             hosts = [
                 Host(each.pnn, each.address.host)
                 for each in cluster.nodes()
@@ -66,7 +85,13 @@ class RollingUpgrade:
             ]
             for host in hosts:
                 locks.enter_context(host.locked())
-            plans = [self._plan(cluster, host) for host in hosts]
+            found = {host: host.inspect() for host in hosts}
+            # If an earlier run has rebooted some hosts, only the others are left.
+            goes_on = any(each.is_reboot_due for each in found.values())
+            plans = [
+                self._plan(cluster, host, each, reboots=self._reboot and (each.is_reboot_due or not goes_on))
+                for host, each in found.items()
+            ]
             # This node comes last: if the package is bad, its daemon and its ctdbctl still work.
             plans.sort(key=lambda each: (not each.is_unfinished, each.host.pnn == cluster.connection.pnn))
             pending = [each for each in plans if not each.is_done]
@@ -77,19 +102,29 @@ class RollingUpgrade:
                 for plan in pending:
                     self._check_may_leave(cluster, plan)
         for plan in pending:
-            self._progress(f"node {plan.host.pnn}: checking the package and the configuration")
-            plan.host.stage(self._package)
+            if self._package:
+                self._progress(f"node {plan.host.pnn}: checking the package and the configuration")
+                plan.host.stage(self._package)
         return plans
 
     def run(self, plans: list[NodePlan]) -> None:
         """Upgrade the nodes that need it. An error says how to go on."""
         pending = [each for each in plans if not each.is_done]
         for plan in pending:
-            plan.host.download()
+            if self._package:
+                plan.host.download()
+            if plan.samba:
+                plan.host.download_samba()
+        for plan in pending:
+            if plan.reboots:
+                plan.host.mark_reboot_due()
+        if pending[0].reboots and pending[0].host.pnn == self._own_pnn and len(pending) > 1:
+            # An unfinished node comes first. But this host's reboot would end the run, so it comes again.
+            pending.append(replace(pending[0], is_unfinished=False, samba=""))
         for number, plan in enumerate(pending):
             pnn = plan.host.pnn
             try:
-                self._upgrade(plan, f"[{number + 1}/{len(pending)}] node {pnn}")
+                self._upgrade(plan, f"[{number + 1}/{len(pending)}] node {pnn}", is_last=plan is pending[-1])
             except (ClientError, KeyboardInterrupt) as error:
                 raise ClientError(
                     f"{str(error) or 'interrupted'}\n"
@@ -99,26 +134,28 @@ class RollingUpgrade:
                     f"To give up, install the earlier package there, restart ctdbpyd, and remove {MARKER}."
                 ) from None
 
-    def _plan(self, cluster: Cluster, host: Host) -> NodePlan:
-        installed = host.inspect()
-        if self._package.is_older_than(installed.version):
+    def _plan(self, cluster: Cluster, host: Host, installed: Installation, *, reboots: bool) -> NodePlan:
+        if self._package and self._package.is_older_than(installed.version):
             raise ClientError(
                 f"node {host.pnn} has the newer version {installed.version}; CHANGELOG.md says how to go back"
             )
         if not installed.is_unit_active and not installed.is_unfinished:
             raise ClientError(f"the systemd unit ctdbpyd does not run on node {host.pnn}")
-        is_done = not installed.is_unfinished and self._runs_package(cluster, host.pnn, installed)
-        return NodePlan(host, is_done, installed.is_unfinished)
+        samba = host.find_samba_patch() if self._samba else ""
+        has_work = installed.is_unfinished or samba or reboots
+        is_done = not has_work and (not self._package or self._runs_package(cluster, host.pnn, installed))
+        return NodePlan(host, is_done, installed.is_unfinished, samba, reboots)
 
     def _has_package(self, installed: Installation) -> bool:
-        return (installed.version, installed.build) == (self._package.version, self._package.build)
+        package = self._package
+        return not package or (installed.version, installed.build) == (package.version, package.build)
 
     def _runs_package(self, cluster: Cluster, pnn: int, installed: Installation) -> bool:
         profile = profiles_of(cluster.connection).get(pnn)
         return (
             self._has_package(installed)
             and profile is not None
-            and profile.version == self._package.release
+            and (not self._package or profile.version == self._package.release)
             and _started_s(cluster, pnn) > installed.installed_s
         )
 
@@ -142,8 +179,9 @@ class RollingUpgrade:
                 self.warnings.append(warning)
                 self._progress(f"WARNING: {warning}")
 
-    def _upgrade(self, plan: NodePlan, prefix: str) -> None:
+    def _upgrade(self, plan: NodePlan, prefix: str, *, is_last: bool) -> None:
         host, pnn = plan.host, plan.host.pnn
+        is_own = pnn == self._own_pnn
         with self._cluster() as cluster:
             self._check_may_leave(cluster, plan)
             served = _served_addresses(cluster)
@@ -151,14 +189,30 @@ class RollingUpgrade:
             if pnn in connected(cluster.nodes()):
                 self._progress(f"{prefix}: draining")
                 drain.drain(cluster.connection, pnn, force=self._force, by="ctdbctl cluster upgrade")
-        if not self._has_package(host.inspect()):
+        if self._package and not self._has_package(host.inspect()):
             self._progress(f"{prefix}: installing {self._package.version}")
             host.install()
         with self._cluster() as cluster:
             # The drained node still counts for the majority, and another one may have failed meanwhile.
             self._check_may_leave(cluster, NodePlan(host, is_done=False, is_unfinished=True))
-        self._progress(f"{prefix}: restarting")
-        host.restart()
+        if plan.samba:
+            self._progress(f"{prefix}: installing Samba {plan.samba}")
+            host.patch_samba()
+        if plan.reboots and is_own and is_last:
+            host.finish()
+            self.own_reboot = host
+            return
+        if plan.reboots and not is_own:
+            self._progress(f"{prefix}: rebooting")
+            host.begin_reboot()
+            with self._cluster(_REBOOT_S) as cluster:
+                cluster.until(
+                    f"node {pnn} has rebooted",
+                    lambda: (pnn in connected(cluster.nodes()) and host.has_rebooted()) or None,
+                )
+        else:
+            self._progress(f"{prefix}: restarting")
+            host.restart()
         installed = host.inspect()
         with self._cluster() as cluster:
             cluster.until(
@@ -172,12 +226,12 @@ class RollingUpgrade:
             if abs(_started_s(cluster, pnn) - started_s) > 1:
                 raise ClientError(f"the new daemon of node {pnn} has restarted by itself; see its log")
         host.finish()
-        self._progress(f"{prefix}: healthy with {self._package.version}")
+        self._progress(f"{prefix}: healthy with {installed.version}")
 
     @contextmanager
-    def _cluster(self) -> Iterator[Cluster]:
+    def _cluster(self, limit_s: float = _SETTLE_S) -> Iterator[Cluster]:
         with self._connect() as connection:
-            yield Cluster(connection, limit_s=_SETTLE_S)
+            yield Cluster(connection, limit_s=limit_s)
 
 
 def _verify(cluster: Cluster, pnn: int, served: set[str]) -> None:

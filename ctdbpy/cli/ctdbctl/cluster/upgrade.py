@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl cluster upgrade`: install a package on one node after the other."""
+"""`ctdbctl cluster upgrade`: install a package, patch Samba, or reboot, on one node after the other."""
 
 from __future__ import annotations
 
@@ -18,7 +18,13 @@ from ctdbpy.host.process.package_snapshot import PackageSnapshot
 
 
 @cluster.command("upgrade")
-@click.argument("file", metavar="PACKAGE", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument(
+    "file", metavar="[PACKAGE]", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path)
+)
+@click.option("--samba", is_flag=True, help="Install the patches of Samba that apt offers.")
+@click.option(
+    "--reboot", is_flag=True, help="Reboot each host. This one comes last, after the command has ended."
+)
 @click.option("--dry-run", is_flag=True, help="Check all nodes and show the order, but change nothing.")
 @click.option(
     "--force",
@@ -27,22 +33,31 @@ from ctdbpy.host.process.package_snapshot import PackageSnapshot
 )
 @yes_option
 @click.pass_obj
-def upgrade(session: Session, file: Path, dry_run: bool, force: bool) -> None:
-    """Install a Debian package of ctdbpy on one node after the other, while the cluster serves.
+def upgrade(
+    session: Session, file: Path | None, samba: bool, reboot: bool, dry_run: bool, force: bool
+) -> None:
+    """Install a Debian package of ctdbpy, patch Samba, or reboot, node by node, while the cluster serves.
 
     Run it on a node, as root. Root must be able to log in on the others by ssh without a password. All nodes
     are checked first. Then each is drained, upgraded, restarted, resumed and checked. The command stops at
-    the first doubt. Repeat it to go on: it skips the nodes that run the package.
+    the first doubt. Repeat it to go on: it skips the nodes that are done.
     """
     # Imported here because they load libtdb, which the other commands of this group do not need.
     from ctdbpy.admin.maintenance.packages import Package
     from ctdbpy.admin.maintenance.upgrade import RollingUpgrade
 
-    package = Package.read(file)
+    if not (file or samba or reboot):
+        raise click.UsageError("give a PACKAGE, --samba or --reboot")
+    package = Package.read(file) if file else None
     if os.geteuid() != 0:
         raise ClientError("cannot upgrade the cluster: run this as root")
     rolling = RollingUpgrade(
-        session.connect, package, lambda text: print_note(session.format_message(text)), force=force
+        session.connect,
+        package,
+        lambda text: print_note(session.format_message(text)),
+        force=force,
+        samba=samba,
+        reboot=reboot,
     )
     with ExitStack() as stack:
         try:
@@ -51,19 +66,22 @@ def upgrade(session: Session, file: Path, dry_run: bool, force: bool) -> None:
             raise ClientError(f"nothing was changed: {error}") from None
         pending = [each.host.pnn for each in plans if not each.is_done]
         order = ", ".join(f"node {pnn}" for pnn in pending)
+        goal = " and ".join([*([package.version] if package else []), *["the newest Samba"] * samba])
+        work = " and ".join([*[f"get {goal}"] * bool(goal), *["reboot"] * reboot])
         if not pending:
-            text = f"all nodes run {package.version} already"
+            text = f"all nodes run {goal} already"
         elif dry_run:
-            text = f"all checks passed; {package.version} would be installed in this order: {order}"
+            text = f"all checks passed; the nodes would {work} in this order: {order}"
         else:
             warnings = "".join(f". WARNING: {each}" for each in rolling.warnings)
-            session.confirm(
-                f"these nodes will be drained and get {package.version} in turn: {order}{warnings}"
-            )
+            session.confirm(f"these nodes will be drained and {work} in turn: {order}{warnings}")
             _import_from_copy(stack)
             rolling.run(plans)
-            text = f"all nodes run {package.version}"
-    session.done(text, version=package.version, nodes=pending, warnings=rolling.warnings)
+            text = f"all nodes run {goal}" if goal else "all nodes have rebooted"
+    if rolling.own_reboot:
+        rolling.own_reboot.begin_reboot()
+        text = "the other nodes are done; this host reboots now: check it with 'ctdbctl status --check'"
+    session.done(text, version=package and package.version, nodes=pending, warnings=rolling.warnings)
 
 
 def _import_from_copy(stack: ExitStack) -> None:
