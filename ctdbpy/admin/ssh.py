@@ -16,11 +16,14 @@ import sys
 import threading
 import time
 from pathlib import Path
-from typing import IO, Final
+from typing import IO, Any, Final, ParamSpec
 
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.errors import ClientError, ProgramError
 from ctdbpy.programs import kill_program, run_program
+from ctdbpy.services.runtime.actions import Action
+
+_P = ParamSpec("_P")
 
 #: The address value that means this host.
 LOCAL: Final = ""
@@ -29,6 +32,8 @@ QUERY_TIMEOUT_S: Final = 60.0
 #: For changes: databases are sent, written and synced.
 CHANGE_TIMEOUT_S: Final = 3600.0
 
+#: Longer than the time that a host gives its daemon to start.
+_ACTION_TIMEOUT_S: Final = 200.0
 #: ssh exits with this code if it did not reach the host. The command itself has not run then.
 _EXIT_UNREACHABLE: Final = 255
 #: The exit code for a command that timed out, as in timeout(1).
@@ -53,6 +58,17 @@ _FIXES: Final = (
     ("not found", "install the package ctdbpy there"),
     ("No such command", "its ctdbpy is older: install the same package there as here"),
 )
+
+
+def run_action(
+    address: str, action: Action[_P, Any], /, *args: _P.args, **kwargs: _P.kwargs
+) -> dict[str, Any]:
+    """Run one of `bootstrap.host_steps` on a host that has no daemon to run it. Raises ClientError."""
+    assert not args
+    with memory_file() as stdin:
+        stdin.write(json.dumps({"do": action.name.removeprefix("bootstrap."), **kwargs}).encode())
+        stdin.seek(0)
+        return query_ctdbctl(address, ["cluster", "new-host"], stdin, timeout_s=_ACTION_TIMEOUT_S)
 
 
 def query_ctdbctl(

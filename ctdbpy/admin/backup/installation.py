@@ -12,7 +12,7 @@ import pwd
 import shutil
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -198,6 +198,14 @@ class _HostChanges:
         kept = self.aside / disk_path.relative_to(self.root)
         kept.parent.mkdir(parents=True, exist_ok=True)
         return kept
+
+
+def write_files(files: Iterable[HostFile], aside: Path) -> None:
+    """Write files and links. What they replace is kept below `aside`. Raises OSError."""
+    aside.parent.mkdir(parents=True, exist_ok=True)
+    change = _HostChanges(Path("/"), aside)
+    for each in sorted(files, key=lambda each: bool(each.target)):
+        _write_file(each, change)
 
 
 def _write_files(manifest: Manifest, contents: dict[str, Path], paths: Paths, change: _HostChanges) -> None:

@@ -14,10 +14,11 @@ from pathlib import Path
 from typing import Final
 
 import ctdbpy
-from ctdbpy.admin.bootstrap.plan import SOURCE, HostInterface, HostReport, strip_location
+from ctdbpy.admin.bootstrap.plan import SOURCE, HostReport, strip_location
 from ctdbpy.admin.checks.host import Host
 from ctdbpy.admin.checks.programs import output_of, read_or_empty
 from ctdbpy.admin.checks.registry import Scope, run_checks
+from ctdbpy.admin.configuration.interfaces import HostInterface
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.configuration import load_cluster
 from ctdbpy.config.key_file import read_keys
@@ -37,11 +38,15 @@ _EVENT_SCRIPTS_DB: Final = "ctdb.tdb"
 
 @dataclass(frozen=True, slots=True)
 class PlannedFiles:
-    """The files of the new cluster. key_ids: of its keys, in their order. probe: a locked file, or ""."""
+    """The files of the new cluster. key_ids: of its keys, in their order. probe: a locked file, or "".
+
+    joins: The cluster runs already.
+    """
 
     text: str
     key_ids: tuple[str, ...]
     probe: str = ""
+    joins: bool = False
 
 
 def unfinished_marker(paths: Paths) -> Path:
@@ -84,8 +89,9 @@ def _check_no_daemon(paths: Paths) -> str:
     try:
         with Connection(paths.socket, timeout_s=_DAEMON_TIMEOUT_S) as connection:
             return (
-                f"its daemon runs already, as node {connection.pnn} of a cluster; 'ctdbctl config apply' "
-                "changes that cluster, also its list of nodes"
+                f"its daemon runs already, as node {connection.pnn} of a cluster; "
+                "'ctdbctl node add' and 'config apply' "
+                "change that cluster"
             )
     except NoDaemon:
         return ""
@@ -132,8 +138,7 @@ def _default_route_interface() -> str:
 
 def problems(paths: Paths, planned: PlannedFiles) -> Iterator[str]:
     """Why this host cannot be a node of the planned cluster, each with its repair."""
-    is_same = has_files(paths, planned)
-    if not is_same:
+    if not has_files(paths, planned) and not (planned.joins and _has_key(paths, planned)):
         in_use = _check_no_databases(paths) if unfinished_marker(paths).exists() else why_in_use(paths)
         if in_use:
             yield in_use
@@ -145,6 +150,14 @@ def problems(paths: Paths, planned: PlannedFiles) -> Iterator[str]:
         return
     host = Host(configuration, has_daemon=bool(_check_no_daemon(paths)), lock_probe=planned.probe)
     yield from (strip_location(str(each)) for each in run_checks(host, Scope.INIT))
+
+
+def _has_key(paths: Paths, planned: PlannedFiles) -> bool:
+    """Whether this host has been a node of the planned cluster."""
+    try:
+        return any(key.id in planned.key_ids for key in read_keys(paths.cluster_key))
+    except ConfigError:
+        return False
 
 
 def has_files(paths: Paths, planned: PlannedFiles) -> bool:

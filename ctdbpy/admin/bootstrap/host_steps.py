@@ -1,95 +1,161 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The steps of `cluster init` on each host. They arrive as JSON, through `ctdbctl cluster new-host`.
+"""The node actions that make a host a node, for `cluster init`, `node add` and `node replace`.
 
-    {"do": "look"}                                  report facts about the host
-    {"do": "storage"}                               try the storage driver for the host's mounts
-    {"do": "check", "text", "key_ids", "probe"}     list problems that keep it from being a node
-    {"do": "store", "text", "keys"}                 write the files, and the "unfinished" marker
-    {"do": "start"}                                 start the daemon, now and at each boot
-    {"do": "finish"}                                remove the marker: the cluster works
-
-Each step is idempotent. The marker tells a later run that it may replace the files of an unfinished one.
+No daemon runs there yet, so they arrive by ssh (`admin.ssh.run_action`). They write any file as root, so a
+daemon must never offer them. Each is idempotent. The "unfinished" marker tells a later run that it may
+replace the files of an earlier one.
 """
 
 from __future__ import annotations
 
+import base64
 import os
 import select
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
+from ctdbpy.admin.backup.collection import HostFile
+from ctdbpy.admin.backup.installation import write_files
 from ctdbpy.admin.bootstrap import host_facts
+from ctdbpy.admin.bootstrap.plan import SOURCE
 from ctdbpy.admin.checks.programs import output_of
 from ctdbpy.admin.configuration.storage_driver import probe_driver
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.key_file import MODE
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.validation.secrets import has_secrets
+from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.errors import ClientError, CtdbpyError, ProgramError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.programs import run_program
+from ctdbpy.services.nas.services import missing_package
+from ctdbpy.services.runtime import script_setup
+from ctdbpy.services.runtime.actions import REGISTRY, action
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.system.host import UNITS
 from ctdbpy.wire.cluster_keys import parse_keys
 from ctdbpy.wire.controls import Control
 
 _FILE_MODE: Final = 0o644
 _MARKER_TEXT: Final = (
-    "`ctdbctl cluster init` has not finished. Run it again on the host where it was started.\n"
+    "`ctdbctl cluster init`, `node add` or `node replace` has not finished.\n"
+    "Run it again on the host where it was started.\n"
     "If the cluster works all the same, remove this file on all nodes.\n"
 )
 _SYSTEMD: Final = Path("/run/systemd/system")
-_UNITS: Final = ("ctdbpyd", "ctdbpy-exporter")
 #: Longer than the time that the unit gives the daemon.
 _START_TIMEOUT_S: Final = 150.0
 _STOP_TIMEOUT_S: Final = 60.0
 
 
-def handle_request(paths: Paths, request: dict[str, Any]) -> dict[str, Any]:
-    """Do one step, and return the reply. Raises ClientError."""
+class CopiedFile(TypedDict):
+    """A `HostFile` for JSON. Its content is in base64."""
+
+    path: str
+    content: str
+    target: str
+    mode: int
+    owner: str
+    group: str
+    is_secret: bool
+
+
+def handle_request(request: dict[str, Any]) -> dict[str, Any]:
+    """Run the action that `do` names, with the other fields as its arguments. Raises CtdbpyError."""
+    name = request.pop("do")
+    if (step := REGISTRY.get(f"bootstrap.{name}")) is None:
+        raise ClientError(f"cannot do {name!r}: install the same package here as on the other hosts")
     try:
-        match request["do"]:
-            case "look":
-                return asdict(host_facts.collect_report(paths))
-            case "storage":
-                return probe_driver()
-            case "check":
-                expected = host_facts.PlannedFiles(
-                    request["text"], tuple(request["key_ids"]), request["probe"]
-                )
-                return {"problems": list(host_facts.problems(paths, expected))}
-            case "store":
-                _store(paths, request["text"], request["keys"])
-            case "start":
-                _start(paths)
-            case "finish":
-                host_facts.unfinished_marker(paths).unlink(missing_ok=True)
-            case other:
-                raise ClientError(
-                    f"cannot do {other!r}: install the same package here as where you run 'cluster init'"
-                )
+        return step.function(ScriptEvent.from_environment(step.name, (), os.environ), **request) or {}
     except OSError as error:
-        name = error.filename2 or error.filename
-        raise ClientError(f"cannot write '{name}': {error.strerror}") from error
-    return {}
+        raise ClientError(f"cannot write '{error.filename2 or error.filename}': {error.strerror}") from error
 
 
-def _store(paths: Paths, text: str, keys: str) -> None:
-    """Write the files. First stop a daemon that an unfinished run started with different files."""
-    expected = host_facts.PlannedFiles(text, tuple(key.id for key in parse_keys(keys, "the new key")))
-    if host_facts.has_files(paths, expected):
+@action("bootstrap.look", script="00.ctdb")
+def look(event: ScriptEvent) -> dict[str, Any]:
+    """Report facts about the host."""
+    return asdict(host_facts.collect_report(_paths(event)))
+
+
+@action("bootstrap.storage", script="00.ctdb")
+def storage(_event: ScriptEvent) -> dict[str, Any]:
+    """Try the storage driver for the host's mounts."""
+    return probe_driver()
+
+
+@action("bootstrap.check", script="00.ctdb")
+def check(
+    event: ScriptEvent,
+    *,
+    text: str,
+    key_ids: list[str],
+    probe: str,
+    joins: bool = False,
+    scripts: Sequence[str] = (),
+) -> dict[str, Any]:
+    """List the problems that keep the host from being a node that runs these event scripts."""
+    problems = host_facts.problems(_paths(event), host_facts.PlannedFiles(text, tuple(key_ids), probe, joins))
+    packages = sorted(set(filter(None, map(missing_package, scripts))))
+    return {"problems": [*problems, *(f"install {each} there" for each in packages)]}
+
+
+@action("bootstrap.store", script="00.ctdb")
+def store(
+    event: ScriptEvent, *, text: str, keys: str, files: Sequence[CopiedFile] = (), joins: bool = False
+) -> None:
+    """Write the files and the marker. First stop a daemon that an unfinished run started with other files."""
+    paths = _paths(event)
+    key_ids = tuple(key.id for key in parse_keys(keys, "the new key")) if keys else ()
+    expected = host_facts.PlannedFiles(text, key_ids, joins=joins)
+    is_stored = host_facts.has_files(paths, expected)
+    if is_stored and not joins:
         return
     # A host may have changed since it was checked.
     if problem := next(host_facts.problems(paths, expected), ""):
         raise ClientError(problem)
     paths.cluster.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
     replace_file(host_facts.unfinished_marker(paths), _MARKER_TEXT.encode(), _FILE_MODE)
+    write_files(map(_decode, files), paths.var / "before-node-add")
+    if is_stored:
+        return
     _stop(paths)
-    # The quorum configuration of the unfinished cluster would otherwise apply to the new one.
-    for old in (*paths.state.glob("quorum.*"), *paths.persistent.glob("ctdb.tdb.*")):
-        old.unlink(missing_ok=True)
-    replace_file(paths.cluster_key, keys.encode(), MODE)
-    replace_file(paths.cluster, text.encode(), _FILE_MODE)
+    if not joins:
+        # The quorum configuration of the unfinished cluster would otherwise apply to the new one.
+        for old in (*paths.state.glob("quorum.*"), *paths.persistent.glob("ctdb.tdb.*")):
+            old.unlink(missing_ok=True)
+    if keys:
+        replace_file(paths.cluster_key, keys.encode(), MODE)
+    replace_file(
+        paths.cluster, text.encode(), 0o640 if has_secrets(read_cluster(text, SOURCE)) else _FILE_MODE
+    )
+
+
+@action("bootstrap.start", script="00.ctdb")
+def start(event: ScriptEvent) -> None:
+    """Start the daemon, now and at each boot. It starts the servers of its event scripts."""
+    for path in (event.base / "events" / "legacy").glob("*.script"):
+        if event.is_enabled(path.stem):
+            script_setup.disable_units(event, path.stem)
+    _start(_paths(event))
+
+
+@action("bootstrap.finish", script="00.ctdb")
+def finish(event: ScriptEvent) -> None:
+    """Remove the marker: the node works."""
+    host_facts.unfinished_marker(_paths(event)).unlink(missing_ok=True)
+
+
+def _decode(file: CopiedFile) -> HostFile:
+    fields: dict[str, Any] = {**file, "content": base64.b64decode(file["content"])}
+    return HostFile(**fields)
+
+
+def _paths(event: ScriptEvent) -> Paths:
+    return Paths.from_environment(event.environ)
 
 
 def _stop(paths: Paths) -> None:
@@ -112,9 +178,9 @@ def _stop(paths: Paths) -> None:
 def _start(paths: Paths) -> None:
     if _SYSTEMD.is_dir():
         with suppress(ClientError):  # Units that have not failed cannot be reset.
-            _run(["systemctl", "reset-failed", *_UNITS])
+            _run(["systemctl", "reset-failed", *UNITS])
         try:
-            _run(["systemctl", "enable", "--now", *_UNITS])
+            _run(["systemctl", "enable", "--now", *UNITS])
         except ClientError as error:
             raise ClientError(f"{error}\n{_journal_tail()}".rstrip()) from error
         return

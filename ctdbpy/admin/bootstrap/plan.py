@@ -9,12 +9,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
+from ipaddress import IPv4Interface, IPv6Interface, ip_address
 from typing import Any, Final
 
+from ctdbpy.admin.configuration.interfaces import HostInterface, public_addresses
 from ctdbpy.config.parsing.addresses import parse_address, why_not_an_address
-from ctdbpy.config.schema.cluster_file import ClusterAddress, ClusterFile, ClusterNode, RawSetting
-from ctdbpy.config.schema.public_addresses import parse_address_with_prefix
+from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode, RawSetting
 from ctdbpy.errors import ConfigError
 
 #: The file's name in messages about answers.
@@ -22,22 +22,6 @@ SOURCE: Final = "cluster.yaml"
 #: The proposed cluster lock, relative to the mount point of the cluster file system.
 DEFAULT_LOCK_PATH: Final = ".ctdb/lock"
 _LETTER: Final = re.compile("[A-Za-z]")
-
-
-@dataclass(frozen=True, slots=True)
-class HostInterface:
-    """An interface with its addresses, each with a prefix length. has_default: the default route uses it."""
-
-    name: str
-    addresses: tuple[str, ...]
-    has_default: bool = False
-
-    def networks(self) -> Iterator[IPv4Interface | IPv6Interface]:
-        """Its addresses that other hosts can use."""
-        for text in self.addresses:
-            cidr = ip_interface(text)
-            if not (cidr.ip.is_loopback or cidr.ip.is_link_local):
-                yield cidr
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,58 +179,13 @@ def cluster_file(
     return ClusterFile(
         SOURCE,
         members,
-        tuple(_public_addresses(members, reports, answers)),
+        tuple(
+            public_addresses(
+                members, [each.interfaces for each in reports], answers.addresses, answers.interfaces
+            )
+        ),
         (*(RawSetting("cluster", option, text) for option, text in cluster_settings if text), *settings),
         tunables=()
         if answers.pause_tolerance_s is None
         else (("PauseTolerance", answers.pause_tolerance_s),),
     )
-
-
-def _public_addresses(
-    nodes: Sequence[ClusterNode], reports: Sequence[HostReport], answers: InitAnswers
-) -> Iterator[ClusterAddress]:
-    private = {node.address for node in nodes}
-    for text in answers.addresses:
-        address, prefix = _parse_public_address(text, reports)
-        by_interfaces: dict[tuple[str, ...], list[int]] = {}
-        for node, report in zip(nodes, reports, strict=True):
-            interfaces = answers.interfaces or matching_interfaces(report, address, private)
-            if not interfaces:
-                known = ", ".join(each.name for each in report.interfaces)
-                raise ConfigError(
-                    f"cannot choose an interface for '{address}': {node.name or node.address} has none in "
-                    f"its network; name one of {known} with --interface"
-                )
-            by_interfaces.setdefault(interfaces, []).append(node.number)
-        for interfaces, numbers in by_interfaces.items():
-            members = None if len(by_interfaces) == 1 else frozenset(numbers)
-            yield ClusterAddress(address, prefix, interfaces, members)
-
-
-def matching_interfaces(report: HostReport, address: str, private: Iterable[str] = ()) -> tuple[str, ...]:
-    """The interface of a host that has an address in the network of a public address; empty without one.
-
-    If there are several, one without a private address is used: clients should not use that network.
-    """
-    public_ip = ip_address(address.partition("/")[0])
-    found = [
-        (str(cidr.ip) in private, each.name)
-        for each, cidr in report.networks()
-        if cidr.ip.version == public_ip.version and public_ip in cidr.network
-    ]
-    return (min(found, key=lambda pair: pair[0])[1],) if found else ()
-
-
-def _parse_public_address(text: str, reports: Iterable[HostReport]) -> tuple[str, int]:
-    """Parse ADDRESS[/BITS]. The default prefix length is that of the hosts' network. Raises ConfigError."""
-    address = parse_address(text)
-    if address is not None:
-        for report in reports:
-            for _interface, cidr in report.networks():
-                if ip_address(address) in cidr.network:
-                    return address, cidr.network.prefixlen
-    parsed = parse_address_with_prefix(text)
-    if isinstance(parsed, str):
-        raise ConfigError(f"cannot use public address '{text}': {parsed}")
-    return parsed

@@ -8,7 +8,6 @@ be repeated here.
 from __future__ import annotations
 
 import fcntl
-import json
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -16,15 +15,16 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, ParamSpec
 
+from ctdbpy.admin.bootstrap import host_steps
 from ctdbpy.admin.bootstrap.plan import SOURCE, HostReport, InitAnswers, NewNode, cluster_file, strip_location
 from ctdbpy.admin.checks.peers import Clocks, Versions, clock_ahead_s
 from ctdbpy.admin.checks.registry import Scope, run_checks
 from ctdbpy.admin.configuration.cluster_keys import generate_key
 from ctdbpy.admin.configuration.storage_driver import NO_QUORUM, choose_driver
 from ctdbpy.admin.health.link_security import query_security_notes
-from ctdbpy.admin.ssh import memory_file, query_ctdbctl
+from ctdbpy.admin.ssh import run_action
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.key_file import read_keys
@@ -35,11 +35,12 @@ from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode, RawSetti
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.config.yaml.writer import format_cluster
 from ctdbpy.errors import ClientError, ConfigError
+from ctdbpy.services.runtime.actions import Action
 from ctdbpy.wire.cluster_keys import ClusterKey, keys_text
 from ctdbpy.wire.link_security import LinkSecurity
 
-#: Longer than the time that a host gives its daemon to start.
-_STEP_TIMEOUT_S: Final = 200.0
+_P = ParamSpec("_P")
+
 UNCHANGED_PREFIX: Final = "cannot make the cluster, nothing was changed: "
 #: All nodes of a new cluster have its key.
 _SECURE_SETTINGS: Final = (RawSetting("cluster", "link security", LinkSecurity.REQUIRE.value),)
@@ -116,8 +117,15 @@ def collect_reports(
             "--node NAME=ADDRESS"
         )
     progress(f"{len(nodes)} hosts have answered")
+    reports = compare_hosts(nodes, UNCHANGED_PREFIX)
+    _raise_problems(UNCHANGED_PREFIX, nodes, [[each.taken] for each in reports])
+    return reports
+
+
+def compare_hosts(nodes: Sequence[NewNode | ClusterNode], prefix: str) -> list[HostReport]:
+    """The hosts' reports. Raises ClientError with this prefix if their releases or clocks differ."""
     began_us = time.time_ns() // 1000
-    replies = _request_all(nodes, "look")
+    replies = request_all(nodes, prefix, host_steps.look)
     ended_us = time.time_ns() // 1000
     reports = [HostReport.from_data(each) for each in replies]
     hosts = dict(zip(map(_host_label, nodes), reports, strict=True))
@@ -126,7 +134,7 @@ def collect_reports(
     ahead_s = {host: clock_ahead_s(each.wall_us, began_us, ended_us) for host, each in hosts.items()}
     facts = (Versions({"ctdbpy": releases, "Samba": samba}), Clocks("this host", ahead_s))
     if texts := [str(finding) for each in facts for finding in run_checks(each, Scope.INIT)]:
-        raise ClientError(UNCHANGED_PREFIX + "\n".join(texts))
+        raise ClientError(prefix + "\n".join(texts))
     return reports
 
 
@@ -137,7 +145,9 @@ def add_storage_driver(
     if answers.storage_driver or len(nodes) < 2:
         return answers, ""
     progress("the storage driver is tried")
-    probes = dict(zip(map(_host_label, nodes), _request_all(nodes, "storage"), strict=True))
+    probes = dict(
+        zip(map(_host_label, nodes), request_all(nodes, UNCHANGED_PREFIX, host_steps.storage), strict=True)
+    )
     choice = choose_driver(probes, NO_QUORUM if answers.quorum == "none" else "")
     return replace(answers, storage_driver=choice.setting), choice.note
 
@@ -146,12 +156,19 @@ def check_all(setup: ClusterSetup, progress: Callable[[str], None]) -> None:
     """Have each host check the files. Raises ClientError with the problems of all hosts."""
     nodes = setup.file.nodes
     progress(f"{len(nodes)} hosts have checked the files")
-    with _probe_file(setup.file.lock if len(nodes) > 1 else "") as probe:
-        _request_all(nodes, "check", text=setup.text, key_ids=[key.id for key in setup.keys], probe=probe)
+    with probe_file(setup.file.lock if len(nodes) > 1 else "", UNCHANGED_PREFIX) as probe:
+        request_all(
+            nodes,
+            UNCHANGED_PREFIX,
+            host_steps.check,
+            text=setup.text,
+            key_ids=[key.id for key in setup.keys],
+            probe=probe,
+        )
 
 
 @contextmanager
-def _probe_file(lock: str) -> Iterator[str]:
+def probe_file(lock: str, prefix: str) -> Iterator[str]:
     """Lock a file beside the cluster lock. Other hosts must see it, and fail to lock it. "" for no file."""
     if not lock.startswith("/"):
         yield ""
@@ -164,9 +181,7 @@ def _probe_file(lock: str) -> Iterator[str]:
             fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             yield file.name
     except OSError as error:
-        raise ClientError(
-            f"{UNCHANGED_PREFIX}cannot lock a file in '{directory}': {error.strerror}"
-        ) from error
+        raise ClientError(f"{prefix}cannot lock a file in '{directory}': {error.strerror}") from error
 
 
 def install(setup: ClusterSetup, progress: Callable[[str], None]) -> None:
@@ -175,9 +190,9 @@ def install(setup: ClusterSetup, progress: Callable[[str], None]) -> None:
     _make_lock_directory(setup.file.lock)
     for batch in (nodes[-1:], nodes[:-1]):
         progress(f"the files are on {names_of(batch)}")
-        _request_all(batch, "store", text=setup.text, keys=keys_text(setup.keys))
+        request_all(batch, _RETRY_PREFIX, host_steps.store, text=setup.text, keys=keys_text(setup.keys))
     progress("the daemons have started")
-    _request_all(nodes, "start")
+    request_all(nodes, _RETRY_PREFIX, host_steps.start)
 
 
 def _make_lock_directory(lock: str) -> None:
@@ -204,34 +219,44 @@ def finish(setup: ClusterSetup, cluster: Cluster, *, wait: bool) -> bool:
             return False
     nodes = _this_host_last(setup.file.nodes)
     for batch in (nodes[:-1], nodes[-1:]):
-        _request_all(batch, "finish")
+        request_all(batch, _RETRY_PREFIX, host_steps.finish)
     return True
 
 
-def _request_all(nodes: Sequence[NewNode | ClusterNode], action: str, **params: object) -> list[Any]:
-    """Send a request to all hosts in parallel. Raises ClientError with the problems of all of them."""
+def request_all(
+    nodes: Sequence[NewNode | ClusterNode],
+    prefix: str,
+    step: Action[_P, Any],
+    /,
+    *args: _P.args,
+    **kwargs: _P.kwargs,
+) -> list[Any]:
+    """Run a step on all hosts in parallel.
+
+    Raises ClientError with `prefix` and the problems of all of them.
+    """
 
     def send(node: NewNode | ClusterNode) -> Any:
-        with memory_file() as stdin:
-            stdin.write(json.dumps({"do": action, **params}).encode())
-            stdin.seek(0)
-            try:
-                return query_ctdbctl(node.address, ["cluster", "new-host"], stdin, timeout_s=_STEP_TIMEOUT_S)
-            except ClientError as error:
-                return {"problems": [str(error)]}
+        try:
+            return run_action(node.address, step, *args, **kwargs)
+        except ClientError as error:
+            return {"problems": [str(error)]}
 
     with ThreadPoolExecutor(len(nodes) or 1) as pool:
         replies = list(pool.map(send, nodes))
+    _raise_problems(prefix, nodes, [each.get("problems", []) for each in replies])
+    return replies
+
+
+def _raise_problems(prefix: str, nodes: Sequence[NewNode | ClusterNode], problems: list[list[str]]) -> None:
     texts = [
         f"{_host_label(node)}: {line}"
-        for node, reply in zip(nodes, replies, strict=True)
-        for problem in (reply.get("taken", ""), *reply.get("problems", ()))
+        for node, own in zip(nodes, problems, strict=True)
+        for problem in own
         for line in problem.splitlines()
     ]
     if texts:
-        prefix = UNCHANGED_PREFIX if action in ("look", "storage", "check") else _RETRY_PREFIX
         raise ClientError("\n".join((prefix.rstrip(), *texts)) if len(texts) > 1 else prefix + texts[0])
-    return replies
 
 
 def _host_label(node: NewNode | ClusterNode) -> str:

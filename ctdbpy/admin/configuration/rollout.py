@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
+from ipaddress import ip_address, ip_interface
+from itertools import product
 from pathlib import Path
 from typing import Final
 
@@ -35,6 +37,8 @@ from ctdbpy.config.validation.secrets import has_secrets
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.core.quorum import Quorum, QuorumRule
 from ctdbpy.errors import ClientError
+from ctdbpy.services.runtime.node_actions import run_on_nodes
+from ctdbpy.services.system import host
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import NEEDS_ADMINISTRATOR
@@ -118,18 +122,25 @@ class RolloutResult:
 
 
 def make_plan(
-    cluster: Cluster, text: str, source: Path, *, skip_unreachable: bool, made_from: str | None = None
+    cluster: Cluster,
+    text: str,
+    source: Path,
+    *,
+    skip_unreachable: bool,
+    made_from: str | None = None,
+    leaving: Collection[int] = (),
 ) -> RolloutPlan:
     """Have all nodes check a cluster file. Raises ClientError and ConfigError; nothing is changed.
 
     made_from: The text of which `text` is an edit. All nodes must have it, or the edit would undo others.
+    leaving: Nodes that the file deletes, and that the caller shuts down before it applies the plan.
     """
     new_file = read_cluster(text, str(source))
     # Nodes check this, too, but not those of earlier releases.
     if errors := file_errors(new_file):
         raise ClientError("cannot apply it, nothing was changed: " + "\n".join(errors))
     nodes = cluster.nodes()
-    reachable = connected(nodes)
+    reachable = [pnn for pnn in connected(nodes) if pnn not in leaving]
     known = {node.pnn for node in nodes if not node.flags & NodeFlag.DELETED}
     members = [node.number for node in new_file.nodes if not node.deleted]
     # New nodes need not run yet.
@@ -149,7 +160,10 @@ def make_plan(
     if quorum is Quorum.NONE and len(members) > 1:
         _check_split_brain(new_file, changed, source)
     new_nodes = tuple(pnn for pnn in members if pnn not in known)
-    warnings = tuple(_quorum_warnings(new_file, quorum, reachable, new_nodes))
+    warnings = (
+        *_quorum_warnings(new_file, quorum, reachable, new_nodes),
+        *_network_warnings(cluster, new_file, changed),
+    )
     return RolloutPlan(
         text, source, new_file, tuple(reachable), unreachable, new_nodes, changed, replaces, warnings
     )
@@ -278,6 +292,30 @@ def _quorum_warnings(
             f"from now on nodes need {rule}: until node {format_pnns(missing)} runs, the cluster stops if "
             f"any of node {format_pnns(voters)} fails; start the new node right after this"
         )
+
+
+def _network_warnings(cluster: Cluster, new_file: ClusterFile, changed: _Changes) -> Iterator[str]:
+    """Warn of a new address whose interface has addresses, but none in its network."""
+    names = {name for each in changed.values() for name, _before, after in each if after}
+    if not (added := [each for each in new_file.addresses if facts.ADDRESS + each.address in names]):
+        return
+    found, _errors = run_on_nodes(cluster.connection, changed, host.interfaces)
+    for address in added:
+        ip = ip_address(address.address)
+        for pnn, name in product(filter(address.is_for, found), address.interfaces):
+            cidrs = (ip_interface(each) for each in found[pnn].get(name, ()))
+            networks = sorted(
+                {
+                    each.network
+                    for each in cidrs
+                    if each.version == ip.version and not (each.is_link_local or each.is_loopback)
+                },
+                key=str,
+            )
+            if networks and not any(ip in each for each in networks):
+                known = ", ".join(map(str, networks))
+                yield f"{ip} is in no network of {name} on node {pnn}, which has {known}"
+                break
 
 
 def _check_split_brain(new_file: ClusterFile, changed: _Changes, source: Path) -> None:

@@ -1,9 +1,12 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Changes one value in the text of a YAML file. Comments, order and all other lines stay as they are."""
+"""Changes one value or one list in the text of a YAML file.
+
+Comments, order and all other lines stay as they are.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import yaml
@@ -31,6 +34,33 @@ def with_value(text: str, keys: Keys, value: str, source: str) -> str:
         pass  # reported below
     raise ConfigError(
         f"cannot set '{keys[-1]}' in '{source}' without changing other lines; "
+        "edit the file, and run 'ctdbctl config apply'"
+    )
+
+
+def with_items(
+    text: str, name: str, changed: Mapping[int, list[str] | None], added: Sequence[list[str]], source: str
+) -> str:
+    """The text in which the list `name` at the top has other items. Each is given as lines of `key: value`.
+
+    changed: by index; None removes the item. Raises ConfigError as `with_value` does.
+    """
+    text = text if text.endswith("\n") else f"{text}\n"
+    expected = load_as_strings(text)
+    items = [
+        load_as_strings("\n".join(changed[index] or [])) if index in changed else each
+        for index, each in enumerate(expected.get(name) or [])
+    ]
+    expected[name] = [*filter(None, items), *(load_as_strings("\n".join(each)) for each in added)]
+    edited = _edit_list(text, name, changed, added)
+    try:
+        found = load_as_strings(edited)
+        if isinstance(found, dict) and found | {name: found.get(name) or []} == expected:
+            return edited
+    except yaml.YAMLError:
+        pass  # reported below
+    raise ConfigError(
+        f"cannot change '{name}' in '{source}' without changing other lines; "
         "edit the file, and run 'ctdbctl config apply'"
     )
 
@@ -65,6 +95,44 @@ def _edit(text: str, node: yaml.Node, keys: Keys, value: str) -> str:
         # A heading without entries, such as `tunables:`.
         return _insert_below(text, end, _block_style(rest, value, name.start_mark.column + 2))
     return f"{text[:start]}{' ' if start == end else ''}{_flow_style(rest, value)}{text[end:]}"
+
+
+def _edit_list(
+    text: str, name: str, changed: Mapping[int, list[str] | None], added: Sequence[list[str]]
+) -> str:
+    def block(items: Sequence[list[str] | None], column: int) -> str:
+        lines = (
+            f"{' ' * column}{'  ' if index else '- '}{line}\n"
+            for each in items
+            for index, line in enumerate(each or ())
+        )
+        return "".join(lines)
+
+    top = yaml.compose(text, yaml.BaseLoader)
+    assert top is not None, "a valid cluster file is not empty"
+    key, old = next((pair for pair in top.value if pair[0].value == name), (None, None))
+    if key is None or old is None:
+        return f"{text}\n{name}:\n{block(added, 2)}"
+    start, end = old.start_mark.index, _end_of(text, old)
+    if not isinstance(old, yaml.SequenceNode):
+        return _insert_below(text, key.end_mark.index, block(added, key.start_mark.column + 2))
+    if old.flow_style:
+        kept = [
+            changed[index] if index in changed else text[each.start_mark.index : each.end_mark.index]
+            for index, each in enumerate(old.value)
+        ]
+        items = (
+            each if isinstance(each, str) else f"{{{', '.join(each)}}}" for each in (*kept, *added) if each
+        )
+        return f"{text[:start]}[{', '.join(items)}]{text[end:]}"
+    column = old.start_mark.column
+    edited = _insert_below(text, end, block(added, column))
+    for index in sorted(changed, reverse=True):
+        item = old.value[index]
+        first = text.rfind("\n", 0, text.rindex("-", 0, item.start_mark.index)) + 1
+        after = text.index("\n", _end_of(text, item)) + 1
+        edited = edited[:first] + block([changed[index]], column) + edited[after:]
+    return edited
 
 
 def _add(text: str, mapping: yaml.MappingNode, keys: Keys, value: str) -> str:

@@ -36,6 +36,16 @@ def format_cluster(file: ClusterFile) -> str:
     return "\n".join((*HEADING, *_lines(file))) + "\n"
 
 
+def format_node(node: ClusterNode) -> list[str]:
+    """The lines of an item of `nodes`, without its dash and indentation."""
+    return [line[4:] for line in _node(node)]
+
+
+def format_address(address: ClusterAddress, at_site: frozenset[int]) -> list[str]:
+    """The same for an item of `addresses`. at_site: the nodes at its site."""
+    return [line[4:] for line in _address(address, at_site)]
+
+
 def cluster_data(file: ClusterFile) -> dict[str, Any]:
     """The same as a tree, as other programs read the YAML: numbers are numbers."""
     data: dict[str, Any] = yaml.safe_load(format_cluster(file))

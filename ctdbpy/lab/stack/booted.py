@@ -196,17 +196,38 @@ class BootedLab:
 
     def reset(self, node: Host) -> None:
         """Cut a node's power, and boot it again. Its files lose no write."""
-        self._switch.shell(f"ip link delete {node.name}-eth0; ip link delete {node.name}-eth1")
-        os.kill(node.pid, signal.SIGKILL)
-        self._containers[node].wait(_TIMEOUT_S)
-        self._switch.shell(f"ip netns delete {node.name}")
+        self._power_off(node)
         self._boot(node)
+
+    def complete_reboot(self, node: Host, timeout_s: float) -> None:
+        """Wait until a node has shut down for a reboot, and boot it again."""
+        self._containers[node].wait(timeout_s)
+        self._power_off(node)
+        self._boot(node)
+
+    def reinstall(self, node: Host) -> None:
+        """Cut a node's power, and boot it from a new disk. It keeps its address and its keys for ssh."""
+        kept = node.shell("tar c /root/.ssh /etc/ssh | base64")
+        self._power_off(node)
+        directory = shlex.quote(str(self._directory / node.name))
+        self._switch.shell(f"umount {directory}/root; rm -r {directory}")
+        self._install(node)
+        self._boot(node)
+        node.wait_for("systemctl is-active multi-user.target")
+        node.shell("base64 -d | tar x -C /", stdin=kept)
 
     def logs(self, lines: int = 40) -> str:
         """Return the end of each host's journal and daemon log."""
         script = f"journalctl --no-pager -n {lines}; tail -n {lines} /var/log/ctdb/log.ctdb"
         hosts = [host for host in (*self.nodes, self.controller) if host.pid]
         return "\n".join(f"The logs of {host.name} end:\n{host.run(script).stdout}" for host in hosts)
+
+    def _power_off(self, node: Host) -> None:
+        self._switch.shell(f"ip link delete {node.name}-eth0; ip link delete {node.name}-eth1")
+        if self._containers[node].poll() is None:
+            os.kill(node.pid, signal.SIGKILL)
+        self._containers[node].wait(_TIMEOUT_S)
+        self._switch.shell(f"ip netns delete {node.name}")
 
     def _start(self) -> None:
         self._switch.pid = _wait_for_descendant(self._supervisor, "cat")
@@ -275,6 +296,7 @@ class BootedLab:
         self._connect(host)
         argv = ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--console=pipe"]
         argv += ["--resolv-conf=off", "--link-journal=no", "--capability=CAP_NET_ADMIN,CAP_IPC_LOCK"]
+        argv += ["--system-call-filter=open_by_handle_at"]  # For NFS-Ganesha.
         argv += [f"--machine={host.name}", f"--directory={self._directory}/{host.name}/root"]
         argv += [f"--network-namespace-path=/run/netns/{host.name}"]
         if host in self.nodes:

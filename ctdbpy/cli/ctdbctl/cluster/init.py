@@ -29,7 +29,7 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema import storage
 from ctdbpy.errors import ClientError, ConfigError
-from ctdbpy.services.smb.managed_shares import check_new_name
+from ctdbpy.services.nas.entries import check_share_name
 from ctdbpy.services.storage.shared_directory import normalize
 
 _SHARE_HINT: Final = "'ctdbctl domain join' for the users of a domain, and 'ctdbctl share add' for a share"
@@ -152,16 +152,16 @@ def init(session: Session, /, dry_run: bool, share: str | None, **presets: Any) 
 
 @cluster.command("new-host", hidden=True)
 def new_host() -> None:
-    """Do one step of `cluster init` on this host."""
+    """Do one step of `cluster init`, `node add` or `node replace` on this host."""
     request = json.loads(sys.stdin.buffer.read())
-    click.echo(json.dumps(handle_request(Paths.from_environment(os.environ), request)))
+    click.echo(json.dumps(handle_request(request)))
 
 
 def _parse_share(session: Session, text: str) -> tuple[str, str]:
     name, equals, path = text.partition("=")
     if not equals or session.wait is False:
         raise click.UsageError("--share needs NAME=PATH, and does not go with --no-wait")
-    check_new_name(name)
+    check_share_name(name)
     return name, normalize(path)
 
 

@@ -19,6 +19,7 @@ import click
 
 from ctdbpy.admin.bootstrap import plan
 from ctdbpy.admin.bootstrap.plan import HostReport, InitAnswers, NewNode
+from ctdbpy.admin.configuration.interfaces import matching_interfaces
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.config.legacy.tunables_file import normalize_tunable, parse_tunable
 from ctdbpy.config.parsing.values import InvalidValue
@@ -75,7 +76,7 @@ class Questions:
                 " ".join(plan.neighbours(hosts, self._local_report, local)) or NONE,
             )
             words = [local, *(word for word in others.replace(",", " ").split() if word != NONE)]
-        nodes = [plan.parse_node(word, _resolve(word)) for word in words]
+        nodes = [plan.parse_node(word, resolve_name(word)) for word in words]
         for node in nodes:
             self._options += ["--node", f"{node.name}={node.address}" if node.name else node.address]
         return nodes
@@ -89,7 +90,7 @@ class Questions:
         if (
             addresses
             and not interfaces
-            and not all(plan.matching_interfaces(each, addresses[0]) for each in reports)
+            and not all(matching_interfaces(each.interfaces, addresses[0]) for each in reports)
         ):
             proposed = plan.propose_interface(reports, {node.address for node in nodes})
             interfaces = tuple(self._ask("Interface for the public addresses", proposed).split())
@@ -152,7 +153,7 @@ class Questions:
         return answer.strip()
 
 
-def _resolve(word: str) -> str:
+def resolve_name(word: str) -> str:
     """The address of a name, "" if it has none that other hosts can use."""
     if "=" in word:
         return ""

@@ -38,7 +38,8 @@ ip = group(
     sections={
         "Show": ("list", "interfaces", "gateway"),
         "Move": ("move", "distribute", "reload"),
-        "Change until the daemon restarts ('config apply' lasts)": ("add", "delete"),
+        "Change": ("add", "remove"),
+        "Change until the daemon restarts": ("delete",),
     },
     plumbing=(
         *("info", "connections", "connection-add", "connection-delete"),
@@ -64,18 +65,62 @@ def list_(session: Session, node: int | None) -> Answer | commands.AddressList:
 @ip.command("add")
 @supports_api
 @click.argument("network", metavar="ADDRESS/BITS")
-@click.argument("interface", shell_complete=complete_interfaces)
+@click.argument("interface", required=False, shell_complete=complete_interfaces)
+@click.option(
+    "--interface",
+    "interfaces",
+    multiple=True,
+    metavar="NAME",
+    help="An interface for it. Default: each node's interface in its network.",
+)
+@click.option("--skip-unreachable", is_flag=True, help="Go on without the nodes that cannot be reached.")
 @node_option
 @wait_option
 @click.pass_obj
-def add(session: Session, network: str, interface: str, node: int | None) -> None:
-    """Add an address to a node until its daemon exits, and redistribute addresses."""
+def add(
+    session: Session,
+    network: str,
+    interface: str | None,
+    interfaces: tuple[str, ...],
+    skip_unreachable: bool,
+    node: int | None,
+) -> None:
+    """Add a public address for all nodes to cluster.yaml, and serve it.
+
+    With the argument INTERFACE, it is added to one node only, and only until that node's daemon exits.
+    """
+    if (interfaces or skip_unreachable) if interface else node is not None:
+        raise click.UsageError(
+            "give INTERFACE and --node for a temporary address, or --interface for a lasting one"
+        )
+    if not interface:
+        # Imported here because it loads the YAML parser, which the other commands do not need.
+        from ctdbpy.admin.commands.membership import create
+
+        session.show_result(
+            session.run(create, network=network, interface=interfaces, skip_unreachable=skip_unreachable)
+        )
+        return
     wait = session.wait is not False
     device, colon, _label = interface.partition(":")
     if device and colon:
         print_note(f"note: '{interface}' is a label, not an interface; {device} is used")
         interface = device
     session.show_result(session.run(commands.add, network=network, interface=interface, node=node, wait=wait))
+
+
+@ip.command("remove")
+@supports_api
+@click.argument("address", shell_complete=complete_addresses)
+@click.option("--skip-unreachable", is_flag=True, help="Go on without the nodes that cannot be reached.")
+@yes_option
+@click.pass_obj
+def remove(session: Session, address: str, skip_unreachable: bool) -> None:
+    """Remove a public address from cluster.yaml, and from the node that serves it."""
+    from ctdbpy.admin.commands.membership import destroy
+
+    confirm(session, destroy, address=address)
+    session.show_result(session.run(destroy, address=address, skip_unreachable=skip_unreachable))
 
 
 @ip.command("delete")

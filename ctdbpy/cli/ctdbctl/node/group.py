@@ -24,12 +24,14 @@ from ctdbpy.client.names import no_such_node
 from ctdbpy.wire.constants import flags_named
 
 node = group(
-    "Nodes: states, draining, roles, counters, running commands.",
+    "Nodes: states, draining, adding, running commands.",
     "ctdbpy.cli.ctdbctl.node.counters",
     "ctdbpy.cli.ctdbctl.node.daemon",
+    "ctdbpy.cli.ctdbctl.node.enrolment",
     "ctdbpy.cli.ctdbctl.node.hosts",
     sections={
         "Take a node out of service and back": ("ok-to-stop", "drain", "resume"),
+        "Add and remove": ("add", "replace", "remove"),
         "Show states and counters": ("list", "uptime", "statistics"),
         "Special cases": ("disable", "shutdown", "confirm-off"),
     },

@@ -9,7 +9,6 @@ from dataclasses import asdict, replace
 import pytest
 
 from ctdbpy.admin.bootstrap.plan import (
-    HostInterface,
     HostReport,
     InitAnswers,
     NewNode,
@@ -20,6 +19,7 @@ from ctdbpy.admin.bootstrap.plan import (
     private_addresses,
     propose_lock,
 )
+from ctdbpy.admin.configuration.interfaces import HostInterface
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.config.yaml.writer import format_cluster
 from ctdbpy.errors import ConfigError

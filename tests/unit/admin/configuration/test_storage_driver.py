@@ -71,7 +71,7 @@ def test_nothing_is_said_of_a_file_system_without_a_driver():
     ],
 )
 def test_cluster_init_probes_unless_its_option_decides(monkeypatch, options, setting):
-    monkeypatch.setattr(setup, "_request_all", lambda _nodes, _action: [ceph(1), ceph(2)])
+    monkeypatch.setattr(setup, "request_all", lambda *_arguments: [ceph(1), ceph(2)])
     reports = [host(1), host(2)]
     questions = Questions(Session(assume_yes=True), reports[0], InitOptions(lock="/cluster/lock", **options))
     answers, _note = setup.add_storage_driver(TWO, questions.answers(TWO, reports), lambda _text: None)

@@ -1,0 +1,190 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Makes a host a node of the running cluster: a new node, or the successor of one that is lost.
+
+The host gets this node's configuration by ssh. All else it takes from the desired state when it starts. Each
+step is idempotent, so repeating the command goes on after a failure.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.admin.backup.collection import collect_files
+from ctdbpy.admin.bootstrap import host_steps, setup
+from ctdbpy.admin.bootstrap.host_steps import CopiedFile
+from ctdbpy.admin.bootstrap.plan import HostReport, NewNode, missing_mounts
+from ctdbpy.admin.configuration import edits
+from ctdbpy.admin.configuration.rollout import RolloutPlan
+from ctdbpy.admin.maintenance import drain, records
+from ctdbpy.admin.nas import change
+from ctdbpy.client.connection import Refused, TimeUp
+from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.config.key_file import read_keys
+from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
+from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.services.nas.entries import Service
+from ctdbpy.wire.cluster_keys import keys_text
+from ctdbpy.wire.controls import Control
+
+#: These belong to one host, or the node writes them itself when it finds the cluster in a domain.
+_NOT_COPIED: Final = ("/var/", "/etc/krb5.", "/etc/nsswitch.conf")
+#: The node may have to fetch large databases, and to contact a domain controller.
+_HEALTH_TIMEOUT_S: Final = 180.0
+
+
+@dataclass(slots=True)
+class Enrolment:
+    """A host that has passed all checks. plan: None if the cluster file has the node already."""
+
+    node: ClusterNode
+    text: str
+    plan: RolloutPlan | None = None
+    files: list[CopiedFile] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+
+
+def prepare_new(cluster: Cluster, paths: Paths, new: NewNode, site: str, *, copies: bool) -> Enrolment:
+    """Check a host for a further node. Raises ClientError and ConfigError; nothing is changed."""
+    file = edits.read_file(cluster)
+    node = next((each for each in file.nodes if each.address == new.address and not each.deleted), None)
+    if node and node.number in connected(cluster.nodes()) and _is_finished(node):
+        raise InvalidArgument(f"cannot add {new.address}: it is {node.title} already")
+    report = _look(cluster, file, new)
+    if node and not report.is_unfinished:
+        raise InvalidArgument(
+            f"cannot add {new.address}: it is {node.title} already; see 'ctdbctl node replace'"
+        )
+    if node:
+        return _checked(cluster, paths, Enrolment(node, file.text), file.lock, copies=copies)
+    is_name_free = all(each.name != report.name for each in file.nodes)
+    name = new.name or (report.name if is_name_free else "")
+    number = max(each.number for each in file.nodes) + 1
+    node = ClusterNode(number, new.address, name, site=site or file.effective_main_site)
+    text = edits.with_node(file, node)
+    enrolment = Enrolment(node, text, edits.plan(cluster, file, text, skip_unreachable=False))
+    if any(each.fences for each in file.nodes):
+        enrolment.warnings.append(f"{node.title} has no fence device: add one to cluster.yaml")
+    if file.addresses and all(each.nodes is not None and each.site != node.site for each in file.addresses):
+        enrolment.warnings.append(
+            f"no public address names {node.title}: add it to their 'nodes' in cluster.yaml"
+        )
+    return _checked(cluster, paths, enrolment, file.lock, copies=copies)
+
+
+def prepare_successor(cluster: Cluster, paths: Paths, pnn: int, *, copies: bool) -> Enrolment:
+    """Check the host that now has a node's address. Raises as `prepare_new` does."""
+    file = edits.read_file(cluster)
+    if (node := file.node(pnn)) is None:
+        raise NotFound(f"cannot replace node {pnn}: there is no such node")
+    if pnn in connected(cluster.nodes()) and _is_finished(node):
+        raise ClientError(f"cannot replace {node.title}: it is connected; power its old host off first")
+    _look(cluster, file, NewNode(node.address, node.name))
+    return _checked(cluster, paths, Enrolment(node, file.text), file.lock, copies=copies)
+
+
+def run(cluster: Cluster, paths: Paths, enrolment: Enrolment) -> None:
+    """Write the host's files, start its daemon, and wait until it is healthy. Raises ClientError."""
+    node, connection = enrolment.node, cluster.connection
+    prefix = f"cannot set up {node.title}; after the repair repeat this command: "
+    keys = keys_text(read_keys(paths.cluster_key))
+    cluster.progress("the host has its files")
+    setup.request_all(
+        [node], prefix, host_steps.store, text=enrolment.text, keys=keys, files=enrolment.files, joins=True
+    )
+    if enrolment.plan:
+        edits.roll_out(cluster, enrolment.plan)
+    elif node.number not in connected(cluster.nodes()):
+        with suppress(Refused):  # Usually nothing waits for that any more.
+            connection.ask(Control.CONFIRM_FENCED, node.number, destnode=connection.ask(Control.GET_LEADER))
+        # Otherwise the node would learn that it was drained, and stay stopped.
+        records.delete(connection, node.number)
+    cluster.progress("its daemon has started")
+    setup.request_all([node], prefix, host_steps.start)
+    try:
+        cluster.until("it has joined", lambda: node.number in connected(cluster.nodes()) or None)
+        drain.resume(connection, node.number, health_limit_s=_HEALTH_TIMEOUT_S)
+    except (TimeUp, drain.NotHealthy) as error:
+        raise ClientError(f"{prefix}{error}") from None
+    setup.request_all([node], prefix, host_steps.finish)
+
+
+def _prefix(address: str) -> str:
+    return f"cannot use the host {address}, nothing was changed: "
+
+
+def _is_finished(node: ClusterNode) -> bool:
+    try:
+        return not setup.request_all([node], "", host_steps.look)[0]["is_unfinished"]
+    except ClientError:
+        return True
+
+
+def _look(cluster: Cluster, file: ClusterFile, new: NewNode) -> HostReport:
+    """Compare the host's releases, clock and mounts with those of this one."""
+    own = file.node(cluster.connection.pnn)
+    assert own is not None, "a daemon does not run with a file that lacks its node"
+    ours, theirs = setup.compare_hosts([own, new], _prefix(new.address))
+    if not own.site:
+        for text in missing_mounts({new.address: theirs, "this host": ours}):
+            if set(ours.mounts) - set(theirs.mounts):
+                raise ClientError(_prefix(new.address) + text)
+    return theirs
+
+
+def _checked(cluster: Cluster, paths: Paths, enrolment: Enrolment, lock: str, *, copies: bool) -> Enrolment:
+    services = change.read(cluster).document.values(Service)
+    wanted = [each.script for each in services if each.is_on]
+    enrolment.files = list(_files(paths, wanted, enrolment.warnings, copies=copies))
+    enrolment.warnings += enrolment.plan.warnings if enrolment.plan else ()
+    prefix = _prefix(enrolment.node.address)
+    with setup.probe_file("" if enrolment.node.site else lock, prefix) as probe:
+        setup.request_all(
+            [enrolment.node],
+            prefix,
+            host_steps.check,
+            text=enrolment.text,
+            key_ids=[key.id for key in read_keys(paths.cluster_key)],
+            probe=probe,
+            joins=True,
+            scripts=[
+                *wanted,
+                *(Path(each["path"]).stem for each in enrolment.files if each["path"].endswith(".script")),
+            ],
+        )
+    return enrolment
+
+
+def _files(paths: Paths, services: list[str], warnings: list[str], *, copies: bool) -> Iterator[CopiedFile]:
+    """What a backup would take of this host's configuration. The node enables `services` by itself."""
+    found, unreadable = collect_files(paths, secrets=True)
+    warnings += [f"not copied: {each}" for each in unreadable]
+    own_directory = paths.cluster.parent
+    for each in found:
+        path = Path(each.path)
+        if path.parent == own_directory and (
+            path == paths.own_node or path.name.lstrip(".").startswith("cluster")
+        ):
+            continue
+        if (
+            each.mount
+            or each.path.startswith(_NOT_COPIED)
+            or (path.suffix == ".script" and path.stem in services)
+        ):
+            continue
+        if copies or path.is_relative_to(own_directory):
+            content = base64.b64encode(each.content).decode()
+            yield CopiedFile(
+                path=each.path,
+                content=content,
+                target=each.target,
+                mode=each.mode,
+                owner=each.owner,
+                group=each.group,
+                is_secret=each.is_secret,
+            )

@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Lasting changes of the nodes and the public addresses. Each edits cluster.yaml on all nodes."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from ctdbpy.admin.commands.answers import Done
+from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.targets import resolve_node
+from ctdbpy.admin.configuration import edits
+from ctdbpy.admin.configuration.interfaces import HostInterface, public_addresses
+from ctdbpy.admin.maintenance import drain, records
+from ctdbpy.client.addresses import parse_address
+from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.errors import ClientError, ConfigError, InvalidArgument, NotFound
+from ctdbpy.services.nas import inspection
+from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
+from ctdbpy.services.system import host
+from ctdbpy.wire.controls import Control
+
+
+@command(
+    "Nodes",
+    Role.ADMINISTER,
+    confirm="{node} will leave the cluster for good; if it hangs, power it off first, since it is not fenced",
+)
+def remove(cluster: Cluster, *, node: int, force: bool = False) -> Done:
+    """Remove a node for good: drain it, end its daemon, and delete it from cluster.yaml on the others.
+
+    Args:
+        force: Drain it even if clients remain.
+    """
+    connection = cluster.connection
+    pnn, file = resolve_node(connection, node), edits.read_file(cluster)
+    if pnn == connection.pnn or (entry := file.node(pnn)) is None:
+        raise InvalidArgument(f"cannot remove node {pnn} through itself: ask another node")
+    plan = edits.plan(cluster, file, edits.without_node(file, entry), skip_unreachable=False, leaving=[pnn])
+    warnings = []
+    if pnn in connected(cluster.nodes()):
+        drain.drain(
+            connection,
+            pnn,
+            force=force,
+            by=cluster.requester,
+            on_progress=lambda each: cluster.progress(f"it is drained: {each.text}"),
+        )
+        if errors := run_on_nodes(connection, [pnn], host.retire)[1]:
+            warnings.append(f"its daemon still starts at boot: {errors[pnn]}")
+        connection.tell(Control.SHUTDOWN, destnode=pnn)
+        cluster.until("its daemon has ended", lambda: pnn not in connected(cluster.nodes()) or None)
+        cluster.generation()
+    else:
+        warnings.append("before its host runs again, disable ctdbpyd there")
+    with suppress(ClientError):  # A record that stays marks only a later node with the same address.
+        records.delete(connection, pnn)
+    warnings += filter(None, [edits.roll_out(cluster, plan)])
+    return Done(f"{entry.title} is removed", pnn, entry.name or None, warning="; ".join(warnings) or None)
+
+
+@command("Addresses", Role.ADMINISTER)
+def create(
+    cluster: Cluster, *, network: str, interface: tuple[str, ...] = (), skip_unreachable: bool = False
+) -> Done:
+    """Add a public address for all nodes to cluster.yaml, and serve it.
+
+    Args:
+        network: The address, as 192.0.2.11/24. The default prefix length is that of the hosts' network.
+        interface: An interface for it. Default: each node's interface in its network.
+        skip_unreachable: Go on without the nodes that cannot be reached.
+    """
+    connection, file = cluster.connection, edits.read_file(cluster)
+    address = parse_address(network.partition("/")[0]).host
+    if any(each.address == address for each in file.addresses):
+        raise InvalidArgument(f"cannot add {address}: it is a public address already")
+    found = require_all(run_on_nodes(connection, connected(cluster.nodes()), host.interfaces))
+    known = {each.address.host for each in connection.ask(Control.GET_PUBLIC_IPS).ips}
+    for pnn, interfaces in found.items():
+        for name, texts in interfaces.items():
+            if address not in known and any(text.partition("/")[0] == address for text in texts):
+                raise InvalidArgument(f"cannot add {address}: it is node {pnn}'s own address on {name}")
+    nodes = [each for each in file.nodes if each.number in found and not each.deleted]
+    hosts = [
+        [HostInterface(name, tuple(texts)) for name, texts in found[each.number].items()] for each in nodes
+    ]
+    try:
+        added = list(public_addresses(nodes, hosts, [network], interface))
+    except ConfigError as error:
+        raise InvalidArgument(str(error)) from None
+    plan = edits.plan(cluster, file, edits.with_addresses(file, added), skip_unreachable=skip_unreachable)
+    warning = edits.roll_out(cluster, plan)
+    names = ", ".join(dict.fromkeys(name for each in added for name in each.interfaces))
+    return Done(
+        f"{address}/{added[0].prefix} is a public address on {names}", address=address, warning=warning
+    )
+
+
+@command(
+    "Addresses",
+    Role.ADMINISTER,
+    confirm="no node will serve {address} any more; its clients lose their connections",
+)
+def destroy(cluster: Cluster, *, address: str, skip_unreachable: bool = False) -> Done:
+    """Remove a public address from cluster.yaml, and from the node that serves it.
+
+    Args:
+        skip_unreachable: Go on without the nodes that cannot be reached.
+    """
+    address, file = parse_address(address.partition("/")[0]).host, edits.read_file(cluster)
+    if all(each.address != address for each in file.addresses):
+        raise NotFound(f"cannot remove {address}: cluster.yaml has no such address; see 'ctdbctl ip list'")
+    for lun in run_on_node(cluster.connection, cluster.connection.pnn, inspection.list_luns):
+        if lun["address"] == address:
+            raise ClientError(
+                f"cannot remove {address}: the target {lun['target']!r} uses it; remove that first"
+            )
+    plan = edits.plan(cluster, file, edits.without_address(file, address), skip_unreachable=skip_unreachable)
+    return Done(f"{address} is removed", address=address, warning=edits.roll_out(cluster, plan))

@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Adds and removes nodes and public addresses in the text of cluster.yaml, and rolls the result out."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+from pathlib import Path
+
+from ctdbpy.admin.configuration.rollout import RolloutPlan, apply_plan, make_plan
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.config.schema.cluster_file import ClusterAddress, ClusterFile, ClusterNode
+from ctdbpy.config.yaml.reader import read_cluster
+from ctdbpy.config.yaml.text_edits import with_items
+from ctdbpy.config.yaml.writer import format_address, format_node
+from ctdbpy.errors import ClientError
+from ctdbpy.services.runtime.node_actions import run_on_node
+from ctdbpy.services.system import host
+
+
+def read_file(cluster: Cluster) -> ClusterFile:
+    """The cluster file of the node that is asked. Raises ClientError and ConfigError."""
+    found = run_on_node(cluster.connection, cluster.connection.pnn, host.read_cluster_file)
+    if found["text"] is None:
+        raise ClientError(
+            f"cannot change '{found['path']}': this cluster uses upstream's files; edit those on all nodes"
+        )
+    return read_cluster(found["text"], found["path"])
+
+
+def with_node(file: ClusterFile, node: ClusterNode) -> str:
+    """The text with a further node."""
+    return with_items(file.text, "nodes", {}, [format_node(node)], file.source)
+
+
+def without_node(file: ClusterFile, node: ClusterNode) -> str:
+    """The text in which a node is deleted, and no address names it. Raises ClientError."""
+    others = frozenset(each.number for each in file.nodes if not each.deleted) - {node.number}
+    served = {each.address for each in file.addresses if any(map(each.is_for, others))}
+    changed: dict[int, list[str] | None] = {}
+    for index, each in enumerate(file.addresses):
+        if each.address not in served:
+            raise ClientError(
+                f"cannot remove {node.title}: no other node can serve {each.address}; remove that first"
+            )
+        new = replace(
+            each, nodes=each.nodes and each.nodes & others, home=each.home if each.home in others else None
+        )
+        if new != each:
+            is_used = any(map(new.is_for, others))
+            changed[index] = format_address(new, file.at_site(each.site) & others) if is_used else None
+    text = with_items(file.text, "addresses", changed, [], file.source) if changed else file.text
+    deleted = format_node(ClusterNode(node.number, "", deleted=True))
+    return with_items(text, "nodes", {file.nodes.index(node): deleted}, [], file.source)
+
+
+def with_addresses(file: ClusterFile, added: Collection[ClusterAddress]) -> str:
+    """The text with further public addresses."""
+    items = [format_address(each, file.at_site(each.site)) for each in added]
+    return with_items(file.text, "addresses", {}, items, file.source)
+
+
+def without_address(file: ClusterFile, address: str) -> str:
+    """The text without the entries of a public address."""
+    indexes = [index for index, each in enumerate(file.addresses) if each.address == address]
+    return with_items(file.text, "addresses", dict.fromkeys(indexes), [], file.source)
+
+
+def plan(
+    cluster: Cluster, file: ClusterFile, text: str, *, skip_unreachable: bool, leaving: Collection[int] = ()
+) -> RolloutPlan:
+    """Have all nodes check an edit of `file`. Raises ClientError and ConfigError; nothing is changed."""
+    source = Path(file.source)
+    return make_plan(
+        cluster, text, source, skip_unreachable=skip_unreachable, made_from=file.text, leaving=leaving
+    )
+
+
+def roll_out(cluster: Cluster, checked: RolloutPlan) -> str | None:
+    """Have all nodes use the edit. Returns a warning. Raises ClientError."""
+    try:
+        result = apply_plan(cluster, checked, lambda pnn, why: [f"node {pnn}: {why}"])
+    except KeyboardInterrupt:
+        raise ClientError(
+            "interrupted; unless the change of cluster.yaml was confirmed already, the nodes roll it back"
+        ) from None
+    if result.failed:
+        raise ClientError("; ".join(result.failed))
+    absent = [
+        f"node {pnn} has the old file: run 'ctdbctl config apply' when it is back" for pnn in checked.absent
+    ]
+    return "; ".join([*checked.warnings, *result.warnings, *absent]) or None

@@ -1,0 +1,117 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl node add`, `replace` and `remove`.
+
+Their work is imported late, because it loads libtdb, which the other commands of this group do not need.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+import click
+
+from ctdbpy.cli.ctdbctl.framework.commands import NODE, yes_option
+from ctdbpy.cli.ctdbctl.framework.derived import confirm
+from ctdbpy.cli.ctdbctl.framework.remote import supports_api
+from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
+from ctdbpy.cli.ctdbctl.node.group import node as nodes
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.config.paths import Paths
+from ctdbpy.errors import ClientError
+
+if TYPE_CHECKING:
+    from ctdbpy.admin.bootstrap.enrolment import Enrolment
+
+_copy_option = click.option(
+    "--copy/--no-copy",
+    "copies",
+    default=True,
+    help="Copy this host's smb.conf, NFS settings, event scripts and their options there (the default).",
+)
+_dry_run_option = click.option(
+    "--dry-run", is_flag=True, help="Check the host and list the files, but change nothing."
+)
+
+
+@nodes.command("add")
+@click.argument("host", metavar="[NAME=]ADDRESS")
+@click.option("--site", default="", help="Its site, if the cluster has several. Default: the main site.")
+@_copy_option
+@_dry_run_option
+@yes_option
+@click.pass_obj
+def add(session: Session, host: str, site: str, copies: bool, dry_run: bool) -> None:
+    """Make a host a further node, and wait until it serves.
+
+    Run it on a node, as root. The host needs the packages and the mount, and has to let root in by ssh.
+    ADDRESS is its private address.
+    """
+    from ctdbpy.admin.bootstrap import enrolment
+    from ctdbpy.admin.bootstrap.plan import parse_node
+    from ctdbpy.cli.ctdbctl.cluster.questions import resolve_name
+
+    new, paths = parse_node(host, resolve_name(host)), Paths.from_environment(os.environ)
+    with session.cluster() as cluster:
+        checked = enrolment.prepare_new(cluster, paths, new, site, copies=copies)
+        _enrol(
+            session, cluster, paths, checked, f"{new.address} becomes {checked.node.title}", dry_run=dry_run
+        )
+
+
+@nodes.command("replace")
+@click.argument("node", type=NODE)
+@_copy_option
+@_dry_run_option
+@yes_option
+@click.pass_obj
+def replace(session: Session, node: int, copies: bool, dry_run: bool) -> None:
+    """Set up a new host, or one with an empty disk, as a node that is lost, and wait until it serves.
+
+    The old host has to be off for good. The new one needs that node's private address, and what `node add`
+    needs.
+    """
+    from ctdbpy.admin.bootstrap import enrolment
+
+    paths = Paths.from_environment(os.environ)
+    with session.cluster() as cluster:
+        checked = enrolment.prepare_successor(cluster, paths, node, copies=copies)
+        question = (
+            f"the host at {checked.node.address} becomes {checked.node.title}; "
+            "go on only if that node's old host is off, and stays off"
+        )
+        _enrol(session, cluster, paths, checked, question, dry_run=dry_run)
+
+
+@nodes.command("remove")
+@supports_api
+@click.argument("node", type=NODE)
+@click.option("--force", is_flag=True, help="Drain it even if clients remain.")
+@yes_option
+@click.pass_obj
+def remove(session: Session, node: int, force: bool) -> None:
+    """Remove a node for good: drain it, end its daemon, and delete it from cluster.yaml on the others."""
+    from ctdbpy.admin.commands import membership
+
+    confirm(session, membership.remove, node=node)
+    session.show_result(session.run(membership.remove, node=node, force=force))
+
+
+def _enrol(
+    session: Session, cluster: Cluster, paths: Paths, checked: Enrolment, question: str, *, dry_run: bool
+) -> None:
+    from ctdbpy.admin.bootstrap import enrolment
+
+    node, files = checked.node, [each["path"] for each in checked.files]
+    for warning in checked.warnings:
+        print_note(f"warning: {warning}")
+    if dry_run:
+        text = f"all checks passed; {node.title} would get {', '.join(['cluster.yaml', 'the key', *files])}"
+    else:
+        session.confirm(f"{question}; it gets {len(files)} files of this host")
+        try:
+            enrolment.run(cluster, paths, checked)
+        except KeyboardInterrupt:
+            raise ClientError(f"interrupted; {node.title} may be half set up: repeat this command") from None
+        text = f"{node.title} is in service"
+    session.done(text, node=node.number, files=files, warnings=checked.warnings)

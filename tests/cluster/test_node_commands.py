@@ -1,0 +1,133 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl node add`, `replace` and `remove`, and `ip add` and `remove`."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from ctdbpy.lab import Lab
+from ctdbpy.lab.services import USER, Cluster
+from ctdbpy.lab.stack import booted
+from ctdbpy.lab.stack.booted import ADDRESSES, BootedLab
+from tests.cluster.nfs_stage import for_this_release
+from tests.cluster.test_cluster_upgrade import check_blocks, start_writers, wait_for_writes
+from tests.cluster.test_domain import JOIN, ctdbctl, init_cluster, refusal, write_with_kerberos
+from tests.cluster.test_iscsi_service import INITIATOR
+
+ROOT = Path(__file__).resolve().parents[2]
+TARGET = "iqn.2026-11.com.example:mail"
+GANESHA = (
+    "NFS_CORE_PARAM { Protocols = 3, 4; MNT_Port = 597; NLM_Port = 599; }\nNFSv4 { Graceless = true; }\n"
+)
+NAS = f"""
+shares:
+- {{name: docs, path: /clusterfs/docs}}
+- {{name: team, path: /clusterfs/team}}
+exports:
+- {{path: /clusterfs/data, clients: ["*"], root squash: no}}
+targets:
+- name: {TARGET}
+  address: {ADDRESSES[0]}
+  initiators: [{INITIATOR}]
+  luns: [{{number: 1, file: /clusterfs/disks/mail, size: 4MiB}}]
+"""
+
+
+def test_added_addresses_and_removed_nodes_stay_so_after_a_restart():
+    with Lab(nodes=3, clients=0) as lab:
+        cluster = Cluster(
+            lab, "ctdbpy", public_addresses=["10.78.0.200/24"], cluster_file=True, secure=True, patient=True
+        )
+        cluster.configure()
+        for host in lab.nodes:
+            cluster.start(host)
+        cluster.wait_healthy()
+
+        def run(line, code=0):
+            done = lab.run("n0", ["ctdbctl", *line.split()], timeout_s=120, check=False)
+            assert done.returncode == code, done
+            return done.stdout + done.stderr
+
+        assert "none in its network" in run("ip add 10.79.0.213/24", 1)
+        assert "own address" in run(f"ip add {lab.address('n1')}", 1)
+        assert "10.78.0.201/24 is a public address on pub0" in run("ip add 10.78.0.201")
+        run("ip remove 10.78.0.200 --yes")
+        assert "ask another node" in run("node remove 0 --yes", 1)
+        run("node remove 2 --yes")
+        cluster.stop("n0")
+        cluster.start("n0")
+        cluster.wait_healthy(["n0", "n1"])
+        assert [each["node"] for each in json.loads(run("--json node list"))["nodes"]] == [0, 1]
+        assert [each["address"] for each in json.loads(run("--json ip list"))["addresses"]] == ["10.78.0.201"]
+        assert "is in no network of pub0" in run("ip add 10.79.0.213/24 --interface pub0")
+
+        lab.shell("n1", "echo '# another file' >>/etc/ctdbpy/cluster.yaml")
+        cluster.stop("n1")
+        cluster.start("n1")
+        cluster.wait_healthy(["n0", "n1"])
+        assert "cluster.yaml on node 1 differs" in run("status --check", 1)
+
+
+def use_disk(lab, *commands):
+    argv = lab.client.network_argv(
+        sys.executable, "-m", "tests.cluster.initiator", ADDRESSES[0], TARGET, INITIATOR
+    )
+    lines = "".join(f"{each}\n" for each in ("login", *commands))
+    answers = subprocess.run(argv, input=lines, text=True, capture_output=True, cwd=ROOT, timeout=120).stdout
+    assert answers.split().count("done") == len(commands), answers
+
+
+def check_serves_everything(lab, node):
+    ctdbctl(lab, f"ip move {ADDRESSES[0]} {node.name}")
+    node.shell(f"ip address | grep -F {ADDRESSES[0]}/; ! systemctl is-enabled smbd winbind tgt nfs-ganesha")
+    write_with_kerberos(lab, ADDRESSES[0])
+    lab.client.shell(f"nfs-cp /etc/hostname nfs://{ADDRESSES[0]}/clusterfs/data/{node.name}")
+    use_disk(lab, "read 0 8 first", f"write 8 8 {node.name}")
+    assert node.shell("ctdbctl dump") == ctdbctl(lab, "dump")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_in_a_domain_one_command_adds_a_node_and_one_replaces_a_node_while_clients_write(tmp_path):
+    image = booted.image("4.17", packages=["tgt", "nfs-ganesha", "nfs-ganesha-vfs", "libnfs-utils"])
+    with BootedLab(image, nodes=3, domain=True) as lab, ExitStack() as stack:
+        n0, n1, n2 = lab.nodes
+        init_cluster(lab, 2)
+        for node in (n0, n1):
+            node.path("/etc/ganesha/ganesha.conf").write_text(for_this_release(GANESHA))
+        ctdbctl(lab, "config set CTDB_NFS_SERVER ganesha --script 60.nfs --yes")
+        ctdbctl(lab, JOIN)
+        n0.shell("ctdbctl apply -", stdin=NAS, timeout_s=600)
+        use_disk(lab, "write 0 8 first")
+        blocks = start_writers(lab, stack, tmp_path, f"LAB\\{USER}")
+        wait_for_writes(blocks)
+
+        n2.shell("mv /usr/sbin/tgtd /root")
+        assert "install tgt there" in refusal(lab, f"node add {n2.private} --yes")
+        n2.shell("mv /root/tgtd /usr/sbin; test ! -e /etc/ctdbpy/cluster.yaml")
+        print(ctdbctl(lab, f"node add {n2.private} --dry-run"))
+        assert "node 2 'n2' is in service" in ctdbctl(lab, f"node add {n2.private} --yes").replace(
+            " (n2)", ""
+        )
+        check_serves_everything(lab, n2)
+        wait_for_writes(blocks)
+
+        assert "power its old host off" in refusal(lab, "node replace n1 --yes")
+        lab.reinstall(n1)
+        n0.wait_for(f"ctdb nodestatus 1 | grep DISCONNECTED && ssh {n1.private} true")
+        ctdbctl(lab, "node replace n1 --yes")
+        check_serves_everything(lab, n1)
+        wait_for_writes(blocks)
+
+        ctdbctl(lab, "node remove n2 --yes")
+        n2.shell("! systemctl is-enabled ctdbpyd")
+        n0.wait_for("ctdb nodestatus all")
+        wait_for_writes(blocks)
+        stack.close()
+        check_blocks(n0, blocks)
