@@ -216,7 +216,8 @@ def test_the_status_names_a_share_without_shared_locks_and_a_silent_name_server(
         lab.shell("n1", "echo nameserver 10.78.0.250 >/etc/resolv.conf")
         lab.shell("n1", "sed -i 's/^hosts:.*/hosts: files dns/' /etc/nsswitch.conf")
         lab.shell("n1", "ip neighbour add 10.78.0.250 lladdr 02:00:00:00:00:01 dev pub0")
-        nas.wait_for_status("WARNING", "DNS does not answer")
+        # Not `wait_for_status`: the events that it runs would keep cancelling the slow health check.
+        lab.wait_for("n0", "ctdbctl status --check | grep 'DNS does not answer'")
 
 
 class Administrators:
