@@ -71,7 +71,7 @@ def test_the_keeper_gets_the_same_targets() -> None:
 
 def test_the_example_of_the_manual_is_valid() -> None:
     page = (ROOT / "docs/how-to/iscsi.md").read_text(encoding="utf-8")
-    example = page.split("<<'END'\n")[1].split("END\n")[0]
+    example = page.split("```yaml\n")[1].split("```")[0]
     assert [lun.file for target in parse(example, "docs/how-to/iscsi.md").targets for lun in target.luns] == [
         "/clusterfs/disks/mail"
     ]
