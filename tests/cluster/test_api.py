@@ -48,10 +48,16 @@ SAMPLES: dict[str, Any] = {
 }
 #: These come last, in this order. Before them, changes and their opposites follow each other by themselves.
 LAST = ["Databases.Put", "Databases.Get", "Databases.Traverse", "Databases.Wipe", "Nodes.Shutdown"]
-NEED_SAMBA = ["Shares.List", "Domain.Status"]
+NEED_SAMBA = ["Shares.List", "Shares.Set", "Shares.Continuous", "Nas.Dump", "Domain.Status"]
 FIRST = ["Databases.Attach"]
 #: The cluster refuses these, and says why: the node runs, and the database is a persistent one.
 REFUSED = {
+    "Addresses.Create": "upstream's files",
+    "Addresses.Destroy": "upstream's files",
+    "Nodes.Remove": "upstream's files",
+    "Luns.Add": "absolute path",
+    "Luns.Remove": "cannot find",
+    "Nas.Apply": "has no 'nodes'",
     "Clients.PlanClose": "has it open",
     "Clients.Close": "has it open",
     "Domain.Join": "the realm",
@@ -61,6 +67,7 @@ REFUSED = {
     "Exports.Set": "no setting",
     "Exports.Remove": "cannot find",
     "Shares.Add": "a name has",
+    "Shares.Continuous": "has no share",
     "Shares.Set": "no setting",
     "Shares.Remove": "cannot",
     "Shares.Setup": "node",
@@ -145,7 +152,10 @@ def call(channel: grpc.Channel, service: str, method: Any) -> str:
     for field in method.input_type.fields:
         if field.name in SAMPLES and not (field.name == "node" and service == "Events"):
             is_record = (service, field.name) == ("Databases", "value")
-            setattr(request, field.name, b"value" if is_record else SAMPLES[field.name])
+            if hasattr(repeated := getattr(request, field.name), "append"):
+                repeated.append(SAMPLES[field.name])
+            else:
+                setattr(request, field.name, b"value" if is_record else SAMPLES[field.name])
         elif field.name == "records":
             request.records.add(key=b"key", value=b"value")
     answer = message_class(method.output_type.full_name)
