@@ -209,20 +209,29 @@ def test_the_command_sets_up_a_registry_share_on_all_nodes_and_it_survives_a_dra
 
 @pytest.fixture(scope="module")
 def outcomes():
-    """The NT status of three requests after a power loss."""
+    """The NT status of a request after a break, and of three after a power loss."""
     with nas() as stack, client_of(stack, "n0") as holder, client_of(stack, "n1") as insider:
         shared, replayed, linux = (holder.open(name) for name in ("shared", "replayed", "linux"))
         holder.lock(shared)
         holder.connection.call(smb.lock(replayed.file_id, 0, 1, smb.LOCK_NOW, sequence=0x11))
         inside = insider.open("shared")
+        unnoticed = _reconnect_beside_the_old_connection(stack)
         stack.lab.power_off("n0")
         reclaim(holder, [replayed])
         replay = smb.lock(replayed.file_id, 0, 1, smb.LOCK_NOW, sequence=0x11)
         return {
+            "unnoticed": unnoticed,
             "theft": _status(lambda: insider.lock(inside)),
             "replay": _status(lambda: holder.connection.call(replay, is_replay=True)),
             "linux": _status(lambda: holder.reclaim(linux, {b"QFid": b""})),
         }
+
+
+def _reconnect_beside_the_old_connection(stack):
+    with client_of(stack, "n2") as client:
+        handle = client.open("unnoticed")
+        with closing(client.abandon()):
+            return _status(lambda: client.reclaim(handle))
 
 
 def _status(request):
@@ -244,3 +253,6 @@ class TestSamba:
 
     def test_a_reconnect_with_the_contexts_of_linux_succeeds(self, outcomes):
         assert outcomes["linux"] == smb.OK
+
+    def test_a_reconnect_succeeds_while_the_server_still_has_the_old_connection(self, outcomes):
+        assert outcomes["unnoticed"] == smb.OK

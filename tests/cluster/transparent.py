@@ -35,7 +35,7 @@ def address_of(stack, host):
 
 
 def client_of(stack, host):
-    return closing(HandleClient(address_of(stack, host), stack.share))
+    return closing(HandleClient(address_of(stack, host), stack.share, stack.user, stack.kerberos))
 
 
 def open_locked(client, count):

@@ -14,12 +14,13 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ctdbpy.lab.clients import smb
+from ctdbpy.lab.clients.smb_security import Kerberos
 from ctdbpy.lab.services import PASSWORD, USER
 
 _PERSISTENT: Final = 2
 _READ_HANDLE_WRITE: Final = 7
-#: How long the server keeps the handle of a client that is away. This is Samba's maximum.
-_HANDLE_TIMEOUT_MS: Final = 300_000
+#: How long the server keeps the handle of a client that is away. Windows gives up after this time.
+_HANDLE_TIMEOUT_MS: Final = 60_000
 #: A host that has just got its address may have missed a SYN, which the kernel repeats only after a second.
 _CONNECT_TIMEOUT_S: Final = 0.1
 _RETRY_S: Final = 0.02
@@ -39,7 +40,8 @@ class Handle:
 class HandleClient:
     """One client machine with one session. Its methods raise `smb.SmbError` and OSError."""
 
-    def __init__(self, address: str, share: str, user: str = USER) -> None:
+    def __init__(self, address: str, share: str, user: str = USER, kerberos: Kerberos | None = None) -> None:
+        self._kerberos = kerberos
         self.address = address
         self._share = share
         self._user = user
@@ -74,6 +76,11 @@ class HandleClient:
         """Replace the session, as soon as `address` answers."""
         self.connection.close()
         self.connection = self._connect(previous=self.connection.session)
+
+    def abandon(self) -> smb.SmbConnection:
+        """The same after a break that only the client has noticed. Returns the old connection, still open."""
+        old, self.connection = self.connection, self._connect(previous=self.connection.session)
+        return old
 
     def reclaim(self, handle: Handle, contexts: dict[bytes, bytes] | None = None) -> None:
         """Get a handle back in a new session."""
@@ -111,6 +118,7 @@ class HandleClient:
                     connect_timeout_s=_CONNECT_TIMEOUT_S,
                     previous=previous,
                     guid=self._guid,
+                    kerberos=self._kerberos,
                 )
             except OSError:
                 if time.monotonic() > deadline_s:

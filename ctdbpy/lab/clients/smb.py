@@ -2,7 +2,7 @@
 """A connection to an SMB server, with just the requests that the demo, the soak, tests and benchmarks need.
 
 It costs the client a few microseconds a request, so that measurements show the server and not the client.
-There is no signing and no encryption: the lab's servers do not ask for them.
+For that it speaks SMB 2.1 without signing, unless it is to behave as Windows does.
 
 Source: [MS-SMB2] 2.2.
 """
@@ -19,10 +19,12 @@ from enum import IntEnum
 from impacket import nt_errors, ntlm
 
 from ctdbpy.errors import LabError
+from ctdbpy.lab.clients.smb_security import Kerberos, Signing
 
 PORT = 445
 RESPONSE_TIMEOUT_S = 60.0
-_SMB_2_1, _SMB_3_0_2 = 0x0210, 0x0302
+_SMB_2_1, _SMB_3_1_1 = 0x0210, 0x0311
+_SIGNING_REQUIRED, _SIGNED = 0x2, 0x8
 _LEASES_AND_PERSISTENT_HANDLES = 0x12
 _REPLAY = 0x20000000
 _CONTEXT = struct.Struct("<IHHHHI4s4x")
@@ -50,6 +52,7 @@ _LEASE, _READ_CACHING = 0xFF, 1
 _IMPERSONATION = 2
 _ID_BOTH_DIRECTORY = 37
 _RESTART = 1
+_QUERY_NETWORK_INTERFACE_INFO, _INTERFACE_BYTES = 0x1401FC, 152
 _NAMES_CHANGE = 3
 
 
@@ -65,6 +68,7 @@ class SmbCommand(IntEnum):
     READ = 8
     WRITE = 9
     LOCK = 10
+    IOCTL = 11
     QUERY_DIRECTORY = 14
     CHANGE_NOTIFY = 15
 
@@ -119,7 +123,7 @@ class SmbConnection:
     """A user's connection to one share. A user of a domain is written with the domain and a backslash.
 
     A client that reconnects names its `previous` session, and the server ends that one. With a `guid`
-    it speaks SMB 3 as that client, and otherwise SMB 2.1.
+    it is that Windows machine: it speaks SMB 3.1.1, and signs. With `kerberos` it logs in by a ticket.
     """
 
     def __init__(
@@ -133,7 +137,9 @@ class SmbConnection:
         timeout_s: float = RESPONSE_TIMEOUT_S,
         previous: int = 0,
         guid: bytes = b"",
+        kerberos: Kerberos | None = None,
     ) -> None:
+        self._signing = Signing() if guid else None
         self._socket = socket.create_connection((address, PORT), connect_timeout_s)
         self._socket.settimeout(timeout_s)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -144,7 +150,13 @@ class SmbConnection:
         path = f"\\\\{address}\\{share}".encode("utf-16-le")
         try:
             self._negotiate(guid)
-            self._log_in(user, password, previous)
+            key = (
+                self._log_in_by_ticket(kerberos, previous)
+                if kerberos
+                else self._log_in(user, password, previous)
+            )
+            if self._signing:
+                self._signing.start(key)
             self.call(
                 (SmbCommand.TREE_CONNECT, struct.pack("<HHHH", 9, 0, _HEADER.size + 8, len(path)) + path)
             )
@@ -169,7 +181,7 @@ class SmbConnection:
             0,
             command,
             _CREDITS,
-            _REPLAY * is_replay,
+            _REPLAY * is_replay | _SIGNED * bool(self._signing and self._signing.is_started),
             0,
             message_id,
             0,
@@ -177,7 +189,8 @@ class SmbConnection:
             self.session,
             b"",
         )
-        self._socket.sendall(struct.pack(">I", len(header) + len(body)) + header + body)
+        message = self._signing.outgoing(header + body) if self._signing else header + body
+        self._socket.sendall(struct.pack(">I", len(message)) + message)
         return message_id
 
     def receive(self) -> Iterator[SmbResponse]:
@@ -193,6 +206,9 @@ class SmbConnection:
                 break
             fields = _HEADER.unpack_from(data, at + 4)
             self._tree, self.session = self._tree or fields[10], self.session or fields[11]
+            if self._signing and fields[3] != PENDING:
+                is_last_of_login = fields[4] == SmbCommand.SESSION_SETUP and fields[3] == OK
+                self._signing.incoming(data[at + 4 : end], is_last_of_login=is_last_of_login)
             if fields[3] != PENDING:
                 yield SmbResponse(fields[8], fields[3], data[at + 4 + _HEADER.size : end])
             at = end
@@ -226,26 +242,45 @@ class SmbConnection:
         start, size = struct.unpack_from("<BxI", body, 2)
         return body[start - _HEADER.size :][:size]
 
+    def channel_addresses(self) -> list[str]:
+        """The IPv4 addresses that the server offers for more channels. Raises as `call` does."""
+        request = struct.pack("<HxxI16s20xII4x", 57, _QUERY_NETWORK_INTERFACE_INFO, b"\xff" * 16, 1 << 16, 1)
+        body = self.call((SmbCommand.IOCTL, request + b"\0")).body
+        start, size = struct.unpack_from("<II", body, 32)
+        entries = range(start - _HEADER.size, start - _HEADER.size + size, _INTERFACE_BYTES)
+        return [
+            socket.inet_ntoa(body[at + 28 : at + 32]) for at in entries if body[at + 24] == socket.AF_INET
+        ]
+
     def _negotiate(self, guid: bytes) -> None:
-        dialect, capabilities = (_SMB_3_0_2, _LEASES_AND_PERSISTENT_HANDLES) if guid else (_SMB_2_1, 0)
-        body = struct.pack("<HHHHI16sQH", 36, 1, 1, 0, capabilities, guid or os.urandom(16), 0, dialect)
+        if guid:
+            # One context: SHA-512 for the hash of the login, with a salt.
+            head = (36, 1, _SIGNING_REQUIRED, 0, _LEASES_AND_PERSISTENT_HANDLES, guid, _HEADER.size + 40, 1)
+            body = struct.pack("<HHHHI16sIH2xH2x", *head, _SMB_3_1_1)
+            body += struct.pack("<HH4xHHH32s", 1, 38, 1, 32, 1, os.urandom(32))
+        else:
+            body = struct.pack("<HHHHI16sQH", 36, 1, 1, 0, 0, os.urandom(16), 0, _SMB_2_1)
         self.call((SmbCommand.NEGOTIATE, body))
 
-    def _log_in(self, user: str, password: str, previous: int) -> None:
-        hello = ntlm.getNTLMSSPType1()
-        challenge = self.call(_session_setup(hello.getData(), previous), expected=MORE_PROCESSING)
+    def _log_in_by_ticket(self, kerberos: Kerberos, previous: int) -> bytes:
+        token, key = kerberos.token()
+        self.call(self._session_setup(token, previous))
+        return key
+
+    def _log_in(self, user: str, password: str, previous: int) -> bytes:
+        hello = ntlm.getNTLMSSPType1(signingRequired=bool(self._signing))
+        challenge = self.call(self._session_setup(hello.getData(), previous), expected=MORE_PROCESSING)
         offset, length = struct.unpack_from("<HH", challenge.body, 4)
         token = challenge.body[offset - _HEADER.size :][:length]
         domain, _backslash, name = user.rpartition("\\")
-        response, _key = ntlm.getNTLMSSPType3(hello, token, name, password, domain)
-        self.call(_session_setup(response.getData(), previous))
+        response, key = ntlm.getNTLMSSPType3(hello, token, name, password, domain)
+        self.call(self._session_setup(response.getData(), previous))
+        return bytes(key)
 
-
-def _session_setup(token: bytes, previous: int) -> Request:
-    offset = _HEADER.size + 24
-    return SmbCommand.SESSION_SETUP, struct.pack(
-        "<HBBIIHHQ", 25, 0, 1, 0, 0, offset, len(token), previous
-    ) + token
+    def _session_setup(self, token: bytes, previous: int) -> Request:
+        offset, mode = _HEADER.size + 24, _SIGNING_REQUIRED if self._signing else 1
+        head = struct.pack("<HBBIIHHQ", 25, 0, mode, 0, 0, offset, len(token), previous)
+        return SmbCommand.SESSION_SETUP, head + token
 
 
 # -- requests about files ------------------------------------------------------------------------

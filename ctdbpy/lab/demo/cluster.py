@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import LabError
+from ctdbpy.lab.clients.smb_security import Kerberos
 from ctdbpy.lab.demo.client import SHARE
 from ctdbpy.lab.demo.programs import ClientProcess
 from ctdbpy.lab.lab import Lab
@@ -41,6 +42,7 @@ class DemoCluster(ABC):
         self.lab = cluster.lab
         self.cluster = cluster
         self.user = user
+        self.kerberos: Kerberos | None = None
         self._programs: list[ClientProcess] = []
 
     @property
@@ -128,6 +130,7 @@ class StackDemoCluster(DemoCluster):
             cluster_file=True,
         )
         super().__init__(self._stack.cluster, self._stack.user)
+        self.kerberos = self._stack.kerberos
         self.title = f"{spec}; clients log in as {self._stack.user}"
 
     def start(self) -> None:

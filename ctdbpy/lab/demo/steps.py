@@ -199,8 +199,8 @@ def _verify(
 def _show_transparent_failover(demo: DemoCluster, screen: Screen, result: DemoResult) -> None:
     victim = demo.holders("n0")[ADDRESSES[0]]
     with (
-        closing(HandleClient(ADDRESSES[0], SHARE, demo.user)) as holder,
-        closing(HandleClient(ADDRESSES[1], SHARE, demo.user)) as other_client,
+        closing(HandleClient(ADDRESSES[0], SHARE, demo.user, demo.kerberos)) as holder,
+        closing(HandleClient(ADDRESSES[1], SHARE, demo.user, demo.kerberos)) as other_client,
     ):
         handle = holder.open("ledger.db", sharing=0)
         holder.lock(handle)

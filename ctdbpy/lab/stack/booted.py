@@ -196,23 +196,23 @@ class BootedLab:
 
     def reset(self, node: Host) -> None:
         """Cut a node's power, and boot it again. Its files lose no write."""
-        self._power_off(node)
-        self._boot(node)
+        self.power_off(node)
+        self.boot(node)
 
     def complete_reboot(self, node: Host, timeout_s: float) -> None:
         """Wait until a node has shut down for a reboot, and boot it again."""
         self._containers[node].wait(timeout_s)
-        self._power_off(node)
-        self._boot(node)
+        self.power_off(node)
+        self.boot(node)
 
     def reinstall(self, node: Host) -> None:
         """Cut a node's power, and boot it from a new disk. It keeps its address and its keys for ssh."""
         kept = node.shell("tar c /root/.ssh /etc/ssh | base64")
-        self._power_off(node)
+        self.power_off(node)
         directory = shlex.quote(str(self._directory / node.name))
         self._switch.shell(f"umount {directory}/root; rm -r {directory}")
         self._install(node)
-        self._boot(node)
+        self.boot(node)
         node.wait_for("systemctl is-active multi-user.target")
         node.shell("base64 -d | tar x -C /", stdin=kept)
 
@@ -222,7 +222,8 @@ class BootedLab:
         hosts = [host for host in (*self.nodes, self.controller) if host.pid]
         return "\n".join(f"The logs of {host.name} end:\n{host.run(script).stdout}" for host in hosts)
 
-    def _power_off(self, node: Host) -> None:
+    def power_off(self, node: Host) -> None:
+        """Cut a node's power."""
         self._switch.shell(f"ip link delete {node.name}-eth0; ip link delete {node.name}-eth1")
         if self._containers[node].poll() is None:
             os.kill(node.pid, signal.SIGKILL)
@@ -241,7 +242,7 @@ class BootedLab:
         servers = ([self.controller] if self._has_domain else []) + ([self.ceph] if self._has_ceph else [])
         for host in (*servers, *self.nodes, self.client):
             self._install(host)
-            self._boot(host)
+            self.boot(host)
         if self._has_domain:
             self._create_domain()
         if self._has_ceph:
@@ -292,7 +293,8 @@ class BootedLab:
                 """
         self._switch.shell(script)
 
-    def _boot(self, host: Host) -> None:
+    def boot(self, host: Host) -> None:
+        """Boot a host that is off."""
         self._connect(host)
         argv = ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--console=pipe"]
         argv += ["--resolv-conf=off", "--link-journal=no", "--capability=CAP_NET_ADMIN,CAP_IPC_LOCK"]

@@ -162,7 +162,9 @@ class CephFs(ClusterFileSystem):
             for name in (_CEPH_CONF, _CEPH_KEYS):
                 shutil.copy(self._lab.path("ceph", name), self._lab.path(host, name))
         self._write_fstab(
-            "none", "fuse.ceph", "ceph.id=admin,ceph.client_fs=nas,ceph.fuse_disable_pagecache=true"
+            "none",
+            "fuse.ceph",
+            "ceph.id=admin,ceph.client_fs=nas,ceph.client_acl_type=posix_acl,ceph.fuse_disable_pagecache=true",
         )
         self.wait_healthy()
 
