@@ -1084,6 +1084,33 @@ FILE_SYSTEM_FULL: Final = _code(
     subject="path",
     cause=Cause.STORAGE,
 )
+QUOTA_FULL: Final = _code(
+    "quota_full",
+    _WARNING,
+    "the quota of {what} '{path}'{more: } is used up",
+    "Clients cannot add data there. Other directories of the file system are not affected.",
+    "delete files, or raise it with 'ctdbctl share set NAME --quota SIZE'",
+    subject="path",
+    cause=Cause.STORAGE,
+)
+QUOTA_NEARLY_FULL: Final = _code(
+    "quota_nearly_full",
+    _WARNING,
+    "the quota of {what} '{path}'{more: } is nearly used up: {percent} % or more is used",
+    "The limit is CTDB_SHARE_USAGE_WARNING.",
+    "delete files, or raise it with 'ctdbctl share set NAME --quota SIZE'",
+    subject="path",
+    cause=Cause.STORAGE,
+)
+SNAPSHOT_FAILED: Final = _code(
+    "snapshot_failed",
+    _WARNING,
+    "the snapshots of the share {share!r} are behind their schedule: {error}",
+    "This node cannot take or delete them. It retries each minute, and so do the other nodes.",
+    "repair the cause",
+    subject="share",
+    cause=Cause.STORAGE,
+)
 FILE_SYSTEM_NEARLY_FULL: Final = _code(
     "file_system_nearly_full",
     _WARNING,

@@ -36,6 +36,7 @@ SUBJECTS: Final = {
     "script": "ctdbpy.services.runtime.script_setup",
     "shares": "ctdbpy.services.smb.share_list",
     "api": "ctdbpy.services.system.api_database",
+    "snapshots": "ctdbpy.services.nas.previous_versions",
     "space": "ctdbpy.services.storage.space",
 }
 

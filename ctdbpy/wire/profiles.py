@@ -33,6 +33,8 @@ EARLY_COMMITS: Final = "early-commits"
 HEALTH_CHECKS: Final = "health-checks"
 #: Feature: the node reconciles itself with the desired state.
 DESIRED_STATE: Final = "desired-state"
+#: Feature: the node knows the ACLs, purposes, quotas and snapshots of shares, and the FSALs of exports.
+SHARE_PURPOSES: Final = "share-purposes"
 
 #: The field `storage` if other hosts have the same address for the file system.
 NO_ADDRESS: Final = "none"

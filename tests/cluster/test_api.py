@@ -48,7 +48,14 @@ SAMPLES: dict[str, Any] = {
 }
 #: These come last, in this order. Before them, changes and their opposites follow each other by themselves.
 LAST = ["Databases.Put", "Databases.Get", "Databases.Traverse", "Databases.Wipe", "Nodes.Shutdown"]
-NEED_SAMBA = ["Shares.List", "Shares.Set", "Shares.Continuous", "Nas.Dump", "Domain.Status"]
+NEED_SAMBA = [
+    "Shares.List",
+    "Shares.Set",
+    "Shares.Continuous",
+    "Shares.Snapshot",
+    "Nas.Dump",
+    "Domain.Status",
+]
 FIRST = ["Databases.Attach"]
 #: The cluster refuses these, and says why: the node runs, and the database is a persistent one.
 REFUSED = {
@@ -70,6 +77,7 @@ REFUSED = {
     "Shares.Continuous": "has no share",
     "Shares.Set": "no setting",
     "Shares.Remove": "cannot",
+    "Shares.Snapshot": "cannot",
     "Shares.Setup": "node",
     "Shares.UndoSetup": "node",
     "Databases.Detach": "clients may attach",

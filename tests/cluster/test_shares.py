@@ -106,6 +106,13 @@ def test_one_command_shares_a_directory_on_a_new_cluster(nas: Nas) -> None:
     assert "group 'users'" in nas.ctl("share add docs /cluster/new/docs")
     nas.add_users("anna", "bert")
     assert nas.put("n0", "docs", "anna") == nas.put("n1", "docs", "bert") == "written"
+    acls = ["smbcacls", *nas.smbclient("n0", "docs", "anna")[1:], "file"]
+    assert nas.run("c0", *acls, "--add", "ACL:bert:DENIED/0/CHANGE").returncode == 0
+    listed = nas.run("c0", *acls, "--numeric").stdout
+    assert ":1/0x0/0x001301ff" in listed and ":0/0x10/0x001301bf" in listed, "as set, and Modify is inherited"
+    assert "ACCESS_DENIED" in nas.put("n1", "docs", "bert")
+    stream = nas.run("c0", *nas.smbclient("n1", "docs", "anna"), "-c", "put /etc/passwd file:Zone.Identifier")
+    assert stream.returncode == 0
     docs = nas.shares()["docs"]
     assert docs["is_managed"] and 0 < docs["free_bytes"] <= docs["size_bytes"] and not docs["problem"]
     assert nas.lab.path("n1", f"{SMB_CONF}.before-ctdbpy").read_bytes() == STOCK.read_bytes()
@@ -245,3 +252,19 @@ def test_cluster_init_ends_with_a_share_and_the_api_adds_another_under_systemd()
         assert first.shell("cd /clusterfs/docs; stat -c %A file")[4:6] == "rw"
         first.shell(f"{remote} share undo-setup --yes")
         lab.on_nodes(f"cmp {SMB_CONF} {SMB_CONF}.before-ctdbpy; systemctl is-enabled smbd")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_what_the_file_system_cannot_store_is_refused(nas: Nas) -> None:
+    assert "needs CephFS or GlusterFS" in nas.refusal("share add docs /cluster/docs --quota 1G")
+    assert "need CephFS" in nas.refusal("share add docs /cluster/docs --snapshots daily=7")
+    nas.ctl("node stop 1 --yes")
+    nas.lab.shell(
+        "n0", "mkdir /tmp/ram /cluster/plain; mount -t ramfs ram /tmp/ram; bindfs /tmp/ram /cluster/plain"
+    )
+    assert "no extended attributes" in nas.refusal("share add docs /cluster/plain/docs")
+    assert nas.lab.shell("n0", "ls -A /cluster/plain") == ""
+    nas.ctl("share add docs /cluster/plain/docs --no-acls")
+    assert "no extended attributes" in nas.refusal("share set docs --acls")
+    assert "acls: no" in nas.ctl("dump")

@@ -157,7 +157,7 @@ def _join(
             )
         # The join cannot be part of the transaction, so the file's own errors have to show before it.
         try:
-            Document().propose(file.values)
+            Document().propose({key: _with_derived(each, None) for key, each in file.values.items()})
         except EntryError as error:
             raise InvalidArgument(
                 f"cannot apply '{file.place(error.key)}', nothing was changed: {error}"
@@ -187,6 +187,11 @@ def _differences(
     needed = {each.script for each in file.values.values()} | (
         {entries.SAMBA, entries.WINBIND} if is_member else set()
     )
+    if any(
+        isinstance(each := document.value(key), Export) and (each.fsal or {}).get("Name") == "GLUSTER"
+        for key in file.values
+    ):
+        needed.add(entries.LOCK_FORWARDING)
     for key in document.entries.keys() - file.values.keys():
         match present := document.value(key):
             case Continuous(share, is_on):
@@ -206,9 +211,13 @@ def _differences(
 def _with_derived(value: Value, old: Value | None) -> Value:
     """Add what the cluster has found out, and the file need not say."""
     if isinstance(value, Share) and isinstance(old, Share):
-        return replace(value, name=old.name, fileid=old.fileid)
+        # A file that was written before shares had ACLs does not turn them on.
+        acls = old.acls if value.acls in (None, bool(old.acls)) else value.acls
+        return replace(value, name=old.name, fileid=old.fileid, admins=old.admins, acls=acls)
+    if isinstance(value, Share):
+        return replace(value, acls=value.acls is not False)
     if isinstance(value, Export) and isinstance(old, Export):
-        return replace(value, id=value.id or old.id)
+        return replace(value, id=value.id or old.id, fsal=old.fsal)
     if isinstance(value, Target) and isinstance(old, Target):
         sizes = {each.file: each.size for each in old.luns}
         return replace(
@@ -235,12 +244,15 @@ def _report(file: NasFile, outcome: Outcome, joined: list[str], *, is_dry_run: b
         for key, error in outcome.failures.items()
     ]
     count = len(changes) - len(failed)
+    warnings = [each for each in outcome.directory_notes if "WARNING" in each][:5]
     if not changes:
         done = "nothing to change: the cluster is as the file says"
     elif is_dry_run:
         done = f"{count} change{'s' * (count != 1)} would be made"
     else:
-        done = "; ".join([f"{count} change{' is' if count == 1 else 's are'} made", *outcome.notes])
+        done = "; ".join(
+            [f"{count} change{' is' if count == 1 else 's are'} made", *warnings, *outcome.notes]
+        )
     text = "".join(f"{line}\n" for line in diff)
     return NasApplied(done, count > 0, tuple(changes), text, tuple(failed), outcome.warning)
 

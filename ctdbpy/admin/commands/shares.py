@@ -4,20 +4,37 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
-from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, read, require_ready
+from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, require_ready, run_here
+from ctdbpy.admin.nas.change import read as read_current
 from ctdbpy.admin.nas.usage import Usage, measure
 from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.config.parsing.quantities import parse_quantity
+from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
-from ctdbpy.services.nas.entries import SAMBA, Continuous, SambaSetup, Service, Share, canonical, key_of
+from ctdbpy.services.nas import inspection, previous_versions
+from ctdbpy.services.nas.document import Document
+from ctdbpy.services.nas.entries import (
+    HOMES,
+    SAMBA,
+    Continuous,
+    SambaSetup,
+    Service,
+    Share,
+    canonical,
+    key_of,
+)
 from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.services.smb import setup as samba
 from ctdbpy.services.smb import share_list
+from ctdbpy.services.storage import snapshot_schedule
+from ctdbpy.services.storage import snapshots as snapshot_files
 from ctdbpy.services.storage.shared_directory import normalize
 
 
@@ -32,6 +49,12 @@ class SmbShare(Answer):
         is_full: It is writable, and its file system is full.
         is_checked: The health checks look at its directory. They cannot for `[homes]`, for example.
         modules: All its VFS modules, in their order.
+        read: The users and @groups who may only read. This and the following are set only for managed shares.
+        write: The users and @groups who may write.
+        has_acls: It keeps Windows ACLs and streams.
+        purposes: Some of `homes`, `macos`, `time machine` and `audit`.
+        quota_bytes: The limit of its size.
+        snapshots: The schedule of its snapshots.
     """
 
     share: str
@@ -48,6 +71,19 @@ class SmbShare(Answer):
     is_full: bool = False
     is_checked: bool = True
     modules: tuple[str, ...] = ()
+    read: tuple[str, ...] = ()
+    write: tuple[str, ...] = ()
+    has_acls: bool = False
+    purposes: tuple[str, ...] = ()
+    quota_bytes: int | None = None
+    snapshots: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Choices(Answer):
+    """Up to 200 names to choose from."""
+
+    choices: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,18 +112,25 @@ def list_(cluster: Cluster) -> SmbShares:
     """Show the SMB shares and their free space."""
     pnn, outage = find_serving_node(cluster.connection)
     entries = run_on_node(cluster.connection, pnn, share_list.list_, cached=bool(outage))
-    usages = measure(cluster, pnn, (each["path"] for each in entries if each["is_mounted"]))
+    usages = measure(cluster, pnn, filter(None, map(_directory, entries)))
+    document = Document()
+    if not outage and any(each["is_managed"] for each in entries):
+        with suppress(ClientError):  # The node may run an older release.
+            data = run_on_node(cluster.connection, pnn, inspection.read_document)
+            document = Document.from_data(data)
     rows = []
     for each in sorted(entries, key=lambda each: each["share"].casefold()):
-        usage = usages[each["path"]] if each["is_mounted"] else Usage()
+        usage = usages.get(_directory(each), Usage())
+        wanted = document.find(Share(each["share"], "")) or Share("", "")
+        purposes = ("homes", "macos", "time_machine", "audit")
         rows.append(
             SmbShare(
                 share=each["share"],
-                path=each["path"],
+                path=wanted.path if wanted.samba_path == each["path"] else each["path"],
                 comment=each["comment"],
                 is_read_only=each["is_read_only"],
                 is_browseable=each["is_browseable"],
-                allow=tuple(each["allow"]),
+                allow=tuple(wanted.allow if wanted.valid_users == each["allow"] else each["allow"]),
                 is_continuous=each["is_continuous"],
                 is_managed=each["is_managed"],
                 size_bytes=usage.size_bytes,
@@ -96,6 +139,12 @@ def list_(cluster: Cluster) -> SmbShares:
                 is_checked=each.get("is_checked", True),
                 modules=tuple(each.get("modules", ())),
                 problem=usage.problem(is_read_only=each["is_read_only"]) or each["problem"],
+                read=tuple(wanted.read),
+                write=tuple(wanted.write),
+                has_acls=bool(wanted.acls),
+                purposes=tuple(name.replace("_", " ") for name in purposes if getattr(wanted, name)),
+                quota_bytes=wanted.quota or None,
+                snapshots=wanted.snapshots,
             )
         )
     return SmbShares(tuple(rows), stale_warnings(outage))
@@ -114,6 +163,15 @@ def add(
     browseable: bool = True,
     allow: tuple[str, ...] = (),
     module: tuple[str, ...] = (),
+    read: tuple[str, ...] = (),
+    write: tuple[str, ...] = (),
+    acls: bool = True,
+    homes: bool = False,
+    macos: bool = False,
+    time_machine: bool = False,
+    audit: bool = False,
+    quota: str = "",
+    snapshots: str = "",
 ) -> Done:
     """Share a directory by SMB on all nodes.
 
@@ -122,21 +180,48 @@ def add(
     Args:
         path: A directory on the cluster file system. It is created if needed.
         owner: The user who owns a new or empty directory.
-        group: The group that can write to a new or empty directory. Default for a new one without an owner:
-            'users', or the domain's users.
+        group: The group that can write to a new or empty directory. Default for a new one without --owner,
+            --read and --write: 'users', or the domain's users.
         comment: The description that clients see.
         read_only: Clients cannot write.
         browseable: Clients see it in the list of shares.
         allow: Only these users or @groups may connect.
         module: A VFS module, beside those of [global] and fileid.
+        read: A user or @group who may read. Only these, those of --write and Domain Admins may connect.
+        write: A user or @group who may write.
+        acls: Keep Windows ACLs and streams.
+        homes: Give each user a private directory below the path. Name the share 'homes' for that.
+        macos: Keep what Macs store beside a file, and list directories faster for them.
+        time_machine: Macs can back up to it. Includes --macos.
+        audit: Log who opens, creates, renames and deletes files, to each node's syslog.
+        quota: The most that it may hold, as 500G. Needs CephFS or GlusterFS.
+        snapshots: How many snapshots to keep as Previous Versions, as 'hourly=24,daily=7'. Needs CephFS.
     """
     new = Share(
-        share, normalize(path), comment.strip(" "), read_only, browseable, [*allow], [*module], owner, group
+        share,
+        normalize(path),
+        comment.strip(" "),
+        read_only,
+        browseable,
+        [*allow],
+        [*module],
+        owner,
+        group,
+        acls=acls,
+        read=[*read],
+        write=[*write],
+        homes=homes,
+        macos=macos,
+        time_machine=time_machine,
+        audit=audit,
+        quota=_parse_quota(quota),
+        snapshots=snapshot_schedule.normalize(snapshots),
     )
     new.check()
 
     def edit(current: Current) -> Changes:
-        if current.document.find(new) or new.identity in map(canonical, _sections(current, new)):
+        by_hand = set(map(canonical, _sections(current, new))) - {HOMES}
+        if current.document.find(new) or new.identity in by_hand:
             raise InvalidArgument(f"cannot add {share!r}: a share with this name exists")
         return put(new)
 
@@ -157,6 +242,16 @@ def set_(
     allow_all: bool = False,
     module: tuple[str, ...] = (),
     no_modules: bool = False,
+    read: tuple[str, ...] = (),
+    no_readers: bool = False,
+    write: tuple[str, ...] = (),
+    no_writers: bool = False,
+    acls: bool | None = None,
+    macos: bool | None = None,
+    time_machine: bool | None = None,
+    audit: bool | None = None,
+    quota: str | None = None,
+    snapshots: str | None = None,
 ) -> Done:
     """Change a share on all nodes. Connected clients keep their access until they reconnect.
 
@@ -170,30 +265,55 @@ def set_(
         allow_all: All users may connect.
         module: A VFS module, beside those of [global] and fileid. Replaces the list.
         no_modules: It has no VFS modules of its own.
+        read: A user or @group who may read. Replaces the list.
+        no_readers: Empty the list of --read.
+        write: A user or @group who may write. Replaces the list.
+        no_writers: Empty the list of --write.
+        acls: Keep Windows ACLs and streams. Without them, only the POSIX ACLs count.
+        macos: Keep what Macs store beside a file, and list directories faster for them.
+        time_machine: Macs can back up to it. Includes --macos.
+        audit: Log who opens, creates, renames and deletes files, to each node's syslog.
+        quota: The most that it may hold, as 500G, or 'off'.
+        snapshots: How many snapshots to keep, as 'hourly=24,daily=7', or 'off'. A lower count deletes some.
     """
-    if allow and allow_all:
-        raise InvalidArgument(f"cannot change {share!r}: give --allow or --allow-all, not both")
-    if module and no_modules:
-        raise InvalidArgument(f"cannot change {share!r}: give --module or --no-modules, not both")
+
+    def names(items: tuple[str, ...], is_emptied: bool, options: str) -> list[str] | None:
+        if items and is_emptied:
+            raise InvalidArgument(f"cannot change {share!r}: give {options}, not both")
+        return [*items] if items or is_emptied else None
+
     settings: dict[str, Any] = {
         "comment": comment and comment.strip(" "),
         "read_only": read_only,
         "browseable": browseable,
-        "allow": [*allow] if allow or allow_all else None,
-        "modules": [*module] if module or no_modules else None,
+        "allow": names(allow, allow_all, "--allow or --allow-all"),
+        "modules": names(module, no_modules, "--module or --no-modules"),
+        "read": names(read, no_readers, "--read or --no-readers"),
+        "write": names(write, no_writers, "--write or --no-writers"),
+        "acls": acls,
+        "macos": macos,
+        "time_machine": time_machine,
+        "audit": audit,
+        "quota": None if quota is None else _parse_quota(quota),
+        "snapshots": snapshots and snapshot_schedule.normalize(snapshots),
     }
     settings = {name: value for name, value in settings.items() if value is not None}
     key = key_of(Share(share, ""))
-    if not settings and key not in read(cluster, with_shares=True).changed_by_hand:
+    if not settings and key not in read_current(cluster, with_shares=True).changed_by_hand:
         raise InvalidArgument(f"cannot change {share!r}: no setting is given")
 
     def edit(current: Current) -> Changes:
         return put(replace(_find_managed(current, share), **settings))
 
     outcome = change(cluster, edit, with_shares=True, keep=[key])
-    name = _find_managed(Current(outcome.before), share).name
-    outcome.require_success(f"cannot change {name!r}, it keeps its settings")
-    return Done(f"{name!r} is changed for new connections", warning=outcome.warning)
+    old = _find_managed(Current(outcome.before), share)
+    outcome.require_success(f"cannot change {old.name!r}, it keeps its settings")
+    if old.snapshots and settings.get("snapshots") == "":
+        outcome.notes.append(f"its snapshots stay in '{old.path}/{snapshot_files.DIRECTORY}'")
+    new = replace(old, **settings)
+    if (old.read or old.write) and not new.valid_users:
+        outcome.notes.append("all users may connect now, and the permissions of its files decide")
+    return Done(outcome.describe(f"{old.name!r} is changed for new connections"), warning=outcome.warning)
 
 
 @command("Shares", Role.ADMINISTER, confirm="the clients of '{share}' will be disconnected; its files stay")
@@ -206,7 +326,37 @@ def remove(cluster: Cluster, *, share: str) -> Done:
 
     outcome = change(cluster, edit, with_shares=True)
     old = _find_managed(Current(outcome.before), share)
-    return Done(f"{old.name!r} is removed; its files stay in {old.path!r}", warning=outcome.warning)
+    kept = " and ".join(["files", *["snapshots"] * bool(old.snapshots), *["quota"] * bool(old.quota)])
+    return Done(f"{old.name!r} is removed; its {kept} stay in {old.path!r}", warning=outcome.warning)
+
+
+@command("Shares", Role.OPERATE)
+def snapshot(cluster: Cluster, *, share: str) -> Done:
+    """Take a snapshot of a share now, beside those of its schedule."""
+    name = _find_managed(read_current(cluster, with_shares=True), share).name
+    return Done(f"{name!r} has a snapshot of {run_here(cluster, previous_versions.take, share=name)}")
+
+
+@command("Shares", Role.ADMINISTER, read_only=True)
+def directories(cluster: Cluster, *, prefix: str = "") -> Choices:
+    """List directories that could be shared.
+
+    Args:
+        prefix: How their paths begin. Without it, the mount points of shared file systems are listed.
+    """
+    found = run_here(cluster, inspection.list_directories, prefix=prefix)
+    return Choices(tuple(found))
+
+
+@command("Shares", Role.ADMINISTER, read_only=True)
+def groups(cluster: Cluster, *, part: str = "") -> Choices:
+    """List the groups of this node and of the domain.
+
+    Args:
+        part: A part of their names.
+    """
+    found = run_here(cluster, inspection.list_groups, part=part)
+    return Choices(tuple(found))
 
 
 @command("Shares", Role.ADMINISTER)
@@ -259,6 +409,18 @@ def undo_setup(cluster: Cluster) -> Done:
         return Done("nothing to undo: smb.conf has no lines of ctdbctl")
     text = "ctdbctl's lines are removed from smb.conf; 'ctdbctl share setup' adds them again"
     return Done(text, warning=outcome.warning)
+
+
+def _directory(entry: share_list.ShareEntry) -> str:
+    """The directory whose space a share uses, or ""."""
+    return entry["path"] if entry["is_mounted"] else entry.get("parent", "") if entry["is_managed"] else ""
+
+
+def _parse_quota(text: str) -> int:
+    try:
+        return 0 if text.lower() in ("", "off") else parse_quantity(text, "bytes")
+    except InvalidValue as error:
+        raise InvalidArgument(f"cannot use the quota {text!r}: {error}") from None
 
 
 def _sections(current: Current, share: Share) -> Collection[str]:

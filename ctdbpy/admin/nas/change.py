@@ -23,7 +23,7 @@ from ctdbpy.services.nas.document import Document, EntryError
 from ctdbpy.services.nas.entries import SambaSetup, Service, Value
 from ctdbpy.services.runtime.actions import Action
 from ctdbpy.services.runtime.node_actions import run_on_nodes
-from ctdbpy.wire.profiles import DESIRED_STATE
+from ctdbpy.wire.profiles import SHARE_PURPOSES
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -159,7 +159,7 @@ def require_ready(cluster: Cluster) -> None:
     nodes, profiles = active(cluster.nodes()), profiles_of(cluster.connection)
     if cluster.connection.pnn not in nodes:
         raise ClientError("cannot change the NAS: this node is out of service; run this on another node")
-    if old := [pnn for pnn in nodes if pnn not in profiles or DESIRED_STATE not in profiles[pnn].features]:
+    if old := [pnn for pnn in nodes if pnn not in profiles or SHARE_PURPOSES not in profiles[pnn].features]:
         raise ClientError(f"cannot change the NAS: node {old[0]} runs an older release; upgrade it first")
 
 

@@ -21,6 +21,7 @@ from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.document import BYTES_MAX, Document
 from ctdbpy.services.nas.entries import Continuous, Export, Lun, Service, Share, Target, Value
 from ctdbpy.services.nfs.export_table import normalize_clients
+from ctdbpy.services.storage import snapshot_schedule
 from ctdbpy.services.storage.shared_directory import normalize
 
 _HEADING: Final = "# The shares, exports, LUNs and services of the cluster. 'ctdbctl apply FILE' makes it so."
@@ -30,8 +31,6 @@ _LISTS: Final[dict[str, type[Share | Export | Target]]] = {
     "targets": Target,
 }
 _TOP: Final = ("domain", "services", "shares", "continuous shares", "exports", "targets")
-#: It depends on the hosts, so it is found out, and not written.
-_DERIVED: Final = "fileid"
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,10 +103,15 @@ def format_value(value: Value | Lun | Domain) -> list[str]:
     for each in fields(value):
         item, name = getattr(value, each.name), each.name.replace("_", " ")
         default = each.default if each.default_factory is MISSING else each.default_factory()
-        if item == default or each.name == _DERIVED:
+        if each.name == "acls":
+            # A share that a file adds gets them, unless it says otherwise.
+            item, default = bool(item), True
+        if item == default or each.name in entries.DERIVED:
             continue
         if each.name == "luns":
             lines += ["luns:", *(f"  - {{{', '.join(format_value(lun))}}}" for lun in item)]
+        elif each.name == "quota":
+            lines.append(f"{name}: {format_size(item)}")
         elif isinstance(item, list):
             lines.append(f"{name}: [{', '.join(map(quoted, item))}]")
         else:
@@ -115,6 +119,12 @@ def format_value(value: Value | Lun | Domain) -> list[str]:
                 f"{name}: {('yes' if item else 'no') if isinstance(item, bool) else quoted(str(item))}"
             )
     return lines
+
+
+def format_size(size_bytes: int) -> str:
+    """A size with the largest unit that keeps it exact."""
+    units = {"TiB": 1 << 40, "TB": 10**12, "GiB": 1 << 30, "GB": 10**9, "MiB": 1 << 20, "MB": 10**6, "": 1}
+    return next(f"{size_bytes // each}{name}" for name, each in units.items() if size_bytes % each == 0)
 
 
 def _escaped(line: str) -> str:
@@ -160,7 +170,12 @@ def _add(file: NasFile, value: Value, tree: Tree) -> None:
 def _normalized(value: Value) -> Value:
     match value:
         case Share():
-            return replace(value, path=normalize(value.path), comment=value.comment.strip(" "))
+            return replace(
+                value,
+                path=normalize(value.path),
+                comment=value.comment.strip(" "),
+                snapshots=snapshot_schedule.normalize(value.snapshots),
+            )
         case Export():
             return replace(value, path=normalize(value.path), clients=normalize_clients(value.clients))
         case Target():
@@ -177,7 +192,7 @@ _HINTS: Final = {each: get_type_hints(each) for each in (Share, Export, Target, 
 def _record(kind: type[Any], tree: Tree, extra: dict[str, Tree | None] | None = None) -> Any:
     """A dataclass from names with values. extra: further names; their values are put there."""
     what = f"a{'n' * (kind is Export)} {'LUN' if kind is Lun else kind.__name__.lower()}"
-    known = {each.name.replace("_", " "): each for each in fields(kind) if each.name != _DERIVED}
+    known = {each.name.replace("_", " "): each for each in fields(kind) if each.name not in entries.DERIVED}
     given = _fields(tree, what, (*known, *(extra or ())))
     arguments = {}
     for name, each in known.items():
@@ -197,9 +212,9 @@ def _convert(hint: Any, name: str, tree: Tree) -> Any:
         return _record(Lun, tree)
     text = _text(tree, f"'{name}'")
     try:
-        if hint is bool:
+        if hint in (bool, bool | None):
             return parse_bool(text)
-        return parse_quantity(text, "bytes" if name == "size" else "") if hint is int else text
+        return parse_quantity(text, "bytes" if name in ("size", "quota") else "") if hint is int else text
     except InvalidValue as error:
         raise _Invalid(tree, f"{text!r} cannot be used for '{name}'; {error}") from None
 

@@ -17,7 +17,7 @@ from ctdbpy.cli.ctdbctl.framework.tables import format_table
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.text import printable
 
-share = group("SMB shares.", plumbing=("setup", "undo-setup"))
+share = group("SMB shares.", plumbing=("setup", "undo-setup", "directories", "groups"))
 
 
 def show_list(
@@ -36,6 +36,8 @@ def format_rows(entries: list[Answer], *columns: str) -> str:
             **{column: each[column] for column in columns},
             "access": ("ro" if each["is_read_only"] else "rw")
             + (", continuous" if each.get("is_continuous") else "")
+            + "".join(f", {name}" for name in each.get("purposes", ()))
+            + (", snapshots" if each.get("snapshots") else "")
             + (", root" if each.get("root_squash") is False else ""),
             # Some file systems report no size. They are not full.
             "size": _format_size(each["size_bytes"] or None),
@@ -56,13 +58,26 @@ def _format_size(size_bytes: int | None) -> str:
 
 
 def _format_list(answer: Answer) -> str:
-    return format_rows(answer["shares"], "share", "path", "allow") or "no shares; see 'ctdbctl share add'\n"
+    rows = [
+        each | {"allow": [*each["allow"], *each["write"], *(f"{name} (reads)" for name in each["read"])]}
+        for each in answer["shares"]
+    ]
+    return format_rows(rows, "share", "path", "allow") or "no shares; see 'ctdbctl share add'\n"
+
+
+def _show_choices(session: Session, result: shares.Choices) -> None:
+    session.show(
+        result, lambda answer: "".join(f"{printable(each)}\n" for each in answer["choices"]), verbatim=True
+    )
 
 
 derive(share, shares.list_, show=partial(show_list, _format_list))
 derive(share, shares.add)
 derive(share, shares.set_)
 derive(share, shares.remove)
+derive(share, shares.snapshot)
+derive(share, shares.directories, positional=["prefix"], show=_show_choices)
+derive(share, shares.groups, positional=["part"], show=_show_choices)
 derive(share, shares.setup)
 derive(share, shares.undo_setup)
 

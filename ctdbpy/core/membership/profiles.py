@@ -21,6 +21,7 @@ from ctdbpy.wire.profiles import (
     EARLY_COMMITS,
     HEALTH_CHECKS,
     PERSISTENT_HANDLES,
+    SHARE_PURPOSES,
     Profile,
     Profiles,
 )
@@ -45,6 +46,7 @@ FEATURES: Final = (
     PERSISTENT_HANDLES,
     TOLERANT_DEFAULT,
     DESIRED_STATE,
+    SHARE_PURPOSES,
 )
 
 

@@ -286,7 +286,12 @@ class Document:
     def _conflicts(self) -> Iterator[tuple[str, str]]:
         """Entries that exclude each other: both keys, each with the reason."""
         exports = {each.path: each for each in self.values(Export)}
-        continuous = {each.path: each for each in self.values(Share) if self.is_on(Continuous(each.name))}
+        # The module fruit turns `posix locking` off for Time Machine.
+        continuous = {
+            each.path: each
+            for each in self.values(Share)
+            if each.time_machine or self.is_on(Continuous(each.name))
+        }
         for path in (*exports, *continuous):
             for above in (path, *map(str, PurePosixPath(path).parents)):
                 if path in exports and above in exports and above != path:
@@ -297,8 +302,9 @@ class Document:
                 for exported, shared in ((path, above), (above, path)):
                     if exported in exports and shared in continuous:
                         export, share = exports[exported], continuous[shared]
+                        what = "for Time Machine" if share.time_machine else "continuously available"
                         text = (
-                            f"cannot have {export} beside {share}, which is continuously available: "
+                            f"cannot have {export} beside {share}, which is {what}: "
                             "NFS and SMB clients could lock the same range"
                         )
                         for value in (export, share, Continuous(share.name)):
@@ -313,4 +319,4 @@ class Document:
 
 def _server_of(key: str) -> str:
     script = entries.script_of(key)
-    return entries.SAMBA if script == entries.WINBIND else script
+    return {entries.WINBIND: entries.SAMBA, entries.LOCK_FORWARDING: entries.NFS}.get(script, script)

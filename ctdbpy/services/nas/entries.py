@@ -9,25 +9,33 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import MISSING, dataclass, field, fields
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final, NoReturn, TypeVar
 
 from ctdbpy.errors import InvalidArgument
-from ctdbpy.services.nfs.export_table import IDS, normalize_clients
+from ctdbpy.services.nfs.export_table import IDS, check_fsal, normalize_clients
+from ctdbpy.services.storage import snapshot_schedule
 from ctdbpy.services.storage.shared_directory import normalize, reject_control_characters
 
 SAMBA: Final = "50.samba"
 WINBIND: Final = "49.winbind"
 NFS: Final = "60.nfs"
+LOCK_FORWARDING: Final = "61.nlm-forward"
 ISCSI: Final = "70.iscsi"
 
 #: A value as it is stored.
 Fields = dict[str, Any]
 
-_RESERVED: Final = ("global", "globals", "homes", "printers", "print$", "ipc$", "admin$")
+#: Samba offers a share of this name to each user under the user's own name.
+HOMES: Final = "homes"
+#: The fields that are found out when an entry is added, because they depend on the hosts.
+DERIVED: Final = ("fileid", "admins", "fsal")
+
+_RESERVED: Final = ("global", "globals", HOMES, "printers", "print$", "ipc$", "admin$")
 #: Samba's INVALID_SHARENAME_CHARS, and the brackets of a section.
 _NOT_IN_NAMES: Final = '%<>*?|/\\+=;:",[]'
 _NAME_MAX: Final = 80
 _COMMENT_MAX: Final = 256
+_QUOTAS: Final = range(1 << 20, 1 << 62)
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +44,10 @@ class Share:
 
     owner, group: for its directory, if that is new or empty. modules: its own VFS modules.
     fileid: the parameters of that module, None to go without it. They are found out when the share is added.
+    acls: it keeps Windows ACLs and streams. None: it was added before there was a choice, and keeps none.
+    read, write: users and @groups. admins: the SID of Domain Admins, if they own its permissions.
+    homes: each user gets a directory of their own below `path`. quota: in bytes, 0 for none.
+    snapshots: a schedule of `storage.snapshot_schedule`.
     """
 
     KIND: ClassVar = "share"
@@ -51,21 +63,59 @@ class Share:
     owner: str = ""
     group: str = ""
     fileid: dict[str, str] | None = None
+    acls: bool | None = None
+    read: list[str] = field(default_factory=list)
+    write: list[str] = field(default_factory=list)
+    admins: str = ""
+    homes: bool = False
+    macos: bool = False
+    time_machine: bool = False
+    audit: bool = False
+    quota: int = 0
+    snapshots: str = ""
 
     @property
     def identity(self) -> str:
         return canonical(self.name)
+
+    @property
+    def samba_path(self) -> str:
+        """Its parameter `path`. %u is the name of the user's account, whatever the client has called it."""
+        return f"{self.path}/%u" if self.homes and "%" not in self.path else self.path
+
+    @property
+    def valid_users(self) -> list[str]:
+        """Who may connect; empty for all."""
+        names = [*self.allow, *self.read, *self.write]
+        if self.admins and (self.read or self.write):
+            names.append(self.admins)
+        return list(dict.fromkeys(names))
+
+    @property
+    def all_modules(self) -> list[str]:
+        """`modules`, and those that its other fields need, in the order that these demand."""
+        is_for_macs = self.macos or self.time_machine
+        needed = {
+            "full_audit": self.audit,
+            "fruit": is_for_macs,
+            "shadow_copy2": self.snapshots,
+            "acl_xattr": self.acls,
+            "streams_xattr": self.acls or is_for_macs,
+        }
+        implied = [name for name, is_needed in needed.items() if is_needed]
+        return [each for each in self.modules if each not in implied] + implied
 
     def __str__(self) -> str:
         return f"the share {self.name!r}"
 
     def check(self, old: Share | None = None) -> None:
         """Raise InvalidArgument for text that Samba would misread. What `old` has already is accepted."""
-        if old is None or self.name != old.name:
+        if (old is None or self.name != old.name) and not (self.homes and self.name.lower() == HOMES):
             check_share_name(self.name)
         if (old is None or self.path != old.path) and normalize(self.path) != self.path:
             raise InvalidArgument(f"cannot use {self.path!r}: give {normalize(self.path)!r}")
-        for name in set(self.allow).difference(old.allow if old else ()):
+        self._check_purposes(old)
+        for name in {*self.read, *self.write, *set(self.allow).difference(old.allow if old else ())}:
             reject_control_characters(name, "allow")
             if not name.strip("@+& ") or set(name) & set('"%,'):
                 raise InvalidArgument(f"cannot allow {name!r}: give one user, or one group as @GROUP")
@@ -85,6 +135,28 @@ class Share:
                     f"cannot use the comment {self.comment!r}: give one line of up to {_COMMENT_MAX} "
                     "characters, without double quotes, variables such as %U, or a final backslash"
                 )
+
+    def _check_purposes(self, old: Share | None) -> None:
+        def refuse(reason: str) -> NoReturn:
+            raise InvalidArgument(f"cannot use {self}: {reason}")
+
+        if old and old.path == self.path and old.homes != self.homes:
+            refuse("--homes cannot be changed; add another share")
+        if self.homes and (self.read or self.write or self.owner or self.group):
+            refuse("each home belongs to its user; leave out --read, --write, --owner and --group")
+        # smbd passes the path to a shell, and replaces such characters for that.
+        if self.homes and not re.fullmatch(r"[\w ./,+-]+", self.path):
+            refuse("the path of homes can have only letters, digits, spaces and . , + - _")
+        if (self.read or self.write) and not self.acls:
+            refuse("--read and --write need --acls")
+        if self.time_machine and self.read_only:
+            refuse("Time Machine has to write")
+        if self.quota and self.quota not in _QUOTAS:
+            refuse(f"its quota is {self.quota} bytes; give at least 1M")
+        if snapshot_schedule.normalize(self.snapshots) != self.snapshots:
+            refuse("its schedule of snapshots is not in normal form")
+        if not re.fullmatch(r"(S-1(-[0-9]+)+)?", self.admins):
+            refuse(f"{self.admins!r} is no SID")
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +183,11 @@ class Continuous:
 
 @dataclass(frozen=True, slots=True)
 class Export:
-    """An NFS export. id: part of each file handle, so it is never reused; 0 until it is committed."""
+    """An NFS export. id: part of each file handle, so it is never reused; 0 until it is committed.
+
+    fsal: the parameters with which NFS-Ganesha reaches CephFS or GlusterFS itself, and the `Path` there. None
+    if the server uses the node's mount.
+    """
 
     KIND: ClassVar = "export"
     script: ClassVar = NFS
@@ -123,6 +199,7 @@ class Export:
     owner: str = ""
     group: str = ""
     id: int = 0
+    fsal: dict[str, str] | None = None
 
     @property
     def identity(self) -> str:
@@ -135,6 +212,7 @@ class Export:
         """Raises InvalidArgument."""
         if (normalize(self.path), normalize_clients(self.clients)) != (self.path, self.clients):
             raise InvalidArgument(f"cannot export {self.path!r}: its path or clients are not in normal form")
+        check_fsal(self.fsal or {})
         if old and self.id != old.id:
             raise InvalidArgument(f"cannot give {self} the id {self.id}: its clients know it as {old.id}")
         if self.id and self.id not in IDS:
@@ -257,6 +335,13 @@ def encode(value: Value | Lun) -> Fields:
         default = each.default if each.default_factory is MISSING else each.default_factory()
         if (item := getattr(value, each.name)) != default:
             stored[each.name] = [encode(lun) for lun in item] if each.name == "luns" else item
+    if isinstance(value, Share):
+        # An older release knows only these three fields. They say all that it needs to serve the share alike.
+        whole = {"path": value.samba_path, "allow": value.valid_users, "modules": value.all_modules}
+        if given := {
+            name: getattr(value, name) for name, item in whole.items() if item != getattr(value, name)
+        }:
+            stored |= {name: whole[name] for name in given} | {"given": given}
     return stored
 
 
@@ -265,6 +350,7 @@ def decode(key: str, stored: Fields | None) -> Value | None:
     kind = KINDS.get(key.partition("/")[0])
     if kind is None or stored is None:
         return None
+    stored = {**stored, **stored.get("given", {})}
     if kind is Target:
         stored = {**stored, "luns": [Lun(**_known(Lun, lun)) for lun in stored["luns"]]}
     return kind(**_known(kind, stored))

@@ -6,30 +6,34 @@ They change nothing.
 
 from __future__ import annotations
 
-import grp
-import pwd
+import os
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
-from functools import cache
+from contextlib import contextmanager, nullcontext
+from itertools import islice
+from pathlib import Path
 from typing import Any, Final, TypedDict
 
+from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CtdbpyError, InvalidArgument, ServiceError
 from ctdbpy.services.iscsi import events as iscsi
 from ctdbpy.services.nas import samba, services, store, targets
 from ctdbpy.services.nas.commit import Refusal, decode_changes
+from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import ISCSI, NFS, SAMBA, Continuous, Fields, Share, Target
 from ctdbpy.services.nfs import managed_exports
 from ctdbpy.services.nfs.managed_exports import NfsState
-from ctdbpy.services.runtime import addresses, commands
+from ctdbpy.services.runtime import addresses
 from ctdbpy.services.runtime.actions import action, script_options
+from ctdbpy.services.runtime.directories import probe_in_child
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import continuous, setup
+from ctdbpy.services.smb import accounts, continuous, setup
 from ctdbpy.services.smb.setup import SambaState
 from ctdbpy.services.storage import shared_directory
 from ctdbpy.services.storage.shared_directory import DirectoryView
 
-_TIMEOUT_S: Final = 20
+_CHOICES_MAX: Final = 200
+_SCAN_TIMEOUT_S: Final = 5.0
 
 
 class Directory(TypedDict):
@@ -49,6 +53,7 @@ class NodeCheck(TypedDict):
     """samba, nfs: None if not asked for, or if the node need not run that server.
 
     enabled: by script that it has to run, whether it does. handles: the kind that its Samba can grant.
+    ids: by name, the uids and gids of those who get permissions.
     """
 
     samba: SambaState | None
@@ -58,6 +63,7 @@ class NodeCheck(TypedDict):
     default_groups: dict[str, str]
     addresses: list[str]
     handles: str
+    ids: dict[str, int]
     refusal: Refusal | None
 
 
@@ -99,6 +105,13 @@ def read_shares(event: ScriptEvent, *, keep: list[str]) -> SambaShares:
     )
 
 
+@action("inspection.document", script="00.ctdb", needs_trust=False)
+def read_document(event: ScriptEvent) -> dict[str, Any]:
+    """The document with only its shares, which any role may see."""
+    document = store.read(event)
+    return Document(entries={key: document.entries[key] for key in document.keys(Share)}).to_data()
+
+
 @action("inspection.luns", script=ISCSI, needs_trust=False)
 def list_luns(event: ScriptEvent) -> list[ListedLun]:
     """This works in an outage, too."""
@@ -127,10 +140,22 @@ def check(
     token: int,
     names: dict[str, list[str]],
     others: dict[str, Fields | None],
+    grantees: dict[str, list[str]] | None = None,
 ) -> NodeCheck:
-    """servers: the scripts to describe. names: users and groups by key. others: targets and the like."""
+    """servers: the scripts to describe. names: users and groups by key. others: targets and the like.
+
+    grantees: by key, the users and groups that get permissions in the file system.
+    """
     result = NodeCheck(
-        samba=None, nfs=None, enabled={}, views=[], default_groups={}, addresses=[], handles="", refusal=None
+        samba=None,
+        nfs=None,
+        enabled={},
+        views=[],
+        default_groups={},
+        addresses=[],
+        handles="",
+        ids={},
+        refusal=None,
     )
 
     @contextmanager
@@ -157,8 +182,11 @@ def check(
             )
     for key, allowed in names.items() if result["samba"] else ():
         with blaming(key):
-            if unknown := [each for each in allowed if not _is_known(each)]:
+            if unknown := [each for each in allowed if not accounts.is_known(each)]:
                 raise ServiceError(f"cannot allow {unknown[0]!r}: there is no such user or @group")
+    for key, granted in (grantees or {}).items() if result["samba"] else ():
+        with blaming(key):
+            result["ids"] |= {name: accounts.find(name).id for name in granted}
     for key, value in decode_changes(others).items():
         with blaming(key):
             if isinstance(value, Target) and ISCSI in result["enabled"]:
@@ -182,18 +210,40 @@ def _describe_servers(event: ScriptEvent, servers: list[str], result: NodeCheck)
             result["nfs"] = managed_exports.inspect.function(nfs_event)
 
 
-@cache
-def _is_known(entry: str) -> bool:
-    """Whether smbd can resolve an entry of `valid users`. Source: smb.conf(5), "invalid users"."""
-    name = entry.lstrip("@+&")
-    with suppress(KeyError):
-        return bool(pwd.getpwnam(name) if name == entry else grp.getgrnam(name))
-    if name.startswith("S-1-"):
-        return True
-    # Samba also knows names in another case, its own groups, and netgroups.
-    lookups = [["net", "sam", "show", "--", name], ["wbinfo", f"--name-to-sid={name}"]]
-    lookups += [] if name == entry else [["getent", "netgroup", "--", name]]
-    return any(
-        shutil.which(argv[0]) and not commands.run(argv, timeout_s=_TIMEOUT_S, check=False).status
-        for argv in lookups
-    )
+@action("inspection.directories", script="00.ctdb")
+def list_directories(event: ScriptEvent, *, prefix: str) -> list[str]:
+    """The directories on shared file systems whose paths begin like this, for a user to choose from."""
+    table = mounts.read_mounts()
+    roots = [path for path, each in table.items() if not each.is_local and _is_servable(path)]
+    parent = os.path.dirname(prefix)
+    if not any(Path(parent).is_relative_to(each) for each in roots):
+        return sorted(each for each in roots if each.startswith(prefix))
+
+    def scan(path: str) -> list[str]:
+        with os.scandir(path) if _is_servable(path) else nullcontext(()) as found:
+            paths = (
+                each.path
+                for each in found
+                if each.path.startswith(prefix) and each.name[0] != "." and each.is_dir(follow_symlinks=False)
+            )
+            return sorted(filter(str.isprintable, islice(paths, _CHOICES_MAX)))
+
+    try:
+        (found,) = probe_in_child([parent], scan, state=event.state_dir("choices"), timeout_s=_SCAN_TIMEOUT_S)
+    except TimeoutError as error:
+        raise ServiceError(f"cannot list '{parent}': {error}") from None
+    return [] if isinstance(found, OSError) else list(found)
+
+
+@action("inspection.groups", script=SAMBA)
+def list_groups(_event: ScriptEvent, *, part: str) -> list[str]:
+    """The groups whose names contain this text, for a user to choose from."""
+    return [each for each in accounts.groups() if part.casefold() in each.casefold()][:_CHOICES_MAX]
+
+
+def _is_servable(path: str) -> bool:
+    try:
+        shared_directory.require_servable(path)
+    except CtdbpyError:
+        return False
+    return True

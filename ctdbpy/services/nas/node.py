@@ -20,6 +20,7 @@ from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.services.nas import previous_versions
 from ctdbpy.services.runtime import checks, commands, configured, state, supervisor
 from ctdbpy.services.runtime.actions import script_options
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -44,6 +45,9 @@ def run(event: ScriptEvent) -> None:
         _monitor(event)
     elif event.name == "startup":
         _start(event)
+    elif event.name == previous_versions.EVENT:
+        signal.alarm(_RUN_TIMEOUT_S)
+        previous_versions.run(event)
     elif event.name == "reconcile":
         signal.alarm(_RUN_TIMEOUT_S)
         with ExitStack() as running:
@@ -62,6 +66,7 @@ def _monitor(event: ScriptEvent) -> None:
         codes.CATALOGUE[name](**dict(facts)) for name, facts in last.get("conditions", ())
     )
     event.warnings.extend(last.get("warnings", ()))
+    previous_versions.monitor(event)
     with suppress(CtdbpyError), _connect(event) as connection:
         if (
             not event.is_enabled("50.samba")
@@ -154,6 +159,8 @@ def _apply_and_report(
         for each in document.failures[-1:]
         if each.node == pnn
     ]
+    has_schedules = any(each.snapshots for each in document.values(entries.Share))
+    previous_versions.follow(event, is_needed=has_schedules and event.is_enabled(entries.SAMBA))
     record = domain.finish.function(event)
     is_settled = all(each.is_settled for each in store.read(event).entries.values())
     return is_settled and not (unknown or lasting) and (record is None or record["is_complete"])

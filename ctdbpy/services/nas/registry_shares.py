@@ -13,11 +13,15 @@ from typing import Final
 
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Continuous, Share, Value
+from ctdbpy.services.nas.entries import HOMES, Continuous, Share, Value
 from ctdbpy.services.smb.smb_conf import CONTINUOUS, FILEID, MANAGED, MODULES, is_remote_module, split_list
+from ctdbpy.services.storage import snapshots
+from ctdbpy.services.storage.snapshot_schedule import NAME_FORMAT
 
 #: The value that was last computed for MODULES. Any other one was set by hand.
 _COMPUTED: Final = "ctdbpy:vfs objects"
+#: This prefix and the name of a parameter of `_purpose_parameters` keep the value that was last set.
+_LAST: Final = "ctdbpy:last "
 #: These are set once, and may be changed by hand.
 _INITIAL: Final = {"guest ok": "no", "inherit permissions": "yes", MANAGED: "yes"}
 _PARAMETERS: Final = {
@@ -102,25 +106,32 @@ class RegistryShares:
         return section if section.get(MANAGED) == "yes" else {}
 
     def _parameters(self, share: Share, section: Section) -> dict[str, str | None]:
-        served = self._served(share)
+        served = self._to_share(share.name, section) if section else None
+        wanted = replace(share, path=share.samba_path, allow=share.valid_users)
         texts = {
-            "path": share.path,
+            "path": wanted.path,
             "comment": share.comment,
             "read_only": "yes" if share.read_only else "no",
             "browseable": "yes" if share.browseable else "no",
-            "allow": " ".join(f'"{each}"' for each in share.allow),
+            "allow": _join(wanted.allow),
         }
-        if served is None and not share.allow:
-            del texts["allow"]  # That of [global] applies.
+        if served is None and not wanted.allow and share.identity != HOMES:
+            del texts["allow"]  # That of [global] applies; but that of Debian's [homes] must not.
         changed = {
             _PARAMETERS[name]: text
             for name, text in texts.items()
-            if served is None or getattr(served, name) != getattr(share, name)
+            if served is None or getattr(served, name) != getattr(wanted, name)
         }
-        return {**({} if section else _INITIAL), **changed, **(share.fileid or {}), **self._modules(share)}
+        return {
+            **({} if section else _INITIAL),
+            **changed,
+            **_changed_purposes(share, section),
+            **(share.fileid or {}),
+            **self._modules(share),
+        }
 
     def _modules(self, share: Share) -> dict[str, str | None]:
-        modules = [each for each in self._inherited if each not in share.modules] + share.modules
+        modules = [each for each in self._inherited if each not in share.all_modules] + share.all_modules
         if share.fileid is not None and FILEID not in modules:
             modules.append(FILEID)
         return dict.fromkeys(
@@ -143,8 +154,15 @@ class RegistryShares:
             return None
         served = self._to_share(share.name, section)
         is_computed = section.get(MODULES) == section.get(_COMPUTED)
-        modules = share.modules if is_computed else served.modules
-        return replace(served, modules=modules, owner=share.owner, group=share.group, fileid=share.fileid)
+        return replace(
+            share,
+            path=share.path if served.path == share.samba_path else served.path,
+            comment=served.comment,
+            read_only=served.read_only,
+            browseable=served.browseable,
+            allow=share.allow if served.allow == share.valid_users else served.allow,
+            modules=share.modules if is_computed else served.modules,
+        )
 
     def _to_share(self, name: str, section: Section) -> Share:
         def is_set(parameter: str) -> bool:
@@ -175,3 +193,64 @@ def describe_change(wanted: Share, served: Share | None) -> str:
     names = [text for name, text in _PARAMETERS.items() if getattr(served, name) != getattr(wanted, name)]
     kept = f" ({FILEID} is kept in it)" if MODULES in names and wanted.fileid is not None else ""
     return f"changed in {', '.join(map(repr, names))}{kept}"
+
+
+def _changed_purposes(share: Share, section: Section) -> dict[str, str | None]:
+    """The parameters whose value follows from a changed field. So what was tuned by hand stays until then."""
+    wanted = _purpose_parameters(share)
+    if share.acls is None and not wanted:
+        return {}  # An older release may have dropped its fields, but not what they have set.
+    last = {name.removeprefix(_LAST): value for name, value in section.items() if name.startswith(_LAST)}
+    return {
+        prefix + name: wanted.get(name)
+        for name in wanted | last
+        if wanted.get(name) != last.get(name)
+        for prefix in ("", _LAST)
+    }
+
+
+def _purpose_parameters(share: Share) -> dict[str, str]:
+    """Source: smb.conf(5), vfs_fruit(8), vfs_full_audit(8) and vfs_shadow_copy2(8)."""
+    found = {}
+    if share.read:
+        found["read list"] = _join(share.read)
+    if share.read and not share.read_only and (writers := [*share.write, *filter(None, [share.admins])]):
+        # For users who are readers, too. It would override `read only`.
+        found["write list"] = _join(writers)
+    if share.homes:
+        # This runs as the user, who gets no directory that another one has prepared.
+        # smbd escapes what a shell would interpret, except between single quotes.
+        script = 'mkdir -m 700 "$0" 2>/dev/null || test -O "$0" -a ! -L "$0"'
+        if share.identity == HOMES:
+            # Refuses the name of another user. `valid users = %S` would also refuse O'Hara her own.
+            script = f'case "$0" in *"$1") {script} ;; *) false ;; esac'
+        found["preexec"] = f"sh -c '{script}' '%P' '%S'"
+        found["preexec close"] = "yes"
+    if share.macos or share.time_machine:
+        found |= {"fruit:metadata": "stream", "fruit:veto_appledouble": "no"}
+    if share.time_machine:
+        found["fruit:time machine"] = "yes"
+    if share.time_machine and share.quota:
+        # Time Machine deletes old backups only when it sees that its disk is full.
+        found["fruit:time machine max size"] = f"{share.quota * 4 // 5 >> 10}K"
+    if share.audit:
+        events = "connect create_file mkdirat renameat unlinkat fset_nt_acl"
+        found |= {
+            "full_audit:prefix": "%u|%I|%S",
+            "full_audit:success": f"{events} disconnect",
+            "full_audit:failure": events,
+        }
+    if share.snapshots:
+        found |= {
+            "shadow:snapdir": f"{share.path}/{snapshots.DIRECTORY}",
+            "shadow:mountpoint": share.path,
+            "shadow:basedir": share.path,
+            "shadow:format": NAME_FORMAT,
+            # CephFS gives an old version the inode number of the file, so their locks would conflict.
+            "shadow:fixinodes": "yes",
+        }
+    return found
+
+
+def _join(names: list[str]) -> str:
+    return " ".join(f'"{each}"' for each in names)

@@ -58,6 +58,12 @@ class Run:
         )
         return [each for each in found if isinstance(each, kind)]
 
+    def last_applied(self, like: V) -> V | None:
+        """What this node has last applied for the key of this value."""
+        known = self.applied.get(key := entries.key_of(like))
+        found = entries.decode(key, known["wanted"]) if known else None
+        return found if isinstance(found, type(like)) else None
+
     def to_revert(self, value: Value) -> str:
         """What this node has changed for a revision that has failed since, or ""."""
         known = self.applied.get(key := entries.key_of(value))

@@ -22,6 +22,7 @@ from ctdbpy.services.runtime import script_setup, state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import continuous, dcerpcd, registry, setup, smbd
 from ctdbpy.services.smb.smb_conf import MANAGED, MODULES, ConfigurationCache, SambaConfiguration
+from ctdbpy.services.storage import quotas
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.profiles import DESIRED_STATE
 
@@ -213,5 +214,17 @@ def _reload(run: Run) -> None:
         served = set(map(entries.canonical, configuration.sections))
         smbd.reload_shares(run.event, removed=[each.name for each in gone if each.identity not in served])
         state.write(modules_file, modules)
-    for value in (*due, *gone):
+    for value in gone:
         run.record(value)
+    for value in due:
+        with run.refusing(value):
+            _store_quota(run, value)
+            run.record(value)
+
+
+def _store_quota(run: Run, share: Share) -> None:
+    """A quota that was set by hand stays, unless the share has or had one."""
+    old = run.last_applied(share) or Share("", "")
+    if (share.quota or old.quota) and (share.quota, share.path) != (old.quota, old.path):
+        with _locked(run.event):  # glusterd takes one command at a time.
+            quotas.store(share.path, share.quota)

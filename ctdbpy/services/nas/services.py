@@ -14,7 +14,9 @@ from ctdbpy.services.domain import node as domain
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.entries import ISCSI, NFS, SAMBA, WINBIND, SambaSetup, Service
 from ctdbpy.services.nas.run import Run
+from ctdbpy.services.nfs import setup as nfs_setup
 from ctdbpy.services.runtime import configured, event_scripts, script_setup
+from ctdbpy.services.runtime.actions import script_options
 from ctdbpy.services.runtime.event import ScriptEvent
 
 #: The scripts that one node is not to run, although the document names them.
@@ -94,6 +96,9 @@ def _switch(run: Run, value: Service) -> str:
         return ""
     if script == WINBIND and (record := membership.read(event)):
         domain.ensure_applied(event, record)
+    if script == NFS and not event.is_enabled(NFS):
+        with script_options(NFS, event.name) as nfs_event:
+            nfs_setup.configure_if_new(nfs_event)
     is_changed = enable(run, script)
     script_setup.mark_set_up(event, script)
     return "enabled" if is_changed else ""

@@ -43,6 +43,12 @@ def read(event: ScriptEvent) -> Document:
     return decode(records.__getitem__)
 
 
+def is_current(event: ScriptEvent) -> bool:
+    """Whether this node is active, so that its copy has all commits."""
+    with connect(event) as connection:
+        return connection.pnn in active(Cluster(connection).nodes())
+
+
 @contextmanager
 def transaction(event: ScriptEvent) -> Iterator[Document]:
     """Commit the block's changes of the document. If that asks for something new, tell the nodes."""
@@ -99,16 +105,19 @@ def _has_samba(document: Document) -> bool:
 
 
 def _old_exports(document: Document) -> list[export_table.Export]:
-    return [
-        export_table.Export(
+    found = []
+    for each in sorted(document.values(Export), key=lambda each: each.id):
+        row = export_table.Export(
             path=each.path,
             export_id=each.id,
             clients=each.clients,
             read_only=each.read_only,
             root_squash=each.root_squash,
         )
-        for each in sorted(document.values(Export), key=lambda each: each.id)
-    ]
+        if each.fsal:
+            row["fsal"] = each.fsal
+        found.append(row)
+    return found
 
 
 def _take_over_exports(document: Document, table: export_table.ExportTable) -> None:
@@ -118,7 +127,12 @@ def _take_over_exports(document: Document, table: export_table.ExportTable) -> N
         if known.pop(each["path"], None) != each:
             export = Export(each["path"], each["clients"], each["read_only"], each["root_squash"])
             old = document.find(export) or export
-            _take_over(document, replace(export, id=each["export_id"], owner=old.owner, group=old.group))
+            _take_over(
+                document,
+                replace(
+                    export, id=each["export_id"], owner=old.owner, group=old.group, fsal=each.get("fsal")
+                ),
+            )
             if document.find(Service(NFS)) is None:
                 _take_over(document, Service(NFS))
     for path in known:

@@ -9,7 +9,8 @@ from __future__ import annotations
 import os
 import secrets
 import shutil
-from collections.abc import Iterator, Mapping
+import stat
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path, PurePosixPath
@@ -18,9 +19,10 @@ from typing import Final, TypedDict
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, absent, active
 from ctdbpy.errors import CtdbpyError, InvalidArgument, ServiceError
-from ctdbpy.services.nas import entries, inspection, store
+from ctdbpy.services.nas import entries, export_checks, inspection, share_storage, store
 from ctdbpy.services.nas.commit import Refusal, decode_changes, to_refusal
 from ctdbpy.services.nas.entries import (
+    LOCK_FORWARDING,
     NFS,
     SAMBA,
     Continuous,
@@ -33,12 +35,12 @@ from ctdbpy.services.nas.entries import (
     V,
 )
 from ctdbpy.services.nas.inspection import Directory, NodeCheck
-from ctdbpy.services.nfs.managed_exports import NfsState
+from ctdbpy.services.nfs import managed_exports
 from ctdbpy.services.runtime import commands
-from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.actions import action, script_options
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.node_actions import require_all, run_on_nodes
-from ctdbpy.services.smb import setup
+from ctdbpy.services.smb import accounts, setup
 from ctdbpy.services.smb.smb_conf import FILEID, MODULES, SambaConfiguration, split_list
 from ctdbpy.services.storage import shared_directory
 from ctdbpy.services.storage.shared_directory import DirectoryView
@@ -115,12 +117,17 @@ class _Validation:
         views = self._ask_nodes(scripts, directories)
         self._check_shares(views)
         self._check_exports(views)
+        self._describe_locks(views)
         self._check_targets()
         self._add_services(scripts)
         if not is_dry_run:
             for directory in directories:
                 with _blaming(directory["key"]):
                     self._create(directory, views[directory["key"], directory["path"]][0])
+            for key, share in self._put(Share).items():
+                if (key, share.path) not in views and (old := self._document.find(share)):
+                    with _blaming(key):
+                        self._renew_permissions(share, old)
             for key, target in self._put(Target).items():
                 with _blaming(key):
                     self._changes[key] = replace(
@@ -161,6 +168,10 @@ class _Validation:
             key: sorted(set(share.allow).difference((self._document.find(share) or Share("", "")).allow))
             for key, share in self._put(Share).items()
         }
+        grantees = {
+            key: sorted(_grantees(share) - _grantees(self._document.find(share)))
+            for key, share in self._put(Share).items()
+        }
         new_shares = {
             each.identity for key, each in self._put(Share).items() if not self._document.value(key)
         }
@@ -184,11 +195,17 @@ class _Validation:
                         for key, each in others.items()
                         if each.identity not in new_shares
                     },
+                    grantees={key: each for key, each in grantees.items() if each},
                 )
             )
         for pnn, check in self._checks.items():
             if refusal := check["refusal"]:
                 raise _Refused({**refusal, "text": f"node {pnn}: {refusal['text']}"})
+        for key, granted in grantees.items():
+            for name in granted:
+                if len({each["ids"][name] for each in self._checks.values() if each["samba"]}) > 1:
+                    with _blaming(key):
+                        raise ServiceError(f"cannot use '{name}': it has different ids on the nodes")
         found = {}
         for index, each in enumerate(directories):
             views = {pnn: check["views"][index] for pnn, check in self._checks.items()}
@@ -245,23 +262,43 @@ class _Validation:
         for key, share in moved.items():
             assert overlapping is not None
             with _blaming(key):
-                if key not in self._document.entries and share.identity in sections:
+                # Samba merges [homes] of the registry into that of smb.conf.
+                if key not in self._document.entries and share.identity in sections - {entries.HOMES}:
                     raise InvalidArgument(f"cannot add {share.name!r}: a share with this name exists")
                 has_module = all(each["has_fileid_module"] for each in states)
                 fileid = fileid_parameters(share.path, views[key, share.path], has_module=has_module)
                 self._changes[key] = replace(share, fileid=overlapping.choose(share.path, fileid))
+        probes = share_storage.Probes()
         for key, share in self._put(Share).items():
+            old = self._document.find(share)
             with _blaming(key):
-                for module in set(share.modules).difference(
-                    (self._document.find(share) or Share("", "")).modules
-                ):
+                for module in set(share.all_modules).difference(old.all_modules if old else ()):
                     if any(module.partition(":")[0] not in each["modules"] for each in states):
                         raise ServiceError(
-                            f"cannot use the module {module!r}: it is not installed on all nodes"
+                            f"cannot use the module {module!r}: it is not installed on all nodes; "
+                            "Debian 12 has most modules in samba-vfs-modules"
                         )
+                probes.require(share, None if key in moved else old)
+                has_admins = share.acls and not share.homes and any(each["is_member"] for each in states)
+                if key in moved or old is None or _permissions(share) != _permissions(old):
+                    self._changes[key] = replace(
+                        share, admins=accounts.domain_admins().sid if has_admins else ""
+                    )
+                if share.time_machine and not (old and old.time_machine):
+                    self._require_not_exported(share)
         if len(kinds := {each["handles"] for each in self._checks.values()} - {""}) > 1:
             raise ServiceError("cannot make a share continuous: only some nodes have Samba 4.25; upgrade all")
         self._result["handles"] = min(kinds, default="")
+
+    def _require_not_exported(self, share: Share) -> None:
+        with script_options(NFS, self._event.name) as event:
+            exports = managed_exports.inspect.function(event)["by_hand"]
+        for each in exports:
+            if each["is_mounted"] and shared_directory.overlaps(share.path, each["path"]):
+                raise ServiceError(
+                    f"cannot use {share.path!r} for Time Machine: it overlaps the export {each['path']!r}, "
+                    "so NFS and SMB clients could lock the same range"
+                )
 
     def _check_exports(self, views: Mapping[tuple[str, str], list[DirectoryView]]) -> None:
         new = {key: each for key, each in self._put(Export).items() if (key, each.path) in views}
@@ -270,7 +307,7 @@ class _Validation:
         for key, export in new.items():
             with _blaming(key):
                 for pnn, state in states.items():
-                    if reason := why_not_export(export.path, pnn, state):
+                    if reason := export_checks.why_not_export(export.path, pnn, state):
                         raise InvalidArgument(f"cannot export {export.path!r}: {reason}")
                 for name, path in unlocked.items():
                     if shared_directory.overlaps(export.path, path):
@@ -278,16 +315,49 @@ class _Validation:
                             f"cannot export {export.path!r}: the share {name!r} has 'posix locking = no', "
                             "so NFS and SMB clients could lock the same range"
                         )
+                fsal = export_checks.choose_fsal(export.path, states.values())
+                self._changes[key] = replace(export, fsal=fsal)
+                if fsal is None and any(view["is_fuse"] for view in views[key, export.path]):
+                    self._note(export_checks.fuse_warning(export.path))
+                elif fsal and fsal["Name"] == "GLUSTER":
+                    self._note("clients mount it by NFSv3, because NFSv4 locks are unsafe on GlusterFS")
+                    # That FSAL grants locks that GlusterFS denies, so one node has to grant all of them.
+                    if not self._document.is_on(Service(LOCK_FORWARDING)):
+                        self._changes[entries.key_of(Service(LOCK_FORWARDING))] = Service(LOCK_FORWARDING)
+                        self._note(f"{LOCK_FORWARDING} is enabled")
+                if fsal and not all(each["mounts_by_pseudo"] for each in states.values()):
+                    self._note(f"NFSv3 clients mount it as {fsal['Path']!r}; see 'mount_path_pseudo'")
         self._result["used_ids"] = [
             e["export_id"] or 0 for state in states.values() for e in state["by_hand"]
         ]
-        if any(view["is_fuse"] for key, each in new.items() for view in views[key, each.path]):
-            text = "WARNING: it is on a FUSE mount, so clients may get stale file handles after a failover"
-            self._result["notes"].append(text)
         if new and any(each["has_warnings"] for each in states.values()):
             self._result["notes"].append(
                 "the server's settings need changes for failover: see 'ctdbctl config check'"
             )
+
+    def _describe_locks(self, views: Collection[tuple[str, str]]) -> None:
+        """Say what holds between SMB and NFS, for the first new entry that both will serve."""
+        exports = [*self._document.values(Export), *self._put(Export).values()]
+        if not exports or not views or not shutil.which("smbd"):
+            return
+        configuration = setup.read_configuration()
+        shares = {
+            name: each.directory
+            for name in configuration.sections
+            if (each := configuration.directory_of(name))
+        }
+        new = {each.name: each.path for key, each in self._put(Share).items() if (key, each.path) in views}
+        for export in exports:
+            for name, path in (
+                shares | new if (entries.key_of(export), export.path) in views else new
+            ).items():
+                if shared_directory.overlaps(export.path, path):
+                    self._note(export_checks.describe_locks(export, name))
+                    return
+
+    def _note(self, text: str) -> None:
+        if text not in self._result["notes"]:
+            self._result["notes"].append(text)
 
     def _check_targets(self) -> None:
         public = {address for each in self._checks.values() for address in each["addresses"]}
@@ -342,17 +412,47 @@ class _Validation:
             if not view["exists"]:
                 shared_directory.create(directory["path"], 0, -1)
             return
-        is_default = not (view["exists"] or directory["owner"] or directory["group"])
+        value = self._changes[directory["key"]]
+        share = value if isinstance(value, Share) else Share("", "")
+        if share.homes:
+            share_storage.prepare_homes(share.path)
+            self._result["directory_notes"].append("each user gets a home there at the first login")
+            return
+        is_default = not (view["exists"] or directory["owner"] or directory["group"] or _grantees(share))
         group = (
             self._checks[self._connection.pnn]["default_groups"][kind] if is_default else directory["group"]
         )
         owners = [
             f"{what} '{name}'" for what, name in (("user", directory["owner"]), ("group", group)) if name
         ]
-        if owners and not shared_directory.create(directory["path"], uid, gid):
-            owners = []
-        note = f"belongs to {' and '.join(owners)}" if owners else "keeps its permissions"
-        self._result["directory_notes"].append(f"the directory {note}")
+        gid = gid if group else -1
+        if not (owners or _grantees(share)):
+            is_set = False
+        elif share.acls:
+            is_set = share_storage.grant(share, uid, gid)
+        else:
+            is_set = shared_directory.create(directory["path"], uid, gid)
+        if not is_set:
+            self._keep_permissions(share, _grantees(share))
+        elif owners:
+            self._result["directory_notes"].append(f"the directory belongs to {' and '.join(owners)}")
+
+    def _renew_permissions(self, share: Share, old: Share) -> None:
+        if not share.acls or share.homes or _permissions(share) == _permissions(old):
+            return
+        status = os.stat(share.path)
+        gid = status.st_gid if status.st_mode & stat.S_ISGID else -1
+        if not (_grantees(share) and share_storage.grant(share, status.st_uid, gid)):
+            self._keep_permissions(share, {*share.write} - {*old.write} | {*share.read} - _grantees(old))
+
+    def _keep_permissions(self, share: Share, new_names: Collection[str]) -> None:
+        note = "the directory keeps its permissions"
+        if share_storage.admit_admins(share):
+            note += ", and Domain Admins can change them"
+        if new_names:
+            names = ", ".join(f"'{each}'" for each in sorted(new_names))
+            note += f"; WARNING: {share} has files, so grant {names} access to them in Explorer"
+        self._result["directory_notes"].append(note)
 
     def _create_lun(self, lun: entries.Lun) -> entries.Lun:
         path = Path(lun.file)
@@ -383,21 +483,12 @@ class _Validation:
             os.fsync(file.fileno())
 
 
-def why_not_export(path: str, pnn: int, state: NfsState) -> str:
-    """Why a node's server cannot get this export, or ""."""
-    if not state["is_installed"]:
-        kernel = f"nfs-kernel-server, or: 'ctdbctl config set CTDB_NFS_SERVER ganesha --script {NFS}'"
-        packages = "nfs-ganesha and nfs-ganesha-vfs" if state["is_ganesha"] else kernel
-        return f"node {pnn} lacks the NFS server; install {packages}"
-    if state["by_hand"] and state["is_running"] and not state["is_enabled"]:
-        return f"node {pnn} serves NFS without {NFS}; enable that script first, which restarts the server"
-    for each in state["by_hand"]:
-        other = repr(each["path"])
-        if each["is_mounted"] and shared_directory.overlaps(path, each["path"]):
-            return "it is exported already" if each["path"] == path else f"it overlaps the export {other}"
-        if "pseudo" in each and PurePosixPath(path).is_relative_to(each["pseudo"]):
-            return f"NFSv4 clients would look for it inside the export {other}; give that one another Pseudo"
-    return ""
+def _grantees(share: Share | None) -> set[str]:
+    return {*share.read, *share.write} if share else set()
+
+
+def _permissions(share: Share) -> tuple[object, ...]:
+    return bool(share.acls), share.read, share.write
 
 
 def fileid_parameters(path: str, views: list[DirectoryView], *, has_module: bool) -> dict[str, str] | None:

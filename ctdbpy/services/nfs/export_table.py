@@ -6,8 +6,8 @@ from __future__ import annotations
 import ipaddress
 import json
 import re
-from collections.abc import Iterable
-from typing import Final, TypedDict
+from collections.abc import Iterable, Mapping
+from typing import Final, NotRequired, TypedDict
 
 from ctdbpy.errors import CheckError, InvalidArgument
 from ctdbpy.services.storage.shared_directory import normalize
@@ -20,16 +20,21 @@ _HEADER: Final = (
 )
 #: A host name, also with wildcards, or a netgroup.
 _NAME: Final = re.compile(r"[A-Za-z*?][\w.*?-]{0,252}|@[A-Za-z][\w.-]{0,252}", re.ASCII)
+_FSAL_PARAMETERS: Final = ("Name", "Path", "User_Id", "Filesystem", "Hostname", "Volume")
 
 
 class Export(TypedDict):
-    """An export. export_id: part of each file handle, so it is the same on all nodes and never reused."""
+    """An export. export_id: part of each file handle, so it is the same on all nodes and never reused.
+
+    fsal: as in `nas.entries.Export`.
+    """
 
     path: str
     export_id: int
     clients: list[str]
     read_only: bool
     root_squash: bool
+    fsal: NotRequired[dict[str, str]]
 
 
 class ExportTable(TypedDict):
@@ -49,6 +54,7 @@ def decode(record: bytes) -> ExportTable:
             each["path"], each["export_id"] = normalize(each["path"]), int(each["export_id"])
             each["clients"] = normalize_clients(each["clients"])
             each["read_only"], each["root_squash"] = bool(each["read_only"]), bool(each["root_squash"])
+            check_fsal(each.get("fsal", {}))
     except (ValueError, TypeError, KeyError, AttributeError, InvalidArgument) as error:
         raise CheckError(f"cannot read the exports in the cluster's database: {error}") from None
     return table
@@ -76,6 +82,15 @@ def normalize_clients(clients: Iterable[str]) -> list[str]:
     return list(dict.fromkeys(found))
 
 
+def check_fsal(parameters: Mapping[str, str]) -> None:
+    """Raise InvalidArgument unless these are parameters of the FSAL CEPH or GLUSTER."""
+    if parameters and (parameters.get("Name") not in ("CEPH", "GLUSTER") or "Path" not in parameters):
+        raise InvalidArgument(f"cannot export by the FSAL {parameters.get('Name')!r}")
+    for name, value in parameters.items():
+        if name not in _FSAL_PARAMETERS or not value.isprintable() or set(value) & set('"\\'):
+            raise InvalidArgument(f"cannot export with {name!r} as {value!r}")
+
+
 def format_for_ganesha(exports: Iterable[Export]) -> str:
     """EXPORT blocks. Source: ganesha-export-config(8)."""
     text = _HEADER
@@ -83,15 +98,27 @@ def format_for_ganesha(exports: Iterable[Export]) -> str:
         number, path, clients = each["export_id"], each["path"], ", ".join(each["clients"])
         squash = "Root_Squash" if each["root_squash"] else "No_Root_Squash"
         access = "RO" if each["read_only"] else "RW"
-        text += (
-            "EXPORT {\n"
-            f"    Export_Id = {number}; Filesystem_Id = {number}.0;\n"
-            f'    Path = "{path}"; Pseudo = "{path}";\n'
-            f"    Access_Type = None; Squash = {squash};\n"
-            f"    CLIENT {{ Clients = {clients}; Access_Type = {access}; }}\n"
-            "    FSAL { Name = VFS; }\n"
-            "}\n"
-        )
+        fsal = dict(each.get("fsal") or {"Name": "VFS", "Path": path})
+        name, inner_path = fsal.pop("Name"), fsal.pop("Path")
+        lines = [
+            f"Export_Id = {number}; Filesystem_Id = {number}.0;",
+            f'Path = "{inner_path}"; Pseudo = "{path}";',
+            f"Access_Type = None; Squash = {squash};",
+        ]
+        if name == "GLUSTER":
+            # With NFSv4, clients of two nodes could get the same lock.
+            lines.append("Protocols = 3;")
+            fsal["Volpath"] = inner_path
+        if name != "VFS" and not each["read_only"]:
+            # For the sentinel lock. Of the node's own users, only root has such a port.
+            rights = "Access_Type = RW; Squash = No_Root_Squash; PrivilegedPort = true;"
+            lines.append(f"CLIENT {{ Clients = 127.0.0.1; {rights} }}")
+        parameters = "".join(f' {key} = "{value}";' for key, value in fsal.items())
+        lines += [
+            f"CLIENT {{ Clients = {clients}; Access_Type = {access}; }}",
+            f"FSAL {{ Name = {name};{parameters} }}",
+        ]
+        text += "EXPORT {\n" + "".join(f"    {line}\n" for line in lines) + "}\n"
     return text
 
 

@@ -14,7 +14,7 @@ from typing import Final, TypedDict
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CheckError, ClientError, CtdbpyError, ServiceError, StoreError
-from ctdbpy.services.nfs import export_table
+from ctdbpy.services.nfs import export_table, setup
 from ctdbpy.services.nfs.export_table import KEY, Export
 from ctdbpy.services.nfs.local_state import state_dir
 from ctdbpy.services.nfs.servers.base import ConfiguredExport, NfsServer
@@ -29,13 +29,19 @@ SCRIPT: Final = "60.nfs"
 
 
 class NfsState(TypedDict):
-    """A node's NFS server and its exports. refused: the last result of `apply`."""
+    """A node's NFS server and its exports. refused: the last result of `apply`.
+
+    fsals: those that NFS-Ganesha has. mounts_by_pseudo: its NFSv3 clients mount the same paths as NFSv4's.
+    """
 
     is_ganesha: bool
     is_installed: bool
     is_enabled: bool
     is_running: bool
     has_warnings: bool
+    has_glusterd: bool
+    fsals: list[str]
+    mounts_by_pseudo: bool
     refused: dict[str, str]
     managed: list[Export]
     by_hand: list[ConfiguredExport]
@@ -50,12 +56,16 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
         managed = export_table.decode(share_database.fetch(event, KEY)[KEY])["exports"]
     server = configured_server(event)
     is_installed = bool(shutil.which("ganesha.nfsd" if isinstance(server, Ganesha) else "exportfs"))
+    ganesha, is_new = server if isinstance(server, Ganesha) and is_installed else None, setup.is_new(server)
     return NfsState(
         is_ganesha=isinstance(server, Ganesha),
         is_installed=is_installed,
         is_enabled=event.is_enabled(SCRIPT),
         is_running=is_installed and _is_running(server),
-        has_warnings=is_installed and bool(server.configuration_warnings()),
+        has_warnings=is_installed and not is_new and bool(server.configuration_warnings()),
+        has_glusterd=any(Path("/var/lib/glusterd/vols").glob("*")),
+        fsals=ganesha.fsals if ganesha else [],
+        mounts_by_pseudo=is_new or bool(ganesha and ganesha.configuration().is_on("mount_path_pseudo")),
         refused=state.read_dict(state_dir(event) / "exports.refused"),
         managed=managed,
         by_hand=server.exports_by_hand() if is_installed else [],

@@ -24,7 +24,7 @@ from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import dcerpcd, file_ids, registry, smbd
+from ctdbpy.services.smb import dcerpcd, defaults, file_ids, registry, smbd
 from ctdbpy.services.smb.smb_conf import (
     CONTINUOUS,
     PERSISTENT,
@@ -62,6 +62,7 @@ def run(event: ScriptEvent) -> None:
             configuration = _read(event)
             event.output.extend(_configuration_warnings(event, configuration))
             event.output.extend(file_ids.warnings(configuration))
+            event.output.extend(defaults.warnings(event, configuration))
         return
     action, name = event.arguments
     is_on = action != "off"

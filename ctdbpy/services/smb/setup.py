@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Makes a node's Samba clustered, with configuration in the registry.
 
-The settings are a marked block at the end of smb.conf. The rest of the file is never changed, so removing the
-block keeps an administrator's later edits.
+The settings are a marked block at the end of smb.conf, and `defaults` at its start. The rest of the file is
+never changed, so removing these keeps an administrator's later edits.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ctdbpy.host.files.atomic import rewrite_file, sync
 from ctdbpy.services.runtime import checks, commands
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import registry, smbd
+from ctdbpy.services.smb import defaults, registry, smbd
 from ctdbpy.services.smb.smb_conf import FILEID, SambaConfiguration, build_option, main_file
 
 SCRIPT: Final = "50.samba"
@@ -135,7 +135,7 @@ def configure_node(*, netbios_name: str = "", registry_globals: bool = True) -> 
         sync(Path(f"{path}.before-ctdbpy"))
     block = "\n".join(["\n", _BEGIN, "[global]", *(f"\t{line}" for line in lines), _END, ""])
     with ExitStack() as undo:
-        rewrite_file(path, text + block.encode())
+        rewrite_file(path, (defaults.with_include(text) if _CLUSTERING in lines else text) + block.encode())
         undo.callback(rewrite_file, path, text)
         after = read_configuration()
         for name in ("clustering", "registry shares"):
@@ -164,7 +164,8 @@ def remove_block(text: bytes) -> bytes:
     kept, below = _OWN_LINE.sub(b"", block[1]), text[block.end() :]
     if kept.strip() == b"[global]" and _EMPTY_SECTION.match(kept + below):
         kept = b""
-    return text[: block.start()] + kept + below
+    above = text[: block.start()]
+    return (defaults.without_include(above) if len(blocks) == 1 else above) + kept + below
 
 
 def read_configuration() -> SambaConfiguration:

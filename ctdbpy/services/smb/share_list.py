@@ -31,6 +31,8 @@ class ShareEntry(TypedDict):
     #: The health check knows a directory for it. Older releases do not say.
     is_checked: NotRequired[bool]
     modules: NotRequired[list[str]]
+    #: The directory above, if the path depends on the user.
+    parent: NotRequired[str]
 
 
 @action("shares.list", script=SCRIPT, needs_trust=False)
@@ -72,6 +74,7 @@ def _describe(configuration: SambaConfiguration, name: str, problem: str) -> Sha
         is_managed=sections[name].get(MANAGED) == "yes",
         is_mounted=served is not None and not served.is_parent,
         is_checked=served is not None,
+        parent=served.directory if served and served.is_parent else "",
         modules=split_list(configuration.text(name, MODULES)),
         has_posix_locks=configuration.value(name, "posix locking") == "yes",
         problem="it has 'available = no'" if configuration.value(name, "available") == "no" else problem,

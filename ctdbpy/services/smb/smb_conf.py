@@ -133,7 +133,11 @@ class SambaConfiguration:
 
     def without_posix_locks(self) -> dict[str, str]:
         """The directories, by name, of the shares whose locks NFS clients do not see."""
-        names = [name for name in self.sections if self.value(name, "posix locking") == "no"]
+        names = [
+            name
+            for name in self.sections
+            if self.value(name, "posix locking") == "no" or self.value(name, "fruit:time machine") == "yes"
+        ]
         return {
             name: each.directory for name in names if (each := self.directory_of(name)) and not each.is_parent
         }

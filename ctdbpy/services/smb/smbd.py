@@ -27,7 +27,7 @@ from ctdbpy.services.runtime import (
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.services.runtime.supervisor import SupervisedService
-from ctdbpy.services.smb import file_ids, probe
+from ctdbpy.services.smb import defaults, file_ids, probe
 from ctdbpy.services.smb.smb_conf import PERSISTENT, ConfigurationCache, SambaConfiguration
 from ctdbpy.services.storage import shares
 from ctdbpy.services.storage.shares import FileServer
@@ -47,6 +47,8 @@ def run(event: ScriptEvent) -> None:
         case "startup":
             _cache(event).invalidate()
             _write_interfaces(event)
+            with checks.tolerate_check_errors(event):
+                defaults.write(event, _cache(event).run_testparm())
             shares.before_start(event, _file_server(event, smbd))
             # Restart: an smbd that runs already has lost its cluster daemon, and its locks with it.
             service_control.restart(event, smbd)
@@ -200,6 +202,8 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
     with checks.tolerate_check_errors(event):
         ports = _ports(event, configuration)
     if configuration is not None:
+        with checks.tolerate_check_errors(event):
+            defaults.write(event, configuration)
         event.conditions.extend(
             codes.SHARE_NOT_SYNCED(share=name) for name in configuration.unsynced_continuous_shares()
         )

@@ -11,9 +11,9 @@ import grp
 import os
 import pwd
 import re
-import struct
 import unicodedata
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import Final, TypedDict
@@ -22,6 +22,7 @@ from ctdbpy.config.schema import mounts
 from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.storage import acls
 
 #: A share of these would let its users take over the node.
 _SYSTEM: Final = re.compile(r"/(bin|boot|dev|etc|lib(32|64|x32)?|proc|root|sbin|sys|usr)(/.*)?|/")
@@ -29,10 +30,8 @@ _SYSTEM: Final = re.compile(r"/(bin|boot|dev|etc|lib(32|64|x32)?|proc|root|sbin|
 _SYSTEM_IF_LOCAL: Final = re.compile(r"/(home|opt|run|tmp|var)(/.*)?")
 #: Controls, line and paragraph separators, and bytes that are not UTF-8.
 _UNSAFE_CATEGORIES: Final = ("Cc", "Zl", "Zp", "Cs")
-_MARKER_PREFIX: Final = ".ctdbctl-probe-"
+MARKER_PREFIX: Final = ".ctdbctl-probe-"
 _PATH_BYTES_MAX: Final = 1000
-#: "u::rwx,g::rwx,o::-" as in linux/posix_acl_xattr.h. A default ACL overrides the umask of a file's creator.
-_GROUP_ACL: Final = struct.pack("<I" + "HHi" * 3, 2, 0x01, 7, -1, 0x04, 7, -1, 0x20, 0, -1)
 
 
 class DirectoryView(TypedDict):
@@ -133,7 +132,7 @@ def view(
     exists, status = nearest == Path(path), nearest.stat()
     ids = _resolve(owner, group if exists or owner or group else default_group)
     is_owned = ids[0] in (-1, status.st_uid) and ids[1] in (-1, status.st_gid)
-    if is_strict and exists and not is_owned and _has_files(path):
+    if is_strict and exists and not is_owned and has_files(path):
         raise ServiceError(
             f"cannot change the owner of {path!r}: it has files; leave out --owner and --group"
         )
@@ -155,6 +154,16 @@ def create(path: str, uid: int, gid: int) -> bool:
 
     False if it has files: it is not changed then.
     """
+    with opened(path) as directory:
+        if has_files(directory):
+            return False
+        _set_owner(directory, uid, gid)
+        return True
+
+
+@contextmanager
+def opened(path: str) -> Iterator[int]:
+    """Open a directory, which is created if needed. An OSError of the block becomes a ServiceError."""
     nearest_existing(path)
     os.umask(0o022)
     try:
@@ -167,17 +176,15 @@ def create(path: str, uid: int, gid: int) -> bool:
                 directory = os.open(part, os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=directory)
                 stack.callback(os.close, directory)
             assert directory is not None
-            if _has_files(directory):
-                return False
-            _set_owner(directory, uid, gid)
-            return True
+            yield directory
     except OSError as error:
         raise ServiceError(f"cannot create {path!r}: {error.strerror}") from None
 
 
-def _has_files(directory: str | int) -> bool:
+def has_files(directory: str | int) -> bool:
+    """Whether a directory has more than the markers of commands."""
     with os.scandir(directory) as entries:
-        return any(not each.name.startswith(_MARKER_PREFIX) for each in entries)
+        return any(not each.name.startswith(MARKER_PREFIX) for each in entries)
 
 
 def _set_owner(directory: int, uid: int, gid: int) -> None:
@@ -185,7 +192,8 @@ def _set_owner(directory: int, uid: int, gid: int) -> None:
     os.chmod(directory, 0o700 if gid == -1 else 0o2770)
     if gid != -1:
         with suppress(OSError):  # The file system may have no ACLs.
-            os.setxattr(directory, "system.posix_acl_default", _GROUP_ACL)
+            # A default ACL overrides the umask of a file's creator.
+            os.setxattr(directory, acls.DEFAULT_XATTR, acls.pack_posix(acls.posix_entries(0o770, ())))
 
 
 @cache
@@ -200,7 +208,7 @@ def _resolve(owner: str, group: str) -> list[int]:
 
 
 def _marker(directory: Path, token: int) -> Path:
-    return directory / f"{_MARKER_PREFIX}{token:x}"
+    return directory / f"{MARKER_PREFIX}{token:x}"
 
 
 #: An action is short, and may have thousands of paths.

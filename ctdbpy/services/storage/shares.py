@@ -164,7 +164,7 @@ def check(
     state_file = state.persistent_path(event, f"{file_server.service}.writable")
     was_writable, writable = set(state.read(state_file) or ()), set()
     table = mounts.read_mounts()
-    read_only, used_percent = [], {}
+    read_only, usages = [], {}
     first_on_mount: dict[tuple[mounts.Mount | None, bool], str] = {}
     for share, each in zip(shares, found, strict=True):
         unreachable = partial(codes.DIRECTORY_UNREACHABLE, what=what, path=share.directory, more="")
@@ -186,8 +186,8 @@ def check(
             warnings.append(unreachable(error=missing_reason))
         elif not usage["is_read_only"]:
             writable.add(share.directory)
-            if share.is_writable:
-                used_percent[share.directory] = usage["used_percent"]
+            if share.is_writable or (share.is_parent and usage.get("has_quota")):
+                usages[share.directory] = usage
         elif share.is_writable:
             read_only.append(share.directory)
     writable |= _ask_peers(event, state_dir, [each for each in read_only if each not in was_writable])
@@ -196,6 +196,12 @@ def check(
         (errors if directory in was_writable | writable else warnings).append(reason)
     if turn:
         troubled = [each.fact("path") for each in (*errors, *warnings)[:_PROBES_MAX]]
+        crowded = [
+            path
+            for path, each in usages.items()
+            if each.get("has_quota") and each["used_percent"] >= _NEARLY_FULL_PERCENT
+        ]
+        troubled += crowded[:_PROBES_MAX]
         with suppress(CheckError):  # The node's own disk may be full.
             state.write(state_dir / "turn", {**turn, "always": [*first_on_mount.values(), *troubled]})
     if errors:
@@ -207,7 +213,7 @@ def check(
         state.write(
             state_file, sorted(writable | was_writable.intersection(share.directory for share in all_shares))
         )
-    _report_space(event, what, used_percent)
+    _report_space(event, what, usages)
     return True
 
 
@@ -279,15 +285,22 @@ def _choose_shares(shares: list[Share], state_dir: Path) -> tuple[list[Share], d
     return chosen, {"digest": digest, "next": start + _PROBES_MAX}
 
 
-def _report_space(event: ScriptEvent, what: str, used_percent: dict[str, int]) -> None:
+def _report_space(event: ScriptEvent, what: str, usages: dict[str, Space]) -> None:
     """The conditions have no current figure, so that the verdict can merge those of all nodes."""
-    if full := [path for path, percent in used_percent.items() if percent == 100]:
-        event.conditions.append(codes.FILE_SYSTEM_FULL(what=what, path=full[0], more=_more(full)))
     limit = event.option_int("CTDB_SHARE_USAGE_WARNING", _NEARLY_FULL_PERCENT, minimum=1, maximum=100)
-    if paths := [path for path, percent in used_percent.items() if limit <= percent < 100]:
-        event.conditions.append(
-            codes.FILE_SYSTEM_NEARLY_FULL(what=what, path=paths[0], more=_more(paths), percent=limit)
-        )
+    for has_quota, full_code, nearly_code in (
+        (False, codes.FILE_SYSTEM_FULL, codes.FILE_SYSTEM_NEARLY_FULL),
+        (True, codes.QUOTA_FULL, codes.QUOTA_NEARLY_FULL),
+    ):
+        used = {
+            path: each["used_percent"]
+            for path, each in usages.items()
+            if each.get("has_quota", False) == has_quota
+        }
+        if full := [path for path, percent in used.items() if percent == 100]:
+            event.conditions.append(full_code(what=what, path=full[0], more=_more(full)))
+        if paths := [path for path, percent in used.items() if limit <= percent < 100]:
+            event.conditions.append(nearly_code(what=what, path=paths[0], more=_more(paths), percent=limit))
 
 
 def _more(found: Sized) -> str:

@@ -14,12 +14,15 @@ from ctdbpy.errors import CheckError, ClientError, ServiceError
 from ctdbpy.services.runtime import configured, directories, state
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.storage import quotas
 
 _TIMEOUT_S: Final = 5.0
 #: Asking starts a process on each node.
 _ASK_PEERS_INTERVAL_S: Final = 60
 #: File systems refuse writes a little before their last block is used.
 _FULL_BELOW_BYTES: Final = 1 << 20
+#: Samba's `smb2 max write`.
+_WRITE_BYTES_MAX: Final = 8 << 20
 
 
 class Space(TypedDict):
@@ -27,6 +30,7 @@ class Space(TypedDict):
 
     used_percent: of the blocks or of the inodes, whichever is more. It is 100 only if writes fail.
     is_on_root: it is on the root file system, as a mount point is while nothing is mounted.
+    has_quota: the figures are those of the directory's quota, which is a tighter limit than the file system.
     """
 
     size_bytes: int
@@ -36,6 +40,7 @@ class Space(TypedDict):
     is_read_only: bool
     error: str
     device: NotRequired[int]
+    has_quota: NotRequired[bool]
 
 
 @action("space.measure", script="00.ctdb", needs_trust=False)
@@ -65,7 +70,9 @@ def write_error(space: Space) -> str:
     """Why clients cannot write to a directory, or ""."""
     if space["is_read_only"]:
         return "its file system is read-only"
-    return "its file system is full" if space["used_percent"] == 100 else ""
+    if space["used_percent"] < 100:
+        return ""
+    return "its quota is used up" if space.get("has_quota") else "its file system is full"
 
 
 def ask_peers(event: ScriptEvent, cache_file: Path, paths: list[str]) -> dict[str, list[Space]]:
@@ -104,7 +111,7 @@ def _measure_on_peers(event: ScriptEvent, paths: list[str]) -> list[list[Space]]
 def read_space(path: str) -> Space:
     """Measure a directory in this process. May hang. Raises OSError."""
     status, device = os.statvfs(f"{path}/."), os.stat(path).st_dev
-    return Space(
+    space = Space(
         size_bytes=status.f_blocks * status.f_frsize,
         free_bytes=status.f_bavail * status.f_frsize,
         used_percent=_used_percent(path, status),
@@ -113,6 +120,20 @@ def read_space(path: str) -> Space:
         is_read_only=bool(status.f_flag & os.ST_RDONLY),
         error="",
     )
+    if quota := quotas.read(path):
+        limit_bytes, used_bytes = quota
+        free_bytes = max(limit_bytes - used_bytes, 0)
+        # CephFS refuses a whole write that does not fit, so the last bytes stay free.
+        is_full = free_bytes < min(_WRITE_BYTES_MAX, limit_bytes // 20)
+        percent = 100 if is_full else 100 * used_bytes // limit_bytes
+        if percent >= space["used_percent"] or free_bytes <= space["free_bytes"]:
+            space |= {
+                "size_bytes": limit_bytes,
+                "free_bytes": free_bytes,
+                "used_percent": percent,
+                "has_quota": True,
+            }
+    return space
 
 
 def _used_percent(path: str, status: os.statvfs_result) -> int:

@@ -64,14 +64,14 @@ class Ganesha(NfsServer):
 
     def __init__(self, event: ScriptEvent) -> None:
         super().__init__(event)
-        self._config = Path(event.option("CTDB_GANESHA_CONF", "/etc/ganesha/ganesha.conf"))
-        self._exports_file = self._config.with_name("ctdbpy-exports.conf")
+        self.config_file = Path(event.option("CTDB_GANESHA_CONF", "/etc/ganesha/ganesha.conf"))
+        self._exports_file = self.config_file.with_name("ctdbpy-exports.conf")
         log = event.option("CTDB_GANESHA_LOG", "/var/log/ganesha/ganesha.log")
         pid_file = Path("/run/ganesha.pid")
         # NFS-Ganesha's default epoch is the second of its start. Two nodes that start in the same second
         # would have the same epoch, and each would mistake the other's clients for its own.
         epoch = str(random.randrange(1, 1 << 31))
-        command = ("ganesha.nfsd", "-f", str(self._config), "-L", log, "-p", str(pid_file), "-E", epoch)
+        command = ("ganesha.nfsd", "-f", str(self.config_file), "-L", log, "-p", str(pid_file), "-E", epoch)
         self.daemon = Daemon(("nfs-ganesha", "ganesha"), command, "ganesha.nfsd", pid_file)
         self._log = Path(log)
 
@@ -110,13 +110,15 @@ class Ganesha(NfsServer):
         if 3 not in profile.versions or not profile.has_lock_manager:
             return []
         return super().sentinels(role) + [
-            ServerSentinel(path, role, Nfs3Client(profile.address or LOCALHOST, profile.port))
+            ServerSentinel(
+                path, role, Nfs3Client(profile.address or LOCALHOST, profile.port, is_privileged=True)
+            )
             for path in self.configuration().remote_v3_exports()
         ]
 
     def configuration(self) -> GaneshaConfiguration:
         """Its configuration as it is now. Raises ServiceError."""
-        return GaneshaConfiguration(self._config)
+        return GaneshaConfiguration(self.config_file)
 
     def v4_clients(self) -> set[str] | None:
         configuration = self.configuration()
@@ -183,7 +185,7 @@ class Ganesha(NfsServer):
     @property
     def releases_by_address(self) -> bool:
         # Up to 7-dev.11 the argument is a part of a client's name. Some later release refuses names.
-        return self._major_version >= 7
+        return self.major_version >= 7
 
     def unblock_address(self, address: str) -> None:
         port_block.unblock(address, int(self.configuration().value("NFS_Port", "2049")))
@@ -203,13 +205,13 @@ class Ganesha(NfsServer):
                 "with the FSAL GLUSTER, NFSv4 clients of two nodes can get the same lock: "
                 "set 'Protocols = 3' for exports whose clients need locks, and enable 61.nlm-forward"
             )
-        elif configuration.uses_fsal("GLUSTER", 3) and self._major_version >= 6:
+        elif configuration.uses_fsal("GLUSTER", 3) and self.major_version >= 6:
             found.append(
                 "the FSAL GLUSTER of this NFS-Ganesha grants locks that GlusterFS denies: "
                 "it needs 61.nlm-forward, and SMB clients must not lock the same files"
             )
         # Source: nfs-ganesha/ntirpc issue 326. Debian 13 has a library with this fault.
-        if configuration.value("Enable_UDP").lower() not in _OFF and self._major_version == 6:
+        if configuration.value("Enable_UDP").lower() not in _OFF and self.major_version == 6:
             found.append(
                 "NFS-Ganesha 6 answers one UDP call, then keeps a CPU busy; 'mount' for NFSv3 "
                 "makes such a call: set 'Enable_UDP = false' in the block NFS_CORE_PARAM on all nodes"
@@ -221,7 +223,7 @@ class Ganesha(NfsServer):
         return self.configuration().value("Enable_UDP").lower() not in (*_OFF, "mount")
 
     @cached_property
-    def _major_version(self) -> int:
+    def major_version(self) -> int:
         """The first number of its release; 0 if it is unknown."""
         try:
             result = commands.run([self.daemon.command[0], "-v"], timeout_s=base.COMMAND_TIMEOUT_S)
@@ -310,13 +312,24 @@ class Ganesha(NfsServer):
         )
 
     def exports_by_hand(self) -> list[ConfiguredExport]:
-        return GaneshaConfiguration(self._config, without=self._exports_file).describe_exports()
+        return self.configuration_by_hand().describe_exports()
+
+    def configuration_by_hand(self) -> GaneshaConfiguration:
+        """Its configuration without the managed exports. Raises ServiceError."""
+        return GaneshaConfiguration(self.config_file, without=self._exports_file)
+
+    @property
+    def fsals(self) -> list[str]:
+        """The names of the FSALs that are installed."""
+        patterns = ("lib*/ganesha/libfsal*.so", "lib/*/ganesha/libfsal*.so", "local/lib*/ganesha/libfsal*.so")
+        found = (each for pattern in patterns for each in Path("/usr").glob(pattern))
+        return sorted({each.stem.removeprefix("libfsal").upper() for each in found})
 
     def write_exports(self, exports: list[Export]) -> None:
         base.write_if_changed(self._exports_file, format_for_ganesha(exports))
         if not self.configuration().includes(self._exports_file):
             include = f'\n%include "{self._exports_file}"\n'.encode()
-            rewrite_file(self._config.resolve(), self._config.read_bytes() + include)
+            rewrite_file(self.config_file.resolve(), self.config_file.read_bytes() + include)
 
     def update_exports(self, exports: list[Export], changed: dict[int, str]) -> dict[str, str]:
         # Not SIGHUP: that reports no errors, and drops the exports that others have added over D-Bus.

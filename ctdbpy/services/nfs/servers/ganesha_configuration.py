@@ -76,6 +76,11 @@ class GaneshaConfiguration:
                 found.append(described)
         return found
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether it has nothing but comments."""
+        return not self._text.strip()
+
     def includes(self, path: Path) -> bool:
         """Whether this file is included."""
         return os.path.realpath(path) in self._included

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 from typing import Final
 
@@ -16,11 +17,13 @@ _CALLOUTS: Final = ("", "nfs-linux-kernel-callout", "nfs-ganesha-callout")
 
 
 def configured_server(event: ScriptEvent) -> NfsServer:
-    """The server that the options select. Raises ServiceError."""
+    """The server that the options select, or else the one that is installed. Raises ServiceError."""
     kind = event.option("CTDB_NFS_SERVER")
     if not kind:
         # Configurations made for upstream's scripts choose the server by the name of its callout.
-        kind = "ganesha" if "ganesha" in event.option("CTDB_NFS_CALLOUT") else "kernel"
+        callout = event.option("CTDB_NFS_CALLOUT")
+        is_the_only = not callout and not shutil.which("exportfs") and shutil.which("ganesha.nfsd")
+        kind = "ganesha" if "ganesha" in callout or is_the_only else "kernel"
     if kind == "ganesha":
         return Ganesha(event)
     if kind == "kernel":

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -20,8 +21,11 @@ EXAMPLE = re.search(r"```yaml\n(.*?)```", PAGE, re.DOTALL)[1]
 
 def test_the_manuals_example_is_dumped_as_it_was_applied():
     file, document = parse(EXAMPLE, "nas.yaml"), Document()
+    docs = file.values["share/docs"] = replace(file.values["share/docs"], acls=True)
     document.propose(file.values)
     again = parse(format_file(document, file.domain), "dump")
+    assert again.values["share/docs"] == replace(docs, acls=None), "a new share gets them anyway"
+    again.values["share/docs"] = docs
     assert again.domain == file.domain and again.values == {key: document.value(key) for key in file.values}
 
 
@@ -30,7 +34,7 @@ def test_the_manuals_example_is_dumped_as_it_was_applied():
 )
 def test_text_stays_text(comment):
     document = Document()
-    document.adopt({"share/a": (share := Share("a", "/fs/a", comment))})
+    document.adopt({"share/a": (share := Share("a", "/fs/a", comment, acls=False))})
     text = format_file(document, None)
     assert parse(text, "dump").values == {"share/a": share} and text.replace("\n", "").isprintable()
 

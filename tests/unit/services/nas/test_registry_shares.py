@@ -5,8 +5,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
+from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Share
+from ctdbpy.services.nas.entries import Share, key_of
 from ctdbpy.services.nas.registry_shares import RegistryShares
 
 KEY = "share/docs"
@@ -64,3 +67,79 @@ def test_a_section_that_was_made_by_hand_is_neither_changed_nor_removed():
 
 def test_a_managed_section_that_the_document_lacks_is_taken_over_as_it_is():
     assert RegistryShares(served()[1], {}).unknown(Document()) == {KEY: DOCS}
+
+
+EVERYTHING = replace(
+    DOCS,
+    acls=True,
+    read=["@audit"],
+    write=["@sales"],
+    admins="S-1-5-21-1-512",
+    time_machine=True,
+    audit=True,
+    snapshots="daily=7",
+)
+
+
+def test_purposes_come_and_go_with_their_parameters_and_spare_what_was_tuned():
+    document, sections = served()
+    before = dict(sections["docs"])
+    document.propose({KEY: EVERYTHING})
+    reconcile(document, sections)
+    section = sections["docs"]
+    assert section["vfs objects"] == "catia full_audit fruit shadow_copy2 acl_xattr streams_xattr fileid"
+    assert section["valid users"] == '"@a b" "@audit" "@sales" "S-1-5-21-1-512"'
+    assert (section["read list"], section["write list"]) == ('"@audit"', '"@sales" "S-1-5-21-1-512"')
+    section["full_audit:success"] = "all"
+    assert not RegistryShares(sections, {}).changed_by_hand(document)
+    document.propose({KEY: replace(EVERYTHING, time_machine=False, read_only=True)})
+    reconcile(document, sections)
+    assert sections["docs"]["full_audit:success"] == "all" and "write list" not in sections["docs"]
+    document.propose({KEY: replace(DOCS, acls=False)})
+    reconcile(document, sections)
+    assert sections["docs"] == before
+
+
+@pytest.mark.parametrize(
+    "share", [EVERYTHING, Share("homes", "/fs/homes", acls=True, homes=True, macos=True)]
+)
+def test_a_release_that_lacks_the_new_fields_leaves_a_share_as_it_is(share):
+    document, sections = Document(), {}
+    document.propose({key_of(share): share})
+    assert document.find(share) == share
+    reconcile(document, sections)
+    entry = document.entries[key_of(share)]
+    known = (
+        "name",
+        "path",
+        "comment",
+        "read_only",
+        "browseable",
+        "allow",
+        "modules",
+        "owner",
+        "group",
+        "fileid",
+    )
+    entry.wanted = {name: value for name, value in entry.wanted.items() if name in known}
+    assert not RegistryShares(sections, {}).changed_by_hand(document)
+    document.adopt({key_of(share): document.find(share)})
+    assert not reconcile(document, sections).updates
+
+
+@pytest.mark.parametrize(
+    ("settings", "reason"),
+    [
+        ({"read": ["anna"]}, "need --acls"),
+        ({"acls": True, "write": ['a" "b']}, "one user"),
+        ({"homes": True, "group": "staff"}, "belongs to its user"),
+        ({"homes": True, "path": "/fs/a'b"}, "only letters"),
+        ({"name": "homes"}, "reserves"),
+        ({"time_machine": True, "read_only": True}, "has to write"),
+        ({"quota": 500}, "at least 1M"),
+        ({"snapshots": "often"}, "how many to keep"),
+    ],
+)
+def test_settings_that_cannot_work_are_refused(settings, reason):
+    with pytest.raises(InvalidArgument, match=reason):
+        replace(DOCS, **settings).check()

@@ -1,0 +1,69 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Whether the nodes' NFS servers can serve a new export, by which FSAL, and what holds for its locks."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import PurePosixPath
+from typing import Final
+
+from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
+from ctdbpy.services.nas.entries import NFS, Export
+from ctdbpy.services.nfs.managed_exports import NfsState
+from ctdbpy.services.storage import locations, shared_directory
+
+_FSALS: Final = {CEPHFS: "CEPH", GLUSTERFS: "GLUSTER"}
+
+
+def why_not_export(path: str, pnn: int, state: NfsState) -> str:
+    """Why a node's server cannot get this export, or ""."""
+    if not state["is_installed"]:
+        ganesha = f"nfs-ganesha and {_package(path)}"
+        return f"node {pnn} lacks the NFS server; install {ganesha}" + (
+            "" if state["is_ganesha"] else ", or nfs-kernel-server"
+        )
+    if state["by_hand"] and state["is_running"] and not state["is_enabled"]:
+        return f"node {pnn} serves NFS without {NFS}; enable that script first, which restarts the server"
+    for each in state["by_hand"]:
+        other = repr(each["path"])
+        if each["is_mounted"] and shared_directory.overlaps(path, each["path"]):
+            return "it is exported already" if each["path"] == path else f"it overlaps the export {other}"
+        if "pseudo" in each and PurePosixPath(path).is_relative_to(each["pseudo"]):
+            return f"NFSv4 clients would look for it inside the export {other}; give that one another Pseudo"
+    return ""
+
+
+def choose_fsal(path: str, states: Collection[NfsState]) -> dict[str, str] | None:
+    """`Export.fsal` for a directory. None if the servers have to use the mount. Raises ServiceError."""
+    name = _FSALS.get(locations.kind_of(path))
+    if name is None or not states or not all(name in each["fsals"] for each in states):
+        return None
+    place = locations.locate(path)
+    if place.kind == CEPHFS:
+        return {"Name": name, "Path": place.path, "User_Id": place.user} | (
+            {"Filesystem": place.name} if place.name else {}
+        )
+    # The volume's servers know each other, so each node can ask its own, and needs no other to be up.
+    server = "localhost" if all(each["has_glusterd"] for each in states) else place.server
+    return {"Name": name, "Path": place.path, "Hostname": server, "Volume": place.name}
+
+
+def fuse_warning(path: str) -> str:
+    """For an export that uses a FUSE mount."""
+    repair = f"; install {_package(path)} on all nodes, and add it again" if locations.kind_of(path) else ""
+    return f"WARNING: it is on a FUSE mount, so clients may get stale file handles after a failover{repair}"
+
+
+def describe_locks(export: Export, share: str) -> str:
+    """What holds for files that are both in an export and in a share."""
+    both = f"the share {share!r} and {export} have files in common"
+    if (export.fsal or {}).get("Name") == _FSALS[GLUSTERFS]:
+        return f"WARNING: {both}, but on GlusterFS, NFS clients can get locks that SMB clients hold"
+    return (
+        f"{both}: byte-range locks hold between SMB and NFS, but SMB's share modes do not bind NFS clients, "
+        "and SMB clients cache data and locks unless the share has 'oplocks = no'"
+    )
+
+
+def _package(path: str) -> str:
+    return f"nfs-ganesha-{_FSALS.get(locations.kind_of(path), 'VFS').lower()}"

@@ -1,0 +1,95 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The snapshots of managed shares: by their schedules, and by command.
+
+`monitor` starts a process for the schedules about once a minute, because the file system may hang. The next
+`monitor` reports what has gone wrong.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.conditions import codes
+from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.services.runtime import checks, commands, state, supervisor
+from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.event import ScriptEvent
+
+EVENT: Final = "snapshots"
+_INTERVAL_S: Final = 60
+
+
+def follow(event: ScriptEvent, *, is_needed: bool) -> None:
+    """Tell `monitor` whether this node has shares with a schedule. A new one gets its first snapshot now."""
+    if is_needed:
+        state.mark(_wanted_file(event))
+        commands.spawn_event("nas", EVENT)
+    else:
+        state.delete(_wanted_file(event))
+
+
+def monitor(event: ScriptEvent) -> None:
+    """Report the last run's first error, and start the next run if it is time."""
+    if not _wanted_file(event).exists():
+        return
+    last = state.read_dict(_result_file(event))
+    for share, error in list(last.get("errors", {}).items())[:1]:
+        event.conditions.append(codes.SNAPSHOT_FAILED(share=share, error=error))
+    is_recent = "at_s" in last and 0 <= time.monotonic() - last["at_s"] < _INTERVAL_S
+    if not is_recent and not checks.is_locked(_lock_file(event)):
+        commands.spawn_event("nas", EVENT)
+
+
+def run(event: ScriptEvent) -> None:
+    """Follow the schedule of each share."""
+    # Imported here, so that a health check does not pay for them.
+    from ctdbpy.services.nas import store
+    from ctdbpy.services.nas.entries import Share, key_of
+    from ctdbpy.services.storage import snapshots
+
+    errors = {}
+    with suppress(BlockingIOError), checks.locked(_lock_file(event), blocking=False):
+        # A node that is out of service may have an old schedule, and would delete too much.
+        if not store.is_current(event):
+            return
+        document = store.read(event)
+        for share in document.values(Share):
+            if share.snapshots and document.entries[key_of(share)].is_settled:
+                try:
+                    snapshots.follow_schedule(share.path, share.snapshots, datetime.now(UTC))
+                except CtdbpyError as error:
+                    errors[share.name] = str(error)
+        before = state.read_dict(_result_file(event)).get("errors", {})
+        state.write(_result_file(event), {"at_s": time.monotonic(), "errors": errors})
+        if errors != before:
+            supervisor.request_check(event)
+
+
+@action("snapshots.take", script="00.ctdb")
+def take(event: ScriptEvent, *, share: str) -> str:
+    """Take a snapshot of a share now. Returns its time."""
+    from ctdbpy.services.nas import store
+    from ctdbpy.services.nas.entries import Share
+    from ctdbpy.services.storage import snapshots
+
+    found, now = store.read(event).find(Share(share, "")), datetime.now(UTC)
+    if found is None or not found.snapshots:
+        raise ServiceError(f"cannot take a snapshot of {share!r}: give it a schedule first, with --snapshots")
+    snapshots.take(found.path, found.snapshots, now)
+    return now.strftime("%Y-%m-%d %H:%M:%S UTC")
+
+
+def _wanted_file(event: ScriptEvent) -> Path:
+    return event.state_dir("nas") / "snapshots.wanted"
+
+
+def _lock_file(event: ScriptEvent) -> Path:
+    return event.state_dir("nas") / "snapshots.lock"
+
+
+def _result_file(event: ScriptEvent) -> Path:
+    return event.state_dir("nas") / "snapshots"

@@ -1,0 +1,139 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What a share needs of its file system: checks before a change, and the permissions of its root.
+
+Functions raise ServiceError.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+import tempfile
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final
+
+from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
+from ctdbpy.errors import ServiceError
+from ctdbpy.services.nas.entries import Share
+from ctdbpy.services.smb import accounts
+from ctdbpy.services.storage import acls, locations, quotas, shared_directory, snapshots
+from ctdbpy.services.storage.acls import Access, Account
+
+_ACL_OPTIONS: Final = {CEPHFS: "'ceph.client_acl_type=posix_acl'", GLUSTERFS: "'acl'"}
+#: Users create their own home there. They can list it, which smbd needs for the snapshots.
+_HOMES_MODE: Final = 0o1777
+
+
+@dataclass(slots=True)
+class Probes:
+    """Tries what shares need in a scratch directory, once for each file system."""
+
+    _passed: set[tuple[object, int]] = field(default_factory=set)
+
+    def require(self, share: Share, old: Share | None) -> None:
+        """Fail unless the file system can store what is new in a share."""
+        new = [each for each in _needs(share) if old is None or each not in _needs(old)]
+        for probe in new:
+            nearest = shared_directory.nearest_existing(share.path)
+            key = (probe, nearest.stat().st_dev)
+            is_read_only = os.statvfs(nearest).f_flag & os.ST_RDONLY
+            if key in self._passed or (is_read_only and probe in (_require_acls, _require_streams)):
+                continue
+            try:
+                with tempfile.TemporaryDirectory(
+                    prefix=shared_directory.MARKER_PREFIX, dir=nearest
+                ) as scratch:
+                    probe(share.path, scratch)
+            except (ServiceError, OSError) as error:
+                raise ServiceError(f"cannot share {share.path!r} in this way: {error}") from None
+            self._passed.add(key)
+
+
+def prepare_homes(path: str) -> None:
+    """Create the directory above the homes, or let users create theirs in one that exists."""
+    with shared_directory.opened(path) as directory:
+        os.chmod(directory, stat.S_IMODE(os.stat(directory).st_mode) | _HOMES_MODE)
+
+
+def grant(share: Share, uid: int, gid: int) -> bool:
+    """Create a share's directory, and give it all its permissions. False if it has files: it stays then.
+
+    uid, gid: its owner and group, or -1.
+    """
+    grants = [(accounts.find(name), Access.READ) for name in share.read]
+    grants += [(accounts.find(name), Access.MODIFY) for name in share.write]
+    grants += [(accounts.domain_admins(), Access.FULL)] if share.admins else []
+    mode = 0o700 if gid == -1 else 0o2770
+    entries = acls.posix_entries(mode, grants)
+    with shared_directory.opened(share.path) as directory:
+        if shared_directory.has_files(directory):
+            return False
+        os.chown(directory, uid, gid)
+        os.chmod(directory, mode)
+        for name in (acls.ACCESS_XATTR, acls.DEFAULT_XATTR):
+            os.setxattr(directory, name, acls.pack_posix(entries))
+        status = os.stat(directory)
+        owner, group = (
+            accounts.by_id(status.st_uid, is_group=False),
+            accounts.by_id(status.st_gid, is_group=True),
+        )
+        grants += [(owner, Access.FULL)] * (status.st_uid != 0) + [(group, Access.MODIFY)] * (gid != -1)
+        digest = acls.hash_posix(entries, status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode))
+        owner_sid = share.admins if share.admins and status.st_uid == 0 else owner.sid
+        os.setxattr(directory, acls.WINDOWS_XATTR, acls.pack_windows(owner_sid, group.sid, grants, digest))
+    return True
+
+
+def admit_admins(share: Share) -> bool:
+    """Let Domain Admins change the permissions of a directory that was there before, unless it has an ACL."""
+    if not share.admins or os.statvfs(share.path).f_flag & os.ST_RDONLY:
+        return False
+    with shared_directory.opened(share.path) as directory:
+        for name in (acls.ACCESS_XATTR, acls.WINDOWS_XATTR):
+            with suppress(OSError):
+                if os.getxattr(directory, name):
+                    return False
+        entries = acls.posix_entries(os.stat(directory).st_mode, [(accounts.domain_admins(), Access.FULL)])
+        os.setxattr(directory, acls.ACCESS_XATTR, acls.pack_posix(entries))
+    return True
+
+
+def _needs(share: Share) -> list[Callable[[str, str], None]]:
+    needs = {
+        _require_streams: share.acls or share.macos or share.time_machine,
+        _require_acls: share.acls,
+        quotas.require: share.quota,
+        snapshots.require: share.snapshots,
+    }
+    return [probe for probe, is_needed in needs.items() if is_needed]
+
+
+def _require_streams(_path: str, scratch: str) -> None:
+    if reason := _try_xattr(scratch, "user.DosStream.probe:$DATA", b"\0"):
+        raise ServiceError(
+            f"its file system stores no extended attributes ({reason}), so it cannot keep streams or Windows "
+            "ACLs; share it with --no-acls, and not for macOS"
+        )
+
+
+def _require_acls(path: str, scratch: str) -> None:
+    entries = acls.posix_entries(0o700, [(Account(is_group=True, id=1, sid=""), Access.READ)])
+    if reason := _try_xattr(scratch, acls.DEFAULT_XATTR, acls.pack_posix(entries)):
+        option = _ACL_OPTIONS.get(locations.kind_of(path), "that turns them on")
+        raise ServiceError(
+            f"its file system stores no POSIX ACLs ({reason}), which Windows ACLs need; "
+            f"mount it with the option {option}, or share it with --no-acls"
+        )
+    if reason := _try_xattr(scratch, acls.WINDOWS_XATTR, b"\0"):
+        raise ServiceError(f"cannot store the attribute {acls.WINDOWS_XATTR} ({reason}); give --no-acls")
+
+
+def _try_xattr(directory: str, name: str, value: bytes) -> str:
+    """Why an extended attribute cannot be stored, or ""."""
+    try:
+        os.setxattr(directory, name, value)
+        return "" if os.getxattr(directory, name) == value else "it is read back changed"
+    except OSError as error:
+        return str(error.strerror)

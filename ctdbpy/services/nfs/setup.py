@@ -1,0 +1,64 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Configures an NFS-Ganesha that is as its package has installed it, so that locks survive a failover.
+
+docs/how-to/nfs.md explains each setting.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.host.files.atomic import replace_file, rewrite_file
+from ctdbpy.services.nfs.servers.base import NfsServer
+from ctdbpy.services.nfs.servers.ganesha import Ganesha
+from ctdbpy.services.nfs.servers.selection import configured_server
+from ctdbpy.services.runtime import commands, service_control
+from ctdbpy.services.runtime.event import ScriptEvent
+
+_SETTINGS: Final = """
+# Added by ctdbctl. All nodes need the same ports and the same Server_Scope.
+NFS_CORE_PARAM {{
+    Protocols = 3, 4; mount_path_pseudo = true;
+    Enable_NLM = true; NLM_Port = {lock_port}; MNT_Port = 597;{newer}
+}}
+NFSv4 {{ Server_Scope = "ctdbpy"; RecoveryBackend = fs; Grace_Period = 10; }}
+"""
+#: Release 4 refuses the second one.
+_SINCE_6: Final = "\n    Enable_UDP = false; Allow_Set_Io_Flusher_Fail = true;"
+_EPOCH: Final = b'EPOCH_EXEC="/usr/bin/shuf -i 1-2147483647 -n 1"\n'
+_TIMEOUT_S: Final = 30
+
+
+def is_new(server: NfsServer) -> bool:
+    """Whether this is an NFS-Ganesha that nobody has configured or put into service."""
+    return (
+        isinstance(server, Ganesha)
+        and not server.event.is_enabled("60.nfs")
+        and server.config_file.exists()
+        and server.configuration_by_hand().is_empty
+    )
+
+
+def configure_if_new(event: ScriptEvent) -> None:
+    """Configure such a server, and rpc.statd. Raises ServiceError and OSError."""
+    server = configured_server(event)
+    if not (isinstance(server, Ganesha) and is_new(server)):
+        return
+    if service_control.is_systemd(server.event):
+        # These units would tell clients to reclaim their locks, in the name of the node's own address.
+        _run("systemctl", "mask", "rpc-statd-notify", "nfs-ganesha-lock")
+        _run("nfsconf", "--set", "statd", "port", str(server.status_port))
+        _run("nfsconf", "--set", "statd", "ha-callout", str(server.event.base / "statd-callout"))
+        options = Path(
+            "/etc/sysconfig/ganesha" if Path("/etc/sysconfig").is_dir() else "/etc/ganesha/nfs-ganesha"
+        )
+        if b"\nEPOCH_EXEC=" not in b"\n" + (old := options.read_bytes() if options.exists() else b""):
+            replace_file(options, old + b"\n" + _EPOCH, 0o644)
+    # This comes last, so that an attempt that has failed is repeated.
+    text = _SETTINGS.format(lock_port=server.lock_port, newer=_SINCE_6 if server.major_version >= 6 else "")
+    rewrite_file(server.config_file.resolve(), server.config_file.read_bytes() + text.encode())
+
+
+def _run(*argv: str) -> None:
+    commands.run(argv, timeout_s=_TIMEOUT_S)

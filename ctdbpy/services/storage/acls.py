@@ -1,0 +1,117 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The permissions of a share's root, as a POSIX ACL and as the Windows ACL of Samba's module acl_xattr.
+
+The kernel enforces the POSIX ACL, and smbd the Windows ACL. Samba's own tools can set the latter only through
+a login. It carries a hash of the POSIX ACL, the owner and the mode: after a `chmod` or `chown`, smbd ignores
+it and goes by the POSIX ACL. This module does no I/O.
+
+Source: linux/posix_acl_xattr.h, [MS-DTYP] 2.4, and Samba's librpc/idl/xattr.idl and smb_acl.idl.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import stat
+import struct
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import Final
+
+ACCESS_XATTR: Final = "system.posix_acl_access"
+DEFAULT_XATTR: Final = "system.posix_acl_default"
+WINDOWS_XATTR: Final = "security.NTACL"
+
+_USER_OBJ, _USER, _GROUP_OBJ, _GROUP, _MASK, _OTHER = 0x01, 0x02, 0x04, 0x08, 0x10, 0x20
+_SAMBA_TAGS: Final = {_USER: 1, _USER_OBJ: 2, _GROUP: 3, _GROUP_OBJ: 4, _OTHER: 5, _MASK: 6}
+_CREATOR_OWNER: Final = "S-1-3-0"
+_INHERIT, _INHERIT_ONLY = 0x3, 0xB
+#: Self-relative, with a DACL that is protected from inheritance and is inherited automatically.
+_CONTROL: Final = 0x9404
+#: The first two pointers that Samba's NDR library writes.
+_POINTERS: Final = (0x20000, 0x20004)
+
+#: A tag, the permission bits, and a uid, a gid or -1.
+PosixEntry = tuple[int, int, int]
+
+
+class Access(IntEnum):
+    """What Explorer calls "Read & execute", "Modify" and "Full control"."""
+
+    READ = 0x1200A9
+    MODIFY = 0x1301BF
+    FULL = 0x1F01FF
+
+
+@dataclass(frozen=True, slots=True)
+class Account:
+    """A user or a group. id: its uid or gid."""
+
+    is_group: bool
+    id: int
+    sid: str
+
+
+def posix_entries(mode: int, grants: Iterable[tuple[Account, Access]]) -> list[PosixEntry]:
+    """The permissions of a mode with these further ones, in the kernel's order."""
+    named: dict[tuple[int, int], int] = {}
+    for account, access in sorted(grants, key=lambda each: each[1]):
+        named[_GROUP if account.is_group else _USER, account.id] = 5 if access == Access.READ else 7
+    entries = [(_USER_OBJ, mode >> 6 & 7, -1), (_GROUP_OBJ, mode >> 3 & 7, -1), (_OTHER, mode & 7, -1)]
+    entries += [(tag, bits, number) for (tag, number), bits in named.items()]
+    entries += [(_MASK, 7, -1)] if named else []
+    return sorted(entries, key=lambda each: (each[0], each[2]))
+
+
+def pack_posix(entries: Iterable[PosixEntry]) -> bytes:
+    """The value of ACCESS_XATTR or DEFAULT_XATTR."""
+    packed = (struct.pack("<HHI", tag, bits, number & 0xFFFFFFFF) for tag, bits, number in entries)
+    return struct.pack("<I", 2) + b"".join(packed)
+
+
+def hash_posix(entries: Sequence[PosixEntry], uid: int, gid: int, mode: int) -> bytes:
+    """Samba's hash of a directory that has these entries as its access ACL and its default ACL."""
+    data = bytearray()
+
+    def push(layout: str, *values: int, align: int) -> None:
+        data.extend(bytes(-len(data) % align) + struct.pack(layout, *values))
+
+    push("<IIQQI", *_POINTERS, uid, gid, stat.S_IFDIR | mode, align=8)
+    for _ in _POINTERS:
+        push("<I", len(entries), align=4)
+        push("<II", len(entries), 0, align=8)
+        for tag, bits, number in entries:
+            push("<H", _SAMBA_TAGS[tag], align=8)
+            push("<H", _SAMBA_TAGS[tag], align=2)
+            if tag in (_USER, _GROUP):
+                push("<Q", number, align=8)
+            push("<I", bits, align=4)
+    return hashlib.sha256(data).digest()
+
+
+def pack_windows(owner: str, group: str, grants: Iterable[tuple[Account, Access]], digest: bytes) -> bytes:
+    """The value of WINDOWS_XATTR. All that is created in the directory inherits the grants.
+
+    owner, group: SIDs. digest: the result of `hash_posix`.
+    """
+    highest = {account.sid: access for account, access in sorted(grants, key=lambda each: each[1])}
+    aces = [_pack_ace(sid, access, _INHERIT) for sid, access in reversed(highest.items())]
+    aces.append(_pack_ace(_CREATOR_OWNER, Access.FULL, _INHERIT_ONLY))
+    dacl = struct.pack("<HHI", 2, 8 + sum(map(len, aces)), len(aces)) + b"".join(aces)
+    # Version 4, with SHA-256. Its other hash is for file systems without POSIX ACLs, and stays empty.
+    head = struct.pack("<HHIIH64s10sQ64s", 4, 4, *_POINTERS, 1, b"", b"posix_acl", 0, digest)
+    sids = [_pack_sid(owner), _pack_sid(group)]
+    # Samba counts the offsets from the start of the whole value.
+    at = len(head) + 20
+    descriptor = struct.pack("<HHIIII", 1, _CONTROL, at, at + len(sids[0]), 0, at + sum(map(len, sids)))
+    return b"".join([head, descriptor, *sids, dacl])
+
+
+def _pack_ace(sid: str, access: Access, flags: int) -> bytes:
+    trustee = _pack_sid(sid)
+    return struct.pack("<BBHI", 0, flags, 8 + len(trustee), access) + trustee
+
+
+def _pack_sid(sid: str) -> bytes:
+    revision, authority, *parts = map(int, sid.split("-")[1:])
+    return bytes([revision, len(parts)]) + authority.to_bytes(6) + struct.pack(f"<{len(parts)}I", *parts)

@@ -1,0 +1,101 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Where a directory lies inside CephFS or GlusterFS, for programs that do not use this host's mount."""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+from ctdbpy.config.schema import mounts
+from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS
+from ctdbpy.errors import ServiceError
+
+#: By the kind of a FUSE mount, the program that serves it.
+_FUSE_CLIENTS: Final = {"fuse.ceph-fuse": "ceph-fuse", "fuse.glusterfs": "glusterfs"}
+
+_read_mounts = cache(mounts.read_mounts)
+
+
+@dataclass(frozen=True, slots=True)
+class Location:
+    """kind: CEPHFS or GLUSTERFS. name: that of the file system or volume; "" for Ceph's default one.
+
+    user: the Ceph user of the mount. server: the host from which GlusterFS has got the volume's description.
+    """
+
+    kind: str
+    name: str
+    path: str
+    user: str = ""
+    server: str = ""
+
+
+def kind_of(path: str) -> str:
+    """CEPHFS, GLUSTERFS, or "" for another file system. The path must not lead through symbolic links."""
+    mount = mounts.containing_mount(path, _read_mounts())
+    return next((name for name, each in FILE_SYSTEMS.items() if mount and mount.kind in each.mount_kinds), "")
+
+
+def locate(path: str) -> Location:
+    """Where a path on one of the two file systems lies. Raises ServiceError."""
+    mount, kind = mounts.containing_mount(path, _read_mounts()), kind_of(path)
+    assert mount is not None and kind
+    below = f"{mount.root}/{PurePosixPath(path).relative_to(mount.mount_point)}"
+    if mount.kind in _FUSE_CLIENTS:
+        return from_command_line(kind, _fuse_command(mount), below)
+    return from_kernel_mount(mount.source, mount.options, below)
+
+
+def from_command_line(kind: str, words: tuple[str, ...], below: str) -> Location:
+    """The location of a path below the root of a FUSE mount, by its client's command line."""
+    options: dict[str, str] = {}
+    for word, following in zip(words, (*words[1:], ""), strict=True):
+        if word.startswith("-"):
+            name, has_value, value = word.lstrip("-").partition("=")
+            options.setdefault(name.replace("-", "_"), value if has_value else following)
+
+    def option(*names: str) -> str:
+        return next((options[each] for each in names if each in options), "")
+
+    if kind == CEPHFS:
+        user = option("id", "user") or option("name", "n").removeprefix("client.") or "admin"
+        path = _join(option("client_mountpoint", "r"), below)
+        return Location(kind, option("client_fs", "client_mds_namespace"), path, user=user)
+    volume, _, directory = option("volfile_id").strip("/").partition("/")
+    path = _join(directory or option("subdir_mount"), below)
+    return Location(kind, volume, path, server=option("volfile_server", "s"))
+
+
+def from_kernel_mount(source: str, options: str, below: str) -> Location:
+    """The same for the kernel's CephFS client. Source: mount.ceph(8)."""
+    values = {name: value for name, _, value in (each.partition("=") for each in options.split(","))}
+    if new := re.fullmatch(r"([^@]+)@[^.]*\.([^=]+)=(/.*)", source):
+        return Location(CEPHFS, new[2], _join(new[3], below), user=new[1])
+    path = _join(source.partition("/")[2], below)
+    return Location(CEPHFS, values.get("mds_namespace", ""), path, user=values.get("name", "guest"))
+
+
+@cache
+def _fuse_command(mount: mounts.Mount) -> tuple[str, ...]:
+    # A bind mount has the device of its source.
+    places = {each.mount_point for each in _read_mounts().values() if each.device == mount.device}
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            # Any user can give a process this name.
+            if (
+                process.stat().st_uid == 0
+                and (process / "comm").read_text() == f"{_FUSE_CLIENTS[mount.kind]}\n"
+            ):
+                words = tuple(os.fsdecode((process / "cmdline").read_bytes()).split("\0"))
+                if places.intersection(map(os.path.normpath, words)):
+                    return words
+    raise ServiceError(f"cannot find the process that serves '{mount.mount_point}'")
+
+
+def _join(root: str, below: str) -> str:
+    return os.path.normpath(f"/{root}/{below}").replace("//", "/")
