@@ -236,6 +236,8 @@ def test_a_node_is_disabled_and_resumed_by_keyboard(browser: Browser) -> None:
     browser.value("document.querySelector('[data-menu=\"1\"]').focus()")
     browser.press("Enter", 13, "\r")
     browser.wait("document.getElementById('ask').open")
+    browser.value("document.querySelector('#other-ways summary').focus()")
+    browser.press("Enter", 13, "\r")
     browser.value("document.querySelector('#ask [data-act=disable]').focus()")
     browser.press("Enter", 13, "\r")
     question = browser.wait(
@@ -386,6 +388,7 @@ def test_the_title_of_a_hidden_tab_follows_the_verdict(cluster: Cluster, browser
 @pytest.mark.long
 def test_a_question_warns_if_the_majority_would_end_by_now(cluster: Cluster, browser: Browser) -> None:
     browser.click('[data-menu="1"]')
+    browser.click("#other-ways summary")
     browser.click("#ask [data-act=shutdown]")
     see(browser, "#ask [data-sure]", "Shut down")
     assert "Warning" not in browser.value("document.getElementById('ask').innerText")
@@ -417,6 +420,11 @@ def test_a_share_is_added_used_and_removed(cluster: Cluster, browser: Browser) -
         samba.add_user(user, PASSWORD)
     see(browser, "#share-list", "/cluster/share", "served", "made by hand", "free of")
     browser.click("[data-form=share-add]")
+    browser.click("#ask details:last-of-type summary")
+    browser.type("#field-path", "/cluster/")
+    browser.wait("document.querySelector('#field-path-choices [value=\"/cluster/share\"]') !== null")
+    browser.click("#field-read")
+    browser.wait("document.querySelector('#field-read-choices [value=\"@users\"]') !== null")
     submit(
         browser,
         share="projects",
@@ -467,6 +475,15 @@ def test_a_share_is_added_used_and_removed(cluster: Cluster, browser: Browser) -
     browser.click("#field-read_only")
     submit(browser, comment="<b>node 1</b>", allow=" ")
     see(browser, '[data-key="share projects"]', "read-only", "<b>node 1</b>", "all users")
+    browser.click("[data-form=share-set]")
+    browser.click("#ask summary")
+    browser.click("#field-audit")
+    submit(browser, read="@users")
+    see(browser, '[data-key="share projects"]', "audit", "read: @users")
+    browser.click("[data-form=share-continuous]")
+    see(browser, "#ask", "turns it on")
+    submit(browser)
+    see(browser, "#tasks", "'projects' has durable handles")
     browser.click("[data-form=share-remove]")
     see(browser, "#ask", "its files stay")
     submit(browser)
@@ -544,6 +561,33 @@ def test_an_export_is_added_changed_and_removed() -> None:
             browser.click("[data-form=export-remove]")
             submit(browser)
             browser.wait("!document.querySelector('[data-form=export-set]')", timeout_s=LIMIT_S)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_a_lun_is_added_and_removed() -> None:
+    with Lab(nodes=1, clients=1) as lab:
+        nas = Nas(lab, "70.iscsi")
+        start_api(lab)
+        with login_link(lab.path("n0", DEFAULT_SOCKET)) as link, open_page(link) as browser:
+            browser.click("[data-form=lun-add]")
+            target, address = "iqn.2026-11.com.example:mail", "10.78.0.201"
+            submit(
+                browser,
+                target=target,
+                file="/cluster/disk",
+                size="8M",
+                address=address,
+                initiator=lab.address("c0"),
+            )
+            see(browser, "#lun-list", f"LUN 1 of {target}", "/cluster/disk", address)
+            assert (
+                nas.run("c0", "iscsi-readcapacity16", "-s", f"iscsi://{address}/{target}/1").stdout
+                == f"{8 << 20}\n"
+            )
+            browser.click("[data-form=lun-remove]")
+            submit(browser)
+            browser.wait("!document.querySelector('[data-form=lun-remove]')", timeout_s=LIMIT_S)
 
 
 @pytest.mark.long

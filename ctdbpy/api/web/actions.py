@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final, get_origin
 
-from ctdbpy.admin.commands import addresses, clients, cluster, domain, exports, nodes, shares
+from ctdbpy.admin.commands import addresses, clients, cluster, domain, exports, luns, nodes, shares
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
 from ctdbpy.admin.commands.definition import REQUIRED, Command, Role, loggable, parameters_of
 from ctdbpy.admin.commands.table import CONFIRMATIONS, ROLES
@@ -57,6 +57,10 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "share-add": Action(shares.add, "Add share", "'{share}'"),
     "share-set": Action(shares.set_, "Change share", "'{share}'"),
     "share-remove": Action(shares.remove, "Remove share", "'{share}'"),
+    "share-continuous": Action(shares.continuous, "Continuous availability", "'{share}'"),
+    "share-snapshot": Action(shares.snapshot, "Take snapshot", "'{share}'"),
+    "lun-add": Action(luns.add, "Add LUN", "'{file}'"),
+    "lun-remove": Action(luns.remove, "Remove LUN", "{number} of '{target}'"),
     "export-add": Action(exports.add, "Add export", "'{path}'"),
     "export-set": Action(exports.set_, "Change export", "'{path}'"),
     "export-remove": Action(exports.remove, "Remove export", "'{path}'"),

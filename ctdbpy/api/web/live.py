@@ -47,7 +47,7 @@ _STORAGE_S: Final = 10.0
 _TIMELINE_MIN_S: Final = 2.0
 #: These lists start processes on the nodes. A change triggers an earlier poll, but not before their minimum.
 _LISTS_S: Final = 60.0
-_LISTS_MIN_S: Final = {"shares": 3.0, "exports": 3.0, "clients": 10.0}
+_LISTS_MIN_S: Final = {"shares": 3.0, "exports": 3.0, "luns": 3.0, "clients": 10.0}
 #: A browser with this many unread messages is disconnected. It then reconnects and gets the full state.
 UNREAD_MAX: Final = 200
 #: Browsers get this many of the newest events and samples when they connect.

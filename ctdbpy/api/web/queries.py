@@ -11,23 +11,27 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
-from ctdbpy.admin.commands import clients, domain, exports, shares
+from ctdbpy.admin.commands import clients, domain, exports, luns, shares
 from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.admin.commands.definition import Command
 from ctdbpy.api.command_runner import CommandRunner, cache_key
 from ctdbpy.client.tasks import spawn
 from ctdbpy.errors import CtdbpyError
 
-#: Any role may run these.
 QUERIES: Final[Mapping[str, Command]] = {
     "shares": shares.list_,
     "exports": exports.list_,
+    "luns": luns.list_,
+    "directories": shares.directories,
+    "groups": shares.groups,
     "clients": clients.list_,
     "files": clients.files,
     "why-file": clients.why_file,
     "plan-close": clients.plan_close,
     "domain": domain.status,
 }
+#: These are for administrators. Any role may run the others.
+ADMIN_QUERIES: Final = ("directories", "groups")
 #: Further queries are refused, not queued.
 RUNNING_MAX: Final = 6
 

@@ -53,7 +53,7 @@ from ctdbpy.api.web.actions import (
 )
 from ctdbpy.api.web.details import address_details, node_details
 from ctdbpy.api.web.live import LiveFeed, encode_event
-from ctdbpy.api.web.queries import QUERIES
+from ctdbpy.api.web.queries import ADMIN_QUERIES, QUERIES
 from ctdbpy.api.web.sessions import SESSION_LIFETIME_S, Sessions, WebSession, WebUser
 from ctdbpy.client.tasks import spawn
 from ctdbpy.errors import CtdbpyError
@@ -305,11 +305,13 @@ class WebServer:
         return await self._respond_with(judge)
 
     async def _query(self, request: web.Request) -> web.Response:
-        self._session(request)
+        role = self._session(request).user.role
         body = await _json(request)
         name = body.get("query")
         if not isinstance(name, str) or name not in QUERIES:
             return _error(400, f"there is no query {name!r}")
+        if name in ADMIN_QUERIES and role < Role.ADMINISTER:
+            return _error(403, f"role '{role.name.lower()}' may not do this")
         try:
             arguments = parse_arguments(name, QUERIES[name], body)
         except InvalidAction as error:

@@ -30,13 +30,23 @@ const nodeOf = (number) => state.status.nodes.find((node) => node.node === numbe
 export function menu(number) {
   const node = nodeOf(number);
   const offered = session.actions.filter((action) => action.is_for_nodes && isApplicable(action.name, node));
+  const list = (actions) => h("ul", { class: "menu" }, actions.map((action) =>
+    h("li", {},
+      h("button", { type: "button", "data-act": action.name, "data-node": number }, USUAL[action.name]?.title ?? action.title),
+      h("p", {}, USUAL[action.name]?.about ?? action.about))));
+  const others = offered.filter((action) => !USUAL[action.name]);
   dialog(`${nodeName(node)}: what should happen?`, [
-    h("ul", { class: "menu" }, offered.map((action) =>
-      h("li", {},
-        h("button", { type: "button", "data-act": action.name, "data-node": number }, action.title),
-        h("p", {}, action.about)))),
+    list(offered.filter((action) => USUAL[action.name])),
+    others.length > 0 && h("details", { id: "other-ways" }, h("summary", {}, "Other ways to take it out of service"), list(others)),
   ], []);
 }
+
+// The actions that the menu shows at once.
+const USUAL = {
+  drain: { title: "Start maintenance", about: "Drains the node: its clients move to the others. You can then patch or restart it." },
+  resume: {},
+  "confirm-off": {},
+};
 
 function isApplicable(name, node) {
   if (node.state.includes("DISCONNECTED")) return name === "confirm-off";

@@ -32,20 +32,44 @@ export async function loadDialog(title, request) {
   return null;
 }
 
-// A field is { name, label, help, value, required, type, choices }. A boolean value makes a checkbox, and an
-// array a list with commas.
-export const renderFields = (fields) => fields.map(({ name, label, help, value = "", required, type, choices }) => {
+// A field is { name, label, help, value, required, type, choices, suggest }. A boolean value makes a checkbox,
+// and an array a list with commas. `suggest` returns what could complete a text. A group is { title, fields },
+// and is folded unless one of its fields is set.
+export const renderFields = (fields) => fields.map((field) => (field.fields
+  ? h("details", { open: field.fields.some(({ value }) => value === true || value?.length > 0) }, h("summary", {}, field.title), renderFields(field.fields))
+  : renderField(field)));
+
+function renderField({ name, label, help, value = "", required, type, choices, suggest }) {
   const id = `field-${name}`;
+  const text = () => h("input", { id, type, required, list: suggest && `${id}-choices`, value: [value].flat().join(", "), autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
   const input = choices ? [label, h("select", { id }, choices.map(([words, each]) => h("option", { value: each }, words)))]
     : typeof value === "boolean" ? [h("input", { id, type: "checkbox", checked: value }), " ", label]
-    : [label, h("input", { id, type, required, value: [value].flat().join(", "), autocomplete: "off", autocapitalize: "off", spellcheck: "false" })];
-  return h("label", { class: "field" }, input, help && h("small", {}, help));
-});
+    : [label, text()];
+  return h("label", { class: "field" }, input, suggest && picker(input[1], suggest, Array.isArray(value)), help && h("small", {}, help));
+}
+
+// Offers completions of an input, or of the last item in it. One query runs at a time.
+function picker(input, suggest, isList) {
+  const options = h("datalist", { id: `${input.id}-choices` });
+  let isAsking = false;
+  input.onfocus = input.oninput = async () => {
+    if (isAsking) return;
+    isAsking = true;
+    for (let asked = null; asked !== input.value;) {
+      asked = input.value;
+      const head = isList ? asked.match(/^(.*,\s*)?/)[0] : "";
+      const found = await suggest(asked.slice(head.length));
+      options.replaceChildren(...found.map((each) => h("option", { value: head + each })));
+    }
+    isAsking = false;
+  };
+  return options;
+}
 
 // The entries that are required or changed. So a form does not undo another administrator's change.
 export function readFields(fields) {
   const entries = {};
-  for (const { name, value = "", required, type, choices } of fields) {
+  for (const { name, value = "", required, type, choices } of fields.flatMap((field) => field.fields ?? field)) {
     const input = byId(`field-${name}`);
     const entry = choices ? Number(input.value)
       : typeof value === "boolean" ? input.checked

@@ -8,6 +8,7 @@ import { byId, formatClock, setNodeNames, nodeName, setClock, h, show } from "./
 import * as domain from "./domain.js";
 import * as graphs from "./graphs.js";
 import * as incidents from "./incidents.js";
+import * as luns from "./luns.js";
 import { showScripts } from "./scripts.js";
 import { follow, logIn, logOut, session, popLinkToken } from "./session.js";
 import * as shares from "./shares.js";
@@ -30,6 +31,7 @@ function draw() {
     showOverview();
     actions.showTasks();
     shares.showShares(status);
+    luns.showLuns();
     clients.showClients();
     domain.showDomain(status);
     showNodes(status, graphs.newest());
@@ -76,6 +78,7 @@ const HANDLERS = {
   timeline: incidents.setTimeline,
   shares: (data) => shares.setList("shares", data),
   exports: (data) => shares.setList("exports", data),
+  luns: luns.setLuns,
   clients: clients.setClients,
   figures(data) {
     graphs.add(data.samples);
@@ -145,7 +148,7 @@ document.addEventListener("click", (event) => {
   const { act, menu, address, move, node, only, about, all, form, subject, file, dismiss } = button.dataset;
   if (about) actions.showNodeDetails(Number(about));
   else if (all) actions.confirmClusterAction(all);
-  else if (form) ({ ...shares.FORMS, ...domain.FORMS })[form](subject);
+  else if (form) ({ ...shares.FORMS, ...luns.FORMS, ...domain.FORMS })[form](subject);
   else if (file) clients.explainFile(file);
   else if (act) actions.act(act, Number(node));
   else if (dismiss) actions.dismiss(dismiss);

@@ -3,6 +3,7 @@
 
 import { formButton, openForm } from "./actions.js";
 import { byId, cardTable, formatBytes, h, note, pluralize, show, stateLabel, svg, timeElement, withNodeNames } from "./dom.js";
+import { query } from "./session.js";
 
 const NEARLY_FULL_PERCENT = 90;
 const TITLES = { shares: "SMB shares", exports: "NFS exports" };
@@ -58,7 +59,7 @@ export function fullest() {
 
 export function showShares(status) {
   const rows = allRows();
-  show(byId("share-buttons"), formButton("share-add", "Add share…"), formButton("export-add", "Add NFS export…"));
+  show(byId("share-buttons"), formButton("share-add", "Add share…"), formButton("export-add", "Add NFS export…"), formButton("lun-add", "Add iSCSI LUN…"));
   show(byId("share-list"),
     rows.length ? cardTable(["Share", "State", "Space", "Access", ""], rows.map((row) => renderRow(row, status))) : isComplete() && note("Nothing is shared yet."),
     Object.entries(lists).map(([kind, list]) => list.error
@@ -70,34 +71,67 @@ function renderRow(row, status) {
   const [kind, name] = row.share ? ["share", row.share] : ["export", row.path];
   const state = stateOf(row, status);
   return { key: `${kind} ${name}${row.is_managed || row.share ? "" : ` ${row.export_id} ${row.clients}`}`, cells: [
-    [name, h("span", { class: "badge" }, row.share ? "SMB" : "NFS"), row.share && h("small", {}, [row.path, row.comment].filter(Boolean).join(" · "))],
+    [name, h("span", { class: "badge" }, row.share ? "SMB" : "NFS"), featuresOf(row).map((each) => h("span", { class: "badge" }, each)), row.share && h("small", {}, [row.path, row.comment].filter(Boolean).join(" · "))],
     [stateLabel(state.level, state.words), state.why && h("small", {}, state.why)],
     row.size_bytes
       ? [svg("svg", { class: "usage", "aria-hidden": "true" }, svg("rect", { class: spaceLevel(row), width: `${percentUsed(row)}%`, height: "100%" })),
         h("small", {}, `${percentUsed(row)} % used, ${freeSpace(row)}`)]
       : "–",
-    [row.is_read_only ? "read-only" : "read, write", h("small", {}, (row.allow ?? row.clients).join(", ") || (row.share ? "all users" : ""))],
+    accessOf(row),
     row.is_managed
-      ? [formButton(`${kind}-set`, "Change…", name), " ", formButton(`${kind}-remove`, "Remove…", name)]
+      ? [formButton(`${kind}-set`, "Change…", name), " ", row.snapshots ? formButton("share-snapshot", "Snapshot…", name) : null, " ",
+        row.share ? formButton("share-continuous", "Availability…", name) : null, " ", formButton(`${kind}-remove`, "Remove…", name)]
       : h("small", { title: "Change it where it is configured" }, "made by hand"),
   ] };
 }
 
+const featuresOf = (row) => [row.is_continuous && "continuous", ...(row.purposes ?? []), row.snapshots && "snapshots", row.quota_bytes && "quota"].filter(Boolean);
+
+function accessOf(row) {
+  const access = row.is_read_only ? "read-only" : "read, write";
+  const lines = [["may connect", row.allow], [row.is_read_only ? "read" : "write", row.write], ["read", row.read]].filter(([, names]) => names?.length);
+  if (!row.read?.length && !row.write?.length) return [access, h("small", {}, (row.allow ?? row.clients).join(", ") || (row.share ? "all users" : ""))];
+  return lines.map(([what, names]) => h("small", {}, `${what}: ${names.join(", ")}`));
+}
+
 // -- forms ----------------------------------------------------------------------------------------------
 
-const DIRECTORY = [
-  { name: "path", label: "Directory", required: true, help: "On the cluster file system. It is created if needed." },
-  { name: "owner", label: "Owner (optional)" },
-  { name: "group", label: "Group that can write (optional)", help: "Owner and group apply to a new or empty directory." },
-];
+const choices = async (name, values) => (await query(name, values)).choices ?? [];
+export const suggestDirectories = (prefix) => choices("directories", { prefix });
+const suggestGroups = (part) => choices("groups", { part });
+const suggestNames = async (text) => (await suggestGroups(text.replace(/^@/, ""))).map((each) => `@${each}`);
 
+const PATH = { name: "path", label: "Directory", required: true, suggest: suggestDirectories, help: "On the cluster file system. It is created if needed." };
+const OWNERS = [
+  { name: "owner", label: "Owner (optional)" },
+  { name: "group", label: "Group that can write (optional)", suggest: suggestGroups, help: "Owner and group apply to a new or empty directory." },
+];
+const NEW_SHARE = { allow: [], read: [], write: [], purposes: [], is_read_only: false, is_browseable: true, has_acls: true, snapshots: "" };
 const shareFields = (row) => [
   { name: "comment", label: "Description (optional)", value: row.comment },
-  { name: "allow", label: "Who may connect", value: row.allow, help: "Users and @groups, with commas between them. Empty: all users." },
-  { name: "read_only", label: "Read-only", value: row.is_read_only },
-  { name: "browseable", label: "Visible in the list of shares", value: row.is_browseable },
+  { name: "write", label: "Who may write", value: row.write, suggest: suggestNames, help: "Users and @groups, with commas between them." },
+  { name: "read", label: "Who may read", value: row.read, suggest: suggestNames, help: "If both are empty, all users may connect." },
+  { title: "Purposes", fields: [
+    ...(row.share ? [] : [{ name: "homes", label: "Home directories", value: false, help: "Each user gets a private directory. Name the share 'homes'." }]),
+    { name: "macos", label: "For Macs", value: row.purposes.includes("macos") },
+    { name: "time_machine", label: "For Time Machine", value: row.purposes.includes("time machine") },
+    { name: "audit", label: "Keep an audit log", value: row.purposes.includes("audit") },
+  ] },
+  { title: "Quota and Previous Versions", fields: [
+    { name: "quota", label: "Quota", value: row.quota_bytes ? formatBytes(row.quota_bytes) : "", help: "Such as 500G. Needs CephFS or GlusterFS." },
+    { name: "snapshots", label: "Snapshots to keep", value: row.snapshots, help: "Such as hourly=24,daily=7. A lower count deletes some. Needs CephFS." },
+  ] },
+  { title: "More", fields: [
+    ...(row.share ? [] : OWNERS),
+    { name: "allow", label: "Who else may connect", value: row.allow, suggest: suggestNames, help: "This grants no access to files." },
+    { name: "read_only", label: "Read-only", value: row.is_read_only },
+    { name: "hidden", label: "Hidden in the list of shares", value: !row.is_browseable },
+    { name: "no_acls", label: "Keep no Windows ACLs and streams", value: !row.has_acls },
+  ] },
 ];
-
+const shareEntries = ({ hidden, no_acls, ...entries }) =>
+  ({ ...entries, ...(hidden !== undefined && { browseable: !hidden }), ...(no_acls !== undefined && { acls: !no_acls }) });
+const shareOf = (name) => lists.shares.rows.find((row) => row.share === name);
 const exportFields = (row) => [
   { name: "clients", label: "Clients", value: row.clients, required: true, help: "Hosts or networks, such as 192.0.2.0/24, with commas between them." },
   { name: "read_only", label: "Read-only", value: row.is_read_only },
@@ -107,15 +141,23 @@ const exportFields = (row) => [
 export const FORMS = {
   "share-add": () => openForm("share-add", {
     staysOpen: true,
-    fields: [{ name: "share", label: "Name", required: true }, ...DIRECTORY, ...shareFields({ allow: [], is_read_only: false, is_browseable: true })],
+    fields: [{ name: "share", label: "Name", required: true }, PATH, ...shareFields(NEW_SHARE)],
+    convert: shareEntries,
   }),
   "share-set": (share) => openForm("share-set", {
     staysOpen: true, subject: share, values: { share },
-    fields: shareFields(lists.shares.rows.find((row) => row.share === share)),
-    convert: (entries) => ({ ...entries, allow_all: entries.allow?.length === 0 }),
+    fields: shareFields(shareOf(share)),
+    convert: (entries) => ({ ...shareEntries(entries), allow_all: entries.allow?.length === 0, no_readers: entries.read?.length === 0, no_writers: entries.write?.length === 0 }),
+  }),
+  "share-snapshot": (share) => openForm("share-snapshot", { subject: share, values: { share } }),
+  "share-continuous": (share) => openForm("share-continuous", {
+    staysOpen: true, subject: share, values: { share, off: shareOf(share).is_continuous },
+    question: shareOf(share).is_continuous
+      ? "this turns it off: open files will no longer survive the loss of a node. Have clients close their files first"
+      : "this turns it on: open files and locks will survive the loss of a node. For the first such share smbd restarts, which ends all SMB connections",
   }),
   "share-remove": (share) => openForm("share-remove", { subject: share, values: { share } }),
-  "export-add": () => openForm("export-add", { staysOpen: true, fields: [...DIRECTORY, ...exportFields({ clients: [], is_read_only: false, root_squash: true })] }),
+  "export-add": () => openForm("export-add", { staysOpen: true, fields: [PATH, ...OWNERS, ...exportFields({ clients: [], is_read_only: false, root_squash: true })] }),
   "export-set": (path) => openForm("export-set", {
     staysOpen: true, subject: path, values: { path },
     fields: exportFields(lists.exports.rows.find((row) => row.is_managed && row.path === path)),

@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: GPL-3.0-or-later
+// iSCSI LUNs, and the forms that add and remove them.
+
+import { formButton, openForm } from "./actions.js";
+import { byId, cardTable, h, note, show, withNodeNames } from "./dom.js";
+import { suggestDirectories } from "./shares.js";
+
+// After an error, the rows of the last good answer stay.
+let list = { luns: [] };
+
+export function setLuns(answer) {
+  list = answer.error ? { ...list, error: answer.error } : answer;
+}
+
+const nameOf = (lun) => `LUN ${lun.number} of ${lun.target}`;
+
+export function showLuns() {
+  show(byId("lun-list"),
+    list.luns.length > 0 && cardTable(["LUN", "Address", "Access", ""], list.luns.map((lun) => ({ key: nameOf(lun), cells: [
+      [nameOf(lun), h("span", { class: "badge" }, "iSCSI"), h("small", {}, lun.file)],
+      lun.address,
+      [lun.is_read_only ? "read-only" : "read, write", h("small", {}, lun.initiators.join(", "))],
+      lun.is_managed ? formButton("lun-remove", "Remove…", nameOf(lun)) : h("small", { title: "Change it in iscsi.yaml" }, "made by hand"),
+    ] }))),
+    list.error && note(`The LUNs are unknown: ${withNodeNames(list.error)}`));
+}
+
+export const FORMS = {
+  "lun-add": () => openForm("lun-add", { staysOpen: true, fields: [
+    { name: "target", label: "Target", required: true, suggest: () => [...new Set(list.luns.map((lun) => lun.target))], help: "Such as iqn.2026-11.com.example:mail. It is created if needed." },
+    { name: "file", label: "File", required: true, suggest: suggestDirectories, help: "On the cluster file system." },
+    { name: "size", label: "Size of a new file", help: "Such as 100G." },
+    { name: "address", label: "Public address of a new target" },
+    { name: "initiator", label: "Initiators", value: [], help: "Names, addresses or networks, with commas between them." },
+    { name: "read_only", label: "Read-only", value: false },
+    { name: "sparse", label: "Do not reserve its space", value: false },
+    { name: "reservations_lost", label: "Accept that a failover loses persistent reservations", value: false, help: "A target with several initiators needs this." },
+  ] }),
+  "lun-remove": (name) => {
+    const { target, number } = list.luns.find((lun) => nameOf(lun) === name);
+    openForm("lun-remove", { values: { target, number } });
+  },
+};
