@@ -8,33 +8,54 @@ from contextlib import contextmanager
 
 import pytest
 
+from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import booted
 from ctdbpy.lab.stack.storage import CephFs
 from tests.cluster import manual
 
 FILE_SYSTEMS = ("CephFS", "GlusterFS")
-HOW_TOS = ("domain", "nfs", "iscsi", "monitoring", "backup", "virtual-machines", "maintenance")
+HOW_TOS = (
+    "domain",
+    "permissions",
+    "purposes",
+    "previous-versions",
+    "nfs",
+    "iscsi",
+    "monitoring",
+    "backup",
+    "virtual-machines",
+    "maintenance",
+)
 PAGES = ("start/first-cluster.md", *(f"how-to/{name}.md" for name in HOW_TOS))
 
 
-def steps_for(file_system: str) -> list[manual.Step]:
+def steps_for(file_system: str, pages: tuple[str, ...] = PAGES) -> list[manual.Step]:
     """packaging/first_start.py follows the first cluster's section about other file systems."""
     skipped = {f"On {name}" for name in (*FILE_SYSTEMS, "another file system") if name != file_system}
-    return [step for page in PAGES for step in manual.read_steps(page, skipped)]
+    skipped |= set() if file_system == "CephFS" else {"Snapshots"}
+    return [step for page in pages for step in manual.read_steps(page, skipped)]
 
 
 @contextmanager
-def new_hosts(file_system: str) -> Iterator[booted.BootedLab]:
+def new_hosts(file_system: str, samba: str = "4.22") -> Iterator[booted.BootedLab]:
     """What the first page asks for. The nodes know nothing of each other's keys, of Ceph or of the domain."""
     packages = manual.packages([step for name in FILE_SYSTEMS for step in steps_for(name)])
-    image = booted.image("4.22", packages=["curl", "gpg", *CephFs.packages, *packages])
+    image = booted.image(samba, packages=["curl", "gpg", *CephFs.packages, *packages])
     with booted.BootedLab(image, domain=True, ssh=False, shared=False, ceph=file_system == "CephFS") as lab:
         for host in (*lab.nodes, lab.client):
-            host.shell("rm -rf /var/lib/apt/lists/*")  # Otherwise apt would try to fetch updates.
+            # Otherwise apt would try to fetch updates. Without its lists it knows no release, either.
+            host.shell("rm -rf /var/lib/apt/lists/*; sed -i /Default-Release/d /etc/apt/apt.conf.d/lab")
         lab.on_nodes("echo nameserver 127.0.0.1 >/etc/resolv.conf; sed -i 's/ winbind//' /etc/nsswitch.conf")
         lab.on_nodes("mkdir /bricks; mount -t tmpfs tmpfs /bricks")
         # systemd-nspawn makes the settings of a host's own network read-only; 61.nlm-forward changes them.
         lab.on_nodes("mount --bind /proc/sys/net /proc/sys/net; mount -o remount,bind,rw /proc/sys/net")
+        lab.controller.shell(
+            f"""
+            samba-tool user add dan {PASSWORD}
+            samba-tool group add sales; samba-tool group addmembers sales clara
+            samba-tool group add audit; samba-tool group addmembers audit dan
+            """
+        )
         yield lab
 
 
