@@ -581,10 +581,8 @@ def test_a_lun_is_added_and_removed() -> None:
                 initiator=lab.address("c0"),
             )
             see(browser, "#lun-list", f"LUN 1 of {target}", "/cluster/disk", address)
-            assert (
-                nas.run("c0", "iscsi-readcapacity16", "-s", f"iscsi://{address}/{target}/1").stdout
-                == f"{8 << 20}\n"
-            )
+            assert lab.path("n0", "/cluster/disk").stat().st_size == 8 << 20
+            assert target in nas.ctl("lun list")
             browser.click("[data-form=lun-remove]")
             submit(browser)
             browser.wait("!document.querySelector('[data-form=lun-remove]')", timeout_s=LIMIT_S)

@@ -73,6 +73,7 @@ def test_an_unknown_share_is_refused(stage, name):
 @pytest.mark.parametrize(("export", "status"), [("/srv", 1), ("/srv/machines/a", 1), ("/srv/machines2", 0)])
 def test_a_share_whose_files_nfs_exports_is_refused(stage, export, status):
     enable(stage, "60.nfs")
+    stage.stub("exportfs", f"echo '{export} <world>'")
     (stage.base / "exports").write_text(f"{export} *(rw)\n")
     assert run(stage, "continuous", "try", "machines")[0] == status
     assert (stage.home / "smb.conf").read_text() == SMB_CONF

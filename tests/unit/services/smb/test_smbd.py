@@ -87,7 +87,7 @@ def monitor_without_session(stage: Stage, **options: str) -> tuple[int, str]:
 
 def test_startup_restarts_it(stage: Stage) -> None:
     assert run(stage, "startup", CTDB_SERVICE_SMB="mysmb") == (0, "")
-    assert stage.asked() == ["systemctl stop mysmb", "systemctl start mysmb"]
+    assert stage.asked() == ["testparm -v -s", "systemctl stop mysmb", "systemctl start mysmb"]
 
 
 def test_a_file_with_the_public_interfaces_is_written_for_smb_conf(stage: Stage) -> None:
