@@ -35,8 +35,13 @@ from ctdbpy.wire.constants import HANDLE_BACKUP_SUFFIX
 
 #: Hash chains of a new file: upstream's tunable DatabaseHashSize.
 HASH_SIZE: Final = 100001
-#: libtdb copies the whole hash table for each transaction, and each open of a persistent handle takes five.
-_HANDLE_BACKUP_HASH_SIZE_MAX: Final = 10007
+#: The most hash chains of persistent databases, by the ends of their names.
+_HASH_SIZES_MAX: Final = {
+    # libtdb copies the whole hash table for each transaction; an open of a persistent handle takes five.
+    HANDLE_BACKUP_SUFFIX: 10007,
+    # Without winbindd, smbd walks all chains at each open of a file. An unclustered Samba has this size, too.
+    "group_mapping.tdb": 131,
+}
 
 # errno of an OpenError if the file is not a TDB, or has another version or hash function.
 _BAD_CONTENT: Final = (0, errno.EIO, errno.EINVAL)
@@ -148,6 +153,7 @@ def _is_empty(tdb: Tdb) -> bool:
 
 
 def _open_persistent(path: Path, name: str, flags: int, hash_size: int, now: datetime) -> Tdb:
+    size_max = next((size for end, size in _HASH_SIZES_MAX.items() if name.endswith(end)), None)
     try:
         journal.replay(os.fspath(path))
     except journal.DamagedJournal as error:
@@ -166,10 +172,36 @@ def _open_persistent(path: Path, name: str, flags: int, hash_size: int, now: dat
         except StoreError as error:
             tdb.close()
             raise _rename_corrupt(path, name, str(error), now) from error
-        return tdb
-    if name.endswith(HANDLE_BACKUP_SUFFIX):
-        hash_size = min(hash_size, _HANDLE_BACKUP_HASH_SIZE_MAX)
-    return Tdb.open(path, hash_size=hash_size, flags=flags)
+        if size_max is None or tdb.hash_size <= size_max:
+            return tdb
+        with tdb:
+            _rewrite(tdb, path, size_max)
+        return Tdb.open(path, flags=flags, open_flags=os.O_RDWR)
+    return Tdb.open(path, hash_size=min(hash_size, size_max or hash_size), flags=flags)
+
+
+def _rewrite(tdb: Tdb, path: Path, hash_size: int) -> None:
+    """Replace a file by a copy with another number of chains. On a full disk, the file stays as it is."""
+    temporary = path.with_name(f".{path.name}.new")
+    try:
+        temporary.unlink(missing_ok=True)
+        with Tdb.open(temporary, hash_size=hash_size, flags=NOSYNC) as copy:
+            for key, value in tdb.traverse():
+                copy.store(key, value)
+        status = path.stat()
+        os.chown(temporary, status.st_uid, status.st_gid)
+        os.chmod(temporary, status.st_mode)
+        sync_path(os.fspath(temporary))
+        temporary.rename(path)
+    except (OSError, StoreError):
+        with suppress(OSError):
+            temporary.unlink()
+        return
+    try:
+        # Otherwise a power loss could bring back the old file, without the commits that follow.
+        sync_path(os.fspath(path.parent))
+    except OSError as error:
+        raise StoreError(f"cannot sync {os.fspath(path.parent)!r}: {error.strerror}") from error
 
 
 def _rename_corrupt(path: Path, name: str, reason: str, now: datetime) -> CorruptDatabase:

@@ -181,7 +181,28 @@ def test_health_is_kept_for_any_name(tmp_path: Path) -> None:
     health.close()
 
 
-@pytest.mark.parametrize(("name", "chains"), [("brlock_persistent.tdb", 10007), ("secrets.tdb", 100001)])
-def test_only_backups_of_handles_get_a_smaller_hash_table(tmp_path, name, chains):
+@pytest.mark.parametrize(
+    ("name", "chains"),
+    [("brlock_persistent.tdb", 10007), ("group_mapping.tdb", 131), ("secrets.tdb", 100001)],
+)
+def test_the_hash_table_fits_the_database(tmp_path, name, chains):
     with open_database(tmp_path, name, 0, DatabaseKind.PERSISTENT) as tdb:
         assert tdb.hash_size == chains
+
+
+@pytest.mark.parametrize("is_disk_full", [False, True])
+def test_an_existing_file_gets_the_smaller_hash_table_and_loses_nothing(tmp_path, is_disk_full):
+    path, records = (
+        tmp_path / "group_mapping.tdb.0",
+        {b"%d" % number: bytes(24 + number) for number in range(500)},
+    )
+    with Tdb.open(path, hash_size=100001) as tdb:
+        for key, value in records.items():
+            tdb.store(key, value)
+    path.chmod(0o640)
+    if is_disk_full:
+        (tmp_path / ".group_mapping.tdb.0.new").mkdir()  # The copy cannot be written then, either.
+    with open_database(tmp_path, "group_mapping.tdb", 0, PERSISTENT) as tdb:
+        assert (tdb.hash_size, dict(tdb.traverse())) == (100001 if is_disk_full else 131, records)
+    assert path.stat().st_mode & 0o777 == 0o640
+    assert persistent_files(tmp_path, 0) == {"group_mapping.tdb": path}
