@@ -22,6 +22,7 @@ cdef enum:
     CALL_VACUUM = 2
     CALL_WANT_READONLY = 4
     CALL_READ_IN_PLACE = 0x10000
+    CALL_IF_EMPTY = 0x20000
 
 cdef enum CallId:
     CALL_NULL = 0xFF000001
@@ -40,7 +41,8 @@ cdef class PendingCalls(PacketQueues):
     cdef void send_call(self, Db *db, uint32_t dmaster, uint32_t client_id, const char *p, size_t n,
                         const char *key, uint32_t keylen) noexcept nogil
     cdef cbool may_read_in_place(self, Conn *conn, PendingCall *pending) noexcept nogil
-    cdef void migrate_here(self, Db *db, uint32_t dmaster, const char *key, uint32_t keylen) noexcept nogil
+    cdef void migrate_here(self, Db *db, uint32_t dmaster, const char *key, uint32_t keylen,
+                           uint32_t flags) noexcept nogil
     cdef uint32_t choose_target(self, Db *db, PendingCall *pending, uint32_t dmaster) noexcept nogil
     cdef uint8_t *miss_counter(self, PendingCall *pending) noexcept nogil
     cdef void update_misses(self, PendingCall *pending, uint32_t old_dmaster) noexcept nogil

@@ -125,13 +125,14 @@ cdef class PendingCalls(PacketQueues):
         lmaster = self.lmaster(pending.key.data(), <uint32_t>pending.key.size())
         return lmaster < self.remote.size() and self.remote[lmaster]
 
-    cdef void migrate_here(self, Db *db, uint32_t dmaster, const char *key, uint32_t keylen) noexcept nogil:
+    cdef void migrate_here(self, Db *db, uint32_t dmaster, const char *key, uint32_t keylen,
+                           uint32_t flags) noexcept nogil:
         """Migrate a record to this node on the engine's own behalf."""
         cdef string call
         call.resize(CALL_DATA)
         call.append(key, <size_t>keylen)
         cdef char *p = <char *>call.data()
-        store32(p + AT_CALL_FLAGS, CALL_IMMEDIATE_MIGRATION)
+        store32(p + AT_CALL_FLAGS, CALL_IMMEDIATE_MIGRATION | flags)
         store32(p + AT_CALL_DB_ID, db.db_id)
         store32(p + AT_CALL_ID, CALL_NULL)
         store32(p + AT_CALL_KEYLEN, keylen)

@@ -59,6 +59,7 @@ cdef class CoreApi(RemoteRecords):
         self.relief_moves = 100
         self.relief_us = 10 * 1000000
         self.relief_pindown_us = 2000
+        self.prefetch_max = 128
 
     def __dealloc__(self):
         it = self.dbs.begin()
@@ -120,6 +121,8 @@ cdef class CoreApi(RemoteRecords):
                 self.relief_us = value * 1000000
             elif name == "RecordReliefUs":
                 self.relief_pindown_us = value
+            elif name == "RecordPrefetch":
+                self.prefetch_max = value
 
     def set_recovery(self, cbool active):
         """Set the recovery mode. While it is active, no call is executed.

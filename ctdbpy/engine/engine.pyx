@@ -13,6 +13,7 @@ The engine is a stack of classes, one per module. Each inherits from the one abo
     calls          calls to other nodes: send_call, answer_call, finish_pending, restart_calls
     delegation     read-only copies: delegate, revoke
     ownership      migration: handle, handle_client_call, handle_node_call, migrate_to, become_dmaster
+    prefetch       records of files that smbd will need: note_use, prefetch
     fast_controls  controls answered without Python: answer_control, begin_control_reply
     forwarding     controls forwarded without Python: forward_control, forward_reply
     pushes         copies of a record on all nodes: push, store_copy, push_deletion

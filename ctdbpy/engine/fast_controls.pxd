@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-# Controls that the engine answers itself, because Samba sends them with every file that it opens or closes.
+# Controls that the engine answers itself, because Samba sends them for every login or file.
 
 from libc.stdint cimport uint32_t, uint64_t
 from libcpp cimport bool as cbool
 
 from ctdbpy.engine.engine_types cimport Conn, Db
-from ctdbpy.engine.ownership cimport Ownership
+from ctdbpy.engine.prefetch cimport Prefetch
 
-cdef class FastControls(Ownership):
+cdef class FastControls(Prefetch):
     cdef void fill_control(self, char *p, uint32_t opcode, uint64_t srvid, uint32_t client_id, uint32_t flags,
                            uint32_t datalen) noexcept nogil
     cdef char *begin_control_reply(self, Conn *conn, uint32_t reqid, uint32_t status, size_t datalen,

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 # distutils: language = c++
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
-"""Controls that smbd sends with nearly every open and close of a file, answered without Python.
+"""Controls that smbd sends at each login, and for nearly every file, answered without Python.
 
 Only successful answers are given here. Everything else (an unknown database, a process that is not connected,
 malformed data) goes to the core, which refuses it with an error text.
@@ -20,7 +20,7 @@ from ctdbpy.engine.fields cimport (
     AT_CONTROL_SRVID, AT_DESTNODE, AT_REPLY_DATA, AT_REPLY_DATALEN, AT_REPLY_ERRORLEN, AT_REPLY_STATUS,
     AT_REQID,
 )
-from ctdbpy.engine.ownership cimport Ownership
+from ctdbpy.engine.prefetch cimport Prefetch
 from ctdbpy.engine.records cimport DB_NON_VOLATILE, DELETIONS_MAX
 
 cdef enum:
@@ -29,6 +29,8 @@ cdef enum:
     REPLY_CONTROL_DATA = 44
     CONTROL_NOREPLY = 1
     GETVNNMAP = 5
+    REGISTER_SRVID = 23
+    GET_PNN = 35
     SCHEDULE_FOR_DELETION = 128
     CHECK_PID_SRVID = 151
     # Where the key begins: after db_id, padding, the record's header and the length of the key.
@@ -37,9 +39,10 @@ cdef enum:
     PID_SRVID_BYTES = 12
 
 cdef uint32_t CURRENT_NODE = 0xF0000001
+cdef uint64_t SRVID_IPREALLOCATED = 0xF302000000000000
 
 
-cdef class FastControls(Ownership):
+cdef class FastControls(Prefetch):
     """Answers controls in the record engine, if it can."""
 
     cdef void handle_client_control(self, Conn *conn, char *p, size_t n) noexcept nogil:
@@ -48,13 +51,13 @@ cdef class FastControls(Ownership):
             destnode = load32(p + AT_DESTNODE)
             if (destnode == CURRENT_NODE or destnode == self.pnn) and self.answer_control(conn, p, n):
                 return
-        Ownership.handle_client_control(self, conn, p, n)
+        Prefetch.handle_client_control(self, conn, p, n)
 
     cdef void handle_node_control(self, uint32_t pnn, char *p, size_t n) noexcept nogil:
         if pnn < self.links_out.size() and self.links_out[pnn] >= 0 \
                 and self.answer_control(self.slots[self.links_out[pnn]], p, n):
             return
-        Ownership.handle_node_control(self, pnn, p, n)
+        Prefetch.handle_node_control(self, pnn, p, n)
 
     cdef void fill_control(self, char *p, uint32_t opcode, uint64_t srvid, uint32_t client_id, uint32_t flags,
                            uint32_t datalen) noexcept nogil:
@@ -81,7 +84,7 @@ cdef class FastControls(Ownership):
 
     cdef cbool answer_control(self, Conn *requester_conn, char *p, size_t n) noexcept nogil:
         """Execute a control and answer it. False if the core has to do it."""
-        cdef uint32_t opcode, length
+        cdef uint32_t opcode, length, status = 0
         if n < CONTROL_DATA:
             return False
         opcode, length = load32(p + AT_CONTROL_OPCODE), load32(p + AT_CONTROL_DATALEN)
@@ -96,6 +99,15 @@ cdef class FastControls(Ownership):
         if opcode == SCHEDULE_FOR_DELETION:
             if not self.handle_schedule_deletion(p + CONTROL_DATA, length):
                 return False
+        elif opcode == GET_PNN or opcode == REGISTER_SRVID:
+            # The core decides when the witness service gets an answer: see `core.failover.witness`.
+            if requester_conn.kind != CONN_CLIENT or length \
+                    or self.is_registered(requester_conn.pid, SRVID_IPREALLOCATED):
+                return False
+            if opcode == GET_PNN:
+                status = self.pnn
+            else:
+                self.subscribe(requester_conn, load64(p + AT_CONTROL_SRVID))
         elif opcode == CHECK_PID_SRVID:
             if length != PID_SRVID_BYTES \
                     or not self.is_registered(load32(p + CONTROL_DATA), load64(p + CONTROL_DATA + 4)):
@@ -103,7 +115,7 @@ cdef class FastControls(Ownership):
         else:
             return False
         if not load32(p + AT_CONTROL_FLAGS) & CONTROL_NOREPLY:
-            self.begin_control_reply(requester_conn, load32(p + AT_REQID), 0, 0, 0)
+            self.begin_control_reply(requester_conn, load32(p + AT_REQID), status, 0, 0)
         return True
 
     cdef void answer_vnnmap(self, Conn *requester_conn, uint32_t reqid) noexcept nogil:
@@ -124,6 +136,7 @@ cdef class FastControls(Ownership):
         if db == NULL:
             return False
         self.queue_deletion(db, data + 8, data + KEY_DATA, n - KEY_DATA)
+        self.note_use(db, data + KEY_DATA, n - KEY_DATA)
         return True
 
     cdef void queue_deletion(self, Db *db, const char *header, const char *key, size_t keylen) noexcept nogil:

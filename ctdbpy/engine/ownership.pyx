@@ -22,8 +22,9 @@ from libcpp cimport bool as cbool
 from libcpp.string cimport string
 
 from ctdbpy.engine.calls cimport (
-    CALL_DATA, CALL_FETCH_WITH_HEADER, CALL_NULL, CALL_READ_IN_PLACE, CALL_VACUUM, CALL_WANT_READONLY,
-    OP_REPLY_CALL, OP_REPLY_DMASTER, OP_REPLY_ERROR, OP_REQ_CALL, OP_REQ_DMASTER, REPLY_CALL_DATA,
+    CALL_DATA, CALL_FETCH_WITH_HEADER, CALL_IF_EMPTY, CALL_NULL, CALL_READ_IN_PLACE, CALL_VACUUM,
+    CALL_WANT_READONLY, OP_REPLY_CALL, OP_REPLY_DMASTER, OP_REPLY_ERROR, OP_REQ_CALL, OP_REQ_DMASTER,
+    REPLY_CALL_DATA,
 )
 from ctdbpy.engine.delegation cimport NOT_HANDLED, OP_INTERNAL, Delegation
 from ctdbpy.engine.engine_types cimport (
@@ -213,8 +214,8 @@ cdef class Ownership(Delegation):
         if load32(p + AT_CALL_FLAGS) & CALL_READ_IN_PLACE:
             self.send_data(requester, reqid)
             return DONE
-        if load32(p + AT_CALL_FLAGS) & CALL_VACUUM and self.datalen() > 0:
-            # The record is in use again. If it moved now, a traverse could miss it on both nodes.
+        if load32(p + AT_CALL_FLAGS) & (CALL_VACUUM | CALL_IF_EMPTY) and self.datalen() > 0:
+            # The record is in use. If it moved now, a traverse could miss it on both nodes.
             self.refuse(requester, OP_REPLY_CALL, reqid)
             return DONE
         if not header.flags & RO_FLAGS:

@@ -162,7 +162,7 @@ cdef class RecordPushes(ControlForwarding):
         if not self.read_or_create(pushed.db, pushed.key, pushed.keylen, &stored):
             return FAILED
         if stored.dmaster != self.pnn:
-            self.migrate_here(pushed.db, stored.dmaster, pushed.key, pushed.keylen)
+            self.migrate_here(pushed.db, stored.dmaster, pushed.key, pushed.keylen, 0)
             self.enqueue(&pushed.db.in_flight[string(pushed.key, <size_t>pushed.keylen)], client_id, p, n)
         elif stored.rsn > pushed.header.rsn and ends_with_value(self.data(), self.datalen(), pushed):
             self.send_copies(pushed, client_id, p, n)

@@ -143,6 +143,8 @@ class CallFlag(_Flags):
     WANT_READONLY = 0x4
     #: Only between ctdbpy's nodes: the dmaster answers a FETCH with the data, and keeps the record.
     READ_IN_PLACE = 0x10000
+    #: Only between ctdbpy's nodes: the dmaster refuses the call if the record has data.
+    IF_EMPTY = 0x20000
 
 
 class CallId(IntEnum):

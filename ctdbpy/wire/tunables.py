@@ -53,6 +53,7 @@ _BOUNDS: Final = {
     "RecordHoldUs": (0, 1_000_000),
     "RecordReliefUs": (0, 1_000_000),
     "SpinUs": (0, 10_000),
+    "RecordPrefetch": (0, 1024),
     "PauseTolerance": (0, PAUSE_TOLERANCE_MAX_S),
 }
 
@@ -370,6 +371,12 @@ class Tunables(Structure):
         30,
         "s",
         "a node whose power a fence has cut is powered on again after this time; 0: it stays off",
+    )
+    record_prefetch: int = _tunable(
+        "RecordPrefetch",
+        128,
+        "files",
+        "how far ahead a node fetches the records of files with consecutive inode numbers; 0: no prefetching",
     )
 
     def get(self, name: str) -> int:

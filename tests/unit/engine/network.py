@@ -320,11 +320,15 @@ class Counting:
         if client.key is None:
             if not begin:
                 return
-            client.key = self.network.random.choice(self.keys)
+            client.key = self.choose_key(client)
         if client.reads:
             self._read(client, client.key)
         else:
             self._increment(client, client.key)
+
+    def choose_key(self, _client: Client) -> bytes:
+        """The record of a client's next operation."""
+        return self.network.random.choice(self.keys)
 
     def _increment(self, client: Client, key: bytes) -> None:
         header = client.node.header(key)
@@ -359,7 +363,9 @@ class Counting:
     def _call(self, client: Client, key: bytes, callid: CallId, flags: CallFlag) -> None:
         client.reqid += 1
         client.waits = True
-        client.node.engine.feed_client(client.id, call(key, callid, flags=flags, reqid=client.reqid))
+        client.node.engine.feed_client(
+            client.id, call(key, callid, flags=flags, reqid=client.reqid, db_id=DB)
+        )
         self.network.run(client.node)
 
     def check_rest(self) -> None:

@@ -17,6 +17,7 @@ from ctdbpy.wire.constants import CURRENT_NODE, ControlFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReplyControl, ReqControl
 from ctdbpy.wire.records import RecordHeader
+from ctdbpy.wire.srvids import SRVID_IPREALLOCATED
 from ctdbpy.wire.structures import KeyData, PidSrvid
 from tests.unit.engine.network import DB, GENERATION, decoded
 
@@ -85,7 +86,7 @@ def test_a_client_process_exists(engine: Engine) -> None:
         (Control.SCHEDULE_FOR_DELETION, KeyData(DB, HEADER, b"key").pack() + b"more", 0),
         (Control.SCHEDULE_FOR_DELETION, b"", 0),
         (Control.SCHEDULE_FOR_DELETION, KeyData(DB, HEADER, b"key").pack(), 1),
-        (Control.GET_PNN, b"", 0),
+        (Control.GET_PID, b"", 0),
     ],
 )
 def test_all_other_controls_go_to_the_core(
@@ -102,3 +103,21 @@ def test_the_engine_does_not_answer_for_a_process_that_is_gone(engine: Engine) -
     engine.close_client(client, "it ends")
     assert ask(engine, Control.CHECK_PID_SRVID, PidSrvid(PID + 1, SRVID).pack()) == []
     assert upcalls.CLIENT_CONTROL in passed_up(engine)
+
+
+def test_the_first_controls_of_a_login_need_no_core(engine):
+    client = engine.add_client(pid=5)
+    for opcode in (Control.GET_PNN, Control.REGISTER_SRVID):
+        engine.feed_client(client, ReqControl(GENERATION, CURRENT_NODE, 0, 9, opcode, 77, 0, 0, b"").encode())
+    assert [each.status for each in decoded(engine.pop_client_output(client))] == [0, 0]
+    assert engine.has_srvid(client, 77) and not engine.pop_upcalls()
+
+
+def test_the_core_answers_those_of_the_witness_service(engine):
+    client = engine.add_client(pid=5)
+    engine.register_srvid(client, SRVID_IPREALLOCATED)
+    engine.feed_client(
+        client, ReqControl(GENERATION, CURRENT_NODE, 0, 9, Control.GET_PNN, 0, 0, 0, b"").encode()
+    )
+    assert not engine.pop_client_output(client)
+    assert [each[0] for each in engine.pop_upcalls()] == [upcalls.CLIENT_CONTROL]

@@ -119,6 +119,7 @@ def test_our_tunables_are_available_by_name_only() -> None:
         "RecordReliefUs": 2000,
         "SpinUs": 300,
         "PowerOnDelay": 30,
+        "RecordPrefetch": 128,
     }
     assert not {spec.name for spec in OWN_TUNABLES} & set(LISTED_NAMES)
     assert tunables.pack() == Tunables().pack()
