@@ -13,7 +13,7 @@ from typing import Any, Final
 from ctdbpy.conditions import codes
 from ctdbpy.core import effects, inputs, progress
 from ctdbpy.core.components import Components
-from ctdbpy.core.controls import QUIET, TABLE, UNDECODED, messages
+from ctdbpy.core.controls import LOGIN, QUIET, TABLE, UNDECODED, messages
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.messaging.requests import ControlReply, ControlRequest, HandlerResult, refuse
@@ -77,7 +77,9 @@ class Node:
             self._report_internal_error(_describe_input(event), error)
         has_run = (is_quiet or self._has_started) and self._serve_all()
         if is_quiet and not has_run:
-            self.deadline_s = earliest(self.deadline_s, self.components.routing.deadline_s)
+            routing, connections = self.components.routing, self.components.connections
+            connections.reconcile()
+            self.deadline_s = earliest(self.deadline_s, routing.deadline_s, connections.deadline_s)
         else:
             self._reconcile()
             self.deadline_s = self.components.deadline_s
@@ -109,7 +111,7 @@ class Node:
                 return components.routing.on_reply(pnn, reply)
             case inputs.NodeControlArrived(pnn, control):
                 components.routing.on_node_control(pnn, control)
-                return control.opcode in QUIET
+                return self._is_quiet(control.opcode)
             case inputs.TimeElapsed():
                 pass
             case inputs.JobAnswered():
@@ -119,8 +121,10 @@ class Node:
                 components.flag_reasons.set_clock(wall_offset_s)
             case inputs.ClientConnected(client_id, pid, uid, program):
                 self.state.clients[client_id] = Client(client_id, pid, uid, program)
+                return self._has_joined
             case inputs.ClientGone(client_id):
                 self._client_gone(client_id)
+                return self._serves
             case inputs.ClientControlArrived(client_id, control):
                 client = self.state.clients.get(client_id)
                 if client is not None and not (
@@ -129,7 +133,7 @@ class Node:
                 ):
                     components.flag_reasons.attribute_to_client(client, control)
                     components.routing.on_client_control(client, control)
-                return control.opcode in QUIET
+                return self._is_quiet(control.opcode)
             case inputs.MessageArrived(pnn, srvid, data):
                 listener = self.state.listener(srvid)
                 if listener is not None:
@@ -258,6 +262,14 @@ class Node:
             case inputs.ShutdownRequested(reason):
                 components.shut_down(reason)
         return False
+
+    def _is_quiet(self, opcode: int) -> bool:
+        return opcode in QUIET or (opcode in LOGIN and self._serves)
+
+    @property
+    def _serves(self) -> bool:
+        """Otherwise it matters which clients have connections: see `failover.silence`."""
+        return self._has_joined and not self.state.is_recovering and not self.state.lease.suspended
 
     def _start(self) -> None:
         state, components = self.state, self.components

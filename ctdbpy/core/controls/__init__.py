@@ -73,3 +73,7 @@ QUIET: Final = frozenset(
         Control.UPTIME,
     }
 )
+#: The further controls of a login. They are quiet while the node serves, except for the lists of connections.
+LOGIN: Final = frozenset(
+    {Control.GET_PUBLIC_IPS, Control.TCP_ADD, Control.TCP_CLIENT, Control.TCP_CLIENT_DISCONNECTED}
+)

@@ -9,6 +9,7 @@ Source: docs/reference 7.5.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
@@ -37,8 +38,11 @@ _POLL_S: Final = 0.05
 _RETRY_S: Final = 0.5
 #: How many records of a database other nodes may ask this one to fetch. They ask again for the rest.
 FETCHES_MAX: Final = 100_000
-#: Per database: how many keys a remote node remembers in order to notice that clients use them again.
+#: Per database: how many keys a node remembers in order to notice that clients use them again, and how many
+#: empty records it keeps for that reason.
 RETURNED_MAX: Final = 10_000
+#: Their keys are files, which clients open again. Most other keys are random.
+_FILE_DATABASES: Final = ("locking.tdb", "brlock.tdb")
 # Plain numbers, because testing an IntFlag costs more than reading the record.
 _READ_ONLY: Final = int(RecordFlag.RO_FLAGS)
 _HAS_COPIES: Final = int(RecordFlag.MIGRATED_WITH_DATA)
@@ -74,8 +78,8 @@ class Vacuum:
         self._running: dict[int, Procedure[ControlReply]] = {}
         # By database: keys to fetch, in the order in which they were named.
         self._fetches: dict[int, dict[bytes, None]] = {}
-        #: On a remote node, by database: keys that it has returned to lmasters since the last full run.
-        self._returned: dict[int, set[bytes]] = {}
+        #: By database: the last keys that were vacuumed, and those that are kept. A full run clears both.
+        self._returned: dict[int, tuple[OrderedDict[bytes, None], set[bytes]]] = {}
         #: Databases from which records were deleted since their free areas were counted.
         self._fragmented: set[int] = set()
 
@@ -286,9 +290,10 @@ class Vacuum:
             lmaster = records.lmaster_of(key)
             if lmaster < 0:
                 break
+            if self._retain(database, key):
+                continue
             if lmaster != pnn:
-                if not self._retain(db_id, key):
-                    todo.by_lmaster.setdefault(lmaster, []).append(RecData(pnn, key, stored))
+                todo.by_lmaster.setdefault(lmaster, []).append(RecData(pnn, key, stored))
             elif flags & _READ_ONLY:
                 continue
             elif flags & _HAS_COPIES:
@@ -297,20 +302,27 @@ class Vacuum:
                 todo.delete_now.append(RecData(0, key, stored))
         return todo
 
-    def _retain(self, db_id: int, key: bytes) -> bool:
-        """Note that an empty record is due to return to its lmaster. True if it stays here instead.
+    def _retain(self, database: Database, key: bytes) -> bool:
+        """Note that an empty record is due to be vacuumed. True if it stays here instead.
 
-        The records of a closed file are empty, and a remote node needs an RTT to get each one back. So it
-        keeps those that clients use again, until the next full run. It returns a record that was used only
-        once, so that the main site need not wait for it.
+        The records of a closed file are empty, and the next open has to wait for them. So a node keeps those
+        that its clients have used again, until the next full run. A remote node does so in all databases. A
+        record that was used only once goes, so that other nodes need not ask here for it.
         """
-        if not self._state.own.is_remote or not self._state.tunables.vacuum_fast_path_count:
+        state = self._state
+        is_wanted = state.own.is_remote or database.name in _FILE_DATABASES
+        if not is_wanted or not state.tunables.vacuum_fast_path_count:
             return False
-        returned = self._returned.setdefault(db_id, set())
-        if key in returned:
+        if database.db_id not in self._returned:
+            self._returned[database.db_id] = (OrderedDict(), set())
+        returned, kept = self._returned[database.db_id]
+        if key in returned and len(kept) < RETURNED_MAX:
+            kept.add(key)
+        if key in kept:
             return True
-        if len(returned) < RETURNED_MAX:
-            returned.add(key)
+        returned[key] = None
+        if len(returned) > RETURNED_MAX:
+            returned.popitem(last=False)
         return False
 
     def _delete(self, database: Database, candidate: RecData) -> None:

@@ -362,3 +362,32 @@ def test_a_failed_scan_does_not_stop_the_deletion_of_queued_records():
     reqid, _ = start(harness, db_id, full=True)
     assert finish(harness, reqid).status == 0
     assert not harness.records.databases[db_id].records
+
+
+@pytest.mark.parametrize(
+    ("name", "is_kept"), [("locking.tdb", True), ("brlock.tdb", True), ("leases.tdb", False)]
+)
+def test_the_record_of_a_file_that_is_used_again_stays_until_a_full_run(name, is_kept):
+    harness = Harness()
+    db_id = harness.attach(name)
+    records = harness.records.databases[db_id].records
+    for stays in (False, is_kept):
+        empty(harness, db_id, b"file")
+        start(harness, db_id)
+        harness.advance(1.0)
+        assert (b"file" in records) == stays
+    start(harness, db_id, full=True)
+    harness.advance(1.0)
+    assert not records
+
+
+def test_only_so_many_records_of_files_stay(monkeypatch):
+    monkeypatch.setattr("ctdbpy.core.records.vacuum.RETURNED_MAX", 5)
+    harness = Harness()
+    db_id = harness.attach("locking.tdb")
+    for first in (0, 0, 4, 4):
+        for number in range(first, first + 4):
+            empty(harness, db_id, b"%d" % number)
+        start(harness, db_id)
+        harness.advance(1.0)
+    assert len(harness.records.databases[db_id].records) == 5
