@@ -6,10 +6,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from ctdbpy.config.schema.settings import Settings
 from ctdbpy.errors import ConfigError
+
+if TYPE_CHECKING:
+    from ctdbpy.config.schema.settings import Settings
 
 #: Declares the targets of 70.iscsi. It is in the same directory as upstream's files.
 ISCSI_FILE: Final = "iscsi.yaml"

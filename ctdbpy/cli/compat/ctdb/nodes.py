@@ -26,7 +26,6 @@ from ctdbpy.cli.compat.ctdb.tool import (
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.nodes import ConfiguredNode, load_nodes
-from ctdbpy.config.schema.settings import load_ctdb_conf
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.wire.constants import (
     INVALID_GENERATION,
@@ -201,6 +200,9 @@ def do_listnodes(tool: Tool) -> None:
 
 def nodes_path() -> str:
     """The path of the nodes file, or the command that prints the nodes. The daemon uses the same."""
+    # Imported here, because that takes a sixth of the time of most commands.
+    from ctdbpy.config.schema.settings import load_ctdb_conf
+
     base = Path(os.environ.get("CTDB_BASE", "/etc/ctdb"))
     with suppress(CtdbpyError):
         settings, _warnings = load_ctdb_conf(base / "ctdb.conf")
