@@ -10,26 +10,24 @@ from __future__ import annotations
 import argparse
 import re
 import statistics
-import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from types import TracebackType
 from typing import Any, Self
 
+from benchmarks import everyday
 from benchmarks.questions import Column, Figures, Plan, rounds
 from benchmarks.report import LIMIT, Table, Target, machine
-from benchmarks.side import ANSWER_LIMIT_S, NODES, Node, Side, add_side_options, flavours
+from benchmarks.side import NODES, Node, Side, add_side_options, flavours
 from ctdbpy.errors import LabError
 from ctdbpy.lab.services import Samba
+from ctdbpy.lab.stack import StackSpec, images
+from ctdbpy.lab.stack.storage import FILE_SYSTEMS
 
 USER, PASSWORD = "clara", "claras-own"
 #: Connections to each node.
 CLIENTS = 4
 IDLE_SESSIONS = 200
-#: For the question `small`: smbclients for each node, and their files. `--seconds` does not change its runs.
-SMBCLIENTS = 2
-SMALL_FILES = 300
-SMALL_FILE_BYTES = 4096
 _TORTURE = "smb2.create.bench-path-contention-shared"
 _TORTURE_SAID = re.compile(r"open\[num/s=([\d,]+)[;,]avslat=([\d.]+)[^]]*\] close\[[^]]*\]\s*\n")
 
@@ -40,20 +38,6 @@ def torture_result(text: str) -> tuple[int, float]:
     if said is None:
         raise LabError(f"cannot use what smbtorture said:\n{text[-2000:]}")
     return int(said[1].replace(",", "")), float(said[2])
-
-
-def small_file_commands(folder: str, source: str) -> str:
-    """Return smbclient's commands that put copies of `source` into a new folder, get them and delete them."""
-    puts = [f"put {source} {number}" for number in range(SMALL_FILES)]
-    gets = [f"get {number} /dev/null" for number in range(SMALL_FILES)]
-    return ";".join([f"mkdir {folder}", f"cd {folder}", *puts, *gets, "del *", "cd ..", f"rmdir {folder}"])
-
-
-def check_smbclient(status: int, text: str) -> None:
-    """Raise LabError if a command of smbclient has failed. Its exit status only covers the last one."""
-    errors = [line for line in text.splitlines() if "NT_STATUS_" in line]
-    if status or errors:
-        raise LabError(f"cannot use a run of smbclient: {errors[0] if errors else text[-2000:]}")
 
 
 class SmbSide(Side):
@@ -114,24 +98,6 @@ class SmbSide(Side):
             opens += rate
             waits.append(wait_s)
         return opens, statistics.mean(waits)
-
-    def copy_small_files(self) -> tuple[int, float]:
-        """Have smbclients put, get and delete files. Returns the number of files and the seconds it took."""
-        client = self.lab.clients[0]
-        source = "/tmp/small"
-        self.lab.path(client, source).write_bytes(b"x" * SMALL_FILE_BYTES)
-        began_s = time.monotonic()
-        runs = []
-        for number, address in enumerate(self.addresses * SMBCLIENTS):
-            log = self.lab.path(client, f"/tmp/smbclient{number}.log")
-            log.unlink(missing_ok=True)
-            commands = small_file_commands(f"small{number}", source)
-            argv = ["smbclient", f"//{address}/share", "-U", f"{USER}%{PASSWORD}", "-c", commands]
-            runs.append((self.lab.spawn(client, argv, log), log))
-        for run, log in runs:
-            status = run.wait(timeout_s=ANSWER_LIMIT_S)
-            check_smbclient(status, log.read_text(encoding="utf-8", errors="replace"))
-        return len(runs) * SMALL_FILES, time.monotonic() - began_s
 
 
 class LimitSide(SmbSide):
@@ -208,22 +174,6 @@ def ask_create(columns: Sequence[Column], plan: Plan) -> Table:
     return ask_load(columns, plan, "(create) create and delete a file", "files/s", "create_and_delete")
 
 
-def ask_small(columns: Sequence[Column], plan: Plan) -> Table:
-    def measure(column: Column) -> Figures:
-        side = column.side
-        assert isinstance(side, SmbSide), "all sides of these questions have smbd"
-        before_ns = side.spent_ns()
-        files, elapsed_s = side.copy_small_files()
-        spent_ns = side.spent_ns() - before_ns
-        return {"files/s": files / elapsed_s, "daemons' CPU us": spent_ns / 1000 / files}
-
-    title = (
-        f"(small) {SMBCLIENTS * NODES} smbclients put, get and delete {SMALL_FILES} files "
-        f"of {SMALL_FILE_BYTES:,} bytes, each client in its own folder"
-    )
-    return rounds(Table(title), columns, plan, measure)
-
-
 def ask_lock(columns: Sequence[Column], plan: Plan) -> Table:
     title = "(lock) lock and unlock 16 bytes of a file that all clients have open"
     return ask_load(columns, plan, title, "locks/s", "lock_range")
@@ -250,7 +200,6 @@ QUESTIONS: dict[str, Callable[[Sequence[Column], Plan], Table]] = {
     "path": ask_path,
     "many": ask_many,
     "create": ask_create,
-    "small": ask_small,
     "lock": ask_lock,
     "list": ask_list,
     "idle": ask_idle,
@@ -260,14 +209,45 @@ QUESTIONS: dict[str, Callable[[Sequence[Column], Plan], Table]] = {
 def main() -> int:
     """Measure what the command line asks for."""
     parser = argparse.ArgumentParser(prog="./dev bench smb", description=__doc__)
-    parser.add_argument("questions", nargs="*", help=f"of {', '.join(QUESTIONS)}; default: all")
+    rows = [*everyday.ROWS, everyday.ROUND_TRIPS]
+    parser.add_argument(
+        "questions",
+        nargs="*",
+        help=f"of {', '.join(QUESTIONS)}; or everyday, for {', '.join(rows)}; default: all",
+    )
     add_side_options(parser)
+    group = parser.add_argument_group("everyday")
+    group.add_argument("--samba", choices=images.RELEASES, default=images.default_samba())
+    group.add_argument("--fs", choices=FILE_SYSTEMS, default="shared")
+    group.add_argument(
+        "--delay", type=float, default=0, metavar="MS", help="RTT from the first node to the others"
+    )
+    group.add_argument(
+        "--shared-open-ids", action="store_true", help="without 'ctdbctl share local-open-ids'"
+    )
     options = parser.parse_args()
-    unknown = set(options.questions) - set(QUESTIONS)
-    if unknown:
+    names = options.questions or [*QUESTIONS, "everyday"]
+    if unknown := set(names) - {*QUESTIONS, *rows, "everyday"}:
         parser.error(f"unknown questions: {', '.join(sorted(unknown))}")
-    plan = Plan(options.rounds, options.seconds)
     print(machine(), flush=True)
+    if contended := [name for name in names if name in QUESTIONS]:
+        _ask_contended(contended, options)
+    if rows := [row for row in rows if row in names or "everyday" in names]:
+        print(spec := StackSpec(NODES, options.samba, options.fs), flush=True)
+        for table in everyday.tables(
+            spec,
+            flavours(options),
+            rows,
+            rounds=options.rounds,
+            delay_ms=options.delay,
+            local_ids=not options.shared_open_ids,
+        ):
+            print(table.render(), flush=True)
+    return 0
+
+
+def _ask_contended(names: Sequence[str], options: argparse.Namespace) -> None:
+    plan = Plan(options.rounds, options.seconds)
     with ExitStack() as stack:
         columns = [
             Column(name, stack.enter_context(SmbSide(name, on_disk=options.disk)))
@@ -277,6 +257,5 @@ def main() -> int:
         if not options.only:
             columns.append(Column(LIMIT, stack.enter_context(LimitSide(on_disk=options.disk))))
             print(f"{LIMIT}: one smbd with 'clustering = no' serves all clients", flush=True)
-        for name in options.questions or QUESTIONS:
+        for name in names:
             print(QUESTIONS[name](columns, plan).render(), flush=True)
-    return 0

@@ -41,7 +41,7 @@ SHARING_VIOLATION = 0xC0000043
 LOCK_CONFLICT, LOCK_NOT_GRANTED, RANGE_NOT_LOCKED = 0xC0000054, 0xC0000055, 0xC000007E
 
 READ_ATTRIBUTES = 0x80
-READ_AND_WRITE = 0x12019F
+READ, READ_AND_WRITE = 0x120089, 0x12019F
 DELETE = 0x10000
 OPEN, CREATE_NEW, OPEN_IF, OVERWRITE_IF = 1, 2, 3, 5
 SHARE_READ, SHARE_ALL = 1, 7
@@ -101,6 +101,11 @@ class SmbResponse:
     def handle(self) -> bytes:
         """The file's handle in the answer to a CREATE."""
         return self.body[64:80]
+
+    @property
+    def is_leased(self) -> bool:
+        """Whether the answer to a CREATE grants a lease."""
+        return self.body[2] == _LEASE
 
     @property
     def has_lease(self) -> bool:
@@ -331,6 +336,11 @@ def _chain(contexts: dict[bytes, bytes]) -> bytes:
         step = _CONTEXT.size + len(padded) if chain else 0
         chain = _CONTEXT.pack(step, 16, 4, 0, _CONTEXT.size if data else 0, len(data), name) + padded + chain
     return chain
+
+
+def read(handle: bytes, offset: int, length: int) -> Request:
+    """Read up to 64 KiB."""
+    return SmbCommand.READ, struct.pack("<HBxIQ16s17x", 49, _HEADER.size + 16, length, offset, handle)
 
 
 def write(handle: bytes, offset: int, data: bytes, *, through: bool = False) -> Request:

@@ -7,7 +7,8 @@ import pytest
 
 from benchmarks.report import LIMIT, Table
 from benchmarks.scaling import BOUNDS
-from benchmarks.smb_questions import check_smbclient, torture_result
+from benchmarks.small_files import check_smbclient
+from benchmarks.smb_questions import torture_result
 from ctdbpy.errors import LabError
 
 SAID = """Opened 4 connections with qdepth=1 => 4 loops
