@@ -1165,6 +1165,14 @@ SHARE_NOT_SYNCED: Final = _code(
     "Persistent handles promise that acknowledged writes survive the loss of a node.",
     subject="share",
 )
+SHARE_OPEN_IDS_LOCAL: Final = _code(
+    "share_open_ids_local",
+    _WARNING,
+    "the share {share!r} grants durable handles, but no other node can reconnect them, because open ids are "
+    "local; run 'ctdbctl share local-open-ids --off'",
+    "The share was changed by hand after local open ids were turned on.",
+    subject="share",
+)
 SHARE_LOCKS_UNSHARED: Final = _code(
     "share_locks_unshared",
     _ERROR,

@@ -76,6 +76,7 @@ REFUSED = {
     "Shares.Add": "a name has",
     "Shares.Continuous": "has no share",
     "Shares.Set": "no setting",
+    "Shares.LocalOpenIds": "node",
     "Shares.Remove": "cannot",
     "Shares.Snapshot": "cannot",
     "Shares.Setup": "node",

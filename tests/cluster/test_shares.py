@@ -6,11 +6,13 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD, Cluster, Samba
 from ctdbpy.lab.stack import booted
 from tests.cluster.logins import allow_logins
@@ -268,3 +270,44 @@ def test_what_the_file_system_cannot_store_is_refused(nas: Nas) -> None:
     nas.ctl("share add docs /cluster/plain/docs --no-acls")
     assert "no extended attributes" in nas.refusal("share set docs --acls")
     assert "acls: no" in nas.ctl("dump")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_local_open_ids_save_the_calls_keep_share_modes_and_exclude_durable_handles(nas: Nas) -> None:
+    def connect(host):
+        with nas.lab.network("c0"):
+            return closing(smb.SmbConnection(nas.lab.address(host), "docs", "anna", PASSWORD))
+
+    def shared_ids():
+        with connect("n0") as first, connect("n1") as second:
+            first.call(smb.create("file", smb.READ_AND_WRITE, smb.OPEN_IF, sharing=0))
+            with pytest.raises(smb.SmbError, match="SHARING_VIOLATION"):
+                second.call(smb.create("file", smb.READ_AND_WRITE, smb.OPEN))
+            dump = nas.cluster.tool("n1", "catdb", "smbXsrv_open_global.tdb").stdout
+            return "Dumped 0 records" not in dump
+
+    nas.ctl("share add docs /cluster/docs")
+    nas.add_users("anna")
+    assert shared_ids()
+    proposals = nas.run("n0", "ctdbctl", "config", "check").stderr
+    assert "share local-open-ids" in proposals and "ask sharemode" not in proposals
+
+    nas.lab.shell("n0", "net conf addshare mine /cluster/docs; net conf setparm mine 'posix locking' no")
+    assert "'mine' grants durable handles" in nas.refusal("share local-open-ids --yes")
+    nas.lab.shell("n0", "net conf delparm mine 'posix locking'")
+    nas.ctl("share local-open-ids --yes")
+    assert not shared_ids()
+    assert "local-open-ids" not in nas.run("n1", "ctdbctl", "config", "check").stderr
+    assert "local-open-ids --off" in nas.refusal("share continuous docs --yes")
+    assert "local-open-ids --off" in nas.refusal("share set docs --time-machine")
+    assert "nothing to change" in nas.lab.shell(
+        "n0", "cd /tmp; ctdbctl dump >nas.yaml; ctdbctl apply nas.yaml"
+    )
+
+    nas.lab.shell("n0", "net conf setparm mine 'posix locking' no")
+    nas.wait_for_status("WARNING", "open ids are local")
+    nas.lab.shell(
+        "n0", "cd /tmp; sed -i '/^local open ids: yes/d' nas.yaml; ctdbctl apply nas.yaml --prune --yes"
+    )
+    assert shared_ids()

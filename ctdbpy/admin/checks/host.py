@@ -276,7 +276,9 @@ def _check_ceph_fuse(_host: Host) -> Iterator[Finding]:
 @check(Host, Scope.CONFIG_IN_USE)
 def _check_smb_and_nfs(host: Host) -> Iterator[Finding]:
     for name in ("50.samba", "60.nfs"):
-        yield from map(doubtful, _run_script_check(host.configuration.paths, name))
+        for line in _run_script_check(host.configuration.paths, name):
+            proposal = line.removeprefix(f"{name}: note: ")
+            yield doubtful(line) if proposal == line else note(proposal)
 
 
 def _run_script_check(paths: Paths, name: str) -> list[str]:

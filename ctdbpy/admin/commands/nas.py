@@ -18,7 +18,7 @@ from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.services.domain import steps
 from ctdbpy.services.nas import entries, inspection
 from ctdbpy.services.nas.document import Document, EntryError
-from ctdbpy.services.nas.entries import Continuous, Export, SambaSetup, Service, Share, Target, Value
+from ctdbpy.services.nas.entries import Continuous, Export, LocalOpenIds, Service, Share, Target, Value
 from ctdbpy.services.nfs import managed_exports
 
 
@@ -202,6 +202,8 @@ def _differences(
                     yield key, replace(present, is_on=False)
             case Service(script, is_on) if prune and is_on and script not in needed:
                 yield key, replace(present, is_on=False)
+            case LocalOpenIds(is_on=True) if prune:
+                yield key, LocalOpenIds(is_on=False)
             case Share() | Export() | Target() if prune:
                 yield key, None
             case _:
@@ -230,7 +232,7 @@ def _report(file: NasFile, outcome: Outcome, joined: list[str], *, is_dry_run: b
     changes, diff = list(joined), []
     for key, new in sorted(outcome.changes.items()):
         old = outcome.before.value(key)
-        if isinstance(new, Service | Continuous | SambaSetup):
+        if isinstance(new, entries.Switch):
             verb = "enable" if new.is_on else "disable"
         else:
             verb = (

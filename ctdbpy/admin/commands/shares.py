@@ -24,6 +24,7 @@ from ctdbpy.services.nas.entries import (
     HOMES,
     SAMBA,
     Continuous,
+    LocalOpenIds,
     SambaSetup,
     Service,
     Share,
@@ -383,6 +384,20 @@ def continuous(cluster: Cluster, *, share: str, off: bool = False) -> HandlesSet
     else:
         text = f"{share!r} has durable handles, which survive a drain; the loss of a node needs Samba 4.25"
     return HandlesSet(text, None if off else outcome.handles, outcome.warning)
+
+
+@command("Shares", Role.ADMINISTER, confirm="smbd restarts on all nodes, which ends all SMB connections")
+def local_open_ids(cluster: Cluster, *, off: bool = False) -> Done:
+    """Speed up each open: smbd keeps the ids of open files on its own node.
+
+    Then no share can have durable or persistent handles, so it excludes 'share continuous' and Time Machine.
+
+    Args:
+        off: Share the ids between the nodes again.
+    """
+    outcome = change(cluster, lambda _current: put(LocalOpenIds(is_on=not off)), scripts=[SAMBA])
+    outcome.require_success("cannot change the open ids")
+    return Done(f"open ids are {'shared' if off else 'local'} on all nodes", warning=outcome.warning)
 
 
 @command("Shares", Role.ADMINISTER)

@@ -19,7 +19,7 @@ from ctdbpy.config.yaml.writer import quoted
 from ctdbpy.errors import ConfigError, InvalidArgument
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.document import BYTES_MAX, Document
-from ctdbpy.services.nas.entries import Continuous, Export, Lun, Service, Share, Target, Value
+from ctdbpy.services.nas.entries import Continuous, Export, LocalOpenIds, Lun, Service, Share, Target, Value
 from ctdbpy.services.nfs.export_table import normalize_clients
 from ctdbpy.services.storage import snapshot_schedule
 from ctdbpy.services.storage.shared_directory import normalize
@@ -30,7 +30,7 @@ _LISTS: Final[dict[str, type[Share | Export | Target]]] = {
     "exports": Export,
     "targets": Target,
 }
-_TOP: Final = ("domain", "services", "shares", "continuous shares", "exports", "targets")
+_TOP: Final = ("domain", "services", "local open ids", "shares", "continuous shares", "exports", "targets")
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +87,7 @@ def format_file(document: Document, domain: Domain | None) -> str:
         ("continuous shares", [each for each in by_hand if not document.find(Share(each, ""))]),
     ):
         lines += [f"{name}: [{', '.join(map(quoted, items))}]"] if items else []
+    lines += ["local open ids: yes"] * document.is_on(LocalOpenIds())
     for name, kind in _LISTS.items():
         values: list[Any] = document.values(kind)
         lines += [f"{name}:"] if values else []
@@ -144,6 +145,8 @@ def _read(file: NasFile, tree: Tree) -> None:
         file.domain, file.lines["domain"] = _record(Domain, top["domain"]), top["domain"].line
     for item in _items(top.get("services")):
         _add(file, Service(_text(item, "a service").removesuffix(".script")), item)
+    if flag := top.get("local open ids"):
+        _add(file, LocalOpenIds(_convert(bool, "local open ids", flag)), flag)
     for item in _items(top.get("continuous shares")):
         _add(file, Continuous(_text(item, "a share")), item)
     for name, kind in _LISTS.items():

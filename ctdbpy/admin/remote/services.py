@@ -195,6 +195,7 @@ class SharesService(Service[C]):
     directories = Method(_shares.directories)
     groups = Method(_shares.groups)
     continuous = Method(_shares.continuous)
+    local_open_ids = Method(_shares.local_open_ids)
     setup = Method(_shares.setup)
     undo_setup = Method(_shares.undo_setup)
 

@@ -26,6 +26,7 @@ from ctdbpy.services.nas.entries import (
     SambaSetup,
     Service,
     Share,
+    Switch,
     Target,
     V,
     Value,
@@ -151,10 +152,10 @@ class Document:
         """The keys of a kind, also those that are being removed."""
         return [key for key in self.entries if key.startswith(f"{kind.KIND}/")]
 
-    def is_on(self, like: Service | SambaSetup | Continuous) -> bool:
+    def is_on(self, like: Switch) -> bool:
         """Whether this is wanted to be on."""
         found = self.value(entries.key_of(like))
-        return isinstance(found, Service | SambaSetup | Continuous) and found.is_on
+        return isinstance(found, Switch) and found.is_on
 
     def revision_of(self, key: str) -> int | None:
         """None if there is no such entry."""

@@ -313,11 +313,30 @@ class SambaSetup:
         reject_control_characters(self.netbios_name, "use the name")
 
 
-Value = Share | Continuous | Export | Target | Service | SambaSetup
-V = TypeVar("V", Share, Continuous, Export, Target, Service, SambaSetup)
+@dataclass(frozen=True, slots=True)
+class LocalOpenIds:
+    """Whether smbd keeps the ids of open files on its own node. See `smb.open_ids`."""
+
+    KIND: ClassVar = "open ids"
+    script: ClassVar = SAMBA
+    identity: ClassVar = "local"
+
+    is_on: bool = True
+
+    def __str__(self) -> str:
+        return "the option for local open ids"
+
+    def check(self, _old: LocalOpenIds | None = None) -> None:
+        """Only a node can find a fault."""
+
+
+#: The kinds that are on or off.
+Switch = Continuous | Service | SambaSetup | LocalOpenIds
+Value = Share | Export | Target | Switch
+V = TypeVar("V", Share, Continuous, Export, Target, Service, SambaSetup, LocalOpenIds)
 
 KINDS: Final[dict[str, type[Value]]] = {
-    each.KIND: each for each in (Share, Continuous, Export, Target, Service, SambaSetup)
+    each.KIND: each for each in (Share, Continuous, Export, Target, Service, SambaSetup, LocalOpenIds)
 }
 #: The most entries of a kind. Samba's time to store and to load shares grows with the square of their number.
 LIMITS: Final = {Share.KIND: 3000, Continuous.KIND: 200, Export.KIND: 1000, Target.KIND: 250}

@@ -20,14 +20,14 @@ from ctdbpy.services.iscsi import events as iscsi
 from ctdbpy.services.nas import samba, services, store, targets
 from ctdbpy.services.nas.commit import Refusal, decode_changes
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import ISCSI, NFS, SAMBA, Continuous, Fields, Share, Target
+from ctdbpy.services.nas.entries import ISCSI, NFS, SAMBA, Continuous, Fields, LocalOpenIds, Share, Target
 from ctdbpy.services.nfs import managed_exports
 from ctdbpy.services.nfs.managed_exports import NfsState
 from ctdbpy.services.runtime import addresses
 from ctdbpy.services.runtime.actions import action, script_options
 from ctdbpy.services.runtime.directories import probe_in_child
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import accounts, continuous, setup
+from ctdbpy.services.smb import accounts, continuous, open_ids, setup
 from ctdbpy.services.smb.setup import SambaState
 from ctdbpy.services.storage import shared_directory
 from ctdbpy.services.storage.shared_directory import DirectoryView
@@ -194,6 +194,8 @@ def check(
                     targets.check(iscsi_event, [value])
             elif isinstance(value, Continuous) and result["samba"]:
                 result["handles"] = continuous.check(event, value.share, is_on=value.is_on)
+            elif value == LocalOpenIds() and result["samba"]:
+                open_ids.require_possible(setup.read_configuration())
     return result
 
 

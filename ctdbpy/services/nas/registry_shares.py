@@ -14,7 +14,15 @@ from typing import Final
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import HOMES, Continuous, Share, Value
-from ctdbpy.services.smb.smb_conf import CONTINUOUS, FILEID, MANAGED, MODULES, is_remote_module, split_list
+from ctdbpy.services.smb.smb_conf import (
+    CONTINUOUS,
+    FILEID,
+    MANAGED,
+    MODULES,
+    SEARCH_ASKS,
+    is_remote_module,
+    split_list,
+)
 from ctdbpy.services.storage import snapshots
 from ctdbpy.services.storage.snapshot_schedule import NAME_FORMAT
 
@@ -23,7 +31,7 @@ _COMPUTED: Final = "ctdbpy:vfs objects"
 #: This prefix and the name of a parameter of `_purpose_parameters` keep the value that was last set.
 _LAST: Final = "ctdbpy:last "
 #: These are set once, and may be changed by hand.
-_INITIAL: Final = {"guest ok": "no", "inherit permissions": "yes", MANAGED: "yes"}
+_INITIAL: Final = {"guest ok": "no", "inherit permissions": "yes", SEARCH_ASKS: "no", MANAGED: "yes"}
 _PARAMETERS: Final = {
     "path": "path",
     "comment": "comment",

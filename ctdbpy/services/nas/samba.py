@@ -15,7 +15,7 @@ from ctdbpy.client.transactions import ClusterMutex
 from ctdbpy.conditions import codes
 from ctdbpy.services.nas import entries, services, store
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import SAMBA, Continuous, SambaSetup, Share, Value
+from ctdbpy.services.nas.entries import SAMBA, Continuous, LocalOpenIds, SambaSetup, Share, Value
 from ctdbpy.services.nas.registry_shares import RegistryShares, describe_change
 from ctdbpy.services.nas.run import Run
 from ctdbpy.services.runtime import script_setup, state
@@ -41,10 +41,13 @@ def configure(run: Run) -> None:
     for value in run.due(SambaSetup):
         if value.is_on:
             run.apply(value, partial(_set_up, run))
+    # Durable handles need shared open ids, so these come back before the shares, and go after them.
+    _follow_open_ids(run, is_on=False)
     if not run.is_starting:
         _write_registry(run)
     if run.due(Continuous) or run.gone(Continuous):
         _follow_continuous(run)
+    _follow_open_ids(run, is_on=True)
 
 
 def finish(run: Run) -> None:
@@ -155,6 +158,22 @@ def _follow_continuous(run: Run) -> None:
         if value.is_on and run.to_revert(value):
             with run.refusing(value):  # Its share may have failed, too.
                 change(Continuous(value.share, is_on=False))
+        run.record(value)
+
+
+def _follow_open_ids(run: Run, *, is_on: bool) -> None:
+    def change(value: LocalOpenIds) -> str:
+        with _locked(run.event):
+            continuous.set_local_open_ids(run.event, is_on=value.is_on)
+        return _FILE_AND_SERVER
+
+    for value in run.due(LocalOpenIds):
+        if value.is_on == is_on:
+            run.apply(value, change)
+    for value in () if is_on else run.gone(LocalOpenIds):
+        if value.is_on:
+            with run.refusing(value):
+                change(LocalOpenIds(is_on=False))
         run.record(value)
 
 

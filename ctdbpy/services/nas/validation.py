@@ -28,6 +28,7 @@ from ctdbpy.services.nas.entries import (
     Continuous,
     Export,
     Fields,
+    LocalOpenIds,
     SambaSetup,
     Service,
     Share,
@@ -40,7 +41,7 @@ from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.actions import action, script_options
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.node_actions import require_all, run_on_nodes
-from ctdbpy.services.smb import accounts, setup
+from ctdbpy.services.smb import accounts, open_ids, setup
 from ctdbpy.services.smb.smb_conf import FILEID, MODULES, SambaConfiguration, split_list
 from ctdbpy.services.storage import shared_directory
 from ctdbpy.services.storage.shared_directory import DirectoryView
@@ -116,6 +117,7 @@ class _Validation:
         directories = list(self._directories(is_strict))
         views = self._ask_nodes(scripts, directories)
         self._check_shares(views)
+        self._check_open_ids()
         self._check_exports(views)
         self._describe_locks(views)
         self._check_targets()
@@ -175,7 +177,11 @@ class _Validation:
         new_shares = {
             each.identity for key, each in self._put(Share).items() if not self._document.value(key)
         }
-        others: dict[str, entries.Value] = {**self._put(Target), **self._put(Continuous)}
+        others: dict[str, entries.Value] = {
+            **self._put(Target),
+            **self._put(Continuous),
+            **self._put(LocalOpenIds),
+        }
         with ExitStack() as markers:
             is_marked = {}
             for each in directories:
@@ -193,7 +199,7 @@ class _Validation:
                     others={
                         key: entries.encode(each)
                         for key, each in others.items()
-                        if each.identity not in new_shares
+                        if not (isinstance(each, Continuous) and each.identity in new_shares)
                     },
                     grantees={key: each for key, each in grantees.items() if each},
                 )
@@ -289,6 +295,17 @@ class _Validation:
         if len(kinds := {each["handles"] for each in self._checks.values()} - {""}) > 1:
             raise ServiceError("cannot make a share continuous: only some nodes have Samba 4.25; upgrade all")
         self._result["handles"] = min(kinds, default="")
+
+    def _check_open_ids(self) -> None:
+        """The nodes have checked the shares that they serve. This checks those of the change."""
+        wanted = self._changes.get(entries.key_of(LocalOpenIds()), self._document.find(LocalOpenIds()))
+        for key, each in self._changes.items():
+            is_durable = (isinstance(each, Share) and each.time_machine) or (
+                isinstance(each, Continuous) and each.is_on
+            )
+            if is_durable and wanted == LocalOpenIds():
+                with _blaming(key):
+                    raise ServiceError(open_ids.EXCLUDES_DURABLE_HANDLES)
 
     def _require_not_exported(self, share: Share) -> None:
         with script_options(NFS, self._event.name) as event:

@@ -24,7 +24,7 @@ from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import dcerpcd, defaults, file_ids, registry, smbd
+from ctdbpy.services.smb import dcerpcd, defaults, file_ids, open_ids, registry, smbd
 from ctdbpy.services.smb.smb_conf import (
     CONTINUOUS,
     PERSISTENT,
@@ -63,6 +63,7 @@ def run(event: ScriptEvent) -> None:
             event.output.extend(_configuration_warnings(event, configuration))
             event.output.extend(file_ids.warnings(configuration))
             event.output.extend(defaults.warnings(event, configuration))
+            event.output.extend(f"note: {each}" for each in open_ids.proposals(configuration))
         return
     action, name = event.arguments
     is_on = action != "off"
@@ -86,6 +87,16 @@ def change(event: ScriptEvent, name: str, *, is_on: bool) -> tuple[str, bool]:
     return kind, is_missing
 
 
+def set_local_open_ids(event: ScriptEvent, *, is_on: bool) -> None:
+    """Change that setting, which excludes such shares, and restart smbd if needed. Raises ServiceError."""
+    configuration = _read(event)
+    if is_on:
+        open_ids.require_possible(configuration)
+    if configuration.has_local_open_ids != is_on:
+        _apply(event, configuration, open_ids.settings(is_on=is_on))
+    smbd.reconfigure(event, local_open_ids=is_on)
+
+
 def _plan(
     event: ScriptEvent, configuration: SambaConfiguration, name: str, *, is_on: bool
 ) -> tuple[str, _Sections]:
@@ -95,6 +106,8 @@ def _plan(
     if not is_on:
         # The other settings stay: they change how smbd keeps the locks that clients hold at this moment.
         return kind, {share: {CONTINUOUS: "no"}} if is_persistent else {}
+    if configuration.has_local_open_ids:
+        raise ServiceError(open_ids.EXCLUDES_DURABLE_HANDLES)
     if conflict := _nfs_conflict(event, configuration, share):
         raise ServiceError(conflict)
     if is_persistent:
@@ -213,7 +226,7 @@ def _set_in_file(section: str, options: Mapping[str, str], undo: ExitStack) -> N
     sections = dict(SambaConfiguration.parse(old).sections)
     kept = {name: value for name, value in sections.get(section, {}).items() if name not in SYNCED_WRITES}
     sections[section] = {**kept, **options}
-    lines = ["# Written by 'ctdbctl share continuous'. When you remove a share, remove it here, too."]
+    lines = ["# Written by ctdbctl. When you remove a share, remove it here, too."]
     for title, values in sections.items():
         lines += [f"[{title}]", *(f"\t{name} = {value}" for name, value in values.items())]
     # Lines after the include would otherwise belong to the last share.

@@ -33,6 +33,9 @@ FILEID: Final = "fileid"
 MANAGED: Final = "ctdbpy:managed"
 CONTINUOUS: Final = "continuous availability"
 PERSISTENT: Final = "persistent handles"
+CLUSTERED_OPEN_IDS: Final = "ctdb:smbxsrv_open_global.tdb"
+#: With "yes", a listing fetches the record of each file, for the write time of those that are open.
+SEARCH_ASKS: Final = "smbd search ask sharemode"
 #: smbd opens a persistent handle with O_SYNC, but reopens it without when its client reclaims it. The client
 #: does not repeat acknowledged writes, so smbd has to sync each. Source: Samba 4.25's source3/smbd/durable.c.
 SYNCED_WRITES: Final = {"strict sync": "yes", "sync always": "yes"}
@@ -141,6 +144,27 @@ class SambaConfiguration:
         return {
             name: each.directory for name in names if (each := self.directory_of(name)) and not each.is_parent
         }
+
+    @property
+    def has_local_open_ids(self) -> bool:
+        """See `open_ids`. testparm prints such a parameter as it was written."""
+        values = [
+            text for name, text in self.sections["global"].items() if name.lower() == CLUSTERED_OPEN_IDS
+        ]
+        return bool(values) and values[-1].lower() in ("no", "false", "off", "0")
+
+    def durable_shares(self) -> list[str]:
+        """The names of the shares that grant durable or persistent handles."""
+        return [
+            name
+            for name in self.sections
+            if name != "global"
+            and (
+                self.value(name, "fruit:time machine") == "yes"
+                or self.value(name, CONTINUOUS) == "yes"
+                or (self.value(name, "durable handles"), self.value(name, "posix locking")) == ("yes", "no")
+            )
+        ]
 
     def unsynced_continuous_shares(self) -> list[str]:
         """The names of the shares that grant persistent handles, but lack `SYNCED_WRITES`."""

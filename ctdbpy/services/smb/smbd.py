@@ -55,6 +55,7 @@ def run(event: ScriptEvent) -> None:
             with suppress(CheckError):
                 used = _cache(event).load() or SambaConfiguration.parse("")
                 state.write(_persistent_handles_file(event), used.value("global", PERSISTENT) == "yes")
+                state.write(_local_open_ids_file(event), used.has_local_open_ids)
         case "shutdown":
             service_control.stop(event, smbd)
         case "reload":
@@ -72,9 +73,12 @@ def run(event: ScriptEvent) -> None:
             pass  # other events are ignored
 
 
-def reconfigure(event: ScriptEvent, *, needs_persistent_handles: bool) -> None:
+def reconfigure(
+    event: ScriptEvent, *, needs_persistent_handles: bool = False, local_open_ids: bool | None = None
+) -> None:
     """Have smbd use a changed configuration, if it runs. Raises ServiceError."""
     restarts = needs_persistent_handles and not state.read(_persistent_handles_file(event))
+    restarts |= local_open_ids not in (None, bool(state.read(_local_open_ids_file(event))))
     if is_running(event):
         # A health check waits for this lock, so it does not run during the restart.
         with checks.locked(event.state_dir("monitor") / "samba"):
@@ -108,6 +112,11 @@ def is_running(event: ScriptEvent) -> bool:
 def _persistent_handles_file(event: ScriptEvent) -> Path:
     """Records whether smbd started with `persistent handles`, which a reload cannot turn on."""
     return event.state_dir("samba") / "persistent-handles"
+
+
+def _local_open_ids_file(event: ScriptEvent) -> Path:
+    """The same for local open ids, which a reload cannot turn on or off."""
+    return event.state_dir("samba") / "local-open-ids"
 
 
 def _smbd(event: ScriptEvent) -> Daemon:
@@ -207,6 +216,10 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
         event.conditions.extend(
             codes.SHARE_NOT_SYNCED(share=name) for name in configuration.unsynced_continuous_shares()
         )
+        if configuration.has_local_open_ids:
+            event.conditions.extend(
+                codes.SHARE_OPEN_IDS_LOCAL(share=name) for name in configuration.durable_shares()
+            )
         with checks.tolerate_check_errors(event):
             shares.enforce_mounts(event, file_server)
     check_alive()

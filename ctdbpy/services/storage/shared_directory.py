@@ -84,7 +84,7 @@ def require_servable(path: str) -> None:
     if (real := os.path.realpath(path)) != path:
         raise ServiceError(f"cannot use {path!r}: it leads through a symbolic link; give {real!r}")
     # A directory that is bound from a disk may be a container's volume, but not in /run.
-    mount = _mount(path) if _SYSTEM_IF_LOCAL.fullmatch(path) else None
+    mount = mount_of(path) if _SYSTEM_IF_LOCAL.fullmatch(path) else None
     if mount and mount.is_disk and (mount.is_local or overlaps(path, "/run")):
         raise ServiceError(f"cannot use {path!r}: it is a system directory on the node's own disk")
 
@@ -128,7 +128,7 @@ def view(
 
     is_strict: a directory that has files must have this owner and group already.
     """
-    nearest, mount = nearest_existing(path), _mount(path)
+    nearest, mount = nearest_existing(path), mount_of(path)
     exists, status = nearest == Path(path), nearest.stat()
     ids = _resolve(owner, group if exists or owner or group else default_group)
     is_owned = ids[0] in (-1, status.st_uid) and ids[1] in (-1, status.st_gid)
@@ -215,7 +215,8 @@ def _marker(directory: Path, token: int) -> Path:
 _read_mounts = cache(mounts.read_mounts)
 
 
-def _mount(path: str) -> mounts.Mount:
+def mount_of(path: str) -> mounts.Mount:
+    """The file system that has a path. Raises ServiceError."""
     if (mount := mounts.containing_mount(path, _read_mounts())) is None:
         raise ServiceError(f"cannot find the file system of {path!r}")
     return mount
