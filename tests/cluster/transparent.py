@@ -14,6 +14,7 @@ from impacket import nt_errors
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.handles import HandleClient
+from ctdbpy.lab.clients.smb_security import Kerberos
 from ctdbpy.lab.stack import Stack, StackSpec
 from tests.cluster.sambas import NEWEST
 
@@ -35,7 +36,7 @@ def address_of(stack, host):
 
 
 def client_of(stack, host):
-    return closing(HandleClient(address_of(stack, host), stack.share, stack.user, stack.kerberos))
+    return closing(HandleClient(address_of(stack, host), stack.share, stack.user, Kerberos.of(stack)))
 
 
 def open_locked(client, count):

@@ -11,12 +11,15 @@ import hmac
 import struct
 from datetime import UTC, datetime
 from functools import cached_property
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from cryptography.hazmat.primitives.ciphers.algorithms import AES
 from cryptography.hazmat.primitives.cmac import CMAC
 
 from ctdbpy.errors import LabError
+from ctdbpy.lab.services import PASSWORD, USER
+from ctdbpy.lab.stack import domain
+from ctdbpy.lab.stack.stack import NAME, Stack
 
 _SIGNATURE: Final = slice(48, 64)
 #: The message id of an oplock or lease break, which is not signed.
@@ -69,6 +72,13 @@ class Kerberos:
     def __init__(self, user: str, password: str, realm: str, kdc: str, server: str) -> None:
         self._user, self._password, self._realm, self._kdc = user, password, realm, kdc
         self._service = f"cifs/{server}.{realm.lower()}"
+
+    @classmethod
+    def of(cls, stack: Stack) -> Self | None:
+        """For the user of a stack; None if that is in no domain."""
+        if not stack.spec.domain:
+            return None
+        return cls(USER, PASSWORD, domain.REALM, stack.lab.address(domain.CONTROLLER), NAME)
 
     def token(self) -> tuple[bytes, bytes]:
         """The token of a SESSION_SETUP, and the session key."""

@@ -130,7 +130,7 @@ class StackDemoCluster(DemoCluster):
             cluster_file=True,
         )
         super().__init__(self._stack.cluster, self._stack.user)
-        self.kerberos = self._stack.kerberos
+        self.kerberos = Kerberos.of(self._stack)
         self.title = f"{spec}; clients log in as {self._stack.user}"
 
     def start(self) -> None:

@@ -11,7 +11,6 @@ from types import TracebackType
 from typing import Final, Self
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab.clients.smb_security import Kerberos
 from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.namespaces.state_dirs import DiskKind
 from ctdbpy.lab.services import PASSWORD, USER, Cluster, Samba
@@ -108,13 +107,6 @@ class Stack:
     def user(self) -> str:
         """The name with which clients log in. The password is `services.PASSWORD`."""
         return f"{domain.WORKGROUP}\\{USER}" if self._domain else USER
-
-    @property
-    def kerberos(self) -> Kerberos | None:
-        """How that user gets a ticket for the cluster, if it is in a domain."""
-        if not self._domain:
-            return None
-        return Kerberos(USER, PASSWORD, domain.REALM, self.lab.address(domain.CONTROLLER), NAME)
 
     @property
     def versions(self) -> dict[str, str]:
