@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 import struct
+import warnings
 from datetime import UTC, datetime
 from functools import cached_property
 from typing import Any, Final, Self
@@ -111,6 +112,8 @@ class Kerberos:
 
         # Asked for without a TGT: Samba's KDC refuses the TGS-REQ of impacket, which has no checksum.
         user = types.Principal(self._user, type=1)
-        return kerberosv5.getKerberosTGT(
-            user, self._password, self._realm, b"", b"", kdcHost=self._kdc, serverName=self._service
-        )
+        # impacket leaves its sockets to the garbage collector.
+        with warnings.catch_warnings(action="ignore", category=ResourceWarning):
+            return kerberosv5.getKerberosTGT(
+                user, self._password, self._realm, b"", b"", kdcHost=self._kdc, serverName=self._service
+            )
