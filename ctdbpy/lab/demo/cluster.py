@@ -130,11 +130,11 @@ class StackDemoCluster(DemoCluster):
             cluster_file=True,
         )
         super().__init__(self._stack.cluster, self._stack.user)
-        self.kerberos = Kerberos.of(self._stack)
         self.title = f"{spec}; clients log in as {self._stack.user}"
 
     def start(self) -> None:
         self._stack.start()
+        self.kerberos = Kerberos.of(self._stack)
 
     def boot(self, host: str) -> None:
         self._stack.boot(host)
