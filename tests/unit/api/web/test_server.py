@@ -179,8 +179,9 @@ def test_wrong_orders_are_refused(daemon: Daemon) -> None:
     run(daemon, story)
 
 
-def test_queries_need_no_more_than_the_lowest_role() -> None:
-    assert {ROLES[each] for each in queries.QUERIES.values()} == {Role.VIEW}
+def test_each_query_needs_the_role_of_its_command() -> None:
+    for name, query in queries.QUERIES.items():
+        assert ROLES[query] == (Role.ADMINISTER if name in queries.ADMIN_QUERIES else Role.VIEW)
 
 
 def test_queries_that_hang_are_limited_and_do_not_block_the_verdict(daemon: Daemon, monkeypatch) -> None:
