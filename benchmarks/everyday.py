@@ -217,8 +217,13 @@ def tables(
 ) -> Iterator[Table]:
     """Start the sides, and measure these of ROWS and ROUND_TRIPS. delay_ms: see `--delay`."""
     tuned = {SEARCH_ASKS: "no", CLUSTERED_OPEN_IDS: "no" if local_ids else "yes"}
-    stacks = {name: Stack(spec, name, smb_options=tuned if name == "ctdbpy" else {}) for name in flavours}
-    stacks[LIMIT] = PlainSmbd(replace(spec, nodes=1), "debian")
+    stacks = {
+        name: Stack(
+            spec, name, smb_options=tuned if name == "ctdbpy" else {}, disk="directory", can_stall=False
+        )
+        for name in flavours
+    }
+    stacks[LIMIT] = PlainSmbd(replace(spec, nodes=1), "debian", disk="directory", can_stall=False)
     with ExitStack() as running:
         servers = {name: Server(running.enter_context(each), spec.nodes) for name, each in stacks.items()}
         for name in flavours if delay_ms else ():

@@ -39,6 +39,7 @@ class Stack:
     links between nodes use TLS, as after `ctdbctl cluster init`. `storage_driver`: ctdbpyd uses the one for
     the file system. `smb_options` are added to smb.conf's global section, and `packages` to the nodes.
     `continuous`: the share is continuously available from the start, which needs Samba 4.25.
+    `can_stall`: without it the shared directory is not mounted through FUSE, which is slow.
     """
 
     def __init__(
@@ -61,6 +62,7 @@ class Stack:
         cluster_lock: bool | str = True,
         cluster_file: bool = False,
         environ: Mapping[str, str] | None = None,
+        can_stall: bool = True,
     ) -> None:
         if not 1 <= spec.nodes <= _NODES_MAX:
             raise LabError(f"cannot build a stack of {spec.nodes} nodes: give 1 to {_NODES_MAX}")
@@ -82,7 +84,7 @@ class Stack:
             on_disk=on_disk,
             servers=servers,
             image=str(image),
-            cluster=kind.cluster,
+            cluster="directory" if kind.cluster == "fuse" and not can_stall else kind.cluster,
             disk=disk,
         )
         self.storage = kind(self.lab)
