@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """`./dev bench smb everyday`: small files, listings and logins, as a share of one plain smbd's rate.
 
-Each side is a stack with public addresses and event scripts. ctdbpyd's has the settings that `config check`
-proposes, and the others have Samba's defaults.
+Each side is a stack with public addresses, but without health checks. ctdbpyd's has the settings that
+`config check` proposes, and the others have Samba's defaults.
 """
 
 from __future__ import annotations
@@ -226,8 +226,12 @@ def tables(
     stacks[LIMIT] = PlainSmbd(replace(spec, nodes=1), "debian", disk="directory", can_stall=False)
     with ExitStack() as running:
         servers = {name: Server(running.enter_context(each), spec.nodes) for name, each in stacks.items()}
-        for name in flavours if delay_ms else ():
-            servers[name].lab.delay(servers[name].lab.nodes[0], delay_ms)
+        for stack in (stacks[name] for name in flavours):
+            # All sides share the CPUs, so the health checks of one would slow the others down.
+            for host in stack.lab.nodes:
+                stack.cluster.tool(host, "setvar", "MonitorInterval", "86400")
+            if delay_ms:
+                stack.lab.delay(stack.lab.nodes[0], delay_ms)
         for title, work, wanted in (each for row, each in ROWS.items() if row in rows):
             table = Table(title, [Target("ctdbpy", "per s", wanted, reference=LIMIT)])
             for number in range(rounds):
