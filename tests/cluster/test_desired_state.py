@@ -354,6 +354,7 @@ def test_shares_and_exports_of_the_last_release_are_taken_over_and_going_back_wo
             "comment": "old",
             "browseable": False,
             "allow": ["@users"],
+            "acls": False,
         }
         assert dump["exports"] == [
             {"path": "/cluster/a", "clients": ["10.78.0.0/24"], "read only": True, "id": 1001}
