@@ -160,7 +160,7 @@ def test_each_user_gets_only_their_own_home_and_its_previous_versions(lab):
         assert works(lab, "homes", user, f"put /etc/passwd {user[0]}.txt", address)
     listing = smbclient(lab, USER, USER.upper(), "ls", ADDRESSES[2])
     assert "c.txt" in listing and "o.txt" not in listing
-    assert not works(lab, USER, "dan", "ls")
+    assert smbclient(lab, USER, "dan", "ls") == "BAD_NETWORK_NAME"
     lab.nodes[0].shell(r"install -d -m 777 -o 'LAB\clara' '/clusterfs/homes/LAB\dan'")
     assert smbclient(lab, "homes", "dan", "ls") == "ACCESS_DENIED"
     ctl(lab, "share snapshot homes")
