@@ -49,7 +49,7 @@ def run(event: ScriptEvent) -> None:
     # Imported here, so that a health check does not pay for them.
     from ctdbpy.services.nas import store
     from ctdbpy.services.nas.entries import Share, key_of
-    from ctdbpy.services.storage import snapshots
+    from ctdbpy.services.storage import snapshot_schedule, snapshots
 
     errors = {}
     with suppress(BlockingIOError), checks.locked(_lock_file(event), blocking=False):
@@ -57,12 +57,18 @@ def run(event: ScriptEvent) -> None:
         if not store.is_current(event):
             return
         document = store.read(event)
+        # Snapshots belong to a directory, which several shares may serve.
+        by_path: dict[str, list[Share]] = {}
         for share in document.values(Share):
-            if share.snapshots and document.entries[key_of(share)].is_settled:
+            by_path.setdefault(share.path, []).append(share)
+        for path, shares in by_path.items():
+            scheduled = [each for each in shares if each.snapshots]
+            if scheduled and all(document.entries[key_of(each)].is_settled for each in shares):
                 try:
-                    snapshots.follow_schedule(share.path, share.snapshots, datetime.now(UTC))
+                    schedule = snapshot_schedule.merge([each.snapshots for each in scheduled])
+                    snapshots.follow_schedule(path, schedule, datetime.now(UTC))
                 except CtdbpyError as error:
-                    errors[share.name] = str(error)
+                    errors[scheduled[0].name] = str(error)
         before = state.read_dict(_result_file(event)).get("errors", {})
         state.write(_result_file(event), {"at_s": time.monotonic(), "errors": errors})
         if errors != before:
@@ -74,12 +80,14 @@ def take(event: ScriptEvent, *, share: str) -> str:
     """Take a snapshot of a share now. Returns its time."""
     from ctdbpy.services.nas import store
     from ctdbpy.services.nas.entries import Share
-    from ctdbpy.services.storage import snapshots
+    from ctdbpy.services.storage import snapshot_schedule, snapshots
 
-    found, now = store.read(event).find(Share(share, "")), datetime.now(UTC)
+    document, now = store.read(event), datetime.now(UTC)
+    found = document.find(Share(share, ""))
     if found is None or not found.snapshots:
         raise ServiceError(f"cannot take a snapshot of {share!r}: give it a schedule first, with --snapshots")
-    snapshots.take(found.path, found.snapshots, now)
+    schedules = [each.snapshots for each in document.values(Share) if each.path == found.path]
+    snapshots.take(found.path, snapshot_schedule.merge(schedules), now)
     return now.strftime("%Y-%m-%d %H:%M:%S UTC")
 
 

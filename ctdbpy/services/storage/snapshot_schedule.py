@@ -53,6 +53,13 @@ def normalize(text: str) -> str:
     return ",".join(f"{period}={count}" for period, count in parse(text).items())
 
 
+def merge(schedules: Collection[str]) -> str:
+    """The schedule that keeps what any of these does. Raises InvalidArgument if that is too much."""
+    counts = [parse(each) for each in schedules]
+    most = {period: max((each.get(period, 0) for each in counts), default=0) for period in _PERIODS}
+    return normalize(",".join(f"{period}={count}" for period, count in most.items() if count))
+
+
 def is_due(schedule: str, taken: Collection[datetime], now: datetime) -> bool:
     """Whether one of the present periods has no snapshot yet."""
     return any(_PERIODS[name](now) not in map(_PERIODS[name], taken) for name in parse(schedule))

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from ctdbpy.errors import InvalidArgument
-from ctdbpy.services.storage.snapshot_schedule import expired, is_due, normalize
+from ctdbpy.services.storage.snapshot_schedule import expired, is_due, merge, normalize
 
 START = datetime(2026, 12, 1, 14, 37, tzinfo=UTC)
 
@@ -56,3 +56,10 @@ def test_a_schedule_is_read_as_people_write_it():
 def test_a_bad_schedule_is_refused(text):
     with pytest.raises(InvalidArgument):
         normalize(text)
+
+
+def test_shares_of_one_directory_keep_what_any_of_them_wants():
+    assert merge(["daily=2", "", "hourly=4,daily=30"]) == "hourly=4,daily=30"
+    assert merge(["daily=7"]) == "daily=7"
+    with pytest.raises(InvalidArgument, match="the most is 90"):
+        merge(["hourly=60", "daily=60"])
