@@ -20,8 +20,11 @@ class RecordEngine(Protocol):
 
     # -- the cluster, as the core has decided ----------------------------------
 
-    def set_map(self, generation: int, lmasters: tuple[int, ...]) -> None:
-        """Use this vnnmap from now on. Drop calls of other generations, and repeat clients' waiting calls."""
+    def set_map(self, generation: int, lmasters: tuple[int, ...], has_ranges: bool) -> None:
+        """Use this vnnmap from now on. Drop calls of other generations, and repeat clients' waiting calls.
+
+        has_ranges: the lmaster of a range of keys is the node that uses it first (docs/decisions/033).
+        """
 
     def set_nodes(self, flags: tuple[int, ...]) -> None:
         """Flags of each configured node, by pnn: for broadcasts, and to refuse calls while inactive."""
@@ -108,8 +111,11 @@ class RecordEngine(Protocol):
     def schedule_deletion(self, db_id: int, header: bytes, key: bytes) -> None:
         """Queue an empty record for deletion. header: the 24 bytes that it must still have then."""
 
-    def lmaster_of(self, key: bytes) -> int:
-        """The lmaster of a key by the current map; -1 if the map is empty."""
+    def lmaster_of(self, db_id: int, key: bytes) -> int:
+        """The lmaster of a key; -1 if the map is empty, or this node does not know the key's range."""
+
+    def find_lmaster(self, db_id: int, key: bytes) -> None:
+        """Ask for the lmaster of a key's range. It is known a round trip later."""
 
     def count_deletions(self, db_id: int) -> int:
         """The number of records that are queued for deletion."""

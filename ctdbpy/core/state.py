@@ -265,6 +265,8 @@ class State:
         self.recmode = RecoveryMode.ACTIVE
         self.generation = INVALID_GENERATION
         self.lmasters = tuple(node.pnn for node in config.nodes if not node.deleted)
+        #: In this generation, ranges of keys get their own lmasters.
+        self.has_ranges = False
         self.set_leadership(Leadership())
         self.capabilities = config.capabilities
         #: As the administrator has set them, and as they are in effect (`wire.timeouts`).
@@ -490,15 +492,15 @@ class State:
         self.membership.drop_map()
         self.records.set_recovery(mode is RecoveryMode.ACTIVE)
 
-    def set_map(self, generation: int, lmasters: tuple[int, ...]) -> None:
+    def set_map(self, generation: int, lmasters: tuple[int, ...], *, has_ranges: bool = False) -> None:
         """Use the vnnmap that a recovery has decided on."""
         self.generation = generation
         if generation != INVALID_GENERATION:
             self.membership.last_generation = generation
-        self.lmasters = lmasters
+        self.lmasters, self.has_ranges = lmasters, has_ranges
         if self.sites.shut_out[1]:
             self.records.shut_out(tuple(self.shut_out_nodes()))
-        self.records.set_map(generation, lmasters)
+        self.records.set_map(generation, lmasters, has_ranges)
 
     def storing_nodes(self) -> list[int]:
         """The nodes that commits and pushes wait for: the lmasters, and members without that role."""

@@ -4,6 +4,8 @@
 from libc.stdint cimport uint8_t, uint32_t
 from libcpp cimport bool as cbool
 from libcpp.deque cimport deque
+from libcpp.string cimport string
+from libcpp.unordered_map cimport unordered_map
 from libcpp.vector cimport vector
 
 from ctdbpy.engine.engine_types cimport Conn, Db, Header, PendingCall, QueuedPacket
@@ -40,7 +42,7 @@ cdef class PendingCalls(PacketQueues):
                         size_t n) noexcept nogil
     cdef void send_call(self, Db *db, uint32_t dmaster, uint32_t client_id, const char *p, size_t n,
                         const char *key, uint32_t keylen) noexcept nogil
-    cdef cbool may_read_in_place(self, Conn *conn, PendingCall *pending) noexcept nogil
+    cdef cbool may_read_in_place(self, Db *db, Conn *conn, PendingCall *pending) noexcept nogil
     cdef void migrate_here(self, Db *db, uint32_t dmaster, const char *key, uint32_t keylen,
                            uint32_t flags) noexcept nogil
     cdef uint32_t choose_target(self, Db *db, PendingCall *pending, uint32_t dmaster) noexcept nogil
@@ -61,6 +63,10 @@ cdef class PendingCalls(PacketQueues):
     cdef void store_readonly_copy(self, Db *db, const char *key, uint32_t keylen, Header *header,
                                   const char *data, uint32_t datalen) noexcept nogil
     cdef void purge(self, deque[QueuedPacket] *queue, uint32_t client_id) noexcept nogil
+    cdef void purge_all(self, unordered_map[string, deque[QueuedPacket]] *queues,
+                        uint32_t client_id) noexcept nogil
+    cdef void merge_queues(self, unordered_map[string, deque[QueuedPacket]] *queues,
+                           deque[QueuedPacket] *target) noexcept nogil
     cdef void restart_calls(self) noexcept nogil
     cdef void drop_calls(self, Db *db) noexcept nogil
     cdef void fail_waiting(self, uint32_t client_id, const char *p) noexcept nogil

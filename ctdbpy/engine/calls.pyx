@@ -16,6 +16,7 @@ from libc.string cimport memcpy
 from libcpp cimport bool as cbool
 from libcpp.deque cimport deque
 from libcpp.string cimport string
+from libcpp.unordered_map cimport unordered_map
 
 from ctdbpy.engine.engine_types cimport (
     CONN_CLIENT, Conn, Db, Header, PendingCall, QueuedPacket, hash64, load32, store32,
@@ -88,7 +89,7 @@ cdef class PendingCalls(PacketQueues):
         if conn != NULL:
             conn.waiting += 1
             conn.waiting_bytes += n
-        pending.in_place = not self.remote.empty() and self.may_read_in_place(conn, pending)
+        pending.in_place = not self.remote.empty() and self.may_read_in_place(db, conn, pending)
         if pending.in_place:
             # The answer may be too old for a later call, so queueing behind this one would gain nothing.
             flags |= CALL_READ_IN_PLACE
@@ -108,7 +109,7 @@ cdef class PendingCalls(PacketQueues):
             flags &= ~<uint32_t>CALL_WANT_READONLY
         store32(q + AT_CALL_FLAGS, flags)
 
-    cdef cbool may_read_in_place(self, Conn *conn, PendingCall *pending) noexcept nogil:
+    cdef cbool may_read_in_place(self, Db *db, Conn *conn, PendingCall *pending) noexcept nogil:
         """True if this node is remote, and the call can do with the data while the record stays where it is.
 
         A client that also locks records needs the record here: smbd caches the locks and leases of its open
@@ -122,7 +123,7 @@ cdef class PendingCalls(PacketQueues):
                 or load32(pending.packet.data() + AT_CALL_ID) != CALL_FETCH:
             return False
         # All lmasters are at the main site.
-        lmaster = self.lmaster(pending.key.data(), <uint32_t>pending.key.size())
+        lmaster = self.lmaster(db, pending.key.data(), <uint32_t>pending.key.size())
         return lmaster < self.remote.size() and self.remote[lmaster]
 
     cdef void migrate_here(self, Db *db, uint32_t dmaster, const char *key, uint32_t keylen,
@@ -145,7 +146,7 @@ cdef class PendingCalls(PacketQueues):
 
         A wrong choice costs one extra packet. The reply names the previous dmaster (`update_misses`).
         """
-        cdef uint32_t lmaster = self.lmaster(pending.key.data(), <uint32_t>pending.key.size())
+        cdef uint32_t lmaster = self.lmaster(db, pending.key.data(), <uint32_t>pending.key.size())
         pending.expected_dmaster = self.pnn
         if dmaster < self.remote.size() and self.remote[dmaster] and lmaster != self.pnn:
             # The record may have returned from the other site. Asking there would cost a WAN RTT.
@@ -346,14 +347,9 @@ cdef class PendingCalls(PacketQueues):
         while it != self.dbs.end():
             db = dereference(it).second
             self.purge(&db.parked, conn.id)
-            flight = db.in_flight.begin()
-            while flight != db.in_flight.end():
-                self.purge(&dereference(flight).second, conn.id)
-                preincrement(flight)
-            flight = db.revoking.begin()
-            while flight != db.revoking.end():
-                self.purge(&dereference(flight).second, conn.id)
-                preincrement(flight)
+            self.purge_all(&db.in_flight, conn.id)
+            self.purge_all(&db.revoking, conn.id)
+            self.purge_all(&db.unassigned, conn.id)
             wait = db.waits.begin()
             while wait != db.waits.end():
                 self.purge(&dereference(wait).second.packets, conn.id)
@@ -377,6 +373,22 @@ cdef class PendingCalls(PacketQueues):
             queue.pop_front()
         queue.swap(others)
 
+    cdef void purge_all(self, unordered_map[string, deque[QueuedPacket]] *queues,
+                        uint32_t client_id) noexcept nogil:
+        it = queues.begin()
+        while it != queues.end():
+            self.purge(&dereference(it).second, client_id)
+            preincrement(it)
+
+    cdef void merge_queues(self, unordered_map[string, deque[QueuedPacket]] *queues,
+                           deque[QueuedPacket] *target) noexcept nogil:
+        """Move the packets of all these queues to one, and delete the queues."""
+        it = queues.begin()
+        while it != queues.end():
+            self.move_all(&dereference(it).second, target)
+            preincrement(it)
+        queues.clear()
+
     cdef void restart_calls(self) noexcept nogil:
         """Park all pending calls for resending: a new generation invalidates the packets in flight."""
         cdef size_t i
@@ -393,16 +405,9 @@ cdef class PendingCalls(PacketQueues):
         it = self.dbs.begin()
         while it != self.dbs.end():
             db = dereference(it).second
-            flight = db.in_flight.begin()
-            while flight != db.in_flight.end():
-                self.move_all(&dereference(flight).second, &db.parked)
-                preincrement(flight)
-            db.in_flight.clear()
-            flight = db.revoking.begin()
-            while flight != db.revoking.end():
-                self.move_all(&dereference(flight).second, &db.parked)
-                preincrement(flight)
-            db.revoking.clear()
+            self.merge_queues(&db.in_flight, &db.parked)
+            self.merge_queues(&db.revoking, &db.parked)
+            self.merge_queues(&db.unassigned, &db.parked)
             preincrement(it)
 
     cdef void drop_calls(self, Db *db) noexcept nogil:
@@ -414,14 +419,9 @@ cdef class PendingCalls(PacketQueues):
             if self.pending[i].used and self.pending[i].db_id == db.db_id:
                 self.answer_pending(&self.pending[i], -1, &header, NULL, 0)
                 self.free_pending(<uint32_t>i)
-        flight = db.in_flight.begin()
-        while flight != db.in_flight.end():
-            self.move_all(&dereference(flight).second, &waiting)
-            preincrement(flight)
-        flight = db.revoking.begin()
-        while flight != db.revoking.end():
-            self.move_all(&dereference(flight).second, &waiting)
-            preincrement(flight)
+        self.merge_queues(&db.in_flight, &waiting)
+        self.merge_queues(&db.revoking, &waiting)
+        self.merge_queues(&db.unassigned, &waiting)
         self.move_all(&db.parked, &waiting)
         while not db.waits.empty():
             self.move_all(&dereference(db.waits.begin()).second.packets, &waiting)

@@ -11,17 +11,20 @@ import struct
 from cython.operator cimport dereference, preincrement
 from libc.stdint cimport uint32_t, uint64_t
 from libcpp cimport bool as cbool
+from libcpp.deque cimport deque
 from libcpp.string cimport string
+from libcpp.unordered_map cimport unordered_map
 from libcpp.vector cimport vector
 
 from ctdbpy.errors import StoreError
 from ctdbpy.engine.calls cimport CALL_VACUUM
 from ctdbpy.engine.connections cimport UPCALL_LEASE_LOST
-from ctdbpy.engine.engine_types cimport Counters, Db, DbStats, Header, Latency, load32
+from ctdbpy.engine.engine_types cimport Counters, Db, DbStats, Header, Latency, QueuedPacket, load32
 from ctdbpy.engine.fields cimport AT_CALL_FLAGS
 from ctdbpy.store.libtdb cimport (
     tdb_enable_seqnum, tdb_get_flags, tdb_get_seqnum, tdb_increment_seqnum_nonblock,
 )
+from ctdbpy.engine.ranges cimport UNKNOWN_LMASTER
 from ctdbpy.engine.records cimport RECORD_ABSENT, RECORD_FOUND, RECORD_UNREADABLE
 from ctdbpy.engine.sites cimport RemoteRecords
 from ctdbpy.store.storing cimport PERSISTENT, RO_FLAGS
@@ -42,6 +45,15 @@ cdef enum:
 
 cdef tuple latency_tuple(Latency *latency):
     return (latency.num, latency.min, latency.max, latency.total)
+
+
+cdef size_t count_packets(unordered_map[string, deque[QueuedPacket]] *queues):
+    cdef size_t count = 0
+    it = queues.begin()
+    while it != queues.end():
+        count += dereference(it).second.size()
+        preincrement(it)
+    return count
 
 
 cdef class CoreApi(RemoteRecords):
@@ -73,14 +85,16 @@ cdef class CoreApi(RemoteRecords):
 
     # -- the cluster ---------------------------------------------------------------
 
-    def set_map(self, uint32_t generation, tuple lmasters):
+    def set_map(self, uint32_t generation, tuple lmasters, bint has_ranges=False):
         """Set the vnnmap. If the generation is new, all pending calls are resent."""
         cdef cbool changed = generation != self.generation
         self.generation = generation
         self.lmasters.clear()
         for pnn in lmasters:
             self.lmasters.push_back(pnn)
+        self.has_ranges = has_ranges and not self.lmasters.empty()
         if changed:
+            self.range_lmasters.clear()
             self.remote_keys.clear()
             self.incomplete_dbs.clear()
             self.restart_calls()
@@ -268,11 +282,16 @@ cdef class CoreApi(RemoteRecords):
         if len(header) == HEADER_BYTES:
             self.queue_deletion(self.require_db(db_id), header, key, len(key))
 
-    def lmaster_of(self, bytes key not None):
-        """The lmaster of a key in the current vnnmap; -1 if the map is empty."""
-        if self.lmasters.empty():
-            return -1
-        return self.lmaster(key, <uint32_t>len(key))
+    def lmaster_of(self, uint32_t db_id, bytes key not None):
+        """The lmaster of a key; -1 if the map is empty, or this node does not know the key's range."""
+        cdef uint32_t lmaster = self.lmaster(self.require_db(db_id), key, <uint32_t>len(key))
+        return -1 if self.lmasters.empty() or lmaster == UNKNOWN_LMASTER else <long>lmaster
+
+    def find_lmaster(self, uint32_t db_id, bytes key not None):
+        """Ask for the lmaster of a key's range, if this node does not know it."""
+        cdef Db *db = self.require_db(db_id)
+        if not self.inactive and not self.is_blocked(db):
+            self.request_lmaster(db, key, <uint32_t>len(key))
 
     def count_deletions(self, uint32_t db_id):
         """The length of the delete queue."""
@@ -316,7 +335,7 @@ cdef class CoreApi(RemoteRecords):
         cdef cbool deleted = False
         cdef int found
         # A pushed copy that waits in the key's queue would outlive the record.
-        if self.is_blocked(db) or self.lmaster(p, keylen) == self.pnn or db.waits.count(<string>key) \
+        if self.is_blocked(db) or self.lmaster(db, p, keylen) == self.pnn or db.waits.count(<string>key) \
                 or not self.lock(db, p, keylen):
             return False
         found = self.read(db, p, keylen, &stored)
@@ -343,7 +362,8 @@ cdef class CoreApi(RemoteRecords):
         cdef bytes packet
         if self.inactive or self.is_blocked(db) or keylen == 0 or db.in_flight.count(<string>key):
             return
-        if not self.lock(db, p, keylen):
+        # A request from before a recovery may name a range that this node does not know.
+        if self.lmaster(db, p, keylen) == UNKNOWN_LMASTER or not self.lock(db, p, keylen):
             return
         if self.read(db, p, keylen, &stored) == RECORD_FOUND and stored.dmaster != self.pnn \
                 and stored.dmaster < self.node_flags.size():
@@ -457,26 +477,18 @@ cdef class CoreApi(RemoteRecords):
         `calls` were sent to other nodes and have no answer yet. `late` counts the packets of all databases.
         """
         cdef Db *db = self.require_db(db_id)
-        cdef size_t i, locked = 0, in_flight = 0, revoking = 0, pending_calls = 0
+        cdef size_t i, locked = 0, pending_calls = 0
         wait = db.waits.begin()
         while wait != db.waits.end():
             locked += dereference(wait).second.packets.size()
             preincrement(wait)
-        flight = db.in_flight.begin()
-        while flight != db.in_flight.end():
-            in_flight += dereference(flight).second.size()
-            preincrement(flight)
-        flight = db.revoking.begin()
-        while flight != db.revoking.end():
-            revoking += dereference(flight).second.size()
-            preincrement(flight)
         for i in range(self.pending.size()):
             if self.pending[i].used and self.pending[i].db_id == db_id:
                 pending_calls += 1
         return {
             "lock": locked,
-            "fetch": in_flight,
-            "revoke": revoking,
+            "fetch": count_packets(&db.in_flight) + count_packets(&db.unassigned),
+            "revoke": count_packets(&db.revoking),
             "recovery": db.parked.size(),
             "calls": pending_calls,
             "late": self.retry_queue.size(),

@@ -5,8 +5,8 @@ from libc.stdint cimport uint32_t, uint64_t
 from libcpp cimport bool as cbool
 from libcpp.vector cimport vector
 
-from ctdbpy.engine.calls cimport PendingCalls
 from ctdbpy.engine.engine_types cimport Buffer, Db, Header
+from ctdbpy.engine.ranges cimport KeyRanges
 
 cdef enum DelegationResult:
     NOT_HANDLED = -1  # handle the call as for a record without read-only copies
@@ -14,7 +14,7 @@ cdef enum DelegationResult:
 cdef enum:
     OP_INTERNAL = 100
 
-cdef class Delegation(PendingCalls):
+cdef class Delegation(KeyRanges):
     cdef Buffer bitmap               # the tracking record read last: bit n stands for pnn n
 
     cdef int handle_client_readonly(self, Db *db, const char *key, uint32_t keylen, Header *header,

@@ -27,9 +27,7 @@ from libcpp.deque cimport deque
 from libcpp.string cimport string
 from libcpp.vector cimport vector
 
-from ctdbpy.engine.calls cimport (
-    CALL_WANT_READONLY, HEADER_BYTES, OP_REPLY_CALL, REPLY_CALL_DATA, PendingCalls,
-)
+from ctdbpy.engine.calls cimport CALL_WANT_READONLY, HEADER_BYTES, OP_REPLY_CALL, REPLY_CALL_DATA
 from ctdbpy.engine.connections cimport UPCALL_REVOKE
 from ctdbpy.engine.engine_types cimport Buffer, Db, Header, QueuedPacket, load32, store32
 from ctdbpy.engine.fields cimport (
@@ -39,6 +37,7 @@ from ctdbpy.engine.fields cimport (
 from ctdbpy.store.libtdb cimport (
     TDB_DATA, TDB_ERR_NOEXIST, tdb_delete, tdb_error, tdb_parse_record, tdb_store, tdb_wipe_all,
 )
+from ctdbpy.engine.ranges cimport KeyRanges
 from ctdbpy.engine.records cimport RECORD_ABSENT, RECORD_FOUND, RECORD_UNREADABLE
 from ctdbpy.store.storing cimport (
     MIGRATED_WITH_DATA, RO_FLAGS, RO_HAVE_DELEGATIONS, RO_HAVE_READONLY, RO_REVOKE_COMPLETE, RO_REVOKING,
@@ -64,7 +63,7 @@ cdef inline TDB_DATA as_data(const char *p, size_t n) noexcept nogil:
     return data
 
 
-cdef class Delegation(PendingCalls):
+cdef class Delegation(KeyRanges):
     """Sends read-only copies to other nodes, and revokes them before a client writes."""
 
     # -- calls for records with read-only flags (chain locked, record in self.record) --------------

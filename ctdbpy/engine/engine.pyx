@@ -11,6 +11,7 @@ The engine is a stack of classes, one per module. Each inherits from the one abo
     hot_records    how long a contended record stays here: pin_if_hot, held_until, note_arrival
     queues         queues and timers: queue_behind_others, queue_unless_done, replay, run_timers
     calls          calls to other nodes: send_call, answer_call, finish_pending, restart_calls
+    ranges         lmasters of files and leases: await_lmaster, request_lmaster
     delegation     read-only copies: delegate, revoke
     ownership      migration: handle, handle_client_call, handle_node_call, migrate_to, become_dmaster
     prefetch       records of files that smbd will need: note_use, prefetch
@@ -22,7 +23,7 @@ The engine is a stack of classes, one per module. Each inherits from the one abo
     engine         what the event loop calls: run, feed_client, pop_client_output, pop_upcalls
 
 Later classes extend these hooks: `handle_client_packet`, `handle_node_packet`, `handle_node_reply`,
-`cleanup_conn`, `handle`, `store_readonly_copy`.
+`cleanup_conn`, `handle`, `store_readonly_copy`, `lmaster`.
 
 The pump (the I/O loop of the daemon or simulator) adds connections and moves their bytes, with `feed_client`,
 `pop_client_output` and so on, or directly in `daemon.loop.poller`. In each turn it calls `run` and dispatches

@@ -191,6 +191,8 @@ struct Db {
     std::unordered_map<std::string, KeyWait *> waits;
     std::unordered_map<std::string, std::deque<QueuedPacket>> in_flight;
     std::unordered_map<std::string, std::deque<QueuedPacket>> revoking;
+    // By range of keys: packets that wait until this node knows the range's lmaster.
+    std::unordered_map<std::string, std::deque<QueuedPacket>> unassigned;
     std::deque<QueuedPacket> parked;         // packets that wait for the thaw or the end of a recovery
     std::unordered_map<std::string, std::string> deletions;
     std::unordered_map<std::string, Sticky> sticky;

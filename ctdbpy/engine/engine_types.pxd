@@ -113,6 +113,7 @@ cdef extern from "engine_types.hpp" namespace "ctdbpy" nogil:
         unordered_map[string, KeyWait *] waits
         unordered_map[string, deque[QueuedPacket]] in_flight
         unordered_map[string, deque[QueuedPacket]] revoking
+        unordered_map[string, deque[QueuedPacket]] unassigned
         deque[QueuedPacket] parked
         unordered_map[string, string] deletions
         unordered_map[string, Sticky] sticky

@@ -129,7 +129,8 @@ cdef class Ownership(Delegation):
         if self.inactive or self.is_blocked(db):
             self.enqueue(&db.parked, client_id, p, n)
             return DONE
-        if self.collapse(db, key, keylen, client_id, p, n):
+        if self.await_lmaster(db, key, keylen, client_id, p, n) \
+                or self.collapse(db, key, keylen, client_id, p, n):
             return DONE
         if not queued and self.queue_behind_others(db, key, keylen, client_id, p, n):
             return DONE
@@ -172,7 +173,10 @@ cdef class Ownership(Delegation):
         if n < CALL_DATA:
             return DONE
         keylen = load32(p + AT_CALL_KEYLEN)
-        if keylen == 0 or keylen > n - CALL_DATA or load32(p + AT_CALL_DATALEN) > n - CALL_DATA - keylen:
+        if keylen == 0:
+            self.handle_range_call(p, n)
+            return DONE
+        if keylen > n - CALL_DATA or load32(p + AT_CALL_DATALEN) > n - CALL_DATA - keylen:
             return DONE
         db = self.db(load32(p + AT_CALL_DB_ID))
         if db == NULL:
@@ -180,6 +184,8 @@ cdef class Ownership(Delegation):
             return DONE
         if self.is_blocked(db):
             self.enqueue(&db.parked, 0, p, n)
+            return DONE
+        if self.await_lmaster(db, key, keylen, 0, p, n):
             return DONE
         if not queued and self.queue_behind_others(db, key, keylen, 0, p, n):
             return DONE
@@ -258,7 +264,7 @@ cdef class Ownership(Delegation):
     cdef void redirect(self, Db *db, const char *key, uint32_t keylen, uint32_t dmaster, char *p,
                        size_t n) noexcept nogil:
         """Forward a call to the lmaster; if this node is the lmaster, to the dmaster."""
-        cdef uint32_t lmaster = self.lmaster(key, keylen), hopcount = load32(p + AT_CALL_HOPCOUNT) + 1
+        cdef uint32_t lmaster = self.lmaster(db, key, keylen), hopcount = load32(p + AT_CALL_HOPCOUNT) + 1
         cdef uint32_t target = dmaster if lmaster == self.pnn else lmaster
         if target >= self.node_flags.size() or hopcount % HOPS_MAX == 0:
             self.report_fault(b"dmaster", db, target)
@@ -270,7 +276,7 @@ cdef class Ownership(Delegation):
     cdef int migrate_to(self, Db *db, const char *key, uint32_t keylen, Header *header, uint32_t requester,
                         uint32_t reqid) noexcept nogil:
         """Make another node dmaster: store the new header, then send the record via the lmaster."""
-        cdef uint32_t lmaster = self.lmaster(key, keylen), datalen = self.datalen()
+        cdef uint32_t lmaster = self.lmaster(db, key, keylen), datalen = self.datalen()
         cdef const char *data = self.data()
         if requester >= self.node_flags.size():
             return DONE
@@ -345,6 +351,8 @@ cdef class Ownership(Delegation):
         if self.is_blocked(db):
             self.enqueue(&db.parked, 0, p, n)
             return DONE
+        if self.await_lmaster(db, key, keylen, 0, p, n):
+            return DONE
         if not queued and self.queue_behind_others(db, key, keylen, 0, p, n):
             return DONE
         self.call_answered = False
@@ -366,7 +374,7 @@ cdef class Ownership(Delegation):
         cdef uint32_t sender = load32(p + AT_SRCNODE), reqid = load32(p + AT_REQID)
         cdef uint32_t dmaster = load32(p + AT_DMASTER_NEW)
         cdef Header header
-        if self.lmaster(key, keylen) != self.pnn or dmaster >= self.node_flags.size():
+        if self.lmaster(db, key, keylen) != self.pnn or dmaster >= self.node_flags.size():
             self.report_fault(b"dmaster", db, sender)
             return DONE
         if not self.read_or_create(db, key, keylen, &header):

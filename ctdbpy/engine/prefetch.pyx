@@ -3,15 +3,14 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False
 """Fetches the records of files before smbd asks for them, so that it finds them on its own node.
 
-To open a file, smbd needs one record of locking.tdb and then one of brlock.tdb. Their key is the file's
-device, its inode number, and a third number that is 0 except with some settings of `fileid`.
+To open a file, smbd needs one record of locking.tdb and then one of brlock.tdb.
 
 - If a file is new to this node, both records are asked for at once.
 - If clients use consecutive inode numbers, the records of the following ones are asked for, too. The engine
   sees each call, and each deletion that smbd reports when it closes a file.
 
-These are ordinary migrations, except that a record with data stays where it is. A wrong guess costs an empty
-record, which vacuuming removes.
+If this node is the lmaster (`ranges`), it creates the records. Otherwise they come by ordinary migrations,
+except that a record with data stays where it is. A wrong guess costs an empty record, which vacuuming removes.
 
 Source: docs/decisions/033.
 """
@@ -24,21 +23,19 @@ from ctdbpy.engine.calls cimport CALL_DATA, CALL_IF_EMPTY, CALL_NULL
 from ctdbpy.engine.engine_types cimport Db, Header, load32, load64, store64
 from ctdbpy.engine.fields cimport AT_CALL_DB_ID, AT_CALL_ID, AT_CALL_KEYLEN
 from ctdbpy.engine.ownership cimport Ownership
+from ctdbpy.engine.ranges cimport UNKNOWN_LMASTER
 from ctdbpy.engine.records cimport DB_NON_VOLATILE, RECORD_ABSENT
+from ctdbpy.store.samba_keys cimport AT_INODE, BRLOCK, FILE_ID_BYTES, LOCKING
 from ctdbpy.store.storing cimport RO_FLAGS
 
 cdef extern from *:
     int count_bits "__builtin_popcountll" (uint64_t bits) nogil
 
 cdef enum:
-    FILE_ID_BYTES = 24
-    AT_INODE = 8
     # Prefetching needs so many of the last 16 inode numbers. Clients side by side use them out of order.
     DENSE = 14
     # A stream begins anew after this pause, because vacuuming may have taken its records.
     IDLE_US = 5000000
-
-cdef uint32_t LOCKING = 0x7A19D84D, BRLOCK = 0x4E66C2B2
 
 
 cdef class Prefetch(Ownership):
@@ -90,8 +87,11 @@ cdef class Prefetch(Ownership):
             return
         memcpy(other, key, FILE_ID_BYTES)
         while stream.fetched < stream.last + window:
+            store64(other + AT_INODE, stream.fetched + 1)
+            if self.lmaster(db, other, FILE_ID_BYTES) == UNKNOWN_LMASTER:
+                # A guess claims no range: the run may end here, and that of another node begin.
+                return
             stream.fetched += 1
-            store64(other + AT_INODE, stream.fetched)
             self.prefetch(db, other)
             self.prefetch(self.db(BRLOCK), other)
 
@@ -113,7 +113,8 @@ cdef class Prefetch(Ownership):
     cdef void prefetch(self, Db *db, const char *key) noexcept nogil:
         """Create a file's record here, or ask for it. Does nothing if the record is busy in any way."""
         cdef Header header
-        if db == NULL or db.flags & DB_NON_VOLATILE or self.is_blocked(db):
+        if db == NULL or db.flags & DB_NON_VOLATILE or self.is_blocked(db) \
+                or self.lmaster(db, key, FILE_ID_BYTES) == UNKNOWN_LMASTER:
             return
         self.keybuf.assign(key, <size_t>FILE_ID_BYTES)
         if db.in_flight.count(self.keybuf) or db.waits.count(self.keybuf) \

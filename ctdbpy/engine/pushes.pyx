@@ -122,6 +122,8 @@ cdef class RecordPushes(ControlForwarding):
             # Samba's `ctdb pushrecord` holds the chain lock while it waits, so its record cannot be checked.
             self.send_copies(&pushed, client_id, p, n)
             return DONE
+        if not is_copy and self.await_lmaster(pushed.db, pushed.key, pushed.keylen, client_id, p, n):
+            return DONE
         if not queued and self.queue_behind_others(pushed.db, pushed.key, pushed.keylen, client_id, p, n):
             return DONE
         if self.lock(pushed.db, pushed.key, pushed.keylen):

@@ -36,7 +36,7 @@ cdef class RecordStore(PacketRouter):
     cdef cbool freelist_busy        # the last `lock` failed because another process held the free list
 
     cdef Db *db(self, uint32_t db_id) noexcept nogil
-    cdef uint32_t lmaster(self, const char *key, uint32_t keylen) noexcept nogil
+    cdef uint32_t lmaster(self, Db *db, const char *key, uint32_t keylen) noexcept nogil
     cdef cbool lock(self, Db *db, const char *key, uint32_t keylen) noexcept nogil
     cdef void unlock(self, Db *db, const char *key, uint32_t keylen) noexcept nogil
     cdef int read(self, Db *db, const char *key, uint32_t keylen, Header *header) noexcept nogil

@@ -65,7 +65,7 @@ cdef class RecordStore(PacketRouter):
             return NULL
         return dereference(it).second
 
-    cdef uint32_t lmaster(self, const char *key, uint32_t keylen) noexcept nogil:
+    cdef uint32_t lmaster(self, Db *db, const char *key, uint32_t keylen) noexcept nogil:
         """The lmaster of a key, which knows its dmaster; this node while there is no vnnmap."""
         cdef TDB_DATA data = as_data(key, keylen)
         if self.lmasters.size() == 0:
@@ -163,7 +163,7 @@ cdef class RecordStore(PacketRouter):
         cdef string saved
         decision.is_kept, decision.increments_rsn, decision.needs_vacuum = True, False, False
         if not db.flags & DB_NON_VOLATILE:
-            lmaster = self.lmaster(key, keylen) if datalen == 0 else self.pnn
+            lmaster = self.lmaster(db, key, keylen) if datalen == 0 else self.pnn
             decision = decide_store(header.flags, header.dmaster, lmaster, self.pnn, datalen == 0)
         if decision.increments_rsn:
             header.rsn += 1
@@ -193,7 +193,7 @@ cdef class RecordStore(PacketRouter):
         if found != RECORD_ABSENT:
             return found == RECORD_FOUND
         header.rsn = 0
-        header.dmaster = self.lmaster(key, keylen)
+        header.dmaster = self.lmaster(db, key, keylen)
         header.reserved = 0
         header.flags = AUTOMATIC
         if db.flags & DB_NON_VOLATILE or header.dmaster == self.pnn:

@@ -72,7 +72,7 @@ cdef class RemoteRecords(RecordPushes):
         cdef Header header
         cdef cbool is_done
         cdef int found
-        if db == NULL or self.lmaster(p, keylen) != self.pnn:
+        if db == NULL or self.lmaster(db, p, keylen) != self.pnn:
             return True
         if self.is_blocked(db) or not self.lock(db, p, keylen):
             return False
@@ -89,7 +89,6 @@ cdef class RemoteRecords(RecordPushes):
     def repeat_calls(self):
         cdef deque[QueuedPacket] calls
         cdef PendingCall *pending
-        cdef Db *db
         cdef size_t i
         for i in range(self.pending.size()):
             pending = &self.pending[i]
@@ -99,12 +98,7 @@ cdef class RemoteRecords(RecordPushes):
                     self.enqueue(&calls, pending.client_id, pending.packet.data(), pending.packet.size())
         it = self.dbs.begin()
         while it != self.dbs.end():
-            db = dereference(it).second
-            flight = db.in_flight.begin()
-            while flight != db.in_flight.end():
-                self.move_all(&dereference(flight).second, &calls)
-                preincrement(flight)
-            db.in_flight.clear()
+            self.merge_queues(&dereference(it).second.in_flight, &calls)
             preincrement(it)
         self.replay(&calls)
 

@@ -61,6 +61,7 @@ def main() -> int:
     )
     parser.add_argument("--nesting", action="store_true", help="programs hold one record and need others")
     parser.add_argument("--pushes", action="store_true", help="programs push records; also with --mixed")
+    parser.add_argument("--files", action="store_true", help="programs open files; also with --mixed")
     parser.add_argument(
         "--locks", action="store_true", help="programs ask whether lock holders exist; needs --addresses"
     )
@@ -94,7 +95,10 @@ def main() -> int:
     chosen = {each.name: getattr(options, each.name) for each in fields(runs.RunSpec) if each.name != "seed"}
     specs = runs.make_specs(options.seed, options.runs, **chosen)
     if options.mixed:
-        specs = [replace(runs.mixed_spec(each.seed, each.faults), pushes=each.pushes) for each in specs]
+        specs = [
+            replace(runs.mixed_spec(each.seed, each.faults), pushes=each.pushes, files=each.files)
+            for each in specs
+        ]
     if options.trace:
         return _report(_print_results(map(partial(runs.run_spec, with_trace=True), specs), len(specs)))
     return _report(_print_results(_run_all(specs, options.jobs), len(specs)))

@@ -27,6 +27,7 @@ MIXED: Final = (
     ("remote", 0.06),
     ("nesting", 0.4),
 )
+_SWITCHES: Final = ("watchdogs", "disks", "resizing", "everyday", "nesting", "pushes", "locks", "files")
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +52,7 @@ class RunSpec:
     nesting: bool = False
     pushes: bool = False
     locks: bool = False
+    files: bool = False
     pause_tolerance_s: int = 0
 
     @property
@@ -61,18 +63,12 @@ class RunSpec:
         addresses = f" --addresses {self.addresses}" if self.addresses else ""
         bad = f" --bad {self.bad}" if self.bad else ""
         fencing = f" --{'' if self.fencing else 'no-'}fencing"
-        resizing = " --resizing" if self.resizing else ""
-        watchdogs = " --watchdogs" if self.watchdogs else ""
-        disks = " --disks" if self.disks else ""
         remote = f" --remote {self.remote}" if self.remote else ""
         odd_locks = f" --{'' if self.odd_locks else 'no-'}odd-locks"
-        everyday = " --everyday" if self.everyday else ""
-        nesting = " --nesting" if self.nesting else ""
-        pushes = " --pushes" if self.pushes else ""
-        kinds = f"{fencing}{watchdogs}{disks}{resizing}{odd_locks}{bad}{remote}{everyday}{nesting}{pushes}"
-        locks = " --locks" if self.locks else ""
+        switches = "".join(f" --{name}" for name in _SWITCHES if getattr(self, name))
         tolerance = f" --pause-tolerance {self.pause_tolerance_s}" if self.pause_tolerance_s else ""
-        return f"python -m ctdbpy.sim {chosen}{addresses}{kinds}{locks}{tolerance} --trace"
+        kinds = f"{fencing}{odd_locks}{bad}{remote}{switches}{tolerance}"
+        return f"python -m ctdbpy.sim {chosen}{addresses}{kinds} --trace"
 
 
 @dataclass(frozen=True, slots=True)

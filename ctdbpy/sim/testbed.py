@@ -25,7 +25,7 @@ from ctdbpy.sim.checkers.sites import (
     LostChangesStayLost,
     MonotonicReads,
 )
-from ctdbpy.sim.checkers.workloads import NoDeadlock, NoLostPushes, OneLockHolder
+from ctdbpy.sim.checkers.workloads import NoDeadlock, NoLostPushes, OneLmaster, OneLockHolder
 from ctdbpy.sim.machine.addresses import INTERFACE
 from ctdbpy.sim.machine.disks import SimSharedDisk
 from ctdbpy.sim.machine.locks import SimClusterLock
@@ -35,6 +35,7 @@ from ctdbpy.sim.machine.node_host import SimNodeHost
 from ctdbpy.sim.machine.power import PowerSwitch
 from ctdbpy.sim.machine.services import ServiceFaults
 from ctdbpy.sim.workloads.clients import OWN_THINK_S, CounterClient, SimClient, own_key
+from ctdbpy.sim.workloads.files import FILES, INODES, FileClient, file_key
 from ctdbpy.sim.workloads.locks import LockingClient
 from ctdbpy.sim.workloads.nesting import NestingClient, NestingTransactor
 from ctdbpy.sim.workloads.pushes import Pusher
@@ -102,6 +103,7 @@ class Testbed:
         nesting: bool = False,
         pushes: bool = False,
         locks: bool = False,
+        files: bool = False,
         pause_tolerance_s: int = 0,
     ) -> None:
         """Create the machines, without starting them.
@@ -123,6 +125,7 @@ class Testbed:
             pushes: Some clients push records, as smbd does for persistent handles.
             long_timeouts: Bans and steps of recoveries may last as long as in production.
             locks: Some clients hold a lock, and ask whether the holders on other nodes exist.
+            files: The records are those of files, whose lmasters go by ranges of inode numbers.
             pause_tolerance_s: The tunable PauseTolerance. With one, the "off" of fence devices is trusted.
         """
         self.world = World(seed, slow_when_idle=everyday)
@@ -131,7 +134,9 @@ class Testbed:
         self.lock = SimClusterLock(self.world)
         self.lock.is_used_with_majority = self.has_odd_locks = odd_locks
         self.quorum = quorum or (Quorum.LOCK if nodes - remote < 3 else Quorum.MAJORITY)
-        self.keys = [f"key-{number}".encode() for number in range(keys)]
+        self._has_files = files
+        self._database = FILES if files else DATABASE
+        self.keys = [file_key(100 * number) if files else f"key-{number}".encode() for number in range(keys)]
         if clients is None:
             clients = next(number for limit, number in CLIENTS if nodes <= limit)
         self._clients_per_node = clients
@@ -142,7 +147,7 @@ class Testbed:
         self._is_pushing = pushes
         self._is_locking = locks
         self._clients: list[SimClient] = []
-        self._db_id = db_id_of(DATABASE)
+        self._db_id = db_id_of(self._database)
         self._tunables = Tunables(pause_tolerance=pause_tolerance_s)
         for name, value in (*TUNABLES, *(LONG_TIMEOUTS if long_timeouts else ())):
             self._tunables = self._tunables.replaced(name, value)
@@ -169,6 +174,7 @@ class Testbed:
         self._reads = LinearizableReads(self.history, self._no_lost_writes)
         durable = invariants.DurableTransactions(self.history)
         self.checkers: tuple[Checker, ...] = (
+            OneLmaster(self.history),
             invariants.OneDmaster(self.history),
             self._no_lost_writes,
             invariants.RsnRises(self.history),
@@ -319,22 +325,28 @@ class Testbed:
                 continue
             running = [client for client in self._clients if client.node is node and client.is_alive]
             if self._is_nesting and not any(isinstance(client, NestingClient) for client in running):
-                self._clients.append(NestingClient(node, DATABASE, self.keys, self._on_record_change))
+                self._clients.append(NestingClient(node, self._database, self.keys, self._on_record_change))
             if self._is_pushing and not any(isinstance(client, Pusher) for client in running):
                 self._clients.append(Pusher(node, self.nodes, self.no_lost_pushes))
             if self._is_locking and not any(isinstance(client, LockingClient) for client in running):
                 self._clients.append(
-                    LockingClient(node, DATABASE, self._clients, self._one_holder.on_found_dead)
+                    LockingClient(node, self._database, self._clients, self._one_holder.on_found_dead)
                 )
             if running:
                 continue
             # One client has its own record, as smbd has for each session. It never waits for another node.
             own = [own_key(node)]
-            self._clients.append(CounterClient(node, DATABASE, own, self._on_record_change, OWN_THINK_S))
+            self._clients.append(
+                CounterClient(node, self._database, own, self._on_record_change, OWN_THINK_S)
+            )
             for _ in range(self._clients_per_node - 1):
-                self._clients.append(CounterClient(node, DATABASE, self.keys, self._on_record_change))
+                self._clients.append(CounterClient(node, self._database, self.keys, self._on_record_change))
+            if self._has_files:
+                first = self.world.random.randrange(INODES)
+                inodes = (*range(first, INODES), *range(first))
+                self._clients.append(FileClient(node, inodes, self._on_record_change))
             if node.is_remote:
-                self._clients.append(ReadingClient(node, DATABASE, self.keys, self._reads))
+                self._clients.append(ReadingClient(node, self._database, self.keys, self._reads))
             common = (node, PERSISTENT, self._transaction_lock, self._on_commit)
             if self.network.remote:
                 self._clients.append(

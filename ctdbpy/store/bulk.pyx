@@ -31,6 +31,7 @@ from ctdbpy.store.libtdb cimport (
     tdb_unlockall_read,
 )
 from ctdbpy.store.packed cimport ByteBuffer, get32, put, put32, release, reserve
+from ctdbpy.store.samba_keys cimport BRLOCK, LEASES, LOCKING
 from ctdbpy.store.storing cimport AUTOMATIC, RO_FLAGS, VACUUM_MIGRATED, StoreDecision, decide_store
 from ctdbpy.store.tdb cimport Tdb
 
@@ -465,12 +466,18 @@ def push(
     cdef TDB_DATA key, record
     cdef StoreResult outcome = KEPT
     cdef uint32_t i = 0
+    # Only a restore brings empty records. In these databases `lmasters` cannot tell which node has to keep
+    # one (`engine.ranges`), so none does.
+    cdef bint drops_empty = is_volatile and db_id in (LOCKING, BRLOCK, LEASES)
     scheduled = []
     try:
         with nogil:
             while i < records:
                 _locate(base + at, &key, &record)
-                outcome = _store(ctx, key, record, is_volatile, RO_FLAGS, pnn, map, map_size)
+                if drops_empty and record.dsize == HEADER_SIZE:
+                    outcome = DROPPED
+                else:
+                    outcome = _store(ctx, key, record, is_volatile, RO_FLAGS, pnn, map, map_size)
                 if outcome == FAILED:
                     break
                 if outcome == SCHEDULED:

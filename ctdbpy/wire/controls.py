@@ -300,6 +300,7 @@ _SPECS: Final = (
     _live(Control.RENEW_LINK, U32, Nothing, "ours; replaces the connection to this node; answers late"),
     _live(Control.GET_EVENTS, EventsWanted, NodeEvents, "ours; waits a moment for the next event"),
     _live(Control.GET_SCRIPTS, Str0, EventStatus, "ours; how an event's scripts last ended on the node"),
+    _live(Control.GET_LMASTER, KeyData, U32, "ours; UNKNOWN_PNN if this node does not know the range"),
     _live(Control.GET_FENCES, Nothing, FenceStates, "ours; what this node knows about fence devices"),
     _live(
         Control.CHECK_FENCE, U32, FenceStates, "ours; asks the fence devices of this node now; answers late"

@@ -43,23 +43,33 @@ class Timeval(Numbers):
 
 NEVER: Final = Timeval()
 
+_HAS_RANGES: Final = 0x43540001
+
 
 @dataclass(frozen=True, slots=True)
 class VnnMap(Structure):
-    """The lmasters, and the generation of the recovery that chose them."""
+    """The lmasters, and the generation of the recovery that chose them.
+
+    has_ranges: Ranges of keys get their own lmasters in this generation. Only our SETVNNMAP has this field,
+    and only if it is true: other daemons would refuse the longer structure.
+    """
 
     generation: int = INVALID_GENERATION
     map: tuple[int, ...] = ()
+    has_ranges: bool = False
 
     def write(self, writer: Writer) -> None:
         writer.u32(self.generation, "generation").u32(len(self.map), "size")
         for pnn in self.map:
             writer.u32(pnn, "map")
+        if self.has_ranges:
+            writer.u32(_HAS_RANGES, "flags")
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
         generation, size = reader.u32("generation"), reader.count(4, "size")
-        return cls(generation, tuple(reader.u32("map") for _ in range(size)))
+        lmasters = tuple(reader.u32("map") for _ in range(size))
+        return cls(generation, lmasters, reader.remaining >= 4 and reader.u32("flags") == _HAS_RANGES)
 
 
 @dataclass(frozen=True, slots=True)

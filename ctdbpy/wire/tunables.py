@@ -378,6 +378,13 @@ class Tunables(Structure):
         "files",
         "how far ahead a node fetches the records of files with consecutive inode numbers; 0: no prefetching",
     )
+    record_ranges: int = _tunable(
+        "RecordRanges",
+        1,
+        "flag",
+        "1: the node that first uses a range of inode numbers, or a client's leases, becomes their lmaster; "
+        "the leader's value applies from the next recovery on",
+    )
 
     def get(self, name: str) -> int:
         """The value of a tunable by its case-insensitive name.

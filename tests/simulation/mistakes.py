@@ -39,6 +39,7 @@ from ctdbpy.core.quorum import QuorumConfig
 from ctdbpy.core.records.commits import Commits
 from ctdbpy.core.records.freezes import Freezes
 from ctdbpy.core.records.serving import EarlyServing
+from ctdbpy.core.records.vacuum import Vacuum
 from ctdbpy.core.recovery import run as recovery
 from ctdbpy.core.recovery.continuity import Continuity
 from ctdbpy.core.recovery.control_round import ControlRound
@@ -60,6 +61,7 @@ from ctdbpy.store.merge import MergeTable
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.store.workers import job_runner
 from ctdbpy.wire import packets
+from ctdbpy.wire.constants import INVALID_GENERATION
 from ctdbpy.wire.disk_slots import GivenUp, Slot
 from ctdbpy.wire.extensions import CheckResult
 from ctdbpy.wire.records import RecBuffer, RecordHeader
@@ -506,3 +508,35 @@ def an_old_answer_on_the_disk_counts(patch: pytest.MonkeyPatch) -> None:
 
 def others_always_have_the_disk(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SharedDisk, "_peers_reach_disk", lambda _self: True)
+
+
+def a_node_goes_without_ranges(patch: pytest.MonkeyPatch) -> None:
+    """As a node of an older release would."""
+    _change_set_map(patch, lambda state: state.pnn != 1)
+
+
+def a_remote_node_goes_without_ranges(patch: pytest.MonkeyPatch) -> None:
+    _change_set_map(patch, lambda state: not state.own.is_remote)
+
+
+def _change_set_map(patch: pytest.MonkeyPatch, may_have_ranges: Callable[[State], bool]) -> None:
+    original = State.set_map
+
+    def set_map(self, generation, lmasters, *, has_ranges=False):
+        original(self, generation, lmasters, has_ranges=has_ranges and may_have_ranges(self))
+
+    patch.setattr(State, "set_map", set_map)
+
+
+def ranges_end_early(patch: pytest.MonkeyPatch) -> None:
+    """Each vacuum run clears the node's table of ranges."""
+    original = Vacuum.wake
+
+    def wake(self, now_s):
+        state = self._state
+        if not state.is_recovering:
+            state.records.set_map(INVALID_GENERATION, state.lmasters, False)
+            state.records.set_map(state.generation, state.lmasters, state.has_ranges)
+        original(self, now_s)
+
+    patch.setattr(Vacuum, "wake", wake)

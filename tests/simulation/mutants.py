@@ -53,6 +53,7 @@ class Mutant:
     nesting: bool = False
     pushes: bool = False
     locks: bool = False
+    files: bool = False
 
     def apply(self, patch: pytest.MonkeyPatch) -> None:
         """Make the mistake, in nodes that do not check themselves."""
@@ -96,6 +97,7 @@ def hunt(mutant: Mutant) -> Verdict:
                     nesting=mutant.nesting,
                     pushes=mutant.pushes,
                     locks=mutant.locks,
+                    files=mutant.files,
                 )
             except Violation as violation:
                 noticed = Verdict(mutant, violation.checker, seed, str(violation))
@@ -125,6 +127,15 @@ TABLE: tuple[Mutant, ...] = (
     Mutant("a merge keeps the first copy", mistakes.merge_keeps_the_first, ("NoLostWrites",)),
     Mutant(
         "a push says stored, and stores nothing", mistakes.push_stores_nothing, ("NoLostWrites", "OneDmaster")
+    ),
+    Mutant("a node goes without ranges", mistakes.a_node_goes_without_ranges, ("OneLmaster",), files=True),
+    Mutant("ranges end before their generation", mistakes.ranges_end_early, ("OneLmaster",), files=True),
+    Mutant(
+        "a remote node goes without ranges",
+        mistakes.a_remote_node_goes_without_ranges,
+        ("OneLmaster",),
+        remote=1,
+        files=True,
     ),
     Mutant("stale copies count", mistakes.stale_copies_count, ("NoLostWrites",), _OUT_AND_DEAD),
     Mutant("a push leaves out a node", mistakes.push_leaves_out_a_node, ("NoLostPushes",), pushes=True),

@@ -148,6 +148,12 @@ def test_no_acknowledged_push_or_commit_of_handles_is_lost(nodes, remote, share,
         _replay(runs.RunSpec(seed, nodes, remote=remote, pushes=True))
 
 
+@pytest.mark.parametrize(("nodes", "remote"), [(2, 0), (3, 0), (4, 1)])
+def test_nodes_that_compete_for_ranges_of_files_lose_nothing(nodes, remote, share):
+    for seed in range(9700, 9700 + max(4, SEEDS // 5))[share]:
+        _replay(runs.RunSpec(seed, nodes, 6, remote=remote, files=True))
+
+
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_clusters_with_watchdogs_never_continue_beside_a_lost_node(nodes: int, share: slice) -> None:
     for seed in range(7000, 7000 + max(4, SEEDS // 5))[share]:

@@ -23,9 +23,9 @@ from ctdbpy.client.records import locked, push_record
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.store.tdb import Tdb
-from ctdbpy.wire.constants import DbFlag, NodeFlag, RecordFlag, RecoveryMode, flag_names
+from ctdbpy.wire.constants import UNKNOWN_PNN, DbFlag, NodeFlag, RecordFlag, RecoveryMode, flag_names
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.databases import DbVacuum
+from ctdbpy.wire.databases import DbVacuum, KeyData
 from ctdbpy.wire.nodes import VnnMap
 from ctdbpy.wire.records import RecordHeader, jenkins_hash
 from ctdbpy.wire.statistics import DbStatistics
@@ -213,10 +213,8 @@ def why(cluster: Cluster, *, database: str, key: bytes) -> RecordReason:
     connection = cluster.connection
     db = databases.find_database(connection, database)
     header = _read_header(connection, db, key)
-    vnnmap: VnnMap = connection.ask(Control.GETVNNMAP)
     stats: DbStatistics = connection.ask(Control.GET_DB_STATISTICS, db.db_id)
     states = {node.pnn: flag_names(NodeFlag(node.flags)) for node in cluster.nodes()}
-    lmaster = vnnmap.map[jenkins_hash(key) % len(vnnmap.map)] if vnnmap.map else None
     record = RecordReason(
         database=db.name,
         key=key,
@@ -224,7 +222,7 @@ def why(cluster: Cluster, *, database: str, key: bytes) -> RecordReason:
         dmaster_state=None if header is None else states.get(header.dmaster),
         rsn=None if header is None else header.rsn,
         flags=() if header is None else tuple(str(each.name) for each in RecordFlag if header.flags & each),
-        lmaster=lmaster if db.is_volatile else None,
+        lmaster=_find_lmaster(connection, db, key) if db.is_volatile else None,
         hops=next((hot.count for hot in stats.hot_keys if hot.key == key), 0),
         lock_waits_now=stats.locks.num_pending,
         lock_wait_max_s=stats.locks.latency.max,
@@ -232,6 +230,18 @@ def why(cluster: Cluster, *, database: str, key: bytes) -> RecordReason:
     )
     mode = connection.control(Control.GET_RECMODE).status
     return replace(record, because=_explain_delays(record, db.is_volatile, mode != RecoveryMode.NORMAL))
+
+
+def _find_lmaster(connection: Connection, database: Database, key: bytes) -> int | None:
+    """None if this node has not learned it yet: see docs/decisions/033."""
+    lmaster: int | None = connection.try_ask(
+        Control.GET_LMASTER, KeyData(database.db_id, RecordHeader(), key)
+    )
+    if lmaster is None:
+        # The daemon is older, or ctdbd.
+        vnnmap: VnnMap = connection.ask(Control.GETVNNMAP)
+        return vnnmap.map[jenkins_hash(key) % len(vnnmap.map)] if vnnmap.map else None
+    return None if lmaster == UNKNOWN_PNN else lmaster
 
 
 def _read_header(connection: Connection, database: Database, key: bytes) -> RecordHeader | None:

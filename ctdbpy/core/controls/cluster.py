@@ -120,7 +120,7 @@ async def _set_vnnmap(components: Components, request: ControlRequest, vnnmap: V
     if not vnnmap.map or any(state.peer(pnn) is None for pnn in vnnmap.map):
         return refuse(f"the map {list(vnnmap.map)} does not name nodes of this cluster")
     components.continuity.on_new_map(vnnmap.generation)
-    state.set_map(vnnmap.generation, vnnmap.map)
+    state.set_map(vnnmap.generation, vnnmap.map, has_ranges=vnnmap.has_ranges)
     recovered = members.announced_members(state, request.pnn, vnnmap) | members.presumed_members(
         state, request.pnn
     )

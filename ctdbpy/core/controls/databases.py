@@ -14,7 +14,7 @@ from ctdbpy.core.records.commit_numbers import decode_commit_number, read_commit
 from ctdbpy.core.state import Database, FreezeState
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import I32, U32, U64, Str0
-from ctdbpy.wire.constants import BROADCAST_CONNECTED, BROADCASTS, ControlFlag, DbFlag
+from ctdbpy.wire.constants import BROADCAST_CONNECTED, BROADCASTS, UNKNOWN_PNN, ControlFlag, DbFlag
 from ctdbpy.wire.controls import Control, encode_reply
 from ctdbpy.wire.names import why_not_file
 from ctdbpy.wire.records import REC_BUFFER_HEADER, SEQNUM_KEY, RecBuffer, RecData
@@ -228,6 +228,11 @@ def _schedule_deletion(components: Components, _request: ControlRequest, args: K
     return OK
 
 
+def _get_lmaster(components: Components, _request: ControlRequest, args: KeyData) -> ControlReply:
+    lmaster = components.state.records.lmaster_of(attached_database(components, args.db_id).db_id, args.key)
+    return ControlReply(data=U32.pack(UNKNOWN_PNN if lmaster < 0 else lmaster))
+
+
 def _try_delete(components: Components, _request: ControlRequest, buffer: RecBuffer) -> ControlReply:
     return components.vacuum.try_delete(buffer, attached_database(components, buffer.db_id))
 
@@ -266,6 +271,7 @@ HANDLERS: dict[Control, Handler] = {
     Control.PUSH_RECORD: _push_record,
     Control.PUSH_RECORD_STORE: _push_record,
     Control.SCHEDULE_FOR_DELETION: _schedule_deletion,
+    Control.GET_LMASTER: _get_lmaster,
     Control.TRY_DELETE_RECORDS: _try_delete,
     Control.VACUUM_FETCH: _vacuum_fetch,
     Control.DB_VACUUM: _vacuum,

@@ -35,6 +35,8 @@ HISTORIES: Final = "histories"
 LOCK_VALUE: Final = "lock-value"
 #: Feature: PauseTolerance is 10 s unless it is set.
 TOLERANT_DEFAULT: Final = "tolerant-default"
+#: Feature: the node knows the lmasters of ranges of keys.
+KEY_RANGES: Final = "key-ranges"
 #: What this release can do and older ones cannot, one word each.
 FEATURES: Final = (
     QUORUM_CONFIGS,
@@ -47,6 +49,7 @@ FEATURES: Final = (
     TOLERANT_DEFAULT,
     DESIRED_STATE,
     SHARE_PURPOSES,
+    KEY_RANGES,
 )
 
 

@@ -269,7 +269,7 @@ class Vacuum:
             for record in kept:
                 candidates.pop(record.key, None)
         for candidate in candidates.values():
-            if state.records.lmaster_of(candidate.key) == state.pnn:
+            if state.records.lmaster_of(database.db_id, candidate.key) == state.pnn:
                 self._delete(database, candidate)
         return OK
 
@@ -287,9 +287,11 @@ class Vacuum:
             rsn, dmaster, _reserved, flags = HEADER.unpack(stored)
             if dmaster != pnn or rsn != HEADER.unpack(packed)[0]:
                 continue
-            lmaster = records.lmaster_of(key)
+            lmaster = records.lmaster_of(db_id, key)
             if lmaster < 0:
-                break
+                records.find_lmaster(db_id, key)
+                records.schedule_deletion(db_id, packed, key)
+                continue
             if self._retain(database, key):
                 continue
             if lmaster != pnn:
@@ -339,7 +341,9 @@ class Vacuum:
         kept = tuple(
             record
             for record in buffer.records
-            if not self._try_delete_copy(database, record, state.records.lmaster_of(record.key))
+            if not self._try_delete_copy(
+                database, record, state.records.lmaster_of(database.db_id, record.key)
+            )
         )
         return ControlReply(data=RecBuffer(buffer.db_id, kept).pack())
 

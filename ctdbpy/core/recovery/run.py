@@ -18,7 +18,7 @@ from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.membership.flap_damping import FlapDamping
 from ctdbpy.core.membership.members import announce
-from ctdbpy.core.membership.profiles import forward_profiles
+from ctdbpy.core.membership.profiles import KEY_RANGES, forward_profiles
 from ctdbpy.core.messaging.requests import ControlReply
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Runner
@@ -196,8 +196,14 @@ class Recovery:
 
     async def _set_map(self, attempt: Attempt, rebuild: Rebuild) -> None:
         await self._continuity.announce(attempt.generation, attempt.nodes, attempt.map_generations)
-        vnnmap = VnnMap(attempt.generation, attempt.lmasters)
-        announce(self._state, vnnmap, attempt.nodes)
+        state = self._state
+        # Remote nodes join this generation afterwards.
+        nodes = {*attempt.nodes, *(state.linked & state.sites.remote)}
+        has_ranges = bool(state.tunables.record_ranges) and all(
+            state.has_feature(pnn, KEY_RANGES) for pnn in nodes
+        )
+        vnnmap = VnnMap(attempt.generation, attempt.lmasters, has_ranges)
+        announce(state, vnnmap, attempt.nodes)
         # A node that still wants another recovery says so again when it has the new map.
         self._requesters.clear()
         await rebuild.call_all(attempt.nodes, Control.SETVNNMAP, vnnmap.pack())

@@ -65,9 +65,9 @@ class LocalRecords(Engine):
         self.lmasters: tuple[int, ...] = ()
         self.traverse_timeout_s = 0
 
-    def set_map(self, generation: int, lmasters: tuple[int, ...]) -> None:
+    def set_map(self, generation: int, lmasters: tuple[int, ...], has_ranges: bool = False) -> None:
         self.lmasters = lmasters
-        super().set_map(generation, lmasters)
+        super().set_map(generation, lmasters, has_ranges)
 
     def set_tunables(self, values: tuple[tuple[str, int], ...]) -> None:
         """Use these tunables. DatabaseHashSize applies from the next attach on."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Invariants of the optional workloads: pushed records, nested record locks, and the locks of files."""
+"""Invariants of the optional workloads: pushed records, nested record locks, files and their locks."""
 
 from __future__ import annotations
 
@@ -8,15 +8,18 @@ from collections.abc import Iterator
 from typing import Final
 
 from ctdbpy.core.state import Quorum
-from ctdbpy.sim.checkers.history import Generation, RunHistory
+from ctdbpy.sim.checkers.history import Generation, RecordChange, RunHistory
 from ctdbpy.sim.checkers.invariants import Checker
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.workloads.clients import SimClient, number_in
+from ctdbpy.sim.workloads.files import FILES
 from ctdbpy.sim.workloads.pushes import HANDLES
 from ctdbpy.sim.world import World
+from ctdbpy.wire.constants import INVALID_GENERATION
 from ctdbpy.wire.records import db_id_of
 
 _DB_ID: Final = db_id_of(HANDLES)
+_FILES_ID: Final = db_id_of(FILES)
 #: How long a recovery without any fault may take. RecoverTimeout is longer.
 RECOVERY_S: Final = 2.0
 
@@ -72,6 +75,31 @@ class NoLostPushes(Checker):
         if database is None or newest is None or node.pnn in self.history.shut_out:
             return False
         return database.generation == node.node.state.generation == newest.number
+
+
+class OneLmaster(Checker):
+    """In a generation, all nodes that know the lmaster of a file agree on it, and it is in the map."""
+
+    def __init__(self, history: RunHistory) -> None:
+        super().__init__(history)
+        #: By generation and key.
+        self._lmasters: dict[tuple[int, bytes], int] = {}
+
+    def on_change(self, change: RecordChange) -> None:
+        if change.db_id != _FILES_ID:
+            return
+        for node in self.history.nodes:
+            if not node.is_up or _FILES_ID not in (state := node.node.state).databases:
+                continue
+            lmaster = node.records.lmaster_of(_FILES_ID, change.key)
+            if lmaster < 0 or state.generation == INVALID_GENERATION:
+                continue
+            known = self._lmasters.setdefault((state.generation, change.key), lmaster)
+            if lmaster != known or lmaster not in state.lmasters:
+                raise self.fail(
+                    f"n{node.pnn} takes n{lmaster} for the lmaster of {change.key!r} in generation "
+                    f"{state.generation}, which has n{known} and the map {state.lmasters}"
+                )
 
 
 class NoDeadlock(Checker):

@@ -86,9 +86,9 @@ class MemoryRecords(Engine):
         super().set_recovery(True)
         return True
 
-    def set_map(self, generation: int, lmasters: tuple[int, ...]) -> None:
+    def set_map(self, generation: int, lmasters: tuple[int, ...], has_ranges: bool = False) -> None:
         self.lmasters = lmasters
-        super().set_map(generation, lmasters)
+        super().set_map(generation, lmasters, has_ranges)
         self.on_generation(generation, lmasters)
 
     def set_db_generation(self, db_id: int, generation: int) -> None:

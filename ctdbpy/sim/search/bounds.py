@@ -103,4 +103,6 @@ FULL: Final = _table(
     "3-majority-lock cold first=nodes,links,lock",
     "3-lock rest first=nodes,links,lock first=power,lock_lost",
     "3-lock cold first=nodes,links,lock",
+    "3-files rest first=nodes,links",
+    "3-files cold changes=power,reset",
 )

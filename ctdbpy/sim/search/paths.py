@@ -15,6 +15,7 @@ from ctdbpy.sim.search.faults import FAULTS
 from ctdbpy.sim.search.timing import Timing
 from ctdbpy.sim.testbed import DATABASE, LOSSLESS_FAULTS
 from ctdbpy.sim.workloads.clients import CounterClient, own_key
+from ctdbpy.sim.workloads.files import FileClient
 from ctdbpy.sim.workloads.transactions import PERSISTENT, Transactor
 
 #: A path continues for this time after its last move. Then everything is repaired.
@@ -37,6 +38,8 @@ class Topology:
     nodes: int
     quorum: Quorum
     has_lock: bool = True
+    #: Its clients open files.
+    has_files: bool = False
 
 
 SETUPS: Final = {
@@ -44,6 +47,7 @@ SETUPS: Final = {
     "3-majority": Topology(3, Quorum.MAJORITY, has_lock=False),
     "3-majority-lock": Topology(3, Quorum.MAJORITY),
     "3-lock": Topology(3, Quorum.LOCK),
+    "3-files": Topology(3, Quorum.MAJORITY, has_lock=False, has_files=True),
 }
 #: cold: all nodes boot at once, for the first time. rest: they serve, and have committed two transactions.
 STARTS: Final = ("cold", "rest")
@@ -75,7 +79,7 @@ class Path(SimCluster):
     def __init__(self, setup: str, start: str) -> None:
         """Make the machines. `begin` starts them."""
         self.setup = SETUPS[setup]
-        super().__init__(0, nodes=self.setup.nodes, quorum=self.setup.quorum)
+        super().__init__(0, nodes=self.setup.nodes, quorum=self.setup.quorum, files=self.setup.has_files)
         self.lock.is_used_with_majority = self.setup.has_lock and self.setup.quorum is Quorum.MAJORITY
         self.timing = self.world.random = Timing()
         for node in self.nodes:
@@ -220,7 +224,13 @@ class Path(SimCluster):
         self._clients[:] = [client for client in self._clients if client.is_alive]
         running = {(client.node, type(client)) for client in self._clients}
         for node in (each for each in self.nodes if each.is_serving):
-            if (node, _Writer) not in running:
+            if self.setup.has_files:
+                if (node, _FileWriter) not in running:
+                    # A file of its own and a common one, in the range for which all nodes compete.
+                    self._clients.append(
+                        _FileWriter(node, (1 + node.pnn, 0), self._on_record_change, (0.0, 0.0))
+                    )
+            elif (node, _Writer) not in running:
                 own = [own_key(node)]
                 self._clients.append(_Writer(node, DATABASE, own, self._on_record_change, (0.0, 0.0)))
             if (node, _Committer) not in running:
@@ -234,6 +244,10 @@ class _Writer(CounterClient):
 
     def pause(self, _seconds: float, callback: Callable[[], None]) -> None:
         self.later(WRITE_S, callback)
+
+
+class _FileWriter(FileClient, _Writer):
+    """The same with files."""
 
 
 class _Committer(Transactor):

@@ -151,8 +151,11 @@ class CounterClient(SimClient):
     def _schedule_next(self) -> None:
         if self.is_stopped:
             return
-        self._key = self.world.random.choice(self._keys)
+        self._key = self._choose_key()
         self.pause(self.world.random.uniform(*self._think_s), self._attempt)
+
+    def _choose_key(self) -> bytes:
+        return self.world.random.choice(self._keys)
 
     def _attempt(self) -> None:
         if not self.is_alive:

@@ -60,7 +60,7 @@ class FakeRecords:
         self.counted: dict[str, int] = {"client_packets_recv": 0}
         self.resets = 0
 
-    def set_map(self, generation: int, lmasters: tuple[int, ...]) -> None:
+    def set_map(self, generation: int, lmasters: tuple[int, ...], has_ranges: bool) -> None:
         self.generation, self.lmasters = generation, lmasters
 
     def set_nodes(self, flags: tuple[int, ...]) -> None:
@@ -148,8 +148,11 @@ class FakeRecords:
         assert len(header) == RecordHeader.SIZE
         self.databases[db_id].deletions[key] = header
 
-    def lmaster_of(self, key: bytes) -> int:
+    def lmaster_of(self, db_id: int, key: bytes) -> int:
         return self.lmasters[jenkins_hash(key) % len(self.lmasters)] if self.lmasters else -1
+
+    def find_lmaster(self, db_id: int, key: bytes) -> None:
+        pass
 
     def count_deletions(self, db_id: int) -> int:
         return len(self.databases[db_id].deletions)

@@ -102,7 +102,16 @@ class Node:
 class Network:
     """Nodes on virtual time. `step` does one random thing, `settle` continues until nothing is left to do."""
 
-    def __init__(self, seed: int, count: int = 3, *, readonly: bool = False, hold_us: int = 500) -> None:
+    def __init__(
+        self,
+        seed: int,
+        count: int = 3,
+        *,
+        readonly: bool = False,
+        hold_us: int = 500,
+        has_ranges: bool = False,
+    ) -> None:
+        self.has_ranges = has_ranges
         self.random = random.Random(seed)
         self.now_s = 1.0
         self.generation = GENERATION
@@ -114,7 +123,7 @@ class Network:
         engine, tdb = Engine(pnn), Tdb.in_memory()
         engine.set_nodes((0,) * count)
         engine.set_tunables((("RecordHoldUs", hold_us),))
-        engine.set_map(self.generation, tuple(range(count)))
+        engine.set_map(self.generation, tuple(range(count)), self.has_ranges)
         engine.attach_tdb(DB, 0, tdb)
         if readonly:
             engine.set_flags(DB, DbFlag.READONLY, Tdb.in_memory())
@@ -206,7 +215,7 @@ class Network:
         order = list(self.nodes)
         self.random.shuffle(order)
         for node in order:
-            node.engine.set_map(self.generation, tuple(range(len(self.nodes))))
+            node.engine.set_map(self.generation, tuple(range(len(self.nodes))), self.has_ranges)
             node.engine.set_db_generation(DB, self.generation)
             node.engine.set_frozen(DB, False)
             node.engine.set_recovery(False)

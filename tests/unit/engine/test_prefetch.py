@@ -32,8 +32,8 @@ def locking_is_the_database(monkeypatch):
 class Files:
     """Three nodes on which files are opened as smbd does it."""
 
-    def __init__(self, **tunables):
-        self.network = Network(1)
+    def __init__(self, has_ranges=False, **tunables):
+        self.network = Network(1, has_ranges=has_ranges)
         for node in self.network.nodes:
             node.engine.attach_tdb(BRLOCK, 0, Tdb.in_memory())
             node.engine.set_tunables(tuple(tunables.items()))
@@ -63,6 +63,12 @@ class Files:
             opcode, flags = Control.SCHEDULE_FOR_DELETION, ControlFlag.NOREPLY
             self.send(pnn, ReqControl(0, CURRENT_NODE, 0, 1, opcode, 0, 0, flags, deletion).encode())
         return calls
+
+    def renew_generation(self):
+        self.network.renew_generation()
+        for node in self.network.nodes:
+            node.engine.tdb(BRLOCK).wipe_all()
+            node.engine.set_db_generation(BRLOCK, self.network.generation)
 
     def records(self, pnn):
         return sum(1 for _ in self.network.nodes[pnn].tdb.traverse())

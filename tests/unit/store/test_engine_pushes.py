@@ -134,7 +134,9 @@ def test_vacuuming_that_began_before_a_push_keeps_the_copy():
     smbd = Smbd()
     smbd.send(pushed := smbd.store(b"v"))
     smbd.outcome()
-    other = next(node.engine for node in smbd.network.nodes[1:] if node.pnn != smbd.engine.lmaster_of(KEY))
+    other = next(
+        node.engine for node in smbd.network.nodes[1:] if node.pnn != smbd.engine.lmaster_of(DB, KEY)
+    )
     assert not other.try_delete(DB, KEY, pushed.header.rsn)
     assert other.try_delete(DB, KEY, pushed.header.rsn + 1)
 

@@ -111,6 +111,7 @@ def test_our_own_numbers_are_far_from_upstreams() -> None:
         "GET_SILENCES": 0x4354001B,
         "LEAVE_OUT": 0x4354001C,
         "START_RELEASE": 0x4354001D,
+        "GET_LMASTER": 0x4354001E,
         "COMMIT_HERE": 0x43540028,
         "STAND_BY": 0x43540029,
         "SET_REMOTE_MEMBERS": 0x4354002A,
@@ -185,7 +186,7 @@ def test_sizes_are_checked_only_where_upstream_checks_them() -> None:
         *("SET_TUNABLE", "GET_TUNABLE", "SET_TCP_TICKLE_LIST", "UPDATE_RECORD", "SEND_GRATUITOUS_ARP"),
         *("TRY_DELETE_RECORDS", "ADD_PUBLIC_IP", "DEL_PUBLIC_IP", "REGISTER_NOTIFY", "TRANS3_COMMIT"),
         *("SCHEDULE_FOR_DELETION", "VACUUM_FETCH", "ECHO_DATA", "PUSH_RECORD", "PUSH_RECORD_STORE"),
-        *("RUN_ACTION", "SET_REQUESTER", "GET_SCRIPTS", "SET_HISTORY", "DISMISS_KEPT_COPIES"),
+        *("RUN_ACTION", "SET_REQUESTER", "GET_SCRIPTS", "SET_HISTORY", "DISMISS_KEPT_COPIES", "GET_LMASTER"),
     }
     for name in ("GETVNNMAP", "SHUTDOWN", "REGISTER_SRVID"):
         assert decode_request(Control[name], b"anything") is None

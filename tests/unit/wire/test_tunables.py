@@ -120,6 +120,7 @@ def test_our_tunables_are_available_by_name_only() -> None:
         "SpinUs": 300,
         "PowerOnDelay": 30,
         "RecordPrefetch": 128,
+        "RecordRanges": 1,
     }
     assert not {spec.name for spec in OWN_TUNABLES} & set(LISTED_NAMES)
     assert tunables.pack() == Tunables().pack()

@@ -532,8 +532,8 @@ def test_try_delete_returns_the_records_that_stay() -> None:
     harness = Harness(several_nodes(2, pnn=1))
     db_id = _database_on_second_node(harness)
     state = harness.node.state
-    theirs = next(key for key in (b"%d" % n for n in range(99)) if state.records.lmaster_of(key) == 0)
-    ours = next(key for key in (b"%d" % n for n in range(99)) if state.records.lmaster_of(key) == 1)
+    theirs = next(key for key in (b"%d" % n for n in range(99)) if state.records.lmaster_of(0, key) == 0)
+    ours = next(key for key in (b"%d" % n for n in range(99)) if state.records.lmaster_of(0, key) == 1)
     stored = harness.records.databases[db_id].records
     stored[theirs] = RecordHeader(3, 0).pack() + b"old"
     records = (

@@ -36,7 +36,7 @@ def with_node() -> tuple[Harness, int]:
 
 def key_of(harness: Harness, lmaster: int, number: int = 0) -> bytes:
     keys = (b"key %d" % n for n in range(1000))
-    return [key for key in keys if harness.records.lmaster_of(key) == lmaster][number]
+    return [key for key in keys if harness.records.lmaster_of(0, key) == lmaster][number]
 
 
 def start(harness: Harness, db_id: int, full: bool = False) -> tuple[int, list[object]]:
