@@ -25,9 +25,11 @@ from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import ClientError, ProtocolError
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.extensions import EventsWanted, NodeEvent, NodeEvents, Reason
+from ctdbpy.wire.nodes import NodeMap
 from ctdbpy.wire.packets import ReqMessage
+from ctdbpy.wire.profiles import Profiles
 from ctdbpy.wire.srvids import SRVID_EVENTS_ASKED, SRVID_EVENTS_TOLD
-from ctdbpy.wire.structures import EventsWanted, NodeEvent, NodeEvents, NodeMap, Profiles, Reason
 
 log = logging.getLogger("ctdbpy.api")
 

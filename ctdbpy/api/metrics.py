@@ -35,8 +35,9 @@ from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.events import StatusRequest
 from ctdbpy.wire.link_security import PLAIN, REFUSED, SECURE
+from ctdbpy.wire.nodes import NodeMap
+from ctdbpy.wire.profiles import Profiles
 from ctdbpy.wire.statistics import DbStatistics, LatencyCounter, LockStatistics, Statistics
-from ctdbpy.wire.structures import NodeMap, Profiles
 
 #: Upper bounds of the buckets for lock waits, the same as in upstream's daemon. A last bucket has no bound.
 _LOCK_BOUNDS_S: Final = (0.001, 0.01, 0.1, 1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0)

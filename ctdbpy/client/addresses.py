@@ -12,9 +12,9 @@ from ctdbpy.client.connection import Connection, Refused
 from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.errors import ClientError, InvalidArgument, ProtocolError
 from ctdbpy.wire import srvids
+from ctdbpy.wire.addresses import AddrInfo, PublicIp, PublicIpList, SockAddr
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import AddrInfo, PublicIp, PublicIpList, SockAddr
 
 #: Number of tries, and the wait after each. Both as in upstream's tool.
 TRIES: Final = 5

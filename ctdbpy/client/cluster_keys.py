@@ -15,7 +15,7 @@ from ctdbpy.wire.cluster_keys import order
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.link_security import LinkStates
-from ctdbpy.wire.structures import NodeMap
+from ctdbpy.wire.nodes import NodeMap
 
 
 @dataclass(frozen=True, slots=True)

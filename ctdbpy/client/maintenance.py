@@ -10,8 +10,8 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.maintenance import DATABASE, Maintenance
+from ctdbpy.wire.nodes import NodeEntry
 from ctdbpy.wire.records import db_id_of
-from ctdbpy.wire.structures import NodeEntry
 
 OUT_OF_SERVICE = NodeFlag.PERMANENTLY_DISABLED | NodeFlag.STOPPED | NodeFlag.DISCONNECTED
 

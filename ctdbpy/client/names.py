@@ -9,7 +9,8 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.errors import ClientError, NotFound
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import NodeMap, Profiles
+from ctdbpy.wire.nodes import NodeMap
+from ctdbpy.wire.profiles import Profiles
 
 
 def node_names(connection: Connection) -> dict[int, str]:

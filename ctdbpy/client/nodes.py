@@ -16,7 +16,7 @@ from ctdbpy.errors import ClientError
 from ctdbpy.wire import srvids
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, INVALID_GENERATION, UNKNOWN_PNN, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import DisableMessage, NodeEntry, NodeMap, SrvidMessage, VnnMap
+from ctdbpy.wire.nodes import DisableMessage, NodeEntry, NodeMap, SrvidMessage, VnnMap
 
 #: The retry interval for an unanswered takeover run request.
 ROUND_S: Final = 10.0

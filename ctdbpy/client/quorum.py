@@ -11,7 +11,8 @@ from ctdbpy.client.names import format_pnns
 from ctdbpy.core.quorum import QUORUM_CONFIGS, QuorumConfig, QuorumRule, parse_quorum_config
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import NodeEntry, Profile, Profiles
+from ctdbpy.wire.nodes import NodeEntry
+from ctdbpy.wire.profiles import Profile, Profiles
 
 
 @dataclass(frozen=True, slots=True)

@@ -36,7 +36,7 @@ from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.runtime import commands
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
-from ctdbpy.wire.structures import ReasonReport
+from ctdbpy.wire.extensions import ReasonReport
 
 COROSYNC: Final = Path("/etc/corosync/corosync.conf")
 ON: Final = 0

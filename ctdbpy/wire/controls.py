@@ -7,8 +7,10 @@ request that should have none, it is ignored here, too. Source: Samba's ctdb/ser
 
 from __future__ import annotations
 
+import importlib
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import cache
 from types import MappingProxyType
 from typing import Any, Final
 
@@ -26,62 +28,10 @@ from ctdbpy.wire.codecs import (
     Str0,
     Str0OrNothing,
     StrN,
-    Structure,
     StructureCodec,
     Text,
 )
-from ctdbpy.wire.fences import FenceStates, Silences
-from ctdbpy.wire.histories import Copy, DbHistory
 from ctdbpy.wire.opcodes import Control
-from ctdbpy.wire.sites import Reclaim, RemoteCopies
-from ctdbpy.wire.structures import (
-    AddrInfo,
-    BanState,
-    ConfigurationReport,
-    ConfigurationRequest,
-    Connection,
-    DbGenerations,
-    DbIdMap,
-    DbStatistics,
-    DbVacuum,
-    EchoData,
-    EventStatus,
-    EventsWanted,
-    Iface,
-    IfaceList,
-    KeyData,
-    NodeEvents,
-    NodeFlagChange,
-    NodeMap,
-    NotifyData,
-    PidSrvid,
-    Placements,
-    Profiles,
-    PublicIp,
-    PublicIpInfo,
-    PublicIpList,
-    PullDbExt,
-    PushRecord,
-    ReasonReport,
-    RecBuffer,
-    RecData,
-    ServedConnections,
-    SockAddr,
-    Statistics,
-    StatisticsList,
-    TickleList,
-    TransDb,
-    TraverseAll,
-    TraverseAllExt,
-    TraverseStart,
-    TraverseStartExt,
-    TrialRequest,
-    Tunables,
-    TunableValue,
-    Uptime,
-    VarList,
-    VnnMap,
-)
 
 __all__ = [
     "CONTROLS",
@@ -93,16 +43,27 @@ __all__ = [
     "encode_request",
 ]
 
+#: A codec, or the module and name of a structure. Importing all structures would slow down each tool.
+_Shape = Codec[Any] | str
+
 
 @dataclass(frozen=True, slots=True)
 class ControlSpec:
     """A control with the codecs of its request and reply. A daemon answers an obsolete one with status -1."""
 
     control: Control
-    request: Codec[Any]
-    reply: Codec[Any]
+    _request: _Shape
+    _reply: _Shape
     obsolete: bool = False
     note: str = ""
+
+    @property
+    def request(self) -> Codec[Any]:
+        return _codec_of(self._request)
+
+    @property
+    def reply(self) -> Codec[Any]:
+        return _codec_of(self._reply)
 
 
 def decode_request(opcode: int, data: Buffer) -> Any:
@@ -146,38 +107,39 @@ def _spec_of(opcode: int) -> ControlSpec:
     return spec
 
 
-_Shape = Codec[Any] | type[Structure]
-
-
 def _live(control: Control, request: _Shape, reply: _Shape, note: str = "") -> ControlSpec:
-    return ControlSpec(control, _codec_of(request), _codec_of(reply), False, note)
+    return ControlSpec(control, request, reply, False, note)
 
 
 def _obsolete(control: Control) -> ControlSpec:
     return ControlSpec(control, Ignored, Ignored, True, "obsolete")
 
 
+@cache
 def _codec_of(shape: _Shape) -> Codec[Any]:
-    return shape if isinstance(shape, Codec) else StructureCodec[Any](shape)
+    if isinstance(shape, Codec):
+        return shape
+    module, name = shape.split(".")
+    return StructureCodec[Any](getattr(importlib.import_module(f"ctdbpy.wire.{module}"), name))
 
 
 _SPECS: Final = (
     _live(Control.PROCESS_EXISTS, I32, Nothing, "status 0 if this process is a client of the node"),
-    _live(Control.STATISTICS, Nothing, Statistics),
+    _live(Control.STATISTICS, Nothing, "statistics.Statistics"),
     _live(Control.PING, Nothing, Nothing, "status is the number of clients"),
     _live(Control.GETDBPATH, U32, Str0),
-    _live(Control.GETVNNMAP, Ignored, VnnMap),
-    _live(Control.SETVNNMAP, VnnMap, Nothing, "only while recovery is active"),
+    _live(Control.GETVNNMAP, Ignored, "nodes.VnnMap"),
+    _live(Control.SETVNNMAP, "nodes.VnnMap", Nothing, "only while recovery is active"),
     _live(Control.GET_DEBUG, Nothing, I32),
     _live(Control.SET_DEBUG, I32, Nothing),
-    _live(Control.GET_DBMAP, Ignored, DbIdMap),
+    _live(Control.GET_DBMAP, Ignored, "databases.DbIdMap"),
     _live(Control.GET_RECMODE, Ignored, Nothing, "status is the recovery mode"),
     _live(Control.SET_RECMODE, U32, Nothing, "may answer late"),
     _live(Control.STATISTICS_RESET, Nothing, Nothing),
     _live(Control.DB_ATTACH, Str0, U32, "answers late in recovery"),
-    _live(Control.TRAVERSE_START, TraverseStart, Nothing),
-    _live(Control.TRAVERSE_ALL, TraverseAll, Nothing, "broadcast, no reply"),
-    _live(Control.TRAVERSE_DATA, RecData, Nothing, "no reply"),
+    _live(Control.TRAVERSE_START, "databases.TraverseStart", Nothing),
+    _live(Control.TRAVERSE_ALL, "databases.TraverseAll", Nothing, "broadcast, no reply"),
+    _live(Control.TRAVERSE_DATA, "records.RecData", Nothing, "no reply"),
     _live(Control.REGISTER_SRVID, Ignored, Nothing, "the srvid is in the packet"),
     _live(Control.DEREGISTER_SRVID, Ignored, Nothing, "the srvid is in the packet"),
     _live(Control.GET_DBNAME, U32, Str0),
@@ -188,141 +150,234 @@ _SPECS: Final = (
     _live(Control.FREEZE, Nothing, Nothing, "answers late"),
     _live(Control.GET_PNN, Ignored, Nothing, "status is the pnn"),
     _live(Control.SHUTDOWN, Ignored, Nothing, "normally without a reply"),
-    _live(Control.TCP_CLIENT, Connection, Nothing),
-    _live(Control.TCP_ADD, Connection, Nothing),
-    _live(Control.TCP_REMOVE, Connection, Nothing),
+    _live(Control.TCP_CLIENT, "addresses.Connection", Nothing),
+    _live(Control.TCP_ADD, "addresses.Connection", Nothing),
+    _live(Control.TCP_REMOVE, "addresses.Connection", Nothing),
     _live(Control.STARTUP, Nothing, Nothing, "broadcast: peers send their tickle lists again"),
-    _live(Control.SET_TUNABLE, TunableValue, Nothing, "status 1 if obsolete"),
+    _live(Control.SET_TUNABLE, "misc.TunableValue", Nothing, "status 1 if obsolete"),
     _live(Control.GET_TUNABLE, StrN, U32, "status -22 if unknown"),
-    _live(Control.LIST_TUNABLES, Ignored, VarList),
-    _live(Control.MODIFY_FLAGS, NodeFlagChange, Nothing),
-    _live(Control.GET_ALL_TUNABLES, Nothing, Tunables),
+    _live(Control.LIST_TUNABLES, Ignored, "misc.VarList"),
+    _live(Control.MODIFY_FLAGS, "nodes.NodeFlagChange", Nothing),
+    _live(Control.GET_ALL_TUNABLES, Nothing, "tunables.Tunables"),
     _live(
-        Control.GET_TCP_TICKLE_LIST, SockAddr, TickleList, "port 0 is every port; status 1 if no public IP"
+        Control.GET_TCP_TICKLE_LIST,
+        "addresses.SockAddr",
+        "addresses.TickleList",
+        "port 0 is every port; status 1 if no public IP",
     ),
-    _live(Control.SET_TCP_TICKLE_LIST, TickleList, Nothing),
+    _live(Control.SET_TCP_TICKLE_LIST, "addresses.TickleList", Nothing),
     _live(Control.DB_ATTACH_PERSISTENT, Str0, U32, "answers late in recovery"),
-    _live(Control.UPDATE_RECORD, RecBuffer, Nothing, "answers late"),
-    _live(Control.SEND_GRATUITOUS_ARP, AddrInfo, Nothing),
-    _live(Control.WIPE_DATABASE, TransDb, Nothing),
-    _live(Control.UPTIME, Ignored, Uptime),
+    _live(Control.UPDATE_RECORD, "records.RecBuffer", Nothing, "answers late"),
+    _live(Control.SEND_GRATUITOUS_ARP, "addresses.AddrInfo", Nothing),
+    _live(Control.WIPE_DATABASE, "databases.TransDb", Nothing),
+    _live(Control.UPTIME, Ignored, "nodes.Uptime"),
     _live(Control.START_RECOVERY, Ignored, Nothing, "answers when the event has run"),
     _live(Control.END_RECOVERY, Ignored, Nothing, "answers when the event has run"),
     _live(Control.RELOAD_NODES_FILE, Nothing, Nothing),
-    _live(Control.TRY_DELETE_RECORDS, RecBuffer, RecBuffer, "answers the records that were not deleted"),
-    _live(Control.ADD_PUBLIC_IP, AddrInfo, Nothing),
-    _live(Control.DEL_PUBLIC_IP, AddrInfo, Nothing),
+    _live(
+        Control.TRY_DELETE_RECORDS,
+        "records.RecBuffer",
+        "records.RecBuffer",
+        "answers the records that were not deleted",
+    ),
+    _live(Control.ADD_PUBLIC_IP, "addresses.AddrInfo", Nothing),
+    _live(Control.DEL_PUBLIC_IP, "addresses.AddrInfo", Nothing),
     _live(Control.GET_CAPABILITIES, Ignored, U32),
     _live(Control.START_PERSISTENT_UPDATE, U32, Nothing, "obsolete upstream, but still executed"),
     _live(Control.CANCEL_PERSISTENT_UPDATE, U32, Nothing, "obsolete upstream, but still executed"),
     _live(Control.RECD_PING, Nothing, Nothing),
-    _live(Control.RELEASE_IP, PublicIp, Nothing, "pnn is the next owner; answers when the event has run"),
-    _live(Control.TAKEOVER_IP, PublicIp, Nothing, "answers when the event has run"),
-    _live(Control.GET_PUBLIC_IPS, Nothing, PublicIpList, "flag PUBLIC_IP_ONLY_AVAILABLE"),
-    _live(Control.GET_NODEMAP, Ignored, NodeMap),
-    _live(Control.TRAVERSE_KILL, TraverseStart, Nothing, "broadcast, no reply"),
+    _live(
+        Control.RELEASE_IP,
+        "addresses.PublicIp",
+        Nothing,
+        "pnn is the next owner; answers when the event has run",
+    ),
+    _live(Control.TAKEOVER_IP, "addresses.PublicIp", Nothing, "answers when the event has run"),
+    _live(Control.GET_PUBLIC_IPS, Nothing, "addresses.PublicIpList", "flag PUBLIC_IP_ONLY_AVAILABLE"),
+    _live(Control.GET_NODEMAP, Ignored, "nodes.NodeMap"),
+    _live(Control.TRAVERSE_KILL, "databases.TraverseStart", Nothing, "broadcast, no reply"),
     _live(Control.RECD_RECLOCK_LATENCY, Double, Nothing),
     _live(Control.GET_RECLOCK_FILE, Nothing, Str0OrNothing),
     _live(Control.STOP_NODE, Nothing, Nothing),
     _live(Control.CONTINUE_NODE, Nothing, Nothing),
     _live(Control.SET_LMASTERROLE, U32, Nothing),
     _live(Control.SET_RECMASTERROLE, U32, Nothing),
-    _live(Control.SET_BAN_STATE, BanState, Nothing),
-    _live(Control.GET_BAN_STATE, Nothing, BanState),
-    _live(Control.REGISTER_NOTIFY, NotifyData, Nothing),
+    _live(Control.SET_BAN_STATE, "nodes.BanState", Nothing),
+    _live(Control.GET_BAN_STATE, Nothing, "nodes.BanState"),
+    _live(Control.REGISTER_NOTIFY, "misc.NotifyData", Nothing),
     _live(Control.DEREGISTER_NOTIFY, U64, Nothing),
-    _live(Control.TRANS3_COMMIT, RecBuffer, Nothing, "status 0 done, 1 failed, 2 ended by a recovery"),
+    _live(
+        Control.TRANS3_COMMIT, "records.RecBuffer", Nothing, "status 0 done, 1 failed, 2 ended by a recovery"
+    ),
     _live(Control.GET_DB_SEQNUM, PaddedU32, U64),
     _live(Control.DB_SET_HEALTHY, U32, Nothing),
     _live(Control.DB_GET_HEALTH, U32, Str0OrNothing, "no data is healthy"),
-    _live(Control.GET_PUBLIC_IP_INFO, SockAddr, PublicIpInfo),
-    _live(Control.GET_IFACES, Nothing, IfaceList),
-    _live(Control.SET_IFACE_LINK_STATE, Iface, Nothing),
-    _live(Control.TCP_ADD_DELAYED_UPDATE, Connection, Nothing),
-    _live(Control.GET_STAT_HISTORY, Nothing, StatisticsList),
-    _live(Control.SCHEDULE_FOR_DELETION, KeyData, Nothing),
+    _live(Control.GET_PUBLIC_IP_INFO, "addresses.SockAddr", "addresses.PublicIpInfo"),
+    _live(Control.GET_IFACES, Nothing, "addresses.IfaceList"),
+    _live(Control.SET_IFACE_LINK_STATE, "addresses.Iface", Nothing),
+    _live(Control.TCP_ADD_DELAYED_UPDATE, "addresses.Connection", Nothing),
+    _live(Control.GET_STAT_HISTORY, Nothing, "statistics.StatisticsList"),
+    _live(Control.SCHEDULE_FOR_DELETION, "databases.KeyData", Nothing),
     _live(Control.SET_DB_READONLY, U32, Nothing),
-    _live(Control.TRAVERSE_START_EXT, TraverseStartExt, Nothing),
-    _live(Control.GET_DB_STATISTICS, U32, DbStatistics),
+    _live(Control.TRAVERSE_START_EXT, "databases.TraverseStartExt", Nothing),
+    _live(Control.GET_DB_STATISTICS, U32, "statistics.DbStatistics"),
     _live(Control.SET_DB_STICKY, U32, Nothing),
     _live(Control.RELOAD_PUBLIC_IPS, Nothing, Nothing, "answers late"),
-    _live(Control.TRAVERSE_ALL_EXT, TraverseAllExt, Nothing, "broadcast, no reply"),
+    _live(Control.TRAVERSE_ALL_EXT, "databases.TraverseAllExt", Nothing, "broadcast, no reply"),
     _live(Control.IPREALLOCATED, Nothing, Nothing, "answers when the event has run"),
     _live(Control.GET_RUNSTATE, Nothing, U32),
     _live(Control.DB_DETACH, U32, Nothing),
-    _live(Control.GET_NODES_FILE, Ignored, NodeMap),
+    _live(Control.GET_NODES_FILE, Ignored, "nodes.NodeMap"),
     _live(Control.DB_FREEZE, U32, Nothing, "answers late"),
     _live(Control.DB_THAW, U32, Nothing),
-    _live(Control.DB_TRANSACTION_START, TransDb, Nothing),
-    _live(Control.DB_TRANSACTION_COMMIT, TransDb, Nothing),
+    _live(Control.DB_TRANSACTION_START, "databases.TransDb", Nothing),
+    _live(Control.DB_TRANSACTION_COMMIT, "databases.TransDb", Nothing),
     _live(Control.DB_TRANSACTION_CANCEL, U32, Nothing),
-    _live(Control.DB_PULL, PullDbExt, U32, "answers the number of records, which go as messages"),
-    _live(Control.DB_PUSH_START, PullDbExt, Nothing),
+    _live(Control.DB_PULL, "databases.PullDbExt", U32, "answers the number of records, which go as messages"),
+    _live(Control.DB_PUSH_START, "databases.PullDbExt", Nothing),
     _live(Control.DB_PUSH_CONFIRM, U32, U32, "answers the number of records"),
     _live(Control.DB_OPEN_FLAGS, U32, I32),
     _live(Control.DB_ATTACH_REPLICATED, Str0, U32, "answers late in recovery"),
-    _live(Control.CHECK_PID_SRVID, PidSrvid, Nothing, "status 0 if this process has registered the srvid"),
+    _live(
+        Control.CHECK_PID_SRVID, "misc.PidSrvid", Nothing, "status 0 if this process has registered the srvid"
+    ),
     _live(Control.TUNNEL_REGISTER, Ignored, Nothing, "the tunnel is in the packet as srvid"),
     _live(Control.TUNNEL_DEREGISTER, Ignored, Nothing, "the tunnel is in the packet as srvid"),
-    _live(Control.VACUUM_FETCH, RecBuffer, Nothing),
-    _live(Control.DB_VACUUM, DbVacuum, Nothing, "answers late"),
-    _live(Control.ECHO_DATA, EchoData, EchoData),
+    _live(Control.VACUUM_FETCH, "records.RecBuffer", Nothing),
+    _live(Control.DB_VACUUM, "databases.DbVacuum", Nothing, "answers late"),
+    _live(Control.ECHO_DATA, "misc.EchoData", "misc.EchoData"),
     _live(Control.DISABLE_NODE, Nothing, Nothing),
     _live(Control.ENABLE_NODE, Nothing, Nothing),
-    _live(Control.TCP_CLIENT_DISCONNECTED, Connection, Nothing, "since Samba 4.18.11"),
-    _live(Control.TCP_CLIENT_PASSED, Connection, Nothing, "since Samba 4.18.11"),
+    _live(Control.TCP_CLIENT_DISCONNECTED, "addresses.Connection", Nothing, "since Samba 4.18.11"),
+    _live(Control.TCP_CLIENT_PASSED, "addresses.Connection", Nothing, "since Samba 4.18.11"),
     _live(Control.START_IPREALLOCATE, Nothing, Nothing, "newer than 4.17; answers when the event has run"),
-    _live(Control.PUSH_RECORD, PushRecord, Nothing, "since 4.25; answered when all nodes have the copy"),
-    _live(Control.PUSH_RECORD_STORE, PushRecord, Nothing, "since 4.25; between nodes"),
-    _live(Control.GET_DB_GENERATIONS, Nothing, DbGenerations, "ours"),
-    _live(Control.GET_REASONS, U32, ReasonReport, "ours; for one node, or for all with UNKNOWN_PNN"),
-    _live(Control.GET_PLACEMENTS, SockAddr, Placements, "ours; for one address, or for all with 0.0.0.0"),
-    _live(Control.GET_CONNECTIONS, U32, ServedConnections, "ours; waits a moment for at most this many"),
+    _live(
+        Control.PUSH_RECORD,
+        "databases.PushRecord",
+        Nothing,
+        "since 4.25; answered when all nodes have the copy",
+    ),
+    _live(Control.PUSH_RECORD_STORE, "databases.PushRecord", Nothing, "since 4.25; between nodes"),
+    _live(Control.GET_DB_GENERATIONS, Nothing, "extensions.DbGenerations", "ours"),
+    _live(
+        Control.GET_REASONS, U32, "extensions.ReasonReport", "ours; for one node, or for all with UNKNOWN_PNN"
+    ),
+    _live(
+        Control.GET_PLACEMENTS,
+        "addresses.SockAddr",
+        "extensions.Placements",
+        "ours; for one address, or for all with 0.0.0.0",
+    ),
+    _live(
+        Control.GET_CONNECTIONS,
+        U32,
+        "extensions.ServedConnections",
+        "ours; waits a moment for at most this many",
+    ),
     _live(Control.GET_LEADER, Nothing, U32, "ours; UNKNOWN_PNN if there is none"),
-    _live(Control.CONFIGURE, ConfigurationRequest, ConfigurationReport, "ours; answers late"),
-    _live(Control.TRY_CONFIGURATION, TrialRequest, Nothing, "ours; a change is rolled back unless confirmed"),
+    _live(
+        Control.CONFIGURE,
+        "extensions.ConfigurationRequest",
+        "extensions.ConfigurationReport",
+        "ours; answers late",
+    ),
+    _live(
+        Control.TRY_CONFIGURATION,
+        "extensions.TrialRequest",
+        Nothing,
+        "ours; a change is rolled back unless confirmed",
+    ),
     _live(Control.START_RELEASE, U32, Nothing, "ours; the file system is about to release this lost node"),
     _live(Control.LEAVE_OUT, U32, Nothing, "ours; stop confirming this node; status: what is heard of it"),
     _live(Control.CONFIRM_FENCED, U32, Nothing, "ours; tells the leader that this node is certainly off"),
-    _live(Control.GET_PROFILES, Nothing, Profiles, "ours; the profiles that this node knows"),
+    _live(Control.GET_PROFILES, Nothing, "profiles.Profiles", "ours; the profiles that this node knows"),
     _live(Control.AGREE, Str0, Nothing, "ours; the quorum that all nodes follow from now on"),
-    _live(Control.GET_NODE_NAMES, Nothing, Profiles, "ours; only the field `name` of the profiles"),
-    _live(Control.GET_LEFT_GENERATIONS, Nothing, DbGenerations, "ours; of a stopped node's old copies"),
-    _live(Control.KEEP_EMPTY, TransDb, Nothing, "ours; an empty copy gets this generation"),
-    _live(Control.PULL_LEFT_COPY, PullDbExt, U32, "ours; DB_PULL of a stopped node's old copy"),
-    _live(Control.GET_COPY, U32, Copy, "ours; content and history of a frozen database"),
-    _live(Control.SET_HISTORY, DbHistory, Nothing, "ours; the history of the open transaction's records"),
+    _live(
+        Control.GET_NODE_NAMES, Nothing, "profiles.Profiles", "ours; only the field `name` of the profiles"
+    ),
+    _live(
+        Control.GET_LEFT_GENERATIONS,
+        Nothing,
+        "extensions.DbGenerations",
+        "ours; of a stopped node's old copies",
+    ),
+    _live(Control.KEEP_EMPTY, "databases.TransDb", Nothing, "ours; an empty copy gets this generation"),
+    _live(Control.PULL_LEFT_COPY, "databases.PullDbExt", U32, "ours; DB_PULL of a stopped node's old copy"),
+    _live(Control.GET_COPY, U32, "histories.Copy", "ours; content and history of a frozen database"),
+    _live(
+        Control.SET_HISTORY,
+        "histories.DbHistory",
+        Nothing,
+        "ours; the history of the open transaction's records",
+    ),
     _live(Control.ACCEPT_STALE, Nothing, Nothing, "ours; the leader stops waiting for newer databases"),
     _live(Control.GET_KEPT_COPIES, Nothing, Text, "ours; one path on each line"),
     _live(Control.DISMISS_KEPT_COPIES, Str0, Text, "ours; of a database, or of all; returns those left"),
     _live(Control.GET_KEYS, Nothing, Text, "ours; the key file, only for daemons with secure links"),
-    _live(Control.GET_HEARTBEATS, Nothing, Profiles, "ours; which heartbeats are signed, and refused ones"),
-    _live(Control.RENEW_LINK, U32, Nothing, "ours; replaces the connection to this node; answers late"),
-    _live(Control.GET_EVENTS, EventsWanted, NodeEvents, "ours; waits a moment for the next event"),
-    _live(Control.GET_SCRIPTS, Str0, EventStatus, "ours; how an event's scripts last ended on the node"),
-    _live(Control.GET_LMASTER, KeyData, U32, "ours; UNKNOWN_PNN if this node does not know the range"),
-    _live(Control.GET_FENCES, Nothing, FenceStates, "ours; what this node knows about fence devices"),
     _live(
-        Control.CHECK_FENCE, U32, FenceStates, "ours; asks the fence devices of this node now; answers late"
+        Control.GET_HEARTBEATS,
+        Nothing,
+        "profiles.Profiles",
+        "ours; which heartbeats are signed, and refused ones",
     ),
-    _live(Control.GET_SILENCES, Nothing, Silences, "ours; for how long other nodes were not confirmed"),
+    _live(Control.RENEW_LINK, U32, Nothing, "ours; replaces the connection to this node; answers late"),
+    _live(
+        Control.GET_EVENTS,
+        "extensions.EventsWanted",
+        "extensions.NodeEvents",
+        "ours; waits a moment for the next event",
+    ),
+    _live(
+        Control.GET_SCRIPTS, Str0, "events.EventStatus", "ours; how an event's scripts last ended on the node"
+    ),
+    _live(
+        Control.GET_LMASTER,
+        "databases.KeyData",
+        U32,
+        "ours; UNKNOWN_PNN if this node does not know the range",
+    ),
+    _live(
+        Control.GET_FENCES, Nothing, "fences.FenceStates", "ours; what this node knows about fence devices"
+    ),
+    _live(
+        Control.CHECK_FENCE,
+        U32,
+        "fences.FenceStates",
+        "ours; asks the fence devices of this node now; answers late",
+    ),
+    _live(
+        Control.GET_SILENCES, Nothing, "fences.Silences", "ours; for how long other nodes were not confirmed"
+    ),
     _live(
         Control.COMMIT_HERE,
-        RecBuffer,
+        "records.RecBuffer",
         Nothing,
         "ours; the leader commits for a client of a remote node; answers late",
     ),
     _live(
-        Control.STAND_BY, U64, RemoteCopies, "ours; a remote node freezes, and sends its records to a srvid"
+        Control.STAND_BY,
+        U64,
+        "sites.RemoteCopies",
+        "ours; a remote node freezes, and sends its records to a srvid",
     ),
     _live(
-        Control.SET_REMOTE_MEMBERS, VnnMap, Nothing, "ours; the remote nodes that take part in a generation"
+        Control.SET_REMOTE_MEMBERS,
+        "nodes.VnnMap",
+        Nothing,
+        "ours; the remote nodes that take part in a generation",
     ),
-    _live(Control.RESUME, VnnMap, Nothing, "ours; a remote node serves together with these members"),
-    _live(Control.RECLAIM, Reclaim, Nothing, "ours; one step in taking back the records of remote nodes"),
+    _live(Control.RESUME, "nodes.VnnMap", Nothing, "ours; a remote node serves together with these members"),
+    _live(
+        Control.RECLAIM, "sites.Reclaim", Nothing, "ours; one step in taking back the records of remote nodes"
+    ),
     _live(Control.PROMOTE, Nothing, Nothing, "ours; this node's site becomes the main site"),
     _live(Control.CHECK_HEALTH, Nothing, U32, "ours; runs the event `monitor` now; answers late"),
-    _live(Control.GET_FALLBACK_IPS, Nothing, PublicIpList, "ours; what it serves if no other node can"),
+    _live(
+        Control.GET_FALLBACK_IPS,
+        Nothing,
+        "addresses.PublicIpList",
+        "ours; what it serves if no other node can",
+    ),
     _live(Control.RUN_ACTION, Text, Text, "ours; JSON; answers late"),
     _live(Control.SET_REQUESTER, Text, Nothing, "ours"),
     _obsolete(Control.GET_NODEMAPv4),

@@ -25,6 +25,7 @@ from ctdbpy.wire.fields import (
     UInt32,
     UInt64,
 )
+from ctdbpy.wire.text import REASON_TEXT_MAX
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,8 +45,6 @@ class DbGenerations(Fields):
     entries: tuple[DbGeneration, ...] = ()
 
 
-#: Longest text of a reason, in bytes of UTF-8. The rest is cut off.
-REASON_TEXT_MAX: Final = 512
 #: Maximum number of reasons that a node reports about itself: one for each flag, one for being
 #: suspended, 6 other warnings.
 ACCOUNT_MAX: Final = 16
@@ -104,17 +103,6 @@ class Reason(Structure):
 
 def _read_text(reader: Reader, field: str = "text", limit: int = REASON_TEXT_MAX) -> str:
     return reader.texts([limit], field)[0]
-
-
-def reason_text(text: str) -> str:
-    """Make text fit for a reason: one line of printable characters, cut to the limit."""
-    if text.isprintable() and len(text) * 4 <= REASON_TEXT_MAX:
-        return text
-    text = "".join(each if each.isprintable() else "?" for each in text)
-    data = text.encode()
-    if len(data) <= REASON_TEXT_MAX:
-        return text
-    return data[: REASON_TEXT_MAX - 3].decode(errors="ignore") + "…"
 
 
 def _write_conditions(writer: Writer, reasons: Sequence[Reason]) -> None:

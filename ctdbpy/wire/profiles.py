@@ -18,7 +18,7 @@ from typing import ClassVar, Final, Self
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.buffers import Reader, Writer, encode_text, read_entries, write_list
 from ctdbpy.wire.codecs import Structure
-from ctdbpy.wire.extensions import reason_text
+from ctdbpy.wire.text import reason_text
 
 NAME_MAX: Final = 32
 TEXT_MAX: Final = 512

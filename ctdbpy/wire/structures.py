@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""All structures of controls and messages, to be imported from one place."""
+"""All structures of controls and messages, to be imported from one place.
+
+Tools import the modules themselves, because they start much faster without the others.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,6 @@ from ctdbpy.wire.extensions import (
     Reasons,
     ServedConnections,
     TrialRequest,
-    reason_text,
 )
 from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime, Silence, Silences
 from ctdbpy.wire.histories import Content, Copy, DbHistory, History
@@ -85,6 +87,7 @@ from ctdbpy.wire.statistics import (
     StatisticsList,
     Timeouts,
 )
+from ctdbpy.wire.text import reason_text
 from ctdbpy.wire.tunables import Tunables
 
 #: The answer to GET_ALL_TUNABLES.

@@ -12,6 +12,8 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+#: Longest text of a reason, in bytes of UTF-8. The rest is cut off.
+REASON_TEXT_MAX: Final = 512
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 #: All characters but printable ASCII, tabs and line breaks.
 _SPECIAL: Final = re.compile(r"[^\t\n -~]")
@@ -85,3 +87,14 @@ def _escape(character: str) -> str:
 
 def _hex_escapes(character: str) -> str:
     return "".join(f"\\x{byte:02x}" for byte in character.encode("utf-8", "surrogateescape"))
+
+
+def reason_text(text: str) -> str:
+    """Make text fit for a reason: one line of printable characters, cut to the limit."""
+    if text.isprintable() and len(text) * 4 <= REASON_TEXT_MAX:
+        return text
+    text = "".join(each if each.isprintable() else "?" for each in text)
+    data = text.encode()
+    if len(data) <= REASON_TEXT_MAX:
+        return text
+    return data[: REASON_TEXT_MAX - 3].decode(errors="ignore") + "…"

@@ -15,9 +15,9 @@ from ctdbpy.client import addresses
 from ctdbpy.client.connection import Refused
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.wire.addresses import AddrInfo, Connection, IfaceList, PublicIpInfo, SockAddr, TickleList
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import AddrInfo, Connection, IfaceList, PublicIpInfo, SockAddr, TickleList
 
 _TEMPORARY = "until its daemon restarts; to keep this, change the configuration too"
 

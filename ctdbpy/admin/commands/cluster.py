@@ -21,8 +21,8 @@ from ctdbpy.client.quorum import QuorumState, profiles_of, quorum_of
 from ctdbpy.wire.constants import INVALID_GENERATION, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.link_security import REFUSED
+from ctdbpy.wire.nodes import VnnMap
 from ctdbpy.wire.profiles import PERSISTENT_HANDLES
-from ctdbpy.wire.structures import VnnMap
 
 #: Slightly longer than the interval of the leader's broadcasts.
 LEADER_WAIT_S: Final = 1.2

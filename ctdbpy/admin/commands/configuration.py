@@ -23,14 +23,8 @@ from ctdbpy.config.parsing.quantities import format_quantity, parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.extensions import GIVEN_FILE
-from ctdbpy.wire.structures import (
-    ConfigurationAction,
-    ConfigurationReport,
-    ConfigurationRequest,
-    TunableValue,
-    VarList,
-)
+from ctdbpy.wire.extensions import GIVEN_FILE, ConfigurationAction, ConfigurationReport, ConfigurationRequest
+from ctdbpy.wire.misc import TunableValue, VarList
 from ctdbpy.wire.tunables import OWN_TUNABLES, find_tunable
 
 _STATUS_OBSOLETE: Final = 1

@@ -15,8 +15,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.nodes import Timeval
-from ctdbpy.wire.statistics import DbStatistics, HotKey, LatencyCounter, Statistics
-from ctdbpy.wire.structures import StatisticsList
+from ctdbpy.wire.statistics import DbStatistics, HotKey, LatencyCounter, Statistics, StatisticsList
 
 _HOT_MAX: Final = 8
 #: GET_CONNECTIONS waits while the count equals its argument.

@@ -13,8 +13,9 @@ from ctdbpy.client.quorum import why_not_reload
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import NodeFlag, RunState
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.misc import PidSrvid
+from ctdbpy.wire.nodes import NodeEntry, NodeMap
 from ctdbpy.wire.srvids import SRVID_DISABLE_RECOVERIES
-from ctdbpy.wire.structures import NodeEntry, NodeMap, PidSrvid
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,7 +24,7 @@ from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.wire.constants import Capability, NodeFlag, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.maintenance import TEXT_MAX
-from ctdbpy.wire.structures import BanState, Uptime
+from ctdbpy.wire.nodes import BanState, Uptime
 
 #: A plain `resume` only warns, and soon: a script may start the node's services after it.
 _HEALTH_WARNING_S: Final = 15.0

@@ -21,18 +21,11 @@ from ctdbpy.client.names import node_sites
 from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError, NotFound
+from ctdbpy.wire.addresses import PublicIp, PublicIpInfo, SockAddr
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode, flag_names
 from ctdbpy.wire.controls import Control, decode_reply
-from ctdbpy.wire.extensions import SUSPENDED, TROUBLE
-from ctdbpy.wire.structures import (
-    NodeEntry,
-    Placements,
-    PublicIp,
-    PublicIpInfo,
-    Reason,
-    ReasonReport,
-    SockAddr,
-)
+from ctdbpy.wire.extensions import SUSPENDED, TROUBLE, Placements, Reason, ReasonReport
+from ctdbpy.wire.nodes import NodeEntry
 
 #: How many events `why` shows for one node.
 EVENTS_SHOWN: Final = 10

@@ -17,8 +17,9 @@ from ctdbpy.client.maintenance import maintenance_of
 from ctdbpy.client.names import node_sites
 from ctdbpy.wire.constants import NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.extensions import SUSPENDED, TROUBLE
-from ctdbpy.wire.structures import NodeEntry, Profile, Reason
+from ctdbpy.wire.extensions import SUSPENDED, TROUBLE, Reason
+from ctdbpy.wire.nodes import NodeEntry
+from ctdbpy.wire.profiles import Profile
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,8 @@ from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import NodeEntry, NodeMap, ReasonReport
+from ctdbpy.wire.extensions import ReasonReport
+from ctdbpy.wire.nodes import NodeEntry, NodeMap
 
 #: The timeout for optional details. Nodes that have not replied by then are omitted.
 SHORT_TIMEOUT_S = 0.15

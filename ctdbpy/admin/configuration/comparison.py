@@ -23,14 +23,15 @@ from ctdbpy.config.parsing.notes import Ignored
 from ctdbpy.config.schema.nodes import PORT_DEFAULT
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
-from ctdbpy.wire.extensions import GIVEN_FILE, TROUBLE
-from ctdbpy.wire.structures import (
+from ctdbpy.wire.extensions import (
+    GIVEN_FILE,
+    TROUBLE,
     ConfigurationAction,
     ConfigurationReport,
     ConfigurationRequest,
-    NodeEntry,
     ReasonReport,
 )
+from ctdbpy.wire.nodes import NodeEntry
 
 #: At most this many changes are listed for one node.
 CHANGES_LISTED_MAX: Final = 5

@@ -10,7 +10,7 @@ from typing import ParamSpec
 from ctdbpy.admin.checks import findings, peers
 from ctdbpy.admin.configuration import comparison
 from ctdbpy.client.connection import Connection
-from ctdbpy.wire.structures import ConfigurationReport, ConfigurationRequest
+from ctdbpy.wire.extensions import ConfigurationReport, ConfigurationRequest
 
 _P = ParamSpec("_P")
 

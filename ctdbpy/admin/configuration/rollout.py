@@ -41,9 +41,10 @@ from ctdbpy.services.runtime.node_actions import run_on_nodes
 from ctdbpy.services.system import host
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.extensions import NEEDS_ADMINISTRATOR
+from ctdbpy.wire.extensions import NEEDS_ADMINISTRATOR, ConfigurationAction, ConfigurationRequest
+from ctdbpy.wire.misc import TunableValue
+from ctdbpy.wire.nodes import NodeEntry
 from ctdbpy.wire.srvids import SRVID_DISABLE_RECOVERIES
-from ctdbpy.wire.structures import ConfigurationAction, ConfigurationRequest, NodeEntry, TunableValue
 from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 
 #: The command with which a node's administrator stores the file there. The file is its standard input.

@@ -17,24 +17,21 @@ from ctdbpy.client.maintenance import maintenance_of
 from ctdbpy.client.nodes import active, connected
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.conditions import codes
-from ctdbpy.config.facts import parse_facts
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip import netlink
+from ctdbpy.wire.addresses import Iface, SockAddr
 from ctdbpy.wire.constants import UNKNOWN_PNN, DbFlag, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.extensions import SUSPENDED
-from ctdbpy.wire.srvids import SRVID_IPREALLOCATED, SRVID_RECONFIGURE
-from ctdbpy.wire.structures import (
+from ctdbpy.wire.databases import DbIdMap
+from ctdbpy.wire.extensions import (
+    SUSPENDED,
     ConfigurationAction,
     ConfigurationRequest,
-    DbIdMap,
-    Iface,
-    NodeEntry,
-    NodeMap,
     Placements,
     ReasonReport,
-    SockAddr,
 )
+from ctdbpy.wire.nodes import NodeEntry, NodeMap
+from ctdbpy.wire.srvids import SRVID_IPREALLOCATED, SRVID_RECONFIGURE
 
 #: How long to wait for answers of other nodes.
 PEER_TIMEOUT_S: Final = 0.15
@@ -219,4 +216,5 @@ def _interfaces(
 def _is_failover_disabled(connection: Connection) -> bool:
     """True if other software moves the cluster's public addresses ([failover] disabled)."""
     report = connection.try_ask(Control.CONFIGURE, ConfigurationRequest(ConfigurationAction.READ))
-    return report is not None and parse_facts(report.running).get("[failover] disabled") == "true"
+    # `config.facts` would import all of the configuration's code, a third of the time of `ctdbctl status`.
+    return report is not None and "[failover] disabled = true" in report.running.split("\n")

@@ -16,10 +16,11 @@ from ctdbpy.admin.checks.registry import Scope, check, checks_of, run_checks
 from ctdbpy.admin.health.older_releases import condition_of
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Code, Condition
+from ctdbpy.wire.addresses import Iface
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.extensions import FLAGS, SUSPENDED, TROUBLE
+from ctdbpy.wire.extensions import FLAGS, SUSPENDED, TROUBLE, Reason
 from ctdbpy.wire.maintenance import Maintenance
-from ctdbpy.wire.structures import Iface, NodeEntry, Reason
+from ctdbpy.wire.nodes import NodeEntry
 
 #: A recovery, or the move of an address, is an error only if it takes longer than this.
 TRANSIENT_S: Final = 15.0

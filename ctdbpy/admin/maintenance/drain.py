@@ -27,20 +27,13 @@ from ctdbpy.client.connection import Connection, TimeUp, answer_of
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError, NeedsForce
+from ctdbpy.wire.addresses import PublicIp, PublicIpList
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
-from ctdbpy.wire.extensions import CheckResult
+from ctdbpy.wire.extensions import CheckResult, ServedConnections
+from ctdbpy.wire.nodes import BanState, NodeEntry, NodeMap, SrvidMessage
 from ctdbpy.wire.profiles import HEALTH_CHECKS
 from ctdbpy.wire.srvids import SRVID_TAKEOVER_RUN, SRVID_TOOL_RANGE
-from ctdbpy.wire.structures import (
-    BanState,
-    NodeEntry,
-    NodeMap,
-    PublicIp,
-    PublicIpList,
-    ServedConnections,
-    SrvidMessage,
-)
 
 #: How long clients have to leave, by default.
 CLIENTS_TIMEOUT_S: Final = 60.0

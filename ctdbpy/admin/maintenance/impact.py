@@ -22,8 +22,8 @@ from ctdbpy.conditions import codes
 from ctdbpy.core.quorum import QuorumConfig, parse_quorum_config
 from ctdbpy.wire.constants import UNKNOWN_PNN, Capability, ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.extensions import ReasonReport
 from ctdbpy.wire.profiles import Profile, is_free
-from ctdbpy.wire.structures import ReasonReport
 
 #: The flag that each action leaves. A stopped or banned node still counts for the majority.
 ACTIONS: Final = {

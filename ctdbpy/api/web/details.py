@@ -15,8 +15,8 @@ from ctdbpy.admin.commands.reasons import AddressReason, NodeReasons
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, nodes_of
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
+from ctdbpy.wire.addresses import SockAddr
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import SockAddr
 
 #: The dialog lists this many clients of an address.
 CLIENTS_MAX: Final = 10

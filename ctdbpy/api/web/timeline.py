@@ -22,9 +22,8 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Code
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.extensions import FLAGS, HEALTH, SUSPENDED, TROUBLE
+from ctdbpy.wire.extensions import FLAGS, HEALTH, SUSPENDED, TROUBLE, Reason
 from ctdbpy.wire.maintenance import Maintenance
-from ctdbpy.wire.structures import Reason
 
 #: Events are judged together until there is a pause, because nodes notice a change at different moments.
 _PAUSE_US: Final = 1_000_000

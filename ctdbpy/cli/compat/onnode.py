@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.cli.compat.ctdb.nodes import configured_nodes, nodes_path
+from ctdbpy.cli.compat.ctdb.nodes_file import configured_nodes, nodes_path
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CtdbpyError, ProgramError

@@ -24,8 +24,8 @@ from ctdbpy.wire.structures import (
     ServedConnections,
     SockAddr,
     TrialRequest,
-    reason_text,
 )
+from ctdbpy.wire.text import reason_text
 
 #: GET_CONNECTIONS is answered after this time, even if the number of connections has not changed.
 _CONNECTIONS_WAIT_S = 1.0

@@ -17,8 +17,8 @@ from ctdbpy.core.inputs import DeviceState, FenceChecked
 from ctdbpy.core.procedures import PendingRequests, Promise, Runner
 from ctdbpy.core.state import ALIVE, State
 from ctdbpy.wire.constants import Capability, NodeFlag
-from ctdbpy.wire.extensions import reason_text
 from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime
+from ctdbpy.wire.text import reason_text
 
 #: Time between two probes of a device.
 INTERVAL_S: Final = 3600.0

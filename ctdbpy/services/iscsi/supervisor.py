@@ -50,9 +50,9 @@ from ctdbpy.services.iscsi.stgt import PORT
 from ctdbpy.services.iscsi.supervisor_client import FAILURES_MAX
 from ctdbpy.services.runtime.connections import to_connection
 from ctdbpy.wire import controls, packets
+from ctdbpy.wire.addresses import Connection
 from ctdbpy.wire.constants import CURRENT_NODE, HEADER_SIZE, ControlFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import Connection
 
 #: The kernel does not report new connections, so the supervisor polls at this interval. It polls faster for
 #: FAST_POLL_PERIOD_S after an address has arrived or an initiator has connected: the address may soon move

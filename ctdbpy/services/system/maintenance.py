@@ -27,7 +27,7 @@ from ctdbpy.store.maintenance import read_maintenance
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.maintenance import DATABASE, TEXT_MAX, Maintenance, record_key
-from ctdbpy.wire.structures import NodeEntry
+from ctdbpy.wire.nodes import NodeEntry
 
 _TIMEOUT_S: Final = 10.0
 _DRAIN_TIMEOUT_S: Final = 600.0

@@ -7,7 +7,7 @@ import errno
 from contextlib import suppress
 
 from ctdbpy.admin.maintenance import records
-from ctdbpy.cli.compat.ctdb.nodes import nodes_file
+from ctdbpy.cli.compat.ctdb.nodes_file import nodes_file
 from ctdbpy.cli.compat.ctdb.tool import CommandFailed, Tool, parse_number, warn
 from ctdbpy.client.connection import NoDaemon, TimeUp
 from ctdbpy.client.nodes import connected
@@ -16,8 +16,8 @@ from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.nodes import BanState, NodeMap
 from ctdbpy.wire.srvids import SRVID_DISABLE_RECOVERIES
-from ctdbpy.wire.structures import BanState, NodeMap
 
 
 def do_disable(tool: Tool) -> None:

@@ -10,9 +10,9 @@ from ctdbpy.client import addresses
 from ctdbpy.client.connection import Refused
 from ctdbpy.client.nodes import active
 from ctdbpy.errors import ClientError
+from ctdbpy.wire.addresses import AddrInfo, Iface, IfaceList, PublicIp, PublicIpInfo, SockAddr
 from ctdbpy.wire.constants import UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import AddrInfo, Iface, IfaceList, PublicIp, PublicIpInfo, SockAddr
 
 
 def do_ip(tool: Tool, which: str | None = None) -> None:

@@ -11,8 +11,14 @@ from typing import Final
 from ctdbpy.cli.compat.ctdb.nodes import format_age
 from ctdbpy.cli.compat.ctdb.tool import Tool, leading_number
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.statistics import HOT_KEYS_MAX, DbStatistics, HotKey, LatencyCounter, Statistics
-from ctdbpy.wire.structures import StatisticsList
+from ctdbpy.wire.statistics import (
+    HOT_KEYS_MAX,
+    DbStatistics,
+    HotKey,
+    LatencyCounter,
+    Statistics,
+    StatisticsList,
+)
 
 _VERSION: Final = 1
 

@@ -5,12 +5,9 @@ from __future__ import annotations
 
 import errno
 import json
-import os
 import sys
 import time
 from collections.abc import Sequence
-from contextlib import suppress
-from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.cli.compat.ctdb.tool import (
@@ -21,12 +18,8 @@ from ctdbpy.cli.compat.ctdb.tool import (
     leading_number,
     mark_unknown,
     parse_number,
-    warn,
 )
-from ctdbpy.config.parsing.addresses import is_local_address
-from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.nodes import ConfiguredNode, load_nodes
-from ctdbpy.errors import CtdbpyError
+from ctdbpy.wire.addresses import IfaceList
 from ctdbpy.wire.constants import (
     INVALID_GENERATION,
     UNKNOWN_PNN,
@@ -36,8 +29,9 @@ from ctdbpy.wire.constants import (
     RunState,
 )
 from ctdbpy.wire.controls import Control, decode_reply
+from ctdbpy.wire.misc import PidSrvid
+from ctdbpy.wire.nodes import NodeEntry, SrvidMessage, Uptime, VnnMap
 from ctdbpy.wire.srvids import SRVID_MEM_DUMP
-from ctdbpy.wire.structures import IfaceList, NodeEntry, PidSrvid, SrvidMessage, Uptime, VnnMap
 
 #: Scripts compare this with releases of Samba to choose commands and formats. Those of this program are
 #: 4.17's.
@@ -183,67 +177,6 @@ def do_rddumpmemory(tool: Tool, *_ignored: str) -> None:
     while answer is None:
         answer = tool.connection.message_to(srvid, timeout_s=tool.options.timelimit_s)
     sys.stdout.write(answer.data.split(b"\0", 1)[0].decode(errors="replace"))
-
-
-def do_listnodes(tool: Tool) -> None:
-    for node in nodes_file():
-        if node.deleted:
-            continue
-        if tool.options.is_machine:
-            tool.print_row(node.pnn, node.address)
-        else:
-            print(node.address)
-
-
-# -- the nodes file ---------------------------------------------------------------------------------
-
-
-def nodes_path() -> str:
-    """The path of the nodes file, or the command that prints the nodes. The daemon uses the same."""
-    # Imported here, because that takes a sixth of the time of most commands.
-    from ctdbpy.config.schema.settings import load_ctdb_conf
-
-    base = Path(os.environ.get("CTDB_BASE", "/etc/ctdb"))
-    with suppress(CtdbpyError):
-        settings, _warnings = load_ctdb_conf(base / "ctdb.conf")
-        if settings.nodes_list is not None:
-            return settings.nodes_list
-    return str(base / "nodes")
-
-
-def configured_nodes() -> tuple[ConfiguredNode, ...]:
-    """The nodes, from the cluster file if this host has one, else from the nodes file. Raises ConfigError."""
-    paths = Paths.from_environment(os.environ)
-    if not paths.cluster.exists():
-        return load_nodes(nodes_path())
-    # Imported here because YAML is needed only with a cluster file.
-    from ctdbpy.config.configuration import load_cluster_nodes
-
-    return load_cluster_nodes(paths)
-
-
-def nodes_file() -> tuple[ConfiguredNode, ...]:
-    """`configured_nodes`, with the error text of upstream's tool."""
-    path = nodes_path()
-    try:
-        if (cluster := Paths.from_environment(os.environ).cluster).exists():
-            path = str(cluster)
-        return configured_nodes()
-    except CtdbpyError:
-        raise CommandFailed(1, f'Failed to read nodes from "{path}"') from None
-
-
-def is_own_address_listed() -> bool:
-    """Whether this host has an address of the nodes file."""
-    try:
-        nodes = nodes_file()
-    except CommandFailed as failed:
-        warn(failed.text)
-        nodes = ()
-    if any(is_local_address(node.address) for node in nodes if not node.deleted):
-        return True
-    warn("Failed to detect PNN of the current node.")
-    return False
 
 
 # -- the table of nodes -----------------------------------------------------------------------------

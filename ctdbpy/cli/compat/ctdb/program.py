@@ -230,7 +230,7 @@ def _connect(options: ToolOptions) -> Connection:
         warn(f"Failed to connect to CTDB daemon ({path})")
     except CtdbpyError as error:
         raise CommandFailed(exit_code_for(error), f"ctdb: {error}") from None
-    from ctdbpy.cli.compat.ctdb.nodes import is_own_address_listed
+    from ctdbpy.cli.compat.ctdb.nodes_file import is_own_address_listed
 
     raise CommandFailed(1, "" if is_own_address_listed() else "Is this node part of CTDB cluster?")
 

@@ -8,7 +8,7 @@ import errno
 from ctdbpy.cli.compat.ctdb.tool import BadUsage, CommandFailed, Tool, parse_number, warn
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS, parse_log_level
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import TunableValue, VarList
+from ctdbpy.wire.misc import TunableValue, VarList
 
 #: The daemon's status for setting an obsolete tunable.
 _OBSOLETE = 1

@@ -84,7 +84,7 @@ _ROWS: Final = (
     CommandSpec(
         "deltickle", "tickles", "<ip>:<port> <ip>:<port>", "remove a connection from the tickle list"
     ),
-    CommandSpec("listnodes", "nodes", "", "print the nodes file", needs_daemon=False),
+    CommandSpec("listnodes", "nodes_file", "", "print the nodes file", needs_daemon=False),
     _local("reloadnodes", "actions", "", "have all nodes read the nodes file again"),
     _local("moveip", "addresses", "<ip> <node>", "move a public address to a node"),
     CommandSpec("addip", "addresses", "<ip/mask> <iface>", "add a public address to a node"),

@@ -15,8 +15,8 @@ from ctdbpy.errors import ClientError, HostError
 from ctdbpy.host.ip.announcements import pack_address
 from ctdbpy.host.ip.connections import RawSender
 from ctdbpy.host.ip.raw_packets import tickle
+from ctdbpy.wire.addresses import Connection, SockAddr, TickleList
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import Connection, SockAddr, TickleList
 
 
 def do_tickle(_tool: Tool, *endpoints: str) -> None:

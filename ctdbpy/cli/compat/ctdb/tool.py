@@ -18,7 +18,7 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, CtdbpyError
 from ctdbpy.wire.constants import NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import NodeEntry, NodeMap
+from ctdbpy.wire.nodes import NodeEntry, NodeMap
 
 #: Shown for nodes that a daemon which has just started knows nothing about. No daemon sets this flag.
 UNKNOWN: Final = 0x40

@@ -19,9 +19,10 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_names
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.wire.addresses import IfaceList, PublicIpList
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import IfaceList, NodeMap, PublicIpList
+from ctdbpy.wire.nodes import NodeMap
 
 
 def _complete(

@@ -31,7 +31,7 @@ from ctdbpy.host.ip.announcements import pack_address
 from ctdbpy.host.ip.connections import RawSender
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.host.ip.raw_packets import tickle
-from ctdbpy.wire.structures import Connection
+from ctdbpy.wire.addresses import Connection
 
 ip = group(
     "Public addresses, their interfaces and connections.",

@@ -21,8 +21,8 @@ from ctdbpy.client.connection import TimeUp
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.nodes import SrvidMessage
 from ctdbpy.wire.srvids import SRVID_MEM_DUMP
-from ctdbpy.wire.structures import SrvidMessage
 
 
 @nodes.command("pnn")

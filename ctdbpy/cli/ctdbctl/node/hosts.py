@@ -27,7 +27,7 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.nodes import ConfiguredNode, load_nodes
 from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.structures import NodeEntry
+from ctdbpy.wire.nodes import NodeEntry
 
 _nodes_file_option = click.option(
     "-f", "--nodes-file", metavar="FILE", help="Use the nodes of this file, not those of the cluster."

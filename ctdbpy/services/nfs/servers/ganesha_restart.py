@@ -46,8 +46,8 @@ def begin_reclaim(event: ScriptEvent, hosted_file: Path) -> None:
     from ctdbpy.client.connection import Connection
     from ctdbpy.wire.constants import BROADCAST_CONNECTED
     from ctdbpy.wire.controls import Control
+    from ctdbpy.wire.nodes import SrvidMessage
     from ctdbpy.wire.srvids import SRVID_IPREALLOCATED, SRVID_START_IPREALLOCATE, SRVID_TAKEOVER_RUN
-    from ctdbpy.wire.structures import SrvidMessage
 
     with Connection(configured.paths(event).socket) as daemon:
         daemon.listen(SRVID_START_IPREALLOCATE)

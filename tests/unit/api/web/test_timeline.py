@@ -8,8 +8,8 @@ import pytest
 from ctdbpy.admin.health.verdict import Snapshot
 from ctdbpy.api.web.timeline import replay
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.extensions import reason_text
 from ctdbpy.wire.structures import NodeEntry, Reason, SockAddr
+from ctdbpy.wire.text import reason_text
 
 ALONE = "1 of 3 nodes is up, 2 are needed"
 FINE = "OK: OK OK OK"

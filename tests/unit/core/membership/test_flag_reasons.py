@@ -12,9 +12,9 @@ from ctdbpy.core.model.node_history import EVENTS_MAX
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.extensions import REASON_TEXT_MAX
 from ctdbpy.wire.srvids import SRVID_ACCOUNT, SRVID_ORDER
 from ctdbpy.wire.structures import BanState, NodeFlagChange, Reason, ReasonReport, Reasons, reason_text
+from ctdbpy.wire.text import REASON_TEXT_MAX
 from tests.unit.core.clusters import Cluster
 from tests.unit.core.fakes import Harness, of_kind, several_nodes
 

@@ -51,6 +51,13 @@ def test_links_are_reported_to_the_daemon(stand: Interfaces, event: str) -> None
     assert links(stand) == [f"ctdb setifacelink {name} up" for name in ("eth0", "eth1", "eth7")]
 
 
+def test_a_link_that_the_daemon_knows_to_be_up_is_not_reported_again(stand: Interfaces) -> None:
+    stand.program("ctdb", "printf '|Name|LinkStatus|References|\\n|eth0|1|1|\\n|eth1|1|0|\\n|eth7|0|1|\\n'")
+    stand.ip(down="eth1")
+    stand.event("monitor")
+    assert links(stand) == ["ctdb setifacelink eth1 down", "ctdb setifacelink eth7 up"]
+
+
 def test_an_interface_without_a_link_makes_unhealthy(stand: Interfaces) -> None:
     stand.ip(down="eth1")
     assert stand.event("monitor") == Ended(1, "interface 'eth1' has no link\n")
