@@ -32,6 +32,7 @@ def test_a_node_of_an_older_release_turns_ranges_off_until_it_is_upgraded(remote
     for is_older in (True, False):
         cluster.shut_down(last)
         assert cluster.world.run_until(lambda: not last.is_up, 20.0)
+        assert cluster.world.run_until(lambda: last.pnn not in cluster.nodes[0].node.state.linked, 20.0)
         cluster.request_recovery(cluster.nodes[0])
         cluster.world.run(3.0)
         assert all(uses_ranges(cluster))
