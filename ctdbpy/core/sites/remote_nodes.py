@@ -117,7 +117,7 @@ class RemoteNodes:
             if not peer.is_active:
                 self.on_lost(pnn, "it is stopped or banned" if peer.is_connected else "it cannot be reached")
                 self._cancel_procedure(node)
-            elif node.procedure is None and self._may_admit and pnn in sites.rtt_s:
+            elif node.procedure is None and self._may_admit and pnn in sites.rtt_s and pnn in state.profiles:
                 node.procedure = self._runner.spawn(f"take in node {pnn}", self._supervise(pnn, node))
 
     def validate(self) -> None:
