@@ -400,9 +400,7 @@ class Samba:
         for host in self.lab.clients:
             # smbclient prints a warning without this file.
             self.lab.path(host, "/etc/samba/smb.conf").write_text("[global]\n", encoding="ascii")
-        share = self.lab.path(self.lab.nodes[0], "/cluster/share")
-        share.mkdir(exist_ok=True)
-        share.chmod(0o1777)
+        self.lab.shell(self.lab.nodes[0], "mkdir -p /cluster/share; chmod 1777 /cluster/share")
 
     def add_user(self, name: str, password: str) -> None:
         """Make a user that can log in on every node. The cluster daemon has to run on the first node."""
