@@ -19,9 +19,12 @@ nodes:
 # A lock that only one side of a split cluster can hold: a file in the cluster file system, or "!/program argument".
 #cluster lock: /cluster/.ctdb/lock
 
-# What a node needs to serve: majority, lock or none. auto: a majority if there are three nodes or more, else the lock
-# if there is one.
+# What a node needs to serve: majority, lock or none. auto: a majority if there are three nodes or more, or two and an
+# arbiter; else the lock if there is one.
 #quorum: auto
+
+# For two nodes: a third host that only votes. `ctdbctl arbiter add` sets it up.
+#arbiter: 10.0.0.9
 
 # Addresses that clients use. `nodes`: the nodes that may have the address, by number or name; all nodes if left out.
 addresses:

@@ -158,6 +158,20 @@ QUORUM_CHANGE_WAITS: Final = _code(
     "The configuration asks for other nodes or another quorum, but the nodes cannot agree on the change yet.",
     "make nodes and quorum the same in all files, start or delete the node, then 'ctdbctl node reload'",
 )
+ARBITER_UNREACHABLE: Final = _code(
+    "arbiter_unreachable",
+    _WARNING,
+    "the arbiter {address} does not answer: {error}",
+    "The two nodes serve without their arbiter. If one of them fails now, the other one stops, too.",
+    "check 'systemctl status ctdbpy-arbiter' and 'ctdbpy-arbiter list' there, and that UDP reaches its port",
+)
+ARBITER_NOT_ENROLLED: Final = _code(
+    "arbiter_not_enrolled",
+    _WARNING,
+    "the arbiter {address} is not enrolled, so it does not vote",
+    "The arbiter is new, or has lost its disk. It cannot tell which node has the last commits.",
+    "let both nodes serve while both reach the arbiter; they then enroll it by themselves",
+)
 REMOTE_NODE_FAILING: Final = _code(
     "remote_node_failing",
     _WARNING,
@@ -461,6 +475,13 @@ NO_QUORUM: Final = _code(
     "{up} of {total} nodes {up:is/are} up, {needed} {needed:is/are} needed ({suspension})",
     "The node does not reach a majority of the nodes.",
     "check the private network of node {node}; if it works, start ctdbpyd on {absent:nodes}",
+)
+NO_VOTE: Final = _code(
+    "no_vote",
+    _WARNING,
+    "it does not reach {absent:nodes}, and the arbiter {why} ({suspension})",
+    "One of two nodes serves alone only with the vote of the arbiter. The other node may have it.",
+    "check the private network; if it works, start ctdbpyd on {absent:nodes}, or the arbiter",
 )
 SITE_CUT_OFF: Final = _code(
     "site_cut_off",

@@ -13,7 +13,6 @@ from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.parsing.values import (
     InvalidValue,
     ParseContext,
-    QuorumSetting,
     Value,
     read_command,
     read_directory,
@@ -25,6 +24,7 @@ from ctdbpy.config.schema.public_addresses import ConfiguredAddress
 from ctdbpy.config.schema.settings import Settings
 from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.errors import ConfigError
+from ctdbpy.wire.arbiter import split_endpoint
 from ctdbpy.wire.tunables import Tunables
 
 _BY_NAME: Final = {(row.section, row.option): row for row in SETTINGS}
@@ -43,9 +43,13 @@ def settings_for(file: ClusterFile, node: ClusterNode, etc: Path) -> Settings:
     values, own_problems = _parse_settings(file.source, (*file.settings, *node.settings), etc, is_local=True)
     problems = list(dict.fromkeys((*own_problems, *problems)))
     settings = replace(Settings(), **values, node_address=node.address)  # type: ignore[arg-type]
-    if settings.quorum is QuorumSetting.LOCK and settings.lock is None:
+    if problem := settings.quorum_problem():
         line = next((each.line for each in file.settings if each.option == "quorum"), 1)
-        problems.append(f"{file.source}:{line}: quorum: 'lock' needs a lock; set 'cluster lock' too")
+        problems.append(f"{file.source}:{line}: quorum: {problem}")
+    own_addresses = {each.address for each in file.addresses} | {each.address for each in file.nodes}
+    if settings.arbiter and split_endpoint(settings.arbiter)[0] in own_addresses:
+        line = next(each.line for each in file.settings if each.option == "arbiter")
+        problems.append(f"{file.source}:{line}: arbiter: this is an address of the cluster; use a third host")
     if problems:
         raise ConfigError("cannot load the settings: " + "\n".join(problems))
     return settings

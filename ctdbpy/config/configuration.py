@@ -138,7 +138,7 @@ def configure(file: ClusterFile, node: ClusterNode, paths: Paths) -> Configurati
             *_unused_file_warnings(paths, file.source),
             *label_warnings(addresses, file.source),
             *_split_brain_warnings(nodes, quorum),
-            *_site_warnings(file, quorum),
+            *_site_warnings(file, quorum, has_arbiter=bool(settings.arbiter)),
         ),
         script_options=file.services,
         home_nodes=tuple((each.address, each.home) for each in file.addresses if each.home is not None),
@@ -256,7 +256,7 @@ def _unused_file_warnings(paths: Paths, source: str) -> Iterator[str]:
         )
 
 
-def _site_warnings(file: ClusterFile, quorum: QuorumSetting) -> Iterator[str]:
+def _site_warnings(file: ClusterFile, quorum: QuorumSetting, *, has_arbiter: bool) -> Iterator[str]:
     """Warnings for multi-site clusters: risks if the WAN link fails, and addresses that change site."""
     main = file.at_site(file.effective_main_site)
     nodes = [node for node in file.nodes if not node.deleted]
@@ -269,7 +269,7 @@ def _site_warnings(file: ClusterFile, quorum: QuorumSetting) -> Iterator[str]:
                 f"{file.source}:{node.line}: '{node.site}' and '{first}' count as two sites, so {node.title} "
                 "is remote; if they are one, spell them alike"
             )
-    if quorum is QuorumSetting.MAJORITY and len(main) == 2:
+    if quorum is QuorumSetting.MAJORITY and len(main) == 2 and not has_arbiter:
         yield (
             f"{file.source}: the main site '{file.effective_main_site}' stops if one of its two nodes fails, "
             "because remote nodes count for no majority; give it a third node, or let a 'cluster lock' decide"

@@ -28,6 +28,7 @@ FILES: Final = "configuration"
 
 _LOCK: Final = "[cluster] cluster lock"
 QUORUM: Final = "[cluster] quorum"
+ARBITER: Final = "[cluster] arbiter"
 _PORT: Final = "[cluster] port"
 #: Settings without a fact of their own, because another fact includes them.
 _COVERED_ELSEWHERE: Final = ("cluster_lock", "recovery_lock", "quorum", "port", "nodes_list", "node_address")

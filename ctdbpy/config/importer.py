@@ -207,6 +207,8 @@ def _settings(configuration: Configuration) -> Iterator[tuple[tuple[str, str], s
         yield ("cluster", "cluster lock"), settings.lock
     if settings.quorum is not QuorumSetting.AUTO:
         yield ("cluster", "quorum"), settings.quorum.value
+    if settings.arbiter is not None:
+        yield ("cluster", "arbiter"), settings.arbiter
     for row in SETTINGS:
         value = getattr(settings, row.field)
         if row.option in MISPLACED_SETTINGS or value == getattr(default, row.field):

@@ -121,6 +121,11 @@ class Paths:
         return self.cluster.with_name("cluster.key")
 
     @property
+    def arbiter_key(self) -> Path:
+        """The key that the nodes share with their arbiter. Only root may read it."""
+        return self.cluster.with_name("secrets") / "arbiter.key"
+
+    @property
     def own_node(self) -> Path:
         """Number or name of this host's node in the cluster file, if its addresses do not identify it."""
         return self.cluster.with_name("node")

@@ -6,6 +6,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from ctdbpy.conditions.condition import Condition
+from ctdbpy.core.arbitration.client import ArbiterClient
 from ctdbpy.core.configuration.cluster_keys import ClusterKeys
 from ctdbpy.core.configuration.drift import ConfigurationDrift
 from ctdbpy.core.configuration.rollback import CommitConfirm
@@ -125,6 +126,7 @@ class Components:
         self.freeze_blockers = FreezeBlockers(state)
         self.histories = Histories(state, self.runner, self.jobs)
         self.stale_copies = StaleCopies(state)
+        self.arbiter = ArbiterClient(state, self.runner, lambda: bool(self.stale_copies.awaited()))
         self.freezes = Freezes(state, self.runner, self.jobs, self.freeze_blockers, self.histories)
         self.attaches = Attaches(state, self.early_serving)
         self.pushes = PushPolicy(state)
@@ -217,6 +219,7 @@ class Components:
             self.stale_copies,
             self.continuity,
             self.storage,
+            self.arbiter,
         )
         self.reachability = Reachability(state, self.bans)
         self.monitor = ClusterMonitor(
@@ -239,6 +242,7 @@ class Components:
             self.flags,
             self.health,
             self.lease,
+            self.arbiter,
             self.cluster_lock,
             self.lock_consistency,
             self.step_down,
@@ -319,6 +323,7 @@ class Components:
             self._reconcile_sites()
         self.histories.reconcile()
         self.stale_copies.reconcile()
+        self.arbiter.reconcile()
         self.profiles.reconcile()
         self.older_releases.reconcile()
         self.keys.reconcile()
@@ -370,6 +375,7 @@ class Components:
         state.membership.validate(state.sites.remote, is_recovering=state.is_recovering)
         self.election.validate()
         self.lease.validate()
+        self.arbiter.validate()
         self.cluster_lock.validate()
         self.lock_consistency.validate()
         self.monitor.validate()

@@ -86,6 +86,8 @@ class HostPort(Protocol):
 
     def update_guard(self, effect: effects.UpdateGuard) -> None: ...
 
+    def ask_arbiter(self, effect: effects.AskArbiter) -> None: ...
+
     def acquire_lock(self, effect: effects.AcquireLock) -> None: ...
 
     def write_lock_value(self, effect: effects.WriteLockValue) -> None: ...
@@ -184,6 +186,8 @@ def execute_effect(effect: effects.Effect, engine: EnginePort, host: HostPort) -
             host.set_log_level(level)
         case effects.UpdateGuard():
             host.update_guard(effect)
+        case effects.AskArbiter():
+            host.ask_arbiter(effect)
         case effects.AcquireLock():
             host.acquire_lock(effect)
         case effects.WriteLockValue():

@@ -13,6 +13,7 @@ from enum import Enum, IntEnum
 from ctdbpy.core.inputs import NodesFileEntry, PublicAddressEntry
 from ctdbpy.core.quorum import Quorum
 from ctdbpy.wire.addresses import Connection
+from ctdbpy.wire.arbiter import VoteRequest
 from ctdbpy.wire.extensions import ConfigurationAction, TrialStep
 from ctdbpy.wire.tunables import Tunables
 
@@ -345,6 +346,7 @@ class InspectConfiguration:
     is_trusted: bool = True
     quorum: Quorum = Quorum.NONE
     step: TrialStep | None = None
+    arbiter: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -394,6 +396,7 @@ class UpdateGuard:
     keeps_addresses: Public addresses need `needed` confirmations, but not the leader's.
     remote_peers: Nodes of other sites: pnn, extra timeout in ms, whether the node gets leases from this one.
         Their confirmations do not count for `needed`.
+    vote_until_s: Until this time the arbiter's vote replaces the `needed` confirmations; 0 without the vote.
     """
 
     needed: int
@@ -403,6 +406,15 @@ class UpdateGuard:
     generation: int
     keeps_addresses: bool = False
     remote_peers: tuple[tuple[int, int, bool], ...] = ()
+    vote_until_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class AskArbiter:
+    """Sign a request and send it to the arbiter at this address. `inputs.ArbiterAnswered` may follow."""
+
+    address: str
+    request: VoteRequest
 
 
 @dataclass(frozen=True, slots=True)
@@ -739,6 +751,7 @@ Effect = (
     | SetLogLevel
     | SendKeepalive
     | UpdateGuard
+    | AskArbiter
     | AcquireLock
     | WriteLockValue
     | ReleaseLock

@@ -12,6 +12,7 @@ from enum import Enum
 
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.quorum import Quorum
+from ctdbpy.wire.arbiter import VoteReply
 from ctdbpy.wire.link_security import LinkStates
 from ctdbpy.wire.mtu import MtuFault
 from ctdbpy.wire.packets import ReplyControl, ReqControl
@@ -214,6 +215,7 @@ class NodesRead:
 
     quorum: The quorum that the settings ask for with these nodes. None: no change.
     has_fence_devices: Whether there are fence devices. None: no change.
+    arbiter: The arbiter's address in the settings, "" if they have none.
     """
 
     read_id: int
@@ -221,6 +223,15 @@ class NodesRead:
     error: str = ""
     quorum: Quorum | None = None
     has_fence_devices: bool | None = None
+    arbiter: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class ArbiterAnswered:
+    """The arbiter has replied to an `effects.AskArbiter`. Without a reply, `error` says what has failed."""
+
+    reply: VoteReply | None
+    error: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -836,6 +847,7 @@ Input = (
     | KeptCopiesListed
     | SpaceMeasured
     | QuorumConfigStored
+    | ArbiterAnswered
     | KeysRead
     | KeysExported
     | KeysChanged

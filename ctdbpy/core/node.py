@@ -165,6 +165,9 @@ class Node:
                 components.lease.on_paused(seconds)
                 components.cluster_lock.on_paused(seconds)
                 components.storage.on_paused()
+                components.arbiter.on_paused(seconds)
+            case inputs.ArbiterAnswered():
+                components.arbiter.on_answer(event)
             case inputs.LockAnswered():
                 components.cluster_lock.on_answer(event)
             case inputs.LockLost(_, reason):

@@ -16,11 +16,19 @@ from functools import cached_property
 from itertools import groupby
 from typing import Final, Self
 
+from ctdbpy.wire.arbiter import format_endpoint, split_endpoint
+
 #: Feature: the node supports quorum configurations.
 QUORUM_CONFIGS: Final = "agreements"
+#: Feature: the node can ask an arbiter for its vote.
+ARBITERS: Final = "arbiters"
+
+#: In a set of nodes, this stands for the arbiter.
+ARBITER: Final = -1
 
 #: In the text of a quorum config: separates the rule in force from the next one.
 _JOINT_SEPARATOR: Final = " > "
+_ARBITER_SEPARATOR: Final = " arbiter "
 
 
 class Quorum(Enum):
@@ -38,10 +46,19 @@ class Quorum(Enum):
 
 @dataclass(frozen=True)
 class QuorumRule:
-    """A quorum, and the nodes that count for it in ascending order."""
+    """A quorum, and the nodes that count for it in ascending order.
+
+    arbiter: the address of a third voter, which only a majority of two nodes has.
+    """
 
     quorum: Quorum
     members: tuple[int, ...]
+    arbiter: str = ""
+
+    @classmethod
+    def of(cls, quorum: Quorum, members: tuple[int, ...], arbiter: str) -> Self:
+        """The rule for these settings. It has the arbiter only if it needs one."""
+        return cls(quorum, members, arbiter if quorum is Quorum.MAJORITY and len(members) == 2 else "")
 
     @cached_property
     def voters(self) -> frozenset[int]:
@@ -55,16 +72,19 @@ class QuorumRule:
 
     def is_met_by(self, nodes: Collection[int]) -> bool:
         """Whether these nodes include a majority of the members. Always true if none is needed."""
-        return len(self.voters.intersection(nodes)) >= self.votes_needed
+        votes = len(self.voters.intersection(nodes)) + (bool(self.arbiter) and ARBITER in nodes)
+        return votes >= self.votes_needed
 
     @property
     def text(self) -> str:
-        """The text that is stored and sent, such as `majority 0-2,4`."""
-        return f"{self.quorum.value} {format_ranges(self.members, ',')}"
+        """The text that is stored and sent, such as `majority 0-2,4` or `majority 0-1 arbiter 192.0.2.9`."""
+        arbiter = _ARBITER_SEPARATOR + self.arbiter if self.arbiter else ""
+        return f"{self.quorum.value} {format_ranges(self.members, ',')}{arbiter}"
 
     @classmethod
     def parse(cls, text: str) -> Self:
         """Read what `text` returns. Raises ValueError."""
+        text, _, arbiter = text.partition(_ARBITER_SEPARATOR)
         word, _, members = text.partition(" ")
         pnns: list[int] = []
         for each in members.split(","):
@@ -73,13 +93,13 @@ class QuorumRule:
             if not numbers or len(numbers) > _MEMBERS_MAX or (pnns and numbers[0] <= pnns[-1]):
                 raise ValueError(f"{each!r} is not a range of nodes")
             pnns += numbers
-        return cls(Quorum(word), tuple(pnns))
+        return cls.of(Quorum(word), tuple(pnns), format_endpoint(*split_endpoint(arbiter)) if arbiter else "")
 
     def __str__(self) -> str:
         nodes = format_nodes(self.members)
         match self.quorum:
             case Quorum.MAJORITY:
-                return f"a majority of {nodes}"
+                return f"a majority of {nodes}" + (f" and the arbiter {self.arbiter}" if self.arbiter else "")
             case Quorum.LOCK:
                 return f"the cluster lock ({nodes})"
             case Quorum.NONE:
@@ -115,6 +135,14 @@ class QuorumConfig:
     @cached_property
     def needs_majority(self) -> bool:
         return any(each.votes_needed for each in self.rules)
+
+    @cached_property
+    def arbiter(self) -> str:
+        """The arbiter whose vote lets one node serve, "" if there is none.
+
+        During a change that is so only if a single node remains. Other changes need both nodes.
+        """
+        return self.rule.arbiter if self.next_rule is None or len(self.next_rule.members) == 1 else ""
 
     def may_lead(self, pnn: int) -> bool:
         """Whether node `pnn` may lead: only nodes that count in every rule in force may.

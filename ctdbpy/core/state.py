@@ -87,7 +87,7 @@ class NodeConfig:
     moves_addresses: False ([failover] disabled): takeover runs move no address.
     manages_interfaces: False: another program assigns the addresses as this cluster decides. The node then
     changes nothing on this host, and ignores which addresses it sees there.
-    quorum: What the configuration files ask for.
+    quorum, arbiter: What the configuration files ask for.
     quorum_config: What the nodes had agreed on when this one last ran.
     has_fence_devices: A recovery without a lost node waits until that node is fenced.
     watchdog_ms: A watchdog resets this host after this time if its guard does not feed it; 0: there is none.
@@ -112,6 +112,7 @@ class NodeConfig:
     disabled: bool = False
     cluster_lock: str = ""
     quorum: Quorum = Quorum.NONE
+    arbiter: str = ""
     quorum_config: QuorumConfig | None = None
     leader_timeout_s: float = 5.0
     lock_timeout_s: float = 120.0
@@ -257,6 +258,7 @@ class State:
         self.progress = facts.ProgressFacts()
         self.lock = facts.LockFacts()
         self.disk = facts.DiskFacts()
+        self.arbiter = facts.ArbiterFacts()
         self.membership = facts.Membership()
         self.sites = facts.SiteFacts()
         self.now_s = 0.0
@@ -283,7 +285,9 @@ class State:
         self.step_down_reason: Condition | None = None
         self._set_nodes([self._new_peer(node) for node in config.nodes])
         #: What this node's files ask for. It applies only after all nodes have agreed on it.
-        self.configured_rule = QuorumRule(config.quorum, _at_main_site(config.nodes))
+        self.configured_rule = QuorumRule.of(config.quorum, _at_main_site(config.nodes), config.arbiter)
+        #: The arbiter in these files, even if that rule needs none.
+        self.configured_arbiter = config.arbiter
         #: The quorum configuration in force, and its kind. Until nodes have agreed on
         #: something, this is what the node's own files ask for.
         self.quorum_config = config.quorum_config or QuorumConfig(0, self.configured_rule)
@@ -372,7 +376,7 @@ class State:
     @property
     def has_majority(self) -> bool:
         """True if a majority can be reached, this node included, or if none is needed."""
-        return self.quorum_config.is_met_by(self._connected)
+        return self.quorum_config.is_met_by(self.arbiter.with_vote(self._connected))
 
     def can_lead(self) -> bool:
         """True if there is no `obstacle_to_leading`."""
@@ -559,7 +563,7 @@ class State:
         self.quorum = config.quorum
         self._assign_sites()
 
-    def rebuild_nodes(self, nodes: tuple[NodesFileEntry, ...], quorum: Quorum) -> None:
+    def rebuild_nodes(self, nodes: tuple[NodesFileEntry, ...], quorum: Quorum, arbiter: str = "") -> None:
         """Use a new nodes file, and keep what is known about nodes that are still in it."""
         known = {node.pnn: node for node in self.nodes}
         rebuilt: list[Peer] = []
@@ -573,8 +577,8 @@ class State:
             rebuilt.append(old if is_unchanged and old is not None else self._new_peer(entry))
             rebuilt[-1].name = entry.name
         self._set_nodes(rebuilt)
-        self.configured_rule = QuorumRule(quorum, _at_main_site(nodes))
-        self.node_entries = nodes
+        self.configured_rule = QuorumRule.of(quorum, _at_main_site(nodes), arbiter)
+        self.node_entries, self.configured_arbiter = nodes, arbiter
         self.set_quorum_config(
             self.quorum_config if self.quorum_config.version else QuorumConfig(0, self.configured_rule)
         )
@@ -667,8 +671,9 @@ class State:
             if len(voter_sites) == 1
             else next(entry.site for entry in entries if not entry.is_remote)
         )
-        self.configured_rule = QuorumRule(
-            self.configured_rule.quorum, tuple(entry.pnn for entry in entries if entry.site == main)
+        at_main_site = tuple(entry.pnn for entry in entries if entry.site == main)
+        self.configured_rule = QuorumRule.of(
+            self.configured_rule.quorum, at_main_site, self.configured_arbiter
         )
         voters = {pnn for rule in (self.configured_rule, *self.quorum_config.rules) for pnn in rule.members}
         for entry in entries:

@@ -12,6 +12,7 @@ import logging
 import mmap
 import os
 import socket
+import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
@@ -79,6 +80,7 @@ class Guard:
         self._addresses: dict[int, str] = {}
         self._limits = (100, 5, 2000, 60_000)
         self._state = UpdateGuard(0, NOBODY, (), False, 0)
+        self._vote_until_us = 0
         self._keys = guard_ipc.pack_keys((), only_signed=False)
         self._peers_seen: set[int] = set()
         #: Nodes from which no UDP heartbeats arrive.
@@ -175,6 +177,10 @@ class Guard:
 
     def update(self, state: UpdateGuard) -> None:
         """Pass on what the core knows about the leader, the links and the quorum."""
+        if state.vote_until_s != self._state.vote_until_s:
+            # The guard's clock also counts the time in which the host sleeps. Reading it first errs early.
+            offset_s = time.clock_gettime(time.CLOCK_BOOTTIME) - self._loop.time()
+            self._vote_until_us = int((state.vote_until_s + offset_s) * 1e6) if state.vote_until_s else 0
         self._state = state
         interval_ms, limit, _stall_ms, _unguarded_ms = self._limits
         is_required = bool(state.needed or state.leader != NOBODY)
@@ -310,7 +316,8 @@ class Guard:
         packed = guard_ipc.pack_update(
             state.needed, state.leader, state.linked, state.quiesced, state.generation, state.keeps_addresses
         )
-        return guard_ipc.pack_remote_peers(state.remote_peers) + packed
+        vote = guard_ipc.pack_vote(self._vote_until_us)
+        return guard_ipc.pack_remote_peers(state.remote_peers) + vote + packed
 
     def _send(self, data: bytes) -> None:
         if self._process is None:

@@ -21,6 +21,7 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.daemon.addresses import AddressBackend
+from ctdbpy.daemon.arbiter_socket import ArbiterSocket
 from ctdbpy.daemon.cluster_lock import ClusterLocks
 from ctdbpy.daemon.databases.worker_pool import WorkerPool
 from ctdbpy.daemon.events.actions import ActionRunner
@@ -62,6 +63,7 @@ class NodeHost:
     storage: StorageDriverClient
     disk: DiskHeartbeat
     guard: Guard
+    arbiter: ArbiterSocket
     addresses: AddressBackend
     health: HealthDatabase
     quorum_file: QuorumFile
@@ -143,6 +145,9 @@ class NodeHost:
     def update_guard(self, effect: effects.UpdateGuard) -> None:
         self.guard.update(effect)
         self.disk.set_quiesced(quiesced=effect.quiesced)
+
+    def ask_arbiter(self, effect: effects.AskArbiter) -> None:
+        self.arbiter.ask(effect)
 
     def acquire_lock(self, effect: effects.AcquireLock) -> None:
         self.cluster_locks.acquire(effect)
@@ -312,10 +317,12 @@ class NodeHost:
 
     async def _read_nodes(self, read_id: int, *, is_reload: bool) -> None:
         try:
-            nodes, quorum = await asyncio.to_thread(self.files.nodes, is_reload=is_reload)
+            nodes, quorum, arbiter = await asyncio.to_thread(self.files.nodes, is_reload=is_reload)
             fences = await asyncio.to_thread(self.files.fences)
             self.fences.set_levels(fences)
-            answer = inputs.NodesRead(read_id, nodes, quorum=quorum, has_fence_devices=bool(fences))
+            answer = inputs.NodesRead(
+                read_id, nodes, quorum=quorum, has_fence_devices=bool(fences), arbiter=arbiter
+            )
         except ConfigError as error:
             answer = inputs.NodesRead(read_id, (), str(error))
         self.step(answer)

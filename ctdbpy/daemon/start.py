@@ -36,6 +36,7 @@ from ctdbpy.core.node import Node
 from ctdbpy.core.quorum import Quorum, QuorumConfig
 from ctdbpy.core.state import FoundDatabase, NodeConfig
 from ctdbpy.daemon.addresses import AddressBackend, AddressHelper, FakeAddresses
+from ctdbpy.daemon.arbiter_socket import ArbiterSocket
 from ctdbpy.daemon.cluster_lock import ClusterLocks
 from ctdbpy.daemon.databases.forks import ForkServerClient
 from ctdbpy.daemon.databases.lock_waiters import LockWaiters
@@ -449,6 +450,7 @@ class _Daemon:
             storage=storage,
             disk=disk,
             guard=guard,
+            arbiter=ArbiterSocket(self.base.arbiter_key, step, tasks.spawn),
             addresses=addresses,
             health=health,
             quorum_file=quorum_file,
@@ -492,6 +494,7 @@ class _Daemon:
         long_waits.stop()
         event_socket.stop()
         keys.stop()
+        host.arbiter.close()
         fencer.stop()
         disk.stop()
         storage.stop("this daemon ends")
@@ -569,6 +572,7 @@ class _Daemon:
             disabled=settings.start_as_disabled,
             cluster_lock=settings.lock or "",
             quorum=Quorum(configuration.quorum.value),
+            arbiter=settings.arbiter or "",
             quorum_config=quorum_config,
             leader_timeout_s=float(settings.leader_timeout_s),
             lock_timeout_s=float(settings.lock_timeout_s),

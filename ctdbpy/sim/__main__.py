@@ -62,6 +62,7 @@ def main() -> int:
     parser.add_argument("--nesting", action="store_true", help="programs hold one record and need others")
     parser.add_argument("--pushes", action="store_true", help="programs push records; also with --mixed")
     parser.add_argument("--files", action="store_true", help="programs open files; also with --mixed")
+    parser.add_argument("--arbiter", action="store_true", help="two nodes have an arbiter; also with --mixed")
     parser.add_argument(
         "--locks", action="store_true", help="programs ask whether lock holders exist; needs --addresses"
     )
@@ -96,7 +97,11 @@ def main() -> int:
     specs = runs.make_specs(options.seed, options.runs, **chosen)
     if options.mixed:
         specs = [
-            replace(runs.mixed_spec(each.seed, each.faults), pushes=each.pushes, files=each.files)
+            replace(
+                runs.mixed_spec(each.seed, each.faults, arbiter=each.arbiter),
+                pushes=each.pushes,
+                files=each.files,
+            )
             for each in specs
         ]
     if options.trace:

@@ -39,7 +39,7 @@ class SimCluster(Testbed):
         """Start all nodes within a second, and the clients when the cluster has converged."""
         for node in self.nodes:
             self.world.later(self.world.random.uniform(0, 1), node.boot)
-        if self.has_odd_locks and self.quorum is Quorum.MAJORITY:
+        if self.has_odd_locks and self.quorum is Quorum.MAJORITY and self.arbiter is None:
             # One node starts with another name for the lock, and may even lead first. Not with two nodes:
             # these could not tell which of their two names is wrong.
             self._converge_with_wrong_lock(self.lock.rename)

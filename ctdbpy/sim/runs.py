@@ -27,7 +27,17 @@ MIXED: Final = (
     ("remote", 0.06),
     ("nesting", 0.4),
 )
-_SWITCHES: Final = ("watchdogs", "disks", "resizing", "everyday", "nesting", "pushes", "locks", "files")
+_SWITCHES: Final = (
+    "watchdogs",
+    "disks",
+    "resizing",
+    "everyday",
+    "nesting",
+    "pushes",
+    "locks",
+    "files",
+    "arbiter",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +63,7 @@ class RunSpec:
     pushes: bool = False
     locks: bool = False
     files: bool = False
+    arbiter: bool = False
     pause_tolerance_s: int = 0
 
     @property
@@ -111,7 +122,7 @@ def make_specs(
     return [
         RunSpec(
             seed,
-            nodes or size_of(seed),
+            nodes or (2 + options.get("remote", 0) if options.get("arbiter") else size_of(seed)),
             fencing=has_fencing(seed) if fencing is None else fencing,
             odd_locks=has_odd_locks(seed) and not options.get("resizing") if odd_locks is None else odd_locks,
             **options,
@@ -120,12 +131,14 @@ def make_specs(
     ]
 
 
-def mixed_spec(seed: int, faults: int = FAULTS) -> RunSpec:
+def mixed_spec(seed: int, faults: int = FAULTS, *, arbiter: bool = False) -> RunSpec:
     """A run with background faults and public addresses, in which the seed decides all options."""
     random = Random(f"mixed {seed}")
     numbers, weights = zip(*MIXED_SIZES, strict=True)
     (nodes,) = random.choices(numbers, weights)
     has = {name: random.random() < share for name, share in MIXED}
+    if arbiter:
+        nodes = 2 + has["remote"]
     return RunSpec(
         seed,
         nodes,
@@ -139,6 +152,7 @@ def mixed_spec(seed: int, faults: int = FAULTS) -> RunSpec:
         remote=int(has["remote"]),
         everyday=True,
         nesting=has["nesting"],
+        arbiter=arbiter,
     )
 
 

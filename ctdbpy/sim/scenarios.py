@@ -7,6 +7,7 @@ A scenario file has this form:
     nodes 3                     how many nodes (default 3)
     seed 7                      default 1
     fencing                     lost nodes are fenced; likewise `watchdogs`, and `disks` for a shared disk
+    arbiter                     two nodes have an arbiter
     addresses 6                 how many public addresses (default 0)
     at 0 boot all               an action (a fault or a command) at this second: see the methods `do_*`
     at 4 crash leader           a node is n0, n1 ..., leader, follower (a member that does not lead), or
@@ -40,7 +41,7 @@ CLIENTS_EVERY_S: Final = 0.5
 #: each node's own flags, and all faults.
 _STORY_LINES: Final = re.compile(
     r"n\d+ (this node leads|cluster lock .* is held elsewhere|recovery (begins|done|failed)|own flags|exits)"
-    r"|n\d+ (suspended until|resumed service)"
+    r"|n\d+ (suspended until|resumed service|this node has .*arbiter|.*accept-stale|the copy of)"
     r"|n\d+ node \d+ is (banned|lost|fenced|spared|considered fenced)|n\d+ cannot fence"
     r"|^(?!n\d+ )"
     r"|n\d+ (boots|crashes|loses|pauses|goes on|stalls|has (a|n\d+) )"
@@ -92,7 +93,7 @@ def play(text: str) -> ScenarioResult:
                 pass
             case [("nodes" | "seed" | "addresses" | "end") as name, value]:
                 settings[name] = value
-            case [("fencing" | "watchdogs" | "disks") as name]:
+            case [("fencing" | "watchdogs" | "disks" | "arbiter") as name]:
                 settings[name] = "yes"
             case ["at", moment, *rest] if rest:
                 actions.append((float(moment), rest))
@@ -105,6 +106,7 @@ def play(text: str) -> ScenarioResult:
         fencing="fencing" in settings,
         watchdogs="watchdogs" in settings,
         disks="disks" in settings,
+        arbiter="arbiter" in settings,
     )
     interpreter = _Interpreter(cluster)
     return interpreter.play(actions, float(settings["end"]))
@@ -261,6 +263,11 @@ class _Interpreter:
         """lock lost | hangs | fails"""
         lock = self._cluster.lock
         {"lost": lock.lose, "hangs": lock.hang, "fails": lock.refuse}[what]()
+
+    def do_arbiter(self, what: str, target: str = "it") -> None:
+        """arbiter off | restart | empty_disk | old_disk, arbiter cut NODE"""
+        node = self._node(target) if what == "cut" else self._cluster.nodes[0]
+        getattr(self._cluster.faults.arbiter, f"arbiter_{what}")(node)
 
     def do_disk(self, target: str, what: str) -> None:
         """disk NODE full | hangs"""

@@ -10,6 +10,7 @@ from typing import Concatenate, Final, ParamSpec
 from ctdbpy.core import inputs
 from ctdbpy.core.state import Quorum
 from ctdbpy.sim.checkers import database_histories, invariants
+from ctdbpy.sim.checkers.arbiter import OneVote
 from ctdbpy.sim.checkers.connections import NoHealthyClientCutOff
 from ctdbpy.sim.checkers.fencing import (
     DiskOutageKeepsAddresses,
@@ -27,6 +28,8 @@ from ctdbpy.sim.checkers.sites import (
 )
 from ctdbpy.sim.checkers.workloads import NoDeadlock, NoLostPushes, OneLmaster, OneLockHolder
 from ctdbpy.sim.machine.addresses import INTERFACE
+from ctdbpy.sim.machine.arbiter import ADDRESS as ARBITER_ADDRESS
+from ctdbpy.sim.machine.arbiter import SimArbiter
 from ctdbpy.sim.machine.disks import SimSharedDisk
 from ctdbpy.sim.machine.locks import SimClusterLock
 from ctdbpy.sim.machine.network import Network
@@ -104,6 +107,7 @@ class Testbed:
         pushes: bool = False,
         locks: bool = False,
         files: bool = False,
+        arbiter: bool = False,
         pause_tolerance_s: int = 0,
     ) -> None:
         """Create the machines, without starting them.
@@ -126,6 +130,7 @@ class Testbed:
             long_timeouts: Bans and steps of recoveries may last as long as in production.
             locks: Some clients hold a lock, and ask whether the holders on other nodes exist.
             files: The records are those of files, whose lmasters go by ranges of inode numbers.
+            arbiter: The files name an arbiter. It votes while the main site has two nodes.
             pause_tolerance_s: The tunable PauseTolerance. With one, the "off" of fence devices is trusted.
         """
         self.world = World(seed, slow_when_idle=everyday)
@@ -133,7 +138,8 @@ class Testbed:
         self.network.remote = frozenset(range(nodes - remote, nodes))
         self.lock = SimClusterLock(self.world)
         self.lock.is_used_with_majority = self.has_odd_locks = odd_locks
-        self.quorum = quorum or (Quorum.LOCK if nodes - remote < 3 else Quorum.MAJORITY)
+        self.quorum = quorum or (Quorum.LOCK if nodes - remote + arbiter < 3 else Quorum.MAJORITY)
+        self.arbiter = SimArbiter(self.world) if arbiter else None
         self._has_files = files
         self._database = FILES if files else DATABASE
         self.keys = [file_key(100 * number) if files else f"key-{number}".encode() for number in range(keys)]
@@ -162,7 +168,9 @@ class Testbed:
         self.services = ServiceFaults(self.world, self.nodes, self.send_control)
         self.disk = SimSharedDisk(self.world) if disks else None
         self.switch = PowerSwitch(self.world, self.nodes, disks=disks) if fencing else None
-        self.history = RunHistory(self.nodes, is_lossless=bool(only) and LOSSLESS_FAULTS.issuperset(only))
+        self.history = RunHistory(
+            self.nodes, is_lossless=bool(only) and LOSSLESS_FAULTS.issuperset(only), arbiter=self.arbiter
+        )
         self._transaction_lock = TransactionLock(self.history.is_excluded)
         self.lineage = self._transaction_lock.lineage
         self._convergence = invariants.Converges(self.history)
@@ -175,6 +183,7 @@ class Testbed:
         durable = invariants.DurableTransactions(self.history)
         self.checkers: tuple[Checker, ...] = (
             OneLmaster(self.history),
+            OneVote(self.history),
             invariants.OneDmaster(self.history),
             self._no_lost_writes,
             invariants.RsnRises(self.history),
@@ -291,7 +300,7 @@ class Testbed:
             self.world,
             self.network,
             self.lock,
-            partial(SimNodeHost, lock=self.lock, switch=self.switch),
+            partial(SimNodeHost, lock=self.lock, switch=self.switch, arbiter=self.arbiter),
             pnn,
             addresses,
             self._tunables,
@@ -301,6 +310,8 @@ class Testbed:
             self._watchdog_s,
             self.disk,
         )
+        node.arbiter = ARBITER_ADDRESS if self.arbiter else ""
+        node.on_vote = self._broadcast(Checker.on_vote)
         node.on_disk = partial(self._broadcast(Checker.on_disk_check), node)
         node.on_addresses = partial(self._broadcast(Checker.on_addresses_changed), node)
         node.on_removal = self._broadcast(Checker.on_address_removal)

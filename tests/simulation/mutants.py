@@ -15,7 +15,7 @@ import pytest
 
 from ctdbpy.sim.checkers.invariants import Violation
 from ctdbpy.sim.runs import run
-from tests.simulation import history_mistakes, mistakes, site_mistakes
+from tests.simulation import arbiter_mistakes, history_mistakes, mistakes, site_mistakes
 from tests.simulation.reverted_fixes import FIXES, STALE_NAME
 
 SEEDS = 30
@@ -27,6 +27,7 @@ _TWO_SIDES = ("MinorityStops", "NoLostWrites", "DurableTransactions")
 _TWO_OWNERS = ("OneDmaster", "NoLostWrites", "RsnRises")
 _DIVERGING = ("blackout", "accept_stale", "isolate", "lock_lost", "revive")
 _UNDONE = ("StaleNodesWait", "NothingVanishes", "DurableTransactions")
+_STALE_WINS = ("DurableTransactions", "StaleNodesWait")
 _DEATHS = ("crash", "power", "restart", "recover", "revive")
 
 
@@ -54,6 +55,7 @@ class Mutant:
     pushes: bool = False
     locks: bool = False
     files: bool = False
+    arbiter: bool = False
 
     def apply(self, patch: pytest.MonkeyPatch) -> None:
         """Make the mistake, in nodes that do not check themselves."""
@@ -98,6 +100,7 @@ def hunt(mutant: Mutant) -> Verdict:
                     pushes=mutant.pushes,
                     locks=mutant.locks,
                     files=mutant.files,
+                    arbiter=mutant.arbiter,
                 )
             except Violation as violation:
                 noticed = Verdict(mutant, violation.checker, seed, str(violation))
@@ -136,6 +139,42 @@ TABLE: tuple[Mutant, ...] = (
         ("OneLmaster",),
         remote=1,
         files=True,
+    ),
+    *(
+        Mutant(name, patch, checkers, faults, nodes=2, arbiter=True)
+        for name, patch, checkers, faults in (
+            ("both nodes get the vote", arbiter_mistakes.both_get_the_vote, ("OneVote",), ("cut",)),
+            (
+                "an arbiter's restart forgets the vote",
+                arbiter_mistakes.a_restart_forgets_the_vote,
+                ("OneVote",),
+                ("cut", "arbiter_restart"),
+            ),
+            (
+                "the holder counts a vote longer than the arbiter",
+                arbiter_mistakes.the_holder_counts_longer,
+                ("OneVote",),
+                ("cut", "arbiter_cut"),
+            ),
+            (
+                "the arbiter gets no roster",
+                arbiter_mistakes.the_roster_is_not_recorded,
+                _STALE_WINS,
+                ("take_turns", "revive"),
+            ),
+            (
+                "the arbiter's term stays",
+                arbiter_mistakes.the_term_stays,
+                _STALE_WINS,
+                ("take_turns", "revive"),
+            ),
+            (
+                "an arbiter with an empty disk votes",
+                arbiter_mistakes.an_empty_disk_is_enrolled,
+                _STALE_WINS,
+                ("take_turns", "arbiter_empty_disk", "cut_from_both"),
+            ),
+        )
     ),
     Mutant("stale copies count", mistakes.stale_copies_count, ("NoLostWrites",), _OUT_AND_DEAD),
     Mutant("a push leaves out a node", mistakes.push_leaves_out_a_node, ("NoLostPushes",), pushes=True),

@@ -154,6 +154,11 @@ def test_nodes_that_compete_for_ranges_of_files_lose_nothing(nodes, remote, shar
         _replay(runs.RunSpec(seed, nodes, 6, remote=remote, files=True))
 
 
+def test_two_nodes_with_an_arbiter_lose_nothing(share):
+    for seed in range(9800, 9800 + max(4, SEEDS // 2))[share]:
+        _replay(runs.mixed_spec(seed, 8, arbiter=True))
+
+
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_clusters_with_watchdogs_never_continue_beside_a_lost_node(nodes: int, share: slice) -> None:
     for seed in range(7000, 7000 + max(4, SEEDS // 5))[share]:

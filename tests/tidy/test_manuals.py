@@ -37,6 +37,7 @@ def test_every_program_has_a_page() -> None:
         ("ctdbd.8", "ctdbpy/daemon/ctdbd.py"),
         ("ctdbpy-exporter.8", "ctdbpy/api/exporter.py"),
         ("ctdbpy-watch.8", "ctdbpy/api/changes/watcher.py"),
+        ("ctdbpy-arbiter.8", "ctdbpy/arbiter/program.py"),
         ("ctdbpy-api.8", "ctdbpy/api/server.py"),
         ("ctdbpy-cache.8", "ctdbpy/cache/__main__.py"),
     ],

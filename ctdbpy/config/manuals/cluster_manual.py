@@ -19,6 +19,8 @@ KEYS: Final[Mapping[str, Mapping[str, str]]] = {
         "cluster lock": "A lock that only one side of a split cluster can hold: a file on the cluster file "
         "system, or !PROGRAM ARGUMENTS.",
         "quorum": "What a node needs in order to serve: auto, majority, lock or none.",
+        "arbiter": "The IP address of a third host, which only votes. Two nodes and their arbiter use the "
+        "quorum majority. ctdbctl arbiter add sets it.",
         "main site": "The site whose nodes keep track of all records and may lead. If it is left out, it is "
         "the site of the first node. Once the cluster has run, only ctdbctl cluster promote moves it.",
         "addresses": "List of the public addresses; see ADDRESSES.",

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from ctdbpy.config.parsing.addresses import parse_address, why_not_an_address
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS, parse_log_level
+from ctdbpy.wire.arbiter import format_endpoint, split_endpoint
 from ctdbpy.wire.link_security import LinkSecurity
 
 INT_MAX = 2**31 - 1
@@ -196,6 +197,13 @@ def read_quorum(text: str, _context: ParseContext) -> QuorumSetting:
         return QuorumSetting(text.lower())
     except ValueError:
         raise InvalidValue("write auto, majority, lock or none") from None
+
+
+def read_arbiter(text: str, _context: ParseContext) -> str:
+    try:
+        return format_endpoint(*split_endpoint(text))
+    except ValueError:
+        raise InvalidValue("write a host's IP address, such as 192.0.2.9 or 192.0.2.9:4380") from None
 
 
 def read_link_security(text: str, _context: ParseContext) -> LinkSecurity:

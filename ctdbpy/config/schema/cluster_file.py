@@ -103,6 +103,11 @@ class ClusterFile:
         return next((each.text for each in self.settings if each.option == "cluster lock"), "")
 
     @property
+    def arbiter(self) -> str:
+        """The arbiter as written, "" for none."""
+        return next((each.text for each in self.settings if each.option == "arbiter"), "")
+
+    @property
     def effective_main_site(self) -> str:
         """The main site, "" if nodes have none. Unless the file names it, it is that of the first node."""
         live = sorted((node for node in self.nodes if not node.deleted), key=lambda node: node.number)

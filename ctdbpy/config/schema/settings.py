@@ -35,6 +35,7 @@ class Settings:
     transport: str = "tcp"
     nodes_list: str | None = None
     quorum: QuorumSetting = QuorumSetting.AUTO
+    arbiter: str | None = None
     fence_command: str | None = None
     fence_timeout_s: int = 20
     storage_driver: str | None = None
@@ -68,14 +69,22 @@ class Settings:
         """The cluster lock: a file, or `!` and a command. Uses the old setting if the new one is not set."""
         return (self.cluster_lock if self.cluster_lock is not None else self.recovery_lock) or None
 
+    def quorum_problem(self) -> str:
+        """Why the setting `quorum` contradicts the others, "" if it does not."""
+        if self.quorum is QuorumSetting.LOCK and self.lock is None:
+            return "'lock' needs a lock; set 'cluster lock' too"
+        if self.arbiter and self.quorum in (QuorumSetting.LOCK, QuorumSetting.NONE):
+            return f"'{self.quorum.value}' would not use the arbiter; remove one of the two settings"
+        return ""
+
     def quorum_for(self, nodes: int, remote: int = 0) -> QuorumSetting:
-        """The quorum for this number of nodes. AUTO: majority from three nodes up, else the lock if set.
+        """The quorum for this number of nodes. AUTO: majority from three votes up, else the lock if set.
 
         remote: How many of them are at remote sites. They do not count, and never go without a quorum.
         """
         if self.quorum is not QuorumSetting.AUTO:
             return self.quorum
-        if nodes - remote >= 3 or (remote and self.lock is None):
+        if nodes - remote + (self.arbiter is not None) >= 3 or (remote and self.lock is None):
             return QuorumSetting.MAJORITY
         return QuorumSetting.LOCK if self.lock is not None else QuorumSetting.NONE
 
@@ -122,9 +131,8 @@ def load_settings_leniently(path: Path) -> tuple[Settings, tuple[str, ...], str]
         except InvalidValue as error:
             problems.append(f"{where}: '{raw}' is not valid: {error}")
     settings = replace(Settings(), **values)  # type: ignore[arg-type]
-    if settings.quorum is QuorumSetting.LOCK and settings.lock is None:
-        where = option_location(path, "cluster", "quorum")
-        problems.append(f"{where}: 'lock' needs a lock; set 'cluster lock' too")
+    if problem := settings.quorum_problem():
+        problems.append(f"{option_location(path, 'cluster', 'quorum')}: {problem}")
     return settings, tuple(warnings), "cannot load the settings: " + "\n".join(problems) if problems else ""
 
 

@@ -137,6 +137,6 @@ def failover_delay_note(setting: str | None, quorum_lock: str, table: Path = mou
     if mount is None or mount.kind not in known.mount_kinds:
         return ""
     return (
-        f"if the leader loses power, {waits}, because the cluster lock is the quorum and lies on it; use a "
-        "majority of three nodes, or a lock outside the file system, such as the RADOS lock"
+        f"if the leader loses power, {waits}, because the cluster lock is the quorum and lies on it; use an "
+        "arbiter, a third node, or a lock outside the file system, such as the RADOS lock"
     )

@@ -178,11 +178,27 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "auto",
         (
             "What nodes need in order to serve: a majority of the configured nodes, the cluster lock, or "
-            "neither (as in upstream). auto means majority for three or more nodes, otherwise lock if one is "
-            "set. A change takes effect when the files of all nodes have the same value. Until then the "
+            "neither (as in upstream). auto means majority for three or more nodes, and for two with an "
+            "arbiter, otherwise lock if one is set. "
+            "A change takes effect when the files of all nodes have the same value. Until then the "
             "previous quorum applies."
         ),
         values.read_quorum,
+        is_extension=True,
+        must_match=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "arbiter",
+        "arbiter",
+        "ADDRESS or ADDRESS:PORT",
+        "none",
+        (
+            "The IP address of a host that runs ctdbpy-arbiter, by default on UDP port 4380. It is the third "
+            "vote of a majority while the main site has exactly two nodes, and is not used otherwise. "
+            "'ctdbctl arbiter add' sets it, and gives the hosts their key."
+        ),
+        values.read_arbiter,
         is_extension=True,
         must_match=True,
     ),

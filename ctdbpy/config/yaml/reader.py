@@ -33,12 +33,13 @@ from ctdbpy.wire.tunables import find_tunable
 #: A higher number is probably a typo. Every number up to the highest one takes up space.
 NODE_NUMBER_MAX: Final = 1023
 #: Settings that have their own key at the top level, by that key.
-TOP_LEVEL_SETTINGS: Final = {"cluster lock": ("cluster", "cluster lock"), "quorum": ("cluster", "quorum")}
+TOP_LEVEL_SETTINGS: Final = {option: ("cluster", option) for option in ("cluster lock", "quorum", "arbiter")}
 #: Settings that are not allowed under 'settings', and what to write instead.
 MISPLACED_SETTINGS: Final = {
     "cluster lock": "write 'cluster lock' at the top of the file",
     "recovery lock": "write 'cluster lock' at the top of the file",
     "quorum": "write 'quorum' at the top of the file",
+    "arbiter": "write 'arbiter' at the top of the file",
     "nodes list": "list the nodes under 'nodes'",
     "node address": "each node has its address under 'nodes'",
 }
@@ -57,6 +58,7 @@ _TOP_KEYS: Final = (
     "nodes",
     "cluster lock",
     "quorum",
+    "arbiter",
     "main site",
     "addresses",
     "settings",

@@ -38,6 +38,28 @@ def with_value(text: str, keys: Keys, value: str, source: str) -> str:
     )
 
 
+def without_key(text: str, name: str, source: str) -> str:
+    """The text without the lines of the value `name` at the top. Raises ConfigError as `with_value` does."""
+    text = text if text.endswith("\n") else f"{text}\n"
+    top = yaml.compose(text, yaml.BaseLoader)
+    assert top is not None, "a valid cluster file is not empty"
+    changed = text
+    for key, value in (pair for pair in top.value if pair[0].value == name):
+        first = text.rfind("\n", 0, key.start_mark.index) + 1
+        changed = text[:first] + text[text.index("\n", _end_of(text, value)) + 1 :]
+    try:
+        if load_as_strings(changed) == {
+            key: each for key, each in load_as_strings(text).items() if key != name
+        }:
+            return changed
+    except yaml.YAMLError:
+        pass  # reported below
+    raise ConfigError(
+        f"cannot remove '{name}' from '{source}' without changing other lines; "
+        "edit the file, and run 'ctdbctl config apply'"
+    )
+
+
 def with_items(
     text: str, name: str, changed: Mapping[int, list[str] | None], added: Sequence[list[str]], source: str
 ) -> str:

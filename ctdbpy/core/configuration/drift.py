@@ -74,6 +74,7 @@ class ConfigurationDrift:
                 is_trusted,
                 state.quorum_config.rule.quorum,
                 step,
+                state.configured_arbiter,
             )
         )
         return promise

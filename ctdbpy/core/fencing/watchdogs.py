@@ -15,6 +15,7 @@ from typing import Final
 
 from ctdbpy.core.messaging.requests import ControlReply
 from ctdbpy.core.messaging.routing import ControlRouter
+from ctdbpy.core.quorum import ARBITER
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.controls import Control
@@ -95,13 +96,17 @@ class Watchdogs:
             sites = self._state.sites
             ended_s = max(sites.leased_until_s.get(pnn, 0.0), sites.inherited_until_s.get(pnn, 0.0))
             return max(0.0, ended_s + needed_s - self._state.now_s)
+        silent_s = {reporter: entry.since_ms / 1000 for reporter, entry in by_reporter.items()}
+        if (state := self._state).arbiter.has_vote:
+            # The lost node's vote had ended before this one began.
+            silent_s[ARBITER] = state.now_s - state.arbiter.vote_since_s + state.heartbeat_timeout_s
         silent: list[int] = []
-        for reporter in sorted(by_reporter, key=lambda each: by_reporter[each].since_ms, reverse=True):
+        for reporter in sorted(silent_s, key=silent_s.__getitem__, reverse=True):
             silent.append(reporter)
             if self._state.quorum_config.is_met_by(silent):
                 # The nodes in `silent` are a majority. So no majority has confirmed the lost node for this
                 # long.
-                return max(0.0, needed_s - by_reporter[reporter].since_ms / 1000)
+                return max(0.0, needed_s - silent_s[reporter])
         return None
 
 

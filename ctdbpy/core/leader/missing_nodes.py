@@ -41,7 +41,8 @@ def _has_ended(state: State, pnn: int) -> bool:
 
 def _knows_newest_map(state: State, views: Collection[NodeView]) -> bool:
     with_map = {view.pnn for view in views if view.generation != INVALID_GENERATION}
-    has_witnesses = state.policy.leases_from_majority and state.quorum_config.is_met_by(with_map)
+    witnesses = state.arbiter.with_witness(with_map)
+    has_witnesses = state.policy.leases_from_majority and state.quorum_config.is_met_by(witnesses)
     return bool(state.membership.trusted_generations) or has_witnesses
 
 
@@ -52,4 +53,6 @@ def _quorum_since_s(state: State) -> float:
         if pnn in state.linked and not state.quorum_config.is_met_by(nodes):
             since_s = max(since_s, linked_s)
             nodes.append(pnn)
+    if not state.quorum_config.is_met_by(nodes):
+        since_s = max(since_s, state.arbiter.reachable_since_s or since_s)
     return since_s

@@ -24,6 +24,7 @@ from ctdbpy.core.messaging.requests import ControlRequest
 from ctdbpy.core.model.node_history import SELF_REPORTED, new_reason
 from ctdbpy.core.state import Client, State
 from ctdbpy.errors import ProtocolError
+from ctdbpy.wire.arbiter import ArbiterStatus
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import ACCOUNT_MAX, FLAGS, SUSPENDED, TROUBLE
@@ -275,6 +276,13 @@ class FlagReasons:
         return new_reason(state.wall_us, pnn, state.pnn, state.nodes[pnn].flags, kind, what)
 
 
+_WHY_NO_VOTE: Final = {
+    ArbiterStatus.UNREACHABLE: "does not answer",
+    ArbiterStatus.NOT_ENROLLED: "is not enrolled",
+    ArbiterStatus.READY: "has not given it the vote",
+}
+
+
 def _explain_suspension(state: State, suspension: Condition) -> Condition:
     """Why this node is still suspended. `suspension` only says what began that."""
     if state.own.is_remote:
@@ -287,6 +295,10 @@ def _explain_suspension(state: State, suspension: Condition) -> Condition:
     absent = [node.pnn for node in state.main_others() if not node.is_connected]
     if needs_lock and state.lock.is_contended and absent:
         return codes.LOCK_HELD_ELSEWHERE(suspension=suspension)
+    if state.quorum_config.arbiter and absent:
+        if state.arbiter.has_vote:
+            return suspension
+        return codes.NO_VOTE(absent=absent, why=_WHY_NO_VOTE[state.arbiter.status], suspension=suspension)
     total = len(state.main_others()) + 1
     up, needed = total - len(absent), total // 2 + 1
     if up >= needed or not state.policy.leases_from_majority:

@@ -180,7 +180,7 @@ class FlapDamping:
                 self._on_suspension(pnn)
         if not self._histories:
             return
-        if not state.has_majority:
+        if not self._has_quorum(state.connected()):
             # This node itself was cut off. Its counts say nothing about the others.
             self._histories.clear()
             return
@@ -313,7 +313,7 @@ class FlapDamping:
 
     def _has_quorum(self, active: Collection[int]) -> bool:
         """True if these nodes can serve without others."""
-        return self._state.quorum_config.is_met_by(active)
+        return self._state.quorum_config.is_met_by(self._state.arbiter.with_reserve(active))
 
     def _exempt_for_quorum(self, waits: dict[int, float], stable: list[int]) -> Mapping[int, int]:
         """End as many waits as a majority needs, first of the nodes with the fewest failures.

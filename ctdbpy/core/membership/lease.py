@@ -222,6 +222,7 @@ class NodeLease:
         inputs = (
             *(state.leader, state.lock.is_stalled, state.policy, state.generation, state.capabilities),
             *(state.linked, state.is_inactive, state.sites.remote, is_quiesced, remote_peers),
+            state.arbiter.vote_until_s,
             *state.membership.excluded_since_s,
         )
         if inputs == self._last_inputs:
@@ -237,6 +238,7 @@ class NodeLease:
             generation=state.generation,
             keeps_addresses=state.keeps_addresses,
             remote_peers=remote_peers,
+            vote_until_s=state.arbiter.vote_until_s,
         )
         if update != self._last_update:
             self._last_update = update

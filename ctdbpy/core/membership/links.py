@@ -312,7 +312,7 @@ class PeerLinks:
                 state.emit(Disconnect(pnn, "it was removed from the nodes file", forget=True))
                 self._refused.discard(pnn)
                 self.on_mtu_fault(inputs.MtuFaultChanged(pnn, None))
-        state.rebuild_nodes(nodes, read.quorum or state.configured_rule.quorum)
+        state.rebuild_nodes(nodes, read.quorum or state.configured_rule.quorum, read.arbiter)
         state.has_fence_devices = (
             state.has_fence_devices if read.has_fence_devices is None else read.has_fence_devices
         )

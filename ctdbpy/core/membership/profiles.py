@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.quorum import QUORUM_CONFIGS
+from ctdbpy.core.quorum import ARBITERS, QUORUM_CONFIGS
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import Capability
@@ -50,6 +50,7 @@ FEATURES: Final = (
     DESIRED_STATE,
     SHARE_PURPOSES,
     KEY_RANGES,
+    ARBITERS,
 )
 
 
@@ -64,6 +65,7 @@ def own_profile(state: State) -> Profile:
         "boot": state.config.boot_id if state.config.has_storage_driver else "",
         "file": state.file_digest,
         "storage_cost": state.storage.delay_reason,
+        "arbiter": _arbiter_field(state),
     }
     return Profile.of(
         state.pnn,
@@ -86,6 +88,12 @@ def own_profile(state: State) -> Profile:
         disk=state.disk.state.value if state.disk.state is not None else "",
         **{name: text for name, text in optional.items() if text},
     )
+
+
+def _arbiter_field(state: State) -> str:
+    arbiter = state.arbiter
+    is_asked = state.quorum_config.arbiter and state.pnn in state.quorum_config.rule.voters
+    return f"{arbiter.status.value} {arbiter.release}".rstrip() if is_asked else ""
 
 
 class NodeProfiles:
@@ -123,6 +131,7 @@ class NodeProfiles:
             ),
             *(state.link_states, state.keys, state.disk.state, state.capabilities, state.sites.shut_out),
             *(state.data_status, state.storage.addresses, state.storage.delay_reason, state.file_digest),
+            _arbiter_field(state),
         )
         if inputs != self._last_inputs:
             self._last_inputs = inputs

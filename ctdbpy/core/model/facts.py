@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.inputs import STORAGE_TIMEOUT_S, DiskPeerState, DiskState, PeerState
 from ctdbpy.core.model.roles import ServiceState
+from ctdbpy.core.quorum import ARBITER
+from ctdbpy.wire.arbiter import ArbiterStatus
 from ctdbpy.wire.constants import INVALID_GENERATION
 from ctdbpy.wire.mtu import MtuFault
 from ctdbpy.wire.structures import VnnMap
@@ -121,6 +123,45 @@ class LockFacts:
     def is_verified_shared(self) -> bool:
         """False if the lock is on a disk of this host, and no other node has been seen to use it."""
         return self.disk in ("", self.shared_disk)
+
+
+@dataclass(slots=True)
+class ArbiterFacts:
+    """What the arbiter has said. `arbitration.client` changes it. Without an arbiter it stays empty."""
+
+    #: Since when this node has had the vote without a break, and until when it has it; 0 if it has none.
+    vote_since_s: float = 0.0
+    vote_until_s: float = 0.0
+    #: Since when the arbiter has answered without a break, None if it does not.
+    reachable_since_s: float | None = None
+    is_enrolled: bool = False
+    #: The other node has not served alone since this one last did.
+    is_member: bool = False
+    release: str = ""
+
+    @property
+    def has_vote(self) -> bool:
+        return self.vote_until_s > 0
+
+    @property
+    def status(self) -> ArbiterStatus:
+        if self.has_vote:
+            return ArbiterStatus.VOTED
+        if self.reachable_since_s is None:
+            return ArbiterStatus.UNREACHABLE
+        return ArbiterStatus.READY if self.is_enrolled else ArbiterStatus.NOT_ENROLLED
+
+    def with_vote(self, nodes: Iterable[int]) -> tuple[int, ...]:
+        """These nodes, and the arbiter if this node has its vote."""
+        return (*nodes, ARBITER) if self.has_vote else tuple(nodes)
+
+    def with_witness(self, nodes: Iterable[int]) -> tuple[int, ...]:
+        """The same, but only if the arbiter also confirms that this node has missed no recovery."""
+        return self.with_vote(nodes) if self.is_member else tuple(nodes)
+
+    def with_reserve(self, nodes: Iterable[int]) -> tuple[int, ...]:
+        """These nodes, and the arbiter if this node can expect its vote."""
+        return (*nodes, ARBITER) if self.status.can_vote else tuple(nodes)
 
 
 @dataclass(slots=True)

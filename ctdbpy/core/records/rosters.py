@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from functools import lru_cache
 
-from ctdbpy.core.quorum import QuorumRule, format_ranges
+from ctdbpy.core.quorum import ARBITER, QuorumRule, format_ranges
 from ctdbpy.core.state import State
 
 
@@ -136,9 +136,16 @@ def up_to_date(present: Mapping[int, DataStatus]) -> set[int]:
     }
 
 
-def nodes_to_wait_for(rule: QuorumRule, present: Mapping[int, DataStatus]) -> list[int]:
-    """The absent nodes that may have commits which no present node has. Empty if the cluster may serve."""
+def nodes_to_wait_for(
+    rule: QuorumRule, present: Mapping[int, DataStatus], *, in_arbiter_roster: bool = True
+) -> list[int]:
+    """The absent nodes that may have commits which no present node has. Empty if the cluster may serve.
+
+    in_arbiter_roster: what the rule's arbiter, if it has one, says about the present node.
+    """
     absent, last = rule.voters - present.keys(), newest_roster(present)
+    if rule.arbiter and not (in_arbiter_roster and rule.voters & up_to_date(present)):
+        return sorted(absent)
     if not absent or last is None:
         return []
     # A node with an empty disk has forgotten in which recoveries it took part, so it does not count.
@@ -147,7 +154,7 @@ def nodes_to_wait_for(rule: QuorumRule, present: Mapping[int, DataStatus]) -> li
         for pnn, each in present.items()
         if (each.roster.cluster == last.cluster if each.roster else each.condition is DataCondition.UNKNOWN)
     }
-    is_majority = bool(rule.votes_needed) and rule.is_met_by(informed)
+    is_majority = bool(rule.votes_needed) and rule.is_met_by((*informed, ARBITER))
     running = {pnn for pnn, each in informed.items() if each.condition is DataCondition.RUNNING}
     if (is_majority and running & last.members) or (running and not rule.votes_needed):
         # This is a failover.

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, Protocol
 
+from ctdbpy.core.arbitration.client import ArbiterClient
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.fencing.storage import StorageRelease
@@ -73,6 +74,7 @@ class Recovery:
     stale: StaleCopies
     _continuity: Continuity
     storage: StorageRelease
+    _arbiter: ArbiterClient
 
     def __post_init__(self) -> None:
         #: Nodes that have asked for another recovery since this one sent its map.
@@ -213,6 +215,8 @@ class Recovery:
         if lost := self._fencing.lost(self._state.membership.may_serve):
             # A stopped or banned node was lost before it reported that its databases are frozen.
             raise RecoveryError(f"nodes {list(lost)} were lost during the recovery, and may still run")
+        if reason := await self._arbiter.record_alone():
+            raise RecoverySuperseded(reason)
         await self.storage.release_lost(attempt.nodes)
 
     async def _rebuild(self, attempt: Attempt, rebuild: Rebuild) -> None:

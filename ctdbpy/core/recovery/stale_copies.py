@@ -24,16 +24,24 @@ class StaleCopies:
 
     def why_wait(self) -> str:
         """Why this leader must not recover now, "" if it may. Ask after all connected nodes have answered."""
-        state = self._state
-        reason = None
-        if state.is_recovering and not (state.membership.trusted_generations or self._is_accepted):
-            # Nodes that an administrator has deleted from the files are not waited for.
-            rule = state.quorum_config.rule
-            voters = tuple(pnn for pnn in rule.members if pnn in state.configured_rule.voters)
-            if absent := nodes_to_wait_for(QuorumRule(rule.quorum, voters), data_statuses(state)):
-                reason = codes.DATABASES_STALE(peers=absent)
+        absent = self.awaited()
+        reason = codes.DATABASES_STALE(peers=absent) if absent else None
         self._report(reason)
         return reason.text if reason else ""
+
+    def awaited(self) -> list[int]:
+        """The absent nodes that this node would have to wait for as leader."""
+        state = self._state
+        if not state.is_recovering or state.membership.trusted_generations or self._is_accepted:
+            return []
+        # Nodes that an administrator has deleted from the files are not waited for.
+        rule = state.quorum_config.rule
+        voters = tuple(pnn for pnn in rule.members if pnn in state.configured_rule.voters)
+        return nodes_to_wait_for(
+            QuorumRule.of(rule.quorum, voters, state.quorum_config.arbiter),
+            data_statuses(state),
+            in_arbiter_roster=state.arbiter.is_member,
+        )
 
     def accept(self, requester: str) -> str:
         """An administrator lets the cluster serve with the copies that it has. Returns why not, or ""."""

@@ -77,8 +77,8 @@ class ConfigurationFiles:
         #: While a change is unconfirmed: the file to roll back to.
         self._previous: RollbackFile | None = None
 
-    def nodes(self, *, is_reload: bool) -> tuple[tuple[inputs.NodesFileEntry, ...], Quorum]:
-        """Return the nodes that the files list now, and the quorum for that number. Raises ConfigError.
+    def nodes(self, *, is_reload: bool) -> tuple[tuple[inputs.NodesFileEntry, ...], Quorum, str]:
+        """Return the nodes that the files list now, their quorum, and the arbiter. Raises ConfigError.
 
         is_reload: The node will use them, so the next rollback returns to this file.
         """
@@ -90,7 +90,7 @@ class ConfigurationFiles:
         quorum = settings.quorum_for(
             sum(not node.deleted for node in self._nodes), sum(node.is_remote for node in self._nodes)
         )
-        return to_core_nodes(self._nodes), Quorum(quorum.value)
+        return to_core_nodes(self._nodes), Quorum(quorum.value), settings.arbiter or ""
 
     def fences(self) -> dict[int, FenceLevels]:
         """Return the fence devices of each node from the files as they are now. Raises ConfigError."""
@@ -154,7 +154,9 @@ class ConfigurationFiles:
                 for each in request.public_addresses
             ),
             tunables=request.tunables,
-            settings=replace(self.running.settings, log_level=request.log_level),
+            settings=replace(
+                self.running.settings, log_level=request.log_level, arbiter=request.arbiter or None
+            ),
             home_nodes=self._active_home_nodes(),
             quorum=configured.QuorumSetting(request.quorum.value),
         )

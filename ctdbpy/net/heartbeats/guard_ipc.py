@@ -26,12 +26,13 @@ _PEER: Final = struct.Struct("<IHH16s")
 _LIMITS: Final = struct.Struct("<IIqqq")
 _UPDATE: Final = struct.Struct("<IIIII")
 _KEY: Final = struct.Struct("<I32s")
+_VOTE: Final = struct.Struct("<I4xq")
 _LOG_FRAME: Final = b"\xff"
 _TUNNEL_FRAME: Final = b"\xfe"
 _TUNNEL_HEADER: Final = struct.Struct("<B3xI")
 _REALTIME, _CAN_TUNNEL = 1, 2
 
-PEERS, GUARDED, LIMITS, UPDATE, TUNNELED, KEYS, REMOTE_PEERS = 1, 2, 3, 4, 5, 6, 7
+PEERS, GUARDED, LIMITS, UPDATE, TUNNELED, KEYS, REMOTE_PEERS, VOTE = 1, 2, 3, 4, 5, 6, 7, 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +114,11 @@ def pack_remote_peers(rows: Iterable[tuple[int, int, bool]]) -> bytes:
     return _frame(
         _LENGTH.pack(REMOTE_PEERS) + b"".join(_LENGTH.pack(number) for row in rows for number in row)
     )
+
+
+def pack_vote(until_us: int) -> bytes:
+    """Command: call `Heartbeats.set_vote`. The time is by CLOCK_BOOTTIME."""
+    return _frame(_VOTE.pack(VOTE, until_us))
 
 
 def pack_tunneled(heartbeat: TunneledHeartbeat) -> bytes:

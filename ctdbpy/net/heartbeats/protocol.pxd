@@ -124,6 +124,8 @@ cdef class Heartbeats:
     cdef int64_t resumed_us
     cdef int64_t send_us
     cdef int64_t due_us
+    # When the arbiter's vote ends; 0 without it.
+    cdef int64_t vote_us
     cdef int64_t serve_us
     cdef int64_t hold_us
     # Only signed heartbeats count.

@@ -223,6 +223,10 @@ cdef class Heartbeats:
                 count += 1
         self.c_update(needed, leader, nodes, count, is_quiesced, generation, keeps_addresses)
 
+    def set_vote(self, int64_t until_us):
+        """Until this time the arbiter's vote replaces the needed confirmations. `update` has to follow."""
+        self.vote_us = until_us
+
     def progress(self, int64_t now_us, uint32_t count):
         """Report the iteration count of the daemon's loop. Any change counts as progress."""
         self.c_progress(now_us, count)
@@ -901,6 +905,7 @@ cdef class Heartbeats:
                 else:
                     nth_element(self.leases, self.leases + (count - self.needed), self.leases + count)
                     until_us = self.leases[count - self.needed]
+                until_us = max(until_us, self.vote_us)
                 if self.keeps_addresses:
                     hold_us = max(until_us, EXPIRED_US)
             if self.leader != NOBODY and self.leader != self.pnn:

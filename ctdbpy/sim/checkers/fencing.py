@@ -82,7 +82,7 @@ class FencingNeedsQuorum(Checker):
         live_peers = [
             pnn for pnn, heard_s in (by_link | node.guard.last_received_s).items() if heard_s >= since_s
         ]
-        if not node.node.state.quorum_config.is_met_by((node.pnn, *live_peers)):
+        if not node.node.state.quorum_config.is_met_by((*self.history.votes_for(node, since_s), *live_peers)):
             raise self.fail(
                 f"n{node.pnn} has n{target.pnn} fenced, but has lately heard only {live_peers} of "
                 f"{len(node.peers)} other nodes"

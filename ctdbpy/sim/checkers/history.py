@@ -6,6 +6,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
+from ctdbpy.core.quorum import ARBITER
+from ctdbpy.sim.machine.arbiter import SimArbiter
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.workloads.clients import number_in
 from ctdbpy.wire.records import RecordHeader
@@ -76,6 +78,12 @@ class RunHistory:
     shut_out: set[int] = field(default_factory=set)
     #: An administrator or a disk has claimed to have the last commits, perhaps wrongly.
     may_be_stale: bool = False
+    arbiter: SimArbiter | None = None
+
+    def votes_for(self, node: SimNode, since_s: float) -> list[int]:
+        """The node itself, and the arbiter if that has given the node its vote since this time."""
+        has_voted = self.arbiter is not None and self.arbiter.granted_s.get(node.pnn, 0.0) >= since_s
+        return [node.pnn, *[ARBITER] * has_voted]
 
     @property
     def present(self) -> list[SimNode]:

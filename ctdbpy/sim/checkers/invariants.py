@@ -11,7 +11,7 @@ arrive.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from ctdbpy.core.quorum import QuorumRule
@@ -22,6 +22,7 @@ from ctdbpy.sim.machine.network import Network
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.workloads.clients import COUNTER, SimClient, number_in
 from ctdbpy.sim.workloads.transactions import TXN_KEY
+from ctdbpy.wire.arbiter import ArbiterStatus
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode, RunState, flag_names
 from ctdbpy.wire.records import RecordHeader
 
@@ -104,6 +105,9 @@ class Checker:
 
     def on_fence_start(self, node: SimNode, target: SimNode) -> None:
         """A node starts the fence command for another one."""
+
+    def on_vote(self, node: SimNode) -> None:
+        """A node has got the arbiter's vote, or its renewal."""
 
     def on_disk_check(self, node: SimNode) -> None:
         """A node has checked the latency of the shared disk."""
@@ -339,7 +343,9 @@ class MajorityOnly(Checker):
         live_peers = [
             pnn for pnn in leader.peers if self._network.last_received_s(leader.pnn, pnn) >= since_s
         ]
-        if not leader.node.state.quorum_config.is_met_by((leader.pnn, *live_peers)):
+        if not leader.node.state.quorum_config.is_met_by(
+            (*self.history.votes_for(leader, since_s), *live_peers)
+        ):
             raise self.fail(
                 f"n{leader.pnn} completed generation {generation.number} with nodes "
                 f"{sorted(generation.members)}, but has lately heard only {live_peers} of {len(leader.peers)}"
@@ -417,7 +423,7 @@ class DurableTransactions(Checker):
         if node.quorum is Quorum.LOCK and self.history.is_excluded(node):
             return
         members = self.history.newest.members if self.history.newest else frozenset()
-        if node.quorum is Quorum.MAJORITY and len(members) * 2 <= len(self.history.main):
+        if node.quorum is Quorum.MAJORITY and not self._is_majority(members, node):
             # Stopped nodes made up the majority, or a node has just died. The others may then continue
             # without the nodes that have this transaction.
             return
@@ -433,11 +439,17 @@ class DurableTransactions(Checker):
     def on_wipe(self) -> None:
         self.acknowledged = 0
 
+    def _is_majority(self, members: Collection[int], node: SimNode) -> bool:
+        """Whether the members are a majority without stopped nodes. The arbiter's vote for `node` counts."""
+        state = node.node.state
+        is_by_arbiter = state.arbiter.has_vote and not state.linked - state.sites.remote
+        return len(members) * 2 > len(self.history.main) or is_by_arbiter
+
     def on_recovered(self, generation: Generation) -> None:
         values = [persistent_value(node) for node in self.history.nodes if node.pnn in generation.members]
         leader = self.history.nodes[generation.leader]
         is_by_lock = generation.began_by_lock or leader.quorum is Quorum.LOCK
-        if is_by_lock or self.history.may_be_stale or len(generation.members) * 2 <= len(self.history.main):
+        if is_by_lock or self.history.may_be_stale or not self._is_majority(generation.members, leader):
             # With a cluster lock, or if stopped nodes make up the majority, members may have missed
             # transactions.
             self.acknowledged = min(self.acknowledged, max(values, default=0))
@@ -486,10 +498,18 @@ class Converges(Checker):
             if state.lease.suspended:
                 blockers.append(f"n{node.pnn} is suspended: {state.lease.suspended}")
             counted = {node.pnn, *node.peers} - {each.pnn for each in self.history.nodes if each.is_remote}
-            if state.quorum_config.rules != (QuorumRule(node.configured_quorum, tuple(sorted(counted))),):
+            if state.quorum_config.rules != (
+                QuorumRule.of(node.configured_quorum, tuple(sorted(counted)), node.arbiter),
+            ):
                 blockers.append(
                     f"n{node.pnn} follows {state.quorum_config.text!r}, but its files ask for another quorum"
                 )
+            if state.quorum_config.arbiter and not node.is_remote and self.wrong_lock_pnn is None:
+                status = state.arbiter.status
+                if status is not ArbiterStatus.READY or not state.arbiter.is_member:
+                    blockers.append(
+                        f"n{node.pnn} is not in the arbiter's roster, or sees it as {status.value}"
+                    )
             for peer in state.nodes:
                 if peer.flags and peer.pnn != self.wrong_lock_pnn and not peer.flags & NodeFlag.DELETED:
                     blockers.append(f"n{node.pnn} sees node {peer.pnn} with flags {flag_names(peer.flags)}")

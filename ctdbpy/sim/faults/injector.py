@@ -14,6 +14,7 @@ from typing import Final
 from ctdbpy.core.state import NOBODY, Quorum
 from ctdbpy.net.heartbeats.protocol import Heartbeats
 from ctdbpy.sim.faults import intruders
+from ctdbpy.sim.faults.arbiter import ARBITER_FAULTS, ArbiterFaults
 from ctdbpy.sim.faults.background import BackgroundFaults
 from ctdbpy.sim.faults.lost_disks import HISTORY_FAULTS, LostDisks
 from ctdbpy.sim.faults.resizing import Administrator
@@ -112,6 +113,7 @@ class FaultInjector:
         self._cluster = cluster
         self._background = BackgroundFaults(cluster)
         self.lost_disks = LostDisks(cluster)
+        self.arbiter = ArbiterFaults(cluster)
         known: tuple[tuple[str, int], ...] = FAULTS
         if cluster.switch is not None:
             known += FENCING_FAULTS
@@ -119,6 +121,8 @@ class FaultInjector:
             known += DISK_FAULTS
         if self.administrator is not None:
             known += RESIZING_FAULTS
+        if cluster.arbiter is not None:
+            known += ARBITER_FAULTS + (("resize_arbiter", 15),) * (self.administrator is not None)
         if cluster.has_odd_locks:
             known += ODD_LOCK_FAULTS
         if cluster.network.remote:
@@ -155,6 +159,7 @@ class FaultInjector:
             inject: Callable[[SimNode], None] = (
                 getattr(self, f"_{name}", None)
                 or getattr(self.lost_disks, name, None)
+                or getattr(self.arbiter, name, None)
                 or getattr(self._cluster.services, name, None)
                 or getattr(self._background, name)
             )
@@ -171,6 +176,8 @@ class FaultInjector:
         self._cluster.lock.heal()
         if self._cluster.disk is not None:
             self._cluster.disk.heal()
+        if self._cluster.arbiter is not None:
+            self._cluster.arbiter.heal()
         self._cluster.lock.restore_shared_lock()
         for node in self._cluster.history.present:
             if node.version != VERSION:
@@ -495,7 +502,7 @@ class FaultInjector:
 
         Not if the lock is the quorum: a node that starts alone could not notice that its lock is a wrong one.
         """
-        if self._cluster.quorum is Quorum.MAJORITY:
+        if self._cluster.quorum is Quorum.MAJORITY and self._cluster.arbiter is None:
             self._restart(node)
             self._cluster.lock.rename(node)
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from ctdbpy.sim.machine.arbiter import ADDRESS as ARBITER_ADDRESS
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.testbed import Testbed
 from ctdbpy.wire.controls import Control
@@ -39,6 +40,7 @@ class Administrator:
         self._world = cluster.world
         cluster.on_quorum_config = self.on_quorum_config
         self._file = list(cluster.nodes[0].addresses)
+        self._arbiter = cluster.nodes[0].arbiter
         #: True if the next change of the quorum config is to be interrupted.
         self._interrupts_next_change = False
         self._is_over = False
@@ -65,6 +67,17 @@ class Administrator:
         """As `resize`, but while nodes agree on the new quorum, some are cut off or die."""
         self.resize()
         self._interrupts_next_change = True
+
+    def resize_arbiter(self) -> None:
+        """Remove the arbiter from the files, or add it again. Sometimes the change is interrupted."""
+        present = self._cluster.history.present
+        if self._world.now_s >= self._removal_ends_s and all(
+            node.is_up and self._has_current_config(node) for node in present
+        ):
+            self._world.log(f"the arbiter is {'removed' if self._arbiter else 'added'}")
+            self._arbiter = "" if self._arbiter else ARBITER_ADDRESS
+            self._distribute_file()
+            self._interrupts_next_change = self._world.random.random() < 0.5
 
     def on_quorum_config(self, node: SimNode) -> None:
         """A node has been told a new quorum config. The others may not know it yet."""
@@ -96,20 +109,22 @@ class Administrator:
             if node.is_removed and node.is_up:
                 node.crash("is shut down for good")
         for node in self._cluster.history.present:
-            node.addresses = list(self._file)
+            node.addresses, node.arbiter = list(self._file), self._arbiter
             self._reload(node)
 
     def _has_current_config(self, node: SimNode) -> bool:
         config = node.node.state.quorum_config
         remote = self._cluster.network.remote
         members = tuple(pnn for pnn, address in enumerate(self._file) if address and pnn not in remote)
-        return config.next_rule is None and config.rule.members == members
+        has_arbiter = config.rule.arbiter == (self._arbiter if len(members) == 2 else "")
+        return config.next_rule is None and config.rule.members == members and has_arbiter
 
     def _grow(self) -> None:
         number = len(self._file)
         self._world.log(f"node {number} is added")
         self._file.append(f"10.0.0.{number + 1}")
         node = self._cluster.new_node(list(self._file))
+        node.arbiter = self._arbiter
         self._world.later(self._world.random.uniform(0.0, 2.0), node.boot_if_down)
         self._distribute_file()
 
@@ -150,7 +165,7 @@ class Administrator:
             self._world.later(delay_s, lambda node=node: self._install_file(node, file, restarts))  # type: ignore[misc]
 
     def _install_file(self, node: SimNode, file: list[str], restarts: bool) -> None:
-        node.addresses = list(self._file if self._is_over else file)
+        node.addresses, node.arbiter = list(self._file if self._is_over else file), self._arbiter
         if restarts:
             self._cluster.kill(node)
             if not node.is_up:

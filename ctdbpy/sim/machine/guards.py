@@ -84,6 +84,11 @@ class SimGuard:
         until_us = self._protocol.hold_until_us
         return until_us / 1_000_000 if until_us else None
 
+    @property
+    def vote_until_s(self) -> float:
+        """Until when the daemon has told the guard to count on the arbiter's vote."""
+        return self._last_update.vote_until_s if self._last_update else 0.0
+
     def update(self, update: effects.UpdateGuard) -> None:
         """The daemon tells the guard what has changed."""
         self._last_update = update
@@ -163,6 +168,7 @@ class SimGuard:
 
     def _apply_update(self, update: effects.UpdateGuard) -> None:
         self._protocol.set_remote_peers(update.remote_peers)
+        self._protocol.set_vote(int(update.vote_until_s * 1_000_000))
         self._protocol.update(
             update.needed,
             update.leader,

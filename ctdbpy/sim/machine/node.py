@@ -71,6 +71,10 @@ class SimNode(Machine):
         self.workers: MemoryWorkers
         self.guard: SimGuard
         self._quorum = quorum
+        #: The arbiter's address in this node's files, "" if they have none.
+        self.arbiter = ""
+        #: Called when this node has got the arbiter's vote, or its renewal.
+        self.on_vote: Callable[[SimNode], None] = lambda _node: None
         #: The node was removed from the nodes file, so checkers do not expect it to run.
         self.is_removed = False
         #: Called when this node has booted, when its daemon has exited, and when it has completed a recovery
@@ -131,6 +135,7 @@ class SimNode(Machine):
             history=self.local_disk.history,
             public_addresses=self.public_addresses,
             quorum=self.configured_quorum,
+            arbiter=self.arbiter,
             quorum_config=parse_quorum_config(self.quorum_config),
             cluster_lock="simulated" if self._has_lock or self._lock.is_used_with_majority else "",
             has_fence_devices=self._has_fence_devices,
@@ -190,7 +195,7 @@ class SimNode(Machine):
         if self._quorum is not None:
             return self._quorum
         main = [line for line in self.nodes_file() if not line.deleted and not line.is_remote]
-        return Quorum.MAJORITY if len(main) > 2 else Quorum.LOCK
+        return Quorum.MAJORITY if len(main) + bool(self.arbiter) > 2 else Quorum.LOCK
 
     @property
     def quorum(self) -> Quorum:

@@ -7,6 +7,7 @@ from typing import Final
 
 from ctdbpy.core import effects, inputs
 from ctdbpy.sim.machine.addresses import AddressOperation
+from ctdbpy.sim.machine.arbiter import SimArbiter
 from ctdbpy.sim.machine.locks import SimClusterLock
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.machine.power import PowerSwitch
@@ -19,10 +20,17 @@ WRITE_S: Final = (0.0005, 0.01)
 class SimNodeHost:
     """The simulator's `core.dispatch.HostPort`."""
 
-    def __init__(self, node: SimNode, lock: SimClusterLock, switch: PowerSwitch | None) -> None:
+    def __init__(
+        self,
+        node: SimNode,
+        lock: SimClusterLock,
+        switch: PowerSwitch | None,
+        arbiter: SimArbiter | None = None,
+    ) -> None:
         self._node = node
         self._lock = lock
         self._switch = switch
+        self._arbiter = arbiter
 
     @property
     def version(self) -> int:
@@ -65,6 +73,12 @@ class SimNodeHost:
         self._node.guard.update(effect)
         if self._node.disk is not None:
             self._node.disk.update(quiesced=effect.quiesced)
+        if effect.vote_until_s:
+            self._node.on_vote(self._node)
+
+    def ask_arbiter(self, effect: effects.AskArbiter) -> None:
+        assert self._arbiter is not None
+        self._arbiter.send(self._node, effect.request)
 
     def acquire_lock(self, effect: effects.AcquireLock) -> None:
         self._lock.acquire(self._node, effect.attempt, probe_only=effect.probe_only)
@@ -153,7 +167,11 @@ class SimNodeHost:
         node = self._node
         match effect:
             case effects.ReadNodes(read_id):
-                self._node.post(inputs.NodesRead(read_id, node.nodes_file(), "", node.configured_quorum))
+                self._node.post(
+                    inputs.NodesRead(
+                        read_id, node.nodes_file(), "", node.configured_quorum, arbiter=node.arbiter
+                    )
+                )
             case effects.ReadPublicAddresses(read_id):
                 self._node.post(inputs.PublicAddressesRead(read_id, node.public_addresses))
             case effects.ReadHomeNodes(read_id):

@@ -80,6 +80,7 @@ SMALL: Final = _table(
     "2-lock cold first=nodes,links,lock",
     "2-lock rest first",
     "2-lock rest first=cut first=lock",
+    "2-arbiter rest first=nodes,links,arbiter",
     "3-majority rest first=nodes,links",
     "3-majority-lock rest first=lock",
 )
@@ -94,6 +95,10 @@ FULL: Final = _table(
     "2-lock cold changes=nodes,links,lock",
     "2-lock cold steps=power,pause,cut_one_way,reset,lock_lost",
     "2-lock cold delays",
+    "2-arbiter rest first",
+    "2-arbiter rest first=power,stop,cut ends=power,restart,blackout,arbiter,repair",
+    "2-arbiter rest first=arbiter first=nodes,links",
+    "2-arbiter cold changes=power,cut,arbiter_restart",
     "3-majority rest first=nodes,links ends=power,pause,cut,repair",
     "3-majority rest first=power,stop ends=wipe,blackout",
     "3-majority rest first",

@@ -40,6 +40,7 @@ def list_moves(path: Path, choice: Choice, only: Collection[str] = FAULTS) -> li
         (name, pnns)
         for name, fault in FAULTS.items()
         if name in only and (path.setup.has_lock or not fault.needs_lock)
+        if path.setup.has_arbiter or not fault.needs_arbiter
         if name != "repair" or any(move.name in FAULTS for move in path.moves)
         for pnns in fault.target.instances(len(path.nodes))
     ]

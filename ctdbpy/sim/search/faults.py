@@ -10,6 +10,7 @@ from itertools import combinations, permutations
 from typing import Final
 
 from ctdbpy.sim.cluster import SimCluster
+from ctdbpy.sim.faults.arbiter import ArbiterFaults
 from ctdbpy.sim.faults.lost_disks import LostDisks
 from ctdbpy.sim.machine.locks import SimClusterLock
 from ctdbpy.sim.machine.node import SimNode
@@ -56,6 +57,7 @@ class Fault:
     inject: Callable[..., None]
     is_possible: Callable[..., bool] = _all_up
     needs_lock: bool = False
+    needs_arbiter: bool = False
     #: It only delays the answers of the lock's storage.
     is_lock_delay: bool = False
     #: The cluster need not serve until the repair.
@@ -80,6 +82,14 @@ def _holder_fault(inject: Callable[[SimClusterLock], None], *, delays: bool = Tr
 
 def _data_fault(inject: Callable[[LostDisks, SimNode], None], is_possible: Callable[..., bool]) -> Fault:
     return Fault(FaultTarget.NODE, lambda cluster, node: inject(cluster.faults.lost_disks, node), is_possible)
+
+
+def _arbiter_fault(target: FaultTarget, inject: Callable[[ArbiterFaults, SimNode], None]) -> Fault:
+    return Fault(
+        target,
+        lambda cluster, *nodes: inject(cluster.faults.arbiter, (*nodes, *cluster.nodes)[0]),
+        needs_arbiter=True,
+    )
 
 
 def _is_not_last(cluster: SimCluster, node: SimNode) -> bool:
@@ -161,12 +171,21 @@ _DATA_FAULTS: Final = {
     "wipe": _data_fault(LostDisks.wipe, _is_member),
     "blackout": Fault(FaultTarget.NODE, _blackout, lambda _cluster, _node: True, is_outage=True),
 }
+_ARBITER_FAULTS: Final = {
+    "arbiter_off": _arbiter_fault(FaultTarget.CLUSTER, ArbiterFaults.arbiter_off),
+    "arbiter_restart": _arbiter_fault(FaultTarget.CLUSTER, ArbiterFaults.arbiter_restart),
+    "arbiter_empty_disk": _arbiter_fault(FaultTarget.CLUSTER, ArbiterFaults.arbiter_empty_disk),
+    "arbiter_old_disk": _arbiter_fault(FaultTarget.CLUSTER, ArbiterFaults.arbiter_old_disk),
+    "arbiter_cut": _arbiter_fault(FaultTarget.NODE, ArbiterFaults.arbiter_cut),
+    "cut_from_both": _arbiter_fault(FaultTarget.NODE, ArbiterFaults.cut_from_both),
+}
 #: A bound may name a group instead of its faults.
 GROUPS: Final = {
     "nodes": _NODE_FAULTS,
     "links": _LINK_FAULTS,
     "lock": _LOCK_FAULTS,
     "data": _DATA_FAULTS,
+    "arbiter": _ARBITER_FAULTS,
     "repair": {"repair": Fault(FaultTarget.CLUSTER, lambda cluster: cluster.faults.heal())},
 }
 FAULTS: Final = {name: fault for group in GROUPS.values() for name, fault in group.items()}

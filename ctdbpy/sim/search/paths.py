@@ -40,10 +40,12 @@ class Topology:
     has_lock: bool = True
     #: Its clients open files.
     has_files: bool = False
+    has_arbiter: bool = False
 
 
 SETUPS: Final = {
     "2-lock": Topology(2, Quorum.LOCK),
+    "2-arbiter": Topology(2, Quorum.MAJORITY, has_arbiter=True),
     "3-majority": Topology(3, Quorum.MAJORITY, has_lock=False),
     "3-majority-lock": Topology(3, Quorum.MAJORITY),
     "3-lock": Topology(3, Quorum.LOCK),
@@ -79,7 +81,13 @@ class Path(SimCluster):
     def __init__(self, setup: str, start: str) -> None:
         """Make the machines. `begin` starts them."""
         self.setup = SETUPS[setup]
-        super().__init__(0, nodes=self.setup.nodes, quorum=self.setup.quorum, files=self.setup.has_files)
+        super().__init__(
+            0,
+            nodes=self.setup.nodes,
+            quorum=self.setup.quorum,
+            files=self.setup.has_files,
+            arbiter=self.setup.has_arbiter,
+        )
         self.lock.is_used_with_majority = self.setup.has_lock and self.setup.quorum is Quorum.MAJORITY
         self.timing = self.world.random = Timing()
         for node in self.nodes:
@@ -196,6 +204,9 @@ class Path(SimCluster):
                 f"too few nodes have served in the last {HOLD_S / 2} s before the repair"
             )
         is_hit = any(move.numbers == (first.leader,) for move in faults)
+        if self.arbiter is not None:
+            # The leader of two has no majority from the loss of the other node until it has the vote.
+            is_hit = any(not move.name.startswith("arbiter") for move in faults)
         if not is_hit and self.nodes[first.leader].node.state.leadership != first:
             raise self._availability.fail(
                 f"the term of leader n{first.leader} has ended, but no fault has hit it"
@@ -212,7 +223,7 @@ class Path(SimCluster):
     def _poll(self) -> None:
         # The holder of the lock may serve alone, but not because it loses large packets.
         by_majority = self.quorum is Quorum.MAJORITY or (self.network.mtus.limits and len(self.nodes) > 2)
-        needed = len(self.nodes) // 2 + 1 if by_majority else 1
+        needed = len(self.nodes) // 2 + 1 if by_majority and self.arbiter is None else 1
         if sum(node.is_serving for node in self.nodes) >= needed:
             self._served_s = self.world.now_s
         if not self._is_healed:

@@ -98,6 +98,7 @@ def test_every_program_prints_its_usage(package: Path) -> None:
         "ctdb",
         "ctdbctl",
         "ctdbpy-api",
+        "ctdbpy-arbiter",
         "ctdbpy-cache",
         "ctdbpy-exporter",
         "ctdbpy-watch",

@@ -47,6 +47,7 @@ cdef enum:
     COMMAND_TUNNELED = 5
     COMMAND_KEYS = 6
     COMMAND_REMOTE_PEERS = 7
+    COMMAND_VOTE = 8
     TUNNEL_FRAME = 0xFE
     # Fits the longest command: 256 peers of 24 bytes.
     COMMAND_BYTES_MAX = 16384
@@ -373,6 +374,8 @@ cdef class GuardLoop:
         elif n >= 4 and numbers[0] == COMMAND_REMOTE_PEERS:
             self.has_remote_peers = n > 4
             self.heartbeats.c_set_remote_peers(numbers + 1, <uint32_t>((n - 4) // 12))
+        elif n == 16 and numbers[0] == COMMAND_VOTE:
+            memcpy(&self.heartbeats.vote_us, command + 8, 8)
         elif n >= 8 and numbers[0] == COMMAND_TUNNELED:
             self.heartbeats.c_receive(clock_us(), numbers[1], command + 8, n - 8, True)
         else:

@@ -1,0 +1,67 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The arbiter's files: for each cluster a key, and a record. Both are named after the key's id."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.config.key_file import MODE, read_keys
+from ctdbpy.core.arbitration.voter import VoterRecord
+from ctdbpy.errors import ConfigError
+from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.wire.cluster_keys import ID_LETTERS, ClusterKey, keys_text
+
+_ID: Final = re.compile(f"[0-9a-f]{{{ID_LETTERS}}}")
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterFiles:
+    """The two directories. The methods raise OSError and ConfigError."""
+
+    keys: Path
+    state: Path
+
+    def ids(self) -> list[str]:
+        """The clusters that have a key here."""
+        return sorted(path.stem for path in self.keys.glob("*.key") if _ID.fullmatch(path.stem))
+
+    def read_key(self, key_id: str) -> ClusterKey | None:
+        """The key with this id, None if there is none. The id may come from any sender."""
+        keys = read_keys(self.keys / f"{key_id}.key") if _ID.fullmatch(key_id) else ()
+        return next((key for key in keys if key.id == key_id), None)
+
+    def add(self, key: ClusterKey) -> None:
+        """Serve the cluster that has this key."""
+        if self.read_key(key.id) not in (None, key):
+            raise ConfigError(
+                f"cannot add key {key.id}: another cluster has a key with this id; make a new one"
+            )
+        self.keys.mkdir(mode=0o700, parents=True, exist_ok=True)
+        replace_file(self.keys / f"{key.id}.key", keys_text((key,)).encode(), MODE)
+
+    def remove(self, key_id: str) -> None:
+        """Stop serving a cluster, and forget it."""
+        if key_id not in self.ids():
+            raise ConfigError(
+                f"cannot remove {key_id!r}: there is no such cluster; see 'ctdbpy-arbiter list'"
+            )
+        (self.keys / f"{key_id}.key").unlink()
+        (self.state / key_id).unlink(missing_ok=True)
+
+    def read_record(self, key_id: str) -> VoterRecord | None:
+        """What is stored about a cluster, None if nothing is."""
+        path = self.state / key_id
+        try:
+            return VoterRecord.parse(path.read_text(encoding="utf-8-sig"))
+        except FileNotFoundError:
+            return None
+        except ValueError as reason:
+            raise ConfigError(f"cannot read '{path}': {reason}") from None
+
+    def write_record(self, key_id: str, record: VoterRecord) -> None:
+        """Store a record. It is on disk when this returns."""
+        self.state.mkdir(mode=0o700, parents=True, exist_ok=True)
+        replace_file(self.state / key_id, record.text.encode(), 0o600)
