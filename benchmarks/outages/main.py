@@ -63,7 +63,11 @@ class Column:
         # With other versions or settings, a kept result does not count.
         parts = {"nodes": wanted.nodes, "fs": wanted.fs, "domain": wanted.domain, **self.versions, **tunables}
         name = ",".join(f"{name}={value}" for name, value in parts.items())
-        name += ",storage-driver" * setup.has_driver + ",fenced" * setup.has_fence_device
+        name += (
+            ",storage-driver" * setup.has_driver
+            + ",fenced" * setup.has_fence_device
+            + ",arbiter" * wanted.arbiter
+        )
         self._directory = _RESULTS / _DAEMONS[flavour] / name
 
     def result(self, fault: Fault) -> trial.Result | None:

@@ -19,7 +19,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab import power, unit
+from ctdbpy.lab import arbiter, power, unit
 from ctdbpy.lab.lab import DAEMON_LOG, HostProcess, Lab
 from ctdbpy.lab.waiting import wait_until
 
@@ -63,6 +63,8 @@ class Cluster:
       tests that are not about failure detection. Debian's daemon is patient anyway.
     - tolerates_pauses: PauseTolerance keeps its default. Otherwise it is 0, unless `tunables` sets it, so
       that a test need not wait ten seconds for each failover.
+
+    If the lab has the server `arbiter.HOST`, that is the arbiter of ctdbpyd.
     """
 
     def __init__(
@@ -111,6 +113,7 @@ class Cluster:
         self._log_level = log_level
         self._cluster_lock = "/cluster/.ctdb/lock" if cluster_lock is True else cluster_lock
         self._has_cluster_file = flavour == "ctdbpy" and (cluster_file or bool(remote))
+        self.has_arbiter = flavour == "ctdbpy" and arbiter.HOST in lab.layout.servers
         self._fencing = fencing
         self._storage_driver = storage_driver
         self._secure = secure
@@ -132,6 +135,8 @@ class Cluster:
         addresses = "".join(f"{address} pub0\n" for address in self._public_addresses)
         tunables = "".join(f"{name}={value}\n" for name, value in self._tunables.items())
         self.lab.shell(self.lab.nodes[0], "mkdir -p /cluster/.ctdb")
+        if self.has_arbiter:
+            arbiter.install(self.lab)
         for host in self.lab.nodes:
             etc = self.lab.path(host, "/etc/ctdb")
             etc.mkdir(exist_ok=True)
@@ -176,6 +181,7 @@ class Cluster:
             ],
             "main site": "home" if self._remote else "",
             "cluster lock": settings.get("cluster", {}).pop("cluster lock", ""),
+            "arbiter": settings.get("cluster", {}).pop("arbiter", ""),
             "addresses": [{"address": each, "interfaces": ["pub0"]} for each in self._public_addresses],
             "settings": {name: options for name, options in settings.items() if options},
             "tunables": self._tunables,
@@ -359,6 +365,8 @@ class Cluster:
             legacy += "lmaster capability = false\n"
         if self._fencing:
             cluster += f"fence command = {self._python} -IS {_FENCE_PROGRAM}\n"
+        if self.has_arbiter:
+            cluster += f"arbiter = {self.lab.address(arbiter.HOST, 'private')}\n"
         if self._storage_driver:
             cluster += f"storage driver = {self._storage_driver}\n"
         if self._secure:

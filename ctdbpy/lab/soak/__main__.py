@@ -23,7 +23,7 @@ from ctdbpy.lab.screen import Screen
 from ctdbpy.lab.services import FLAVOURS
 from ctdbpy.lab.soak import report
 from ctdbpy.lab.soak.nas import Nas, NasSpec
-from ctdbpy.lab.soak.plan import Kind
+from ctdbpy.lab.soak.plan import ARBITER_KINDS, Kind
 from ctdbpy.lab.soak.run import Campaign, Soak, clock_time
 from ctdbpy.lab.stack import spec
 
@@ -44,6 +44,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     kinds = set(map(Kind, args.only or Kind)) - set(args.without)
     kinds -= set() if nas_spec.stack else {Kind.STORAGE_STALL}
     kinds -= set() if args.flavour == "ctdbpy" else {Kind.HELPER_KILL}
+    kinds -= set() if args.arbiter else ARBITER_KINDS
     if not kinds:
         parser.error("no fault is left that this cluster can have")
     if args.nodes < 2:
@@ -114,7 +115,7 @@ def _replay_command(args: argparse.Namespace, burst: int) -> str:
     for name in ("nodes", "samba", "fs", "flavour", "lock", "tolerance"):
         if getattr(args, name) != getattr(defaults, name):
             words += [f"--{name}", str(getattr(args, name))]
-    words += [f"--{name}" for name in ("domain", "fencing") if getattr(args, name)]
+    words += [f"--{name}" for name in ("domain", "fencing", "arbiter") if getattr(args, name)]
     words += [f"--{name}={kind}" for name in ("only", "without") for kind in getattr(args, name)]
     return shlex.join(words)
 
@@ -150,7 +151,13 @@ def _parser() -> argparse.ArgumentParser:
     add = parser.add_argument_group(
         "the cluster", "By default it is as `ctdbctl cluster init` makes it."
     ).add_argument
-    add("--nodes", type=int, default=3, metavar="N", help="two have a cluster lock (default: %(default)s)")
+    add(
+        "--nodes",
+        type=int,
+        default=3,
+        metavar="N",
+        help="two have a cluster lock or --arbiter (default: %(default)s)",
+    )
     add("--flavour", choices=FLAVOURS, default="ctdbpy", help="debian runs Samba's ctdbd, for comparison")
     add("--fencing", action="store_true", help="fence lost nodes with the lab's power switch")
     add("--lock", help="the cluster lock: a file below /cluster, '!PROGRAM ARGUMENTS', or none")

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import shutil
 import threading
 import time
 from collections.abc import Callable
@@ -10,7 +11,7 @@ from contextlib import AbstractContextManager, ExitStack
 from random import Random
 from typing import Final
 
-from ctdbpy.lab import unit
+from ctdbpy.lab import arbiter, unit
 from ctdbpy.lab.soak.hardware import Hardware
 from ctdbpy.lab.soak.nas import FIND_DAEMON, Nas
 from ctdbpy.lab.soak.plan import Fault, Kind
@@ -103,6 +104,16 @@ class Injector:
                 nas.run(host, f"kill -KILL $(cat {_SMBD_PID_FILE})")
             case Kind.DRAIN:
                 self._drain(fault)
+            case Kind.ARBITER_POWER_LOSS | Kind.ARBITER_REBOOT:
+                self._hold(fault.duration_s, hardware.without_power(arbiter.HOST))
+            case Kind.ARBITER_PAUSE:
+                self._hold(fault.duration_s, hardware.paused(arbiter.HOST, silent=True))
+            case Kind.ARBITER_CUT:
+                path = random.sample((host, arbiter.HOST), 2)
+                self._hold(fault.duration_s, hardware.unheard(*path))
+            case Kind.ARBITER_EMPTY_DISK:
+                with hardware.without_power(arbiter.HOST):
+                    shutil.rmtree(nas.lab.path(arbiter.HOST, arbiter.STATE), ignore_errors=True)
 
     def resume_drained_nodes(self) -> None:
         """Try to end each drain. Like any administrator, the soak repeats this command until it succeeds."""

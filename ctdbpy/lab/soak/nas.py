@@ -86,7 +86,7 @@ class Nas:
     def __init__(self, spec: NasSpec, name: str | None, *, stays_up: bool) -> None:
         self.spec = spec
         self.is_ours = spec.flavour == "ctdbpy"
-        needs_lock = spec.nodes == 2 or not self.is_ours
+        needs_lock = (spec.nodes == 2 and not (spec.stack and spec.stack.arbiter)) or not self.is_ours
         lock = needs_lock if spec.lock is None else spec.lock != "none" and spec.lock
         tunables = (
             {"PauseTolerance": spec.tolerance_s} if self.is_ours and spec.tolerance_s is not None else {}

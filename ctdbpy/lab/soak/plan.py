@@ -33,7 +33,14 @@ class Kind(StrEnum):
     SMBD_KILL = "smbd-kill"
     RESTART = "restart"
     DRAIN = "drain"
+    ARBITER_POWER_LOSS = "arbiter-power-loss"
+    ARBITER_REBOOT = "arbiter-reboot"
+    ARBITER_PAUSE = "arbiter-pause"
+    ARBITER_CUT = "arbiter-cut"
+    ARBITER_EMPTY_DISK = "arbiter-empty-disk"
 
+
+ARBITER_KINDS: Final = frozenset(each for each in Kind if each.startswith("arbiter"))
 
 _WEIGHTS: Final = dict.fromkeys(Kind, 2) | {
     Kind.POWER_LOSS: 4,
@@ -49,7 +56,16 @@ _OPENERS: Final = (
     *(Kind.PRIVATE_CUT, Kind.LINK_CUT, Kind.SWITCH_OUTAGE, Kind.DAEMON_KILL),
 )
 _ENDS_DAEMON: Final = (Kind.POWER_LOSS, Kind.QUICK_REBOOT, Kind.DAEMON_KILL, Kind.RESTART)
-_HITS_ALL: Final = (Kind.BLACKOUT, Kind.SWITCH_OUTAGE, Kind.STORAGE_STALL)
+_HITS_ALL: Final = (
+    Kind.BLACKOUT,
+    Kind.SWITCH_OUTAGE,
+    Kind.STORAGE_STALL,
+    *ARBITER_KINDS - {Kind.ARBITER_CUT},
+)
+_INSTANT: Final = (
+    *(Kind.QUICK_REBOOT, Kind.DAEMON_KILL, Kind.HELPER_KILL, Kind.SMBD_KILL, Kind.RESTART),
+    *(Kind.ARBITER_REBOOT, Kind.ARBITER_EMPTY_DISK),
+)
 #: Leaks show only in a daemon that lives long. So one daemon is spared for this many bursts. The last of them
 #: has a blackout, and then it is the next daemon's turn.
 SPARED_BURSTS: Final = 16
@@ -96,7 +112,7 @@ def plan_burst(
         host = random.choice([each for each in hosts if each != spared or kind not in _ENDS_DAEMON])
         peer = random.choice([each for each in hosts if each != host])
         duration_s = lost_s * random.choice(_SHORT + _LONG if faults else _LONG) + random.random()
-        if kind in (Kind.QUICK_REBOOT, Kind.DAEMON_KILL, Kind.HELPER_KILL, Kind.SMBD_KILL, Kind.RESTART):
+        if kind in _INSTANT:
             duration_s = 0
         recovery = random.choice((0, 0, 1, 1, 1, 2)) if faults else 0
         delay_s = (recovery + 0.3) * lost_s if recovery else random.uniform(0, lost_s) * bool(faults)

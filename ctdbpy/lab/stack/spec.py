@@ -18,13 +18,18 @@ class StackSpec:
     samba: str
     fs: str = "shared"
     domain: bool = False
+    arbiter: bool = False
 
     @property
     def has_persistent_handles(self) -> bool:
         return tuple(map(int, self.samba.split("."))) >= (4, 25)
 
     def __str__(self) -> str:
-        parts = [f"{self.nodes} nodes", f"Samba {self.samba}", FILE_SYSTEMS[self.fs].title]
+        parts = [
+            f"{self.nodes} nodes{' and an arbiter' * self.arbiter}",
+            f"Samba {self.samba}",
+            FILE_SYSTEMS[self.fs].title,
+        ]
         return ", ".join([*parts, "domain"] if self.domain else parts)
 
 
@@ -43,10 +48,15 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "gluster-servers on three other hosts",
     )
     group.add_argument("--domain", action="store_true", help="join an Active Directory domain")
+    group.add_argument(
+        "--arbiter", action="store_true", help="two nodes get an arbiter, on the host 'arbiter'"
+    )
 
 
 def from_options(args: argparse.Namespace, nodes: int) -> StackSpec | None:
     """Return the stack that the options ask for; None if none of them was given."""
-    if not (args.samba or args.fs or args.domain):
+    if not (args.samba or args.fs or args.domain or args.arbiter):
         return None
-    return StackSpec(nodes, args.samba or images.default_samba(), args.fs or "shared", args.domain)
+    return StackSpec(
+        nodes, args.samba or images.default_samba(), args.fs or "shared", args.domain, args.arbiter
+    )

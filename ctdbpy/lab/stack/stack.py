@@ -11,6 +11,7 @@ from types import TracebackType
 from typing import Final, Self
 
 from ctdbpy.errors import LabError
+from ctdbpy.lab import arbiter
 from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.namespaces.state_dirs import DiskKind
 from ctdbpy.lab.services import PASSWORD, USER, Cluster, Samba
@@ -66,11 +67,17 @@ class Stack:
     ) -> None:
         if not 1 <= spec.nodes <= _NODES_MAX:
             raise LabError(f"cannot build a stack of {spec.nodes} nodes: give 1 to {_NODES_MAX}")
+        if spec.arbiter and spec.nodes != 2:
+            raise LabError(f"cannot give {spec.nodes} nodes an arbiter: it is for two")
         kind = FILE_SYSTEMS[spec.fs]
         image = images.prepare(
             spec.samba, flavour, [*kind.packages, *(domain.PACKAGES if spec.domain else ()), *packages]
         )
-        servers = [*kind.servers, *([domain.CONTROLLER] if spec.domain else ())]
+        servers = [
+            *kind.servers,
+            *([domain.CONTROLLER] if spec.domain else ()),
+            *[arbiter.HOST] * spec.arbiter,
+        ]
         self.spec = spec
         self._is_continuous = continuous
         self._smb_options = {**(_CONTINUOUS if continuous else {}), **(smb_options or {})}
