@@ -63,6 +63,7 @@ def blocks() -> list[str]:
     """The commands for the nodes. tests/cluster/test_manual.py has those for CephFS and GlusterFS."""
     text = "".join((MANUAL / page).read_text(encoding="utf-8") for page in ("install.md", "first-cluster.md"))
     text = re.sub(r"### On CephFS.*### On another file system", "", text, flags=re.DOTALL)
+    text = text.partition("## Two nodes and an arbiter")[0]
     return re.findall(r"```sh\n# on (?:n0|each node)[^\n]*\n(.*?)```", text, re.DOTALL)
 
 

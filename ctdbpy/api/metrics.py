@@ -29,8 +29,9 @@ from ctdbpy.client import databases, event_socket
 from ctdbpy.client.addresses import addresses_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_names
-from ctdbpy.client.quorum import profiles_of
+from ctdbpy.client.quorum import arbiter_views, profiles_of
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.wire.arbiter import ArbiterStatus
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.events import StatusRequest
@@ -239,6 +240,13 @@ def _links(connection: Connection, nodes: list[int]) -> Iterator[Metric]:
         "Whether this node has a cluster key.",
         int(link_states(profiles.get(connection.pnn)).has_key),
     )
+    arbiter = GaugeMetricFamily(
+        "ctdbpy_arbiter", "Whether this node sees its arbiter in this state.", labels=["state"]
+    )
+    if view := arbiter_views(profiles).get(connection.pnn):
+        for status in ArbiterStatus:
+            arbiter.add_metric([status.value], int(view.status is status))
+    yield arbiter
 
 
 def _statistics(connection: Connection) -> Iterator[Metric]:

@@ -4,11 +4,13 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import format_pnns
-from ctdbpy.core.quorum import QUORUM_CONFIGS, QuorumConfig, QuorumRule, parse_quorum_config
+from ctdbpy.core.quorum import ARBITER, QUORUM_CONFIGS, QuorumConfig, QuorumRule, parse_quorum_config
+from ctdbpy.wire.arbiter import ArbiterStatus
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.nodes import NodeEntry
@@ -28,6 +30,24 @@ class QuorumState:
     agreement: QuorumConfig
     waits: str
     differing: Mapping[int, QuorumRule]
+
+
+@dataclass(frozen=True, slots=True)
+class ArbiterView:
+    """How one node sees the arbiter. release: the arbiter's version, "" before its first reply."""
+
+    status: ArbiterStatus
+    release: str
+
+
+def arbiter_views(profiles: Mapping[int, Profile]) -> dict[int, ArbiterView]:
+    """By pnn, for the connected nodes that have an arbiter."""
+    views = {}
+    for pnn, profile in sorted(profiles.items()):
+        word, _, release = profile.get("arbiter").partition(" ")
+        with suppress(ValueError):
+            views[pnn] = ArbiterView(ArbiterStatus(word), release)
+    return views
 
 
 def profiles_of(connection: Connection) -> dict[int, Profile]:
@@ -60,7 +80,8 @@ def why_not_reload(connection: Connection, nodes: Collection[NodeEntry], members
     connected = [node.pnn for node in nodes if not node.flags & (NodeFlag.DISCONNECTED | NodeFlag.DELETED)]
     before = {node.pnn for node in nodes if not node.flags & NodeFlag.DELETED}
     found = quorum_of(profiles, connection.pnn)
-    if found is not None and not found.agreement.is_met_by(connected):
+    has_vote = any(each.status is ArbiterStatus.VOTED for each in arbiter_views(profiles).values())
+    if found is not None and not found.agreement.is_met_by([*connected, *[ARBITER] * has_vote]):
         return (
             f"nodes need {found.agreement} in order to serve, and only node {format_pnns(connected)} "
             "can be reached: start more of them first"

@@ -68,6 +68,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses heartbeats from the address of node {{ $labels.node }}: {{ $labels.reason }}"
           what_to_do: "the daemon's log says what is wrong with them; ctdbctl cluster key status"
+      - alert: CtdbpyArbiterCannotVote
+        expr: ctdbpy_arbiter{state=~"unreachable|not-enrolled"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} would not get the arbiter's vote: {{ $labels.state }}"
+          what_to_do: "ctdbctl status; on the arbiter, systemctl status ctdbpy-arbiter"
       - alert: CtdbpyNoService
         # A node that reaches the cluster says so, or all nodes are cut off or down.
         expr: max by (job) (ctdbpy:problem{cause="no_service"}) or (count by (job) (ctdbpy_up or up{job=~".*ctdbpy.*"}) unless on (job) (ctdbpy_up == 1 unless on (job, instance) ctdbpy:cut_off))

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -26,12 +27,14 @@ HOW_TOS = (
     "virtual-machines",
     "maintenance",
 )
+TWO_NODES = "Two nodes and an arbiter"
 PAGES = ("start/first-cluster.md", *(f"how-to/{name}.md" for name in HOW_TOS))
 
 
 def steps_for(file_system: str, pages: tuple[str, ...] = PAGES) -> list[manual.Step]:
     """packaging/first_start.py follows the first cluster's section about other file systems."""
     skipped = {f"On {name}" for name in (*FILE_SYSTEMS, "another file system") if name != file_system}
+    skipped |= {TWO_NODES}
     skipped |= set() if file_system == "CephFS" else {"Snapshots"}
     return [step for page in pages for step in manual.read_steps(page, skipped)]
 
@@ -66,6 +69,24 @@ def test_a_reader_gets_a_cluster_with_smb_a_domain_and_nfs(file_system: str) -> 
     with new_hosts(file_system) as lab:
         for step in steps_for(file_system):
             manual.follow(lab, step)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_a_reader_gets_two_nodes_and_an_arbiter_and_one_node_serves_alone() -> None:
+    page = PAGES[0]
+    before = [
+        step for step in steps_for("CephFS", (page,)) if not re.search("ctdbctl|smbclient", step.script)
+    ]
+    own = [step for step in manual.read_steps(page) if step not in manual.read_steps(page, {TWO_NODES})]
+    with new_hosts("CephFS") as lab:
+        for step in (*before, *own):
+            manual.follow(lab, step)
+        n0, n1, _arbiter = lab.nodes
+        lab.power_off(n0)
+        for address in booted.ADDRESSES[:2]:
+            n1.wait_for(f"ip address show | grep -w {address}")
+        assert "voted for node 1" in n1.run("ctdbctl status").stdout
 
 
 @pytest.mark.parametrize("page", PAGES)

@@ -75,6 +75,7 @@ class InitAnswers:
     quorum: str = ""
     pause_tolerance_s: int | None = None
     storage_driver: str = ""
+    arbiter: str = ""
 
 
 # -- proposals ----------------------------------------------------------------------------------------
@@ -174,6 +175,7 @@ def cluster_file(
     cluster_settings = (
         ("cluster lock", answers.lock),
         ("quorum", answers.quorum),
+        ("arbiter", answers.arbiter),
         ("storage driver", answers.storage_driver),
     )
     return ClusterFile(

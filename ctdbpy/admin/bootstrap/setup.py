@@ -21,6 +21,7 @@ from ctdbpy.admin.bootstrap import host_steps
 from ctdbpy.admin.bootstrap.plan import SOURCE, HostReport, InitAnswers, NewNode, cluster_file, strip_location
 from ctdbpy.admin.checks.peers import Clocks, Versions, clock_ahead_s
 from ctdbpy.admin.checks.registry import Scope, run_checks
+from ctdbpy.admin.configuration import arbiter
 from ctdbpy.admin.configuration.cluster_keys import generate_key
 from ctdbpy.admin.configuration.storage_driver import NO_QUORUM, choose_driver
 from ctdbpy.admin.health.link_security import query_security_notes
@@ -89,10 +90,12 @@ def plan_setup(
 def _validate_quorum(answers: InitAnswers, count: int) -> None:
     if answers.quorum == "lock" and not answers.lock:
         raise ClientError(f"{UNCHANGED_PREFIX}quorum 'lock' needs a lock; name it with --lock")
-    if count == 2 and not answers.lock and not answers.quorum:
+    if answers.arbiter and count != 2:
+        raise ClientError(f"{UNCHANGED_PREFIX}an arbiter is for two nodes, not {count}; leave out --arbiter")
+    if count == 2 and not (answers.lock or answers.quorum or answers.arbiter):
         raise ClientError(
             f"{UNCHANGED_PREFIX}two nodes need a lock on the cluster file system, or both serve when they "
-            "lose each other, and destroy data; name it with --lock FILE, or take a third node"
+            "lose each other, and destroy data; name it with --lock FILE, or add --arbiter or a third node"
         )
 
 
@@ -155,6 +158,11 @@ def add_storage_driver(
 def check_all(setup: ClusterSetup, progress: Callable[[str], None]) -> None:
     """Have each host check the files. Raises ClientError with the problems of all hosts."""
     nodes = setup.file.nodes
+    if setup.file.arbiter:
+        try:
+            arbiter.check_host(setup.file.arbiter, setup.file)
+        except ClientError as error:
+            raise ClientError(f"{UNCHANGED_PREFIX}{error}") from None
     progress(f"{len(nodes)} hosts have checked the files")
     with probe_file(setup.file.lock if len(nodes) > 1 else "", UNCHANGED_PREFIX) as probe:
         request_all(
@@ -184,13 +192,19 @@ def probe_file(lock: str, prefix: str) -> Iterator[str]:
         raise ClientError(f"{prefix}cannot lock a file in '{directory}': {error.strerror}") from error
 
 
-def install(setup: ClusterSetup, progress: Callable[[str], None]) -> None:
+def install(setup: ClusterSetup, paths: Paths, progress: Callable[[str], None]) -> None:
     """Write the files, locally first, and start the daemons. Idempotent. Raises ClientError."""
     nodes = _this_host_last(setup.file.nodes)
     _make_lock_directory(setup.file.lock)
     for batch in (nodes[-1:], nodes[:-1]):
         progress(f"the files are on {names_of(batch)}")
         request_all(batch, _RETRY_PREFIX, host_steps.store, text=setup.text, keys=keys_text(setup.keys))
+    if setup.file.arbiter:
+        progress("the arbiter answers")
+        try:
+            arbiter.install(paths, setup.file.arbiter, setup.file)
+        except ClientError as error:
+            raise ClientError(f"{_RETRY_PREFIX}{error}") from None
     progress("the daemons have started")
     request_all(nodes, _RETRY_PREFIX, host_steps.start)
 
@@ -215,6 +229,8 @@ def finish(setup: ClusterSetup, cluster: Cluster, *, wait: bool) -> bool:
             cluster.until(
                 "all links are secure", lambda: not query_security_notes(cluster.connection) or None
             )
+            if setup.file.arbiter:
+                arbiter.wait_ready(cluster, setup.file.arbiter)
         except TimeUp:
             return False
     nodes = _this_host_last(setup.file.nodes)

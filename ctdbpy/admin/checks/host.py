@@ -242,15 +242,27 @@ def _note_failover_delay(host: Host) -> Iterator[Finding]:
         yield note(text)
 
 
+@check(Host, Scope.CONFIG)
+def _recommend_arbiter(host: Host) -> Iterator[Finding]:
+    voters = [node for node in host.configuration.nodes if not (node.deleted or node.is_remote)]
+    if len(voters) == 2 and not host.configuration.settings.arbiter:
+        yield note(
+            "two nodes fail over sooner and more safely with an arbiter on a small third host; "
+            "see 'ctdbctl arbiter add --help'"
+        )
+
+
 @check(Host, Scope.CONFIG_IN_USE)
 def _check_secret_files(host: Host) -> Iterator[Finding]:
-    """The mode of the cluster file, and the cluster key if this user may read it."""
+    """The mode of the cluster file, and the keys if this user may read them."""
     paths = host.configuration.paths
     if text := world_readable_warning(host.configuration, paths.cluster):
         yield doubtful(text)
     try:
         if os.access(paths.cluster_key, os.R_OK):
             read_keys(paths.cluster_key)
+        if os.access(paths.arbiter_key, os.R_OK):
+            read_keys(paths.arbiter_key)
     except ConfigError as failure:
         yield from map(invalid, str(failure).split("\n"))
 

@@ -17,7 +17,8 @@ from ctdbpy.admin.health import snapshot, verdict
 from ctdbpy.admin.health.link_security import link_states, security_notes
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
-from ctdbpy.client.quorum import QuorumState, profiles_of, quorum_of
+from ctdbpy.client.quorum import ArbiterView, QuorumState, arbiter_views, profiles_of, quorum_of
+from ctdbpy.wire.arbiter import ArbiterStatus
 from ctdbpy.wire.constants import INVALID_GENERATION, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.link_security import REFUSED
@@ -88,6 +89,22 @@ class OtherFile(Answer):
 
 
 @dataclass(frozen=True, slots=True)
+class Arbiter(Answer):
+    """The third vote of two nodes.
+
+    Attributes:
+        state: `ready`, `voted` (a node has its vote), `not-enrolled`, or `unreachable` for at least one node.
+        release: Its version.
+        voted_for: The node that has its vote.
+    """
+
+    address: str
+    state: str
+    release: str | None = None
+    voted_for: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class Quorum(Answer):
     """The quorum that nodes need in order to serve.
 
@@ -105,6 +122,7 @@ class Quorum(Answer):
     changes_to: str | None = None
     waits: str | None = None
     other_files: tuple[OtherFile, ...] = ()
+    arbiter: Arbiter | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,7 +240,7 @@ def status(cluster: Cluster, *, settle_s: float = snapshot.SETTLE_S) -> ClusterS
         recovery_mode=_recovery_mode(connection, connection.pnn),
         generation=_generation(vnnmap),
         lmasters=tuple(vnnmap.map),
-        quorum=_quorum(quorum_of(profiles, connection.pnn)),
+        quorum=_quorum(quorum_of(profiles, connection.pnn), arbiter_views(profiles)),
         nodes=tuple(replace(each, service=health.services[each.node]) for each in nodes),
         unserved_addresses=tuple(address for address, pnn in view.addresses.items() if pnn is None),
         notes=(
@@ -255,7 +273,7 @@ def unsafe_handle_notes(nodes: Iterable[NodeState]) -> Iterator[str]:
         yield f"persistent SMB handles are not safe: an older release runs on node {', '.join(older)}"
 
 
-def _quorum(state: QuorumState | None) -> Quorum | None:
+def _quorum(state: QuorumState | None, views: Mapping[int, ArbiterView]) -> Quorum | None:
     """None if the nodes have not agreed on a quorum, as with upstream's daemon."""
     if state is None:
         return None
@@ -267,6 +285,18 @@ def _quorum(state: QuorumState | None) -> Quorum | None:
         changes_to=None if next_rule is None else str(next_rule),
         waits=state.waits or None,
         other_files=tuple(OtherFile(pnn, str(configured)) for pnn, configured in state.differing.items()),
+        arbiter=_arbiter(rule.arbiter, views) if rule.arbiter and views else None,
+    )
+
+
+def _arbiter(address: str, views: Mapping[int, ArbiterView]) -> Arbiter:
+    holder = next((pnn for pnn, each in views.items() if each.status is ArbiterStatus.VOTED), None)
+    worst = min((each.status for each in views.values()), key=list(ArbiterStatus).index)
+    return Arbiter(
+        address,
+        (worst if holder is None else ArbiterStatus.VOTED).value,
+        max(each.release for each in views.values()) or None,
+        holder,
     )
 
 

@@ -51,6 +51,7 @@ from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 _STORE_COMMAND: Final = "ctdbctl config apply --this-node --yes -"
 _LOG_LEVEL: Final = "[logging] log level"
 _LINK_SECURITY: Final = "[cluster] link security"
+_QUORUM_FACTS: Final = (facts.QUORUM, facts.ARBITER)
 #: Tunables that are only read when a database is opened.
 _READ_AT_OPEN: Final = frozenset({f"{facts.TUNABLE}DatabaseHashSize"})
 #: Nodes with different values of these cannot form one cluster, or form two.
@@ -326,7 +327,7 @@ def _check_split_brain(new_file: ClusterFile, changed: _Changes, source: Path) -
     if is_new and not is_chosen:
         raise ClientError(
             f"cannot apply '{source}', nothing was changed: two nodes without a cluster lock cannot prevent "
-            "a split brain; set 'cluster lock' first, or accept the risk with 'quorum: none'"
+            "a split brain; set 'cluster lock' first, add an arbiter, or accept that with 'quorum: none'"
         )
 
 
@@ -439,7 +440,7 @@ def _activate(cluster: Cluster, plan: _Changes, is_in_time: Callable[[], bool] =
     if not is_in_time():
         return failures
     if any(
-        name.startswith((facts.NODE, facts.FENCE)) or name == facts.QUORUM
+        name.startswith((facts.NODE, facts.FENCE)) or name in _QUORUM_FACTS
         for changed in plan.values()
         for name, _b, _a in changed
     ):
@@ -520,7 +521,7 @@ def _reload_nodes(cluster: Cluster, plan: _Changes) -> list[str]:
 def _needs_restart(name: str) -> bool:
     if name in _READ_AT_OPEN:
         return True
-    return name not in (_LOG_LEVEL, _LINK_SECURITY, facts.FILES, facts.QUORUM) and not name.startswith(
+    return name not in (_LOG_LEVEL, _LINK_SECURITY, facts.FILES, *_QUORUM_FACTS) and not name.startswith(
         (facts.NODE, facts.ADDRESS, facts.HOME, facts.TUNABLE, facts.SERVICE, facts.FENCE)
     )
 

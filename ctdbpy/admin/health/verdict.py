@@ -43,7 +43,7 @@ _LOCK_IS_UNUSABLE: Final = (
     codes.LOCK_UNVERIFIED,
 )
 #: A node reports one of these if it is on the losing side of a partition.
-_OUTNUMBERED: Final = (codes.SITE_CUT_OFF, codes.NO_QUORUM, codes.LOCK_HELD_ELSEWHERE)
+_OUTNUMBERED: Final = (codes.SITE_CUT_OFF, codes.NO_QUORUM, codes.NO_VOTE, codes.LOCK_HELD_ELSEWHERE)
 _INTERFACE_FAULTS: Final = (codes.INTERFACE_DOWN, codes.INTERFACE_MISSING, codes.INTERFACE_MARKED_DOWN)
 #: Findings that can be the reason why nodes have flags or are suspended. They come before those findings.
 _CAUSES_OF_FLAGS: Final = (

@@ -17,9 +17,9 @@ from ctdbpy.client.addresses import parse_address
 from ctdbpy.client.connection import Connection, answer_of
 from ctdbpy.client.names import node_sites, node_texts
 from ctdbpy.client.nodes import Cluster, connected
-from ctdbpy.client.quorum import profiles_of
+from ctdbpy.client.quorum import arbiter_views, profiles_of
 from ctdbpy.conditions import codes
-from ctdbpy.core.quorum import QuorumConfig, parse_quorum_config
+from ctdbpy.core.quorum import ARBITER, QuorumConfig, parse_quorum_config
 from ctdbpy.wire.constants import UNKNOWN_PNN, Capability, ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import ReasonReport
@@ -48,6 +48,8 @@ class NodeFacts:
     remote_site: str = ""
     lock_fault: str = ""
     data_status: str = ""
+    #: It has the arbiter's vote, or can expect it.
+    has_arbiter: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +75,7 @@ def collect(connection: Connection) -> ClusterFacts:
     report = connection.try_ask(Control.GET_REASONS, UNKNOWN_PNN) or ReasonReport()
     leader = connection.try_ask(Control.GET_LEADER)
     is_pinned = leader in known and connection.ask(Control.GET_TUNABLE, "NoIPTakeover", destnode=leader)
-    nodes = {}
+    arbiters, nodes = arbiter_views(profiles), {}
     for entry in entries:
         pnn, site = entry.pnn, sites[entry.pnn] if entry.pnn in remote else ""
         if pnn not in known:
@@ -88,6 +90,7 @@ def collect(connection: Connection) -> ClusterFacts:
             remote_site=site,
             lock_fault="" if pnn == leader else _lock_fault(profile, report),
             data_status=profile.get("holding"),
+            has_arbiter=pnn in arbiters and arbiters[pnn].status.can_vote,
         )
     return ClusterFacts(nodes, quorum, leader != UNKNOWN_PNN)
 
@@ -161,9 +164,11 @@ def _outages(then: ClusterFacts) -> Iterator[tuple[str, str]]:
     main = {pnn: each for pnn, each in then.nodes.items() if not each.remote_site}
     up = {pnn: each for pnn, each in main.items() if not each.flags & NodeFlag.DISCONNECTED}
     members = {pnn: each for pnn, each in up.items() if not each.flags & NodeFlag.INACTIVE}
+    has_arbiter = any(each.has_arbiter for each in up.values())
     for rule in then.quorum.rules if then.quorum else ():
-        if not rule.is_met_by(up):
+        if not rule.is_met_by([*up, *[ARBITER] * has_arbiter]):
             left = f"{len(rule.voters & up.keys())} of {len(rule.voters)} nodes left"
+            left += " and no vote of the arbiter" if rule.arbiter else ""
             yield "majority", f"the majority is lost ({left}, {rule.votes_needed} needed)"
     statuses = {pnn: parse_data_status(each.data_status) for pnn, each in up.items()}
     if then.quorum and (absent := nodes_to_wait_for(then.quorum.rule, statuses)):

@@ -117,6 +117,10 @@ class Host:
     pnn: int
     address: str
 
+    @property
+    def title(self) -> str:
+        return f"node {self.pnn}"
+
     @contextmanager
     def locked(self) -> Iterator[None]:
         """Exclude other upgrades. The lock ends with this process, and the staged package is then removed."""
@@ -136,10 +140,10 @@ class Host:
             line = None
             while line != b"locked\n":  # The login may print other lines first.
                 if not select.select([process.stdout], [], [], ssh.QUERY_TIMEOUT_S)[0]:
-                    raise ClientError(f"cannot log in on node {self.pnn}: it does not answer")
+                    raise ClientError(f"cannot log in on {self.title}: it does not answer")
                 if not (line := process.stdout.readline()):
                     why = ssh.extract_error(process.stderr.read().decode(errors="replace"), self.address)
-                    raise ClientError(f"cannot begin on node {self.pnn}: {why}")
+                    raise ClientError(f"cannot begin on {self.title}: {why}")
             yield
         finally:
             try:
@@ -156,15 +160,11 @@ class Host:
                 version, build, float(installed_s), unit == "active", marker == "yes", reboot == "yes"
             )
         except ValueError:
-            raise ClientError(
-                f"cannot upgrade node {self.pnn}: the package ctdbpy is not installed"
-            ) from None
+            raise ClientError(f"cannot upgrade {self.title}: the package ctdbpy is not installed") from None
 
     def stage(self, package: Package) -> None:
         """Copy the package. Check that apt can install it, and that it accepts the configuration."""
-        script = f"rm -rf {_STAGE}; mkdir {_STAGE}; cd {_STAGE}; cat >ctdbpy.deb; dpkg-deb -x ctdbpy.deb root"
-        self._run("unpack the package", script, package.data)
-        self._run("install the package", f"{_APT} --simulate >&2")
+        self._copy(package)
         # The new release may not run before apt has installed its libraries. `restart` checks again.
         self._check_configuration(
             f"PYTHONPATH={_STAGE}/root/usr/lib/python3/dist-packages {_STAGE}/root/usr/bin/ctdbctl"
@@ -189,7 +189,7 @@ class Host:
             return ""
         if len({tuple(each.rpartition(":")[2].split(".")[:2]) for each in found.groups()}) > 1:
             raise ClientError(
-                f"cannot patch Samba on node {self.pnn}: "
+                f"cannot patch Samba on {self.title}: "
                 f"{found[1]} and {found[2]} cannot run in one cluster; "
                 "stop all nodes for that upgrade"
             )
@@ -222,7 +222,7 @@ class Host:
 
     def restart(self) -> None:
         if not self._check_configuration("/usr/bin/ctdbctl"):
-            raise ClientError(f"cannot run the new 'ctdbctl config check --local' on node {self.pnn}")
+            raise ClientError(f"cannot run the new 'ctdbctl config check --local' on {self.title}")
         self._run("restart ctdbpyd", "systemctl reset-failed ctdbpyd || true; systemctl restart ctdbpyd")
 
     def finish(self) -> None:
@@ -230,6 +230,11 @@ class Host:
             "restart the API and the exporter",
             f"systemctl try-restart ctdbpy-api ctdbpy-exporter; rm -rf {MARKER} {_STAGE}",
         )
+
+    def _copy(self, package: Package) -> None:
+        script = f"rm -rf {_STAGE}; mkdir {_STAGE}; cd {_STAGE}; cat >ctdbpy.deb; dpkg-deb -x ctdbpy.deb root"
+        self._run("unpack the package", script, package.data)
+        self._run("install the package", f"{_APT} --simulate >&2")
 
     def _run_apt(self, what: str, command: str) -> None:
         # With its own session and log, dpkg finishes even after Ctrl-C or the loss of the ssh connection.
@@ -245,7 +250,7 @@ class Host:
             return False
         for each in findings:
             if each["level"] == "error":
-                raise ClientError(f"the new release finds an error on node {self.pnn}: {each['text']}")
+                raise ClientError(f"the new release finds an error on {self.title}: {each['text']}")
         return True
 
     def _run(self, what: str, script: str, stdin: bytes = b"") -> str:
@@ -253,12 +258,27 @@ class Host:
         try:
             result = run_program(argv, input=stdin, timeout_s=_TIMEOUT_S)
         except ProgramError as error:
-            raise ClientError(f"cannot {what} on node {self.pnn}: {error.reason}") from None
+            raise ClientError(f"cannot {what} on {self.title}: {error.reason}") from None
         if result.status:
             text = result.errors
             apt_errors = [
                 line.strip() for line in text.splitlines() if line[:2] == "E:" or "Depends:" in line
             ]
             why = "; ".join(apt_errors[:3]) or ssh.extract_error(text, self.address)
-            raise ClientError(f"cannot {what} on node {self.pnn}: {why or f'status {result.status}'}")
+            raise ClientError(f"cannot {what} on {self.title}: {why or f'status {result.status}'}")
         return result.output
+
+
+@dataclass(frozen=True, slots=True)
+class ArbiterHost(Host):
+    """The host of an arbiter. It has the package, but no configuration and no daemon."""
+
+    @property
+    def title(self) -> str:
+        return f"the arbiter {self.address}"
+
+    def stage(self, package: Package) -> None:
+        self._copy(package)
+
+    def restart(self) -> None:
+        self._run("restart ctdbpy-arbiter", "systemctl restart ctdbpy-arbiter")

@@ -11,18 +11,25 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 from ctdbpy.admin.checks.findings import Level
+from ctdbpy.admin.configuration import arbiter
 from ctdbpy.admin.health import snapshot
 from ctdbpy.admin.health.verdict import evaluate
 from ctdbpy.admin.maintenance import drain, impact
-from ctdbpy.admin.maintenance.packages import MARKER, Host, Installation, Package
+from ctdbpy.admin.maintenance.packages import MARKER, ArbiterHost, Host, Installation, Package
 from ctdbpy.client.connection import Connection, TimeUp
 from ctdbpy.client.databases import describe, list_databases
 from ctdbpy.client.nodes import Cluster, Progress, connected
-from ctdbpy.client.quorum import profiles_of
+from ctdbpy.client.quorum import profiles_of, quorum_of
+from ctdbpy.config.key_file import read_keys
+from ctdbpy.config.paths import Paths
+from ctdbpy.core.quorum import ARBITER
 from ctdbpy.errors import ClientError
+from ctdbpy.wire.arbiter import ReplyFlag, split_endpoint
+from ctdbpy.wire.cluster_keys import ClusterKey
 from ctdbpy.wire.constants import NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
 
@@ -71,6 +78,8 @@ class RollingUpgrade:
         #: This host, if it is drained and only its reboot is left. That ends this process, so the caller
         #: begins it.
         self.own_reboot: Host | None = None
+        #: The arbiter's address and its host, if that needs the package.
+        self.arbiter: tuple[str, ArbiterHost] | None = None
         #: The losses that `force` has accepted.
         self.warnings: list[str] = []
 
@@ -101,6 +110,7 @@ class RollingUpgrade:
             else:
                 for plan in pending:
                     self._check_may_leave(cluster, plan)
+            self._prepare_arbiter(cluster, locks)
         for plan in pending:
             if self._package:
                 self._progress(f"node {plan.host.pnn}: checking the package and the configuration")
@@ -109,7 +119,10 @@ class RollingUpgrade:
 
     def run(self, plans: list[NodePlan]) -> None:
         """Upgrade the nodes that need it. An error says how to go on."""
-        pending = [each for each in plans if not each.is_done]
+        if self.arbiter:
+            self._upgrade_arbiter(*self.arbiter)
+        if not (pending := [each for each in plans if not each.is_done]):
+            return
         for plan in pending:
             if self._package:
                 plan.host.download()
@@ -133,6 +146,36 @@ class RollingUpgrade:
                     "To go on, fix the cause and repeat this command on a node whose daemon runs.\n"
                     f"To give up, install the earlier package there, restart ctdbpyd, and remove {MARKER}."
                 ) from None
+
+    def _prepare_arbiter(self, cluster: Cluster, locks: ExitStack) -> None:
+        """An arbiter that cannot be upgraded does not stop the nodes: it works with all releases."""
+        quorum = quorum_of(profiles_of(cluster.connection), cluster.connection.pnn)
+        if not (self._package and quorum and (endpoint := quorum.agreement.arbiter)):
+            return
+        host = ArbiterHost(ARBITER, split_endpoint(endpoint)[0])
+        try:
+            locks.enter_context(host.locked())
+            installed = host.inspect()
+            is_done = self._has_package(installed) and not installed.is_unfinished
+            if is_done or self._package.is_older_than(installed.version):
+                return
+            if installed.is_unit_active:
+                raise ClientError("it is a node of another cluster")
+            host.stage(self._package)
+            self.arbiter = (endpoint, host)
+        except ClientError as error:
+            self.warnings.append(f"the arbiter keeps its package: {error}")
+            self._progress(f"WARNING: {self.warnings[-1]}")
+
+    def _upgrade_arbiter(self, endpoint: str, host: ArbiterHost) -> None:
+        self._progress(f"{host.title}: installing and restarting")
+        host.mark_unfinished()
+        host.install()
+        host.restart()
+        with self._cluster() as cluster:
+            for key in read_keys(Paths.from_environment(os.environ).arbiter_key)[:1]:
+                cluster.until("the arbiter can vote again", partial(_can_vote, endpoint, key))
+        host.finish()
 
     def _plan(self, cluster: Cluster, host: Host, installed: Installation, *, reboots: bool) -> NodePlan:
         if self._package and self._package.is_older_than(installed.version):
@@ -232,6 +275,10 @@ class RollingUpgrade:
     def _cluster(self, limit_s: float = _SETTLE_S) -> Iterator[Cluster]:
         with self._connect() as connection:
             yield Cluster(connection, limit_s=limit_s)
+
+
+def _can_vote(endpoint: str, key: ClusterKey) -> bool | None:
+    return not arbiter.probe(endpoint, key).flags & ReplyFlag.STARTING or None
 
 
 def _verify(cluster: Cluster, pnn: int, served: set[str]) -> None:

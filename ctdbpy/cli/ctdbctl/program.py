@@ -48,6 +48,7 @@ _COMMANDS: Final = {
     "script": ("script", "Event scripts: show their results, run and enable them."),
     "tunable": ("tunable", "Settings that can be changed while the daemon runs."),
     "cluster": ("cluster.group", "Create and upgrade a cluster; its key, lock and sites."),
+    "arbiter": ("arbiter", "The arbiter: a third vote for a cluster of two nodes."),
     "fence": ("fence", "Fence devices, which power off lost nodes."),
     "o2cb": ("o2cb.group", "OCFS2's own cluster stack: settings, nodes, heartbeats."),
     "config": ("config.group", "Show, check, change, import and apply the configuration."),
@@ -64,7 +65,17 @@ _COMMANDS: Final = {
 _SECTIONS: Final = {
     "See what is going on": ("status", "why", "explain", "clients", "files", "events", "top", "page"),
     "Run the file service": ("share", "export", "lun", "domain", "apply", "dump", "close", "node", "ip"),
-    "Set up and maintain": ("cluster", "migrate", "config", "script", "fence", "backup", "api", "qualify"),
+    "Set up and maintain": (
+        "cluster",
+        "arbiter",
+        "migrate",
+        "config",
+        "script",
+        "fence",
+        "backup",
+        "api",
+        "qualify",
+    ),
     "Troubleshoot": ("log", "db", "support-bundle", "help", "version"),
 }
 

@@ -116,6 +116,10 @@ def _format_status(answer: Answer) -> str:
         fields["quorum"] = answer["quorum"]["needed"]
         if answer["quorum"]["waits"]:
             fields["quorum_waits"] = answer["quorum"]["waits"]
+        if arbiter := answer["quorum"].get("arbiter"):
+            holder = "" if arbiter["voted_for"] is None else f" for node {arbiter['voted_for']}"
+            release = f" (release {arbiter['release']})" if arbiter["release"] else ""
+            fields["arbiter"] = f"{arbiter['state'].replace('-', ' ')}{holder}{release}"
     if answer["run_state"] != RunState.RUNNING.name:
         fields = {"run_state": answer["run_state"], **fields}
     rows = answer["nodes"]

@@ -66,7 +66,19 @@ export function showNodes(status, figures) {
       : null,
     renderQualification(status.qualification),
     status.quorum ? h("p", { class: "note" }, `To serve, nodes need ${withNodeNames(status.quorum.needed)}. `, withNodeNames(status.quorum.waits) ?? "") : null,
+    renderArbiter(status.quorum?.arbiter),
     status.notes.filter((note) => note !== status.qualification?.text).map((note) => h("p", { class: "note" }, `Note: ${withNodeNames(note)}.`)));
+}
+
+function renderArbiter(arbiter) {
+  if (!arbiter) return null;
+  const states = {
+    ready: "is ready to vote",
+    voted: withNodeNames(`has given its vote to node ${arbiter.voted_for}`),
+    "not-enrolled": "is not enrolled, so it does not vote",
+    unreachable: "does not answer",
+  };
+  return h("p", { class: "note", "data-key": "arbiter" }, `The arbiter ${arbiter.address} ${states[arbiter.state] ?? arbiter.state}.`);
 }
 
 // Whether file system, nodes and network have passed the tests, and what is different since then.

@@ -70,7 +70,12 @@ _UNHEALTHY_HINT: Final = (
 @click.option(
     "--quorum",
     type=click.Choice(["majority", "lock", "none"]),
-    help="What nodes need in order to serve. Default: a majority, with two nodes the lock.",
+    help="What nodes need in order to serve. Default: a majority; the lock for two without an arbiter.",
+)
+@click.option(
+    "--arbiter",
+    metavar="HOST[:PORT]",
+    help="For two nodes: a third host, which only votes. It needs the package ctdbpy, and root's ssh login.",
 )
 @click.option(
     "--pause-tolerance",
@@ -146,7 +151,7 @@ def init(session: Session, /, dry_run: bool, share: str | None, **presets: Any) 
         print_note(_format_files(_describe_files(setup, paths)))
     names = bootstrap.names_of(setup.file.nodes)
     session.confirm(f"these files are written on {names}, and ctdbpyd is started there")
-    bootstrap.install(setup, session.progress)
+    bootstrap.install(setup, paths, session.progress)
     return _wait_and_report(session, setup, first_share)
 
 

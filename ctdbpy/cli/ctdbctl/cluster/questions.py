@@ -19,6 +19,7 @@ import click
 
 from ctdbpy.admin.bootstrap import plan
 from ctdbpy.admin.bootstrap.plan import HostReport, InitAnswers, NewNode
+from ctdbpy.admin.configuration.arbiter import parse_host
 from ctdbpy.admin.configuration.interfaces import matching_interfaces
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.config.legacy.tunables_file import normalize_tunable, parse_tunable
@@ -41,6 +42,7 @@ class InitOptions:
     key: str | None = None
     pause_tolerance: str | None = None
     storage_driver: str | None = None
+    arbiter: str | None = None
 
 
 class Questions:
@@ -112,7 +114,12 @@ class Questions:
         tolerance_s, driver = self._pause_tolerance_s(), self._preset.storage_driver or ""
         if driver:
             self._options += ["--storage-driver", driver]
-        return InitAnswers(addresses, interfaces, lock, self._preset.quorum or "", tolerance_s, driver)
+        arbiter = "" if self._preset.arbiter in (None, NONE) else parse_host(str(self._preset.arbiter))
+        if arbiter:
+            self._options += ["--arbiter", arbiter]
+        return InitAnswers(
+            addresses, interfaces, lock, self._preset.quorum or "", tolerance_s, driver, arbiter
+        )
 
     def _pause_tolerance_s(self) -> int | None:
         """The tunable PauseTolerance, None for its default. Raises ClientError."""

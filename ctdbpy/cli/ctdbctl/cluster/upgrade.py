@@ -40,7 +40,7 @@ def upgrade(
 
     Run it on a node, as root. Root must be able to log in on the others by ssh without a password. All nodes
     are checked first. Then each is drained, upgraded, restarted, resumed and checked. The command stops at
-    the first doubt. Repeat it to go on: it skips the nodes that are done.
+    the first doubt. Repeat it to go on: it skips the nodes that are done. An arbiter gets the package first.
     """
     # Imported here because they load libtdb, which the other commands of this group do not need.
     from ctdbpy.admin.maintenance.packages import Package
@@ -65,10 +65,10 @@ def upgrade(
         except ClientError as error:
             raise ClientError(f"nothing was changed: {error}") from None
         pending = [each.host.pnn for each in plans if not each.is_done]
-        order = ", ".join(f"node {pnn}" for pnn in pending)
+        order = ", ".join([*["the arbiter"] * bool(rolling.arbiter), *(f"node {pnn}" for pnn in pending)])
         goal = " and ".join([*([package.version] if package else []), *["the newest Samba"] * samba])
         work = " and ".join([*[f"get {goal}"] * bool(goal), *["reboot"] * reboot])
-        if not pending:
+        if not order:
             text = f"all nodes run {goal} already"
         elif dry_run:
             text = f"all checks passed; the nodes would {work} in this order: {order}"

@@ -1,0 +1,100 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Two nodes and an arbiter, as real processes."""
+
+from __future__ import annotations
+
+import json
+import shutil
+
+import pytest
+
+from ctdbpy.lab import Lab, arbiter, wait_until
+from ctdbpy.lab.services import Cluster
+from ctdbpy.lab.stack import booted
+from tests.cluster.test_cluster_upgrade import ROOT, build
+from tests.cluster.test_domain import init_cluster
+from tests.cluster.test_fencing import LIMIT_S, Scene
+
+
+def test_one_node_serves_with_the_vote_and_a_stale_one_waits():
+    with Lab(nodes=2, clients=0, servers=[arbiter.HOST]) as lab:
+        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, tunables={"PauseTolerance": 2})
+        cluster.configure()
+
+        def shows(host, text):
+            wait_until(
+                f"{host}: {text}", lambda: text in scene.ctdbctl(host, "status").stdout, timeout_s=LIMIT_S
+            )
+
+        for host in lab.nodes:
+            cluster.start(host)
+        cluster.wait_healthy()
+        scene = Scene(cluster)
+        scene.serves(*lab.nodes)
+        shows("n0", "arbiter:       ready")
+        assert cluster.tool("n0", "listnodes").stdout.count("\n") == 2
+        lab.power_off(arbiter.HOST)
+        shows("n0", "does not answer")
+        cluster.tool("n1", "pstore", "kept.tdb", "who", "both")
+        lab.power_on(arbiter.HOST)
+        shows("n0", "arbiter:       ready")
+
+        lab.power_off("n1")
+        scene.wait_said(r"lmasters \[0\]", "n0")
+        shows("n0", "voted for node 0")
+        cluster.tool("n0", "pstore", "kept.tdb", "who", "alone")
+        assert "alone" not in "".join(
+            each.read_text() for each in lab.path(arbiter.HOST, arbiter.STATE).iterdir()
+        )
+        lab.power_off("n0")
+        lab.power_on("n1")
+        cluster.start("n1")
+        shows("n1", "waiting for node 0")
+        lab.power_on("n0")
+        cluster.start("n0")
+        cluster.wait_healthy()
+        assert cluster.tool("n1", "pfetch", "kept.tdb", "who").stdout == "alone\n"
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_a_running_cluster_gets_an_arbiter_upgrades_it_and_returns_to_its_lock(tmp_path):
+    package = build(ROOT, tmp_path)
+    with booted.BootedLab(booted.image("4.17" if "debian12" in package else "4.22"), nodes=3) as lab:
+        n0, n1, third = lab.nodes
+        init_cluster(lab, 2)
+
+        def quorum():
+            return json.loads(n1.shell("ctdbctl --json status"))["quorum"]
+
+        def pids():
+            return [node.shell("ctdb getpid") for node in (n0, n1)]
+
+        before = pids()
+        assert "arbiter" in n0.run("ctdbctl config check").stdout
+        for wrong, text in ((n1.private, "use a third host"), ("10.0.0.77", "10.0.0.77")):
+            assert text in n0.run(f"ctdbctl arbiter add {wrong} --yes").stderr
+        assert quorum()["quorum"] == "lock"
+        n0.shell(f"ctdbctl arbiter add {third.private} --yes")
+        assert (quorum()["quorum"], quorum()["arbiter"]["state"]) == ("majority", "ready")
+        assert 'ctdbpy_arbiter{state="ready"} 1' in n0.shell(
+            "python3 -c \"import urllib.request as r; print(r.urlopen('http://127.0.0.1:9385/metrics').read().decode())\""
+        )
+
+        lab.reinstall(third)
+        n0.wait_for("ctdbctl status | grep 'arbiter .* does not answer'")
+        n1.shell(f"ctdbctl arbiter add {third.private} --yes")
+        assert "nodes 0, 1" in third.shell("ctdbpy-arbiter list")
+        assert pids() == before
+
+        shutil.copy(package, n0.path("/root/new.deb"))
+        lab.on_nodes("sed -i 1d /var/lib/dpkg/info/ctdbpy.md5sums")
+        output = n0.shell("ctdbctl cluster upgrade new.deb --yes 2>&1", timeout_s=900)
+        assert output.index("the arbiter") < output.index("draining"), output
+        assert "already" in n0.shell("ctdbctl cluster upgrade new.deb --yes")
+
+        before = pids()
+        n1.shell("ctdbctl arbiter remove --yes")
+        assert (quorum()["quorum"], quorum()["arbiter"]) == ("lock", None)
+        assert third.shell("ctdbpy-arbiter list") == ""
+        assert pids() == before

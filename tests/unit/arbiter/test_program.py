@@ -1,0 +1,95 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbpy-arbiter` as a process, on the loopback."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import sys
+from contextlib import contextmanager
+
+import pytest
+
+from ctdbpy import __version__
+from ctdbpy.admin.configuration.arbiter import parse_host, probe
+from ctdbpy.arbiter.clusters import ClusterFiles
+from ctdbpy.arbiter.server import ArbiterServer
+from ctdbpy.errors import InvalidArgument, ProtocolError
+from ctdbpy.wire.arbiter import Kind, VoteRequest, seal
+from ctdbpy.wire.cluster_keys import ClusterKey, keys_text
+
+KEYS = (ClusterKey("0000000a", bytes(32)), ClusterKey("0000000b", b"b" * 32))
+REQUEST = VoteRequest(1, 1, 0, 0, 0, 0, 1, 500, 0).pack()
+
+
+def argv(directory, *words):
+    places = ["--keys", directory / "keys", "--state", directory / "state"]
+    return ["setpriv", "--pdeathsig", "KILL", sys.executable, "-m", "ctdbpy.arbiter", *places, *words]
+
+
+def run(directory, *words, stdin=""):
+    return subprocess.run(argv(directory, *words), input=stdin, capture_output=True, text=True, check=False)
+
+
+@contextmanager
+def serving(directory, address):
+    with socket.socket(type=socket.SOCK_DGRAM) as udp:
+        udp.bind(("127.0.0.1", 0))
+        port = udp.getsockname()[1]
+    with subprocess.Popen(argv(directory, "serve", "--address", address, "--port", str(port))) as process:
+        try:
+            yield port
+        finally:
+            process.kill()
+
+
+def test_one_arbiter_serves_clusters_that_are_added_while_it_runs(tmp_path):
+    with serving(tmp_path, "127.0.0.1") as port:
+        for key in KEYS:
+            assert run(tmp_path, "add", stdin=f"\ufeff# key\r\n{keys_text((key,))}").returncode == 0
+            assert probe(f"127.0.0.1:{port}", key).release_text == __version__
+    assert run(tmp_path, "remove", "0000000A").returncode == 0
+    assert run(tmp_path, "list").stdout.startswith("0000000b  not enrolled")
+
+
+@pytest.mark.parametrize(
+    ("words", "stdin"),
+    [(["add"], "nonsense"), (["add"], f"0000000a {'cc' * 32}"), (["remove", "../keys/0000000a"], "")],
+)
+def test_bad_input_gets_one_line_and_changes_nothing(tmp_path, words, stdin):
+    files = ClusterFiles(tmp_path / "keys", tmp_path / "state")
+    files.add(KEYS[0])
+    done = run(tmp_path, *words, stdin=stdin)
+    assert (done.returncode, done.stderr.count("\n")) == (1, 1)
+    assert files.read_key("0000000a") == KEYS[0]
+
+
+def test_only_a_whole_request_with_a_known_key_gets_a_reply(tmp_path):
+    files = ClusterFiles(tmp_path / "keys", tmp_path / "state")
+    files.add(KEYS[0])
+    server, good = ArbiterServer(files), seal(KEYS[0], Kind.REQUEST, REQUEST)
+    assert server.answer(seal(KEYS[0], Kind.REQUEST, REQUEST + b"a later field"))
+    flipped = [good[:at] + bytes([good[at] ^ 1]) + good[at + 1 :] for at in range(len(good))]
+    others = [seal(KEYS[1], Kind.REQUEST, REQUEST), server.answer(good)]
+    for datagram in (*flipped, *(good[:length] for length in range(len(good))), *others):
+        with pytest.raises(ProtocolError):
+            server.answer(datagram)
+
+
+@pytest.mark.parametrize(
+    ("text", "setting"),
+    [
+        (" 192.0.2.9:4380 ", "192.0.2.9"),
+        ("192.0.2.9:99", "192.0.2.9:99"),
+        ("2001:DB8::9", "2001:db8::9"),
+        ("[2001:db8::9]:99", "[2001:db8::9]:99"),
+    ],
+)
+def test_an_arbiter_is_written_in_one_way(text, setting):
+    assert parse_host(text) == setting
+
+
+@pytest.mark.parametrize("text", ["", "10.1", "0.0.0.0", "192.0.2.9:0", "192.0.2.9:x", "192.0.2.9/24"])
+def test_a_wrong_address_is_refused_at_once(text):
+    with pytest.raises(InvalidArgument):
+        parse_host(text)
