@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Mapping
-from dataclasses import dataclass
 from functools import cache
 from types import MappingProxyType
 from typing import Any, Final
@@ -47,15 +46,19 @@ __all__ = [
 _Shape = Codec[Any] | str
 
 
-@dataclass(frozen=True, slots=True)
 class ControlSpec:
     """A control with the codecs of its request and reply. A daemon answers an obsolete one with status -1."""
 
-    control: Control
-    _request: _Shape
-    _reply: _Shape
-    obsolete: bool = False
-    note: str = ""
+    __slots__ = ("_reply", "_request", "control", "note", "obsolete")
+
+    def __init__(
+        self, control: Control, request: _Shape, reply: _Shape, obsolete: bool = False, note: str = ""
+    ) -> None:
+        self.control: Final = control
+        self.obsolete: Final = obsolete
+        self.note: Final = note
+        self._request = request
+        self._reply = reply
 
     @property
     def request(self) -> Codec[Any]:
